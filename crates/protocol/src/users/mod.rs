@@ -18,9 +18,9 @@ use crate::node::Node;
 use crate::rules::Rule;
 use crate::store::{ApplyOutcome, StateRef};
 
-use refresh_token::started_by;
 pub use refresh_token::{REFRESH_TOKEN, STARTED_BY};
 pub(crate) use refresh_token::{ends_refresh_token, is_refresh_token};
+use refresh_token::{latest_token_deadline, started_by};
 
 /// Name of the register whose value a list of sessions shows.
 pub const LABEL: &str = "replica.label";
@@ -105,19 +105,19 @@ impl Node {
         // The next session of the user begins later.
         self.clock.observe(&at.into());
         let is_over = |session: &Session| all.ends_session_of(session.header.created);
-        let ended = self.store.sessions_of(user).filter(|(_, session)| is_over(session));
-        let tokens = ended.filter(|(_, session)| is_refresh_token(&session.attributes));
-        let tokens: BTreeSet<SessionKey> = tokens.map(|(key, _)| key).collect();
+        // A refresh token may be younger or older than a session that it started. Both end.
         // Rule refresh-token-ends (D10).
-        let is_started = |session: &Session| {
-            started_by(&session.attributes).is_some_and(|token| tokens.contains(&token))
-        };
+        let ended = self.store.sessions_of(user).filter(|(_, session)| is_over(session));
+        let devices: BTreeMap<SessionKey, &SessionHeader> =
+            ended.map(|(key, session)| (self.device_of(key), &session.header)).collect();
         let sessions = self.store.sessions_of(user);
-        let over = sessions.filter(|(_, session)| is_over(session) || is_started(session));
-        let over: Vec<(SessionKey, Tombstone)> =
-            over.map(|(key, session)| (key, session.end(EndReason::Forced))).collect();
-        for (key, tombstone) in over {
-            self.apply_one(Delta { key, body: DeltaBody::End(tombstone) }, is_own, now);
+        let held = sessions.filter(|(key, _)| devices.contains_key(&self.device_of(*key)));
+        let held = held.map(|(key, session)| (key, session.header.hard_deadline));
+        let missing = devices.iter().filter(|(token, _)| self.store.get(**token).is_none());
+        let missing = missing.map(|(token, header)| (*token, latest_token_deadline(header)));
+        for (key, deadline) in held.chain(missing).collect::<Vec<_>>() {
+            let body = DeltaBody::End(Tombstone { deadline, reason: EndReason::Forced });
+            self.apply_one(Delta { key, body }, is_own, now);
         }
     }
 
@@ -162,9 +162,9 @@ impl Node {
             return None;
         }
         let tombstone = self.signed_out(header, &change.attributes)?;
-        // A refresh token may arrive after a session that it started.
         let end = Delta { key: delta.key, body: DeltaBody::End(tombstone) };
-        let linked_ends = self.linked_ends(&end);
+        let linked_ends =
+            self.ends_with(delta.key, tombstone.reason, Some((header, &change.attributes)));
         // No other node may have noticed that it ends, so the event counts as that of this node.
         self.apply_with_linked_ends(end, &linked_ends, true, now);
         Some(ApplyOutcome::Ended(tombstone))
@@ -205,7 +205,8 @@ impl Node {
     /// The key of the refresh token that started the session, or its own.
     fn device_of(&self, key: SessionKey) -> SessionKey {
         let session = self.store.session(key);
-        session.and_then(|session| started_by(&session.attributes)).unwrap_or(key)
+        let token = session.and_then(|session| started_by(&session.attributes));
+        token.filter(|token| token.prefix() == key.prefix()).unwrap_or(key)
     }
 
     /// The session that must end so that this new one can begin, or an error if it may not. There may

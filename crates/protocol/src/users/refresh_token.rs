@@ -5,7 +5,7 @@
 
 use session::{
     ABSOLUTE_TIMEOUT_MS_MAX, AttributeMap, Delta, DeltaBody, EndReason, SessionHeader, SessionKey,
-    Tombstone,
+    Time, Tombstone,
 };
 
 use crate::node::Node;
@@ -37,6 +37,12 @@ pub(crate) const fn ends_refresh_token(reason: EndReason) -> bool {
     }
 }
 
+/// The deadline for the tombstone of a refresh token that has not arrived here, from the header of a
+/// session that it started.
+pub(super) fn latest_token_deadline(started: &SessionHeader) -> Time {
+    started.created.hlc.time().plus(ABSOLUTE_TIMEOUT_MS_MAX)
+}
+
 impl Node {
     /// What ends together with this delta: the refresh token that started the session, and all others
     /// that the token started. The delta is the end of a session, or a living copy of one that has
@@ -63,7 +69,7 @@ impl Node {
     }
 
     /// What ends together with the session `key`. `session` is the copy of it, if there is one.
-    fn ends_with(
+    pub(super) fn ends_with(
         &self,
         key: SessionKey,
         reason: EndReason,
@@ -92,11 +98,7 @@ impl Node {
                     ends.push(end(token, token_session.header.hard_deadline));
                 }
                 Some(StateRef::Ended(_)) => {}
-                // It began before the session and has not arrived here yet.
-                None => {
-                    let latest = header.created.hlc.time().plus(ABSOLUTE_TIMEOUT_MS_MAX);
-                    ends.push(end(token, latest));
-                }
+                None => ends.push(end(token, latest_token_deadline(header))),
             }
         }
         ends

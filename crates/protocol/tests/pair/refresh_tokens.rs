@@ -43,6 +43,14 @@ fn create(net: &mut Net, host: usize, number: u8) {
     net.commit(host, creation);
 }
 
+fn sign_out_everywhere(net: &mut Net, host: usize) {
+    let (life, context) = (Life::EndAll(Time(u64::MAX)), VersionVector::new());
+    net.commit(
+        host,
+        Commit { key: ada().key(), life, context, edits: Vec::new(), level: Ack::Local },
+    );
+}
+
 /// Which of the token and its sessions have ended at `host`.
 fn ended(net: &Net, host: usize) -> [bool; 3] {
     [0, 1, 2].map(|number| net.has_ended(host, key(number)))
@@ -114,16 +122,35 @@ fn a_token_from_before_a_sign_out_everywhere_takes_later_sessions_with_it() {
     net.cut(0, 1);
     create(&mut net, 0, 0);
     net.run_ms(20);
-    let (life, context) = (Life::EndAll(Time(u64::MAX)), VersionVector::new());
-    let everywhere =
-        Commit { key: ada().key(), life, context, edits: Vec::new(), level: Ack::Local };
-    net.commit(1, everywhere);
+    sign_out_everywhere(&mut net, 1);
     net.run_ms(20);
     create(&mut net, 0, 1);
     net.mend(0, 1);
     net.run_until_calm();
     for host in 0..2 {
         assert_eq!(ended(&net, host), [true, true, false]);
+    }
+}
+
+/// Tests rule refresh-token-ends (D10): a sign-in creates its session first and its token next. If the
+/// user is signed out everywhere in between, the token must not sign the device in again.
+#[test]
+fn a_sign_out_everywhere_ends_the_younger_token_of_a_session() {
+    for is_cut in [false, true] {
+        let mut net = Net::synced(2);
+        if is_cut {
+            net.cut(0, 1);
+        }
+        create(&mut net, 0, 1);
+        net.run_ms(20);
+        sign_out_everywhere(&mut net, 1);
+        net.run_ms(20);
+        create(&mut net, 0, 0);
+        net.mend(0, 1);
+        net.run_until_calm();
+        for host in 0..2 {
+            assert_eq!(ended(&net, host), [true, true, false], "cut: {is_cut}");
+        }
     }
 }
 
