@@ -4,11 +4,11 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::hash::{Hash, Hasher};
-use std::sync::Arc;
 
 use serde::de::{self, SeqAccess, Visitor};
 use serde::ser::SerializeSeq;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use triomphe::Arc;
 
 use crate::attribute_ref::{AttributeRef, ValueRef};
 use crate::name::check as check_name;
@@ -25,16 +25,19 @@ use crate::{
 /// attribute = length of the name · length of the content · name · content
 /// ```
 #[derive(Clone, Default)]
-pub struct AttributeMap(Arc<[u8]>);
+pub struct AttributeMap(
+    /// `None` if it is empty. This `Arc` has no weak count, which saves 8 bytes.
+    Option<Arc<[u8]>>,
+);
 
-/// Where the attributes begin: after 16 bytes for the base, and 4 for the size.
-const HEAD_BYTES: usize = 20;
+/// Longest head: 8 bytes for the time of the base, and up to 10 each for its writer and the size.
+const HEAD_BYTES_MAX: usize = 28;
 
 /// Room for the attributes of most deltas.
 const SMALL_BYTES: usize = 384;
 
-/// Stands for a length that does not fit into two bytes. The length follows in eight bytes.
-const LONG: u16 = u16::MAX;
+/// Stands for a length that does not fit into one byte. The length follows in eight bytes.
+const LONG: u8 = u8::MAX;
 
 /// A packed attribute.
 struct Entry<'a> {
@@ -48,9 +51,9 @@ impl<'a> Entry<'a> {
     /// The attribute that begins at `start`; `None` at the end of the map.
     #[inline]
     fn at(map: &'a [u8], base: Timestamp, start: usize) -> Option<Self> {
-        let (&[name_len, low, high], mut tail) = map.get(start..)?.split_first_chunk()?;
-        let mut len = usize::from(u16::from_le_bytes([low, high]));
-        if len == usize::from(LONG) {
+        let (&[name_len, short], mut tail) = map.get(start..)?.split_first_chunk()?;
+        let mut len = usize::from(short);
+        if short == LONG {
             let (long, after) = tail.split_first_chunk()?;
             len = usize::try_from(u64::from_le_bytes(*long)).ok()?;
             tail = after;
@@ -70,10 +73,9 @@ struct MapBuilder {
 
 impl MapBuilder {
     fn new(base: Timestamp, capacity: usize) -> Self {
-        let mut bytes = Vec::with_capacity(HEAD_BYTES + capacity);
-        bytes.extend_from_slice(&base.hlc.0.to_le_bytes());
-        bytes.extend_from_slice(&base.incarnation.0.to_le_bytes());
-        bytes.extend_from_slice(&[0; 4]);
+        // `finish` packs the head behind the attributes, and moves it in front of them.
+        let mut bytes = Vec::with_capacity(2 * HEAD_BYTES_MAX + capacity);
+        bytes.extend_from_slice(&[0; HEAD_BYTES_MAX]);
         Self { packer: Packer { bytes, base }, size: 0 }
     }
 
@@ -81,27 +83,34 @@ impl MapBuilder {
         self.size += name.len() + attribute.size_bytes();
         let start = self.packer.bytes.len();
         // A name has at most 128 bytes.
-        self.packer.bytes.extend_from_slice(&[name.len().to_le_bytes()[0], 0, 0]);
+        self.packer.bytes.extend_from_slice(&[name.len().to_le_bytes()[0], 0]);
         self.packer.bytes.extend_from_slice(name);
         let rest = self.packer.bytes.len();
         attribute.pack(&mut self.packer);
         let bytes = &mut self.packer.bytes;
         let len = bytes.len() - rest;
-        let short = u16::try_from(len).unwrap_or(LONG);
-        bytes[start + 1..start + 3].copy_from_slice(&short.to_le_bytes());
+        let short = u8::try_from(len).unwrap_or(LONG);
+        bytes[start + 1] = short;
         if short == LONG {
-            bytes.splice(start + 3..start + 3, (len as u64).to_le_bytes());
+            let (long, at, end) = ((len as u64).to_le_bytes(), start + 2, bytes.len());
+            bytes.extend_from_slice(&long);
+            bytes.copy_within(at..end, at + long.len());
+            bytes[at..at + long.len()].copy_from_slice(&long);
         }
     }
 
     fn finish(self) -> AttributeMap {
-        let mut bytes = self.packer.bytes;
-        if bytes.len() == HEAD_BYTES {
+        let Self { mut packer, size } = self;
+        let end = packer.bytes.len();
+        if end == HEAD_BYTES_MAX {
             return AttributeMap::default();
         }
-        let size = u32::try_from(self.size).unwrap_or(u32::MAX);
-        bytes[HEAD_BYTES - 4..HEAD_BYTES].copy_from_slice(&size.to_le_bytes());
-        AttributeMap(bytes.into())
+        packer.bytes.extend_from_slice(&packer.base.hlc.0.to_le_bytes());
+        packer.number(packer.base.incarnation.0);
+        packer.number(size as u64);
+        let start = HEAD_BYTES_MAX - (packer.bytes.len() - end);
+        packer.bytes.copy_within(end.., start);
+        AttributeMap(Some(packer.bytes[start..end].into()))
     }
 }
 
@@ -115,24 +124,27 @@ impl AttributeMap {
     /// True if there are none.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.0.is_none()
     }
 
-    /// The base of the timestamps, and the size.
+    /// The packed attributes, and their size for limits.
     #[inline]
-    fn head(&self) -> (Timestamp, usize) {
-        let Some((hlc, rest)) = self.0.split_first_chunk() else { return (NO_BASE, 0) };
-        let Some((incarnation, rest)) = rest.split_first_chunk() else { return (NO_BASE, 0) };
-        let (hlc, incarnation) = (u64::from_le_bytes(*hlc), u64::from_le_bytes(*incarnation));
-        let base = Timestamp { hlc: HybridTime(hlc), incarnation: Incarnation(incarnation) };
-        (base, rest.first_chunk().map_or(0, |size| u32::from_le_bytes(*size) as usize))
+    fn body(&self) -> (Unpacker<'_>, usize) {
+        let Some((hlc, bytes)) = self.0.as_deref().and_then(<[u8]>::split_first_chunk) else {
+            return (Unpacker { bytes: &[], base: NO_BASE }, 0);
+        };
+        let mut body = Unpacker { bytes, base: NO_BASE };
+        let hlc = HybridTime(u64::from_le_bytes(*hlc));
+        body.base = Timestamp { hlc, incarnation: Incarnation(body.number()) };
+        let size = usize::try_from(body.number()).unwrap_or(usize::MAX);
+        (body, size)
     }
 
     #[inline]
     fn entries(&self) -> impl Iterator<Item = Entry<'_>> {
-        let (mut start, (base, _)) = (HEAD_BYTES, self.head());
+        let (mut start, (Unpacker { bytes, base }, _)) = (0, self.body());
         std::iter::from_fn(move || {
-            let entry = Entry::at(&self.0, base, start)?;
+            let entry = Entry::at(bytes, base, start)?;
             start = entry.end;
             Some(entry)
         })
@@ -188,14 +200,14 @@ impl AttributeMap {
         self.views().map(|(name, attribute)| (AttributeName::unpack(name), attribute.into()))
     }
 
-    /// Bytes on the heap, with the two counters of their allocation.
+    /// Bytes on the heap, with the counter of their allocation.
     pub(crate) fn heap_bytes(&self) -> usize {
-        if self.is_empty() { 0 } else { self.0.len() + 2 * size_of::<usize>() }
+        self.0.as_ref().map_or(0, |bytes| bytes.len() + size_of::<usize>())
     }
 
     /// The size of all names and attributes, for limits.
     pub(crate) fn size_bytes(&self) -> usize {
-        self.head().1
+        self.body().1
     }
 
     /// True if `version` covers all attributes, and each of them was written.
@@ -220,7 +232,7 @@ impl AttributeMap {
         };
         let lacking = self.entries().filter(is_lacking);
         let lacking = lacking.map(|entry| (entry.name, AttributeRef::unpack(entry.content)));
-        Self::from_sorted(self.head().0, lacking)
+        Self::from_sorted(self.body().0.base, lacking)
     }
 
     /// Merges `other`. `mine` and `theirs` are the version vectors of the two sessions.
@@ -228,7 +240,7 @@ impl AttributeMap {
         if self.is_empty() {
             *self = other.clone();
         } else if !other.is_empty() {
-            *self = self.changed(other.views(), other.0.len(), |held, there| match held {
+            *self = self.changed(other.views(), other.heap_bytes(), |held, there| match held {
                 Some(held) => held.join(there, mine, theirs),
                 None => there,
             });
@@ -243,11 +255,11 @@ impl AttributeMap {
         grows_by: usize,
         mut change: impl FnMut(Option<AttributeRef<'a>>, T) -> AttributeRef<'a>,
     ) -> Self {
-        let (map, (base, size)) = (&*self.0, self.head());
+        let (Unpacker { bytes: map, base }, size) = self.body();
         let mut builder = MapBuilder::new(base, map.len() + grows_by);
         builder.size = size;
         // All before this position is copied.
-        let mut copied = HEAD_BYTES.min(map.len());
+        let mut copied = 0;
         for (name, value) in changes {
             let (mut at, mut held) = (copied, None);
             while let Some(entry) = Entry::at(map, base, at) {
@@ -347,7 +359,7 @@ impl<'de> Deserialize<'de> for AttributeMap {
 
 impl PartialEq for AttributeMap {
     fn eq(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.0, &other.0) || self.iter().eq(other.iter())
+        self.0 == other.0 || self.iter().eq(other.iter())
     }
 }
 
@@ -377,7 +389,7 @@ mod tests {
         #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
         #[test]
-        fn attributes_are_a_map(steps in prop::collection::vec(("[a-f]", 0_usize..70_000), 0..20)) {
+        fn attributes_are_a_map(steps in prop::collection::vec(("[a-f]", prop_oneof![240_usize..270, 0_usize..70_000]), 0..20)) {
             let (mut attributes, mut model) = (AttributeMap::default(), BTreeMap::new());
             for (name, len) in steps {
                 let name = AttributeName::new(name).expect("a short name");

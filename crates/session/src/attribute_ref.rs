@@ -30,8 +30,9 @@ fn as_bytes<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Erro
     serializer.serialize_bytes(bytes)
 }
 
-/// In a packed attribute, beside its kind: it has `since`.
-const HAS_SINCE: u8 = 0x80;
+/// Flags beside the kind of a packed attribute: `since` follows, or is the base of the timestamps.
+const SINCE_FOLLOWS: u8 = 0x80;
+const SINCE_IS_BASE: u8 = 0x40;
 
 const COUNTER: u8 = AttributeKind::Counter as u8;
 const SET: u8 = AttributeKind::Set as u8;
@@ -115,10 +116,14 @@ impl<'a> AttributeRef<'a> {
     }
 
     pub(crate) fn pack(&self, packer: &mut Packer) {
-        let since = if self.since.is_some() { HAS_SINCE } else { 0 };
-        packer.bytes.push(self.kind() as u8 | since);
-        if let Some(since) = self.since {
-            packer.timestamp(since);
+        let kind = self.kind() as u8;
+        match self.since {
+            None => packer.bytes.push(kind),
+            Some(since) if since == packer.base => packer.bytes.push(kind | SINCE_IS_BASE),
+            Some(since) => {
+                packer.bytes.push(kind | SINCE_FOLLOWS);
+                packer.timestamp(since);
+            }
         }
         match &self.content {
             ValueRef::Absent => {}
@@ -132,16 +137,15 @@ impl<'a> AttributeRef<'a> {
     /// more of them.
     #[inline]
     pub(crate) fn register_since(packed: &Unpacker<'_>) -> Option<Timestamp> {
-        let mut packed = packed.clone();
-        (packed.byte() == REGISTER | HAS_SINCE).then(|| packed.timestamp())
+        let (kind, since) = unpack_kind_and_since(&mut packed.clone());
+        since.filter(|_| kind == REGISTER)
     }
 
     /// Reads up to the end.
     #[inline]
     pub(crate) fn unpack(mut packed: Unpacker<'a>) -> Self {
-        let kind = packed.byte();
-        let since = if kind & HAS_SINCE == 0 { None } else { Some(packed.timestamp()) };
-        let content = match kind & !HAS_SINCE {
+        let (kind, since) = unpack_kind_and_since(&mut packed);
+        let content = match kind {
             REGISTER => ValueRef::Register(packed.bytes),
             COUNTER => ValueRef::Counter(Cow::Owned(PnCounter::unpack(packed))),
             SET => ValueRef::Set(Cow::Owned(OrSet::unpack(packed))),
@@ -150,6 +154,18 @@ impl<'a> AttributeRef<'a> {
         };
         Self { since, content }
     }
+}
+
+#[inline]
+fn unpack_kind_and_since(packed: &mut Unpacker<'_>) -> (u8, Option<Timestamp>) {
+    let first = packed.byte();
+    let flags = first & (SINCE_FOLLOWS | SINCE_IS_BASE);
+    let since = match flags {
+        SINCE_IS_BASE => Some(packed.base),
+        SINCE_FOLLOWS => Some(packed.timestamp()),
+        _ => None,
+    };
+    (first ^ flags, since)
 }
 
 impl<'a> From<&'a Attribute> for AttributeRef<'a> {

@@ -1,5 +1,6 @@
 //! Identifiers: of sessions, for browsers and for nodes; of users; of slots; of writers.
 
+use std::cmp::Ordering;
 use std::fmt;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
@@ -115,8 +116,23 @@ impl UserName {
 }
 
 /// The hash of a session id, or of a user's name. Nodes store and send this key and never the id.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SessionKey(pub [u8; Self::BYTES]);
+
+/// The order of the bytes, compared as one number: every lookup of a session compares many keys.
+impl Ord for SessionKey {
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        u128::from_be_bytes(self.0).cmp(&u128::from_be_bytes(other.0))
+    }
+}
+
+impl PartialOrd for SessionKey {
+    #[inline]
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
 
 impl SessionKey {
     /// Length of a key in bytes.
