@@ -7,7 +7,6 @@ use axum::Router;
 use axum::extract::{FromRequestParts, Query, State};
 use axum::http::request::Parts;
 use axum::http::{HeaderName, HeaderValue, StatusCode};
-use axum::middleware::map_response;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use replica::{
@@ -15,6 +14,7 @@ use replica::{
     Set, SignIn,
 };
 use serde::Deserialize;
+use tower::util::MapResponseLayer;
 
 use crate::memory;
 
@@ -42,13 +42,13 @@ pub(crate) fn routes(replica: &Replica) -> Router {
         .route("/add", get(add))
         .route("/items", get(items))
         .route("/logout", get(logout))
-        .layer((map_response(gone_is_none), SessionLayer::new(replica)));
+        .layer((MapResponseLayer::new(gone_is_none), SessionLayer::new(replica)));
     let users = Router::new().route("/logout-user", get(logout_user)).with_state(replica.clone());
     sessions.merge(users).route("/mem", get(mem))
 }
 
 /// A session that ended during the request is reported like one that had ended before.
-async fn gone_is_none(mut response: Response) -> Response {
+fn gone_is_none(mut response: Response) -> Response {
     if response.status() == StatusCode::GONE {
         *response.status_mut() = StatusCode::UNAUTHORIZED;
     }

@@ -4,20 +4,38 @@
 //! browsers then send its requests to this node. Such a request has the name of the website in
 //! `Host`.
 
-use axum::body::Body;
+use std::future::{Ready, ready};
+use std::task::{Context, Poll};
+
 use axum::extract::Request;
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, StatusCode, header};
-use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
+use futures_util::future::Either;
+use tower::Service;
 
 /// Answers 421 unless `Host` is `localhost` or a loopback address.
-pub(crate) async fn only_loopback(request: Request<Body>, next: Next) -> Response {
-    if names_loopback(request.headers()) {
-        return next.run(request).await;
+///
+/// `axum::middleware::from_fn` would be shorter, but it clones the inner service for each request.
+#[derive(Clone)]
+pub(crate) struct OnlyLoopback<S>(pub(crate) S);
+
+impl<S: Service<Request, Response = Response>> Service<Request> for OnlyLoopback<S> {
+    type Response = Response;
+    type Error = S::Error;
+    type Future = Either<S::Future, Ready<Result<Response, S::Error>>>;
+
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
+        self.0.poll_ready(context)
     }
-    let refusal = "this address answers to Host: localhost, 127.0.0.1 and [::1] only\n";
-    (StatusCode::MISDIRECTED_REQUEST, refusal).into_response()
+
+    fn call(&mut self, request: Request) -> Self::Future {
+        if names_loopback(request.headers()) {
+            return Either::Left(self.0.call(request));
+        }
+        let refusal = "this address answers to Host: localhost, 127.0.0.1 and [::1] only\n";
+        Either::Right(ready(Ok((StatusCode::MISDIRECTED_REQUEST, refusal).into_response())))
+    }
 }
 
 fn names_loopback(headers: &HeaderMap) -> bool {

@@ -47,7 +47,7 @@ use axum::http::{HeaderValue, Response};
 use axum::response::IntoResponse;
 use cookie::Cookie;
 use cookie::time::OffsetDateTime;
-use tower_service::Service;
+use tower::Service;
 
 use crate::config::Config;
 use crate::secrets::Secrets;

@@ -4,13 +4,15 @@ use std::net::SocketAddr;
 
 use axum::extract::State;
 use axum::http::{HeaderName, HeaderValue};
-use axum::middleware::{from_fn, map_response_with_state};
 use axum::response::Response;
 use axum::routing::get;
 use axum::{Json, Router};
 use replica::{Replica, Status};
+use tower::layer::layer_fn;
+use tower::util::MapResponseLayer;
 
-use crate::{contract, host, shop};
+use crate::host::OnlyLoopback;
+use crate::{contract, shop};
 
 /// Header with the name of the node that answered.
 const NODE: HeaderName = HeaderName::from_static("replica-node");
@@ -26,11 +28,15 @@ pub(super) fn router(replica: &Replica, http: SocketAddr, is_open: bool) -> Rout
         .merge(replica.health_routes())
         .merge(replica.metrics_routes())
         .merge(status);
-    let say_node = map_response_with_state(replica.clone(), say_node);
+    let name = HeaderValue::try_from(replica.name()).expect("the name of a node is a DNS label");
+    let add_name = MapResponseLayer::new(move |mut response: Response| {
+        response.headers_mut().insert(NODE, name);
+        response
+    });
     match http.ip().is_loopback() {
         // One call with both, because each call of `layer` costs time in every request.
-        true => router.layer((from_fn(host::only_loopback), say_node)),
-        false => router.layer(say_node),
+        true => router.layer((layer_fn(OnlyLoopback), add_name)),
+        false => router.layer(add_name),
     }
 }
 
@@ -51,11 +57,4 @@ pub(super) fn warn_beyond_loopback(http: SocketAddr, is_open: bool) {
 
 async fn status(State(replica): State<Replica>) -> Json<Status> {
     Json(replica.status())
-}
-
-async fn say_node(State(replica): State<Replica>, mut response: Response) -> Response {
-    if let Ok(name) = HeaderValue::try_from(replica.name()) {
-        response.headers_mut().insert(NODE, name);
-    }
-    response
 }

@@ -5,32 +5,20 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use axum::body::{Body, Bytes, HttpBody};
-use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::Response;
 use http_body::Frame;
-use tokio::sync::watch;
 
-/// Middleware: if the response is an event stream, ends it once `closing` is true.
-pub(super) async fn end_with_server(
-    State(mut closing): State<watch::Receiver<bool>>,
-    response: Response,
-) -> Response {
-    end_with(response, async move {
-        let _ = closing.wait_for(|closing| *closing).await;
-    })
-}
-
-/// If the response is an event stream, ends it once `closed` completes.
-pub(super) fn end_with(
-    response: Response,
-    closed: impl Future<Output = ()> + Send + 'static,
-) -> Response {
+/// If the response is an event stream, ends it once the future of `closed` completes.
+pub(super) fn end_with<F>(response: Response, closed: impl FnOnce() -> F) -> Response
+where
+    F: Future<Output = ()> + Send + 'static,
+{
     let content = response.headers().get(CONTENT_TYPE);
     if !content.is_some_and(|content| content.as_bytes().starts_with(b"text/event-stream")) {
         return response;
     }
-    response.map(|events| Body::new(EventStream(Some((events, Box::pin(closed))))))
+    response.map(|events| Body::new(EventStream(Some((events, Box::pin(closed()))))))
 }
 
 /// Completes when the stream must end.

@@ -9,8 +9,7 @@ use std::task::{Context, Poll};
 use axum::extract::Request;
 use axum::http::HeaderName;
 use axum::response::{IntoResponse, Response};
-use tower_layer::Layer;
-use tower_service::Service;
+use tower::{Layer, Service};
 use tracing::Instrument as _;
 
 use super::error::FailedRequest;
@@ -149,10 +148,9 @@ pub struct SessionService<S> {
 
 impl<S, B> Service<Request<B>> for SessionService<S>
 where
-    S: Service<Request<B>> + Clone + Send + 'static,
+    S: Service<Request<B>>,
     S::Response: IntoResponse,
-    S::Future: Send,
-    B: Send + 'static,
+    S::Future: Send + 'static,
 {
     type Response = Response;
     type Error = S::Error;
@@ -165,13 +163,11 @@ where
     fn call(&mut self, mut request: Request<B>) -> Self::Future {
         let request_session = RequestSession::new(&self.settings, &request);
         request.extensions_mut().insert(request_session.clone());
-        // Call the instance that was polled ready, and leave the clone for the next request.
-        let ready = self.inner.clone();
-        let mut inner = std::mem::replace(&mut self.inner, ready);
         let span = tracing::debug_span!("request", status = tracing::field::Empty);
+        let handled = span.in_scope(|| self.inner.call(request));
         let of_request = span.clone();
         let answer = async move {
-            let response = inner.call(request).await?.into_response();
+            let response = handled.await?.into_response();
             let response = request_session.finish(response).await;
             of_request.record("status", response.status().as_u16());
             Ok::<_, S::Error>(response)

@@ -135,9 +135,11 @@ impl RequestSession {
             response.headers_mut().remove(ACK);
         }
         self.mark_as_personal(response.headers_mut());
-        let session = session.clone();
-        event_stream::end_with(response, async move {
-            session.until_ended().await;
+        event_stream::end_with(response, || {
+            let session = session.clone();
+            async move {
+                session.until_ended().await;
+            }
         })
     }
 

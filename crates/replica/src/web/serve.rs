@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use axum::Router;
-use axum::middleware::map_response_with_state;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
+use tower::util::MapResponseLayer;
 
 use super::event_stream;
 use crate::{Replica, ServeError, shutdown_signal};
@@ -39,7 +39,12 @@ impl Replica {
     ) -> Result<(), ServeError> {
         let (closing, closed) = watch::channel(false);
         let drained = self.drain_on(stopped);
-        let end_streams = map_response_with_state(closed.clone(), event_stream::end_with_server);
+        let mut for_streams = closed.clone();
+        let end_streams = MapResponseLayer::new(move |response| {
+            event_stream::end_with(response, || async move {
+                let _ = for_streams.wait_for(|closed| *closed).await;
+            })
+        });
         let app = app.merge(self.health_routes()).layer(end_streams);
         let server = axum::serve(listener, app).with_graceful_shutdown(async move {
             drained.await;
