@@ -21,6 +21,7 @@ pub mod limits;
 #[cfg(feature = "local")]
 mod local;
 pub mod operate;
+mod read_mostly;
 mod replica;
 mod secrets;
 mod session;

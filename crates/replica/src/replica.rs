@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-use parking_lot::RwLock;
 use protocol::{OpenOutcome, Options, Rules};
 use session::{
     EndReason, Incarnation, SKEW_MS_MAX, SessionId, TokenKeys, Tombstone, VersionVector,
@@ -25,6 +24,7 @@ use crate::limits::{
     SHARDS, STRANGERS_MAX,
 };
 use crate::operate;
+use crate::read_mostly::ReadMostly;
 use crate::secrets::Secrets;
 use crate::session::Session;
 use crate::session::namespace::{Application, Applications, Namespace};
@@ -47,7 +47,7 @@ pub(crate) struct Shared {
     pub(crate) membership: Option<MembershipHandle>,
     pub(crate) config: Config,
     pub(crate) name: NodeName,
-    pub(crate) keys: Arc<RwLock<TokenKeys>>,
+    pub(crate) keys: Arc<ReadMostly<TokenKeys>>,
     pub(crate) applications: Applications,
     pub(crate) fatal: watch::Receiver<Option<String>>,
     pub(crate) is_draining: AtomicBool,
@@ -93,7 +93,7 @@ impl Replica {
         let start = peers.hello().incarnation.0;
         let driver =
             Arc::new(Driver::new(options, peers, clock, endpoint, membership_events, cluster));
-        let keys = Arc::new(RwLock::new(keys));
+        let keys = Arc::new(ReadMostly::new(keys));
         let fatal = Fatal::new();
         let every = config.node().reload_interval;
         let mut tasks = Tasks::start(&driver, events, keys.clone(), key_file, every, &fatal);

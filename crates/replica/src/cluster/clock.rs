@@ -3,12 +3,12 @@
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use parking_lot::RwLock;
 use protocol::ClockState;
 use session::Time;
 
 use crate::cluster::uptime::UptimeInstant;
 use crate::limits::{SLEW_HORIZON_S, SLEW_PPM_MAX, STEP_US};
+use crate::read_mostly::ReadMostly;
 use crate::status::health::wrong_clock;
 
 /// Each tick chooses a new slew rate. A rate applies for at most this time, in microseconds. If the
@@ -110,7 +110,7 @@ impl SlewedClock {
 #[derive(Debug)]
 pub(crate) struct Clock {
     start: UptimeInstant,
-    slewed: RwLock<SlewedClock>,
+    slewed: ReadMostly<SlewedClock>,
     /// Offset of the cluster time from this clock, in milliseconds; 0 unless this clock is wrong.
     cluster_ahead_ms: AtomicI64,
 }
@@ -118,7 +118,7 @@ pub(crate) struct Clock {
 impl Clock {
     pub(crate) fn new() -> Self {
         let start = UptimeInstant::now();
-        let slewed = RwLock::new(SlewedClock::new(Self::reading(start)));
+        let slewed = ReadMostly::new(SlewedClock::new(Self::reading(start)));
         Self { start, slewed, cluster_ahead_ms: AtomicI64::new(0) }
     }
 

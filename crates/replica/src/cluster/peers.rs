@@ -10,7 +10,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
-use parking_lot::{Mutex, MutexGuard, RwLock};
+use parking_lot::{Mutex, MutexGuard};
 use protocol::limits::NEIGHBOURS_A_SIDE;
 use protocol::wire::{Hello, WIRE_VERSION, WIRE_VERSION_MIN, WireError, range, versions};
 use protocol::{Copies, Liveness, MemberName, Message, View, neighbours};
@@ -19,6 +19,7 @@ use sha2::{Digest as _, Sha256};
 use transport::{ClusterName, NodeName};
 
 use crate::limits::SHARDS;
+use crate::read_mostly::ReadMostly;
 
 /// The view, with the connections and liveness of its members. Its lock is held while the shards
 /// are informed of a change, so that all shards see changes in the same order. Never lock it while
@@ -78,7 +79,7 @@ pub(crate) struct PeerDirectory {
     own: NodeName,
     is_fixed: bool,
     cluster: Mutex<ClusterState>,
-    names: RwLock<Names>,
+    names: ReadMostly<Names>,
     /// The wire version of the cluster. With fixed members there is none: each connection uses the
     /// latest version that both ends support.
     protocol: AtomicU8,
@@ -149,7 +150,7 @@ impl PeerDirectory {
         let (connections, replaced) = Default::default();
         let cluster = Mutex::new(ClusterState { view, liveness, connections, replaced });
         let protocol = AtomicU8::new(if is_fixed { WIRE_VERSION } else { WIRE_VERSION_MIN });
-        Self { hello, own: own.clone(), is_fixed, cluster, names: RwLock::default(), protocol }
+        Self { hello, own: own.clone(), is_fixed, cluster, names: ReadMostly::default(), protocol }
     }
 
     /// Sets the wire version of the cluster.

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::RwLock;
 use protocol::limits::TICK_MS;
 use session::TokenKeys;
 use tokio::sync::watch;
@@ -16,6 +15,7 @@ use crate::cluster::driver::{Driver, HUNG};
 use crate::cluster::peers::Mismatch;
 use crate::cluster::uptime::UptimeInstant;
 use crate::config::TokenKeyFile;
+use crate::read_mostly::ReadMostly;
 
 /// Background tasks. They end when this is dropped.
 #[derive(Debug)]
@@ -25,7 +25,7 @@ impl Tasks {
     pub(crate) fn start(
         driver: &Arc<Driver>,
         events: Vec<Events>,
-        keys: Arc<RwLock<TokenKeys>>,
+        keys: Arc<ReadMostly<TokenKeys>>,
         key_file: Option<TokenKeyFile>,
         reload_interval: Duration,
         fatal: &Fatal,
@@ -184,7 +184,7 @@ async fn tick(driver: Arc<Driver>) {
 
 /// Reloads the token key file when it changes. An invalid file is logged once, and the old keys
 /// stay in use.
-async fn reload(keys: Arc<RwLock<TokenKeys>>, mut file: TokenKeyFile, every: Duration) {
+async fn reload(keys: Arc<ReadMostly<TokenKeys>>, mut file: TokenKeyFile, every: Duration) {
     let mut ticks = interval(every);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut is_wrong = false;

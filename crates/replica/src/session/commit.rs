@@ -17,6 +17,7 @@ use crate::error::{CommitError, Error, Result};
 use crate::limits::{SLOW_REQUEST, UPDATE_PAUSE_MAX, UPDATE_PAUSE_MIN};
 use crate::session::Session;
 use crate::session::changes::{Changes, Id, Keep, State};
+use crate::session::finish_on_drop::FinishOnDrop;
 use crate::session::key::{Codec, Register};
 use crate::session::remember::start_once;
 use crate::session::working_copy::WorkingCopy;
@@ -125,17 +126,18 @@ impl Session {
         };
         let span = tracing::debug_span!("commit", edits = changes.edits.len());
         if changes.id.is_some() && changes.state == State::Open {
-            return self.execute(changes).instrument(span).await;
+            // Boxed, so that requests that only read have a small future.
+            return Box::pin(self.execute(changes).instrument(span)).await;
         }
-        // Run in a separate task. If the caller is dropped, for example by a timeout, a sign-in
-        // would otherwise leave two sessions, or a client without its new id.
+        // If the caller is dropped, for example by a timeout, a sign-in must not leave two sessions, or
+        // a client without its new id.
         let session = self.clone();
-        let task = tokio::spawn(async move {
+        FinishOnDrop::new(async move {
             let committed = session.execute(changes).instrument(span).await;
             drop(turn);
             committed
-        });
-        task.await.unwrap_or(Err(CommitError::Unknown))
+        })
+        .await
     }
 
     /// The next commit continues the session under another id: takes over what others have written
@@ -160,7 +162,7 @@ impl Session {
     ) -> std::result::Result<Option<AckReport>, CommitError> {
         let timer = CommitTimer::start(&self.0.replica.shared.driver.meters);
         if changes.others_of.is_some() {
-            self.keep_refresh_token(&mut changes).await;
+            Box::pin(self.keep_refresh_token(&mut changes)).await;
         }
         let committed = match &changes.id {
             Some(id) if changes.state == State::Open => self.write(id.key(), &mut changes).await,
@@ -178,7 +180,7 @@ impl Session {
                     self.end_refresh_token(&changes);
                 }
                 let others = match &changes.others_of {
-                    Some(user) => self.end_others(user).await,
+                    Some(user) => Box::pin(self.end_others(user)).await,
                     None => Ok(report),
                 };
                 if is_new {

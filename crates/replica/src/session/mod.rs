@@ -5,6 +5,7 @@ pub(crate) mod changes;
 pub(crate) mod commit;
 mod ended;
 pub(crate) mod events;
+mod finish_on_drop;
 pub(crate) mod key;
 pub(crate) mod namespace;
 mod new_id;

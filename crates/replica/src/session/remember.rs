@@ -101,24 +101,23 @@ impl Session {
     /// A commit has replaced the session. The old refresh token of the browser ends, unless it started
     /// the new session too.
     pub(crate) fn end_refresh_token(&self, changes: &Changes) {
-        let replica = self.0.replica.clone();
         let token = &mut self.0.working.lock().browser_token;
         let is_other = matches!(changes.state, State::SigningIn { .. }) || token.planned.is_some();
         if is_other && !token.is_starting {
-            token.end(&replica);
+            token.end(&self.0.replica);
         }
     }
 
     /// Creates the planned refresh token for the new session.
     pub(crate) async fn create_refresh_token(&self, changes: &Changes) {
-        let replica = self.0.replica.clone();
+        let replica = &self.0.replica;
         let (planned, label) = {
             let mut working = self.0.working.lock();
             let label = working.data.attributes.register(LABEL).map(EncodedValue::from);
             (working.browser_token.planned.take(), label)
         };
         let (Some(planned), Some(user)) = (planned, &changes.user) else { return };
-        match replica.store_refresh_token(planned, user, label).await {
+        match Box::pin(replica.store_refresh_token(planned, user, label)).await {
             Ok(token) => {
                 let answer = (token, SystemTime::now() + Duration::from_millis(planned.valid_ms));
                 self.0.working.lock().browser_token.answer = Some(Some(answer));

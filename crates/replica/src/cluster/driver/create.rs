@@ -30,7 +30,6 @@ impl Driver {
         edits: Vec<Edit>,
         level: Ack,
     ) -> (Option<SessionHeader>, CommitOutcome) {
-        let mut starts = self.starts.subscribe();
         let until = Instant::now() + Duration::from_millis(2 * SKEW_MS_MAX);
         loop {
             let (mut made, edits) = (None, edits.clone());
@@ -49,7 +48,7 @@ impl Driver {
                 let commit = Commit { key, life, context: at, edits, level };
                 node.commit(ticket, commit, now.plus(millis(COMMIT_TIMEOUT)), now);
             });
-            if matches!(pending, Pending::NoMember) && self.is_member_again(&mut starts).await {
+            if matches!(pending, Pending::NoMember) && self.is_member_again().await {
                 continue;
             }
             let outcome = pending.outcome().await;

@@ -8,7 +8,6 @@ use protocol::limits::NEIGHBOURS_A_SIDE;
 use protocol::wire::Frame;
 use protocol::{Member, MemberName, View, neighbours};
 use session::{Incarnation, Time};
-use tokio::sync::watch;
 use tokio::time::Instant;
 use transport::NodeName;
 
@@ -231,9 +230,11 @@ impl Driver {
     }
 
     /// Waits until this process is a member again. Returns false on a timeout or if it is closed.
-    pub(super) async fn is_member_again(&self, starts: &mut watch::Receiver<u64>) -> bool {
-        let is_member_again = tokio::time::timeout(MEMBER_AGAIN, starts.changed()).await;
-        matches!(is_member_again, Ok(Ok(()))) && !self.is_closed()
+    pub(super) async fn is_member_again(&self) -> bool {
+        let mut starts = self.starts.subscribe();
+        let is_member_again =
+            tokio::time::timeout(MEMBER_AGAIN, starts.wait_for(|_| self.is_member())).await;
+        matches!(is_member_again, Ok(Ok(_))) && !self.is_closed()
     }
 
     /// True after a pause of this process, until the other members answer it again.

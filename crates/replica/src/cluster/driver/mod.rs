@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use parking_lot::{Mutex, RwLock};
+use parking_lot::Mutex;
 use protocol::wire::Frame;
 use protocol::{
     ClockState, Commit, CommitOutcome, Lane, LivenessEvent, Node, OpenOutcome, Options, Snapshot,
@@ -37,13 +37,14 @@ use crate::cluster::majority::Majority;
 use crate::cluster::peers::{ClusterState, PeerDirectory, member_name};
 use crate::config::ClusterSection;
 use crate::limits::{COMMIT_TIMEOUT, OPEN_TIMEOUT, SHARDS};
+use crate::read_mostly::ReadMostly;
 use crate::session::events::Report;
 use crate::status::meters::Meters;
 
 /// All shards of this process and their shared state.
 pub(crate) struct Driver {
     /// Empty while this process is not a member. Written only under the lock of [`ClusterState`].
-    shards: RwLock<Vec<Mutex<Shard>>>,
+    shards: ReadMostly<Vec<Mutex<Shard>>>,
     /// Contents of the shards while this process is not a member, after it was removed.
     snapshots: Mutex<Vec<Snapshot>>,
     /// The options of shard 0.
@@ -53,7 +54,7 @@ pub(crate) struct Driver {
     pub(crate) peers: PeerDirectory,
     pub(crate) majority: Majority,
     pub(crate) meters: Meters,
-    /// Counts how often this process became a member. Requests wait for the next increment.
+    /// Counts how often this process became a member. Requests wait here while it is not a member.
     starts: watch::Sender<u64>,
     /// True once all shards have caught up with the other members.
     synced: watch::Sender<bool>,
@@ -98,7 +99,7 @@ impl Driver {
         cluster: &ClusterSection,
     ) -> Self {
         let driver = Self {
-            shards: RwLock::default(),
+            shards: ReadMostly::default(),
             snapshots: Mutex::default(),
             options,
             clock,
@@ -157,7 +158,6 @@ impl Driver {
     /// request waits until the process is a member again and asks the new shards.
     pub(crate) async fn open(&self, key: SessionKey, token: Option<VersionToken>) -> OpenOutcome {
         let deadline = self.clock.now().plus(millis(OPEN_TIMEOUT));
-        let mut starts = self.starts.subscribe();
         loop {
             let token = token.clone();
             let pending = self.ask(key, |node, ticket, now| {
@@ -166,7 +166,7 @@ impl Driver {
             if let Some(opened) = pending.opened(&self.meters).await {
                 return opened;
             }
-            if !self.is_member_again(&mut starts).await {
+            if !self.is_member_again().await {
                 self.meters.opens_unavailable.count();
                 return OpenOutcome::Unavailable;
             }
@@ -179,13 +179,13 @@ impl Driver {
         self: &Arc<Self>,
         commit: Commit,
     ) -> impl Future<Output = CommitOutcome> + use<> {
-        let (driver, mut starts) = (self.clone(), self.starts.subscribe());
+        let driver = self.clone();
         let mut pending = self.start_commit(commit.clone());
         async move {
             loop {
                 let outcome = pending.outcome().await;
                 let was_removed = outcome == CommitOutcome::Unavailable && !driver.is_member();
-                if !was_removed || !driver.is_member_again(&mut starts).await {
+                if !was_removed || !driver.is_member_again().await {
                     return outcome;
                 }
                 pending = driver.start_commit(commit.clone());
