@@ -20,7 +20,7 @@ use jsonwebtoken::{DecodingKey, EncodingKey, Header, Validation, decode, encode}
 use replica::{Config, RefreshToken, Replica};
 use serde::{Deserialize, Serialize};
 
-/// How long a stolen access token can be used at most, on nodes that do not know of a logout.
+/// How long a stolen access token can be used at most.
 const ACCESS: Duration = Duration::from_secs(5 * 60);
 
 const REFRESH: Duration = Duration::from_secs(30 * 24 * 3_600);
@@ -60,7 +60,7 @@ fn tokens(replica: &Replica, user: &str, token: &RefreshToken) -> Result<Json<To
     Ok(Json(Tokens { access, refresh: token.secret() }))
 }
 
-/// The user of a request with a valid access token. No other node is asked.
+/// The user of a request with a valid access token.
 struct User(String);
 
 impl FromRequestParts<Replica> for User {
@@ -76,7 +76,11 @@ impl FromRequestParts<Replica> for User {
             .claims;
         let issued = SystemTime::UNIX_EPOCH + Duration::from_secs(iat);
         let session = sid.parse().map_err(|_| refused)?;
-        if replica.is_signed_out(&sub, session, issued) { Err(refused) } else { Ok(Self(sub)) }
+        match replica.is_signed_out(&sub, session, issued).await {
+            Ok(false) => Ok(Self(sub)),
+            Ok(true) => Err(refused),
+            Err(_) => Err(StatusCode::SERVICE_UNAVAILABLE),
+        }
     }
 }
 

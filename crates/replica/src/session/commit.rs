@@ -4,9 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use protocol::limits::EDITS_MAX;
-use protocol::{
-    Ack, AckReport, Commit, CommitOutcome, CommitReceipt, Life, OpenOutcome, RENEWED, StateRef,
-};
+use protocol::{Ack, AckReport, Commit, CommitOutcome, CommitReceipt, Life, OpenOutcome, RENEWED};
 use session::{
     AttributeName, Edit, EditError, EndReason, SessionHeader, SessionId, SessionKey, VersionVector,
 };
@@ -20,7 +18,6 @@ use crate::session::changes::{Changes, Id, Keep, State};
 use crate::session::finish_on_drop::FinishOnDrop;
 use crate::session::key::{Codec, Register};
 use crate::session::remember::start_once;
-use crate::session::working_copy::WorkingCopy;
 use crate::status::meters::{Meter, MeterSet, Meters};
 
 /// What the mark of a renewed session takes at most.
@@ -111,13 +108,15 @@ impl Session {
         keep: Keep,
     ) -> std::result::Result<Option<AckReport>, CommitError> {
         let turn = self.0.turn.clone().lock_owned().await;
+        if keep == Keep::All && self.0.working.lock().state == State::Renewing {
+            Box::pin(self.catch_up()).await;
+        }
         let changes = {
             let mut working = self.0.working.lock();
             working.keep(keep);
             if working.state == State::SignedOut {
                 working.browser_token.end(&self.0.replica);
             }
-            self.catch_up(&mut working);
             working.take_changes()?
         };
         let Some(changes) = changes else {
@@ -141,18 +140,21 @@ impl Session {
     }
 
     /// The next commit continues the session under another id: takes over what others have written
-    /// meanwhile, as far as this node knows. Otherwise a role that was just revoked would be back.
-    fn catch_up(&self, working: &mut WorkingCopy) {
-        let (State::Renewing, Some(id)) = (&working.state, &working.id) else { return };
-        let shared = &self.0.replica.shared;
-        let newer = shared.driver.with_state(id.key(), |state| match state {
-            Some(StateRef::Alive(copy)) if copy.version.covers_all(&working.seen) => {
-                (copy.version != working.context).then(|| copy.clone())
+    /// meanwhile. Otherwise a role that was just revoked would be back.
+    async fn catch_up(&self) {
+        let (key, token) = {
+            let working = self.0.working.lock();
+            let Some(id) = working.id.as_ref().filter(|_| !working.is_unavailable) else { return };
+            (id.key(), working.token())
+        };
+        let replica = &self.0.replica;
+        if let OpenOutcome::Session { session, .. } = replica.load(key, token).await {
+            let mut working = self.0.working.lock();
+            let is_newer =
+                session.version.covers_all(&working.seen) && session.version != working.context;
+            if is_newer && working.state == State::Renewing {
+                working.rebase_if_edits_fit(*session, &replica.shared.config.session().limits);
             }
-            Some(_) | None => None,
-        });
-        if let Some(data) = newer {
-            working.rebase_if_edits_fit(data, &shared.config.session().limits);
         }
     }
 

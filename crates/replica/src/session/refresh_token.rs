@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use protocol::{Ack, Commit, CommitOutcome, LABEL, Life, OpenOutcome, REFRESH_TOKEN, StateRef};
+use protocol::{Ack, Commit, CommitOutcome, LABEL, Life, OpenOutcome, REFRESH_TOKEN};
 use session::{
     AttributeName, Edit, EditError, EncodedValue, EndReason, RefreshSecret, RefreshVerdict,
     Session as Data, SessionId, SessionKey, StoredRefreshToken, Time, UserName, VersionToken,
@@ -322,29 +322,37 @@ impl Replica {
         })
     }
 
-    /// For access tokens, such as JWT, that are verified without a session: true if this node knows
-    /// that the refresh token has ended to which the access token belongs, or that its user was signed
-    /// out everywhere after `issued`.
+    /// For access tokens, such as JWT, that are verified without a session: true if the refresh token
+    /// of the access token has ended, or its user was signed out everywhere after `issued`.
     ///
-    /// It asks no other node and takes less than a microsecond. In `primary-backup`, a node knows this
-    /// only of a part of the users, so keep the lifetime of access tokens short.
-    #[must_use]
-    pub fn is_signed_out(&self, user: &str, session: SessionHandle, issued: SystemTime) -> bool {
-        let Ok(user) = self.application.namespace.user(user) else { return true };
+    /// A node that has the sessions of the user answers from its memory. In `all-to-all` that is every
+    /// node. In `primary-backup` the other nodes ask an owner, so a logout holds there too.
+    ///
+    /// # Errors
+    /// [`OpenError::Unavailable`]: no node with the sessions of the user answers. Refuse the request, or
+    /// accept the access token until it expires.
+    pub async fn is_signed_out(
+        &self,
+        user: &str,
+        session: SessionHandle,
+        issued: SystemTime,
+    ) -> Result<bool> {
+        let Ok(user) = self.application.namespace.user(user) else { return Ok(true) };
         let (driver, SessionHandle(key)) = (&self.shared.driver, session);
-        let has_ended = driver.with_state(key, |state| match state {
-            Some(StateRef::Alive(_)) => Some(false),
-            Some(StateRef::Ended(_)) => Some(true),
-            None => None,
-        });
-        has_ended.unwrap_or_else(|| {
-            // JWT count whole seconds.
-            let issued = issued.duration_since(SystemTime::UNIX_EPOCH).map_or(0, millis) + 1_000;
-            driver.with_state(user.key(), |state| match state {
-                Some(StateRef::Ended(all)) => Time(issued) < all.signed_out_at(),
-                Some(StateRef::Alive(_)) | None => false,
-            })
-        })
+        match driver.open(key, None).await {
+            OpenOutcome::Session { .. } => return Ok(false),
+            OpenOutcome::Ended(_) => return Ok(true),
+            OpenOutcome::Unavailable => return Err(OpenError::Unavailable.into()),
+            // It may still be on its way.
+            OpenOutcome::NotFound => {}
+        }
+        // JWT count whole seconds.
+        let issued = issued.duration_since(SystemTime::UNIX_EPOCH).map_or(0, millis);
+        match driver.open(user.key(), None).await {
+            OpenOutcome::Ended(all) => Ok(Time(issued).plus(1_000) < all.signed_out_at()),
+            OpenOutcome::Session { .. } | OpenOutcome::NotFound => Ok(false),
+            OpenOutcome::Unavailable => Err(OpenError::Unavailable.into()),
+        }
     }
 
     /// A secret that is the same on all nodes, for example to sign access tokens. Each `purpose` has its

@@ -173,14 +173,14 @@ async fn a_refresh_token_has_one_successor_on_any_node() {
     for node in &nodes {
         let refused = node.refresh(&next.token.secret()).await.unwrap_err();
         assert!(matches!(refused, Error::Refresh(RefreshError::Ended)), "{refused}");
-        assert!(node.is_signed_out("ada", next.token.handle(), SystemTime::now()));
+        assert!(node.is_signed_out("ada", next.token.handle(), SystemTime::now()).await.unwrap());
     }
     let other = nodes[1].create_refresh_token("ada", MONTH, "phone").await.unwrap();
     let issued = SystemTime::now();
-    assert!(!nodes[2].is_signed_out("ada", other.handle(), issued));
+    assert!(!nodes[2].is_signed_out("ada", other.handle(), issued).await.unwrap());
     nodes[0].end_all("ada").await.unwrap();
     for node in &nodes {
-        assert!(node.is_signed_out("ada", other.handle(), issued));
+        assert!(node.is_signed_out("ada", other.handle(), issued).await.unwrap());
         assert!(node.refresh(&other.secret()).await.is_err());
     }
 }

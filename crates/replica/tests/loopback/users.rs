@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use axum::Router;
 use axum::body::to_bytes;
@@ -196,19 +196,46 @@ async fn a_logout_ends_open_streams_everywhere() {
 /// A request that renews its session opened it before the role changed.
 #[tokio::test]
 async fn a_renewal_does_not_bring_an_old_role_back() {
-    let replica = Replica::local().await.unwrap();
-    let session = replica.new_session();
-    session.sign_in("ada").unwrap();
-    session.set(ROLE, "admin").unwrap();
-    session.save().await.unwrap();
-    let other = replica.open_one("ada", session.handle().unwrap()).await.unwrap().unwrap();
-    other.set(ROLE, "guest").unwrap();
-    other.save().await.unwrap();
-    session.set_label("renewed").unwrap();
-    session.renew();
-    session.save().await.unwrap();
-    assert_eq!(session.get(ROLE).unwrap().as_deref(), Some("guest"));
-    assert_eq!(replica.sessions_of("ada").await.unwrap()[0].label.as_deref(), Some("renewed"));
+    let cluster = agreed::Cluster::of(4, MODES[1]).await;
+    // Two of the nodes have no copy.
+    for number in 1..=4 {
+        let session = signed_in(&cluster, number, "ada").await;
+        session.set(ROLE, "admin").unwrap();
+        session.save().await.unwrap();
+        let other = cluster.node(1).open_one("ada", session.handle().unwrap()).await;
+        let other = other.unwrap().unwrap();
+        other.set(ROLE, "guest").unwrap();
+        other.save().await.unwrap();
+        session.set_label("renewed").unwrap();
+        session.renew();
+        session.save().await.unwrap();
+        assert_eq!(session.get(ROLE).unwrap().as_deref(), Some("guest"), "node {number}");
+        let listed = cluster.node(number).sessions_of("ada").await.unwrap();
+        assert!(listed.iter().all(|listed| listed.label.as_deref() == Some("renewed")));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nodes_without_a_copy_refuse_access_tokens_after_a_logout() {
+    let cluster = agreed::Cluster::of(4, MODES[1]).await;
+    let (first, hour) = (cluster.node(1), Duration::from_secs(3_600));
+    let expect = async |handle, issued, expected| {
+        for number in 1..=4 {
+            let answer = cluster.node(number).is_signed_out("ada", handle, issued).await;
+            assert_eq!(answer.unwrap(), expected, "node {number}");
+        }
+    };
+    let token = first.create_refresh_token("ada", hour, "phone").await.unwrap();
+    let now = SystemTime::now();
+    expect(token.handle(), now, false).await;
+    first.end_refresh_token(&token.secret()).await.unwrap();
+    expect(token.handle(), now, true).await;
+
+    let unknown = "A".repeat(22).parse().unwrap();
+    expect(unknown, now - hour, false).await;
+    first.end_all("ada").await.unwrap();
+    expect(unknown, now - hour, true).await;
+    expect(unknown, now + hour, false).await;
 }
 
 /// With two copies on four nodes, two nodes have to ask others.
