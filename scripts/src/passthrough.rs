@@ -21,7 +21,7 @@ enum Program {
     Script(&'static str),
 }
 
-const TABLE: [Passthrough; 11] = [
+const TABLE: [Passthrough; 10] = [
     (
         "sim",
         "Simulator: [--mode M] --seeds N | --seed S [--trace] | --coverage",
@@ -38,13 +38,8 @@ const TABLE: [Passthrough; 11] = [
         Program::Sim("explore", ""),
     ),
     (
-        "growth",
-        "Cost of a cluster by size: [--members 5,50,200] [--seed S] [--plot FILE]",
-        Program::Sim("growth", ""),
-    ),
-    (
         "bench",
-        "Speed and memory: gate | record | memory | service | cluster | scale",
+        "Speed and memory: gate | record | micro | memory | service | cluster | scale | growth",
         Program::Bench,
     ),
     ("browser", "Tests the demo in the system's browser", Program::ClusterTests("browser")),

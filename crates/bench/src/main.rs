@@ -3,6 +3,7 @@
 
 mod callgrind;
 mod calls;
+mod growth;
 mod memory;
 mod pair;
 mod processes;
@@ -35,6 +36,10 @@ enum Command {
     Gate,
     /// Records both.
     Record,
+    /// Measures both, without a comparison.
+    Micro(bench::Output),
+    /// Simulates clusters of growing size: cost of a write, sessions of a node, idle traffic.
+    Growth(growth::Settings),
     /// Measures the memory of a stored session.
     Memory {
         /// Number of sessions.
@@ -71,6 +76,8 @@ fn main() -> Result<ExitCode> {
     match Arguments::parse().command {
         Command::Gate => record::gate(),
         Command::Record => record::write(),
+        Command::Micro(output) => record::report(&output).map(|()| ExitCode::SUCCESS),
+        Command::Growth(settings) => growth::run(&settings).map(|()| ExitCode::SUCCESS),
         Command::Memory { sessions } => {
             memory::report(sessions);
             Ok(ExitCode::SUCCESS)

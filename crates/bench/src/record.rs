@@ -5,6 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
 use anyhow::{Context as _, Result, ensure};
+use bench::bars::{self, Bar};
+use bench::{Output, Progress, Results};
+use serde_json::{Value, json};
 
 use crate::{callgrind, memory};
 
@@ -53,6 +56,27 @@ pub(crate) fn write() -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
+/// Writes the present figures as a table, JSON and a chart.
+pub(crate) fn report(output: &Output) -> Result<()> {
+    let Record { compiler, figures } = Record::measure()?;
+    let mut markdown = "| | instructions or bytes |\n|---|---|\n".to_owned();
+    for (name, value) in &figures {
+        writeln!(markdown, "| {name} | {value} |")?;
+    }
+    let panel = |prefix: &str| {
+        let bar = |(name, value): &(String, u64)| {
+            Some(Bar::new(name.strip_prefix(prefix)?, *value as f64))
+        };
+        figures.iter().filter_map(bar).collect()
+    };
+    let svg = bars::svg(&[
+        ("instructions, typical session", panel("typical: ")),
+        ("instructions, large session", panel("large: ")),
+    ])?;
+    let json = json!({ "compiler": compiler, "figures": Value::from_iter(figures) });
+    output.write("micro", &Results { markdown, json, svg })
+}
+
 /// Beside the manifest of this package, whose folder `cargo run` tells.
 fn path() -> Result<PathBuf> {
     let folder = std::env::var_os("CARGO_MANIFEST_DIR")
@@ -62,9 +86,13 @@ fn path() -> Result<PathBuf> {
 
 impl Record {
     fn measure() -> Result<Self> {
+        let progress = Progress::new(2);
+        progress.step("instructions");
         let mut figures = callgrind::count()?;
+        progress.step("memory");
         let memory = memory::measure(memory::SESSIONS).into_iter();
         figures.extend(memory.map(|m| (format!("memory: {}", m.kind), m.bytes as u64)));
+        progress.finish();
         Ok(Self { compiler: compiler()?, figures })
     }
 

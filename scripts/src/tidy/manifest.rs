@@ -20,8 +20,8 @@ const EDGES: [(&str, &[&str]); 14] = [
     ("races", &["replica", "replica-stores", "session-conformance"]),
     ("node", &["replica", "sim", "transport"]),
     ("cluster-tests", &["session", "protocol", "membership", "replica", "node", "transport"]),
-    ("bench", &["session", "protocol"]),
-    ("processes", &["cluster-tests", "replica"]),
+    ("bench", &["session", "protocol", "sim"]),
+    ("processes", &["bench", "cluster-tests", "replica"]),
     ("scripts", &[]),
 ];
 

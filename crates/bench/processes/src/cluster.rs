@@ -2,11 +2,12 @@
 //! node that joins, and a node that is killed.
 
 use std::fmt::Write as _;
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
+use bench::bars::{self, Bar};
+use bench::{Output, Progress, Results};
 use clap::Args;
 use cluster_tests::client::Client;
 use cluster_tests::cluster::{Cluster, Nodes as _};
@@ -15,9 +16,7 @@ use cluster_tests::scenario::Mode;
 use cluster_tests::wait::run_for;
 use serde::Serialize;
 
-use crate::docs;
 use crate::load::{self, Load};
-use crate::progress::Progress;
 use crate::quic;
 use crate::servers::{Kind, NODES, Servers};
 
@@ -40,12 +39,8 @@ pub(crate) struct Settings {
     /// Concurrent clients
     #[arg(long, default_value_t = 64)]
     clients: usize,
-    /// Folder of the results
-    #[arg(long, value_name = "FOLDER", default_value = "target/bench")]
-    out: PathBuf,
-    /// Also write the results to docs/performance.md
-    #[arg(long)]
-    record: bool,
+    #[command(flatten)]
+    output: Output,
 }
 
 #[derive(Debug, Serialize)]
@@ -54,6 +49,8 @@ struct Figures {
     /// Writes divided by the time until all nodes have them.
     writes_per_second: f64,
     writes_per_cpu_second: f64,
+    /// Sent between nodes, for each copy on another node.
+    bytes_per_write: f64,
     /// Allocated for each copy of a session.
     bytes_per_copy: f64,
     /// From the start of the process until it serves.
@@ -61,8 +58,14 @@ struct Figures {
     /// What the node has received in that time, and how long QUIC alone takes for as many bytes.
     join_bytes: u64,
     quic_seconds: f64,
-    /// The longest time without a successful response, before and after the crash.
-    silence_ms: [f64; 2],
+    gaps: Gaps,
+}
+
+/// The longest times without a successful response, before and after the crash.
+#[derive(Debug, Serialize)]
+struct Gaps {
+    one_client_ms: [f64; 2],
+    all_clients_ms: [f64; 2],
 }
 
 pub(crate) fn run(settings: &Settings) -> Result<()> {
@@ -71,15 +74,17 @@ pub(crate) fn run(settings: &Settings) -> Result<()> {
     let figures = kinds.map(|(kind, mode)| measure(settings, kind, mode, &progress));
     let figures = figures.into_iter().collect::<Result<Vec<_>>>()?;
     progress.finish();
-    let markdown = markdown(settings, &figures);
-    std::fs::create_dir_all(&settings.out)?;
-    let json = serde_json::to_string_pretty(&figures)?;
-    std::fs::write(settings.out.join("cluster.json"), json + "\n")?;
-    println!("{markdown}\nwritten to {}", settings.out.display());
-    if settings.record {
-        docs::insert("cluster", &markdown)?;
-    }
-    Ok(())
+    let panel = |value: fn(&Figures) -> f64| {
+        figures.iter().map(|figures| Bar::new(figures.mode, value(figures))).collect()
+    };
+    let svg = bars::svg(&[
+        ("writes per second, until all nodes have them", panel(|it| it.writes_per_second)),
+        ("bytes per copy of a session", panel(|it| it.bytes_per_copy)),
+        ("seconds until a new node serves", panel(|it| it.join_seconds)),
+        ("longest wait of a client after a crash, in ms", panel(|it| it.gaps.one_client_ms[1])),
+    ])?;
+    let (markdown, json) = (markdown(settings, &figures), serde_json::to_value(&figures)?);
+    settings.output.write("cluster", &Results { markdown, json, svg })
 }
 
 fn measure(settings: &Settings, kind: Kind, mode: Mode, progress: &Progress) -> Result<Figures> {
@@ -95,7 +100,9 @@ fn measure(settings: &Settings, kind: Kind, mode: Mode, progress: &Progress) -> 
         is_sticky: false,
     };
     let cluster = servers.cluster().context("no cluster")?;
+    let sent = servers.bytes_between_nodes()?;
     let written = load::use_sessions(&servers, load, || cluster.wait_until_converged())?;
+    let sent = servers.bytes_per_write(sent, written.checked.writes)?.context("no cluster")?;
     step("sessions begin");
     let before = servers.memory_bytes()?;
     load::create_sessions(&servers, settings.sessions)?;
@@ -115,16 +122,17 @@ fn measure(settings: &Settings, kind: Kind, mode: Mode, progress: &Progress) -> 
         mode: mode.name(),
         writes_per_second: written.per_second(),
         writes_per_cpu_second: written.per_cpu_second(),
+        bytes_per_write: sent / (kind.copies_per_session() - 1) as f64,
         bytes_per_copy,
         join_seconds,
         join_bytes,
         quic_seconds,
-        silence_ms: silence_around_crash(cluster)?.map(|time| time.as_secs_f64() * 1e3),
+        gaps: gaps_around_crash(cluster)?,
     })
 }
 
 /// Kills a node while clients use all nodes. A client that gets no response asks the next node.
-fn silence_around_crash(cluster: &mut Cluster) -> Result<[Duration; 2]> {
+fn gaps_around_crash(cluster: &mut Cluster) -> Result<Gaps> {
     let (addresses, is_over) = (cluster.addresses(), AtomicBool::new(false));
     let watch = |watcher: usize| -> Result<Vec<Instant>> {
         let mut client = Client::logged_in(addresses.of(0), &format!("watcher{watcher}"))?;
@@ -150,43 +158,58 @@ fn silence_around_crash(cluster: &mut Cluster) -> Result<[Duration; 2]> {
         run_for(WATCH_TIME);
         is_over.store(true, Ordering::Relaxed);
         killed?;
-        let mut silences = [Duration::ZERO; 2];
+        let mut clients = Vec::new();
         for watcher in watchers {
             let responses = watcher.join().ok().context("a client panicked")??;
-            for pair in responses.windows(2) {
-                let silence = &mut silences[usize::from(pair[1] >= killed_at)];
-                *silence = (pair[1] - pair[0]).max(*silence);
-            }
-            let last = responses.last().context("no response")?;
-            ensure!(*last > killed_at, "a client got no response after the crash");
+            ensure!(
+                responses.last() > Some(&killed_at),
+                "a client got no response after the crash"
+            );
+            clients.push(responses);
         }
-        Ok(silences)
+        let mut all = clients.concat();
+        all.sort_unstable();
+        Ok(Gaps {
+            one_client_ms: longest_gaps_ms(&clients, killed_at),
+            all_clients_ms: longest_gaps_ms(&[all], killed_at),
+        })
     })
+}
+
+/// The longest time between two responses of any list, before and after the crash.
+fn longest_gaps_ms(lists: &[Vec<Instant>], killed_at: Instant) -> [f64; 2] {
+    let mut gaps = [Duration::ZERO; 2];
+    for pair in lists.iter().flat_map(|responses| responses.windows(2)) {
+        let gap = &mut gaps[usize::from(pair[1] >= killed_at)];
+        *gap = (pair[1] - pair[0]).max(*gap);
+    }
+    gaps.map(|gap| gap.as_secs_f64() * 1e3)
 }
 
 fn markdown(settings: &Settings, figures: &[Figures]) -> String {
     let Settings { clients, sessions, .. } = settings;
     let mut text = format!(
-        "{NODES} nodes and {clients} clients that only write; then a node joins with {sessions} \
-         sessions, and another one is killed while {WATCHERS} clients use all of them.\n\n\
-         | | writes/s until all nodes have them | per processor second | memory per copy of a session \
-         | a node joins | data | QUIC alone | longest silence before the crash | and after it |\n\
-         |---|---|---|---|---|---|---|---|---|\n"
+        "{NODES} nodes and {clients} clients that write 100 bytes each time; then a node joins with \
+         {sessions} sessions, and another one is killed while {WATCHERS} clients use all of them.\n\n"
     );
-    for figures in figures {
-        let [before, after] = figures.silence_ms;
-        let _ = writeln!(
-            text,
-            "| {} | {:.0} | {:.0} | {:.0} B | {:.1} s | {:.0} MB | {:.1} s | {before:.0} ms | \
-             {after:.0} ms |",
-            figures.mode,
-            figures.writes_per_second,
-            figures.writes_per_cpu_second,
-            figures.bytes_per_copy,
-            figures.join_seconds,
-            figures.join_bytes as f64 / 1e6,
-            figures.quic_seconds,
-        );
-    }
+    let mut row = |title: &str, cell: fn(&Figures) -> String| {
+        let cells: Vec<String> = figures.iter().map(cell).collect();
+        let _ = writeln!(text, "| {title} | {} |", cells.join(" | "));
+    };
+    row("", |it| it.mode.to_owned());
+    row("---", |_| "---".to_owned());
+    row("writes/s until all nodes have them", |it| format!("{:.0}", it.writes_per_second));
+    row("per processor second", |it| format!("{:.0}", it.writes_per_cpu_second));
+    row("traffic per write and copy", |it| format!("{:.0} B", it.bytes_per_write));
+    row("memory per copy of a session", |it| format!("{:.0} B", it.bytes_per_copy));
+    row("a node joins", |it| format!("{:.2} s", it.join_seconds));
+    row("data", |it| format!("{:.0} MB", it.join_bytes as f64 / 1e6));
+    row("QUIC alone", |it| format!("{:.2} s", it.quic_seconds));
+    row("longest time without any response", |it| around_crash(it.gaps.all_clients_ms));
+    row("longest wait of one client", |it| around_crash(it.gaps.one_client_ms));
     text
+}
+
+fn around_crash([before, after]: [f64; 2]) -> String {
+    format!("{after:.0} ms ({before:.0} ms before the crash)")
 }

@@ -25,7 +25,7 @@ pub(crate) struct Load {
     /// Clients that use the same session at the same time, as the tabs of a browser do.
     pub(crate) clients_per_session: usize,
     pub(crate) length: Duration,
-    /// Otherwise half of the requests only read.
+    /// Each request writes 100 bytes. Otherwise half of the requests read, and values are short.
     pub(crate) only_writes: bool,
     /// Each client stays on a node. Otherwise each request goes to a random one.
     pub(crate) is_sticky: bool,
@@ -80,7 +80,7 @@ struct SessionClient<'s> {
     /// Register that no other client writes.
     register: String,
     /// Its last value; unknown if the write failed.
-    value: Option<u64>,
+    value: Option<String>,
     latencies: Vec<Duration>,
     checked: Checked,
 }
@@ -260,9 +260,6 @@ impl SharedSession {
 }
 
 impl<'s> SessionClient<'s> {
-    const WRITES: [fn(&mut Self) -> Option<()>; 2] = [Self::increment, Self::set];
-    const READS: [fn(&mut Self) -> Option<()>; 2] = [Self::get, Self::count];
-
     fn new(session: &'s SharedSession, nodes: &'s [SocketAddr], number: usize) -> Self {
         Self {
             session,
@@ -277,9 +274,14 @@ impl<'s> SessionClient<'s> {
     }
 
     fn send(&mut self, only_writes: bool) {
-        let requests = if only_writes || fastrand::bool() { Self::WRITES } else { Self::READS };
-        let request = requests[fastrand::usize(..requests.len())];
-        if request(self).is_none() {
+        let answered = match fastrand::u8(..4) {
+            _ if only_writes => self.set(100),
+            0 => self.set(1),
+            1 => self.increment(),
+            2 => self.get(),
+            _ => self.count(),
+        };
+        if answered.is_none() {
             self.checked.refused += 1;
         }
     }
@@ -308,8 +310,8 @@ impl<'s> SessionClient<'s> {
         Some(())
     }
 
-    fn set(&mut self) -> Option<()> {
-        let value = self.latencies.len() as u64;
+    fn set(&mut self, bytes_min: usize) -> Option<()> {
+        let value = format!("{:0>bytes_min$}", self.latencies.len());
         self.value = None;
         self.successful(&format!("/set?k={}&v={value}", self.register))?;
         self.value = Some(value);
@@ -320,7 +322,7 @@ impl<'s> SessionClient<'s> {
     fn get(&mut self) -> Option<()> {
         let response = self.request(&format!("/get?k={}", self.register)).ok()?;
         let is_answer = matches!(response.status, 200 | 404);
-        let is_stale = self.value.is_some_and(|value| response.body != value.to_string());
+        let is_stale = self.value.as_ref().is_some_and(|value| response.body != *value);
         self.checked.stale += u64::from(is_answer && is_stale);
         is_answer.then_some(())
     }
@@ -334,13 +336,13 @@ impl<'s> SessionClient<'s> {
 
     /// Whether some node does not have the last value of the register.
     fn has_lost_value(&mut self, deadline: Instant) -> bool {
-        let Some(value) = self.value else { return false };
+        let Some(value) = &self.value else { return false };
         self.http.jar = self.session.jar.lock().clone();
         let path = format!("/get?k={}", self.register);
         self.all_nodes.iter().any(|node| {
             let has_value = || {
                 let response = self.http.get(*node, &path);
-                response.is_ok_and(|response| response.body == value.to_string())
+                response.is_ok_and(|response| response.body == *value)
             };
             !poll_until(deadline, has_value, |has_value| *has_value)
         })

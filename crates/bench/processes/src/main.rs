@@ -2,9 +2,7 @@
 
 mod axum_service;
 mod cluster;
-mod docs;
 mod load;
-mod progress;
 mod quic;
 mod scale;
 mod servers;

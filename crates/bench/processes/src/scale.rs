@@ -4,11 +4,11 @@ use std::sync::Barrier;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
+use bench::bars::{self, Bar};
+use bench::{Output, Progress, Results};
 use clap::Args;
 use replica::{Counter, Replica, SessionId};
-
-use crate::docs;
-use crate::progress::Progress;
+use serde_json::json;
 
 const COUNT: Counter = Counter::new("count");
 
@@ -24,9 +24,8 @@ pub(crate) struct Settings {
     /// Length of each load, in seconds
     #[arg(long, default_value_t = 2.0)]
     seconds: f64,
-    /// Also write the results to docs/performance.md
-    #[arg(long)]
-    record: bool,
+    #[command(flatten)]
+    output: Output,
 }
 
 pub(crate) fn run(settings: &Settings) -> Result<()> {
@@ -53,11 +52,12 @@ pub(crate) fn run(settings: &Settings) -> Result<()> {
     for (threads, rate) in counts.iter().zip(&medians) {
         text += &format!("| {threads} | {rate:.0} | {:.2} |\n", rate / medians[0]);
     }
-    println!("{text}");
-    if settings.record {
-        docs::insert("scale", &text)?;
-    }
-    Ok(())
+    let rows = || counts.iter().zip(&medians);
+    let json =
+        rows().map(|(threads, rate)| json!({ "threads": threads, "writes_per_second": rate }));
+    let panel = rows().map(|(threads, rate)| Bar::new(threads.to_string(), *rate)).collect();
+    let svg = bars::svg(&[("writes per second, by number of threads", panel)])?;
+    settings.output.write("scale", &Results { markdown: text, json: json.collect(), svg })
 }
 
 fn median(rates: &mut [f64]) -> f64 {

@@ -144,6 +144,12 @@ impl Servers {
         running.map(|node| cluster.counter(node, "network.bytes_sent")).sum::<Result<_>>().map(Some)
     }
 
+    /// What the nodes have sent to each other since `before`, for each write.
+    pub(crate) fn bytes_per_write(&self, before: Option<u64>, writes: u64) -> Result<Option<f64>> {
+        let change = self.bytes_between_nodes()?.zip(before).map(|(now, before)| now - before);
+        Ok(change.map(|bytes| bytes as f64 / writes as f64))
+    }
+
     /// Processor time of all processes, with that of Redis.
     pub(crate) fn cpu_time(&self) -> Result<Duration> {
         match &self.owner {

@@ -1,19 +1,18 @@
 //! The same service with different ways to store sessions, under the same load.
 
-mod plot;
 mod report;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use bench::{Output, Progress};
 use clap::{Args, ValueEnum as _};
 use cluster_tests::node_program::NodeProgram;
 use cluster_tests::wait::run_for;
 use serde::Serialize;
 
 use crate::load::{self, Load, Measured, quantile_ms};
-use crate::progress::Progress;
 use crate::servers::{Kind, Servers};
 
 /// Length of the short load with several clients in each session. It is only checked.
@@ -48,12 +47,8 @@ pub(crate) struct Settings {
     /// Another build of `replica-node`, to compare with this one
     #[arg(long, value_name = "PROGRAM")]
     baseline: Option<PathBuf>,
-    /// Folder of the results
-    #[arg(long, value_name = "FOLDER", default_value = "target/bench")]
-    out: PathBuf,
-    /// Also write the results to docs/performance.md
-    #[arg(long)]
-    record: bool,
+    #[command(flatten)]
+    output: Output,
 }
 
 /// A service and its results.
@@ -135,7 +130,7 @@ fn measure(contender: &Contender, settings: &Settings) -> Result<Round> {
     let load = Load { clients, clients_per_session: 1, length, only_writes: false, is_sticky };
     let sent = servers.bytes_between_nodes()?;
     let mixed = load::use_sessions(servers, load, || Ok(()))?;
-    let bytes_per_write = bytes_since(servers, sent, mixed.checked.writes)?;
+    let bytes_per_write = servers.bytes_per_write(sent, mixed.checked.writes)?;
     let parallel = Load { clients_per_session: 2, length: PARALLEL_LENGTH, ..load };
     let parallel = load::use_sessions(servers, parallel, || Ok(()))?;
     let stores_sessions = contender.kind.copies_per_session() > 0;
@@ -156,13 +151,7 @@ impl Propagation {
             p50_ms: quantile_ms(&times, 500),
             p99_ms: quantile_ms(&times, 990),
             p999_ms: quantile_ms(&times, 999),
-            bytes_per_write: bytes_since(servers, sent, times.len() as u64)?,
+            bytes_per_write: servers.bytes_per_write(sent, times.len() as u64)?,
         })
     }
-}
-
-/// What nodes have sent to each other since `before`, for each write.
-fn bytes_since(servers: &Servers, before: Option<u64>, writes: u64) -> Result<Option<f64>> {
-    let change = servers.bytes_between_nodes()?.zip(before).map(|(now, before)| now - before);
-    Ok(change.map(|bytes| bytes as f64 / writes as f64))
 }

@@ -3,27 +3,28 @@
 use std::fmt::Write as _;
 
 use anyhow::Result;
+use bench::Results;
+use bench::bars::{self, Bar};
 use serde::Serialize;
 use serde_json::json;
 
-use super::{Contender, Propagation, Round, Settings, plot};
-use crate::docs;
+use super::{Contender, Propagation, Round, Settings};
 use crate::load::{Checked, Measured};
 use crate::servers::{Kind, NODES};
 
 /// The results of a service: medians of all rounds, and sums of what was wrong.
 #[derive(Debug, Serialize)]
-pub(super) struct Row {
-    pub(super) title: String,
-    pub(super) kind: Kind,
-    pub(super) requests_per_second: f64,
-    pub(super) requests_per_cpu_second: f64,
-    pub(super) p50_ms: f64,
-    pub(super) p99_ms: f64,
-    pub(super) logins_per_second: f64,
-    pub(super) logins_per_cpu_second: f64,
+struct Row {
+    title: String,
+    kind: Kind,
+    requests_per_second: f64,
+    requests_per_cpu_second: f64,
+    p50_ms: f64,
+    p99_ms: f64,
+    logins_per_second: f64,
+    logins_per_cpu_second: f64,
     /// Memory. Like the next figures not known without sessions.
-    pub(super) bytes_per_copy: Option<f64>,
+    bytes_per_copy: Option<f64>,
     /// A new value on another node, after the response to the write: p50, p99, p99.9.
     propagation_ms: Option<[f64; 3]>,
     /// Network traffic for each copy on another node: without other load, and under load.
@@ -86,17 +87,23 @@ pub(super) fn write(settings: &Settings, contenders: &[Contender]) -> Result<()>
         "results": rows,
         "rounds": rounds,
     });
-    let (markdown, svg) = (markdown(settings, &rows), plot::svg(&rows)?);
-    std::fs::create_dir_all(&settings.out)?;
-    std::fs::write(settings.out.join("service.json"), format!("{json:#}\n"))?;
-    std::fs::write(settings.out.join("service.md"), &markdown)?;
-    std::fs::write(settings.out.join("service.svg"), &svg)?;
-    println!("{markdown}\nwritten to {}", settings.out.display());
-    if settings.record {
-        docs::write_image("service.svg", &svg)?;
-        docs::insert("service", &markdown)?;
-    }
-    Ok(())
+    let results = Results { markdown: markdown(settings, &rows), json, svg: svg(&rows)? };
+    settings.output.write("service", &results)
+}
+
+fn svg(rows: &[Row]) -> Result<String> {
+    let panel = |value: fn(&Row) -> Option<f64>| {
+        let bar = |row: &Row| {
+            Some(Bar { is_ours: row.kind.is_ours(), ..Bar::new(&row.title, value(row)?) })
+        };
+        rows.iter().filter_map(bar).collect()
+    };
+    bars::svg(&[
+        ("requests per processor second", panel(|row| Some(row.requests_per_cpu_second))),
+        ("logins per processor second", panel(|row| Some(row.logins_per_cpu_second))),
+        ("slowest 1 % of requests, in ms (less is better)", panel(|row| Some(row.p99_ms))),
+        ("bytes per copy of a session (less is better)", panel(|row| row.bytes_per_copy)),
+    ])
 }
 
 fn markdown(settings: &Settings, rows: &[Row]) -> String {

@@ -3,12 +3,14 @@
 use indicatif::{ProgressBar, ProgressStyle};
 
 /// A progress bar, or lines if the output is no terminal.
-pub(crate) struct Progress {
+pub struct Progress {
     bar: ProgressBar,
 }
 
 impl Progress {
-    pub(crate) fn new(steps: usize) -> Self {
+    /// A bar for this number of steps.
+    #[must_use]
+    pub fn new(steps: usize) -> Self {
         let bar = ProgressBar::new(steps as u64);
         if let Ok(style) = ProgressStyle::with_template("{wide_bar} {pos}/{len} {eta} {msg}") {
             bar.set_style(style);
@@ -16,7 +18,8 @@ impl Progress {
         Self { bar }
     }
 
-    pub(crate) fn step(&self, step: &str) {
+    /// The next step begins.
+    pub fn step(&self, step: &str) {
         if self.bar.is_hidden() {
             eprintln!("{}/{} {step}", self.bar.position(), self.bar.length().unwrap_or_default());
         }
@@ -24,7 +27,8 @@ impl Progress {
         self.bar.inc(1);
     }
 
-    pub(crate) fn finish(&self) {
+    /// Removes the bar.
+    pub fn finish(&self) {
         self.bar.finish_and_clear();
     }
 }

@@ -1,8 +1,7 @@
 //! Draws the results: four panels with logarithmic axes. Constant cost is a level line, and cost
 //! that grows with the cluster is a slope. The colours are legible on white and on black.
 
-use std::error::Error;
-
+use anyhow::Result;
 use plotters::coord::Shift;
 use plotters::prelude::*;
 use sim::growth::Figures;
@@ -27,7 +26,7 @@ struct Line {
 }
 
 /// Draws all panels.
-pub(super) fn svg(all: &[Series]) -> Result<String, Box<dyn Error>> {
+pub(super) fn svg(all: &[Series]) -> Result<String> {
     let mut svg = String::new();
     let root = SVGBackend::with_string(&mut svg, (2 * PANEL.0, 2 * PANEL.1)).into_drawing_area();
     for (area, (title, lines)) in root.split_evenly((2, 2)).iter().zip(panels(all)) {
@@ -82,11 +81,7 @@ impl Line {
     }
 }
 
-fn draw(
-    area: &DrawingArea<SVGBackend<'_>, Shift>,
-    title: &str,
-    lines: &[Line],
-) -> Result<(), Box<dyn Error>> {
+fn draw(area: &DrawingArea<SVGBackend<'_>, Shift>, title: &str, lines: &[Line]) -> Result<()> {
     let range = |value: fn(&(f64, f64)) -> f64| {
         let values = || lines.iter().flat_map(|line| &line.points).map(value);
         values().fold(f64::INFINITY, f64::min)..values().fold(0.0, f64::max)

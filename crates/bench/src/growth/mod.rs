@@ -1,0 +1,88 @@
+//! The cost of a cluster by its size, in the simulator.
+
+mod plot;
+
+use std::num::NonZeroU16;
+
+use anyhow::Result;
+use bench::{Output, Progress, Results};
+use clap::Args;
+use protocol::Copies;
+use serde_json::{Value, json};
+use sim::growth::{Figures, Plan, Rate, measure};
+
+/// Measures clusters of growing size: cost per write, memory per node, and traffic of an idle node.
+#[derive(Args)]
+pub(crate) struct Settings {
+    /// Numbers of members, separated by commas; at most 1,000.
+    #[arg(long, value_delimiter = ',', default_value = "3,5,10,25,50,100,200")]
+    #[arg(value_parser = clap::value_parser!(u16).range(2..=1_000))]
+    members: Vec<u16>,
+    /// Largest cluster that is measured with a copy on every member: this takes time and memory.
+    #[arg(long, default_value_t = 50)]
+    all_up_to: u16,
+    /// The same seed gives the same results.
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    #[command(flatten)]
+    output: Output,
+}
+
+/// Measurements that differ only in cluster size.
+struct Series {
+    name: &'static str,
+    figures: Vec<Figures>,
+}
+
+pub(crate) fn run(settings: &Settings) -> Result<()> {
+    let count = |copies| NonZeroU16::new(copies).map_or(Copies::All, Copies::Count);
+    let kinds = [("all-to-all", Copies::All), ("2 backups", count(3)), ("1 backup", count(2))];
+    let sizes = |copies| {
+        let most = if copies == Copies::All { settings.all_up_to } else { u16::MAX };
+        settings.members.iter().filter(move |members| **members <= most)
+    };
+    let progress = Progress::new(kinds.iter().map(|(_, copies)| sizes(*copies).count()).sum());
+    // One after another, because a large cluster takes gigabytes.
+    let all = kinds.map(|(name, copies)| {
+        let figures = sizes(copies).map(|members| {
+            progress.step(&format!("{name}, {members} members"));
+            measure(&Plan::new(usize::from(*members), copies), settings.seed)
+        });
+        Series { name, figures: figures.collect() }
+    });
+    progress.finish();
+    let rows = || all.iter().flat_map(|series| series.figures.iter().map(|it| (series.name, it)));
+    let markdown = HEAD.to_owned() + &rows().map(markdown).collect::<String>();
+    let results = Results { markdown, json: rows().map(to_json).collect(), svg: plot::svg(&all)? };
+    settings.output.write("growth", &results)
+}
+
+const HEAD: &str = "| copies | members | sessions of a node | most | a write, sticky | any node \
+                    | heartbeats/s | comparisons/s | failed requests |\n\
+                    |---|---|---|---|---|---|---|---|---|\n";
+
+fn markdown((name, figures): (&str, &Figures)) -> String {
+    let Figures { members, held, refused, .. } = figures;
+    let rates = [figures.staying, figures.roaming, figures.idle_heartbeats, figures.idle_repair];
+    let rates = rates.map(|rate| format!("{:.1} ({:.0} B)", rate.messages, rate.bytes)).join(" | ");
+    let (mean, most) = (held.sessions_mean, held.sessions_max);
+    format!("| {name} | {members} | {mean:.0} | {most} | {rates} | {refused} |\n")
+}
+
+fn to_json((name, figures): (&str, &Figures)) -> Value {
+    let rate = |rate: Rate| json!({ "frames": rate.messages, "bytes": rate.bytes });
+    let held = figures.held;
+    json!({
+        "copies": name,
+        "members": figures.members,
+        "writes": figures.writes,
+        "failed": figures.refused,
+        "sessions_per_node": { "mean": held.sessions_mean, "max": held.sessions_max },
+        "bytes_per_node": { "mean": held.bytes_mean, "max": held.bytes_max },
+        "per_write": { "sticky": rate(figures.staying), "any_node": rate(figures.roaming) },
+        "per_idle_second": {
+            "heartbeats": rate(figures.idle_heartbeats),
+            "comparisons": rate(figures.idle_repair),
+        },
+    })
+}

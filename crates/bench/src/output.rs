@@ -1,0 +1,83 @@
+//! Writes the results of a benchmark: to the terminal, to files, and to docs/performance.md.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result};
+use clap::Args;
+
+const END: &str = "<!-- end -->\n";
+
+/// The results of one command.
+pub struct Results {
+    /// Tables.
+    pub markdown: String,
+    /// All figures.
+    pub json: serde_json::Value,
+    /// A chart.
+    pub svg: String,
+}
+
+/// Where the results go.
+#[derive(Debug, Args)]
+#[command(about = None, long_about = None)]
+pub struct Output {
+    /// Folder of the results
+    #[arg(long, value_name = "FOLDER", default_value = "target/bench")]
+    out: PathBuf,
+    /// Also write the results to docs/performance.md
+    #[arg(long)]
+    record: bool,
+}
+
+impl Output {
+    /// Prints and writes the results of `cargo x bench COMMAND`.
+    ///
+    /// # Errors
+    /// A file cannot be written, or the document has no place for the command.
+    pub fn write(&self, command: &str, results: &Results) -> Result<()> {
+        let Results { markdown, json, svg } = results;
+        println!("{markdown}");
+        std::fs::create_dir_all(&self.out)
+            .with_context(|| format!("cannot create {}", self.out.display()))?;
+        let base = self.out.join(command);
+        for (extension, text) in [("md", markdown), ("json", &format!("{json:#}\n")), ("svg", svg)]
+        {
+            write(&base.with_extension(extension), text)?;
+        }
+        println!("written to {}.md, .json and .svg", base.display());
+        if self.record { record(command, results) } else { Ok(()) }
+    }
+}
+
+/// Replaces the chart of a command, and its tables, which stand between two comments.
+fn record(command: &str, results: &Results) -> Result<()> {
+    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs");
+    let page = docs.join("performance.md");
+    let begin = format!("<!-- cargo x bench {command} --record -->\n");
+    let new = replace(&std::fs::read_to_string(&page)?, &begin, &results.markdown);
+    write(&page, &new.with_context(|| format!("{} has no {begin}", page.display()))?)?;
+    write(&docs.join(format!("images/{command}.svg")), &results.svg)
+}
+
+fn write(path: &Path, text: &str) -> Result<()> {
+    std::fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))
+}
+
+fn replace(document: &str, begin: &str, results: &str) -> Option<String> {
+    let (before, rest) = document.split_once(begin)?;
+    let (_, after) = rest.split_once(END)?;
+    Some([before, begin, "\n", results, "\n", END, after].concat())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_results_of_the_command_change() {
+        let document = |text| format!("a\n<!-- x -->\n{text}{END}b\n<!-- y -->\nold\n{END}");
+        let replaced = replace(&document("old\n"), "<!-- x -->\n", "new\n");
+        assert_eq!(replaced, Some(document("\nnew\n\n")));
+        assert_eq!(replace("a", "<!-- x -->\n", "new"), None);
+    }
+}
