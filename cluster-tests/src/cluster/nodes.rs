@@ -130,12 +130,12 @@ pub trait Nodes {
                         .map(|key| &peer[key]);
                 format!("{name} reachable={reachable} slots={slots} sessions={sessions} {error}")
             });
-            let [health, epoch, transition, voters, leader, trouble] =
+            let [health, epoch, transition, voters, leader, problem] =
                 ["health", "epoch", "is_in_transition", "voters", "leader", "raft_trouble"]
                     .map(|key| &status[key]);
             format!(
                 "{}: {health} epoch={epoch} transition={transition} members={:?} voters={voters} \
-                 leader={leader} trouble={trouble} peers: {}",
+                 leader={leader} trouble={problem} peers: {}",
                 node_name(node),
                 members(&status),
                 peers.collect::<Vec<_>>().join("; ")

@@ -130,7 +130,7 @@ impl RaftTransport for RequestRecorder {
         Box::pin(std::future::pending())
     }
 
-    fn speaks(&self, _to: &MemberName) -> u8 {
+    fn wire_version_for(&self, _to: &MemberName) -> u8 {
         WIRE_VERSION
     }
 }

@@ -132,7 +132,7 @@ fn replace_member(test: &mut LoadTest<'_>, slow: usize, other: usize) -> Result<
     test.wait_for_full_copies(since)?;
     let removed = since.elapsed().as_secs_f64();
     test.wait_until("the voter reports its slow disk", |cluster| {
-        raft_trouble(cluster, slow).is_some_and(|trouble| trouble.contains("slow"))
+        raft_trouble(cluster, slow).is_some_and(|problem| problem.contains("slow"))
     })?;
     let since = Instant::now();
     test.start(other)?;

@@ -48,7 +48,8 @@ fn the_number_of_copies_of_a_running_cluster_is_changed_and_nothing_is_lost() {
     assert!(status.contains("n3") && status.contains("voters") && status.contains("30 sessions"));
 }
 
-/// Tests rule V14: of four nodes three vote, and the fourth must not speak for the cluster.
+/// Tests rule voters-decide (V14): of four nodes three vote, and the fourth must not speak for the
+/// cluster.
 #[test]
 fn a_node_that_does_not_vote_accepts_commands_too() {
     let cluster = Cluster::start(&program(), 4).unwrap();

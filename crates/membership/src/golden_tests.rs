@@ -117,14 +117,14 @@ fn log_id() -> LogId {
     LogId { leader_id: CommittedLeaderId::new(3, RaftId(1)), index: 300 }
 }
 
-fn place() -> RaftNode {
+fn raft_node() -> RaftNode {
     RaftNode { name: "n1".into(), zone: "east".into() }
 }
 
 fn membership() -> Membership<RaftId, RaftNode> {
     // A joint configuration, and a learner.
     let voters = vec![BTreeSet::from([RaftId(1)]), BTreeSet::from([RaftId(1), RaftId(2)])];
-    let nodes = [1, 2, u64::MAX].map(|id| (RaftId(id), place()));
+    let nodes = [1, 2, u64::MAX].map(|id| (RaftId(id), raft_node()));
     Membership::new(voters, BTreeMap::from(nodes))
 }
 
@@ -146,7 +146,7 @@ fn vote() -> Vote {
     Vote::new_committed(3, RaftId(1))
 }
 
-fn standings() -> Vec<(&'static str, BootstrapState)> {
+fn bootstrap_states() -> Vec<(&'static str, BootstrapState)> {
     let voters = BTreeMap::from([(RaftId(1), "n1".into()), (RaftId(2), "n2".into())]);
     let claimant = FoundingCandidate { name: "n1".into(), raft_id: RaftId(1) };
     vec![
@@ -161,16 +161,16 @@ fn messages() -> Vec<GoldenSample> {
     let cluster_snapshot = ClusterSnapshot {
         group: GROUP,
         view: membership_state().view().clone(),
-        voters: BTreeMap::from([(RaftId(1), place())]),
+        voters: BTreeMap::from([(RaftId(1), raft_node())]),
         voters_at: 7,
     };
     let mut messages = vec![
         said("message: no status", &MembershipMessage::NodeStatus(NodeStatus::default())),
         said("message: a snapshot, please", &MembershipMessage::SnapshotRequest),
     ];
-    for (label, standing) in standings() {
+    for (label, bootstrap_state) in bootstrap_states() {
         let node_status = NodeStatus {
-            directory: Some((RaftId(1), standing)),
+            directory: Some((RaftId(1), bootstrap_state)),
             seen: Some(cluster_snapshot.seen()),
             suspects: [Incarnation(2), Incarnation(9)].into(),
             leads: true,
@@ -227,7 +227,7 @@ fn answers() -> Vec<GoldenSample> {
         CommandError::WouldLoseData(vec![Slot::new(9).unwrap()]),
         CommandError::NoChange,
         CommandError::VersionTooOld(4),
-        CommandError::VersionNotSpoken(vec!["n1".into()]),
+        CommandError::VersionUnsupported(vec!["n1".into()]),
     ];
     let outcomes = refused.map(|refused| CommandResult { index: 300, refused: Some(refused) });
     let applied = outcomes.into_iter().chain([CommandResult { index: 301, refused: None }]);
@@ -263,9 +263,9 @@ fn answers() -> Vec<GoldenSample> {
 fn records() -> Vec<GoldenSample> {
     let tag = seal::entry_tag(log_id().index);
     let entries = entries().into_iter().map(|entry| written(&tag, "", &entry));
-    let identities = standings().into_iter().map(|(label, standing)| {
+    let identities = bootstrap_states().into_iter().map(|(label, bootstrap_state)| {
         let (cluster, node) = ("shop".into(), "n1".into());
-        let identity = RaftIdentity { cluster, node, raft_id: RaftId(7), standing };
+        let identity = RaftIdentity { cluster, node, raft_id: RaftId(7), bootstrap_state };
         written(store::IDENTITY, &format!(", {label}"), &identity)
     });
     let records = [
@@ -298,14 +298,14 @@ fn samples() -> Vec<GoldenSample> {
     numbered.collect()
 }
 
-/// Tests rule W1: the bytes change only together with their version.
+/// Tests rule frame-format (W1): the bytes change only together with their version.
 #[test]
 fn the_encoding_changes_only_with_its_version() {
     let samples = samples().into_iter().map(|sample| (sample.label, sample.bytes));
     golden::check(FILE, GOLDEN, &golden::text_of(WIRE_VERSION_MIN, samples));
 }
 
-/// Tests rule W1: this release reads the bytes of another one.
+/// Tests rule frame-format (W1): this release reads the bytes of another one.
 #[test]
 fn the_recorded_bytes_decode_to_the_same_values() {
     for sample in samples() {

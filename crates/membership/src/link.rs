@@ -19,8 +19,8 @@ pub trait RaftTransport: Send + Sync + 'static {
 
     /// Wire version to use with this node now: at most the one that the members agreed on, and one
     /// that both ends support.
-    // Rule W2.
-    fn speaks(&self, to: &MemberName) -> u8;
+    // Rule version-overlap (W2).
+    fn wire_version_for(&self, to: &MemberName) -> u8;
 }
 
 /// Why there is no response.

@@ -56,8 +56,8 @@ impl NodeStatus {
     /// The bootstrap message in this status of the named node; `None` if the node cannot vote.
     #[must_use]
     pub fn introduction(&self, name: MemberName) -> Option<BootstrapMessage> {
-        let (raft_id, standing) = self.directory.clone()?;
-        Some(BootstrapMessage { from: FoundingCandidate { name, raft_id }, standing })
+        let (raft_id, bootstrap_state) = self.directory.clone()?;
+        Some(BootstrapMessage { from: FoundingCandidate { name, raft_id }, bootstrap_state })
     }
 }
 
@@ -112,7 +112,8 @@ impl ClusterSnapshot {
         leads: impl Fn(&MemberName) -> bool,
         answers: impl Fn(&MemberName) -> bool,
     ) -> VoterReachability {
-        let voters: BTreeSet<&MemberName> = self.voters.values().map(|place| &place.name).collect();
+        let voters: BTreeSet<&MemberName> =
+            self.voters.values().map(|raft_node| &raft_node.name).collect();
         let answering = voters.iter().filter(|name| answers(name)).count();
         if voters.iter().any(|name| leads(name)) {
             VoterReachability::Leader
@@ -124,17 +125,17 @@ impl ClusterSnapshot {
     }
 
     /// Whether a node with this snapshot accepts another one of `group` from this sender.
-    // Rule V14.
+    // Rule voters-decide (V14).
     #[must_use]
-    pub fn believes(
+    pub fn accepts_snapshot(
         &self,
-        teller: &MemberName,
+        sent_by: &MemberName,
         group: RaftGroup,
         contact: VoterReachability,
     ) -> bool {
         match contact {
-            VoterReachability::Leader => group == self.group && self.is_voter(teller),
-            VoterReachability::Quorum => self.knows(teller),
+            VoterReachability::Leader => group == self.group && self.is_voter(sent_by),
+            VoterReachability::Quorum => self.knows(sent_by),
             VoterReachability::NoQuorum => true,
         }
     }
@@ -150,7 +151,7 @@ impl ClusterSnapshot {
     /// Whether this node is a voter.
     #[must_use]
     pub fn is_voter(&self, name: &MemberName) -> bool {
-        self.voters.values().any(|place| place.name == *name)
+        self.voters.values().any(|raft_node| raft_node.name == *name)
     }
 
     /// Checks that the view is ordered and within its limits. No voter sends one that is not.
@@ -219,8 +220,8 @@ mod tests {
         for (command, index) in commands.iter().zip(1..) {
             membership_state.apply(index, command).unwrap();
         }
-        let place = RaftNode { name: "a".into(), zone: "z".into() };
-        let voters = BTreeMap::from([(RaftId(7), place)]);
+        let raft_node = RaftNode { name: "a".into(), zone: "z".into() };
+        let voters = BTreeMap::from([(RaftId(7), raft_node)]);
         ClusterSnapshot {
             group: GROUP,
             view: membership_state.view().clone(),
@@ -253,39 +254,42 @@ mod tests {
         }
     }
 
-    /// Tests rule V14.
+    /// Tests rule voters-decide (V14).
     #[test]
     fn a_node_accepts_fewer_senders_the_more_voters_it_reaches() {
         let later = RaftGroup { generation: 2, ..GROUP };
-        let believed = |contact| {
-            let tellers = ["a", "b", "x"].map(MemberName::from);
-            let told = tellers.iter().flat_map(|teller| [(teller, GROUP), (teller, later)]);
-            let told =
-                told.filter(|(teller, group)| cluster_snapshot().believes(teller, *group, contact));
-            told.map(|(teller, group)| format!("{teller}{}", group.generation)).collect::<Vec<_>>()
+        let accepted = |contact| {
+            let senders = ["a", "b", "x"].map(MemberName::from);
+            let told = senders.iter().flat_map(|sent_by| [(sent_by, GROUP), (sent_by, later)]);
+            let told = told.filter(|(sent_by, group)| {
+                cluster_snapshot().accepts_snapshot(sent_by, *group, contact)
+            });
+            told.map(|(sent_by, group)| format!("{sent_by}{}", group.generation))
+                .collect::<Vec<_>>()
         };
         // a is a voter, b a member, x is unknown.
-        assert_eq!(believed(VoterReachability::Leader), ["a1"]);
-        assert_eq!(believed(VoterReachability::Quorum), ["a1", "a2", "b1", "b2"]);
-        assert_eq!(believed(VoterReachability::NoQuorum), ["a1", "a2", "b1", "b2", "x1", "x2"]);
+        assert_eq!(accepted(VoterReachability::Leader), ["a1"]);
+        assert_eq!(accepted(VoterReachability::Quorum), ["a1", "a2", "b1", "b2"]);
+        assert_eq!(accepted(VoterReachability::NoQuorum), ["a1", "a2", "b1", "b2", "x1", "x2"]);
     }
 
-    /// Tests rule V14: a removed member that returns with a later generation is known.
+    /// Tests rule voters-decide (V14): a removed member that returns with a later generation is
+    /// known.
     #[test]
     fn a_member_that_was_removed_is_still_known() {
         let mut cluster_snapshot = cluster_snapshot();
         let gone = cluster_snapshot.view.members.pop().unwrap();
-        assert!(!cluster_snapshot.believes(&gone.name, GROUP, VoterReachability::Quorum));
+        assert!(!cluster_snapshot.accepts_snapshot(&gone.name, GROUP, VoterReachability::Quorum));
         let (name, start) = (gone.name.clone(), gone.start);
         cluster_snapshot.view.absent.push(protocol::AbsentMember {
             name,
             incarnation: gone.incarnation.unwrap(),
             start,
         });
-        assert!(cluster_snapshot.believes(&gone.name, GROUP, VoterReachability::Quorum));
+        assert!(cluster_snapshot.accepts_snapshot(&gone.name, GROUP, VoterReachability::Quorum));
     }
 
-    /// Tests rule V14.
+    /// Tests rule voters-decide (V14).
     #[test]
     fn a_quorum_of_voters_is_counted_by_node() {
         let mut cluster_snapshot = cluster_snapshot();
@@ -307,7 +311,7 @@ mod tests {
     #[test]
     fn a_cluster_snapshot_out_of_order_is_not_sound() {
         assert!(cluster_snapshot().is_sound());
-        let spoilt: [fn(&mut ClusterSnapshot); 8] = [
+        let corruptions: [fn(&mut ClusterSnapshot); 8] = [
             |cluster_snapshot| cluster_snapshot.view.generation = 0,
             |cluster_snapshot| cluster_snapshot.view.members.reverse(),
             |cluster_snapshot| {
@@ -319,7 +323,7 @@ mod tests {
             |cluster_snapshot| cluster_snapshot.view.layouts[0].epoch = 4,
             |cluster_snapshot| cluster_snapshot.voters.clear(),
         ];
-        for (number, spoil) in spoilt.iter().enumerate() {
+        for (number, spoil) in corruptions.iter().enumerate() {
             let mut cluster_snapshot = cluster_snapshot();
             assert_eq!(cluster_snapshot.view.layouts.len(), 2);
             spoil(&mut cluster_snapshot);

@@ -15,7 +15,7 @@ use crate::voter::{ProposeError, ask_to_propose, result_of};
 use crate::wire::ProposalResult;
 
 /// Sender id of a node that does not vote. Raft ids are random, so none is 0.
-const NOBODY: RaftId = RaftId(0);
+const NO_RAFT_ID: RaftId = RaftId(0);
 
 /// Pause between two rounds through the voters if none leads.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -29,25 +29,25 @@ impl ProposalClient {
     /// Creates a client for the voters of this group.
     #[must_use]
     pub fn new(link: Arc<dyn RaftTransport>, group: RaftGroup) -> Self {
-        Self { network: VoterClients::new(link, group, NOBODY, PAUSE) }
+        Self { network: VoterClients::new(link, group, NO_RAFT_ID, PAUSE) }
     }
 
     /// Proposes a command to the leader among these voters. Returns its log index if it changed the
     /// view.
     ///
     /// # Errors
-    /// [`ProposeError`] says what is known after `patience`.
+    /// [`ProposeError`] says what is known after `time_limit`.
     pub async fn propose(
         &self,
         voters: &BTreeMap<RaftId, RaftNode>,
         command: &MembershipCommand,
-        patience: Duration,
+        time_limit: Duration,
     ) -> Result<u64, ProposeError> {
-        let deadline = Instant::now() + patience;
+        let deadline = Instant::now() + time_limit;
         loop {
-            for (id, place) in voters {
-                let way = self.network.way_to(*id, place.name.clone());
-                match ask_to_propose(&way, command, deadline).await {
+            for (id, raft_node) in voters {
+                let voter_client = self.network.client_for(*id, raft_node.name.clone());
+                match ask_to_propose(&voter_client, command, deadline).await {
                     ProposalResult::NotLeader => {}
                     known @ (ProposalResult::Applied(_)
                     | ProposalResult::Unknown

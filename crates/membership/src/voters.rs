@@ -45,7 +45,7 @@ pub struct VoterCandidate {
     /// Its failure zone.
     pub zone: Zone,
     /// Whether it answers.
-    pub pulse: Liveness,
+    pub liveness: Liveness,
     /// True while it drains: it must not be a voter when it leaves.
     pub leaving: bool,
     /// True if it is a learner with a nearly complete log.
@@ -79,7 +79,7 @@ pub enum VoterChange {
         /// The new learner.
         id: RaftId,
         /// Its node.
-        place: RaftNode,
+        raft_node: RaftNode,
     },
     /// Makes a learner a voter, optionally in place of another voter.
     Promote {
@@ -139,7 +139,7 @@ pub fn next_change(situation: &VoterSelectionInput, policy: &VoterPolicy) -> Opt
             let candidate = situation.candidates.get(&id)?;
             if !situation.learners.contains(&id) {
                 let (name, zone) = (candidate.name.clone(), candidate.zone.clone());
-                return Some(VoterChange::AddLearner { id, place: RaftNode { name, zone } });
+                return Some(VoterChange::AddLearner { id, raft_node: RaftNode { name, zone } });
             }
             if !candidate.caught_up {
                 return None;
@@ -196,7 +196,7 @@ impl VoterSelection<'_> {
     /// Whether this is a member that stays, has its disk, and is not silent for long.
     fn is_fit(&self, id: RaftId) -> bool {
         let Some(candidate) = self.situation.candidates.get(&id) else { return false };
-        let is_heard = match candidate.pulse {
+        let is_heard = match candidate.liveness {
             Liveness::AliveSince(_) => true,
             Liveness::SilentSince(since) => {
                 self.situation.now_ms.saturating_sub(since) < self.policy.replace_after_ms
@@ -206,7 +206,7 @@ impl VoterSelection<'_> {
     }
 
     fn alive_since(&self, id: RaftId) -> Option<u64> {
-        match self.situation.candidates.get(&id)?.pulse {
+        match self.situation.candidates.get(&id)?.liveness {
             Liveness::AliveSince(since) => Some(since),
             Liveness::SilentSince(_) => None,
         }
@@ -291,7 +291,7 @@ mod tests {
         VoterCandidate {
             name: name.into(),
             zone: zone.into(),
-            pulse: Liveness::AliveSince(0),
+            liveness: Liveness::AliveSince(0),
             leaving: false,
             caught_up: false,
         }
@@ -394,16 +394,16 @@ mod tests {
     fn a_silent_voter_is_replaced_after_the_timeout() {
         let mut situation = situation(&["z"; 4], 3);
         let silent = |since| Liveness::SilentSince(since);
-        situation.candidates.get_mut(&RaftId(2)).unwrap().pulse = silent(NOW - 59_999);
+        situation.candidates.get_mut(&RaftId(2)).unwrap().liveness = silent(NOW - 59_999);
         assert_eq!(next_change(&situation, &VoterPolicy::default()), None);
-        situation.candidates.get_mut(&RaftId(2)).unwrap().pulse = silent(NOW - 60_000);
+        situation.candidates.get_mut(&RaftId(2)).unwrap().liveness = silent(NOW - 60_000);
         let next = |s: &mut VoterSelectionInput| {
             let change = next_change(s, &VoterPolicy::default()).unwrap();
             carry_out(s, &change);
             change
         };
-        let place = RaftNode { name: "4".into(), zone: "z".into() };
-        assert_eq!(next(&mut situation), VoterChange::AddLearner { id: RaftId(4), place });
+        let raft_node = RaftNode { name: "4".into(), zone: "z".into() };
+        assert_eq!(next(&mut situation), VoterChange::AddLearner { id: RaftId(4), raft_node });
         let promote = VoterChange::Promote { add: RaftId(4), instead_of: Some(RaftId(2)) };
         assert_eq!(next(&mut situation), promote);
         assert_eq!(next_change(&situation, &VoterPolicy::default()), None);
@@ -461,7 +461,7 @@ mod tests {
     fn a_crashed_voter_goes_before_one_that_leaves() {
         for leader in [2, 3].map(RaftId) {
             let mut situation = VoterSelectionInput { leader, ..situation(&["z"; 3], 3) };
-            situation.candidates.get_mut(&RaftId(1)).unwrap().pulse =
+            situation.candidates.get_mut(&RaftId(1)).unwrap().liveness =
                 Liveness::SilentSince(NOW - 2_000);
             situation.candidates.get_mut(&RaftId(3)).unwrap().leaving = true;
             let first = next_change(&situation, &VoterPolicy::default());
@@ -475,7 +475,7 @@ mod tests {
     fn an_interrupted_change_is_completed() {
         let mut begun = situation(&["z"; 4], 4);
         begun.is_joint = true;
-        begun.candidates.get_mut(&RaftId(2)).unwrap().pulse = Liveness::SilentSince(0);
+        begun.candidates.get_mut(&RaftId(2)).unwrap().liveness = Liveness::SilentSince(0);
         let change = next_change(&begun, &VoterPolicy::default()).unwrap();
         assert_eq!(change, VoterChange::LeaveJointConfig([1, 3, 4].map(RaftId).into()));
         carry_out(&mut begun, &change);
@@ -494,7 +494,7 @@ mod tests {
                 let candidate = situation.candidates.get_mut(&id).unwrap();
                 candidate.zone = format!("{zone}").as_str().into();
                 let since = NOW - since;
-                candidate.pulse =
+                candidate.liveness =
                     if alive { Liveness::AliveSince(since) } else { Liveness::SilentSince(since) };
                 (candidate.leaving, candidate.caught_up) = (leaving, caught_up);
                 if votes >> index & 1 == 1 {

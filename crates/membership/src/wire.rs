@@ -84,9 +84,9 @@ pub(crate) enum RequestRejection {
 }
 
 /// Encodes a message in this wire version:
-/// [`RaftTransport::speaks`](crate::RaftTransport::speaks) for a request, the version
+/// [`RaftTransport::wire_version_for`](crate::RaftTransport::wire_version_for) for a request, the version
 /// of the request for a response. The `next` feature appends a field to every message.
-// Rule W2.
+// Rule version-overlap (W2).
 pub(crate) fn encode(version: u8, message: &impl Serialize) -> Vec<u8> {
     let mut bytes = vec![version];
     #[cfg(feature = "next")]
@@ -107,8 +107,12 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, RequestReje
     let undecodable = |_| RequestRejection::Undecodable;
     #[cfg(feature = "next")]
     if *version >= NEXT_VERSION {
-        let (message, told): (T, u8) = codec::decode(body).map_err(undecodable)?;
-        return if told == *version { Ok(message) } else { Err(RequestRejection::Undecodable) };
+        let (message, inner_version): (T, u8) = codec::decode(body).map_err(undecodable)?;
+        return if inner_version == *version {
+            Ok(message)
+        } else {
+            Err(RequestRejection::Undecodable)
+        };
     }
     codec::decode(body).map_err(undecodable)
 }
@@ -138,8 +142,8 @@ mod tests {
 
     fn requests() -> Vec<RaftRequest> {
         let log_id = LogId { leader_id: CommittedLeaderId::new(3, RaftId(1)), index: 9 };
-        let place = RaftNode { name: "n1".into(), zone: "z".into() };
-        let nodes = BTreeMap::from([(RaftId(1), place)]);
+        let raft_node = RaftNode { name: "n1".into(), zone: "z".into() };
+        let nodes = BTreeMap::from([(RaftId(1), raft_node)]);
         let membership = Membership::new(vec![[RaftId(1)].into()], nodes);
         let command = MembershipCommand::Resize { copies: Copies::Count(NonZeroU16::MIN) };
         let payloads = [
@@ -198,8 +202,8 @@ mod tests {
         }
     }
 
-    /// Tests rule W2: the previous version is still spoken and understood; a response uses the
-    /// version of its request.
+    /// Tests rule version-overlap (W2): the previous version is still spoken and understood; a
+    /// response uses the version of its request.
     #[cfg(feature = "next")]
     #[test]
     fn what_a_next_release_brings_is_said_in_its_version_only() {

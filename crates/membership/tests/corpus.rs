@@ -11,13 +11,13 @@ use replay::replay;
 
 const CORPUS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fuzz/corpus");
 
-/// Tests rule W1: a node survives every message of a peer.
+/// Tests rule frame-format (W1): a node survives every message of a peer.
 #[test]
 fn corpus_messages_are_handled_or_rejected() {
     assert!(replay(format!("{CORPUS}/message"), targets::message) >= 9);
 }
 
-/// Tests rule W1: a voter survives every request, and the state it applies is valid.
+/// Tests rule frame-format (W1): a voter survives every request, and the state it applies is valid.
 #[test]
 fn corpus_requests_are_handled_or_rejected() {
     assert!(replay(format!("{CORPUS}/request"), targets::request) >= 40);

@@ -314,13 +314,13 @@ impl Cli {
             Command::Drain(args) => Ok(operate::drain(&args)?),
             Command::Upgrade(args) => Ok(operate::upgrade(&args)?),
             Command::Cert(command) => {
-                crate::say(command.run()?.trim_end());
+                crate::print_line(command.run()?.trim_end());
                 Ok(ExitCode::SUCCESS)
             }
             Command::Completions { shell } => {
                 let mut script = Vec::new();
                 clap_complete::generate(shell, &mut Self::command(), PROGRAM, &mut script);
-                crate::say(String::from_utf8_lossy(&script).trim_end());
+                crate::print_line(String::from_utf8_lossy(&script).trim_end());
                 Ok(ExitCode::SUCCESS)
             }
         }

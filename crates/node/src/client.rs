@@ -42,10 +42,10 @@ impl ClientError {
 pub(crate) async fn send(
     node: SocketAddr,
     request: Request<Bytes>,
-    patience: Duration,
+    time_limit: Duration,
 ) -> Result<Response<Bytes>, ClientError> {
-    let answer = tokio::time::timeout(patience, exchange(node, request)).await;
-    answer.unwrap_or(Err(ClientError::Slow(patience)))
+    let answer = tokio::time::timeout(time_limit, exchange(node, request)).await;
+    answer.unwrap_or(Err(ClientError::Slow(time_limit)))
 }
 
 async fn exchange(
@@ -76,14 +76,14 @@ async fn exchange(
 pub(crate) async fn get(
     node: SocketAddr,
     path: &'static str,
-    patience: Duration,
+    time_limit: Duration,
 ) -> Result<Response<Bytes>, ClientError> {
     let mut request = Request::new(Bytes::new());
     *request.uri_mut() = axum::http::Uri::from_static(path);
     if let Ok(host) = node.to_string().parse() {
         request.headers_mut().insert(axum::http::header::HOST, host);
     }
-    send(node, request, patience).await
+    send(node, request, time_limit).await
 }
 
 /// Address of a listener as seen from the same machine.

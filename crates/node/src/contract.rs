@@ -97,9 +97,9 @@ fn sign_in(
     session: &Session,
     pairs: &[(String, String)],
     options: SignIn,
-) -> Result<&'static str, Refusal> {
+) -> Result<&'static str, LoginRejection> {
     let user = pairs.iter().find(|(name, _)| name == "user");
-    let (_, user) = user.ok_or(Refusal::NoUser)?;
+    let (_, user) = user.ok_or(LoginRejection::NoUser)?;
     session.sign_in_with(user, options.attributes(Attributes::Keep))?;
     for (name, value) in pairs.iter().filter(|(name, _)| name != "user") {
         session.set(register(name)?, value.clone())?;
@@ -108,18 +108,18 @@ fn sign_in(
 }
 
 /// Why a login was rejected.
-enum Refusal {
+enum LoginRejection {
     NoUser,
     Session(Error),
 }
 
-impl<E: Into<Error>> From<E> for Refusal {
+impl<E: Into<Error>> From<E> for LoginRejection {
     fn from(error: E) -> Self {
         Self::Session(error.into())
     }
 }
 
-impl IntoResponse for Refusal {
+impl IntoResponse for LoginRejection {
     fn into_response(self) -> Response {
         match self {
             Self::NoUser => {

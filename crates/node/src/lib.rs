@@ -41,7 +41,7 @@ pub fn main() -> ExitCode {
 }
 
 /// Writes a line to standard output. Errors are ignored: the reader may be gone.
-fn say(text: &str) {
+fn print_line(text: &str) {
     let mut out = io::stdout().lock();
     let _ = writeln!(out, "{text}").and_then(|()| out.flush());
 }

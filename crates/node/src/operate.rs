@@ -16,10 +16,10 @@ use transport::{
 };
 
 use crate::cli::{MembersCommand, OperateArgs, SpreadArgs};
-use crate::say;
+use crate::print_line;
 
 /// Polling interval while a change is in progress.
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Why an operator command failed.
 #[derive(Debug, Error)]
@@ -132,9 +132,9 @@ pub(crate) fn status(args: &OperateArgs) -> Result<ExitCode, OperateError> {
     run(Session::open(args), async |session| {
         let status = session.ask(&Request::Status).await?;
         if args.json {
-            say(&status.to_string());
+            print_line(&status.to_string());
         } else {
-            say(&shown(&status));
+            print_line(&shown(&status));
         }
         Ok(ExitCode::SUCCESS)
     })
@@ -157,10 +157,10 @@ pub(crate) fn members(
             Some(MembersCommand::Remove { name, accept_loss }) => {
                 let (name, accept_loss) = (name.to_string(), *accept_loss);
                 session.ask(&Request::Remove { name: name.clone(), accept_loss }).await?;
-                say(&format!("{name} was removed"));
+                print_line(&format!("{name} was removed"));
             }
             Some(MembersCommand::Recover { yes: false }) => {
-                say(
+                print_line(
                     "This recovers the cluster from this node, after the majority of the voters is \
                      lost for good.\nMembers that this node does not reach are removed. If the \
                      lost voters still run elsewhere,\nthere will be two clusters. To continue, \
@@ -170,7 +170,7 @@ pub(crate) fn members(
             }
             Some(MembersCommand::Recover { yes: true }) => {
                 let kept = session.ask(&Request::Recover).await?;
-                say(&format!(
+                print_line(&format!(
                     "the cluster was recovered; members now: {}",
                     words(&kept["members"])
                 ));
@@ -178,9 +178,9 @@ pub(crate) fn members(
         }
         let status = session.ask(&Request::Status).await?;
         if args.json {
-            say(&status["members"].to_string());
+            print_line(&status["members"].to_string());
         } else {
-            say(members_table(&status).trim_end());
+            print_line(members_table(&status).trim_end());
         }
         Ok(ExitCode::SUCCESS)
     })
@@ -200,12 +200,12 @@ pub(crate) fn spread(args: &SpreadArgs) -> Result<ExitCode, OperateError> {
                 break status;
             }
             if began.elapsed() > Duration::from_secs(args.wait) {
-                say("agreed; members are still moving sessions (see `replica-node status`)");
+                print_line("agreed; members are still moving sessions (see `replica-node status`)");
                 return Ok(ExitCode::SUCCESS);
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         };
-        say(&format!(
+        print_line(&format!(
             "the mode is now {}; also change the configuration of all nodes",
             replication(&status)
         ));
@@ -218,12 +218,14 @@ pub(crate) fn drain(args: &OperateArgs) -> Result<ExitCode, OperateError> {
     run(Session::open(args), async |session| {
         session.ask(&Request::Drain).await?;
         let node = session.operator.node().clone();
-        say(&format!("{node} is draining: it hands over its data, leaves the cluster and ends"));
+        print_line(&format!(
+            "{node} is draining: it hands over its data, leaves the cluster and ends"
+        ));
         // The node answers until it closes its connections.
         while session.ask(&Request::Status).await.is_ok() {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
-        say(&format!("{node} is gone"));
+        print_line(&format!("{node} is gone"));
         Ok(ExitCode::SUCCESS)
     })
 }
@@ -233,9 +235,9 @@ pub(crate) fn upgrade(args: &OperateArgs) -> Result<ExitCode, OperateError> {
     run(Session::open_to_change(args), async |session| {
         let done = session.ask(&Request::Upgrade).await?;
         if args.json {
-            say(&done.to_string());
+            print_line(&done.to_string());
         } else {
-            say(&upgraded(&done));
+            print_line(&upgraded(&done));
         }
         let is_held_back = done["protocol"] == done["was"] && !words(&done["behind"]).is_empty();
         Ok(if is_held_back { ExitCode::FAILURE } else { ExitCode::SUCCESS })
@@ -298,8 +300,8 @@ fn shown(status: &Value) -> String {
         let (revoked, list) = (text(&network["revoked"]), text(&network["revocation_list"]));
         lines.push(format!("revoked   {revoked} certificates (list {list})"));
     }
-    if let Value::String(trouble) = &status["raft_trouble"] {
-        lines.push(format!("raft      {trouble}"));
+    if let Value::String(problem) = &status["raft_trouble"] {
+        lines.push(format!("raft      {problem}"));
     }
     lines.push(members_table(status));
     lines.join("\n")

@@ -14,7 +14,7 @@ pub struct Counters {
     /// Deltas refused because this copy lacks the version that they build on (rule R3).
     pub gaps: u64,
     /// Tombstones sent to peers that sent a live copy (rule T5).
-    pub tombs_pushed: u64,
+    pub tombstones_sent_back: u64,
     /// Deltas dropped because their session is past its hard deadline (rule T2).
     pub dead_on_arrival: u64,
     /// Deltas refused because their stamp is in the future (rule H4).

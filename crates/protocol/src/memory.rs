@@ -59,7 +59,7 @@ impl Node {
             let first = ShortPeer { memory_pressure, at: now, round: 1, left: 1, last: None };
             let short = self.short_peers.entry(peer).or_insert(first);
             (short.memory_pressure, short.at) = (memory_pressure, now);
-        } else if !self.options.rules.off(Rule::RoomTakenBack) {
+        } else if !self.options.rules.off(Rule::PressureCleared) {
             self.short_peers.remove(&peer);
         }
     }

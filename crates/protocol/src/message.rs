@@ -236,7 +236,7 @@ pub enum DeltaRefusal {
 
 impl DeltaRefusal {
     /// The tombstone, if the session has ended.
-    pub(crate) fn tomb(&self, key: SessionKey) -> Option<Delta> {
+    pub(crate) fn end_delta(&self, key: SessionKey) -> Option<Delta> {
         match self {
             Self::Ended(tombstone) => Some(Delta { key, body: DeltaBody::End(*tombstone) }),
             Self::MissingBase(_) | Self::FromFuture | Self::Expired | Self::NotOwner => None,

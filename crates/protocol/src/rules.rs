@@ -9,7 +9,7 @@
 #[allow(unreachable_pub)]
 pub enum Rule {
     /// R3: a delta is merged only onto the version that it builds on.
-    LoCheck,
+    BaseCheck,
     /// K1: a token is a version vector. Off: only its highest stamp.
     VectorToken,
     /// T2: a session past its hard deadline is not accepted.
@@ -19,7 +19,7 @@ pub enum Rule {
     /// T4: digests include tombstones.
     TombstonesInDigests,
     /// T5: a peer that sends a live copy of an ended session gets the tombstone.
-    TombPushBack,
+    TombstoneSentBack,
     /// H4: writes with a stamp in the future are refused.
     SkewNack,
     /// U: a fragment does not create an unknown session.
@@ -63,7 +63,7 @@ pub enum Rule {
     /// K3: lost writes are reported.
     HonestLoss,
     /// N1: only authoritative owners may say that a session does not exist.
-    OnlySpeakersDeny,
+    OnlyAuthoritativeDeny,
     /// V9: a slot is dropped only after its new owners have caught up.
     DropAfterFinish,
     /// V9: and only after they have every write that was stamped here.
@@ -79,7 +79,7 @@ pub enum Rule {
     /// F1: edits are sent to only one process.
     OneExecutor,
     /// N2: edits are sent only to an owner that is known to answer.
-    LookBeforeSending,
+    ProbeBeforeForwarding,
     /// F1: repeated edits are recognised.
     EditsOnce,
     /// B4: repair traffic is limited.
@@ -87,9 +87,9 @@ pub enum Rule {
     /// E1: a write counts as an access.
     WriteTouches,
     /// M1: the other owners are told of an eviction. Off: they learn it from repair.
-    EvictionTold,
+    EvictionReplicated,
     /// M1: a peer that reports free memory again is believed.
-    RoomTakenBack,
+    PressureCleared,
     /// M1: the least recently used session is evicted first. Off: the most recently used.
     LeastRecentFirst,
     /// M1: the first reachable owner evicts. Off: every owner does.
@@ -120,12 +120,12 @@ mod switched {
         /// Rules whose absence storms notice within 2,000 seeds, in the order of their declaration.
         /// Tests of this crate cover the others.
         pub const ALL: [Self; 48] = [
-            Self::LoCheck,
+            Self::BaseCheck,
             Self::VectorToken,
             Self::DeadOnArrival,
             Self::TombstoneKept,
             Self::TombstonesInDigests,
-            Self::TombPushBack,
+            Self::TombstoneSentBack,
             Self::SkewNack,
             Self::UnknownSession,
             Self::DistinctAcks,
@@ -146,7 +146,7 @@ mod switched {
             Self::SyncFromAll,
             Self::LossGate,
             Self::HonestLoss,
-            Self::OnlySpeakersDeny,
+            Self::OnlyAuthoritativeDeny,
             Self::DropAfterFinish,
             Self::DropWhenClean,
             Self::ReturnWithData,
@@ -156,8 +156,8 @@ mod switched {
             Self::EditsOnce,
             Self::RepairBudget,
             Self::WriteTouches,
-            Self::EvictionTold,
-            Self::RoomTakenBack,
+            Self::EvictionReplicated,
+            Self::PressureCleared,
             Self::LeastRecentFirst,
             Self::FirstEvicts,
             Self::CompareOnSuspicion,

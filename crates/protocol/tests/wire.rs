@@ -75,8 +75,9 @@ fn another_version_of_the_wire_is_named() {
     for version in 0..=u8::MAX {
         let mut bytes = frame.encode(WIRE_VERSION);
         bytes[0] = version;
-        let is_spoken = (WIRE_VERSION_MIN..=WIRE_VERSION).contains(&version);
-        let expected = if is_spoken { Ok(frame.clone()) } else { Err(WireError::Version(version)) };
+        let is_supported = (WIRE_VERSION_MIN..=WIRE_VERSION).contains(&version);
+        let expected =
+            if is_supported { Ok(frame.clone()) } else { Err(WireError::Version(version)) };
         assert_eq!(Frame::decode(&bytes), expected);
         let mut bytes = hello.encode();
         bytes[0] = version;

@@ -39,7 +39,7 @@ pub(crate) const UPDATE_PAUSE_MIN: Duration = Duration::from_millis(1);
 pub(crate) const UPDATE_PAUSE_MAX: Duration = Duration::from_millis(1_000);
 
 /// How often an open stream checks whether its session has ended.
-pub(crate) const END_LOOK: Duration = Duration::from_millis(500);
+pub(crate) const END_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Pause before a sign-in is tried again because the user was signed out everywhere a moment ago.
 /// Clocks differ by less than half a second, and mostly by a few milliseconds.
@@ -63,7 +63,7 @@ pub const EVENTS_WAITING_MAX: usize = 16_384;
 pub const FLUSH_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How often a stopping node checks whether the other nodes have all writes.
-pub(crate) const FLUSH_LOOK: Duration = Duration::from_millis(10);
+pub(crate) const FLUSH_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// How long a clean close of the connections may take.
 pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -77,7 +77,7 @@ pub(crate) async fn serve(shared: Weak<Shared>, mut operators: Operators) {
                     if asked != Request::Status {
                         tracing::warn!("operator {who} asks for {asked:?}");
                     }
-                    Replica::of(shared).obey(asked).await
+                    Replica::of(shared).execute(asked).await
                 }
                 Err(error) => Err(format!("this node runs another release: {error}")),
             };
@@ -88,7 +88,7 @@ pub(crate) async fn serve(shared: Weak<Shared>, mut operators: Operators) {
 }
 
 impl Replica {
-    async fn obey(&self, request: Request) -> Answer {
+    async fn execute(&self, request: Request) -> Answer {
         match request {
             Request::Status => {
                 serde_json::to_value(self.status()).map_err(|error| error.to_string())

@@ -20,8 +20,8 @@ use crate::cluster::tasks::{Fatal, Tasks};
 use crate::config::{Config, ReplicationSection};
 use crate::error::{OpenError, StartError, StopError};
 use crate::limits::{
-    CLOSE_TIMEOUT, FLUSH_LOOK, FLUSH_REPORT_INTERVAL, FLUSH_TIMEOUT, NAME_INTERVAL, READERS,
-    SHARDS, STRANGERS_MAX,
+    CLOSE_TIMEOUT, FLUSH_POLL_INTERVAL, FLUSH_REPORT_INTERVAL, FLUSH_TIMEOUT, NAME_INTERVAL,
+    READERS, SHARDS, STRANGERS_MAX,
 };
 use crate::operate;
 use crate::read_mostly::ReadMostly;
@@ -150,7 +150,7 @@ impl Replica {
         let key = id.key();
         let verified = token.map(|text| shared.keys.read().verify(key, text));
         let token = verified.and_then(|verified| {
-            // Rule K4.
+            // Rule ignore-bad-tokens (K4).
             verified.inspect_err(|_| shared.driver.meters.tokens_refused.count()).ok()
         });
         let working = match shared.driver.open(key, token.clone()).await {
@@ -288,10 +288,10 @@ impl Replica {
     /// Hands over the sessions and leaves the cluster, unless the configuration fixes the members.
     async fn leave(&self) -> Result<(), StopError> {
         let Some(membership) = &self.shared.membership else { return Ok(()) };
-        let patience = self.shared.config.node().drain_timeout;
+        let time_limit = self.shared.config.node().drain_timeout;
         let mut reports = tokio::time::interval(FLUSH_REPORT_INTERVAL);
         reports.tick().await;
-        let until = tokio::time::Instant::now() + patience;
+        let until = tokio::time::Instant::now() + time_limit;
         let leave = membership.leave();
         tokio::pin!(leave);
         loop {
@@ -310,10 +310,10 @@ impl Replica {
 
     async fn flush(&self) -> Result<(), StopError> {
         let until = Instant::now() + FLUSH_TIMEOUT;
-        let mut looks = tokio::time::interval(FLUSH_LOOK);
+        let mut polls = tokio::time::interval(FLUSH_POLL_INTERVAL);
         let mut report = Instant::now() + FLUSH_REPORT_INTERVAL;
         loop {
-            looks.tick().await;
+            polls.tick().await;
             let backlog = self.shared.backlog();
             if backlog.sessions == 0 && backlog.slots == 0 {
                 if backlog.unreachable > 0 {

@@ -18,7 +18,8 @@ fn texts_of_the_corpus_are_configurations_or_explained() {
     assert!(replay(format!("{CORPUS}/config"), targets::config) >= 10);
 }
 
-/// Tests rule K4: no cookie causes an error response, and no token hides a session.
+/// Tests rule ignore-bad-tokens (K4): no cookie causes an error response, and no token hides a
+/// session.
 #[test]
 fn cookies_of_the_corpus_are_read_or_taken_for_none() {
     assert!(replay(format!("{CORPUS}/cookies"), targets::cookies) >= 10);

@@ -20,7 +20,7 @@ use tokio::runtime::Runtime;
 use transport::issue::{Ca, Validity};
 use transport::{Limits, Operator, OperatorIdentity, TlsPaths};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIME_LIMIT: Duration = Duration::from_secs(20);
 
 /// Variable with the address of `blocked_program`.
 const BLOCKED_PROGRAM: &str = "BLOCKED_PROGRAM";
@@ -370,10 +370,10 @@ impl Running {
     }
 
     fn until(&mut self, what: &str, is_so: impl Fn() -> bool) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIME_LIMIT;
         while !is_so() {
             assert!(self.0.try_wait().unwrap().is_none(), "it ended");
-            assert!(Instant::now() < deadline, "not after {PATIENCE:?}: {what}");
+            assert!(Instant::now() < deadline, "not after {TIME_LIMIT:?}: {what}");
             std::thread::park_timeout(Duration::from_millis(5));
         }
     }
@@ -389,7 +389,7 @@ impl Drop for Running {
 /// Sends a request. Returns the whole response, and its cookies in the form of a request header.
 fn ask(address: &str, line: &str, cookies: &str, body: &str) -> std::io::Result<(String, String)> {
     let mut stream = TcpStream::connect(address)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(TIME_LIMIT))?;
     let length = body.len();
     write!(
         stream,

@@ -52,7 +52,7 @@ impl<'a> AttributeRef<'a> {
     }
 
     /// Merges `other`. `mine` and `theirs` are the version vectors of the two sessions.
-    // Rule A2.
+    // Rule attribute-join (A2).
     pub(crate) fn join(self, other: Self, mine: &VersionVector, theirs: &VersionVector) -> Self {
         let rank = |a: &Self| (a.since, a.kind());
         match rank(&self).cmp(&rank(&other)) {
@@ -197,8 +197,8 @@ mod tests {
     use super::*;
     use crate::{HybridTime, Incarnation};
 
-    /// Tests rule A2: the later replacement wins, whatever the kinds; at equal times the greater
-    /// kind wins.
+    /// Tests rule attribute-join (A2): the later replacement wins, whatever the kinds; at equal
+    /// times the greater kind wins.
     #[test]
     fn the_later_replacement_wins_and_then_the_greater_kind() {
         let since = |hlc| Some(Timestamp { hlc: HybridTime(hlc), incarnation: Incarnation(1) });

@@ -33,7 +33,7 @@ impl HybridClock {
     }
 
     /// The next timestamp: at least `now`, and greater than everything observed.
-    // Rule H1.
+    // Rule hybrid-clock (H1).
     pub fn next_timestamp(&mut self, now: Time) -> Timestamp {
         self.last = self.last.next().max(HybridTime::at(now));
         Timestamp { hlc: self.last, incarnation: self.incarnation }
@@ -43,13 +43,13 @@ impl HybridClock {
     ///
     /// Check [`HybridClock::is_skewed`] first: a timestamp from the far future would drag this
     /// clock along.
-    // Rule H1. A valid token and the context of a commit are receive events too.
+    // Rule hybrid-clock (H1). A valid token and the context of a commit are receive events too.
     pub fn observe(&mut self, version: &VersionVector) {
         self.last = self.last.max(version.newest());
     }
 
     /// True if `reading` is ahead of `now` by more than the tolerated clock skew.
-    // Rule H4.
+    // Rule refuse-future (H4).
     #[must_use]
     pub fn is_skewed(reading: Time, now: Time) -> bool {
         reading > now.plus(SKEW_MS_MAX)
@@ -60,7 +60,7 @@ impl HybridClock {
 mod tests {
     use super::*;
 
-    /// Tests rule H1.
+    /// Tests rule hybrid-clock (H1).
     #[test]
     fn timestamps_increase_and_exceed_all_observed_ones() {
         let mut clock = HybridClock::new(Incarnation(1));
@@ -76,7 +76,7 @@ mod tests {
         assert!(clock.next_timestamp(Time(11)).hlc > HybridTime::at(Time(99)));
     }
 
-    /// Tests rule V11.
+    /// Tests rule return-with-data (V11).
     #[test]
     fn a_resumed_clock_stays_ahead() {
         let mut before = HybridClock::new(Incarnation(1));
@@ -87,13 +87,13 @@ mod tests {
         assert!(stamp.hlc > HybridTime::at(Time(99)) && stamp.incarnation == Incarnation(3));
     }
 
-    /// Tests rule H1: a full counter runs over into the next millisecond.
+    /// Tests rule hybrid-clock (H1): a full counter runs over into the next millisecond.
     #[test]
     fn a_full_counter_continues_in_the_next_millisecond() {
         assert_eq!(HybridTime((7 << 16) | 0xffff).next(), HybridTime::at(Time(8)));
     }
 
-    /// Tests rule H4.
+    /// Tests rule refuse-future (H4).
     #[test]
     fn half_a_second_ahead_is_tolerated_and_more_is_not() {
         assert!(!HybridClock::is_skewed(Time(1_500), Time(1_000)));

@@ -144,7 +144,7 @@ mod tests {
         assert!(full.with(stamp(4, 2), 1).is_some(), "and the other writer");
     }
 
-    /// Tests rule A2: of two totals of one writer, the later includes the earlier.
+    /// Tests rule attribute-join (A2): of two totals of one writer, the later includes the earlier.
     #[test]
     fn merging_counts_nothing_twice() {
         let early = counted(&[(1, 1, 5)]);

@@ -66,7 +66,7 @@ pub struct MissingBase;
 impl Session {
     /// The delta that brings a copy at `base` to this version. An empty `base` gives the whole
     /// session.
-    // Rule R2.
+    // Rule extract-on-send (R2).
     #[must_use]
     pub fn extract(&self, key: SessionKey, base: &VersionVector) -> Delta {
         Delta {
@@ -86,7 +86,7 @@ impl Session {
     /// # Errors
     /// [`MissingBase`] if this copy does not cover the fragment's `base`. The copy stays as it is;
     /// the sender has to extract a delta against this copy's version.
-    // Rule R3.
+    // Rule merge-needs-base (R3).
     pub fn merge(&mut self, change: &SessionFragment) -> Result<(), MissingBase> {
         if !self.version.covers_all(&change.base) {
             return Err(MissingBase);
@@ -146,7 +146,7 @@ impl SessionFragment {
     /// Well-formed means: `version` covers every timestamp (I-COV); each attribute was written; a
     /// whole session has its header; no session lives longer than [`ABSOLUTE_TIMEOUT_MS_MAX`].
     /// `base` may exceed `version`, because it is the *receiver's* version.
-    // Rules R3, T1.
+    // Rules merge-needs-base (R3), hard-deadline (T1).
     #[must_use]
     pub fn is_well_formed(&self) -> bool {
         let is_lasting = |header: &SessionHeader| {

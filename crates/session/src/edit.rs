@@ -291,7 +291,8 @@ impl<'a> AttributeDraft<'a> {
         self.is_changed = true;
     }
 
-    /// Rule A1: additions do not change `since`, and may begin with an absent attribute.
+    /// Rule additions-keep-since (A1): additions do not change `since`, and may begin with an
+    /// absent attribute.
     fn extend(&mut self, content: ValueRef<'a>) {
         self.attribute.content = content;
         self.is_changed = true;

@@ -69,7 +69,8 @@ mod tests {
         assert_eq!(session.purge_after(), idle.plus(2 * SKEW_MS_MAX));
     }
 
-    /// Tests rules T1 and T2: the session is still valid at the deadline itself.
+    /// Tests rules hard-deadline (T1) and dead-on-arrival (T2): the session is still valid at the
+    /// deadline itself.
     #[test]
     fn a_session_ends_at_its_hard_deadline() {
         let session = session(30 * MINUTE_MS, 10 * MINUTE_MS);

@@ -249,7 +249,7 @@ impl Incarnation {
     pub const EDITION_MAX: u16 = (1 << (64 - Self::PROCESS_BITS)) - 1;
 
     /// The writer for this process and edition.
-    // Rule E4.
+    // Rule writer-edition (E4).
     #[must_use]
     pub const fn edition(self, edition: u16) -> Self {
         Self(self.process().0 | (edition as u64) << Self::PROCESS_BITS)
@@ -310,7 +310,7 @@ mod tests {
         assert!(ada.key().is_user() && !ada.key().sessions_beside().contains(&ada.key()));
     }
 
-    /// Tests rule E4: each edition is a separate writer of the same process.
+    /// Tests rule writer-edition (E4): each edition is a separate writer of the same process.
     #[test]
     fn bound_edition_max() {
         let process = Incarnation::of_start(Time(4_000_000_000_000), 4_095);

@@ -88,7 +88,7 @@ impl OrSet {
 
     /// Removes the dots of `element` that the writer had `seen` or made in this commit. Concurrent
     /// additions stay. Returns false if nothing was removed.
-    // Rule A3.
+    // Rule remove-only-seen (A3).
     pub(crate) fn remove(
         &mut self,
         element: &EncodedValue,
@@ -210,7 +210,7 @@ mod tests {
         assert!(set.contains(&"a".into()) && !set.contains(&"c".into()));
     }
 
-    /// Tests rule A3.
+    /// Tests rule remove-only-seen (A3).
     #[test]
     fn a_removal_deletes_only_additions_that_were_seen() {
         let (x, seen, unseen, own) = ("x".into(), stamp(1, 1), stamp(2, 2), stamp(3, 3));
@@ -239,7 +239,8 @@ mod tests {
         assert_eq!(set.elements[0].1, [stamp(99, 1)]);
     }
 
-    /// Tests rule A2: an element that one side has seen but does not have was removed there.
+    /// Tests rule attribute-join (A2): an element that one side has seen but does not have was
+    /// removed there.
     #[test]
     fn merging_keeps_elements_that_the_other_copy_has_not_seen() {
         let (added, removed, fresh) = (stamp(1, 1), stamp(2, 2), stamp(3, 1));

@@ -80,7 +80,7 @@ impl Tombstone {
 
     /// False if the deadline is further away than any session can live. Keeping such tombstones
     /// would fill the memory.
-    // Rule T1.
+    // Rule hard-deadline (T1).
     #[must_use]
     pub fn is_well_formed(self, now: Time) -> bool {
         self.deadline <= now.plus(ABSOLUTE_TIMEOUT_MS_MAX + CLOCK_ERROR_MS_MAX)
@@ -159,7 +159,7 @@ impl Session {
     }
 
     /// True if the session is past its hard deadline.
-    // Rule T2.
+    // Rule dead-on-arrival (T2).
     #[must_use]
     pub fn is_past_deadline(&self, now: Time) -> bool {
         now > self.header.hard_deadline

@@ -59,7 +59,7 @@ impl fmt::Debug for Timestamp {
 mod tests {
     use super::*;
 
-    /// Tests rule H1.
+    /// Tests rule hybrid-clock (H1).
     #[test]
     fn stamps_are_ordered_by_time_then_counter_then_writer() {
         let stamp = |ms, counter: u64, incarnation| Timestamp {

@@ -161,7 +161,8 @@ mod tests {
         VersionToken { version, may_expire: Time(1_800_000_000_000) }
     }
 
-    /// Tests rule K1: the token must fit into the cookies that browsers and load balancers support.
+    /// Tests rule token-is-version (K1): the token must fit into the cookies that browsers and load
+    /// balancers support.
     #[test]
     fn tokens_are_short() {
         let key = SessionKey([3; 16]);
@@ -173,7 +174,7 @@ mod tests {
         }
     }
 
-    /// Tests rule K4: a token must be signed for this session by this cluster.
+    /// Tests rule ignore-bad-tokens (K4): a token must be signed for this session by this cluster.
     #[test]
     fn forged_truncated_and_foreign_tokens_are_refused() {
         let key = SessionKey([3; 16]);
@@ -194,7 +195,7 @@ mod tests {
         assert!(keys("a").verify(key, &"A".repeat(100_000)).is_err());
     }
 
-    /// Tests rule K1: a key is replaced by adding a new one in front.
+    /// Tests rule token-is-version (K1): a key is replaced by adding a new one in front.
     #[test]
     fn the_first_key_signs_and_all_verify() {
         let key = SessionKey([3; 16]);

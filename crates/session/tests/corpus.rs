@@ -11,7 +11,8 @@ macro_rules! inputs {
     };
 }
 
-/// Tests rule K4: the decoder never panics, and every value has only one valid text.
+/// Tests rule ignore-bad-tokens (K4): the decoder never panics, and every value has only one valid
+/// text.
 #[test]
 fn every_cookie_value_has_one_valid_text() {
     let inputs = inputs!("token":

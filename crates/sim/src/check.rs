@@ -15,10 +15,10 @@ use session::{AttributeValue, DeltaBody, Session, SessionKey, Time, Timestamp, V
 use crate::client::{COUNTER, Purpose, Request, Stage, name};
 use crate::fault::FaultKind;
 use crate::host::Process;
-use crate::oracle::{AckedWrite, Dead};
-use crate::world::{Violation, World};
+use crate::oracle::{AckedWrite, CrashedHolder};
+use crate::world::{Simulation, Violation};
 
-impl World {
+impl Simulation {
     /// Hosts whose copy covers `version` and is far from expiry. Each comes with its start number
     /// and the time at which its copy expires if it is not used again.
     pub(crate) fn holders_of(
@@ -158,9 +158,9 @@ impl World {
             let process = self.hosts[holder].process.as_ref();
             let owns = self.counts(holder, key);
             let incarnation = process.map(|process| process.incarnation);
-            let asker = self.hosts[host].process.as_ref();
-            let is_asked = asker.is_some_and(|asker| {
-                asker.node.owners(key).into_iter().any(|owner| Some(owner) == incarnation)
+            let requester = self.hosts[host].process.as_ref();
+            let is_asked = requester.is_some_and(|requester| {
+                requester.node.owners(key).into_iter().any(|owner| Some(owner) == incarnation)
             });
             let is_lost = self.log.newest.view.losses.contains_key(&key.slot());
             let holds = self.hosts[holder].starts == start
@@ -302,7 +302,7 @@ impl World {
         let lasting = |h: &usize| self.is_present(*h) && self.counts(*h, key);
         let holders = (0..self.hosts.len()).filter(lasting).filter(has).count();
         let spare = self.spare_copies(key);
-        let had = |dead: &Dead| dead.had(version);
+        let had = |dead: &CrashedHolder| dead.had(version);
         let goes = self.died_with_newest(key, &|host| has(&host), &had);
         let record = self.oracle.records.entry(key).or_default();
         // The answer may come long after the write: also count holders that crashed in between.

@@ -14,7 +14,7 @@ use session::{
 };
 
 use crate::fault::FaultKind;
-use crate::world::{Arrival, Phase, Violation, World};
+use crate::world::{Arrival, Phase, Simulation, Violation};
 pub(crate) use draw::name;
 pub(crate) use refresh::{BrowserToken, Exchanged};
 
@@ -25,7 +25,7 @@ const DEADLINE_MS: u64 = 5_000;
 const SLOW_REQUEST_US: u64 = 1_000_000;
 
 /// How long a browser waits for an answer, in microseconds.
-const PATIENCE_US: u64 = 16_000_000;
+const TIME_LIMIT_US: u64 = 16_000_000;
 
 /// The counter that is never reset, so that every addition must be found in it.
 pub(crate) const COUNTER: &str = "n";
@@ -100,7 +100,7 @@ pub(crate) struct Request {
     pub(crate) abandoned: bool,
 }
 
-impl World {
+impl Simulation {
     /// An idle client sends one request, or several at once.
     pub(crate) fn make_request(&mut self) {
         let browser = self.rng.usize(0..self.browsers.len());
@@ -151,7 +151,7 @@ impl World {
             self.browsers[browser].waiting += 1;
             let in_us = self.rng.u64(10..2_000);
             self.schedule_arrival(in_us, host, Arrival::Begin(id));
-            self.schedule_give_up(PATIENCE_US, id);
+            self.schedule_give_up(TIME_LIMIT_US, id);
         }
     }
 

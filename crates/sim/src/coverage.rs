@@ -28,7 +28,7 @@ points! {
     NeedSent "a delta is refused because of a gap",
     SlotDegraded "the outbox tracks a slot instead of single sessions",
     SlotRecovered "a comparison clears a dirty slot",
-    TombPushed "a tombstone is sent back for a living copy",
+    TombstoneSentBack "a tombstone is sent back for a living copy",
     DeadOnArrival "a delta for an expired session is dropped",
     LostWrite "a token names a lost write",
     SkewRefused "a delta from the future is refused",
@@ -117,7 +117,7 @@ impl Coverage {
         self.note(counters.gaps, Point::NeedSent);
         self.note(counters.slots_degraded, Point::SlotDegraded);
         self.note(counters.slots_recovered, Point::SlotRecovered);
-        self.note(counters.tombs_pushed, Point::TombPushed);
+        self.note(counters.tombstones_sent_back, Point::TombstoneSentBack);
         self.note(counters.dead_on_arrival, Point::DeadOnArrival);
         self.note(counters.writes_lost, Point::LostWrite);
         self.note(counters.skew_refused, Point::SkewRefused);

@@ -153,7 +153,7 @@ impl Host {
     }
 
     /// The process was removed while it was running: it joins again with its data.
-    // Rule V11.
+    // Rule return-with-data (V11).
     pub(crate) fn join_again(&mut self) {
         if let Some(process) = self.process.take() {
             (self.joining, self.draining) = (Some(process.start), process.draining);

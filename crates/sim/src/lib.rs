@@ -35,12 +35,12 @@ mod world;
 pub use coverage::{Coverage, Point};
 pub use fault::FaultKind;
 pub use scenario::{Scenario, Views, name_of};
-pub use world::{Report, Violation, World};
+pub use world::{Report, Simulation, Violation};
 
 /// Runs one seed to its end.
 ///
 /// # Errors
 /// Returns the first promise that was violated.
 pub fn run(scenario: &Scenario, seed: u64) -> Result<Report, Violation> {
-    World::new(scenario, seed).run()
+    Simulation::new(scenario, seed).run()
 }

@@ -15,8 +15,8 @@ use session::{
 use crate::check::lives::Reports;
 use crate::client::{COUNTER, Exchanged, name};
 use crate::coverage::Point;
-use crate::explore::Print;
-use crate::world::{Violation, World};
+use crate::explore::StateHasher;
+use crate::world::{Simulation, Violation};
 
 /// A write and its stamp.
 pub(crate) struct Logged {
@@ -45,12 +45,12 @@ pub(crate) struct AckedWrite {
 }
 
 /// A process that crashed, and the version it held of a session; `None` for a tombstone.
-pub(crate) struct Dead {
+pub(crate) struct CrashedHolder {
     pub(crate) incarnation: Incarnation,
     pub(crate) held: Option<VersionVector>,
 }
 
-impl Dead {
+impl CrashedHolder {
     /// True if it had that version. An empty version stands for the end of the session.
     pub(crate) fn had(&self, version: &VersionVector) -> bool {
         self.held.as_ref().is_none_or(|held| !version.is_empty() && held.covers_all(version))
@@ -66,7 +66,7 @@ pub(crate) struct Record {
     contents: BTreeMap<u128, u128>,
     pub(crate) acked: Vec<AckedWrite>,
     /// Processes that held the session and crashed.
-    pub(crate) died: Vec<Dead>,
+    pub(crate) died: Vec<CrashedHolder>,
     /// Processes that deleted their copy because they no longer own the slot, and the last own
     /// write in it.
     pub(crate) given_up: BTreeMap<Incarnation, HybridTime>,
@@ -114,7 +114,7 @@ impl Record {
 
 /// What a host held of a session at the last check.
 #[derive(Clone)]
-pub(crate) struct Seen {
+pub(crate) struct LastObserved {
     version: VersionVector,
     last_access: Time,
     ended: Option<Time>,
@@ -125,7 +125,7 @@ pub(crate) struct Seen {
 pub(crate) struct Oracle {
     pub(crate) records: BTreeMap<SessionKey, Record>,
     /// What each host held at the last check.
-    pub(crate) seen: Vec<BTreeMap<SessionKey, Seen>>,
+    pub(crate) seen: Vec<BTreeMap<SessionKey, LastObserved>>,
     /// The session that each stamp belongs to.
     stamps: BTreeMap<(Incarnation, HybridTime), SessionKey>,
     pub(crate) serial: u64,
@@ -263,7 +263,7 @@ fn added_by(session: Option<&Session>, incarnation: Incarnation) -> i64 {
     }
 }
 
-impl World {
+impl Simulation {
     /// Checks a session after each change at a host.
     pub(crate) fn observe(&mut self, host: usize, key: SessionKey) -> Result<(), Violation> {
         let now = self.hosts[host].now(self.now_us);
@@ -281,7 +281,7 @@ impl World {
                 let now_us = self.now_us;
                 let record = self.oracle.records.entry(key).or_default();
                 record.ended_at.entry(incarnation).or_insert(now_us);
-                let seen = Seen {
+                let seen = LastObserved {
                     version: VersionVector::new(),
                     last_access: Time(0),
                     ended: Some(tombstone.deadline),
@@ -292,7 +292,7 @@ impl World {
                 Ok(())
             }
             Some(SessionState::Alive(session)) => {
-                // Rule H3: a node with a wrong clock uses cluster time.
+                // Rule wrong-clock (H3): a node with a wrong clock uses cluster time.
                 let process = self.hosts[host].process.as_ref();
                 let time = process.map_or(now, |it| it.node.clock().to_cluster(now));
                 self.observe_alive(host, incarnation, key, &session, before.as_ref(), time)
@@ -306,7 +306,7 @@ impl World {
         &mut self,
         host: usize,
         key: SessionKey,
-        before: Option<&Seen>,
+        before: Option<&LastObserved>,
         now: Time,
     ) -> Result<(), Violation> {
         self.oracle.seen[host].remove(&key);
@@ -334,7 +334,7 @@ impl World {
         incarnation: Incarnation,
         key: SessionKey,
         session: &Session,
-        before: Option<&Seen>,
+        before: Option<&LastObserved>,
         now: Time,
     ) -> Result<(), Violation> {
         let wrong = |world: &Self, rule, what: &str| {
@@ -370,7 +370,8 @@ impl World {
                 return wrong(self, "I-MONO", "went back to an earlier state");
             }
         }
-        let (content, version) = (Print::of(&session.attributes), Print::of(&session.version));
+        let (content, version) =
+            (StateHasher::of(&session.attributes), StateHasher::of(&session.version));
         if *record.contents.entry(version).or_insert(content) != content {
             return wrong(self, "I-DET", &format!("has another content at {:?}", session.version));
         }
@@ -380,7 +381,7 @@ impl World {
             self.coverage.hit(Point::Retired);
         }
         self.observe_write(host, incarnation, key, session, before)?;
-        let seen = Seen {
+        let seen = LastObserved {
             version: session.version.clone(),
             last_access: session.last_access,
             ended: None,
@@ -398,7 +399,7 @@ impl World {
         incarnation: Incarnation,
         key: SessionKey,
         session: &Session,
-        before: Option<&Seen>,
+        before: Option<&LastObserved>,
     ) -> Result<(), Violation> {
         let log = self.oracle.records.get(&key).map_or(&[][..], |record| &record.log);
         // A deleted copy may come back with writes that are in the log already.
@@ -450,13 +451,14 @@ impl World {
         Ok(())
     }
 
-    /// Rule A3: an added element disappears only if a request that had seen it removed it.
+    /// Rule remove-only-seen (A3): an added element disappears only if a request that had seen it
+    /// removed it.
     fn check_removals(
         &self,
         host: usize,
         key: SessionKey,
         session: &Session,
-        seen: &Seen,
+        seen: &LastObserved,
     ) -> Result<(), Violation> {
         let Some(record) = self.oracle.records.get(&key) else { return Ok(()) };
         let now = elements(session);

@@ -28,7 +28,7 @@ use crate::network::Network;
 use crate::oracle::Oracle;
 use crate::scenario::{Scenario, Views};
 use detector::Detector;
-use log::{Agreed, ViewLog};
+use log::{CommittedView, ViewLog};
 
 /// Clock offset in either direction that is just tolerated, in milliseconds.
 const EDGE_MS: i64 = 100;
@@ -78,11 +78,11 @@ pub(crate) enum Arrival {
     Finish(u64),
     Tick,
     /// A view from the log.
-    View(Rc<Agreed>),
+    View(Rc<CommittedView>),
 }
 
 #[derive(Clone, Debug)]
-enum Happening {
+enum SimEvent {
     Arrive(usize, Arrival),
     Strike(Strike),
     /// Two hosts connect, if they can reach each other.
@@ -108,13 +108,13 @@ enum Happening {
 }
 
 /// A cluster, its clients, and everything the checks know about them.
-pub struct World {
+pub struct Simulation {
     pub(crate) rng: Rng,
     pub(crate) now_us: u64,
     sequence: u64,
-    /// Time, sequence number, and index in `happenings`.
+    /// Time, sequence number, and index in `sim_events`.
     queue: BinaryHeap<Reverse<(u64, u64, usize)>>,
-    happenings: Vec<Option<Happening>>,
+    sim_events: Vec<Option<SimEvent>>,
     vacant: Vec<usize>,
     pub(crate) hosts: Vec<Host>,
     waiting: Vec<VecDeque<Arrival>>,
@@ -168,7 +168,7 @@ pub(crate) enum Phase {
     Quiet,
 }
 
-impl World {
+impl Simulation {
     /// Creates the simulation of one seed.
     #[must_use]
     pub fn new(scenario: &Scenario, seed: u64) -> Self {
@@ -208,7 +208,7 @@ impl World {
             now_us: 0,
             sequence: 0,
             queue: BinaryHeap::new(),
-            happenings: Vec::new(),
+            sim_events: Vec::new(),
             vacant: Vec::new(),
             hosts,
             waiting: vec![VecDeque::new(); nodes],
@@ -262,10 +262,10 @@ impl World {
             schedule::schedule(&mut self.rng, &kinds, nodes, self.scenario.storm_ms)
         };
         for (at, strike) in strikes {
-            self.schedule(at * 1_000, Happening::Strike(strike));
+            self.schedule(at * 1_000, SimEvent::Strike(strike));
         }
-        self.schedule(100_000, Happening::Request);
-        self.schedule(1_000_000, Happening::Inspect);
+        self.schedule(100_000, SimEvent::Request);
+        self.schedule(1_000_000, SimEvent::Inspect);
     }
 
     /// Begins the membership log and starts the first hosts.
@@ -284,11 +284,11 @@ impl World {
             self.hosts[host].late =
                 self.kinds.contains(&FaultKind::LateViews) && self.rng.u8(0..5) < 3;
             let in_us = self.rng.u64(1_000..700_000);
-            self.schedule(in_us, Happening::Poll(host));
+            self.schedule(in_us, SimEvent::Poll(host));
         }
         self.schedule(
             0,
-            Happening::Propose(MembershipCommand::Begin {
+            SimEvent::Propose(MembershipCommand::Begin {
                 generation: 1,
                 copies,
                 protocol: protocol::wire::WIRE_VERSION,
@@ -296,9 +296,9 @@ impl World {
         );
         for host in 0..hosts {
             let at = self.rng.u64(1_000..300_000);
-            self.schedule(at, Happening::Start(host));
+            self.schedule(at, SimEvent::Start(host));
         }
-        self.schedule(500_000, Happening::Detect);
+        self.schedule(500_000, SimEvent::Detect);
     }
 
     /// Runs the storm and the calm.
@@ -347,74 +347,74 @@ impl World {
             self.queue.pop();
             self.now_us = at;
             self.vacant.push(place);
-            if let Some(happening) = self.happenings[place].take() {
-                self.happen(happening)?;
+            if let Some(sim_event) = self.sim_events[place].take() {
+                self.handle_event(sim_event)?;
             }
         }
         self.now_us = until_us;
         Ok(())
     }
 
-    fn schedule(&mut self, at_us: u64, happening: Happening) {
+    fn schedule(&mut self, at_us: u64, sim_event: SimEvent) {
         self.sequence += 1;
         let place = self.vacant.pop().unwrap_or_else(|| {
-            self.happenings.push(None);
-            self.happenings.len() - 1
+            self.sim_events.push(None);
+            self.sim_events.len() - 1
         });
-        self.happenings[place] = Some(happening);
+        self.sim_events[place] = Some(sim_event);
         self.queue.push(Reverse((at_us, self.sequence, place)));
     }
 
     pub(crate) fn schedule_arrival(&mut self, in_us: u64, host: usize, arrival: Arrival) {
-        self.schedule(self.now_us + in_us, Happening::Arrive(host, arrival));
+        self.schedule(self.now_us + in_us, SimEvent::Arrive(host, arrival));
     }
 
     pub(crate) fn schedule_give_up(&mut self, in_us: u64, request: u64) {
-        self.schedule(self.now_us + in_us, Happening::GiveUp(request));
+        self.schedule(self.now_us + in_us, SimEvent::GiveUp(request));
     }
 
-    fn happen(&mut self, happening: Happening) -> Result<(), Violation> {
-        match happening {
-            Happening::Arrive(host, arrival) => self.arrive(host, arrival),
-            Happening::Strike(strike) => {
+    fn handle_event(&mut self, sim_event: SimEvent) -> Result<(), Violation> {
+        match sim_event {
+            SimEvent::Arrive(host, arrival) => self.arrive(host, arrival),
+            SimEvent::Strike(strike) => {
                 self.strike(&strike)?;
                 Ok(())
             }
-            Happening::Connect(a, b) => self.connect(a, b),
-            Happening::Idle(a, b) => {
+            SimEvent::Connect(a, b) => self.connect(a, b),
+            SimEvent::Idle(a, b) => {
                 if self.phase == Phase::Storm && self.network.is_cut(a, b) {
                     self.disconnect(a, b)?;
                 }
                 Ok(())
             }
-            Happening::Request => {
+            SimEvent::Request => {
                 if self.phase != Phase::Quiet {
                     let mean = 1_000_000 / self.scenario.requests_per_second.max(1);
                     let next = self.now_us + self.rng.u64(1..mean * 2);
-                    self.schedule(next, Happening::Request);
+                    self.schedule(next, SimEvent::Request);
                     self.make_request();
                 }
                 Ok(())
             }
-            Happening::GiveUp(request) => {
+            SimEvent::GiveUp(request) => {
                 self.give_up(request);
                 Ok(())
             }
-            Happening::Inspect => {
-                self.schedule(self.now_us + 1_000_000, Happening::Inspect);
+            SimEvent::Inspect => {
+                self.schedule(self.now_us + 1_000_000, SimEvent::Inspect);
                 self.inspect()
             }
-            Happening::Propose(command) => self.decide(&command).map(|_| ()),
-            Happening::Poll(host) => {
+            SimEvent::Propose(command) => self.decide(&command).map(|_| ()),
+            SimEvent::Poll(host) => {
                 self.poll(host);
                 Ok(())
             }
-            Happening::Detect => self.detect(),
-            Happening::Start(host) => {
+            SimEvent::Detect => self.detect(),
+            SimEvent::Start(host) => {
                 self.start(host);
                 Ok(())
             }
-            Happening::Recover(doomed) => self.recover(&doomed),
+            SimEvent::Recover(doomed) => self.recover(&doomed),
         }
     }
 

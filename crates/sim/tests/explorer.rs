@@ -12,7 +12,7 @@ fn three_events_in_any_order_break_nothing() {
     for nodes in [2, 3] {
         for plan in Plan::all(nodes).into_iter().chain(Plan::far(nodes)) {
             let explored = explored(&plan, 3);
-            let found = explored.found.map(|found| (found.breach, found.trace.join("\n")));
+            let found = explored.found.map(|found| (found.violation, found.trace.join("\n")));
             assert!(found.is_none(), "{} of {nodes} nodes: {found:?}", plan.name);
             assert!(explored.complete && explored.levels.iter().all(|states| *states > 0));
         }
@@ -36,7 +36,7 @@ mod mutants {
         Plan::hunts().into_iter().find_map(|plan| {
             let plan = Plan { rules: Rules::without(rule), ..plan };
             let explored = explored(&plan, plan.depth.min(5));
-            explored.found.map(|found| (found.breach.rule, explored.levels.len() - 1))
+            explored.found.map(|found| (found.violation.rule, explored.levels.len() - 1))
         })
     }
 
@@ -46,7 +46,7 @@ mod mutants {
             (Rule::DirtyUntilAck, ("B1", 1)),
             (Rule::GoneAfterEnd, ("I-TERM", 2)),
             (Rule::FirstAddition, ("I-COV", 3)),
-            (Rule::LoCheck, ("I-COV", 4)),
+            (Rule::BaseCheck, ("I-COV", 4)),
             (Rule::LossGate, ("V8", 2)),
             (Rule::Seal, ("I-NF", 2)),
         ] {

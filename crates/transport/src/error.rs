@@ -10,7 +10,7 @@ use quinn::{
 use thiserror::Error;
 
 use crate::counters::Refusal;
-use crate::event::{Close, words};
+use crate::event::{Close, reason_text};
 use crate::limits::HELLO_BYTES_MAX;
 use crate::name::NodeName;
 
@@ -93,7 +93,7 @@ pub(crate) enum AttemptError {
     NameInUse { peer: NodeName, linked: SocketAddr, refused: SocketAddr },
     #[error("the handshake was not completed in time")]
     Slow,
-    #[error("{}", connection_words(.0))]
+    #[error("{}", connection_error_text(.0))]
     Connection(#[from] ConnectionError),
     #[error("cannot dial: {0}")]
     Dial(#[from] ConnectError),
@@ -174,23 +174,23 @@ pub(crate) fn refusal_of_alert(code: u64, side: Side) -> Option<Refusal> {
 
 /// Explains why the other side closed a connection during the handshake. QUIC does not transmit
 /// application reasons at that stage.
-pub(crate) fn closing_words(close: &ConnectionClose) -> String {
+pub(crate) fn close_reason_text(close: &ConnectionClose) -> String {
     match close.error_code {
         TransportErrorCode::CONNECTION_REFUSED => Refusal::Busy.to_string(),
         TransportErrorCode::APPLICATION_ERROR => "it aborted the handshake".to_owned(),
-        _ => words(&close.reason),
+        _ => reason_text(&close.reason),
     }
 }
 
-fn connection_words(error: &ConnectionError) -> String {
+fn connection_error_text(error: &ConnectionError) -> String {
     match error {
         ConnectionError::ApplicationClosed(close) => {
-            format!("it refused this node: {}", words(&close.reason))
+            format!("it refused this node: {}", reason_text(&close.reason))
         }
         ConnectionError::ConnectionClosed(close) => {
-            format!("it refused this node: {}", closing_words(close))
+            format!("it refused this node: {}", close_reason_text(close))
         }
-        ConnectionError::TransportError(error) => words(error.reason.as_bytes()),
+        ConnectionError::TransportError(error) => reason_text(error.reason.as_bytes()),
         ConnectionError::VersionMismatch
         | ConnectionError::Reset
         | ConnectionError::TimedOut

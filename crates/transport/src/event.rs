@@ -103,12 +103,12 @@ impl fmt::Display for DownReason {
             Self::Restarted => f.write_str("it was restarted"),
             Self::Superseded => f.write_str("a newer link took its place"),
             Self::PeerStopped => f.write_str("it was stopped"),
-            Self::PeerClosed(words) | Self::NameInUse(words) => {
-                write!(f, "it closed the link: {words}")
+            Self::PeerClosed(reason_text) | Self::NameInUse(reason_text) => {
+                write!(f, "it closed the link: {reason_text}")
             }
             Self::Violation(violation) => write!(f, "it broke the rules: {violation}"),
-            Self::Disconnected(words) | Self::Displaced(words) => {
-                write!(f, "disconnected: {words}")
+            Self::Disconnected(reason_text) | Self::Displaced(reason_text) => {
+                write!(f, "disconnected: {reason_text}")
             }
             Self::Removed => f.write_str("it is no longer a peer"),
             Self::Aged => f.write_str("the link reached its maximum age"),
@@ -184,7 +184,7 @@ impl DownReason {
                 Some(Close::Stopped) => Self::PeerStopped,
                 Some(Close::Superseded) => Self::Superseded,
                 Some(Close::Aged) => Self::Aged,
-                Some(Close::NameInUse) => Self::NameInUse(words(&close.reason)),
+                Some(Close::NameInUse) => Self::NameInUse(reason_text(&close.reason)),
                 Some(
                     Close::Abandoned
                     | Close::Refused
@@ -193,7 +193,7 @@ impl DownReason {
                     | Close::Removed
                     | Close::Busy,
                 )
-                | None => Self::PeerClosed(words(&close.reason)),
+                | None => Self::PeerClosed(reason_text(&close.reason)),
             },
             ConnectionError::LocallyClosed => Self::Stopped,
             ConnectionError::VersionMismatch
@@ -205,13 +205,13 @@ impl DownReason {
 }
 
 /// Truncates a reason text to the allowed length.
-pub(crate) fn reason_bytes(words: &str) -> &[u8] {
-    let bytes = words.as_bytes();
+pub(crate) fn reason_bytes(reason_text: &str) -> &[u8] {
+    let bytes = reason_text.as_bytes();
     &bytes[..bytes.len().min(crate::limits::REASON_BYTES_MAX)]
 }
 
 /// Sanitises a reason text of a peer for the log: short, printable, valid UTF-8.
-pub(crate) fn words(reason: &[u8]) -> String {
+pub(crate) fn reason_text(reason: &[u8]) -> String {
     let reason = &reason[..reason.len().min(crate::limits::REASON_BYTES_MAX)];
     String::from_utf8_lossy(reason)
         .chars()

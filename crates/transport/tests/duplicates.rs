@@ -5,7 +5,7 @@
 
 mod support;
 
-use support::{Cluster, Node, PATIENCE, both_up, introduce, patient, runtime, until};
+use support::{Cluster, Node, TIME_LIMIT, both_up, introduce, patient, runtime, until};
 use transport::{DownReason, Refusal};
 
 /// The node that stays, and the node whose certificate is copied. Either may choose the link.
@@ -49,7 +49,7 @@ fn a_second_process_replaces_one_that_does_not_answer() {
         introduce(&peer, &first);
         stays.block_on(peer.up());
         crashes.block_on(first.up());
-        crashes.shutdown_timeout(PATIENCE);
+        crashes.shutdown_timeout(TIME_LIMIT);
         drop(first);
         stays.block_on(async {
             let mut second = Node::start(patient(cluster.config(crashed)));

@@ -92,7 +92,7 @@ async fn an_address_of_another_family_than_the_sockets() {
 async fn a_stopped_endpoint_identifies_no_node() {
     let cluster = Cluster::new("c1");
     let (a, b) = (cluster.start("n1"), cluster.start("n2"));
-    a.endpoint.shutdown(support::PATIENCE).await;
+    a.endpoint.shutdown(support::TIME_LIMIT).await;
     let error = refused(&a, b.endpoint.local_addr()).await;
     assert!(matches!(error, IdentifyError::Dial { .. }), "{error}");
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use support::{Cluster, LOOPBACK, Node, PATIENCE, both_up, introduce, node_name, until};
+use support::{Cluster, LOOPBACK, Node, TIME_LIMIT, both_up, introduce, node_name, until};
 use tokio::net::UdpSocket;
 use transport::{DownReason, Endpoint, Event, Lane, Limits, PeerAddress, Refusal, SendError};
 
@@ -128,11 +128,11 @@ async fn all_events_of_a_peer_come_to_one_reader() {
         }]);
         peer.up().await;
         peer.endpoint.try_send(&own, Lane::Live, Bytes::from_static(b"hi")).unwrap();
-        peer.endpoint.shutdown(PATIENCE).await;
+        peer.endpoint.shutdown(TIME_LIMIT).await;
     }
     let is_over = || endpoint.status().iter().all(|peer| !peer.up);
     until(is_over).await;
-    endpoint.shutdown(PATIENCE).await;
+    endpoint.shutdown(TIME_LIMIT).await;
     let (mut count, mut busy_readers) = (0, 0);
     for reader in readers {
         let peers = reader.await.unwrap();
@@ -226,7 +226,7 @@ async fn a_graceful_stop_delivers_all_that_was_accepted() {
         }
     }
     let stopping = a.endpoint.clone();
-    let stop = tokio::spawn(async move { stopping.shutdown(PATIENCE).await });
+    let stop = tokio::spawn(async move { stopping.shutdown(TIME_LIMIT).await });
     for _ in 0..3 * FRAMES {
         b.frame().await;
     }
@@ -245,7 +245,7 @@ async fn a_graceful_stop_does_not_wait_longer_than_its_deadline() {
     let (a, b) = cluster.pair().await;
     let accepted = fill(&a, &b, Lane::Bulk);
     let stop = a.endpoint.shutdown(Duration::from_millis(100));
-    tokio::time::timeout(PATIENCE, stop).await.unwrap();
+    tokio::time::timeout(TIME_LIMIT, stop).await.unwrap();
     let lost = a.endpoint.counters().frames_lost;
     assert!(lost > 0 && lost < accepted, "{lost} of {accepted} lost");
 }

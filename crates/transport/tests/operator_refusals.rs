@@ -12,7 +12,7 @@ use support::operator::{
     OPERATORS_MAX, PROTOCOL, ann, ask, connect, hostile, next, node, node_with, one_line,
     unconnected,
 };
-use support::{Cluster, LOOPBACK, NOWHERE, Node, PATIENCE, node_name, past, replace};
+use support::{Cluster, LOOPBACK, NOWHERE, Node, TIME_LIMIT, node_name, past, replace};
 use tokio::time::timeout;
 use transport::hostile::{HostileConnection, HostileServer};
 use transport::issue::{CertAndKey, Validity};
@@ -65,7 +65,7 @@ async fn an_operator_who_asks_nothing_loses_the_place() {
     let (node, _operators) = node_with(&cluster, idle);
     for _ in 0..OPERATORS_MAX + 1 {
         let idle = hostile(&cluster, &node).await;
-        let words = timeout(PATIENCE, idle.closed()).await.unwrap();
+        let words = timeout(TIME_LIMIT, idle.closed()).await.unwrap();
         assert!(words.contains("no requests for a while"), "{words}");
     }
     assert_eq!(node.endpoint.counters().refused(Refusal::Busy), 0);

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use support::operator::{
     OPERATORS_MAX, REQUESTS_MAX, ann, ask, connect, hostile, next, node, node_with, one_line, why,
 };
-use support::{Cluster, PATIENCE, until};
+use support::{Cluster, TIME_LIMIT, until};
 use tokio::time::timeout;
 use transport::{
     Lane, Limits, OPERATOR_ANSWER_BYTES_MAX, OPERATOR_REQUEST_BYTES_MAX, Operator, OperatorError,
@@ -72,10 +72,10 @@ async fn requests_of_many_operators_are_answered_each_its_own() {
         }));
     }
     for asking in asking {
-        timeout(PATIENCE, asking).await.unwrap().unwrap();
+        timeout(TIME_LIMIT, asking).await.unwrap().unwrap();
     }
-    node.endpoint.shutdown(PATIENCE).await;
-    timeout(PATIENCE, program).await.unwrap().unwrap();
+    node.endpoint.shutdown(TIME_LIMIT).await;
+    timeout(TIME_LIMIT, program).await.unwrap().unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -219,7 +219,7 @@ async fn an_operator_waits_no_longer_than_a_node_may_take() {
     // Long enough for the request to arrive on a busy machine.
     let impatient = Limits { operator_deadline: Duration::from_secs(1), ..support::limits() };
     let operator = Operator::connect(&ann(&cluster), &node.at().address, &impatient).await.unwrap();
-    let outcome = timeout(PATIENCE, operator.request("status".into())).await.unwrap();
+    let outcome = timeout(TIME_LIMIT, operator.request("status".into())).await.unwrap();
     assert_eq!(why(outcome), RequestRejection::Late);
     node.counted(|counters| counters.operator_requests_refused == 1).await;
 }
@@ -243,7 +243,7 @@ async fn a_node_that_stops_sends_the_answers_that_it_has_given() {
         let (first, second) = (next(&mut operators).await, next(&mut operators).await);
         let [stop, other] = if first.bytes == "stop" { [first, second] } else { [second, first] };
         stop.answer(large.clone());
-        node.endpoint.shutdown(PATIENCE).await;
+        node.endpoint.shutdown(TIME_LIMIT).await;
         drop(other);
         assert!(operators.next().await.is_none());
     };

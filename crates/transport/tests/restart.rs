@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use support::{
-    Cluster, NOWHERE, Node, PATIENCE, both_up, introduce, node_name, patient, replace, runtime,
+    Cluster, NOWHERE, Node, TIME_LIMIT, both_up, introduce, node_name, patient, replace, runtime,
     until,
 };
 use tokio::runtime::Runtime;
@@ -16,7 +16,7 @@ use transport::{DownReason, Endpoint, EndpointConfig, PeerAddress, Refusal};
 /// Ends a node like a crash, without closing its connections.
 fn crash(runtime: Runtime, node: Node) -> SocketAddr {
     let address = node.endpoint.local_addr();
-    runtime.shutdown_timeout(PATIENCE);
+    runtime.shutdown_timeout(TIME_LIMIT);
     drop(node);
     address
 }
@@ -24,7 +24,7 @@ fn crash(runtime: Runtime, node: Node) -> SocketAddr {
 /// Starts a node on a port that was just released.
 fn restart(runtime: &Runtime, config: &EndpointConfig) -> Node {
     let _in_runtime = runtime.enter();
-    let deadline = std::time::Instant::now() + PATIENCE;
+    let deadline = std::time::Instant::now() + TIME_LIMIT;
     loop {
         match Endpoint::start(config.clone()) {
             Ok((endpoint, events)) => {

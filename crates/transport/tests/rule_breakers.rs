@@ -9,7 +9,7 @@ mod support;
 use std::time::Duration;
 
 use bytes::Bytes;
-use support::{Cluster, Node, PATIENCE, both_up, node_name};
+use support::{Cluster, Node, TIME_LIMIT, both_up, node_name};
 use tokio::time::timeout;
 use transport::hostile::{HalfOpen, HostileConnection, HostileLink, decode_any, stream_header};
 use transport::issue::{CertAndKey, Validity};
@@ -36,7 +36,7 @@ fn start(config: EndpointConfig, cluster: &Cluster) -> (Node, CertAndKey) {
 
 async fn establish(node: &mut Node, peer: &CertAndKey) -> HostileLink {
     let at = node.endpoint.local_addr();
-    let link = timeout(PATIENCE, HostileLink::establish(at, peer, 1, Bytes::from("evil")));
+    let link = timeout(TIME_LIMIT, HostileLink::establish(at, peer, 1, Bytes::from("evil")));
     let link = link.await.expect("no link").unwrap();
     assert_eq!(node.up().await, "evil");
     link
@@ -132,7 +132,7 @@ async fn a_handshake_that_says_nothing_ends_by_itself() {
     let (node, peer) = impatient_node_and_peer(&cluster);
     let connection =
         HostileConnection::connect(node.endpoint.local_addr(), Some(&peer)).await.unwrap();
-    timeout(PATIENCE, connection.closed()).await.unwrap();
+    timeout(TIME_LIMIT, connection.closed()).await.unwrap();
     node.counted(|counters| counters.refused(Refusal::Slow) == 1).await;
 }
 
@@ -148,7 +148,7 @@ async fn halves_without_their_other_half_are_few_and_end() {
         connections.push((connection, stream));
     }
     for (connection, _stream) in connections {
-        timeout(PATIENCE, connection.closed()).await.unwrap();
+        timeout(TIME_LIMIT, connection.closed()).await.unwrap();
     }
     assert_eq!(node.endpoint.counters().links_up, 0);
 }
@@ -188,7 +188,7 @@ async fn half_open_handshakes_keep_no_member_out() {
     let cluster = Cluster::new("c1");
     let mut config = cluster.config("n1");
     // The handshakes stay open for longer than the test.
-    config.limits.connect_timeout = 2 * PATIENCE;
+    config.limits.connect_timeout = 2 * TIME_LIMIT;
     (config.limits.handshakes_before_retry, config.limits.handshakes_max) = (2, 8);
     let mut node = Node::start(config);
     let at = node.endpoint.local_addr();
@@ -199,7 +199,7 @@ async fn half_open_handshakes_keep_no_member_out() {
     HostileConnection::connect(at, None).await.unwrap();
     let _other = from(3);
     let refused = async { while HostileConnection::connect(at, None).await.is_ok() {} };
-    timeout(PATIENCE, refused).await.expect("there are still places for anybody");
+    timeout(TIME_LIMIT, refused).await.expect("there are still places for anybody");
 
     let mut member = cluster.start("n2");
     node.cannot_reach(&member.name);

@@ -227,7 +227,7 @@ async fn a_host_stops_in_good_order() {
     let cluster = Cluster::new("c1");
     let (host, mut guest) = host_and_guest(&cluster, ["n1", "n2"]).await;
     host.send(&guest, Lane::Bulk, "the last word");
-    host.endpoint.shutdown(support::PATIENCE).await;
+    host.endpoint.shutdown(support::TIME_LIMIT).await;
     assert_eq!(guest.frame().await.1, "the last word");
     assert_eq!(guest.down().await, DownReason::PeerStopped);
 }

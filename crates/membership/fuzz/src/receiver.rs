@@ -72,8 +72,9 @@ impl Receiver {
     /// A node that has not joined a cluster.
     pub fn outside() -> Self {
         let me = FoundingCandidate { name: NAMES[0].into(), raft_id: RaftId(1) };
-        let standing = BootstrapState::NotJoined { backs: None };
-        let bootstrap = Bootstrap::new(me, standing, 3, 2, 3).expect("two are more than half");
+        let bootstrap_state = BootstrapState::NotJoined { backs: None };
+        let bootstrap =
+            Bootstrap::new(me, bootstrap_state, 3, 2, 3).expect("two are more than half");
         let suspects = SuspectTracker::new(RemovalPolicy::default());
         Self { bootstrap, suspects, known: None, shard: None, now: START }
     }
@@ -98,7 +99,7 @@ impl Receiver {
                 ] {
                     let known = self.known.as_ref();
                     let _ = known.is_none_or(|known| {
-                        known.believes(&NAMES[1].into(), snapshot.group, contact)
+                        known.accepts_snapshot(&NAMES[1].into(), snapshot.group, contact)
                     });
                 }
                 let is_later = self.known.as_ref().is_none_or(|k| k.seen() < snapshot.seen());

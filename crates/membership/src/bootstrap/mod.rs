@@ -80,7 +80,7 @@ pub struct BootstrapMessage {
     /// The sender.
     pub from: FoundingCandidate,
     /// Its persisted state.
-    pub standing: BootstrapState,
+    pub bootstrap_state: BootstrapState,
 }
 
 /// Why a node cannot take part in the bootstrap.
@@ -110,7 +110,7 @@ pub enum BootstrapStep {
         /// A node in the group.
         via: MemberName,
         /// The state to persist.
-        standing: BootstrapState,
+        bootstrap_state: BootstrapState,
     },
     /// Nothing; send the bootstrap message again later.
     Wait(WaitReason),
@@ -178,7 +178,7 @@ pub struct Bootstrap {
     nodes: Option<usize>,
     voters_max: usize,
     /// As persisted.
-    standing: BootstrapState,
+    bootstrap_state: BootstrapState,
     /// The latest message of each other node. Not persisted.
     heard: BTreeMap<MemberName, BootstrapMessage>,
 }
@@ -192,7 +192,7 @@ impl Bootstrap {
     /// `expect` would allow two clusters.
     pub fn new(
         me: FoundingCandidate,
-        standing: BootstrapState,
+        bootstrap_state: BootstrapState,
         nodes: usize,
         expect: usize,
         voters_max: usize,
@@ -200,7 +200,7 @@ impl Bootstrap {
         if expect.saturating_mul(2) <= nodes {
             return Err(BootstrapError::ExpectTooSmall { expect, nodes });
         }
-        Ok(Self { me, expect, nodes: None, voters_max, standing, heard: BTreeMap::new() })
+        Ok(Self { me, expect, nodes: None, voters_max, bootstrap_state, heard: BTreeMap::new() })
     }
 
     /// The seeds resolve to this many nodes, including this one. The greatest number counts: a name
@@ -218,7 +218,7 @@ impl Bootstrap {
     /// The message to send to the other nodes.
     #[must_use]
     pub fn introduction(&self) -> BootstrapMessage {
-        BootstrapMessage { from: self.me.clone(), standing: self.standing.clone() }
+        BootstrapMessage { from: self.me.clone(), bootstrap_state: self.bootstrap_state.clone() }
     }
 
     /// Handles the message of another node. Call [`Self::step`] afterwards.
@@ -228,22 +228,23 @@ impl Bootstrap {
         }
         let known = self.heard.get(&heard.from.name);
         // A node that joined stays joined; a message that says otherwise is old.
-        let is_late =
-            known.is_some_and(|known| known.from == heard.from && known.standing.group().is_some());
+        let is_late = known.is_some_and(|known| {
+            known.from == heard.from && known.bootstrap_state.group().is_some()
+        });
         if !is_late {
             self.heard.insert(heard.from.name.clone(), heard);
         }
     }
 
     /// The state of [`BootstrapStep::Persist`] or [`BootstrapStep::Join`] is on the disk.
-    pub fn written(&mut self, standing: BootstrapState) {
-        self.standing = standing;
+    pub fn written(&mut self, bootstrap_state: BootstrapState) {
+        self.bootstrap_state = bootstrap_state;
     }
 
     /// What this node must do now.
     #[must_use]
     pub fn step(&self) -> BootstrapStep {
-        let backs = match &self.standing {
+        let backs = match &self.bootstrap_state {
             BootstrapState::Joined(group) | BootstrapState::Founded { group, .. } => {
                 return BootstrapStep::Done { group: *group };
             }
@@ -263,7 +264,7 @@ impl Bootstrap {
     /// the voter.
     #[must_use]
     pub fn outdated(&self) -> Option<OutdatedGroup> {
-        let ours = self.standing.group()?;
+        let ours = self.bootstrap_state.group()?;
         let (via, theirs) = self.inside().max_by_key(|(_, group)| group.generation)?;
         let is_later = theirs.generation > ours.generation;
         is_later.then(|| OutdatedGroup { ours, theirs, via: via.clone() })
@@ -272,7 +273,7 @@ impl Bootstrap {
     /// Other nodes that are in a group.
     fn inside(&self) -> impl Iterator<Item = (&MemberName, RaftGroup)> {
         let all = self.heard.values();
-        all.filter_map(|heard| Some((&heard.from.name, heard.standing.group()?)))
+        all.filter_map(|heard| Some((&heard.from.name, heard.bootstrap_state.group()?)))
     }
 
     fn join(&self) -> Option<BootstrapStep> {
@@ -284,15 +285,15 @@ impl Bootstrap {
             return Some(BootstrapStep::Wait(WaitReason::TwoClusters));
         }
         // Not every node still knows the first voters.
-        let tells = |heard: &&BootstrapMessage| match &heard.standing {
+        let tells = |heard: &&BootstrapMessage| match &heard.bootstrap_state {
             BootstrapState::Founded { group: theirs, .. } => *theirs == group,
             BootstrapState::Joined(_) | BootstrapState::NotJoined { .. } => false,
         };
-        let (via, standing) = match self.heard.values().find(tells) {
-            Some(heard) => (&heard.from.name, heard.standing.clone()),
+        let (via, bootstrap_state) = match self.heard.values().find(tells) {
+            Some(heard) => (&heard.from.name, heard.bootstrap_state.clone()),
             None => (first, BootstrapState::Joined(group)),
         };
-        Some(BootstrapStep::Join { via: via.clone(), standing })
+        Some(BootstrapStep::Join { via: via.clone(), bootstrap_state })
     }
 
     fn pursue_claim(&self) -> BootstrapStep {
@@ -355,7 +356,7 @@ impl Bootstrap {
 }
 
 fn backing(heard: &BootstrapMessage) -> Option<&FoundingCandidate> {
-    match &heard.standing {
+    match &heard.bootstrap_state {
         BootstrapState::NotJoined { backs } => backs.as_ref(),
         BootstrapState::Joined(_) | BootstrapState::Founded { .. } => None,
     }

@@ -24,7 +24,7 @@ fn fresh(node: usize, disk: u64, nodes: usize, expect: usize) -> Bootstrap {
 /// Received messages are not part of the state: a restart forgets them and any message may arrive
 /// afterwards, so a node may act on any selection of the sent ones.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct World {
+struct TestCluster {
     nodes: Vec<Bootstrap>,
     /// By sender.
     said: Vec<Vec<BootstrapMessage>>,
@@ -32,7 +32,7 @@ struct World {
     wipes: u64,
 }
 
-impl World {
+impl TestCluster {
     fn new(nodes: Vec<Bootstrap>, wipes: u64) -> Self {
         let said = nodes.iter().map(|node| vec![node.introduction()]).collect();
         Self { nodes, said, founded: Vec::new(), wipes }
@@ -54,15 +54,15 @@ impl World {
     fn act(&mut self, node: usize, heard: &[&BootstrapMessage]) -> bool {
         let mut acting = self.nodes[node].clone();
         heard.iter().for_each(|heard| acting.handle_introduction((*heard).clone()));
-        let standing = match acting.step() {
-            BootstrapStep::Persist(standing) => {
-                self.founded.extend(standing.group());
-                standing
+        let bootstrap_state = match acting.step() {
+            BootstrapStep::Persist(bootstrap_state) => {
+                self.founded.extend(bootstrap_state.group());
+                bootstrap_state
             }
-            BootstrapStep::Join { standing, .. } => standing,
+            BootstrapStep::Join { bootstrap_state, .. } => bootstrap_state,
             BootstrapStep::Wait(_) | BootstrapStep::Done { .. } => return false,
         };
-        self.nodes[node].written(standing);
+        self.nodes[node].written(bootstrap_state);
         self.say(node);
         true
     }
@@ -116,7 +116,7 @@ impl World {
 }
 
 /// Visits every reachable state; returns their number.
-fn explore(start: World, check: impl Fn(&World)) -> usize {
+fn explore(start: TestCluster, check: impl Fn(&TestCluster)) -> usize {
     let mut seen = HashSet::from([start.clone()]);
     let mut open = vec![start];
     while let Some(world) = open.pop() {
@@ -130,19 +130,19 @@ fn explore(start: World, check: impl Fn(&World)) -> usize {
     seen.len()
 }
 
-fn assert_one_cluster(world: &World) {
+fn assert_one_cluster(world: &TestCluster) {
     let mut groups = world.founded.clone();
     groups.dedup();
     assert!(groups.len() <= 1, "{world:#?}");
 }
 
-fn assert_always_one_cluster(start: World) -> usize {
+fn assert_always_one_cluster(start: TestCluster) -> usize {
     explore(start, |world| {
         assert_one_cluster(world);
         let mut calm = world.clone();
         calm.calm();
         assert_one_cluster(&calm);
-        let is_inside = |node: &Bootstrap| node.standing.group().is_some();
+        let is_inside = |node: &Bootstrap| node.bootstrap_state.group().is_some();
         assert!(calm.nodes.iter().all(is_inside), "{calm:#?}");
     })
 }
@@ -150,7 +150,7 @@ fn assert_always_one_cluster(start: World) -> usize {
 #[test]
 fn three_nodes_never_found_two_clusters_and_always_found_one() {
     for (expect, states_min) in [(2, 50), (3, 9)] {
-        let states = assert_always_one_cluster(World::of(3, expect, 0));
+        let states = assert_always_one_cluster(TestCluster::of(3, expect, 0));
         println!("expect {expect}: {states} states");
         assert!(states >= states_min, "{states}");
     }
@@ -158,14 +158,14 @@ fn three_nodes_never_found_two_clusters_and_always_found_one() {
 
 /// Four nodes whose only seed is a DNS name, with `expect` at half of them. The name resolves to
 /// `found` nodes.
-fn behind_a_dns_name(found: usize) -> World {
+fn behind_a_dns_name(found: usize) -> TestCluster {
     let node = |node| {
         let outside = BootstrapState::NotJoined { backs: None };
         let mut node = Bootstrap::new(claimant(node, 0), outside, 2, 2, 3).unwrap();
         node.handle_seeds(found);
         node
     };
-    World::new((0..4).map(node).collect(), 0)
+    TestCluster::new((0..4).map(node).collect(), 0)
 }
 
 #[test]
@@ -195,10 +195,11 @@ fn the_quorum_follows_the_largest_number_of_resolved_nodes() {
 #[test]
 fn a_node_founds_no_cluster_before_it_has_resolved_its_seeds() {
     let backs = Some(claimant(0, 0));
-    for standing in [BootstrapState::NotJoined { backs: None }, BootstrapState::NotJoined { backs }]
+    for bootstrap_state in
+        [BootstrapState::NotJoined { backs: None }, BootstrapState::NotJoined { backs }]
     {
-        let mut node = Bootstrap::new(claimant(0, 0), standing.clone(), 2, 2, 3).unwrap();
-        node.handle_introduction(BootstrapMessage { from: claimant(1, 0), standing });
+        let mut node = Bootstrap::new(claimant(0, 0), bootstrap_state.clone(), 2, 2, 3).unwrap();
+        node.handle_introduction(BootstrapMessage { from: claimant(1, 0), bootstrap_state });
         assert!(matches!(node.step(), BootstrapStep::Wait(_)), "{:?}", node.step());
         node.handle_seeds(2);
         assert!(matches!(node.step(), BootstrapStep::Persist(_)), "{:?}", node.step());
@@ -210,8 +211,8 @@ fn a_node_founds_no_cluster_before_it_has_resolved_its_seeds() {
 /// left and can begin.
 #[test]
 fn a_wiped_node_founds_no_second_cluster_and_leaves_a_quorum() {
-    let states = explore(World::of(3, 3, 1), |world| {
-        let inside = world.nodes.iter().filter_map(|node| node.standing.group());
+    let states = explore(TestCluster::of(3, 3, 1), |world| {
+        let inside = world.nodes.iter().filter_map(|node| node.bootstrap_state.group());
         let inside: HashSet<RaftGroup> = inside.collect();
         assert!(inside.len() <= 1, "{world:#?}");
         if !inside.is_empty() {
@@ -227,7 +228,7 @@ fn a_wiped_node_founds_no_second_cluster_and_leaves_a_quorum() {
 }
 
 fn is_first_voter(node: &Bootstrap) -> bool {
-    match &node.standing {
+    match &node.bootstrap_state {
         BootstrapState::Founded { voters, .. } => {
             assert_eq!(voters.len(), 3);
             voters.contains_key(&node.me.raft_id)
@@ -240,14 +241,14 @@ fn is_first_voter(node: &Bootstrap) -> bool {
 fn the_supporters_with_the_lowest_names_become_the_first_voters() {
     for (voters_max, first) in [(5, &[0, 1, 2][..]), (3, &[0, 1, 2]), (2, &[])] {
         let (me, backs) = (claimant(1, 0), Some(claimant(1, 0)));
-        let standing = BootstrapState::NotJoined { backs: backs.clone() };
-        let mut founder = Bootstrap::new(me.clone(), standing, 4, 4, voters_max).unwrap();
+        let bootstrap_state = BootstrapState::NotJoined { backs: backs.clone() };
+        let mut founder = Bootstrap::new(me.clone(), bootstrap_state, 4, 4, voters_max).unwrap();
         founder.handle_seeds(4);
         let backer =
             |name: &str, raft_id| FoundingCandidate { name: name.into(), raft_id: RaftId(raft_id) };
         for from in [backer("e", 20), backer("c", 0), backer("d", 30)] {
-            let standing = BootstrapState::NotJoined { backs: backs.clone() };
-            founder.handle_introduction(BootstrapMessage { from, standing });
+            let bootstrap_state = BootstrapState::NotJoined { backs: backs.clone() };
+            founder.handle_introduction(BootstrapMessage { from, bootstrap_state });
         }
         let group = RaftGroup { generation: 1, founder: me.raft_id };
         let names = [(RaftId(10), "b"), (RaftId(0), "c"), (RaftId(30), "d")];
@@ -265,10 +266,10 @@ fn any_node_can_name_the_first_voters() {
     let group = RaftGroup { generation: 1, founder: RaftId(0) };
     let founded = BootstrapState::Founded { group, voters: [(RaftId(20), "c".into())].into() };
     let mut node = fresh(2, 0, 3, 3);
-    for (from, standing) in [(0, BootstrapState::Joined(group)), (1, founded.clone())] {
-        node.handle_introduction(BootstrapMessage { from: claimant(from, 0), standing });
+    for (from, bootstrap_state) in [(0, BootstrapState::Joined(group)), (1, founded.clone())] {
+        node.handle_introduction(BootstrapMessage { from: claimant(from, 0), bootstrap_state });
     }
-    assert_eq!(node.step(), BootstrapStep::Join { via: "b".into(), standing: founded });
+    assert_eq!(node.step(), BootstrapStep::Join { via: "b".into(), bootstrap_state: founded });
 }
 
 #[test]
@@ -277,8 +278,8 @@ fn a_node_without_seeds_founds_its_own() {
         Bootstrap::new(claimant(0, 0), BootstrapState::NotJoined { backs: None }, 1, 1, 3).unwrap();
     alone.handle_seeds(0);
     let mut steps = 0;
-    while let BootstrapStep::Persist(standing) = alone.step() {
-        alone.written(standing);
+    while let BootstrapStep::Persist(bootstrap_state) = alone.step() {
+        alone.written(bootstrap_state);
         steps += 1;
     }
     assert_eq!(steps, 2, "it votes for itself, then it founds the cluster");
@@ -292,14 +293,17 @@ fn a_node_that_hears_of_a_cluster_joins_it() {
     let mut node = fresh(0, 0, 3, 3);
     node.handle_introduction(BootstrapMessage {
         from: claimant(2, 0),
-        standing: BootstrapState::Joined(group),
+        bootstrap_state: BootstrapState::Joined(group),
     });
     let inside = BootstrapState::Joined(group);
-    assert_eq!(node.step(), BootstrapStep::Join { via: "c".into(), standing: inside.clone() });
+    assert_eq!(
+        node.step(),
+        BootstrapStep::Join { via: "c".into(), bootstrap_state: inside.clone() }
+    );
     let other = RaftGroup { generation: 4, founder: RaftId(78) };
     node.handle_introduction(BootstrapMessage {
         from: claimant(1, 0),
-        standing: BootstrapState::Joined(other),
+        bootstrap_state: BootstrapState::Joined(other),
     });
     assert_eq!(node.step(), BootstrapStep::Wait(WaitReason::TwoClusters));
     node.written(inside);
@@ -311,8 +315,10 @@ fn of_two_generations() -> (RaftGroup, RaftGroup, [BootstrapMessage; 2]) {
     let (first, second) = (claimant(0, 0), claimant(1, 0));
     let old = RaftGroup { generation: 1, founder: first.raft_id };
     let new = RaftGroup { generation: 2, founder: second.raft_id };
-    let said = [(first, old), (second, new)]
-        .map(|(from, group)| BootstrapMessage { from, standing: BootstrapState::Joined(group) });
+    let said = [(first, old), (second, new)].map(|(from, group)| BootstrapMessage {
+        from,
+        bootstrap_state: BootstrapState::Joined(group),
+    });
     (old, new, said)
 }
 
@@ -322,10 +328,10 @@ fn a_new_node_joins_the_latest_generation() {
     let mut node = fresh(2, 0, 3, 2);
     for (heard, via, generation) in [(&said[0], "a", 1), (&said[1], "b", 2), (&said[0], "b", 2)] {
         node.handle_introduction(heard.clone());
-        let BootstrapStep::Join { via: told, standing } = node.step() else {
+        let BootstrapStep::Join { via: told, bootstrap_state } = node.step() else {
             panic!("{:?}", node.step())
         };
-        let told = (told, standing.group().map(|group| group.generation));
+        let told = (told, bootstrap_state.group().map(|group| group.generation));
         assert_eq!(told, (via.into(), Some(generation)));
     }
     node.written(BootstrapState::Joined(group));
@@ -357,7 +363,7 @@ fn a_node_says_what_it_waits_for() {
     let mut node = fresh(1, 0, 3, 3);
     let outside = |node, backs| BootstrapMessage {
         from: claimant(node, 0),
-        standing: BootstrapState::NotJoined { backs },
+        bootstrap_state: BootstrapState::NotJoined { backs },
     };
     assert_eq!(node.step(), BootstrapStep::Wait(WaitReason::MoreNodes { heard: 1, expect: 3 }));
     node.handle_introduction(outside(2, None));

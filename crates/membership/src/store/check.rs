@@ -132,7 +132,7 @@ fn begin(
         cluster: cluster.clone(),
         node: node.clone(),
         raft_id: draw()?,
-        standing: BootstrapState::NotJoined { backs: None },
+        bootstrap_state: BootstrapState::NotJoined { backs: None },
     };
     open.write(|tables| {
         tables.put(FORMAT_RECORD, &FORMAT)?;

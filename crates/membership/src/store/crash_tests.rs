@@ -37,7 +37,7 @@ impl StoredState {
     pub(super) fn of(store: &RaftStore) -> Self {
         let entries = store.entries(..).unwrap();
         Self {
-            inside: store.identity().standing.group().is_some(),
+            inside: store.identity().bootstrap_state.group().is_some(),
             vote: store.vote().unwrap(),
             committed: store.committed().unwrap(),
             purged: store.purged().unwrap(),
@@ -47,13 +47,15 @@ impl StoredState {
     }
 }
 
-type Act = fn(&RaftStore) -> Result<(), StoreError>;
+type StoreOperation = fn(&RaftStore) -> Result<(), StoreError>;
 
 /// Storage calls of a voter, in the order of openraft.
-pub(super) const LIFE: [Act; 13] = [
+pub(super) const LIFE: [StoreOperation; 13] = [
     |store| {
-        store
-            .write_standing(BootstrapState::Joined(RaftGroup { generation: 1, founder: RaftId(1) }))
+        store.write_bootstrap_state(BootstrapState::Joined(RaftGroup {
+            generation: 1,
+            founder: RaftId(1),
+        }))
     },
     |store| store.append(&[entry(0, 0)]),
     |store| store.write_vote(&Vote::new(1, RaftId(1))),
@@ -74,7 +76,7 @@ pub(super) fn open(disk: &MemoryDisk) -> Result<RaftStore, OpenStoreError> {
 }
 
 /// Runs actions until one fails; returns how many succeeded.
-fn live(store: &RaftStore, acts: &[Act]) -> usize {
+fn live(store: &RaftStore, acts: &[StoreOperation]) -> usize {
     acts.iter().take_while(|act| act(store).is_ok()).count()
 }
 
@@ -97,7 +99,7 @@ fn a_crash_at_any_write_loses_no_acknowledged_data() {
     for seed in 0..6 {
         for survived in 0..writes + 2 {
             let disk = MemoryDisk::new(seed * 10_000 + survived);
-            disk.set_fate(DiskFault::CrashAfter(survived));
+            disk.set_fault(DiskFault::CrashAfter(survived));
             let before = open(&disk).ok();
             let done = before.as_ref().map_or(0, |store| live(store, &LIFE));
             let raft_id = before.as_ref().map(|store| store.identity().raft_id);
@@ -125,14 +127,14 @@ fn a_full_disk_causes_errors_until_there_is_space() {
         let disk = MemoryDisk::new(done as u64);
         let store = open(&disk).unwrap();
         assert_eq!(live(&store, &LIFE[..done]), done);
-        disk.set_fate(DiskFault::Full);
+        disk.set_fault(DiskFault::Full);
         assert!(LIFE[done](&store).is_err());
         assert!(
             matches!(store.vote(), Err(StoreError::Closed)),
             "reads must not return data that may be lost"
         );
         assert!(matches!(store.reopen(), Err(OpenStoreError::Io { .. })), "still no space");
-        disk.set_fate(DiskFault::None);
+        disk.set_fault(DiskFault::None);
         store.reopen().unwrap();
         assert_eq!(StoredState::of(&store), states[done]);
         assert_eq!(live(&store, &LIFE[done..]), LIFE.len() - done);

@@ -92,8 +92,8 @@ fn a_rolled_back_file_is_refused() {
 /// Damage that redb does not detect: valid pages with inconsistent content.
 #[test]
 fn inconsistent_records_are_refused() {
-    type Harm = fn(&RaftStore);
-    let cases: [(Harm, &str); 6] = [
+    type Damage = fn(&RaftStore);
+    let cases: [(Damage, &str); 6] = [
         (|store| harm(store, |t| drop(t.entries.remove(4).unwrap())), "before index 5 are missing"),
         (|store| harm(store, |t| drop(t.entries.remove(3).unwrap())), "before index 4 are missing"),
         (|store| harm(store, |t| t.entries.retain(|i, _| i < 4).unwrap()), "ends before index 4"),

@@ -123,7 +123,7 @@ impl MemoryDisk {
         Self { state: Arc::new(Mutex::new(state)) }
     }
 
-    pub(crate) fn set_fate(&self, fate: DiskFault) {
+    pub(crate) fn set_fault(&self, fate: DiskFault) {
         self.state.lock().fate = fate;
     }
 

@@ -67,7 +67,7 @@ pub struct RaftIdentity {
     /// Its id as a voter.
     pub raft_id: RaftId,
     /// Whether it belongs to a Raft group yet.
-    pub standing: BootstrapState,
+    pub bootstrap_state: BootstrapState,
 }
 
 /// A stored snapshot.
@@ -91,7 +91,7 @@ struct Shared {
     cluster: SmolStr,
     node: MemberName,
     open: Mutex<Option<OpenDatabase>>,
-    /// Cached, because it is read often. Only `write_standing` and `make_over` change it.
+    /// Cached, because it is read often. Only `write_bootstrap_state` and `make_over` change it.
     identity: Mutex<RaftIdentity>,
     /// Number of times the file was reopened.
     openings: AtomicU64,
@@ -177,8 +177,8 @@ impl RaftStore {
     ///
     /// # Errors
     /// The disk failed. Do not announce the state.
-    pub fn write_standing(&self, standing: BootstrapState) -> Result<(), StoreError> {
-        let identity = RaftIdentity { standing, ..self.identity() };
+    pub fn write_bootstrap_state(&self, bootstrap_state: BootstrapState) -> Result<(), StoreError> {
+        let identity = RaftIdentity { bootstrap_state, ..self.identity() };
         self.write(|tables| tables.put(IDENTITY, &identity))?;
         *self.shared.identity.lock() = identity;
         Ok(())

@@ -56,7 +56,7 @@ impl RaftStore {
     /// [`RecoverError`] says what to do.
     pub fn recover(
         &self,
-        place: &RaftNode,
+        raft_node: &RaftNode,
         known: &View,
         slots: u16,
         survivors: &BTreeSet<Incarnation>,
@@ -70,7 +70,7 @@ impl RaftStore {
         let command = MembershipCommand::Recover { generation, survivors: survivors.clone() };
         membership_state.apply(index, &command).map_err(RecoverError::Refused)?;
         let last = LogId { leader_id: CommittedLeaderId::new(FIRST_TERM, raft_id), index };
-        let nodes = BTreeMap::from([(raft_id, place.clone())]);
+        let nodes = BTreeMap::from([(raft_id, raft_node.clone())]);
         let alone = Membership::new(vec![[raft_id].into()], nodes);
         let meta = SnapshotMeta {
             last_log_id: Some(last),
@@ -103,8 +103,8 @@ impl RaftStore {
         fill: impl FnOnce(&mut Tables<'_>) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
         self.retire_runs();
-        let standing = BootstrapState::Joined(group);
-        let identity = RaftIdentity { raft_id, standing, ..self.identity() };
+        let bootstrap_state = BootstrapState::Joined(group);
+        let identity = RaftIdentity { raft_id, bootstrap_state, ..self.identity() };
         self.write(|tables| {
             tables.clear()?;
             tables.put(IDENTITY, &identity)?;
@@ -116,7 +116,7 @@ impl RaftStore {
 
     /// Generation of this directory's group, 0 if it has none.
     fn generation(&self) -> u64 {
-        self.identity().standing.group().map_or(0, |group| group.generation)
+        self.identity().bootstrap_state.group().map_or(0, |group| group.generation)
     }
 
     /// The later of the two known states: the committed log, or `known`. Entries that are not known
@@ -172,7 +172,7 @@ mod tests {
 
     const SLOTS: u16 = 16;
 
-    fn place() -> RaftNode {
+    fn raft_node() -> RaftNode {
         RaftNode { name: "n1".into(), zone: Zone::default() }
     }
 
@@ -212,7 +212,7 @@ mod tests {
     fn survivor(disk: &MemoryDisk) -> RaftStore {
         let store = open(disk).unwrap();
         let group = RaftGroup { generation: 1, founder: RaftId(7) };
-        store.write_standing(BootstrapState::Joined(group)).unwrap();
+        store.write_bootstrap_state(BootstrapState::Joined(group)).unwrap();
         store.append(&[crate::store::crash_tests::entry(0, 0)]).unwrap();
         store.write_vote(&Vote::new_committed(1, RaftId(7))).unwrap();
         store.append(&(1..=5).map(entry).collect::<Vec<_>>()).unwrap();
@@ -233,12 +233,13 @@ mod tests {
     fn a_survivor_continues_from_the_committed_state() {
         let store = survivor(&MemoryDisk::new(0));
         let before = store.identity();
-        let group = store.recover(&place(), &View::fixed([], Copies::All), SLOTS, &incs(&[2, 3]));
+        let group =
+            store.recover(&raft_node(), &View::fixed([], Copies::All), SLOTS, &incs(&[2, 3]));
         let group = group.unwrap();
         let identity = store.identity();
         assert_ne!(identity.raft_id, before.raft_id);
         assert_eq!(group, RaftGroup { generation: 2, founder: identity.raft_id });
-        assert_eq!(identity.standing, BootstrapState::Joined(group));
+        assert_eq!(identity.bootstrap_state, BootstrapState::Joined(group));
         let view = kept(&store);
         assert_eq!((view.generation, view.members.len()), (2, 2));
         assert!(view.contains(Incarnation(2)) && view.contains(Incarnation(3)));
@@ -250,9 +251,9 @@ mod tests {
     fn bound_unknown_entries() {
         let store = survivor(&MemoryDisk::new(0));
         let follows = View { epoch: 70, ..view(3) };
-        store.recover(&place(), &follows, SLOTS, &incs(&[2])).unwrap();
+        store.recover(&raft_node(), &follows, SLOTS, &incs(&[2])).unwrap();
         assert_eq!(kept(&store).epoch, 70 + UNKNOWN_ENTRIES_MAX);
-        let next = store.recover(&place(), &view(3), SLOTS, &incs(&[2])).unwrap();
+        let next = store.recover(&raft_node(), &view(3), SLOTS, &incs(&[2])).unwrap();
         assert_eq!(next.generation, 3, "and again");
         assert_eq!(kept(&store).epoch, 70 + 2 * UNKNOWN_ENTRIES_MAX);
     }
@@ -264,7 +265,7 @@ mod tests {
             (survivor(&MemoryDisk::new(0)), "a voter that lags"),
             (open(&MemoryDisk::new(0)).unwrap(), "a node that never voted"),
         ] {
-            let group = store.recover(&place(), &follows, SLOTS, &incs(&[5])).unwrap();
+            let group = store.recover(&raft_node(), &follows, SLOTS, &incs(&[5])).unwrap();
             assert_eq!(group.generation, 2, "{what}");
             assert!(kept(&store).contains(Incarnation(5)), "{what}");
         }
@@ -274,12 +275,12 @@ mod tests {
     fn a_refused_recovery_changes_nothing() {
         let fixed = View::fixed(["n1".into()], Copies::All);
         let store = open(&MemoryDisk::new(0)).unwrap();
-        let nothing = store.recover(&place(), &fixed, SLOTS, &incs(&[1]));
+        let nothing = store.recover(&raft_node(), &fixed, SLOTS, &incs(&[1]));
         assert!(matches!(nothing, Err(RecoverError::NoCluster)));
         let store = survivor(&MemoryDisk::new(0));
         let before = (store.identity(), StoredState::of(&store));
         for survivors in [&[][..], &[2, 5], &[99]] {
-            let refused = store.recover(&place(), &fixed, SLOTS, &incs(survivors));
+            let refused = store.recover(&raft_node(), &fixed, SLOTS, &incs(survivors));
             assert!(matches!(refused, Err(RecoverError::Refused(_))), "{survivors:?}");
         }
         assert_eq!((store.identity(), StoredState::of(&store)), before);
@@ -292,9 +293,9 @@ mod tests {
         let group = RaftGroup { generation: 2, founder: RaftId(9) };
         store.enter(group).unwrap();
         assert_ne!(store.identity().raft_id, before.raft_id);
-        assert_eq!(store.identity().standing, BootstrapState::Joined(group));
+        assert_eq!(store.identity().bootstrap_state, BootstrapState::Joined(group));
         let empty = open(&MemoryDisk::new(0)).unwrap();
-        empty.write_standing(BootstrapState::Joined(group)).unwrap();
+        empty.write_bootstrap_state(BootstrapState::Joined(group)).unwrap();
         assert_eq!(StoredState::of(&store), StoredState::of(&empty));
         let late = run.write_vote(&Vote::new(9, before.raft_id));
         assert!(matches!(late, Err(StoreError::Closed)), "from the old voter");
@@ -304,7 +305,7 @@ mod tests {
     #[test]
     fn a_crash_leaves_the_old_directory_or_the_new_one() {
         let acts: [fn(&RaftStore) -> bool; 2] = [
-            |store| store.recover(&place(), &view(4), SLOTS, &incs(&[2])).is_ok(),
+            |store| store.recover(&raft_node(), &view(4), SLOTS, &incs(&[2])).is_ok(),
             |store| store.enter(RaftGroup { generation: 2, founder: RaftId(9) }).is_ok(),
         ];
         for act in acts {
@@ -314,7 +315,7 @@ mod tests {
                     let disk = MemoryDisk::new(seed * 1_000 + survived);
                     let store = survivor(&disk);
                     let before = (store.identity(), StoredState::of(&store));
-                    disk.set_fate(DiskFault::CrashAfter(survived));
+                    disk.set_fault(DiskFault::CrashAfter(survived));
                     let is_done = act(&store);
                     let spared = disk.fate() != DiskFault::CrashAfter(0);
                     drop(store);
@@ -324,7 +325,7 @@ mod tests {
                         assert!(!is_done, "success was reported");
                         old += 1;
                     } else {
-                        let BootstrapState::Joined(group) = store.identity().standing else {
+                        let BootstrapState::Joined(group) = store.identity().bootstrap_state else {
                             panic!()
                         };
                         assert_eq!(group.generation, 2);

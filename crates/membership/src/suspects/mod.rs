@@ -93,7 +93,7 @@ struct RemovalBatch {
 ///
 /// Memory: one list of members for each member, and the names of flapping nodes, at most
 /// [`Incarnation::MEMBERS_MAX`] of each.
-// Rules D5, D6.
+// Rules remove-confirmed-failures (D5), flapping-quarantine (D6).
 #[derive(Clone, Debug)]
 pub struct SuspectTracker {
     policy: RemovalPolicy,

@@ -61,7 +61,7 @@ impl Quarantine {
 mod tests {
     use super::*;
 
-    /// Tests rule D6.
+    /// Tests rule flapping-quarantine (D6).
     #[test]
     fn bound_names_remembered() {
         let mut quarantine = Quarantine::new();

@@ -1,4 +1,5 @@
-//! Tests rules D5 and D6: suspicion reports and the resulting removals, and a random test.
+//! Tests rules remove-confirmed-failures (D5) and flapping-quarantine (D6): suspicion reports and
+//! the resulting removals, and a random test.
 
 use proptest::prelude::*;
 use protocol::Copies;
@@ -17,7 +18,7 @@ const POLICY: RemovalPolicy = RemovalPolicy {
 };
 
 /// Interval of the leader's decisions.
-const LOOK_MS: u64 = 250;
+const CHECK_INTERVAL_MS: u64 = 250;
 
 fn member(incarnation: u64, zone: &str) -> Member {
     let name = MemberName::from(&*format!("n{incarnation}"));
@@ -53,7 +54,7 @@ fn run(
     until_ms: u64,
 ) -> Vec<(u64, u64)> {
     let mut removed = Vec::new();
-    for now_ms in (from_ms..=until_ms).step_by(LOOK_MS as usize) {
+    for now_ms in (from_ms..=until_ms).step_by(CHECK_INTERVAL_MS as usize) {
         for (reporter, list) in reports {
             suspects.handle_report(Incarnation(*reporter), incs(list), now_ms);
         }
@@ -144,7 +145,8 @@ fn bound_settle_ms() {
     assert_eq!(again, [(2_000 + POLICY.settle_ms, 3)]);
 }
 
-/// Tests rule D5: a single report never removes a member, however often the leader decides.
+/// Tests rule remove-confirmed-failures (D5): a single report never removes a member, however often
+/// the leader decides.
 #[test]
 fn bound_report_ms() {
     let view = view_of(&["z"; 5]);
@@ -201,7 +203,8 @@ fn a_new_term_starts_without_suspicions() {
     assert_eq!(at(7_000, 3, &[], &[2, 4]), [Incarnation(3)]);
 }
 
-/// Tests rule D5: a suspended leader does not know what happened in the meantime.
+/// Tests rule remove-confirmed-failures (D5): a suspended leader does not know what happened in the
+/// meantime.
 #[test]
 fn a_pause_of_the_leader_interrupts_a_suspicion() {
     let view = view_of(&["z"; 5]);
@@ -238,7 +241,8 @@ fn bound_window_ms() {
     assert_eq!(suspects.held(), &BTreeSet::new());
 }
 
-/// Tests rule D5: in a partition, members are suspected one after another.
+/// Tests rule remove-confirmed-failures (D5): in a partition, members are suspected one after
+/// another.
 #[test]
 fn half_of_the_members_is_not_removed_even_if_they_fail_one_by_one() {
     let view = view_of(&["z"; 6]);
@@ -253,7 +257,8 @@ fn half_of_the_members_is_not_removed_even_if_they_fail_one_by_one() {
     assert_eq!(suspects.held(), &BTreeSet::new());
 }
 
-/// Tests rule D5: after a partition, connections recover one after another.
+/// Tests rule remove-confirmed-failures (D5): after a partition, connections recover one after
+/// another.
 #[test]
 fn bound_heal_ms() {
     let view = view_of(&["z"; 4]);
@@ -268,7 +273,8 @@ fn bound_heal_ms() {
     assert_eq!(later, [(16_000, 4)], "removed later");
 }
 
-/// Tests rule D5: a new leader counts the removals of its predecessor, but not members that left.
+/// Tests rule remove-confirmed-failures (D5): a new leader counts the removals of its predecessor,
+/// but not members that left.
 #[test]
 fn removals_of_an_earlier_leader_count() {
     let seven = view_of(&["z"; 7]);
@@ -298,7 +304,7 @@ fn a_recovered_cluster_forgets_earlier_removals() {
     assert_eq!(suspects.wait_to_join(&"n4".into(), 9_000), None);
 }
 
-/// Tests rule D5: reports use memory only for members.
+/// Tests rule remove-confirmed-failures (D5): reports use memory only for members.
 #[test]
 fn bound_reports() {
     let view = view_of(&["z"; 3]);
@@ -383,7 +389,7 @@ fn bound_forget_ms() {
     }
 }
 
-/// Tests rule D6: a restart is not flapping; a crash soon after the start is.
+/// Tests rule flapping-quarantine (D6): a restart is not flapping; a crash soon after the start is.
 #[test]
 fn bound_life_ms() {
     for (life_ms, wait) in [(POLICY.life_ms_min, None), (POLICY.life_ms_min - 1, Some(20_000))] {
@@ -431,9 +437,9 @@ fn moves() -> impl Strategy<Value = Vec<Move>> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 1_000, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Tests rules D5 and D6: for any reports and membership changes, the leader stays, only
-    /// suspected members are removed, and only a minority within any window. No member is removed
-    /// before the settle time.
+    /// Tests rules remove-confirmed-failures (D5) and flapping-quarantine (D6): for any reports and
+    /// membership changes, the leader stays, only suspected members are removed, and only a
+    /// minority within any window. No member is removed before the settle time.
     #[test]
     fn never_removes_the_leader_or_a_majority_within_a_window(
         zones in prop::collection::vec(0_u8..3, 1..9),

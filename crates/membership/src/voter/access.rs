@@ -38,7 +38,7 @@ pub enum AccessDenied {
 
 /// Checks whether the sender may propose this command. `view` is the latest view; `votes` is true
 /// if the sender is a voter.
-// Rule V14.
+// Rule voters-decide (V14).
 pub(crate) fn check(
     command: &MembershipCommand,
     sender: &RequestSender,
@@ -157,7 +157,7 @@ mod tests {
         ]
     }
 
-    /// Tests rule V14.
+    /// Tests rule voters-decide (V14).
     #[test]
     fn a_node_without_a_vote_can_change_only_itself() {
         let is_allowed = |command, name| check(&command, &sender(name), &view(), false).is_ok();
@@ -177,7 +177,7 @@ mod tests {
         assert!(!is_allowed(join("x", 8), "x"), "with the start number of another process");
     }
 
-    /// Tests rule V14.
+    /// Tests rule voters-decide (V14).
     #[test]
     fn a_voter_may_propose_any_change() {
         for command in about(Incarnation(2)).into_iter().chain(about_all()).chain([join("x", 1)]) {
@@ -185,7 +185,7 @@ mod tests {
         }
     }
 
-    /// Tests rule V14.
+    /// Tests rule voters-decide (V14).
     #[test]
     fn a_quarantined_process_gets_the_reason() {
         let why = AccessDenied::Quarantined;

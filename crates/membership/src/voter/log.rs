@@ -110,8 +110,8 @@ impl RaftLogStorage<TypeConfig> for Log {
     {
         let entries: Vec<Entry> = entries.into_iter().collect();
         let done = self.write(ErrorSubject::Logs, move |store| store.append(&entries)).await;
-        let told = done.clone().map_err(|error| std::io::Error::other(error.to_string()));
-        callback.log_io_completed(told);
+        let io_result = done.clone().map_err(|error| std::io::Error::other(error.to_string()));
+        callback.log_io_completed(io_result);
         done
     }
 

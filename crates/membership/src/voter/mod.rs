@@ -101,12 +101,12 @@ pub struct VoterStatus {
     /// Status of Raft; `None` while it is not running.
     pub raft: Option<RaftStatus>,
     /// Why Raft is not running, for example a full disk, or that the disk is slow.
-    pub trouble: Option<SmolStr>,
+    pub problem: Option<SmolStr>,
     /// True once a voter of this group reported a later generation: the cluster was recovered
     /// without this group, which decides nothing any more. Stop the node, move its Raft directory
     /// away and start it again.
     pub is_outdated: bool,
-    /// True if other nodes replaced this voter while it was offline ([`Voter::heed`]).
+    /// True if other nodes replaced this voter while it was offline ([`Voter::observe`]).
     /// It starts no elections until Raft makes it a voter again.
     pub is_replaced: bool,
 }
@@ -155,7 +155,7 @@ impl Voter {
         settings: RaftSettings,
     ) -> Result<Self, VoterStartError> {
         let identity = store.identity();
-        let group = identity.standing.group().ok_or(VoterStartError::Outside)?;
+        let group = identity.bootstrap_state.group().ok_or(VoterStartError::Outside)?;
         let raft_id = identity.raft_id;
         let pause = Duration::from_millis(settings.heartbeat_ms);
         let network = VoterClients::new(link, group, raft_id, pause);
@@ -201,8 +201,9 @@ impl Voter {
         let view = View::clone(&self.shared.views.borrow());
         let config = &metrics.membership_config;
         let membership = config.membership();
-        let place = |id: RaftId| Some((id, membership.get_node(&id)?.clone()));
-        let voters: BTreeMap<RaftId, RaftNode> = membership.voter_ids().filter_map(place).collect();
+        let raft_node = |id: RaftId| Some((id, membership.get_node(&id)?.clone()));
+        let voters: BTreeMap<RaftId, RaftNode> =
+            membership.voter_ids().filter_map(raft_node).collect();
         let voters_at = config.log_id().map_or(0, |log| log.index);
         if metrics.last_applied.is_none_or(|applied| applied.index < voters_at) {
             return None;
@@ -214,9 +215,9 @@ impl Voter {
 
     /// Takes a cluster snapshot from any node. It tells this voter whose requests to accept and
     /// whether it still votes: Raft itself sends nothing to a replaced voter.
-    pub fn heed(&self, cluster_snapshot: &ClusterSnapshot) {
+    pub fn observe(&self, cluster_snapshot: &ClusterSnapshot) {
         if cluster_snapshot.group == self.shared.group {
-            self.shared.note_told(cluster_snapshot);
+            self.shared.note_announced_voters(cluster_snapshot);
         }
     }
 
@@ -235,22 +236,22 @@ impl Voter {
         VoterStatus {
             raft_id: self.shared.raft_id,
             raft,
-            trouble: self.shared.trouble(),
+            problem: self.shared.problem(),
             is_outdated,
-            is_replaced: self.shared.stands_down(),
+            is_replaced: self.shared.has_stepped_down(),
         }
     }
 
     /// Proposes a command to the leader. Returns its log index if it changed the view.
     ///
     /// # Errors
-    /// [`ProposeError`] says what is known after `patience`.
+    /// [`ProposeError`] says what is known after `time_limit`.
     pub async fn propose(
         &self,
         command: MembershipCommand,
-        patience: Duration,
+        time_limit: Duration,
     ) -> Result<u64, ProposeError> {
-        let deadline = Instant::now() + patience;
+        let deadline = Instant::now() + time_limit;
         let mut proposed = self.propose_once(&command, deadline).await;
         while proposed == ProposalResult::NotLeader && Instant::now() < deadline {
             self.pause(deadline).await;
@@ -266,10 +267,10 @@ impl Voter {
         if status.is_leader {
             return self.shared.propose_here(&raft, command.clone(), deadline).await;
         }
-        let place = status.voters.get(&leader).or_else(|| status.learners.get(&leader));
-        let Some(place) = place else { return ProposalResult::NotLeader };
-        let way = self.shared.network.way_to(leader, place.name.clone());
-        ask_to_propose(&way, command, deadline).await
+        let raft_node = status.voters.get(&leader).or_else(|| status.learners.get(&leader));
+        let Some(raft_node) = raft_node else { return ProposalResult::NotLeader };
+        let voter_client = self.shared.network.client_for(leader, raft_node.name.clone());
+        ask_to_propose(&voter_client, command, deadline).await
     }
 
     /// Waits for one heartbeat interval, or until the deadline.
@@ -286,7 +287,7 @@ impl Voter {
     pub async fn change_voters(
         &self,
         change: VoterChange,
-        patience: Duration,
+        time_limit: Duration,
     ) -> Result<(), ChangeVotersError> {
         let raft = self.shared.raft().ok_or(ChangeVotersError::NotLeader)?;
         let status = raft_status(&raft);
@@ -294,8 +295,8 @@ impl Voter {
             return Err(ChangeVotersError::NotLeader);
         }
         let members = match change {
-            VoterChange::AddLearner { id, place } => {
-                ChangeMembers::AddNodes(BTreeMap::from([(id, place)]))
+            VoterChange::AddLearner { id, raft_node } => {
+                ChangeMembers::AddNodes(BTreeMap::from([(id, raft_node)]))
             }
             VoterChange::Promote { add, instead_of } => {
                 let voters = status.voters.into_keys().filter(|id| Some(*id) != instead_of);
@@ -309,7 +310,8 @@ impl Voter {
             VoterChange::RemoveVoter(id) => ChangeMembers::RemoveVoters([id].into()),
             VoterChange::RemoveLearner(id) => ChangeMembers::RemoveNodes([id].into()),
         };
-        let changed = tokio::time::timeout(patience, raft.change_membership(members, false)).await;
+        let changed =
+            tokio::time::timeout(time_limit, raft.change_membership(members, false)).await;
         match changed {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(error)))) => {
@@ -330,14 +332,14 @@ impl Voter {
 
 /// Asks this voter to propose the command, if it leads.
 pub(crate) async fn ask_to_propose(
-    way: &VoterClient,
+    voter_client: &VoterClient,
     command: &MembershipCommand,
     deadline: Instant,
 ) -> ProposalResult {
-    let patience = deadline.saturating_duration_since(Instant::now());
-    let wait_ms = u64::try_from(patience.as_millis()).unwrap_or(u64::MAX);
+    let time_limit = deadline.saturating_duration_since(Instant::now());
+    let wait_ms = u64::try_from(time_limit.as_millis()).unwrap_or(u64::MAX);
     let request = RaftRequest::Propose { command: command.clone(), wait_ms };
-    match way.ask(&request, patience).await {
+    match voter_client.ask(&request, time_limit).await {
         Ok(RaftResponse::Proposed(proposed)) => proposed,
         Err(error) if !error.may_have_been_heard() => ProposalResult::NotLeader,
         Ok(_) | Err(_) => ProposalResult::Unknown,
@@ -366,7 +368,7 @@ impl Drop for Voter {
 fn raft_status(raft: &Raft) -> RaftStatus {
     let metrics = raft.metrics().borrow().clone();
     let membership = metrics.membership_config.membership();
-    let place = |id: RaftId| Some((id, membership.get_node(&id)?.clone()));
+    let raft_node = |id: RaftId| Some((id, membership.get_node(&id)?.clone()));
     let matched = metrics.replication.iter().flatten();
     let has_all = |log: &openraft::LogId<RaftId>| {
         metrics.last_log_index.unwrap_or(0).saturating_sub(log.index) <= CAUGHT_UP_ENTRIES
@@ -379,8 +381,8 @@ fn raft_status(raft: &Raft) -> RaftStatus {
         applied: metrics.last_applied.map(|log| log.index),
         quorum_ack_ms: metrics.millis_since_quorum_ack,
         is_joint: membership.get_joint_config().len() > 1,
-        voters: membership.voter_ids().filter_map(place).collect(),
-        learners: membership.learner_ids().filter_map(place).collect(),
+        voters: membership.voter_ids().filter_map(raft_node).collect(),
+        learners: membership.learner_ids().filter_map(raft_node).collect(),
         caught_up: caught_up.map(|(id, _)| *id).collect(),
     }
 }

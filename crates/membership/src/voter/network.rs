@@ -98,7 +98,7 @@ impl VoterClients {
         }
     }
 
-    pub(crate) fn way_to(&self, id: RaftId, name: MemberName) -> VoterClient {
+    pub(crate) fn client_for(&self, id: RaftId, name: MemberName) -> VoterClient {
         VoterClient { network: self.clone(), id, name }
     }
 }
@@ -107,7 +107,7 @@ impl RaftNetworkFactory<TypeConfig> for VoterClients {
     type Network = VoterClient;
 
     async fn new_client(&mut self, target: RaftId, node: &RaftNode) -> VoterClient {
-        self.way_to(target, node.name.clone())
+        self.client_for(target, node.name.clone())
     }
 }
 
@@ -122,19 +122,19 @@ impl VoterClient {
     pub(crate) async fn ask(
         &self,
         request: &RaftRequest,
-        patience: Duration,
+        time_limit: Duration,
     ) -> Result<RaftResponse, VoterRequestError> {
         let VoterClients { group, me, .. } = self.network;
-        let version = self.network.link.speaks(&self.name);
+        let version = self.network.link.wire_version_for(&self.name);
         let bytes =
             wire::encode(version, &(RequestHeader { group, from: me, to: self.id }, request));
         if bytes.len() > MESSAGE_BYTES_MAX {
             return Err(VoterRequestError::TooLong(bytes.len()));
         }
         let answer = self.network.link.request(&self.name, bytes);
-        let answer = tokio::time::timeout(patience, answer).await;
+        let answer = tokio::time::timeout(time_limit, answer).await;
         let answer =
-            answer.map_err(|_| VoterRequestError::Timeout(self.name.clone(), patience))??;
+            answer.map_err(|_| VoterRequestError::Timeout(self.name.clone(), time_limit))??;
         match wire::decode(&answer) {
             Ok(RaftResponse::Rejected(refusal)) => {
                 if refusal == RequestRejection::OutdatedGroup {

@@ -16,7 +16,7 @@ use crate::wire::{
 };
 
 /// Longest wait for a forwarded proposal, in milliseconds, whatever the sender asks for.
-const PATIENCE_MS_MAX: u64 = 60_000;
+const TIME_LIMIT_MS_MAX: u64 = 60_000;
 
 /// Longest address of a member, in bytes: a DNS name, a colon and a port.
 const ADDRESS_BYTES_MAX: usize = 253 + 1 + 5;
@@ -29,7 +29,7 @@ const ASKS_AS_VOTER: &str = "asked for a cluster change that only voters may mak
                              stolen, revoke it: replica-node cert revoke";
 
 /// Logged when a node keeps sending Raft messages without being a known voter.
-const SPEAKS_AS_VOTER: &str = "sends Raft messages but is not a known voter. If its certificate was \
+const UNKNOWN_VOTER: &str = "sends Raft messages but is not a known voter. If its certificate was \
                                stolen, revoke it: replica-node cert revoke";
 
 /// When the voters change, some learn of it later than others.
@@ -88,7 +88,7 @@ impl Voter {
     }
 
     /// Accepts Raft messages only from known voters: from the Raft log, or from a cluster snapshot.
-    // Rule V14.
+    // Rule voters-decide (V14).
     fn check_voter(
         &self,
         raft: &Raft,
@@ -98,7 +98,9 @@ impl Voter {
     ) -> Result<(), RequestRejection> {
         let metrics = raft.metrics().borrow().clone();
         let known = metrics.membership_config.membership().get_node(&from);
-        let known = known.map(|place| place.name.clone()).or_else(|| self.shared.told_of(from));
+        let known = known
+            .map(|raft_node| raft_node.name.clone())
+            .or_else(|| self.shared.announced_name_of(from));
         let refusal = match (known, request) {
             (Some(name), _) if name == sender.name => return Ok(()),
             (None, RaftRequest::Propose { .. }) => return Ok(()),
@@ -108,7 +110,7 @@ impl Voter {
                 RaftRequest::Append(_) | RaftRequest::Vote(_) | RaftRequest::Snapshot { .. },
             ) => RequestRejection::UnknownVoter,
         };
-        self.log_denied(sender, SPEAKS_AS_VOTER, NEW_VOTERS_GRACE);
+        self.log_denied(sender, UNKNOWN_VOTER, NEW_VOTERS_GRACE);
         Err(refusal)
     }
 
@@ -137,8 +139,8 @@ impl Voter {
                 installed.map_or(stopped, |response| RaftResponse::Snapshot { vote: response.vote })
             }
             RaftRequest::Propose { command, wait_ms } => {
-                let patience = Duration::from_millis(wait_ms.min(PATIENCE_MS_MAX));
-                let deadline = Instant::now() + patience;
+                let time_limit = Duration::from_millis(wait_ms.min(TIME_LIMIT_MS_MAX));
+                let deadline = Instant::now() + time_limit;
                 match self.check_sender(raft, sender, &command) {
                     Some(proposed) => RaftResponse::Proposed(proposed),
                     None => RaftResponse::Proposed(
@@ -163,7 +165,7 @@ impl Voter {
         }
         let membership = metrics.membership_config.membership();
         let mut voters = membership.voter_ids().filter_map(|id| membership.get_node(&id));
-        let votes = voters.any(|place| place.name == sender.name);
+        let votes = voters.any(|raft_node| raft_node.name == sender.name);
         let why = access::check(command, sender, &self.shared.views.borrow(), votes).err()?;
         if why == AccessDenied::NotAVoter {
             if metrics.last_applied.map(|log| log.index) < metrics.last_log_index {

@@ -16,7 +16,7 @@ use crate::store::RaftStore;
 use crate::store::memory_disk::MemoryDisk;
 use crate::voter::Voter;
 use crate::voter::access::RequestSender;
-use crate::voter::supervisor_tests::{PATIENCE, joining, until};
+use crate::voter::supervisor_tests::{TIME_LIMIT, joining, until};
 
 const SETTINGS: RaftSettings = RaftSettings {
     heartbeat_ms: 30,
@@ -52,19 +52,19 @@ impl RaftTransport for ToVoters {
         })
     }
 
-    fn speaks(&self, _: &MemberName) -> u8 {
+    fn wire_version_for(&self, _: &MemberName) -> u8 {
         WIRE_VERSION
     }
 }
 
-struct World {
+struct TestCluster {
     disks: Vec<MemoryDisk>,
     voters: Vec<Arc<Voter>>,
     /// Voters that can be reached.
     reached: Voters,
 }
 
-impl World {
+impl TestCluster {
     async fn of_three() -> Self {
         let disks: Vec<MemoryDisk> = (1..=3).map(MemoryDisk::new).collect();
         let open =
@@ -76,17 +76,17 @@ impl World {
         let founders: BTreeMap<_, _> = ids.into_iter().zip(names.iter().cloned()).collect();
         let (all, mut voters) = (Voters::default(), Vec::new());
         for (store, name) in stores.into_iter().zip(names) {
-            let standing = BootstrapState::Founded { group, voters: founders.clone() };
-            store.write_standing(standing).unwrap();
+            let bootstrap_state = BootstrapState::Founded { group, voters: founders.clone() };
+            store.write_bootstrap_state(bootstrap_state).unwrap();
             let link = Arc::new(ToVoters { voters: Arc::clone(&all), me: name.clone() });
-            let place = RaftNode { name: name.clone(), zone: "".into() };
-            let voter = Arc::new(Voter::start(store, place, link, SETTINGS).await.unwrap());
+            let raft_node = RaftNode { name: name.clone(), zone: "".into() };
+            let voter = Arc::new(Voter::start(store, raft_node, link, SETTINGS).await.unwrap());
             all.lock().insert(name, Arc::clone(&voter));
             voters.push(voter);
         }
         let begin =
             MembershipCommand::Begin { generation: 1, copies: Copies::All, protocol: WIRE_VERSION };
-        voters[0].propose(begin, PATIENCE).await.unwrap();
+        voters[0].propose(begin, TIME_LIMIT).await.unwrap();
         Self { disks, voters, reached: all }
     }
 
@@ -127,7 +127,7 @@ impl World {
             let view = self.voters[via].views().borrow().clone();
             view.members.iter().any(|member| member.name == name)
         };
-        let decided = tokio::time::timeout(PATIENCE, async {
+        let decided = tokio::time::timeout(TIME_LIMIT, async {
             while !is_made() {
                 let _ = self.voters[via].propose(command.clone(), SYNC).await;
             }
@@ -138,12 +138,12 @@ impl World {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_voter_with_a_slow_disk_does_not_depose_the_leader() {
-    let world = World::of_three().await;
+    let world = TestCluster::of_three().await;
     let before = world.leader().await;
     let (leader, slow) = (before.0, (before.0 + 1) % 3);
     world.disks[slow].set_sync(SYNC);
     world.decide_during(leader, slow, SLOW_SYNCS).await;
-    until("it reports its slow disk", || world.voters[slow].status().trouble.is_some()).await;
+    until("it reports its slow disk", || world.voters[slow].status().problem.is_some()).await;
     world.disks[slow].set_sync(Duration::ZERO);
     world.decide(leader, SLOW_SYNCS + 1).await;
     until("it has caught up", || {
@@ -154,13 +154,13 @@ async fn a_voter_with_a_slow_disk_does_not_depose_the_leader() {
     assert_ne!(leads, slow);
     // A busy machine may cause one election; the slow voter would force one with every other write.
     assert!(term <= before.1 + 2, "from term {} to {term}", before.1);
-    until("it no longer reports a slow disk", || world.voters[slow].status().trouble.is_none())
+    until("it no longer reports a slow disk", || world.voters[slow].status().problem.is_none())
         .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_voter_with_a_slow_disk_does_not_become_leader_again() {
-    let world = World::of_three().await;
+    let world = TestCluster::of_three().await;
     let (slow, term) = world.leader().await;
     world.disks[slow].set_sync(SYNC);
     world.decide_during((slow + 1) % 3, slow, SLOW_SYNCS).await;
@@ -173,7 +173,7 @@ async fn a_voter_with_a_slow_disk_does_not_become_leader_again() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_with_a_pending_write_does_not_report_that_it_leads() {
-    let world = World::of_three().await;
+    let world = TestCluster::of_three().await;
     let (slow, _) = world.leader().await;
     world.disks[slow].set_sync(6 * SYNC);
     world.decide((slow + 1) % 3, 1).await;
@@ -187,12 +187,12 @@ async fn a_leader_with_a_pending_write_does_not_report_that_it_leads() {
 /// and Raft continues to name the dead one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn slow_voters_start_an_election_when_the_leader_is_gone() {
-    let world = World::of_three().await;
+    let world = TestCluster::of_three().await;
     let (leader, term) = world.leader().await;
     let others = [(leader + 1) % 3, (leader + 2) % 3];
     let is_slow = |voter: usize| {
-        let trouble = world.voters[voter].status().trouble;
-        trouble.is_some_and(|trouble| trouble.contains("slow"))
+        let problem = world.voters[voter].status().problem;
+        problem.is_some_and(|problem| problem.contains("slow"))
     };
     others.iter().for_each(|other| world.disks[*other].set_sync(SYNC));
     world.decide(leader, 1).await;

@@ -12,9 +12,9 @@ use crate::store::memory_disk::MemoryDisk;
 use crate::voter::log::Log;
 use crate::voter::machine::StateMachine;
 
-struct Fresh;
+struct EmptyStores;
 
-impl StoreBuilder<TypeConfig, Log, StateMachine> for Fresh {
+impl StoreBuilder<TypeConfig, Log, StateMachine> for EmptyStores {
     async fn build(&self) -> Result<((), Log, StateMachine), RaftStorageError> {
         let store = RaftStore::open_on(Box::new(MemoryDisk::new(1)), "suite", "n1").unwrap();
         let views = watch::Sender::new(Arc::new(View::fixed([], Copies::All)));
@@ -26,6 +26,7 @@ impl StoreBuilder<TypeConfig, Log, StateMachine> for Fresh {
 #[test]
 fn log_and_state_machine_pass_the_openraft_suite() {
     // The suite creates its own runtime.
-    let suite = std::thread::spawn(|| Suite::test_all(Fresh).map_err(|error| error.to_string()));
+    let suite =
+        std::thread::spawn(|| Suite::test_all(EmptyStores).map_err(|error| error.to_string()));
     assert_eq!(suite.join().unwrap(), Ok(()));
 }

@@ -68,14 +68,14 @@ pub(crate) struct VoterShared {
     /// True while this leader has no quorum.
     mute: AtomicBool,
     /// True if others replaced this voter; it then starts no elections.
-    stands_down: AtomicBool,
+    has_stepped_down: AtomicBool,
     /// True while the disk is slow; other voters may start an election first.
     holds_back: AtomicBool,
     /// The latest voters from a cluster snapshot.
-    told: Mutex<Option<KnownVoters>>,
+    announced: Mutex<Option<KnownVoters>>,
     /// Recently denied requests.
     pub(crate) denials: Mutex<DenialLog>,
-    trouble: Mutex<Option<SmolStr>>,
+    problem: Mutex<Option<SmolStr>>,
 }
 
 /// The voters, from a cluster snapshot of another node.
@@ -106,11 +106,11 @@ impl VoterShared {
             settings,
             raft: RwLock::new(None),
             mute: AtomicBool::new(false),
-            stands_down: AtomicBool::new(false),
+            has_stepped_down: AtomicBool::new(false),
             holds_back: AtomicBool::new(false),
-            told: Mutex::new(None),
+            announced: Mutex::new(None),
             denials: Mutex::default(),
-            trouble: Mutex::new(None),
+            problem: Mutex::new(None),
         }
     }
 
@@ -122,13 +122,13 @@ impl VoterShared {
         self.mute.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn stands_down(&self) -> bool {
-        self.stands_down.load(Ordering::Relaxed)
+    pub(crate) fn has_stepped_down(&self) -> bool {
+        self.has_stepped_down.load(Ordering::Relaxed)
     }
 
     /// Keeps the latest voters, no matter which node sent them.
-    pub(crate) fn note_told(&self, cluster_snapshot: &ClusterSnapshot) {
-        let mut known = self.told.lock();
+    pub(crate) fn note_announced_voters(&self, cluster_snapshot: &ClusterSnapshot) {
+        let mut known = self.announced.lock();
         if known.as_ref().is_none_or(|known| known.voters_at < cluster_snapshot.voters_at) {
             *known = Some(KnownVoters {
                 voters_at: cluster_snapshot.voters_at,
@@ -138,22 +138,22 @@ impl VoterShared {
     }
 
     /// Node name of a voter, from the latest cluster snapshot.
-    pub(crate) fn told_of(&self, voter: RaftId) -> Option<MemberName> {
-        Some(self.told.lock().as_ref()?.voters.get(&voter)?.name.clone())
+    pub(crate) fn announced_name_of(&self, voter: RaftId) -> Option<MemberName> {
+        Some(self.announced.lock().as_ref()?.voters.get(&voter)?.name.clone())
     }
 
-    pub(crate) fn trouble(&self) -> Option<SmolStr> {
+    pub(crate) fn problem(&self) -> Option<SmolStr> {
         let slow = || {
             let is_slow = self.holds_back.load(Ordering::Relaxed);
             let bound = self.settings.election_ms_max;
             is_slow.then(|| format!("the disk is slow: a write takes more than {bound} ms").into())
         };
-        self.trouble.lock().clone().or_else(slow)
+        self.problem.lock().clone().or_else(slow)
     }
 
-    fn note_trouble(&self, trouble: &dyn std::fmt::Display) {
-        tracing::error!(voter = %self.raft_id, "Raft is not running: {trouble}");
-        *self.trouble.lock() = Some(trouble.to_smolstr());
+    fn note_problem(&self, problem: &dyn std::fmt::Display) {
+        tracing::error!(voter = %self.raft_id, "Raft is not running: {problem}");
+        *self.problem.lock() = Some(problem.to_smolstr());
     }
 
     /// Starts openraft on the current store.
@@ -175,7 +175,7 @@ impl VoterShared {
             raft.trigger().elect().await?;
         }
         self.mute.store(false, Ordering::Relaxed);
-        self.stands_down.store(false, Ordering::Relaxed);
+        self.has_stepped_down.store(false, Ordering::Relaxed);
         self.holds_back.store(false, Ordering::Relaxed);
         *self.raft.write() = Some(raft);
         Ok(())
@@ -183,11 +183,11 @@ impl VoterShared {
 
     /// The first voters, if this voter is one of them.
     fn first_voters(&self) -> Option<BTreeMap<RaftId, RaftNode>> {
-        let voters = match self.store.identity().standing {
+        let voters = match self.store.identity().bootstrap_state {
             // Must be equal on all first voters: it is in the first log entry. So no zones.
             BootstrapState::Founded { voters, .. } => {
-                let place = |name| RaftNode { name, zone: Zone::default() };
-                voters.into_iter().map(|(id, name)| (id, place(name))).collect()
+                let raft_node = |name| RaftNode { name, zone: Zone::default() };
+                voters.into_iter().map(|(id, name)| (id, raft_node(name))).collect()
             }
             BootstrapState::Joined(group) => BTreeMap::from([(group.founder, self.me.clone())]),
             BootstrapState::NotJoined { .. } => BTreeMap::new(),
@@ -202,41 +202,41 @@ impl VoterShared {
         match opened {
             Ok(Ok(())) => {}
             Ok(Err(error @ OpenStoreError::Io { .. })) => {
-                self.note_trouble(&error);
+                self.note_problem(&error);
                 return true;
             }
             // Waiting does not repair the directory; this node must stop being this voter.
             Ok(Err(error)) => {
-                self.note_trouble(&error);
+                self.note_problem(&error);
                 return false;
             }
             Err(_) => return false,
         }
         if self.store.identity().raft_id != self.raft_id {
-            self.note_trouble(&"the Raft directory now belongs to another voter");
+            self.note_problem(&"the Raft directory now belongs to another voter");
             return false;
         }
         match self.launch().await {
-            Ok(()) => *self.trouble.lock() = None,
-            Err(error) => self.note_trouble(&error),
+            Ok(()) => *self.problem.lock() = None,
+            Err(error) => self.note_problem(&error),
         }
         true
     }
 
-    fn obey(&self, raft: &Raft, orders: WatchdogDecision) {
-        if self.mute.swap(orders.mute, Ordering::Relaxed) != orders.mute {
-            tracing::warn!(voter = %self.raft_id, silent = orders.mute, "leader lost or regained its quorum");
-            raft.runtime_config().heartbeat(!orders.mute);
+    fn apply_decision(&self, raft: &Raft, decision: WatchdogDecision) {
+        if self.mute.swap(decision.mute, Ordering::Relaxed) != decision.mute {
+            tracing::warn!(voter = %self.raft_id, silent = decision.mute, "leader lost or regained its quorum");
+            raft.runtime_config().heartbeat(!decision.mute);
         }
-        let before = self.stands_down.swap(orders.stand_down, Ordering::Relaxed);
-        if before != orders.stand_down {
-            tracing::info!(voter = %self.raft_id, replaced = orders.stand_down, "replacement as a voter changed");
+        let before = self.has_stepped_down.swap(decision.stand_down, Ordering::Relaxed);
+        if before != decision.stand_down {
+            tracing::info!(voter = %self.raft_id, replaced = decision.stand_down, "replacement as a voter changed");
         }
-        if self.holds_back.swap(orders.hold_back, Ordering::Relaxed) != orders.hold_back {
-            let slow = orders.hold_back;
+        if self.holds_back.swap(decision.hold_back, Ordering::Relaxed) != decision.hold_back {
+            let slow = decision.hold_back;
             tracing::warn!(voter = %self.raft_id, slow, "disk speed of the Raft directory changed");
         }
-        raft.runtime_config().elect(!orders.stand_down && !orders.hold_back);
+        raft.runtime_config().elect(!decision.stand_down && !decision.hold_back);
     }
 }
 
@@ -247,7 +247,7 @@ pub(crate) async fn run(shared: Arc<VoterShared>, mut stop: watch::Receiver<bool
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut watchdog = Watchdog::new(&settings);
     let begin = Instant::now();
-    let mut last_said = RaftActivity::default();
+    let mut last_published = RaftActivity::default();
     loop {
         tokio::select! {
             _ = stop.wait_for(|stop| *stop) => break,
@@ -264,16 +264,17 @@ pub(crate) async fn run(shared: Arc<VoterShared>, mut stop: watch::Receiver<bool
             continue;
         };
         if let Some(fatal) = has_ended(&raft) {
-            shared.note_trouble(&fatal);
+            shared.note_problem(&fatal);
             shut_down(&shared, &raft).await;
             watchdog = Watchdog::new(&settings);
             continue;
         }
-        let quiet = last_said.quiet_for(&raft);
+        let quiet = last_published.quiet_for(&raft);
         let chance = |bound: u64| fastrand::u64(..bound.max(1));
-        let orders = watchdog.look(sight(&shared, &raft, quiet), millis(begin.elapsed()), chance);
-        shared.obey(&raft, orders);
-        if orders.elect {
+        let decision =
+            watchdog.check(observation(&shared, &raft, quiet), millis(begin.elapsed()), chance);
+        shared.apply_decision(&raft, decision);
+        if decision.elect {
             tracing::info!(voter = %shared.raft_id, "no leader for too long: starting an election");
             // An error means that Raft stopped; the next tick notices.
             let _ = raft.trigger().elect().await;
@@ -323,15 +324,15 @@ fn has_ended(raft: &Raft) -> Option<Fatal<RaftId>> {
     state.err().or_else(|| metrics.has_changed().is_err().then_some(Fatal::Panicked))
 }
 
-fn sight(shared: &VoterShared, raft: &Raft, quiet: Duration) -> RaftObservation {
-    let patience = Duration::from_millis(shared.settings.election_ms_max);
-    let kept = patience.saturating_mul(SLOW_WRITE_KEPT);
+fn observation(shared: &VoterShared, raft: &Raft, quiet: Duration) -> RaftObservation {
+    let time_limit = Duration::from_millis(shared.settings.election_ms_max);
+    let kept = time_limit.saturating_mul(SLOW_WRITE_KEPT);
     let metrics = raft.metrics();
     let metrics = metrics.borrow();
     let voters: Vec<RaftId> = metrics.membership_config.membership().voter_ids().collect();
     let voters_at = metrics.membership_config.log_id().map(|log| log.index);
-    let is_replaced = shared.told.lock().as_ref().is_some_and(|told| {
-        Some(told.voters_at) > voters_at && !told.voters.contains_key(&shared.raft_id)
+    let is_replaced = shared.announced.lock().as_ref().is_some_and(|announced| {
+        Some(announced.voters_at) > voters_at && !announced.voters.contains_key(&shared.raft_id)
     });
     RaftObservation {
         is_leader: metrics.state == ServerState::Leader,

@@ -18,17 +18,17 @@ use crate::voter::access::RequestSender;
 use crate::voter::{Voter, VoterStartError};
 use crate::wire::{self, RaftRequest, RaftResponse, RequestHeader, RequestRejection};
 
-pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
+pub(crate) const TIME_LIMIT: Duration = Duration::from_secs(20);
 const IMPATIENCE: Duration = Duration::from_millis(300);
 
-struct Nobody;
+struct NoPeers;
 
-impl RaftTransport for Nobody {
+impl RaftTransport for NoPeers {
     fn request<'a>(&'a self, to: &'a MemberName, _: Vec<u8>) -> ResponseFuture<'a> {
         Box::pin(async { Err(RaftTransportError::Unreachable(to.clone())) })
     }
 
-    fn speaks(&self, _: &MemberName) -> u8 {
+    fn wire_version_for(&self, _: &MemberName) -> u8 {
         WIRE_VERSION
     }
 }
@@ -43,14 +43,17 @@ async fn alone(disk: &MemoryDisk) -> Voter {
 
 async fn start(store: RaftStore) -> Voter {
     let founder = store.identity().raft_id;
-    store.write_standing(BootstrapState::Joined(RaftGroup { generation: 1, founder })).unwrap();
+    store
+        .write_bootstrap_state(BootstrapState::Joined(RaftGroup { generation: 1, founder }))
+        .unwrap();
     let settings =
         RaftSettings { heartbeat_ms: 20, reopen_ms: 10, slots: 16, ..RaftSettings::default() };
     let settings = RaftSettings { election_ms_min: 60, election_ms_max: 120, ..settings };
-    let voter = Voter::start(store, RaftNode::default(), Arc::new(Nobody), settings).await.unwrap();
+    let voter =
+        Voter::start(store, RaftNode::default(), Arc::new(NoPeers), settings).await.unwrap();
     let begin =
         MembershipCommand::Begin { generation: 1, copies: Copies::All, protocol: WIRE_VERSION };
-    voter.propose(begin, PATIENCE).await.unwrap();
+    voter.propose(begin, TIME_LIMIT).await.unwrap();
     voter
 }
 
@@ -67,7 +70,7 @@ pub(crate) fn joining(name: &str, start: u64) -> MembershipCommand {
 
 pub(crate) async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
     let mut looks = tokio::time::interval(Duration::from_millis(5));
-    let reached = tokio::time::timeout(PATIENCE, async {
+    let reached = tokio::time::timeout(TIME_LIMIT, async {
         while !is_so() {
             looks.tick().await;
         }
@@ -79,29 +82,29 @@ pub(crate) async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
 async fn a_voter_with_a_full_disk_resumes_once_there_is_space() {
     let disk = MemoryDisk::new(3);
     let voter = alone(&disk).await;
-    let first = voter.propose(joining("n1", 1), PATIENCE).await.unwrap();
-    disk.set_fate(DiskFault::Full);
+    let first = voter.propose(joining("n1", 1), TIME_LIMIT).await.unwrap();
+    disk.set_fault(DiskFault::Full);
     assert!(voter.propose(joining("n1", 2), IMPATIENCE).await.is_err());
     until("Raft stops", || voter.status().raft.is_none()).await;
-    assert!(voter.status().trouble.is_some());
+    assert!(voter.status().problem.is_some());
     assert_eq!(voter.views().borrow().epoch, first, "the view stays as it was");
-    disk.set_fate(DiskFault::None);
-    let second = voter.propose(joining("n1", 3), PATIENCE).await.unwrap();
+    disk.set_fault(DiskFault::None);
+    let second = voter.propose(joining("n1", 3), TIME_LIMIT).await.unwrap();
     assert!(second > first);
     assert_eq!(voter.views().borrow().epoch, second);
-    assert_eq!(voter.status().trouble, None);
+    assert_eq!(voter.status().problem, None);
 }
 
 #[tokio::test]
 async fn a_voter_with_a_damaged_disk_does_not_resume() {
     let disk = MemoryDisk::new(4);
     let voter = alone(&disk).await;
-    disk.set_fate(DiskFault::Full);
+    disk.set_fault(DiskFault::Full);
     assert!(voter.propose(joining("n1", 1), IMPATIENCE).await.is_err());
     until("Raft stops", || voter.status().raft.is_none()).await;
     disk.set_database_bytes(vec![7; 9_000]);
-    disk.set_fate(DiskFault::None);
-    let told = || voter.status().trouble.is_some_and(|what| what.contains("Move its directory"));
+    disk.set_fault(DiskFault::None);
+    let told = || voter.status().problem.is_some_and(|what| what.contains("Move its directory"));
     until("it reports the remedy", told).await;
     assert_eq!(voter.status().raft, None);
     voter.stop().await;
@@ -113,7 +116,7 @@ async fn a_voter_stops_when_its_directory_enters_another_group() {
     let store = open(&disk);
     let voter = start(store.clone()).await;
     store.enter(RaftGroup { generation: 2, founder: RaftId(9) }).unwrap();
-    let told = || voter.status().trouble.is_some_and(|what| what.contains("another voter"));
+    let told = || voter.status().problem.is_some_and(|what| what.contains("another voter"));
     let _ = voter.propose(joining("n1", 1), IMPATIENCE).await;
     until("it reports the reason", told).await;
     assert_eq!(voter.status().raft, None);
@@ -158,13 +161,13 @@ fn tell_of_n9(voter: &Voter) {
     let mut cluster_snapshot = voter.cluster_snapshot().unwrap();
     cluster_snapshot.voters.insert(RaftId(9), RaftNode { name: "n9".into(), zone: "".into() });
     cluster_snapshot.voters_at += 100;
-    voter.heed(&cluster_snapshot);
+    voter.observe(&cluster_snapshot);
 }
 
 #[tokio::test]
 async fn misdirected_and_invalid_requests_do_not_reach_raft() {
     let voter = alone(&MemoryDisk::new(6)).await;
-    voter.propose(joining("n1", 1), PATIENCE).await.unwrap();
+    voter.propose(joining("n1", 1), TIME_LIMIT).await.unwrap();
     tell_of_n9(&voter);
     let (me, group) = (voter.status().raft_id, voter.group());
     let header = RequestHeader { group, from: RaftId(9), to: me };
@@ -201,14 +204,14 @@ async fn misdirected_and_invalid_requests_do_not_reach_raft() {
     for (header, request, refusal) in cases {
         assert_eq!(refusal_of(&voter, header, request).await, refusal);
     }
-    voter.propose(joining("n1", 2), PATIENCE).await.unwrap();
+    voter.propose(joining("n1", 2), TIME_LIMIT).await.unwrap();
 }
 
-/// Tests rule V14: a cluster certificate does not make a node a voter.
+/// Tests rule voters-decide (V14): a cluster certificate does not make a node a voter.
 #[tokio::test]
 async fn a_voter_takes_no_part_in_what_a_node_says_that_it_does_not_know_as_a_voter() {
     let voter = alone(&MemoryDisk::new(9)).await;
-    voter.propose(joining("n1", 1), PATIENCE).await.unwrap();
+    voter.propose(joining("n1", 1), TIME_LIMIT).await.unwrap();
     let (me, group) = (voter.status().raft_id, voter.group());
     let header = RequestHeader { group, from: RaftId(9), to: me };
     let before = voter.status().raft.unwrap().term;
@@ -255,6 +258,6 @@ async fn an_address_or_zone_that_is_too_long_is_rejected() {
 async fn a_node_outside_any_cluster_cannot_start_a_voter() {
     let store = RaftStore::open_on(Box::new(MemoryDisk::new(5)), "shop", "n1").unwrap();
     let started =
-        Voter::start(store, RaftNode::default(), Arc::new(Nobody), RaftSettings::default());
+        Voter::start(store, RaftNode::default(), Arc::new(NoPeers), RaftSettings::default());
     assert!(matches!(started.await, Err(VoterStartError::Outside)));
 }

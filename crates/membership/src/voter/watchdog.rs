@@ -52,7 +52,7 @@ pub(crate) struct WatchdogDecision {
 /// State between two checks.
 #[derive(Debug)]
 pub(crate) struct Watchdog {
-    patience_ms: u64,
+    wait_ms: u64,
     /// Since when there is no leader, and the random extra delay before an election.
     leaderless: Option<(u64, u64)>,
     /// Since when this voter leads, in milliseconds.
@@ -61,41 +61,40 @@ pub(crate) struct Watchdog {
 
 impl Watchdog {
     pub(crate) const fn new(settings: &RaftSettings) -> Self {
-        Self { patience_ms: settings.election_ms_max, leaderless: None, leading: None }
+        Self { wait_ms: settings.election_ms_max, leaderless: None, leading: None }
     }
 
     /// `chance` draws a random number below its argument.
-    pub(crate) fn look(
+    pub(crate) fn check(
         &mut self,
-        sight: RaftObservation,
+        observation: RaftObservation,
         now_ms: u64,
         chance: impl FnOnce(u64) -> u64,
     ) -> WatchdogDecision {
-        self.leading = sight.is_leader.then(|| self.leading.unwrap_or(now_ms));
+        self.leading = observation.is_leader.then(|| self.leading.unwrap_or(now_ms));
         let silent_ms = self.leading.map_or(0, |since| {
-            let unheard_ms = sight.quorum_ack_ms.unwrap_or(u64::MAX);
-            let unheard_ms = unheard_ms.saturating_add(sight.quiet_ms);
+            let unheard_ms = observation.quorum_ack_ms.unwrap_or(u64::MAX);
+            let unheard_ms = unheard_ms.saturating_add(observation.quiet_ms);
             unheard_ms.min(now_ms.saturating_sub(since))
         });
-        let mute = sight.voters > 1 && silent_ms > 2 * self.patience_ms;
-        let elect = self.is_time_to_elect(sight, now_ms, chance);
-        let hold_back = sight.write_ms > self.patience_ms;
-        WatchdogDecision { elect, mute, stand_down: sight.is_replaced, hold_back }
+        let mute = observation.voters > 1 && silent_ms > 2 * self.wait_ms;
+        let elect = self.is_time_to_elect(observation, now_ms, chance);
+        let hold_back = observation.write_ms > self.wait_ms;
+        WatchdogDecision { elect, mute, stand_down: observation.is_replaced, hold_back }
     }
 
     fn is_time_to_elect(
         &mut self,
-        sight: RaftObservation,
+        observation: RaftObservation,
         now_ms: u64,
         chance: impl FnOnce(u64) -> u64,
     ) -> bool {
-        if sight.has_leader || !sight.is_voter || sight.is_replaced {
+        if observation.has_leader || !observation.is_voter || observation.is_replaced {
             self.leaderless = None;
             return false;
         }
-        let (since, delay) =
-            *self.leaderless.get_or_insert_with(|| (now_ms, chance(self.patience_ms)));
-        let is_time = now_ms.saturating_sub(since) > 3 * self.patience_ms + delay;
+        let (since, delay) = *self.leaderless.get_or_insert_with(|| (now_ms, chance(self.wait_ms)));
+        let is_time = now_ms.saturating_sub(since) > 3 * self.wait_ms + delay;
         if is_time {
             self.leaderless = None;
         }
@@ -126,7 +125,7 @@ mod tests {
     fn without_a_leader_for_long_a_voter_stands_for_election() {
         let mut dog = watchdog();
         let lost = RaftObservation { has_leader: false, ..FOLLOWER };
-        let mut elect = |sight, now| dog.look(sight, now, |_| 50).elect;
+        let mut elect = |observation, now| dog.check(observation, now, |_| 50).elect;
         assert!(!elect(lost, 1_000));
         assert!(!elect(lost, 1_350));
         assert!(!elect(FOLLOWER, 1_351), "there is a leader");
@@ -142,22 +141,26 @@ mod tests {
         let mut dog = watchdog();
         let lost = RaftObservation { has_leader: false, ..FOLLOWER };
         let replaced = RaftObservation { is_replaced: true, ..lost };
-        let mut look = |sight, now| dog.look(sight, now, |_| 50);
-        assert!(look(replaced, 1_000).stand_down && !look(replaced, 9_000).elect);
-        assert!(!look(lost, 9_001).stand_down && !look(lost, 9_002).elect, "the wait starts again");
-        assert!(look(lost, 9_352).elect);
+        let mut check = |observation, now| dog.check(observation, now, |_| 50);
+        assert!(check(replaced, 1_000).stand_down && !check(replaced, 9_000).elect);
+        assert!(
+            !check(lost, 9_001).stand_down && !check(lost, 9_002).elect,
+            "the wait starts again"
+        );
+        assert!(check(lost, 9_352).elect);
     }
 
     #[test]
     fn a_voter_with_a_slow_disk_lets_others_go_first_and_stands_when_nobody_does() {
         let mut dog = watchdog();
         let lost = RaftObservation { has_leader: false, ..FOLLOWER };
-        let mut look = |write_ms, now| dog.look(RaftObservation { write_ms, ..lost }, now, |_| 50);
-        assert!(!look(100, 1_000).hold_back);
-        assert!(look(101, 1_001).hold_back && !look(101, 1_350).elect);
-        let last = look(101, 1_351);
+        let mut check =
+            |write_ms, now| dog.check(RaftObservation { write_ms, ..lost }, now, |_| 50);
+        assert!(!check(100, 1_000).hold_back);
+        assert!(check(101, 1_001).hold_back && !check(101, 1_350).elect);
+        let last = check(101, 1_351);
         assert!(last.hold_back && last.elect && !last.stand_down);
-        assert!(!look(5, 1_352).hold_back);
+        assert!(!check(5, 1_352).hold_back);
     }
 
     #[test]
@@ -165,7 +168,7 @@ mod tests {
         let mut dog = watchdog();
         let leader = RaftObservation { is_leader: true, quorum_ack_ms: Some(50), ..FOLLOWER };
         let mut mute =
-            |quiet_ms, now| dog.look(RaftObservation { quiet_ms, ..leader }, now, |_| 0).mute;
+            |quiet_ms, now| dog.check(RaftObservation { quiet_ms, ..leader }, now, |_| 0).mute;
         assert!(!mute(0, 1_000) && !mute(150, 2_000));
         assert!(mute(151, 2_001));
         assert!(!mute(0, 2_100));
@@ -175,7 +178,7 @@ mod tests {
     fn a_leader_without_a_majority_is_silent_until_it_has_one() {
         let mut dog = watchdog();
         let leader = |quorum_ack_ms| RaftObservation { is_leader: true, quorum_ack_ms, ..FOLLOWER };
-        let mut mute = |sight, now| dog.look(sight, now, |_| 0).mute;
+        let mut mute = |observation, now| dog.check(observation, now, |_| 0).mute;
         assert!(!mute(leader(None), 1_000), "it has just become leader");
         assert!(!mute(leader(None), 1_200));
         assert!(mute(leader(None), 1_201), "no voter ever answered");

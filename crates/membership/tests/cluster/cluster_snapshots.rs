@@ -7,13 +7,13 @@ use membership::{ClusterSnapshot, Voter};
 use protocol::MemberName;
 
 /// The latest cluster snapshot of each node.
-pub(crate) type Charts = BTreeMap<MemberName, ClusterSnapshot>;
+pub(crate) type Snapshots = BTreeMap<MemberName, ClusterSnapshot>;
 
 /// Every node receives the snapshots of the nodes that it reaches, keeps the latest one that it
 /// accepts, and passes it to its voter. `deaf` nodes receive nothing.
 pub(crate) fn tell(
     voters: &BTreeMap<MemberName, Arc<Voter>>,
-    cluster_snapshots: &mut Charts,
+    cluster_snapshots: &mut Snapshots,
     deaf: &BTreeSet<MemberName>,
     is_cut: impl Fn(&MemberName, &MemberName) -> bool,
 ) {
@@ -28,25 +28,25 @@ pub(crate) fn tell(
     let leaders: BTreeSet<&MemberName> = leaders.map(|(name, _)| name).collect();
     for (name, voter) in voters.iter().filter(|(name, _)| !deaf.contains(*name)) {
         let hears = |other: &MemberName| voters.contains_key(other) && !is_cut(name, other);
-        for (teller, told) in
-            cluster_snapshots.clone().into_iter().filter(|(teller, _)| hears(teller))
+        for (sent_by, told) in
+            cluster_snapshots.clone().into_iter().filter(|(sent_by, _)| hears(sent_by))
         {
-            let is_believed = cluster_snapshots.get(name).is_none_or(|known| {
+            let is_accepted = cluster_snapshots.get(name).is_none_or(|known| {
                 let contact = known.contact(|it| hears(it) && leaders.contains(it), hears);
-                known.believes(&teller, told.group, contact)
+                known.accepts_snapshot(&sent_by, told.group, contact)
             });
-            if is_believed {
+            if is_accepted {
                 take_later(cluster_snapshots, name, told);
             }
         }
         if let Some(cluster_snapshot) = cluster_snapshots.get(name) {
-            voter.heed(cluster_snapshot);
+            voter.observe(cluster_snapshot);
         }
     }
 }
 
 fn take_later(
-    cluster_snapshots: &mut Charts,
+    cluster_snapshots: &mut Snapshots,
     name: &MemberName,
     cluster_snapshot: ClusterSnapshot,
 ) {

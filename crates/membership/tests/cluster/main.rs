@@ -13,7 +13,7 @@ use std::time::Duration;
 use membership::{ProposeError, RaftSettings};
 use protocol::{CommandError, View};
 use session::Incarnation;
-use world::{PATIENCE, SETTINGS, World, joining, until};
+use world::{SETTINGS, TIME_LIMIT, TestCluster, joining, until};
 
 /// Short timeout for proposals that cannot succeed.
 const IMPATIENCE: Duration = Duration::from_millis(1_500);
@@ -29,7 +29,7 @@ fn incarnation(view: &View, name: &str) -> Incarnation {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stopped_leader_is_replaced_and_returns_as_the_same_voter() {
-    let mut world = World::of(3, 3, SETTINGS).await;
+    let mut world = TestCluster::of(3, 3, SETTINGS).await;
     let leader = world.until_leader().await;
     let raft_id = world.raft_id(&leader);
     world.stop(&leader).await;
@@ -44,7 +44,7 @@ async fn a_stopped_leader_is_replaced_and_returns_as_the_same_voter() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_quorum_nothing_is_committed_and_nothing_is_lost() {
-    let mut world = World::of(3, 3, SETTINGS).await;
+    let mut world = TestCluster::of(3, 3, SETTINGS).await;
     let leader = world.until_leader().await;
     let others: Vec<&str> = ["a", "b", "c"].into_iter().filter(|name| **name != *leader).collect();
     others.iter().for_each(|other| world.isolate(other));
@@ -68,7 +68,7 @@ async fn without_a_quorum_nothing_is_committed_and_nothing_is_lost() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_voter_with_a_wiped_disk_returns_as_a_new_voter() {
-    let mut world = World::of(3, 3, SETTINGS).await;
+    let mut world = TestCluster::of(3, 3, SETTINGS).await;
     let leader = world.until_leader().await;
     let wiped = if leader == "c" { "b" } else { "c" };
     let old = world.raft_id(wiped);
@@ -91,7 +91,7 @@ async fn a_voter_with_a_wiped_disk_returns_as_a_new_voter() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn any_founder_may_lose_its_disk_right_after_the_founding() {
     for victim in ["a", "b", "c"] {
-        let mut world = World::founded(3, 3, SETTINGS).await;
+        let mut world = TestCluster::founded(3, 3, SETTINGS).await;
         let old = world.raft_id(victim);
         world.stop(victim).await;
         world.wipe(victim);
@@ -109,7 +109,7 @@ async fn any_founder_may_lose_its_disk_right_after_the_founding() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leaving_leader_hands_over_its_vote() {
-    let mut world = World::of(4, 3, SETTINGS).await;
+    let mut world = TestCluster::of(4, 3, SETTINGS).await;
     let leader = world.until_leader().await;
     world.drain(&leader);
     world.settle_voters().await;
@@ -125,7 +125,7 @@ async fn a_leaving_leader_hands_over_its_vote() {
 /// It does not know that it was replaced, and starts elections until it is told.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_voter_that_was_replaced_while_stopped_does_not_disturb_the_cluster() {
-    let mut world = World::of(4, 3, SETTINGS).await;
+    let mut world = TestCluster::of(4, 3, SETTINGS).await;
     let leader = world.until_leader().await;
     let voters = world.voter(&leader).status().raft.unwrap().voters;
     let is_voter = |name: &&str| voters.contains_key(&world.raft_id(name)) && **name != *leader;
@@ -148,11 +148,11 @@ async fn a_voter_that_was_replaced_while_stopped_does_not_disturb_the_cluster() 
 /// stops, and votes again once it is made a voter again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_voter_that_knows_it_was_replaced_starts_no_elections() {
-    let mut world = World::of(5, 3, SETTINGS).await;
+    let mut world = TestCluster::of(5, 3, SETTINGS).await;
     for _ in 0..2 {
         let leader = world.until_leader().await;
         let voters = world.voter(&leader).status().raft.unwrap().voters;
-        let others = voters.values().map(|place| place.name.to_string());
+        let others = voters.values().map(|raft_node| raft_node.name.to_string());
         let away = others.filter(|name| *name != leader).min().unwrap();
         world.stop(&away).await;
         world.settle_voters().await;
@@ -165,9 +165,10 @@ async fn a_voter_that_knows_it_was_replaced_starts_no_elections() {
     world.start(&told).await;
     world.start(&other).await;
     let cluster_snapshot = world.voter(&leader).cluster_snapshot().unwrap();
-    world.voter(&told).heed(&cluster_snapshot);
+    world.voter(&told).observe(&cluster_snapshot);
     until("it knows that it was replaced", || world.voter(&told).status().is_replaced).await;
-    let term = |world: &World, name: &str| world.voter(name).status().raft.map_or(0, |r| r.term);
+    let term =
+        |world: &TestCluster, name: &str| world.voter(name).status().raft.map_or(0, |r| r.term);
     let began = term(&world, &other);
     until("the other one starts an election", || term(&world, &other) > began).await;
     let before = term(&world, &told);
@@ -193,7 +194,7 @@ async fn a_voter_that_knows_it_was_replaced_starts_no_elections() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_voter_gets_a_snapshot_instead_of_truncated_entries() {
     let settings = RaftSettings { snapshot_entries: 10, kept_entries: 1, ..SETTINGS };
-    let mut world = World::of(3, 3, settings).await;
+    let mut world = TestCluster::of(3, 3, settings).await;
     for round in 0..40 {
         world.join("a", &format!("n{}", round % 5)).await.unwrap();
     }
@@ -217,7 +218,7 @@ async fn a_new_voter_gets_a_snapshot_instead_of_truncated_entries() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn committed_changes_survive_a_restart_of_all_voters() {
-    let mut world = World::of(3, 3, SETTINGS).await;
+    let mut world = TestCluster::of(3, 3, SETTINGS).await;
     let index = world.join("b", "n1").await.unwrap();
     world.until_equal().await;
     let before = world.view("a");
@@ -237,7 +238,7 @@ async fn committed_changes_survive_a_restart_of_all_voters() {
 /// down, so that this follower and the two that it reaches can elect another leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_without_a_quorum_steps_down() {
-    let mut world = World::of(5, 5, SETTINGS).await;
+    let mut world = TestCluster::of(5, 5, SETTINGS).await;
     let leader = world.until_leader().await;
     let raft = world.voter(&leader).status().raft.unwrap();
     assert_eq!(raft.voters.len(), 5);
@@ -264,7 +265,7 @@ async fn a_leader_without_a_quorum_steps_down() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commands_succeed_with_a_latency_of_150_ms() {
     let settings = RaftSettings { slots: SETTINGS.slots, ..RaftSettings::default() };
-    let mut world = World::of(3, 3, settings).await;
+    let mut world = TestCluster::of(3, 3, settings).await;
     let leader = world.until_leader().await;
     world.slow_down(Duration::from_millis(150));
     for name in ["n1", "n2", "n3"] {
@@ -276,7 +277,7 @@ async fn commands_succeed_with_a_latency_of_150_ms() {
 /// would ask it forever.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_without_a_quorum_does_not_report_that_it_leads() {
-    let world = World::of(3, 3, SETTINGS).await;
+    let world = TestCluster::of(3, 3, SETTINGS).await;
     let leader = world.until_leader().await;
     let own_id = world.raft_id(&leader);
     world.isolate(&leader);
@@ -290,18 +291,18 @@ async fn a_leader_without_a_quorum_does_not_report_that_it_leads() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_without_a_vote_joins_through_any_leader() {
-    let mut world = World::of(3, 3, SETTINGS).await;
+    let mut world = TestCluster::of(3, 3, SETTINGS).await;
     let leader = world.until_leader().await;
     let voters = world.voter(&leader).status().raft.unwrap().voters;
     let join = |start| joining("x", start);
     let outsider = world.outsider("x", 1);
-    let first = outsider.propose(&voters, &join(1), PATIENCE).await.unwrap();
-    let again = outsider.propose(&voters, &join(1), PATIENCE).await;
+    let first = outsider.propose(&voters, &join(1), TIME_LIMIT).await.unwrap();
+    let again = outsider.propose(&voters, &join(1), TIME_LIMIT).await;
     assert!(matches!(again, Err(ProposeError::Refused { why: CommandError::NoChange, .. })));
     world.stop(&leader).await;
     world.until_leader().await;
     let outsider = world.outsider("x", 2);
-    assert!(outsider.propose(&voters, &join(2), PATIENCE).await.unwrap() > first);
+    assert!(outsider.propose(&voters, &join(2), TIME_LIMIT).await.unwrap() > first);
     world.until_equal().await;
     let nobody = BTreeMap::new();
     let lost = outsider.propose(&nobody, &join(3), Duration::ZERO).await;

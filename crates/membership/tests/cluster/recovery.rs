@@ -4,12 +4,12 @@
 use membership::ProposeError;
 use protocol::{MembershipCommand, View};
 
-use crate::world::{PATIENCE, SETTINGS, World, joining, until};
+use crate::world::{SETTINGS, TIME_LIMIT, TestCluster, joining, until};
 use crate::{IMPATIENCE, incarnation, names};
 
 /// Three voters; b and c stop, and the cluster is recovered from a, which leads alone.
-async fn recovered(survivors: &[&str]) -> (World, View) {
-    let mut world = World::of(3, 3, SETTINGS).await;
+async fn recovered(survivors: &[&str]) -> (TestCluster, View) {
+    let mut world = TestCluster::of(3, 3, SETTINGS).await;
     let before = View::clone(&world.view("a"));
     for name in ["a", "b", "c"] {
         world.stop(name).await;
@@ -35,7 +35,7 @@ async fn a_survivor_leads_alone_and_others_join() {
     // An operator who has seen no answer repeats the command; it is refused.
     let survivors = [incarnation(&view, "a")].into();
     let again = MembershipCommand::Recover { generation: 2, survivors };
-    let again = world.voter("a").propose(again, PATIENCE).await;
+    let again = world.voter("a").propose(again, TIME_LIMIT).await;
     assert!(matches!(again, Err(ProposeError::Refused { .. })), "{again:?}");
     for name in ["b", "c"] {
         world.wipe(name);
@@ -103,7 +103,7 @@ async fn another_survivor_keeps_its_incarnation_and_becomes_a_voter_again() {
 /// It has a Raft directory, and knows the members from cluster snapshots.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_never_voted_can_recover_the_cluster() {
-    let mut world = World::of(3, 3, SETTINGS).await;
+    let mut world = TestCluster::of(3, 3, SETTINGS).await;
     world.join("a", "d").await.unwrap();
     world.until_equal().await;
     let before = View::clone(&world.view("a"));

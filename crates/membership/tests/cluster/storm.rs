@@ -10,17 +10,17 @@ use std::time::Duration;
 use membership::{ProposeError, RaftSettings};
 use protocol::View;
 
-use super::world::{SETTINGS, World, joining};
+use super::world::{SETTINGS, TestCluster, joining};
 
 /// Shorter than an election, so that some proposals time out.
 const IMPATIENCE: Duration = Duration::from_millis(400);
 
 /// All views that any node has published, by epoch. Two views of one epoch must be equal.
 #[derive(Clone, Default)]
-struct Told(Arc<Mutex<BTreeMap<u64, Arc<View>>>>);
+struct ObservedViews(Arc<Mutex<BTreeMap<u64, Arc<View>>>>);
 
-impl Told {
-    fn listen(&self, world: &World, name: &str) {
+impl ObservedViews {
+    fn listen(&self, world: &TestCluster, name: &str) {
         let (mut views, told) = (world.voter(name).views(), self.clone());
         tokio::spawn(async move {
             while views.changed().await.is_ok() {
@@ -56,9 +56,9 @@ fn seed() -> u64 {
 async fn storm(seed: u64, count: usize) {
     let mut chance = fastrand::Rng::with_seed(seed);
     let settings = RaftSettings { snapshot_entries: 8, kept_entries: 2, ..SETTINGS };
-    let mut world = World::of(count, count, settings).await;
+    let mut world = TestCluster::of(count, count, settings).await;
     let names: Vec<String> = ('a'..).take(count).map(String::from).collect();
-    let told = Told::default();
+    let told = ObservedViews::default();
     names.iter().for_each(|name| told.listen(&world, name));
     let (mut stopped, mut proposals) = (BTreeSet::new(), Proposals::default());
     for round in 0..30 {
@@ -100,7 +100,7 @@ async fn storm(seed: u64, count: usize) {
     check(seed, &world.view("a"), &proposals, &told);
 }
 
-fn check(seed: u64, view: &View, proposals: &Proposals, told: &Told) {
+fn check(seed: u64, view: &View, proposals: &Proposals, told: &ObservedViews) {
     let Proposals { made, refused, unknown } = proposals;
     let incarnation = |name: &str| {
         let member = view.members.iter().find(|member| member.name == name.into());
@@ -112,7 +112,7 @@ fn check(seed: u64, view: &View, proposals: &Proposals, told: &Told) {
     for name in refused {
         assert_eq!(incarnation(name), None, "seed {seed}: {name} was not proposed");
     }
-    let Told(told) = told;
+    let ObservedViews(told) = told;
     assert!(!told.lock().unwrap().contains_key(&0), "seed {seed}: two views of one epoch");
     println!("seed {seed}: {} made, {} not, {} unknown", made.len(), refused.len(), unknown.len());
 }

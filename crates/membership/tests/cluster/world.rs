@@ -28,7 +28,7 @@ const BOUND: Duration = Duration::from_secs(40);
 const TALK: Duration = Duration::from_millis(30);
 
 /// Timeout of a proposal.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
+pub(crate) const TIME_LIMIT: Duration = Duration::from_secs(20);
 
 pub(crate) const SETTINGS: RaftSettings = RaftSettings {
     heartbeat_ms: 60,
@@ -127,13 +127,13 @@ impl RaftTransport for MemoryLink {
         })
     }
 
-    fn speaks(&self, _: &MemberName) -> u8 {
+    fn wire_version_for(&self, _: &MemberName) -> u8 {
         WIRE_VERSION
     }
 }
 
 struct Node {
-    place: RaftNode,
+    raft_node: RaftNode,
     directory: PathBuf,
     /// Open, but not running yet; set by the bootstrap.
     store: Option<RaftStore>,
@@ -143,7 +143,7 @@ struct Node {
 }
 
 /// All nodes of one test.
-pub(crate) struct World {
+pub(crate) struct TestCluster {
     network: Arc<Network>,
     nodes: BTreeMap<MemberName, Node>,
     home: tempfile::TempDir,
@@ -153,13 +153,13 @@ pub(crate) struct World {
     talk: AbortHandle,
 }
 
-impl Drop for World {
+impl Drop for TestCluster {
     fn drop(&mut self) {
         self.talk.abort();
     }
 }
 
-impl World {
+impl TestCluster {
     /// Founds a cluster of the nodes a, b, …; all are members, with the wanted number of voters.
     pub(crate) async fn of(count: usize, voters_max: usize, settings: RaftSettings) -> Self {
         let world = Self::founded(count, voters_max, settings).await;
@@ -197,7 +197,7 @@ impl World {
         }
         let begin =
             MembershipCommand::Begin { generation: 1, copies: Copies::All, protocol: WIRE_VERSION };
-        world.voter("a").propose(begin, PATIENCE).await.unwrap();
+        world.voter("a").propose(begin, TIME_LIMIT).await.unwrap();
         for name in &names {
             world.join("a", name).await.unwrap();
         }
@@ -209,9 +209,9 @@ impl World {
         let directory = self.home.path().join(name);
         let store = RaftStore::open(&directory, "shop", name).unwrap();
         let raft_id = store.identity().raft_id;
-        let place = RaftNode { name: name.into(), zone: "z".into() };
+        let raft_node = RaftNode { name: name.into(), zone: "z".into() };
         let node =
-            Node { place, directory, store: Some(store), voter: None, raft_id, leaving: false };
+            Node { raft_node, directory, store: Some(store), voter: None, raft_id, leaving: false };
         self.nodes.insert(name.into(), node);
     }
 
@@ -220,12 +220,13 @@ impl World {
         let count = self.nodes.len();
         let machine = |node: &Node| {
             let store = node.store.as_ref()?;
-            let (name, raft_id) = (node.place.name.clone(), node.raft_id);
+            let (name, raft_id) = (node.raft_node.name.clone(), node.raft_id);
             let me = FoundingCandidate { name, raft_id };
-            let standing = store.identity().standing;
+            let bootstrap_state = store.identity().bootstrap_state;
             {
                 let voters_max = self.policy.voters_max;
-                let mut new = Bootstrap::new(me, standing, count, count, voters_max).unwrap();
+                let mut new =
+                    Bootstrap::new(me, bootstrap_state, count, count, voters_max).unwrap();
                 new.handle_seeds(count);
                 Some(new)
             }
@@ -240,10 +241,10 @@ impl World {
             .values()
             .filter_map(|node| {
                 let from =
-                    FoundingCandidate { name: node.place.name.clone(), raft_id: node.raft_id };
+                    FoundingCandidate { name: node.raft_node.name.clone(), raft_id: node.raft_id };
                 let group = node.voter.as_ref()?.group();
-                let standing = membership::bootstrap::BootstrapState::Joined(group);
-                Some(membership::bootstrap::BootstrapMessage { from, standing })
+                let bootstrap_state = membership::bootstrap::BootstrapState::Joined(group);
+                Some(membership::bootstrap::BootstrapMessage { from, bootstrap_state })
             })
             .collect();
         for _ in 0..count * 4 {
@@ -253,9 +254,10 @@ impl World {
                 said.iter().for_each(|said| machine.handle_introduction(said.clone()));
                 let store = self.nodes[name].store.as_ref().unwrap();
                 match machine.step() {
-                    BootstrapStep::Persist(standing) | BootstrapStep::Join { standing, .. } => {
-                        store.write_standing(standing.clone()).unwrap();
-                        machine.written(standing);
+                    BootstrapStep::Persist(bootstrap_state)
+                    | BootstrapStep::Join { bootstrap_state, .. } => {
+                        store.write_bootstrap_state(bootstrap_state.clone()).unwrap();
+                        machine.written(bootstrap_state);
                     }
                     BootstrapStep::Wait(_) | BootstrapStep::Done { .. } => {}
                 }
@@ -272,9 +274,9 @@ impl World {
         let store = node.store.take();
         let store =
             store.unwrap_or_else(|| RaftStore::open(&node.directory, "shop", name).unwrap());
-        let (network, me) = (Arc::clone(&self.network), node.place.name.clone());
+        let (network, me) = (Arc::clone(&self.network), node.raft_node.name.clone());
         let link = Arc::new(MemoryLink { network, me: me.clone(), process: 0 });
-        let voter = Voter::start(store, node.place.clone(), link, self.settings).await.unwrap();
+        let voter = Voter::start(store, node.raft_node.clone(), link, self.settings).await.unwrap();
         let voter = Arc::new(voter);
         node.voter = Some(Arc::clone(&voter));
         self.network.voters.lock().unwrap().insert(me, voter);
@@ -298,7 +300,8 @@ impl World {
         let survivors =
             follows.members.iter().filter(survives).filter_map(|member| member.incarnation);
         let survivors = survivors.collect();
-        let group = store.recover(&node.place, follows, self.settings.slots, &survivors).unwrap();
+        let group =
+            store.recover(&node.raft_node, follows, self.settings.slots, &survivors).unwrap();
         node.raft_id = store.identity().raft_id;
         node.store = Some(store);
         group
@@ -417,7 +420,7 @@ impl World {
         self.starts += 1;
         let command = joining(name, self.starts);
         let voter = self.voter(via);
-        let mut result = voter.propose(command.clone(), PATIENCE).await;
+        let mut result = voter.propose(command.clone(), TIME_LIMIT).await;
         // On a busy machine the leader may be unreachable for a while; then proposals fail at once.
         let begin = Instant::now();
         while begin.elapsed() < BOUND {
@@ -428,7 +431,7 @@ impl World {
                     ProposeError::NoLeader | ProposeError::Refused { .. } | ProposeError::Denied(_),
                 ) => break,
             }
-            result = match voter.propose(command.clone(), PATIENCE).await {
+            result = match voter.propose(command.clone(), TIME_LIMIT).await {
                 Err(ProposeError::Refused { index, why: CommandError::NoChange }) => Ok(index),
                 other => other,
             };
@@ -453,9 +456,9 @@ impl World {
         let Some(raft) = voter.status().raft else { return false };
         let candidates = self.nodes.values().map(|node| {
             let candidate = VoterCandidate {
-                name: node.place.name.clone(),
-                zone: node.place.zone.clone(),
-                pulse: match node.voter {
+                name: node.raft_node.name.clone(),
+                zone: node.raft_node.zone.clone(),
+                liveness: match node.voter {
                     Some(_) => Liveness::AliveSince(0),
                     None => Liveness::SilentSince(0),
                 },
@@ -474,7 +477,7 @@ impl World {
         };
         match next_change(&situation, &self.policy) {
             Some(change) => {
-                let _ = voter.change_voters(change, PATIENCE).await;
+                let _ = voter.change_voters(change, TIME_LIMIT).await;
                 false
             }
             None => situation.learners.is_empty(),

@@ -17,7 +17,7 @@ use super::fleet::{Fleet, Node};
 use crate::client::{self, ClientError};
 
 /// Timeout of a node: longer than the node itself waits for others.
-const PATIENCE: Duration =
+const TIME_LIMIT: Duration =
     replica::limits::OPEN_TIMEOUT.saturating_add(replica::limits::COMMIT_TIMEOUT);
 
 /// The node that the user selects; any other value means round-robin.
@@ -53,7 +53,7 @@ impl Balancer {
                 passed.push(format!("{name} {reason}"));
                 continue;
             }
-            let error = match client::send(node.process.http(), request.clone(), PATIENCE).await {
+            let error = match client::send(node.process.http(), request.clone(), TIME_LIMIT).await {
                 Ok(answer) => return delivered(answer, &passed),
                 Err(error) => error,
             };
@@ -97,18 +97,18 @@ fn may_repeat(method: &Method, error: &ClientError) -> bool {
 
 fn delivered(mut answer: Response<Bytes>, passed: &[String]) -> Response<Bytes> {
     remove_hop_headers(answer.headers_mut());
-    say_passed(&mut answer, passed);
+    add_skipped_nodes(&mut answer, passed);
     answer
 }
 
 fn refused(status: StatusCode, text: String, passed: &[String]) -> Response<Bytes> {
     let mut answer = Response::new(Bytes::from(text));
     *answer.status_mut() = status;
-    say_passed(&mut answer, passed);
+    add_skipped_nodes(&mut answer, passed);
     answer
 }
 
-fn say_passed(answer: &mut Response<Bytes>, passed: &[String]) {
+fn add_skipped_nodes(answer: &mut Response<Bytes>, passed: &[String]) {
     if let (false, Ok(value)) = (passed.is_empty(), HeaderValue::try_from(passed.join("; "))) {
         answer.headers_mut().insert(PASSED, value);
     }

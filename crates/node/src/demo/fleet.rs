@@ -24,11 +24,11 @@ pub(super) struct Fleet {
 /// A node and its latest status.
 pub(super) struct Node {
     pub(super) process: Arc<Process>,
-    heard: Mutex<Heard>,
+    heard: Mutex<LastStatus>,
 }
 
 #[derive(Default)]
-struct Heard {
+struct LastStatus {
     /// Whether it answered the last request.
     answers: bool,
     /// The last response to `/status.json`.
@@ -79,13 +79,13 @@ impl Fleet {
         FleetView { now_ms: self.journal.now_ms(), nodes, events: self.journal.after(after) }
     }
 
-    /// Asks all nodes to end and waits for them. Nodes that are left after `patience` are killed
+    /// Asks all nodes to end and waits for them. Nodes that are left after `time_limit` are killed
     /// with this program.
-    pub(super) async fn end(&self, patience: Duration) {
+    pub(super) async fn end(&self, time_limit: Duration) {
         for node in &self.nodes {
             node.process.end();
         }
-        let deadline = Instant::now() + patience;
+        let deadline = Instant::now() + time_limit;
         let is_running = |node: &Node| node.process.view().phase != Phase::Dead;
         while self.nodes.iter().any(is_running) && Instant::now() < deadline {
             tokio::time::sleep(END_INTERVAL).await;

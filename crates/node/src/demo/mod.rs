@@ -32,7 +32,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::cert::CertError;
 use crate::cli::DemoArgs;
-use crate::say;
+use crate::print_line;
 use fleet::Fleet;
 use setup::Setup;
 
@@ -43,7 +43,7 @@ pub(crate) const NODES_MAX: u8 = 9;
 const PAGE_PORT: u16 = 8080;
 
 /// How long the nodes may take to end.
-const END_PATIENCE: Duration = Duration::from_secs(5);
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why the demo did not start.
 #[derive(Debug, Error)]
@@ -91,10 +91,10 @@ async fn run(args: &DemoArgs) -> Result<ExitCode, DemoError> {
         () = watch::watch(Arc::clone(&fleet)) => {}
         () = ended.once() => {}
     }
-    say("\nEnding the nodes …");
+    print_line("\nEnding the nodes …");
     tokio::select! {
-        () = fleet.end(END_PATIENCE) => say("All nodes have ended."),
-        () = ended.once() => say("Ended at once."),
+        () = fleet.end(STOP_TIMEOUT) => print_line("All nodes have ended."),
+        () = ended.once() => print_line("Ended at once."),
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -138,7 +138,7 @@ async fn listen(asked: Option<u16>) -> Result<TcpListener, DemoError> {
 fn greet(args: &DemoArgs, page: SocketAddr) {
     let nodes = args.nodes;
     let plural = if nodes == 1 { "" } else { "s" };
-    say(&format!(
+    print_line(&format!(
         "A cluster of {nodes} node{plural} on this machine, each in its own process.\n\n  \
          Open    http://{page}/\n  \
          Stop    Ctrl-C, or close this terminal\n\n\

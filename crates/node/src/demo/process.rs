@@ -13,7 +13,7 @@ use tokio::process::{Child, ChildStdin, Command};
 
 use super::journal::Journal;
 use super::setup::{NodeSetup, VARIABLES};
-use crate::say;
+use crate::print_line;
 
 /// Maximum length of a stored log line, in characters.
 const LINE_CHARS_MAX: usize = 300;
@@ -249,7 +249,7 @@ impl Process {
         };
         let text = how + &why;
         if !was_asked {
-            say(&format!("{} {text}", self.name()));
+            print_line(&format!("{} {text}", self.name()));
         }
         self.journal.add(self.name(), text);
         start_again

@@ -28,7 +28,7 @@ const FORM_BYTES_MAX: usize = 64 << 10;
 
 const TOKEN: HeaderName = HeaderName::from_static("demo-token");
 
-struct Serving {
+struct DemoState {
     fleet: Arc<Fleet>,
     balancer: Balancer,
     token: Token,
@@ -45,7 +45,7 @@ pub(super) async fn serve(
     page: SocketAddr,
     fleet: Arc<Fleet>,
 ) -> io::Result<()> {
-    let serving = Arc::new(Serving {
+    let serving = Arc::new(DemoState {
         balancer: Balancer::new(Arc::clone(&fleet)),
         fleet,
         token: Token::new()?,
@@ -64,7 +64,7 @@ pub(super) async fn serve(
 
 /// Protects against DNS rebinding.
 async fn only_this_host(
-    State(serving): State<Arc<Serving>>,
+    State(serving): State<Arc<DemoState>>,
     request: Request<Body>,
     next: Next,
 ) -> Response {
@@ -77,7 +77,7 @@ async fn only_this_host(
     (StatusCode::MISDIRECTED_REQUEST, refusal).into_response()
 }
 
-async fn show_page(State(serving): State<Arc<Serving>>) -> Response {
+async fn show_page(State(serving): State<Arc<DemoState>>) -> Response {
     page::page(&serving.token)
 }
 
@@ -89,14 +89,14 @@ struct StateQuery {
 }
 
 async fn show_state(
-    State(serving): State<Arc<Serving>>,
+    State(serving): State<Arc<DemoState>>,
     Query(query): Query<StateQuery>,
 ) -> Json<FleetView> {
     Json(serving.fleet.view(query.after))
 }
 
 async fn act(
-    State(serving): State<Arc<Serving>>,
+    State(serving): State<Arc<DemoState>>,
     Path((name, action)): Path<(String, String)>,
     headers: HeaderMap,
 ) -> Response {
@@ -130,7 +130,7 @@ fn is_same_origin(headers: &HeaderMap) -> bool {
     origin.is_some_and(|origin| origin == host)
 }
 
-async fn forward(State(serving): State<Arc<Serving>>, request: Request<Body>) -> Response {
+async fn forward(State(serving): State<Arc<DemoState>>, request: Request<Body>) -> Response {
     let (head, body) = request.into_parts();
     let Ok(body) = axum::body::to_bytes(body, FORM_BYTES_MAX).await else {
         return (StatusCode::PAYLOAD_TOO_LARGE, "the form is too long\n").into_response();

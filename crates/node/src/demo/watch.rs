@@ -15,7 +15,7 @@ use crate::client;
 const INTERVAL: Duration = Duration::from_millis(200);
 
 /// A healthy node on the same machine answers about a hundred times faster.
-const PATIENCE: Duration = Duration::from_millis(500);
+const TIME_LIMIT: Duration = Duration::from_millis(500);
 
 /// Polls until it is dropped.
 pub(super) async fn watch(fleet: Arc<Fleet>) {
@@ -39,7 +39,7 @@ async fn ask(node: &Node) -> Option<Value> {
     if matches!(node.process.view().phase, Phase::Paused | Phase::Dead) {
         return None;
     }
-    let answer = client::get(node.process.http(), "/status.json", PATIENCE).await.ok()?;
+    let answer = client::get(node.process.http(), "/status.json", TIME_LIMIT).await.ok()?;
     let is_status = answer.status() == StatusCode::OK;
     is_status.then(|| serde_json::from_slice(answer.body()).ok()).flatten()
 }

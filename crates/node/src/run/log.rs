@@ -12,8 +12,9 @@ const DEFAULT: &str = "info,openraft=off";
 
 /// Starts logging, filtered by `RUST_LOG`.
 pub(super) fn start(format: LogFormat) {
-    let said = std::env::var(EnvFilter::DEFAULT_ENV).ok().filter(|said| !said.is_empty());
-    let filter = EnvFilter::builder().parse_lossy(said.as_deref().unwrap_or(DEFAULT));
+    let directives =
+        std::env::var(EnvFilter::DEFAULT_ENV).ok().filter(|directives| !directives.is_empty());
+    let filter = EnvFilter::builder().parse_lossy(directives.as_deref().unwrap_or(DEFAULT));
     let lines = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(io::stderr)

@@ -22,12 +22,12 @@ use transport::RevocationFileError;
 
 use crate::cli::{HealthArgs, RunArgs};
 use crate::client::{self, ClientError};
-use crate::say;
+use crate::print_line;
 use app::App;
 pub(crate) use app::HTTP_PORT;
 
 /// Timeout of `health`. Container runtimes wait longer by default.
-const HEALTH_PATIENCE: Duration = Duration::from_secs(5);
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a node did not start, or did not end properly.
 #[derive(Debug, Error)]
@@ -84,7 +84,7 @@ async fn live(file: &Path, config: Config, app: &App) -> Result<ExitCode, RunErr
         drained.await;
         let _ = closing.send(());
     });
-    let ready = tokio::spawn(say_ready(replica.clone(), http));
+    let ready = tokio::spawn(print_when_ready(replica.clone(), http));
     tokio::select! {
         served = server => served.map_err(RunError::Serve)?,
         reason = replica.failed() => return Err(RunError::Failed(reason)),
@@ -103,10 +103,10 @@ async fn listen(file: &Path, app: &App) -> Result<(TcpListener, SocketAddr), Run
     Ok((listener, http))
 }
 
-async fn say_ready(replica: Replica, http: SocketAddr) {
+async fn print_when_ready(replica: Replica, http: SocketAddr) {
     replica.ready().await;
     let (quic, name) = (replica.local_addr(), replica.name());
-    say(&format!("ready http={http} quic={quic} name={name}"));
+    print_line(&format!("ready http={http} quic={quic} name={name}"));
 }
 
 /// `check`
@@ -129,7 +129,7 @@ pub(crate) fn check(file: &Path) -> Result<ExitCode, RunError> {
         true => ("alone  ", "until others join".to_owned()),
         false => (if cluster.is_fixed() { "members" } else { "seeds  " }, others.join(", ")),
     };
-    say(&format!(
+    print_line(&format!(
         "{} is valid: node {} of the cluster {}\n  {word}  {others}\n  listens  {} (QUIC, UDP), {} (HTTP)",
         file.display(),
         identity.name(),
@@ -148,10 +148,10 @@ pub(crate) fn health(args: &HealthArgs) -> Result<ExitCode, RunError> {
     };
     let http = client::reachable(http);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let asked = client::get(http, "/health", HEALTH_PATIENCE);
+    let asked = client::get(http, "/health", HEALTH_TIMEOUT);
     let answer = runtime.map_err(RunError::Runtime)?.block_on(asked);
     let answer = answer.map_err(|source| RunError::Health { http, source })?;
-    say(String::from_utf8_lossy(answer.body()).trim_end());
+    print_line(String::from_utf8_lossy(answer.body()).trim_end());
     let is_healthy = answer.status() == StatusCode::OK;
     Ok(if is_healthy { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

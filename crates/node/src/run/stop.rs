@@ -11,13 +11,13 @@ use tokio::sync::oneshot;
 const STATUS_ABANDONED: i32 = 4;
 
 /// How long open requests may take during shutdown.
-const REQUESTS_PATIENCE: Duration = Duration::from_secs(15);
+const REQUESTS_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How often a drain checks whether the other nodes have everything.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How often a long drain logs what it waits for.
-const SAY: Duration = Duration::from_secs(10);
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Ends this process when its standard input is closed, because the program that started it is
 /// gone.
@@ -43,14 +43,14 @@ pub(super) async fn overdue(closed: oneshot::Receiver<()>) {
         // The server has ended already.
         return std::future::pending().await;
     }
-    tokio::time::sleep(REQUESTS_PATIENCE).await;
-    tracing::warn!("closing requests that are still open after {REQUESTS_PATIENCE:?}");
+    tokio::time::sleep(REQUESTS_TIMEOUT).await;
+    tracing::warn!("closing requests that are still open after {REQUESTS_TIMEOUT:?}");
 }
 
 /// Waits until every reachable member has all writes of this node. There is no timeout, because
 /// ending earlier would lose writes; a second signal can force it.
 pub(super) async fn flushed(replica: &Replica) {
-    let mut said = Instant::now();
+    let mut logged_at = Instant::now();
     loop {
         let peers = replica.status().peers;
         let behind = peers.iter().filter(|peer| peer.reachable);
@@ -58,14 +58,14 @@ pub(super) async fn flushed(replica: &Replica) {
         if behind.peek().is_none() {
             return;
         }
-        if said.elapsed() >= SAY {
+        if logged_at.elapsed() >= LOG_INTERVAL {
             let names: Vec<&str> = behind.map(|peer| peer.name.as_str()).collect();
             let names = names.join(", ");
             tracing::error!(
                 "still draining: {names} lack writes of this node; a second signal ends it now and loses them"
             );
-            said = Instant::now();
+            logged_at = Instant::now();
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -73,18 +73,18 @@ impl Shop {
 }
 
 /// Why a form was rejected.
-enum Refusal {
+enum FormRejection {
     Form(&'static str),
     Session(Error),
 }
 
-impl<E: Into<Error>> From<E> for Refusal {
+impl<E: Into<Error>> From<E> for FormRejection {
     fn from(error: E) -> Self {
         Self::Session(error.into())
     }
 }
 
-impl IntoResponse for Refusal {
+impl IntoResponse for FormRejection {
     fn into_response(self) -> Response {
         match self {
             Self::Form(reason) => (StatusCode::UNPROCESSABLE_ENTITY, reason).into_response(),
@@ -93,16 +93,16 @@ impl IntoResponse for Refusal {
     }
 }
 
-type Answer = Result<Response, Refusal>;
+type Answer = Result<Response, FormRejection>;
 
 /// A submitted form with a valid CSRF token.
-struct Sent<T> {
+struct CheckedForm<T> {
     session: Session,
     fields: T,
     wants_json: bool,
 }
 
-impl<T, S> FromRequest<S> for Sent<T>
+impl<T, S> FromRequest<S> for CheckedForm<T>
 where
     T: DeserializeOwned,
     S: Send + Sync,
@@ -127,7 +127,7 @@ fn wants_json(headers: &HeaderMap) -> bool {
     accept.is_some_and(|accept| accept.contains("application/json"))
 }
 
-impl<T> Sent<T> {
+impl<T> CheckedForm<T> {
     /// The response to an accepted form.
     fn done(&self, node: &Node) -> Answer {
         if self.wants_json {
@@ -153,7 +153,7 @@ impl<'de> Deserialize<'de> for Text {
 }
 
 #[derive(serde::Deserialize)]
-struct Nothing {}
+struct EmptyForm {}
 
 #[derive(serde::Deserialize)]
 struct User {
@@ -178,7 +178,7 @@ async fn state(State(node): State<Node>, session: Session) -> Answer {
     Ok(Json(Shop::of(&session, &node)?).into_response())
 }
 
-async fn login(State(node): State<Node>, sent: Sent<User>) -> Answer {
+async fn login(State(node): State<Node>, sent: CheckedForm<User>) -> Answer {
     sent.session.sign_in(&sent.fields.user.0)?;
     sent.done(&node)
 }
@@ -195,7 +195,7 @@ async fn is_held(State(replica): State<Replica>, headers: HeaderMap) -> Json<boo
 }
 
 /// The next state belongs to a new session; the page requests it.
-async fn logout(sent: Sent<Nothing>) -> Answer {
+async fn logout(sent: CheckedForm<EmptyForm>) -> Answer {
     sent.session.sign_out();
     if sent.wants_json {
         return Ok(StatusCode::NO_CONTENT.into_response());
@@ -203,25 +203,25 @@ async fn logout(sent: Sent<Nothing>) -> Answer {
     Ok(Redirect::to("/").into_response())
 }
 
-async fn visit(State(node): State<Node>, sent: Sent<Nothing>) -> Answer {
+async fn visit(State(node): State<Node>, sent: CheckedForm<EmptyForm>) -> Answer {
     sent.session.add(VISITS, 1)?;
     sent.done(&node)
 }
 
-async fn theme(State(node): State<Node>, sent: Sent<Theme>) -> Answer {
+async fn theme(State(node): State<Node>, sent: CheckedForm<Theme>) -> Answer {
     sent.session.set(THEME, sent.fields.theme.0.clone())?;
     sent.done(&node)
 }
 
-async fn add(State(node): State<Node>, sent: Sent<Item>) -> Answer {
+async fn add(State(node): State<Node>, sent: CheckedForm<Item>) -> Answer {
     if sent.session.items(CART)?.len() >= ITEMS_MAX {
-        return Err(Refusal::Form("the cart is full"));
+        return Err(FormRejection::Form("the cart is full"));
     }
     sent.session.insert(CART, sent.fields.item.0.clone())?;
     sent.done(&node)
 }
 
-async fn remove(State(node): State<Node>, sent: Sent<Item>) -> Answer {
+async fn remove(State(node): State<Node>, sent: CheckedForm<Item>) -> Answer {
     sent.session.withdraw(CART, sent.fields.item.0.clone())?;
     sent.done(&node)
 }

@@ -12,10 +12,10 @@ use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 /// Time limit for conditions, reached only if a test fails.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIME_LIMIT: Duration = Duration::from_secs(20);
 
 /// Polling interval for conditions.
-const LOOK: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The program with these arguments, without the configuration variables of the developer.
 pub fn program<I: AsRef<std::ffi::OsStr>>(args: impl IntoIterator<Item = I>) -> Command {
@@ -58,8 +58,8 @@ fn text(bytes: &[u8]) -> String {
 pub fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
     let started = Instant::now();
     while !is_so() {
-        assert!(started.elapsed() < PATIENCE, "timed out: {what}");
-        std::thread::park_timeout(LOOK);
+        assert!(started.elapsed() < TIME_LIMIT, "timed out: {what}");
+        std::thread::park_timeout(POLL_INTERVAL);
     }
 }
 
@@ -190,7 +190,7 @@ impl Drop for Running {
 }
 
 fn next_with(lines: &Receiver<String>, part: &str) -> Option<String> {
-    std::iter::from_fn(|| lines.recv_timeout(PATIENCE).ok()).find(|line| line.contains(part))
+    std::iter::from_fn(|| lines.recv_timeout(TIME_LIMIT).ok()).find(|line| line.contains(part))
 }
 
 fn read_lines(stream: impl std::io::Read + Send + 'static) -> Receiver<String> {
@@ -303,7 +303,7 @@ impl Client {
 
 fn exchange(node: SocketAddr, request: &str) -> Answer {
     let mut stream = TcpStream::connect(node).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(TIME_LIMIT)).unwrap();
     stream.write_all(request.as_bytes()).unwrap();
     let mut answer = String::new();
     stream.read_to_string(&mut answer).unwrap();

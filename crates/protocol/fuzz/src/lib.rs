@@ -9,7 +9,7 @@ mod world;
 use protocol::wire::{Frame, Hello, WIRE_VERSION};
 use session::{Incarnation, Time};
 
-use world::World;
+use world::FuzzedCluster;
 
 /// Decodes `bytes` as a frame, as an introduction, and as the content of either. Decoded messages
 /// are delivered to a node.
@@ -33,7 +33,7 @@ fn read(bytes: &[u8]) {
     assert_eq!(Frame::decode(&frame.encode(WIRE_VERSION)).as_ref(), Ok(&frame));
     match frame {
         Frame::Envelope(mut envelope) => {
-            let mut world = World::fixed(&[]);
+            let mut world = FuzzedCluster::fixed(&[]);
             let net = &mut world.net;
             net.is_correct = false;
             (envelope.from, envelope.to) = (net.incarnation(1), net.incarnation(0));
@@ -67,7 +67,7 @@ fn read(bytes: &[u8]) {
 /// (V10), or the nodes do not become equal.
 pub fn node(bytes: &[u8]) {
     let (first, events) = bytes.split_first().unwrap_or((&0, &[]));
-    run(World::fixed(events), first.is_multiple_of(2));
+    run(FuzzedCluster::fixed(events), first.is_multiple_of(2));
 }
 
 /// The same for two nodes, and a third that may join, under changing views that reach each node
@@ -77,10 +77,10 @@ pub fn node(bytes: &[u8]) {
 /// As [`node`](fn@node) does, also if a transition does not end.
 pub fn views(bytes: &[u8]) {
     let (first, events) = bytes.split_first().unwrap_or((&0, &[]));
-    run(World::agreed(u16::from(first >> 2 & 3), events), !first.is_multiple_of(4));
+    run(FuzzedCluster::agreed(u16::from(first >> 2 & 3), events), !first.is_multiple_of(4));
 }
 
-fn run(mut world: World<'_>, is_correct: bool) {
+fn run(mut world: FuzzedCluster<'_>, is_correct: bool) {
     world.net.is_correct = is_correct;
     world.run();
     if is_correct {

@@ -22,7 +22,7 @@ fn small(options: &mut Options) {
 }
 
 /// Nodes whose links are cut: a message arrives when an event says so.
-pub struct World<'a> {
+pub struct FuzzedCluster<'a> {
     pub net: Net,
     /// True if a membership log decides who is a member.
     is_agreed: bool,
@@ -34,7 +34,7 @@ pub struct World<'a> {
     created: BTreeSet<SessionKey>,
 }
 
-impl<'a> World<'a> {
+impl<'a> FuzzedCluster<'a> {
     /// Two nodes under a fixed view that have just started.
     pub fn fixed(input: &'a [u8]) -> Self {
         let mut world = Self {

@@ -59,7 +59,7 @@ impl Node {
         };
         let may_ask = |owner: Incarnation| outgoing.may_ask(owner, now);
         let best = self.coordinator(&outgoing.commit, may_ask);
-        let waits = waits_for_first || self.options.rules.off(Rule::LookBeforeSending);
+        let waits = waits_for_first || self.options.rules.off(Rule::ProbeBeforeForwarding);
         let next = best.filter(|best| waits || *best == self.options.incarnation || answers(*best));
         let next = next.or_else(|| {
             if probes_first {
@@ -74,8 +74,8 @@ impl Node {
         match next {
             Some(next) if next == self.options.incarnation => {
                 if let Some(outgoing) = self.forwarded_commits.remove(number) {
-                    let asker = Requester::Local(outgoing.ticket);
-                    self.execute(asker, outgoing.commit, deadline, now);
+                    let requester = Requester::Local(outgoing.ticket);
+                    self.execute(requester, outgoing.commit, deadline, now);
                 }
             }
             Some(next) => {

@@ -108,10 +108,16 @@ impl Node {
     }
 
     /// Executes edits on this copy, once it is new enough.
-    pub(crate) fn execute(&mut self, asker: Requester, commit: Commit, deadline: Time, now: Time) {
+    pub(crate) fn execute(
+        &mut self,
+        requester: Requester,
+        commit: Commit,
+        deadline: Time,
+        now: Time,
+    ) {
         match commit.life {
-            Life::EndAll(time) => return self.end_all_sessions(asker, &commit, time, now),
-            Life::List => return self.list_sessions(asker, commit.key, now),
+            Life::EndAll(time) => return self.end_all_sessions(requester, &commit, time, now),
+            Life::List => return self.list_sessions(requester, commit.key, now),
             Life::Keep | Life::Create(_) | Life::Replace(..) | Life::End(_) => {}
         }
         let covered = match self.store.get(commit.key) {
@@ -120,11 +126,11 @@ impl Node {
             Some(StateRef::Ended(_)) if !matches!(commit.life, Life::End(_)) => {
                 #[cfg(feature = "mutants")]
                 if self.options.rules.off(Rule::GoneAfterEnd) {
-                    return self.resurrect(asker, &commit, now);
+                    return self.resurrect(requester, &commit, now);
                 }
-                return self.answer(asker, CommitOutcome::Gone);
+                return self.answer(requester, CommitOutcome::Gone);
             }
-            Some(StateRef::Ended(_)) => return self.execute_locally(asker, &commit, now),
+            Some(StateRef::Ended(_)) => return self.execute_locally(requester, &commit, now),
             Some(StateRef::Alive(session)) => {
                 self.covers(session, &commit.context)
                     && !self.may_have_lost_ownership(commit.key.slot())
@@ -132,60 +138,60 @@ impl Node {
             None => commit.life.header().is_some(),
         };
         if covered {
-            return self.execute_locally(asker, &commit, now);
+            return self.execute_locally(requester, &commit, now);
         }
-        self.start_read(read_for_commit(asker, commit, now, deadline), now);
+        self.start_read(read_for_commit(requester, commit, now, deadline), now);
     }
 
     /// Continues with edits that waited for a newer copy.
     pub(crate) fn resume_commit(
         &mut self,
-        asker: Requester,
+        requester: Requester,
         commit: Commit,
         opened: &OpenOutcome,
         deadline: Time,
         now: Time,
     ) {
-        match (opened, asker) {
+        match (opened, requester) {
             (OpenOutcome::Session { .. }, _) if self.can_coordinate(commit.key) => {
-                self.execute_locally(asker, &commit, now);
+                self.execute_locally(requester, &commit, now);
             }
             // Meanwhile this node lost the right to stamp it: another owner has it.
             (OpenOutcome::Session { .. }, Requester::Local(ticket)) => {
                 self.start_commit(ticket, commit, deadline, now);
             }
             (OpenOutcome::Unavailable, _) if ends_without_copy(&commit) => {
-                self.execute_locally(asker, &commit, now);
+                self.execute_locally(requester, &commit, now);
             }
             (OpenOutcome::Session { .. }, Requester::Peer(..)) | (OpenOutcome::Unavailable, _) => {
-                self.answer(asker, CommitOutcome::Unavailable);
+                self.answer(requester, CommitOutcome::Unavailable);
             }
             (OpenOutcome::Ended(_) | OpenOutcome::NotFound, _) => {
-                self.answer(asker, CommitOutcome::Gone);
+                self.answer(requester, CommitOutcome::Gone);
             }
         }
     }
 
-    pub(crate) fn execute_locally(&mut self, asker: Requester, commit: &Commit, now: Time) {
+    pub(crate) fn execute_locally(&mut self, requester: Requester, commit: &Commit, now: Time) {
         match (&commit.life, commit.life.header()) {
-            (Life::End(reason), _) => self.end(asker, commit, *reason, now),
+            (Life::End(reason), _) => self.end(requester, commit, *reason, now),
             (_, Some(header)) if self.store.get(commit.key).is_none() => {
-                self.create(asker, commit, header.clone(), now);
+                self.create(requester, commit, header.clone(), now);
             }
-            _ => self.edit(asker, commit, now),
+            _ => self.edit(requester, commit, now),
         }
     }
 
     // Rule creator-sets-core (A5): the node that generated the id made the header. The creation
     // counts as its write, the edits as a write of this node. A session without edits gets a stamp
     // of this node too, because the token must name a node that has the session.
-    fn create(&mut self, asker: Requester, commit: &Commit, header: SessionHeader, now: Time) {
+    fn create(&mut self, requester: Requester, commit: &Commit, header: SessionHeader, now: Time) {
         let left = self.growth_left(commit.key.slot(), header.user.is_some(), now);
         if left == 0 {
-            return self.answer(asker, CommitOutcome::Full);
+            return self.answer(requester, CommitOutcome::Full);
         }
         if !may_begin(&header, now) {
-            return self.answer(asker, CommitOutcome::Unavailable);
+            return self.answer(requester, CommitOutcome::Unavailable);
         }
         self.clock.observe(&header.created.into());
         let mut session = Session::new(header);
@@ -193,7 +199,7 @@ impl Node {
         let stamp = self.next_stamp(commit.key, session.header.created.hlc, now);
         let limits = self.limits_for(&session, left);
         match session.make_delta(commit.key, &commit.edits, &commit.context, stamp, &limits) {
-            Err(error) => return self.answer(asker, self.refusal(error, &limits)),
+            Err(error) => return self.answer(requester, self.refusal(error, &limits)),
             Ok(None) if session.header.created.incarnation == self.options.incarnation => {}
             Ok(None) => session.version.insert(stamp),
             Ok(Some(delta)) => {
@@ -203,28 +209,28 @@ impl Node {
             }
         }
         if self.signed_out(&session.header, &session.attributes).is_some() {
-            return self.answer(asker, CommitOutcome::Gone);
+            return self.answer(requester, CommitOutcome::Gone);
         }
         let oldest = match self.make_room(commit, &session, now) {
             Ok(oldest) => oldest,
-            Err(refusal) => return self.answer(asker, refusal),
+            Err(refusal) => return self.answer(requester, refusal),
         };
         self.counters.created += 1;
         let last = if session.version.covers(stamp) { stamp } else { session.header.created };
         let delta = session.extract(commit.key, &VersionVector::new());
-        self.write(asker, commit, delta, &VersionVector::new(), Target::Write(last), now);
+        self.write(requester, commit, delta, &VersionVector::new(), Target::Write(last), now);
         if let Some(oldest) = oldest.filter(|_| self.store.session(commit.key).is_some()) {
             self.end_session(oldest, EndReason::MaxSessions, now);
         }
     }
 
-    fn edit(&mut self, asker: Requester, commit: &Commit, now: Time) {
+    fn edit(&mut self, requester: Requester, commit: &Commit, now: Time) {
         let (key, rules) = (commit.key, self.options.rules);
         let Some(session) = self.store.session(key) else {
-            return self.answer(asker, CommitOutcome::Gone);
+            return self.answer(requester, CommitOutcome::Gone);
         };
         if session.is_past_deadline(now) {
-            return self.answer(asker, CommitOutcome::Gone);
+            return self.answer(requester, CommitOutcome::Gone);
         }
         let before = session.version.clone();
         let (touch, created) = (session.needs_touch(now), session.header.created.hlc);
@@ -235,7 +241,7 @@ impl Node {
         };
         let limits = self.limits_for(session, self.growth_left(key.slot(), false, now));
         let delta = match session.make_delta(key, &commit.edits, at, stamp, &limits) {
-            Err(error) => return self.answer(asker, self.refusal(error, &limits)),
+            Err(error) => return self.answer(requester, self.refusal(error, &limits)),
             Ok(Some(mut delta)) => {
                 if rules.off(Rule::FirstAddition) {
                     open_with_stamp(&mut delta, session, stamp);
@@ -246,7 +252,7 @@ impl Node {
             // client waits for it.
             Ok(None) if !touch => {
                 return self.answer_when_acknowledged(
-                    asker,
+                    requester,
                     key,
                     before,
                     Target::Write(stamp),
@@ -259,7 +265,7 @@ impl Node {
                 self.apply_delta(delta, now);
                 self.mark_owners(key, &before);
                 return self.answer_when_acknowledged(
-                    asker,
+                    requester,
                     key,
                     before,
                     Target::Write(stamp),
@@ -270,7 +276,7 @@ impl Node {
         };
         let touch = touch && !rules.off(Rule::WriteTouches);
         let delta = if touch { touched(delta, now) } else { delta };
-        self.write(asker, commit, delta, &before, Target::Write(stamp), now);
+        self.write(requester, commit, delta, &before, Target::Write(stamp), now);
     }
 
     /// Limits for edits to a session that may grow by `left` bytes.
@@ -298,7 +304,7 @@ impl Node {
     // Rule login-rotates-id (D2): an end is a write that waits for acknowledgements, even if
     // another node has already ended the session. But a login cannot replace a session that has
     // ended: a session made from its copy would outlive the logout.
-    fn end(&mut self, asker: Requester, commit: &Commit, reason: EndReason, now: Time) {
+    fn end(&mut self, requester: Requester, commit: &Commit, reason: EndReason, now: Time) {
         let key = commit.key;
         let (before, tombstone) = match self.store.get(key) {
             Some(StateRef::Alive(session)) => {
@@ -308,7 +314,7 @@ impl Node {
                 if reason == EndReason::Rotated
                     && !self.options.rules.off(Rule::RotatedWhileAlive) =>
             {
-                return self.answer(asker, CommitOutcome::Gone);
+                return self.answer(requester, CommitOutcome::Gone);
             }
             Some(StateRef::Ended(held)) => {
                 (VersionVector::new(), held.join(Tombstone { reason, ..held }))
@@ -318,16 +324,16 @@ impl Node {
                 let deadline = now.plus(ABSOLUTE_TIMEOUT_MS_MAX);
                 (VersionVector::new(), Tombstone { deadline, reason })
             }
-            None => return self.answer(asker, CommitOutcome::Gone),
+            None => return self.answer(requester, CommitOutcome::Gone),
         };
         let delta = Delta { key, body: DeltaBody::End(tombstone) };
-        self.write(asker, commit, delta, &before, Target::End(reason), now);
+        self.write(requester, commit, delta, &before, Target::End(reason), now);
     }
 
     /// Applies a local write like any other delta, and marks it as dirty for the other owners.
     pub(crate) fn write(
         &mut self,
-        asker: Requester,
+        requester: Requester,
         commit: &Commit,
         delta: Delta,
         before: &VersionVector,
@@ -337,16 +343,16 @@ impl Node {
         let key = commit.key;
         if self.apply_local_write(delta, before, now) == ApplyOutcome::FromFuture {
             // This clock was ahead, and its stamps still are. Another owner may write.
-            return self.answer(asker, CommitOutcome::Unavailable);
+            return self.answer(requester, CommitOutcome::Unavailable);
         }
         let version = self.store.version(key);
-        self.answer_when_acknowledged(asker, key, version, target, commit.level, now);
+        self.answer_when_acknowledged(requester, key, version, target, commit.level, now);
     }
 
     /// Answers once enough owners have acknowledged.
     fn answer_when_acknowledged(
         &mut self,
-        asker: Requester,
+        requester: Requester,
         key: SessionKey,
         version: VersionVector,
         target: Target,
@@ -354,10 +360,10 @@ impl Node {
         now: Time,
     ) {
         let deadline = now.plus(self.options.ack_timeout_ms);
-        let pending_commit = PendingCommit::new(asker, target, version, level, deadline);
+        let pending_commit = PendingCommit::new(requester, target, version, level, deadline);
         let quorum = quorum(&self.placement, &self.view, &self.options);
-        if let Some((asker, outcome)) = self.pending_commits.add(key, pending_commit, quorum) {
-            return self.answer(asker, outcome);
+        if let Some((requester, outcome)) = self.pending_commits.add(key, pending_commit, quorum) {
+            return self.answer(requester, outcome);
         }
         // If no other owner answers, as in one half of a pair, the commit does not wait for a tick.
         let done = {
@@ -369,18 +375,18 @@ impl Node {
 
     /// Does what rule D4 forbids, for the test that switches it off.
     #[cfg(feature = "mutants")]
-    fn resurrect(&mut self, asker: Requester, commit: &Commit, now: Time) {
+    fn resurrect(&mut self, requester: Requester, commit: &Commit, now: Time) {
         let created = self.clock.next_timestamp(now);
         let hard_deadline = now.plus(3_600_000);
         let header = SessionHeader { created, hard_deadline, idle_ms: 600_000, user: None };
         let delta = Session::new(header).extract(commit.key, &VersionVector::new());
         self.store.replace(delta);
         self.mark_owners(commit.key, &VersionVector::new());
-        self.edit(asker, commit, now);
+        self.edit(requester, commit, now);
     }
 
-    pub(crate) fn answer(&mut self, asker: Requester, outcome: CommitOutcome) {
-        match asker {
+    pub(crate) fn answer(&mut self, requester: Requester, outcome: CommitOutcome) {
+        match requester {
             Requester::Local(ticket) => self.events.push_back(Event::Committed(ticket, outcome)),
             Requester::Peer(peer, request) => {
                 let outcome =
@@ -392,8 +398,8 @@ impl Node {
     }
 
     pub(crate) fn answer_all(&mut self, answers: Vec<(Requester, CommitOutcome)>) {
-        for (asker, outcome) in answers {
-            self.answer(asker, outcome);
+        for (requester, outcome) in answers {
+            self.answer(requester, outcome);
         }
     }
 
@@ -453,13 +459,13 @@ pub(crate) fn ends_without_copy(commit: &Commit) -> bool {
 
 /// The read that gets a copy new enough for these edits.
 pub(crate) fn read_for_commit(
-    asker: Requester,
+    requester: Requester,
     commit: Commit,
     now: Time,
     deadline: Time,
 ) -> PendingRead {
     let (key, at, may_expire) = (commit.key, commit.context.clone(), Some(Time(u64::MAX)));
-    let purpose = Purpose::Commit(asker, Box::new(commit));
+    let purpose = Purpose::Commit(requester, Box::new(commit));
     PendingRead::new(key, purpose, at, may_expire, now, deadline)
 }
 

@@ -30,7 +30,7 @@ pub(crate) enum Target {
 /// A commit that took effect here and waits for acknowledgements.
 #[derive(Clone, Hash)]
 pub(crate) struct PendingCommit {
-    pub(crate) asker: Requester,
+    pub(crate) requester: Requester,
     pub(crate) target: Target,
     pub(crate) version: VersionVector,
     pub(crate) level: Ack,
@@ -41,13 +41,13 @@ pub(crate) struct PendingCommit {
 
 impl PendingCommit {
     pub(crate) const fn new(
-        asker: Requester,
+        requester: Requester,
         target: Target,
         version: VersionVector,
         level: Ack,
         deadline: Time,
     ) -> Self {
-        Self { asker, target, version, level, deadline, acks: Vec::new() }
+        Self { requester, target, version, level, deadline, acks: Vec::new() }
     }
 
     /// Processes that have it, and the epoch in which each acknowledged it.
@@ -56,7 +56,7 @@ impl PendingCommit {
     }
 
     fn outcome(self, report: AckReport) -> (Requester, CommitOutcome) {
-        (self.asker, CommitOutcome::Done(CommitReceipt { version: self.version, report }))
+        (self.requester, CommitOutcome::Done(CommitReceipt { version: self.version, report }))
     }
 
     fn is_reached_by(&self, version: Option<&VersionVector>) -> bool {
@@ -137,36 +137,36 @@ impl PendingCommits {
             Target::End(EndReason::Rotated) => reason != EndReason::Rotated,
             Target::End(_) => false,
         });
-        gone.into_iter().map(|(asker, _)| (asker, CommitOutcome::Gone)).collect()
+        gone.into_iter().map(|(requester, _)| (requester, CommitOutcome::Gone)).collect()
     }
 
     /// Answers the commits that have reached their level or their deadline, and those that
-    /// `hopeless` says cannot get more acknowledgements.
+    /// `cannot_complete` says cannot get more acknowledgements.
     pub(crate) fn expire(
         &mut self,
         now: Time,
         quorum: Quorum<'_>,
-        mut hopeless: impl FnMut(SessionKey, &PendingCommit) -> bool,
+        mut cannot_complete: impl FnMut(SessionKey, &PendingCommit) -> bool,
     ) -> Vec<(Requester, CommitOutcome)> {
         let keys: Vec<SessionKey> = self.by_key.keys().copied().collect();
         let mut done = Vec::new();
         for key in keys {
             let over = |pending_commit: &mut PendingCommit| {
-                pending_commit.deadline <= now || hopeless(key, pending_commit)
+                pending_commit.deadline <= now || cannot_complete(key, pending_commit)
             };
             done.extend(self.resolve(key, quorum, over));
         }
         done
     }
 
-    /// Answers the commits of one session that `hopeless` says cannot get more acknowledgements.
+    /// Answers the commits of one session that `cannot_complete` says cannot get more acknowledgements.
     pub(crate) fn give_up(
         &mut self,
         key: SessionKey,
         quorum: Quorum<'_>,
-        hopeless: impl Fn(&PendingCommit) -> bool,
+        cannot_complete: impl Fn(&PendingCommit) -> bool,
     ) -> Vec<(Requester, CommitOutcome)> {
-        self.resolve(key, quorum, |pending_commit| hopeless(pending_commit))
+        self.resolve(key, quorum, |pending_commit| cannot_complete(pending_commit))
     }
 
     /// Answers the commits of a session that have reached their level, or for which `is_done`
@@ -186,7 +186,11 @@ impl PendingCommits {
             let progress = quorum.progress(key, pending_commit.level, &pending_commit.acks);
             let answered = given_up || progress.is_complete;
             if answered {
-                done.push((pending_commit.asker, pending_commit.version.clone(), progress.report));
+                done.push((
+                    pending_commit.requester,
+                    pending_commit.version.clone(),
+                    progress.report,
+                ));
             }
             !answered
         });
@@ -194,8 +198,8 @@ impl PendingCommits {
         if pending_commits.is_empty() {
             self.by_key.remove(&key);
         }
-        let outcome = |(asker, version, report)| {
-            (asker, CommitOutcome::Done(CommitReceipt { version, report }))
+        let outcome = |(requester, version, report)| {
+            (requester, CommitOutcome::Done(CommitReceipt { version, report }))
         };
         done.into_iter().map(outcome).collect()
     }
@@ -250,7 +254,7 @@ mod tests {
     }
 
     fn done(answers: &[(Requester, CommitOutcome)]) -> Vec<(u64, u16)> {
-        let acks = |(asker, outcome): &(Requester, CommitOutcome)| match (asker, outcome) {
+        let acks = |(requester, outcome): &(Requester, CommitOutcome)| match (requester, outcome) {
             (Requester::Local(ticket), CommitOutcome::Done(acked)) => {
                 Some((ticket.0, acked.report.got))
             }

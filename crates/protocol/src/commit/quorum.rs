@@ -71,13 +71,13 @@ impl Quorum<'_> {
     }
 
     /// With either rule off, acknowledgements from any process count.
-    fn counts_anybody(&self) -> bool {
+    fn counts_any_process(&self) -> bool {
         self.rules.off(Rule::OwnersOnly) || self.rules.off(Rule::DistinctAcks)
     }
 
     /// How many other owners in the layout `age` are among `acks`.
     fn count(&self, age: usize, key: SessionKey, acks: &[Incarnation]) -> usize {
-        if self.counts_anybody() {
+        if self.counts_any_process() {
             return acks.len();
         }
         let owners = self.placement.owners_by(age, key.slot());
@@ -95,10 +95,11 @@ mod tests {
     /// What process 1 reports in epoch 7 for each level, as (asked, got). The processes of each
     /// layout own the slot, `gone` were removed, and `acks` have the write.
     fn reports(layouts: &[&[u64]], gone: &[u64], acks: &[(u64, u64)]) -> [(u16, u16); 4] {
-        standings(layouts, gone, acks).map(|progress| (progress.report.asked, progress.report.got))
+        bootstrap_states(layouts, gone, acks)
+            .map(|progress| (progress.report.asked, progress.report.got))
     }
 
-    fn standings(layouts: &[&[u64]], gone: &[u64], acks: &[(u64, u64)]) -> [AckProgress; 4] {
+    fn bootstrap_states(layouts: &[&[u64]], gone: &[u64], acks: &[(u64, u64)]) -> [AckProgress; 4] {
         let mut view = agreed(7, layouts);
         view.members.retain(|member| !gone.contains(&member.start));
         let placement = Placement::new(&view, 0, 1);
@@ -163,7 +164,7 @@ mod tests {
         ] {
             let acks: Vec<(u64, u64)> = acks.iter().map(|incarnation| (*incarnation, 7)).collect();
             assert_eq!(reports(layouts, &gone, &acks), expected, "without {gone:?}: {acks:?}");
-            let ends = standings(layouts, &gone, &acks).map(|progress| progress.is_complete);
+            let ends = bootstrap_states(layouts, &gone, &acks).map(|progress| progress.is_complete);
             assert_eq!(ends, over, "without {gone:?}: {acks:?}");
         }
     }

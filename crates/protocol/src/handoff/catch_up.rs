@@ -218,7 +218,7 @@ impl CatchUp {
         if view.is_fixed() {
             return Vec::new();
         }
-        let mut news = Vec::new();
+        let mut newly_synced = Vec::new();
         for (age, layout) in view.layouts.iter().enumerate().skip(1) {
             let in_it = layout.members.iter().any(|member| member.incarnation == Some(me));
             if !in_it || self.reported.contains(&layout.epoch) {
@@ -229,12 +229,12 @@ impl CatchUp {
                 Self::has_same_owners(placement, slot, age)
                     || self.has_caught_up(slot, layout.epoch)
             }) {
-                news.push(layout.epoch);
+                newly_synced.push(layout.epoch);
             }
         }
         self.reported.retain(|epoch| view.layouts.iter().any(|layout| layout.epoch == *epoch));
-        self.reported.extend(news.iter().copied());
-        news
+        self.reported.extend(newly_synced.iter().copied());
+        newly_synced
     }
 
     /// True if the slot has the same owners in all layouts up to `age`, so that no data moves.
@@ -373,8 +373,8 @@ mod tests {
                 authoritative,
                 "{compared:?} without {gone:?}"
             );
-            let news = catch_up.take_newly_synced_layouts(&view, &placement, me);
-            assert_eq!(news, if authoritative { vec![7] } else { vec![] });
+            let newly_synced = catch_up.take_newly_synced_layouts(&view, &placement, me);
+            assert_eq!(newly_synced, if authoritative { vec![7] } else { vec![] });
             assert!(
                 catch_up.take_newly_synced_layouts(&view, &placement, me).is_empty(),
                 "it is reported once"

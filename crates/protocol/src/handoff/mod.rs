@@ -50,7 +50,7 @@ impl Node {
     /// A comparison with `peer` is complete, and all its answers were from `epoch` or later.
     pub(crate) fn compared_with(&mut self, peer: Incarnation, epoch: u64, now: Time) {
         let name = self.view.name_of(peer).cloned();
-        let is_news = self.catch_up.compared_with(name.as_ref(), peer, epoch);
+        let is_new = self.catch_up.compared_with(name.as_ref(), peer, epoch);
         if self.sources.contains(&peer) {
             let sealed = self.view.next_layout().is_none_or(|layout| epoch >= layout.epoch);
             self.counters.unsealed += u64::from(!sealed);
@@ -61,8 +61,8 @@ impl Node {
         }
         // With only one layout in force, there is nothing to catch up with.
         let matters = match self.view.is_fixed() {
-            true => is_news || self.catch_up.pending() > 0,
-            false => is_news && self.view.layouts.len() > 1,
+            true => is_new || self.catch_up.pending() > 0,
+            false => is_new && self.view.layouts.len() > 1,
         };
         if matters {
             self.refresh_sync(now);
@@ -97,11 +97,11 @@ impl Node {
                 view.members.iter().find(|m| m.name == *name).and_then(|m| m.incarnation);
             !incarnation.is_some_and(|incarnation| reachable.contains(&incarnation))
         };
-        let news = self.catch_up.check_fixed_view_sync(now, is_silent);
-        if news {
+        let is_new = self.catch_up.check_fixed_view_sync(now, is_silent);
+        if is_new {
             self.events.push_back(Event::Synced(self.view.epoch));
         }
-        news
+        is_new
     }
 
     pub(crate) fn tick_handoff(&mut self, now: Time) {

@@ -9,7 +9,7 @@ use super::offset::{OFFSET_MS_MAX, Offset};
 const RIGHT_AGAIN_MS: u64 = OFFSET_MS_MAX * 3 / 4;
 
 /// A change of the measured difference is reported from here on, in milliseconds.
-const NEWS_MS: u64 = OFFSET_MS_MAX / 4;
+const OFFSET_CHANGE_MS_MIN: u64 = OFFSET_MS_MAX / 4;
 
 /// State of this process's clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -53,7 +53,7 @@ impl ClockState {
     pub(super) fn is_outdated_by(self, next: Self) -> bool {
         match (self, next) {
             (Self::Wrong { cluster_ahead_ms: old }, Self::Wrong { cluster_ahead_ms: new }) => {
-                old.abs_diff(new) > NEWS_MS
+                old.abs_diff(new) > OFFSET_CHANGE_MS_MIN
             }
             _ => self != next,
         }
@@ -149,10 +149,10 @@ mod tests {
     /// Tests rule wrong-clock (H3): a difference is reported again when it has changed by more than
     /// 50 ms.
     #[test]
-    fn bound_news_ms() {
-        let news = i64::try_from(NEWS_MS).unwrap();
-        assert!(!wrong(500).is_outdated_by(wrong(500 + news)));
-        assert!(wrong(500).is_outdated_by(wrong(501 + news)));
+    fn bound_offset_change_ms_min() {
+        let change_min = i64::try_from(OFFSET_CHANGE_MS_MIN).unwrap();
+        assert!(!wrong(500).is_outdated_by(wrong(500 + change_min)));
+        assert!(wrong(500).is_outdated_by(wrong(501 + change_min)));
         assert!(wrong(500).is_outdated_by(ClockState::Right));
         assert!(ClockState::Unknown.is_outdated_by(ClockState::Right));
         assert!(!ClockState::Right.is_outdated_by(ClockState::Right));

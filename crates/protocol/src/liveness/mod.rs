@@ -50,7 +50,7 @@ const HEARTBEAT_LATE_MS: u64 = 2 * (HEARTBEAT_MS - TICK_MS);
 
 /// The timeout of a peer with irregular heartbeats grows up to this factor. That is twelve
 /// heartbeats, of which one arrives even if one in five is lost.
-const PATIENCE_MAX: u64 = 3;
+const TIMEOUT_FACTOR_MAX: u64 = 3;
 
 /// After this many milliseconds of regular heartbeats, the factor drops by one. Longer than the
 /// time between two losses if one heartbeat in five is lost.
@@ -91,8 +91,8 @@ struct Peer {
     /// When it became suspected.
     suspected: Option<Time>,
     /// Factor for its timeout, at least 1.
-    patience: u64,
-    /// Since when its heartbeats have been regular, or `patience` has not changed.
+    timeout_factor: u64,
+    /// Since when its heartbeats have been regular, or `timeout_factor` has not changed.
     steady: Time,
     /// Its last heartbeat: its clock, and ours at the arrival.
     last: Option<(Time, Time)>,
@@ -108,7 +108,7 @@ impl Peer {
             expected: None,
             heard: now,
             suspected: None,
-            patience: 1,
+            timeout_factor: 1,
             steady: now,
             last: None,
             offset: None,
@@ -119,10 +119,10 @@ impl Peer {
     fn note_heartbeat(&mut self, now: Time) {
         // A silence that led to suspicion says nothing about how regular the heartbeats are.
         if self.suspected.is_none() && now.since(self.heard) > HEARTBEAT_LATE_MS {
-            self.patience = (self.patience + 1).min(PATIENCE_MAX);
+            self.timeout_factor = (self.timeout_factor + 1).min(TIMEOUT_FACTOR_MAX);
             self.steady = now;
         } else if now.since(self.steady) >= STEADY_MS {
-            self.patience = (self.patience - 1).max(1);
+            self.timeout_factor = (self.timeout_factor - 1).max(1);
             self.steady = now;
         }
         self.heard = now;
@@ -311,10 +311,11 @@ impl Liveness {
         self.check_own_health(now);
         self.send_due_heartbeats(now);
         let has_distant = self.peers.values().any(|peer| !peer.is_neighbour);
-        let patience = if has_distant { self.median_patience() } else { 1 };
+        let timeout_factor = if has_distant { self.median_timeout_factor() } else { 1 };
         for (name, peer) in &mut self.peers {
-            let patience = if peer.is_neighbour { peer.patience } else { patience };
-            if peer.is_silent(SUSPECT_MS * patience.max(self.health.factor), now) {
+            let timeout_factor =
+                if peer.is_neighbour { peer.timeout_factor } else { timeout_factor };
+            if peer.is_silent(SUSPECT_MS * timeout_factor.max(self.health.factor), now) {
                 peer.suspected = Some(now);
                 self.events.push_back(LivenessEvent::Suspected(name.clone(), peer.incarnation));
             }
@@ -419,12 +420,12 @@ impl Liveness {
 
     /// Timeout factor for distant peers: the median of the neighbours' factors, because their
     /// connections are similar.
-    fn median_patience(&self) -> u64 {
+    fn median_timeout_factor(&self) -> u64 {
         let mut all: Vec<u64> = self
             .peers
             .values()
             .filter(|peer| peer.is_neighbour)
-            .map(|peer| peer.patience)
+            .map(|peer| peer.timeout_factor)
             .collect();
         all.sort_unstable();
         all.get(all.len() / 2).copied().unwrap_or(1)

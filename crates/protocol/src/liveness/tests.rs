@@ -220,7 +220,7 @@ fn one_heartbeat_in_five_may_be_lost() {
     watch.run(10_000_000, |_| chance(5) != 0);
     assert_eq!(watch.suspected, []);
     assert_eq!(watch.liveness.local_health(), HEALTH_MIN, "that is not this process");
-    watch.run(PATIENCE_MAX * SUSPECT_MS + TICK_MS, |peer| peer != "d" && chance(5) != 0);
+    watch.run(TIMEOUT_FACTOR_MAX * SUSPECT_MS + TICK_MS, |peer| peer != "d" && chance(5) != 0);
     assert_eq!(watch.suspected.len(), 1, "who is dead is found");
 }
 
@@ -231,24 +231,24 @@ fn a_partition_does_not_raise_the_timeout() {
     let mut watch = Watch::of(1);
     watch.run(20_000, |_| false);
     watch.run(1_000, |_| true);
-    assert_eq!(watch.liveness.peers[&"b".into()].patience, 1);
+    assert_eq!(watch.liveness.peers[&"b".into()].timeout_factor, 1);
 }
 
 /// Tests rule suspect-silent-peers (D1): once its heartbeats are regular again, a peer gets the
 /// usual timeout.
 #[test]
-fn bound_patience() {
+fn bound_timeout_factor_max() {
     let mut watch = Watch::of(1);
     for _ in 0..9 {
         watch.run(HEARTBEAT_MS, |_| false);
         watch.run(HEARTBEAT_MS, |_| true);
     }
     assert_eq!(watch.suspected, []);
-    assert_eq!(watch.liveness.peers[&"b".into()].patience, PATIENCE_MAX);
-    watch.run((PATIENCE_MAX - 1) * STEADY_MS, |_| true);
-    assert_eq!(watch.liveness.peers[&"b".into()].patience, 1);
+    assert_eq!(watch.liveness.peers[&"b".into()].timeout_factor, TIMEOUT_FACTOR_MAX);
+    watch.run((TIMEOUT_FACTOR_MAX - 1) * STEADY_MS, |_| true);
+    assert_eq!(watch.liveness.peers[&"b".into()].timeout_factor, 1);
     watch.run(STEADY_MS, |_| true);
-    assert_eq!(watch.liveness.peers[&"b".into()].patience, 1);
+    assert_eq!(watch.liveness.peers[&"b".into()].timeout_factor, 1);
 }
 
 /// Tests rule suspect-silent-peers (D1): a new process of a member replaces the previous one.

@@ -70,10 +70,10 @@ impl Node {
             }
         }
         for number in self.pending_reads.numbers() {
-            if let Some(PendingRead { purpose: Purpose::Commit(asker, _), .. }) =
+            if let Some(PendingRead { purpose: Purpose::Commit(requester, _), .. }) =
                 self.pending_reads.remove(number)
             {
-                self.answer(asker, CommitOutcome::Unavailable);
+                self.answer(requester, CommitOutcome::Unavailable);
             }
         }
     }

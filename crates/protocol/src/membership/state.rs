@@ -109,7 +109,7 @@ pub enum CommandError {
     /// The members use this wire version, which the joining process does not support.
     VersionTooOld(u8),
     /// These members do not support the wire version.
-    VersionNotSpoken(Vec<MemberName>),
+    VersionUnsupported(Vec<MemberName>),
 }
 
 impl std::fmt::Display for CommandError {
@@ -130,7 +130,7 @@ impl std::fmt::Display for CommandError {
                 "the cluster speaks wire version {version} since it was upgraded; start a release \
                  that speaks it"
             ),
-            Self::VersionNotSpoken(members) => {
+            Self::VersionUnsupported(members) => {
                 let names: Vec<&str> = members.iter().map(|name| name.0.as_str()).collect();
                 write!(f, "{} cannot use this wire version: upgrade first", names.join(", "))
             }
@@ -264,7 +264,7 @@ impl MembershipState {
         let behind = self.view.members.iter().filter(|member| member.version < version);
         let behind: Vec<MemberName> = behind.map(|member| member.name.clone()).collect();
         if !behind.is_empty() {
-            return Err(CommandError::VersionNotSpoken(behind));
+            return Err(CommandError::VersionUnsupported(behind));
         }
         self.view.protocol = version;
         Ok(())

@@ -164,15 +164,15 @@ impl View {
         let Some(member) = self.members.iter_mut().find(|member| member.name == *name) else {
             return false;
         };
-        let news = member.incarnation.is_none_or(|held| held < incarnation);
-        if news {
+        let is_new = member.incarnation.is_none_or(|held| held < incarnation);
+        if is_new {
             member.incarnation = Some(incarnation);
             let seats = self.layouts.iter_mut().flat_map(|layout| &mut layout.members);
             seats
                 .filter(|seat| seat.name == *name)
                 .for_each(|seat| seat.incarnation = Some(incarnation));
         }
-        news
+        is_new
     }
 
     /// True if `incarnation` is the current process of a member.

@@ -19,7 +19,7 @@ use crate::store::{ApplyOutcome, StateRef};
 pub(crate) use pending::{PendingRead, PendingReads, Purpose};
 
 /// Result of a pending read.
-enum Answer {
+enum ReadResult {
     /// The copy is good enough; `lost` names the writes that no owner has any more.
     Serve { lost: VersionVector },
     /// All owners agree that the session has been idle for too long.
@@ -89,7 +89,8 @@ impl Node {
             }
             None => {
                 let nothing_to_ask = may_expire.is_none_or(|time| time < now);
-                let may_deny = is_authoritative || self.options.rules.off(Rule::OnlySpeakersDeny);
+                let may_deny =
+                    is_authoritative || self.options.rules.off(Rule::OnlyAuthoritativeDeny);
                 (may_deny && nothing_to_ask).then_some(OpenOutcome::NotFound)
             }
         }
@@ -112,7 +113,7 @@ impl Node {
         }
         match self.pending_reads.add(read) {
             Ok(number) => self.advance_read(number, now),
-            Err(read) => self.finish_read(*read, Answer::Final(OpenOutcome::Unavailable), now),
+            Err(read) => self.finish_read(*read, ReadResult::Final(OpenOutcome::Unavailable), now),
         }
     }
 
@@ -227,40 +228,43 @@ impl Node {
         fetch_targets
     }
 
-    fn evaluate(&self, read: &PendingRead, now: Time) -> Option<Answer> {
+    fn evaluate(&self, read: &PendingRead, now: Time) -> Option<ReadResult> {
         let confirmed = self.is_authoritative_for(read.key)
             || read.is_confirmed()
             || self.has_only_dead_owners(read.key.slot(), now)
-            || self.options.rules.off(Rule::OnlySpeakersDeny);
+            || self.options.rules.off(Rule::OnlyAuthoritativeDeny);
         let confirmed = confirmed && self.is_confirmed_by_newest_owner(read);
         let heard_all = self.has_all_answers_for(read, now);
         let time = self.clock_state.to_cluster(now);
         let answer = match self.held(read) {
-            Some(StateRef::Ended(tombstone)) => Some(Answer::Final(OpenOutcome::Ended(tombstone))),
+            Some(StateRef::Ended(tombstone)) => {
+                Some(ReadResult::Final(OpenOutcome::Ended(tombstone)))
+            }
             Some(StateRef::Alive(session)) if session.is_past_deadline(time) => {
-                Some(Answer::Final(OpenOutcome::NotFound))
+                Some(ReadResult::Final(OpenOutcome::NotFound))
             }
             Some(StateRef::Alive(session)) if confirmed => {
                 self.evaluate_copy(session, read, heard_all, now)
             }
             None if confirmed && read.may_expire.is_none_or(|t| t < time) => {
-                Some(Answer::Final(OpenOutcome::NotFound))
+                Some(ReadResult::Final(OpenOutcome::NotFound))
             }
             None if confirmed && heard_all => self
                 .await_writers(read, &read.required, now)
                 .unwrap_or_else(|| Some(self.unless_absent_may_know(OpenOutcome::NotFound, now)))
-                .map(Answer::Final),
+                .map(ReadResult::Final),
             Some(StateRef::Alive(_)) | None => None,
         };
         // Rule wrong-clock (H3): until this clock is compared, the session may be alive.
-        let denies = matches!(answer, Some(Answer::Idle | Answer::Final(OpenOutcome::NotFound)));
+        let denies =
+            matches!(answer, Some(ReadResult::Idle | ReadResult::Final(OpenOutcome::NotFound)));
         let is_unsure = self.clock_state == ClockState::Unknown && read.may_expire.is_some();
         if denies && is_unsure && now < read.deadline {
             return None;
         }
         answer.or_else(|| {
             let over = read.deadline <= now || self.cannot_complete(read, heard_all, now);
-            over.then_some(Answer::Final(OpenOutcome::Unavailable))
+            over.then_some(ReadResult::Final(OpenOutcome::Unavailable))
         })
     }
 
@@ -294,35 +298,35 @@ impl Node {
         read: &PendingRead,
         heard_all: bool,
         now: Time,
-    ) -> Option<Answer> {
+    ) -> Option<ReadResult> {
         let covered = self.covers(session, &read.required);
         let idle = session.is_idle(self.clock_state.to_cluster(now));
         if covered && !idle {
-            return Some(Answer::Serve { lost: VersionVector::new() });
+            return Some(ReadResult::Serve { lost: VersionVector::new() });
         }
         if !heard_all {
             return None;
         }
         let lost = session.version.missing_from(&read.required);
         if let Some(answer) = self.await_writers(read, &lost, now) {
-            return answer.map(Answer::Final);
+            return answer.map(ReadResult::Final);
         }
         if self.options.rules.off(Rule::HonestLoss) {
-            return Some(Answer::Serve { lost: VersionVector::new() });
+            return Some(ReadResult::Serve { lost: VersionVector::new() });
         }
         if !idle {
-            return Some(Answer::Serve { lost });
+            return Some(ReadResult::Serve { lost });
         }
         // According to its token, the session may have been used on a node that cannot be asked.
         let may_live = read.may_expire.is_some_and(|time| time >= now);
         let awaited = may_live
             && self.unless_absent_may_know(OpenOutcome::NotFound, now) != OpenOutcome::NotFound;
-        Some(if awaited { Answer::Final(OpenOutcome::Unavailable) } else { Answer::Idle })
+        Some(if awaited { ReadResult::Final(OpenOutcome::Unavailable) } else { ReadResult::Idle })
     }
 
-    fn finish_read(&mut self, read: PendingRead, answer: Answer, now: Time) {
+    fn finish_read(&mut self, read: PendingRead, answer: ReadResult, now: Time) {
         let opened = match answer {
-            Answer::Serve { lost } => {
+            ReadResult::Serve { lost } => {
                 self.counters.writes_lost += lost.len() as u64;
                 match self.held(&read) {
                     Some(StateRef::Alive(session)) => {
@@ -332,19 +336,19 @@ impl Node {
                 }
             }
             // No tombstone (rule E2): a copy that was used beyond a partition returns alive.
-            Answer::Idle => {
+            ReadResult::Idle => {
                 if self.options.rules.off(Rule::IdleNotEnded) && self.owns(read.key) {
                     self.end_session(read.key, EndReason::Expired, now);
                 }
                 OpenOutcome::NotFound
             }
-            Answer::Final(opened) => opened,
+            ReadResult::Final(opened) => opened,
         };
         let opened = self.unless_clock_unsure(opened, read.may_expire);
         match read.purpose {
             Purpose::Open(ticket) => self.opened(ticket, opened),
-            Purpose::Commit(asker, commit) => {
-                self.resume_commit(asker, *commit, &opened, read.deadline, now);
+            Purpose::Commit(requester, commit) => {
+                self.resume_commit(requester, *commit, &opened, read.deadline, now);
             }
         }
     }
@@ -380,13 +384,13 @@ impl Node {
         let time = self.clock_state.to_cluster(now);
         let dead = self.store.session(key).is_some_and(|session| session.is_past_deadline(time));
         // Do not send what a batch already carries: it arrives before this answer.
-        let batch = self.outbox.peer(from).and_then(|outbox| outbox.on_its_way(key));
+        let batch = self.outbox.peer(from).and_then(|outbox| outbox.version_in_flight(key));
         if let Some(version) = batch.filter(|_| !have.is_empty()) {
             have.join(version);
         }
         let delta = if dead { None } else { self.store.extract(key, &have) };
         let synced =
-            self.is_authoritative_for(key) || self.options.rules.off(Rule::OnlySpeakersDeny);
+            self.is_authoritative_for(key) || self.options.rules.off(Rule::OnlyAuthoritativeDeny);
         self.send(from, Lane::Live, Message::Fetched { request, synced, delta });
     }
 

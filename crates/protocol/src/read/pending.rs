@@ -44,11 +44,11 @@ pub(crate) struct PendingRead {
     /// What other nodes have sent, on a node that does not own the session. It is dropped after the
     /// request (promise P11).
     pub(crate) request_copy: Option<SessionState>,
-    asked: BTreeMap<Incarnation, Asked>,
+    asked: BTreeMap<Incarnation, SentFetch>,
 }
 
 #[derive(Clone, Copy, Debug, Default, Hash)]
-struct Asked {
+struct SentFetch {
     at: Time,
     tries: u32,
     /// `Some(synced)` once it has answered.
@@ -164,7 +164,7 @@ impl PendingReads {
     /// Adds a read and returns its number. Gives it back if too many are pending.
     pub(crate) fn add(&mut self, read: PendingRead) -> Result<u64, Box<PendingRead>> {
         if self.waiting.len() >= PENDING_READS_MAX
-            || !read.peer().is_none_or(|peer| self.has_room(peer))
+            || !read.peer().is_none_or(|peer| self.has_capacity(peer))
         {
             return Err(Box::new(read));
         }
@@ -191,7 +191,7 @@ impl PendingReads {
 
     /// True if one more read may wait on behalf of `peer`.
     // Rule share-per-peer (F2).
-    fn has_room(&self, peer: Incarnation) -> bool {
+    fn has_capacity(&self, peer: Incarnation) -> bool {
         let own = self.for_peers.get(&peer).copied().unwrap_or(0);
         own < PENDING_READS_PER_PEER_MAX
             && self.for_peers.values().sum::<usize>() < PENDING_READS_FOR_PEERS_MAX

@@ -66,8 +66,8 @@ impl Node {
         let writers = missing.iter().map(|(incarnation, _)| incarnation.process());
         let writers: Vec<Incarnation> = writers.filter(may_have).collect();
         let silent = !writers.iter().any(|incarnation| self.is_reachable(*incarnation));
-        let hopeless = silent && has_waited_for_reconnect(read, now);
-        (!writers.is_empty()).then_some(hopeless.then_some(OpenOutcome::Unavailable))
+        let cannot_complete = silent && has_waited_for_reconnect(read, now);
+        (!writers.is_empty()).then_some(cannot_complete.then_some(OpenOutcome::Unavailable))
     }
 
     /// True if the process may be a member in a later view. All members of earlier views have lower

@@ -119,8 +119,8 @@ impl Node {
                 && !Digest::is_ended(theirs)
             {
                 let is_owner = self.placement.is_owner(key.slot(), from);
-                if is_owner && !self.options.rules.off(Rule::TombPushBack) {
-                    self.counters.tombs_pushed += 1;
+                if is_owner && !self.options.rules.off(Rule::TombstoneSentBack) {
+                    self.counters.tombstones_sent_back += 1;
                     self.outbox.mark(from, key, &VersionVector::new(), &mut self.counters);
                 }
                 if is_owner || !ends_refresh_token(tombstone.reason) {

@@ -30,7 +30,7 @@ pub(crate) enum Step {
 
 /// When the request was last sent, and its sequence number in this round.
 #[derive(Clone, Copy, Debug, Hash)]
-struct Asked {
+struct SentRequest {
     at: Time,
     turn: u64,
 }
@@ -45,18 +45,18 @@ pub(crate) struct Round {
     /// The latest turn that was answered.
     heard: u64,
     /// The request for digests.
-    root: Asked,
+    root: SentRequest,
     /// Slots that differed from these digests of the peer and have not been listed yet.
     todo: VecDeque<(Slot, Digest)>,
     /// Slots whose list continues after a key.
     rest: Vec<(Slot, SessionKey)>,
     /// Lists that have been requested.
-    listing: BTreeMap<(Slot, Option<SessionKey>), Asked>,
+    listing: BTreeMap<(Slot, Option<SessionKey>), SentRequest>,
     /// Keys that differ and have not been requested yet, with the hashes that the peer has listed, in
     /// the order of the lists.
     wants: VecDeque<(SessionKey, u64)>,
     /// Keys that have been requested, by request number.
-    needs: BTreeMap<u64, (BTreeMap<SessionKey, u64>, Asked)>,
+    needs: BTreeMap<u64, (BTreeMap<SessionKey, u64>, SentRequest)>,
     /// False until the peer has told which slots differ.
     answered: bool,
     /// True while the peer has no budget left.
@@ -74,7 +74,7 @@ impl Round {
             progress: now,
             turns: 0,
             heard: 0,
-            root: Asked { at: now, turn: 0 },
+            root: SentRequest { at: now, turn: 0 },
             todo: VecDeque::new(),
             rest: Vec::new(),
             listing: BTreeMap::new(),
@@ -105,16 +105,16 @@ impl Round {
         self.note_epoch(epoch.min(self.local_epoch));
     }
 
-    const fn ask(&mut self, now: Time) -> Asked {
+    const fn ask(&mut self, now: Time) -> SentRequest {
         self.turns += 1;
-        Asked { at: now, turn: self.turns }
+        SentRequest { at: now, turn: self.turns }
     }
 
     /// True if a request should be repeated: it has waited long enough, and either a later request
     /// was answered, or nothing at all arrived. Answers come in the order of the requests. On a
     /// line that is only slow, neither happens, so nothing is requested twice.
     // Rule pull-repair (P3).
-    fn is_lost(&self, asked: Asked, now: Time) -> bool {
+    fn is_lost(&self, asked: SentRequest, now: Time) -> bool {
         let overtaken = asked.turn < self.heard;
         let silence = now.since(asked.at.max(self.progress));
         now.since(asked.at) >= ROUND_REPEAT_MS && (overtaken || silence >= ROUND_REPEAT_MS)

@@ -104,7 +104,7 @@ impl Node {
         };
         let (before, end) = (session.version.clone(), self.tombstone_of(session, reason, now));
         let delta = Delta { key, body: DeltaBody::End(end) };
-        if reason == EndReason::Evicted && self.options.rules.off(Rule::EvictionTold) {
+        if reason == EndReason::Evicted && self.options.rules.off(Rule::EvictionReplicated) {
             self.apply_delta(delta, now);
         } else {
             self.apply_local_write(delta, &before, now);

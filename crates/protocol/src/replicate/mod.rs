@@ -53,9 +53,11 @@ impl Node {
             let refusal = match self.apply_delta(delta, now) {
                 ApplyOutcome::Merged(_) => continue,
                 ApplyOutcome::MissingBase(version) => DeltaRefusal::MissingBase(version),
-                ApplyOutcome::Ended(_) if self.options.rules.off(Rule::TombPushBack) => continue,
+                ApplyOutcome::Ended(_) if self.options.rules.off(Rule::TombstoneSentBack) => {
+                    continue;
+                }
                 ApplyOutcome::Ended(tombstone) => {
-                    self.counters.tombs_pushed += 1;
+                    self.counters.tombstones_sent_back += 1;
                     DeltaRefusal::Ended(tombstone)
                 }
                 ApplyOutcome::FromFuture => DeltaRefusal::FromFuture,
@@ -77,8 +79,8 @@ impl Node {
         if refused.len() > BATCH_DELTAS_MAX {
             return self.report_violation(from, Violation::TooMuch);
         }
-        let mut tombs = refused.iter().filter_map(|(key, refusal)| refusal.tomb(*key));
-        if !tombs.all(|delta| self.accepts_delta(from, &delta, now)) {
+        let mut tombstones = refused.iter().filter_map(|(key, refusal)| refusal.end_delta(*key));
+        if !tombstones.all(|delta| self.accepts_delta(from, &delta, now)) {
             return;
         }
         let mut keys: Vec<SessionKey> = refused.iter().map(|(key, _)| *key).collect();
@@ -91,7 +93,7 @@ impl Node {
             self.count_ack((from, epoch), key, version.as_ref());
         }
         for (key, refusal) in refused {
-            let has_ended = refusal.tomb(key).is_some();
+            let has_ended = refusal.end_delta(key).is_some();
             self.handle_refusal(from, key, refusal, now);
             if has_ended && was_sent && !outdated.contains(&key) {
                 // The peer knows of the end, even if this node's own tombstone is still on its way.
@@ -134,7 +136,7 @@ impl Node {
         now: Time,
     ) {
         // Do not restore data of a slot that this node has dropped.
-        if let Some(delta) = refusal.tomb(key)
+        if let Some(delta) = refusal.end_delta(key)
             && (self.owns(key) || self.store.get(key).is_some())
         {
             self.apply_delta(delta, now);

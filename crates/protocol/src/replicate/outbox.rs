@@ -454,7 +454,7 @@ impl PeerOutbox {
     }
 
     /// The version of the session that is on its way to the peer.
-    pub(crate) fn on_its_way(&self, key: SessionKey) -> Option<&VersionVector> {
+    pub(crate) fn version_in_flight(&self, key: SessionKey) -> Option<&VersionVector> {
         let dirty = self.dirty.get(&key).filter(|dirty| !dirty.queued)?;
         let batch = self.in_flight.get(&dirty.carried_by).filter(|batch| !batch.overdue)?;
         batch.carried.iter().find(|(carried, _)| *carried == key)?.1.as_ref()

@@ -269,7 +269,7 @@ impl Store {
             self.put_tombstone(index, key, tombstone);
             return ApplyOutcome::Merged(Effect::Ended);
         }
-        if !session.version.covers_all(&change.base) && !self.rules.off(Rule::LoCheck) {
+        if !session.version.covers_all(&change.base) && !self.rules.off(Rule::BaseCheck) {
             return ApplyOutcome::MissingBase(session.version.clone());
         }
         if session.last_access >= change.last_access && session.version.covers_all(&change.version)

@@ -45,7 +45,7 @@ impl Node {
     /// Answers with the sessions of the user, as this owner knows them. A refresh token stands for a
     /// session that it can start, unless it has started one that is listed.
     // Rule keys-by-user (D3).
-    pub(crate) fn list_sessions(&mut self, asker: Requester, user: SessionKey, now: Time) {
+    pub(crate) fn list_sessions(&mut self, requester: Requester, user: SessionKey, now: Time) {
         let mut sessions = self.live_sessions_of(user, now);
         let started = sessions
             .iter()
@@ -61,7 +61,7 @@ impl Node {
             Some(UserSession { key, created, last_access: session.last_access, label })
         });
         let listed = listed.collect();
-        self.answer(asker, CommitOutcome::Sessions(listed));
+        self.answer(requester, CommitOutcome::Sessions(listed));
     }
 
     /// The sessions of a user that are neither idle nor over, the oldest first.
@@ -81,7 +81,7 @@ impl Node {
     // Rule sign-out-everywhere (D8).
     pub(crate) fn end_all_sessions(
         &mut self,
-        asker: Requester,
+        requester: Requester,
         commit: &Commit,
         time: Time,
         now: Time,
@@ -91,7 +91,7 @@ impl Node {
         let tombstone = Tombstone::of_user(time.min(latest.plus(1)));
         let delta = Delta { key: commit.key, body: DeltaBody::End(tombstone) };
         let target = Target::End(tombstone.reason);
-        self.write(asker, commit, delta, &VersionVector::new(), target, now);
+        self.write(requester, commit, delta, &VersionVector::new(), target, now);
     }
 
     /// Ends the sessions of a user whose tombstone has arrived. Every owner does this by itself.
@@ -263,8 +263,8 @@ impl Node {
             return;
         };
         // A session that was replaced ends once the new one is acknowledged.
-        let patience_ms = self.options.ack_timeout_ms + SURPLUS_MS;
-        let is_due = |since: &Time| now.since(*since) >= patience_ms;
+        let wait_ms = self.options.ack_timeout_ms + SURPLUS_MS;
+        let is_due = |since: &Time| now.since(*since) >= wait_ms;
         let due: Vec<SessionKey> =
             self.crowded.iter().filter(|(_, since)| is_due(since)).map(|(key, _)| *key).collect();
         for user in due {
@@ -282,7 +282,7 @@ impl Node {
             }
             // A recent session may be about to replace one of the others: look again later.
             self.crowded.insert(user, now);
-            let recent = self.clock_state.to_cluster(now).minus(patience_ms);
+            let recent = self.clock_state.to_cluster(now).minus(wait_ms);
             let settled = devices.partition_point(|(created, _)| created.hlc.time() < recent);
             for (_, key) in devices.into_iter().take(settled.saturating_sub(limit.sessions_max)) {
                 self.end_session(key, EndReason::MaxSessions, now);

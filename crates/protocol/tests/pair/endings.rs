@@ -90,7 +90,7 @@ fn a_write_to_a_session_that_ended_elsewhere_gets_the_tombstone() {
     let a = net.incarnation(0);
     net.lose(move |e| e.from == a && is_deltas(e) || is_repair(e));
     net.run_until("b is told", |net| net.has_ended(1, key(1)));
-    assert!(net.node(0).counters().tombs_pushed >= 1);
+    assert!(net.node(0).counters().tombstones_sent_back >= 1);
     assert!(net.has_ended(0, key(1)));
 }
 
@@ -105,7 +105,7 @@ fn a_peer_that_lists_an_ended_session_gets_the_tombstone() {
     assert!(net.has_ended(1, key(1)) && !net.has_ended(2, key(1)));
     net.lose(move |e| e.from == c && matches!(e.message, Message::Root { .. }));
     net.run_until("c is told", |net| net.has_ended(2, key(1)));
-    assert!(net.node(1).counters().tombs_pushed >= 1, "c could not ask by itself");
+    assert!(net.node(1).counters().tombstones_sent_back >= 1, "c could not ask by itself");
 }
 
 /// The commit with which a login ends the session that its request opened at `host`.

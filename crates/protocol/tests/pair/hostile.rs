@@ -64,7 +64,7 @@ fn batch(deltas: Vec<Delta>) -> Message {
     Message::Deltas(Batch { number: 1, deltas })
 }
 
-pub(super) fn tomb(key: SessionKey, deadline: Time) -> Delta {
+pub(super) fn end_delta(key: SessionKey, deadline: Time) -> Delta {
     Delta { key, body: DeltaBody::End(Tombstone { deadline, reason: EndReason::Logout }) }
 }
 
@@ -98,7 +98,7 @@ fn change(key: SessionKey, change: SessionFragment) -> Delta {
 fn keys_of_another_shard_are_a_violation() {
     let mut net = pair();
     let deadline = net.now.plus(1_000);
-    let end = tomb(foreign(), deadline);
+    let end = end_delta(foreign(), deadline);
     let DeltaBody::End(tombstone) = end.body else {
         unreachable!("it is one");
     };
@@ -168,7 +168,7 @@ fn deltas_that_contradict_themselves_are_a_violation() {
     }
     let absurd = now.plus(ABSOLUTE_TIMEOUT_MS_MAX + 25 * 3_600_000);
     for deadline in [absurd, Time(u64::MAX)] {
-        violates(&mut net, batch(vec![tomb(key(9), deadline)]), Violation::MalformedDelta);
+        violates(&mut net, batch(vec![end_delta(key(9), deadline)]), Violation::MalformedDelta);
         let tombstone = Tombstone { deadline, reason: EndReason::Logout };
         let refused = vec![(key(1), DeltaRefusal::Ended(tombstone))];
         violates(&mut net, Message::Ack { batch: 99, refused }, Violation::MalformedDelta);
@@ -180,8 +180,8 @@ fn deltas_that_contradict_themselves_are_a_violation() {
 #[test]
 fn a_violation_spoils_the_whole_message() {
     let mut net = pair();
-    let wrong = tomb(key(9), Time(u64::MAX));
-    let good = tomb(key(1), net.now.plus(1_000));
+    let wrong = end_delta(key(9), Time(u64::MAX));
+    let good = end_delta(key(1), net.now.plus(1_000));
     violates(&mut net, batch(vec![good.clone(), wrong.clone()]), Violation::MalformedDelta);
     let ends = [good, wrong].map(|delta| match delta.body {
         DeltaBody::End(tombstone) => (delta.key, DeltaRefusal::Ended(tombstone)),
@@ -259,7 +259,7 @@ fn absurd_cores_create_nothing() {
 fn messages_beyond_their_bounds_are_a_violation() {
     let mut net = pair();
     let (now, slot) = (net.now, key(1).slot());
-    let end = tomb(key(9), now.plus(1_000));
+    let end = end_delta(key(9), now.plus(1_000));
     let many = vec![end.clone(); BATCH_DELTAS_MAX + 1];
     violates(&mut net, batch(many), Violation::TooMuch);
     let refused = vec![(key(1), DeltaRefusal::Expired); BATCH_DELTAS_MAX + 1];
@@ -319,7 +319,7 @@ fn answers_that_nobody_asked_for_are_ignored() {
     for request in [0, 1, 99] {
         let delta = Some(delta.clone());
         is_ignored(&mut net, Message::Fetched { request, synced: true, delta });
-        let supply = Supply { deltas: vec![tomb(key(1), net.now)], ..Supply::default() };
+        let supply = Supply { deltas: vec![end_delta(key(1), net.now)], ..Supply::default() };
         is_ignored(&mut net, Message::Supplied { request, supply });
         for outcome in [None, Some(CommitOutcome::Gone)] {
             is_ignored(&mut net, Message::Forwarded { request, outcome });
@@ -338,7 +338,7 @@ fn answers_that_nobody_asked_for_are_ignored() {
 fn an_envelope_with_another_address_is_not_opened() {
     let mut net = pair();
     let (a, b, now, before) = (net.incarnation(0), net.incarnation(1), net.now, state(&net));
-    let end = batch(vec![tomb(key(1), now.plus(1_000))]);
+    let end = batch(vec![end_delta(key(1), now.plus(1_000))]);
     let good = envelope(FIXED, b, a, end);
     let mut node_of = |envelope: Envelope, from: Incarnation| {
         let counted = net.node(0).counters().strangers;

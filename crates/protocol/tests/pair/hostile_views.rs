@@ -7,7 +7,7 @@ use protocol::{
 use protocol::{Violation, limits};
 use session::{Delta, DeltaBody, SessionKey, Slot, VersionVector};
 
-use super::hostile::{is_ignored, state, tomb, violates};
+use super::hostile::{end_delta, is_ignored, state, violates};
 use crate::support::{Net, envelope, is_deltas, is_repair, key, key_in, set};
 
 /// Three members with two copies of each session; `b` misbehaves towards `a`. Also a key that both
@@ -30,7 +30,7 @@ fn said(net: &Net, view: (u64, u64), message: Message) -> Envelope {
 }
 
 fn ending(net: &Net, key: SessionKey) -> Message {
-    let deltas = vec![tomb(key, net.now.plus(1_000))];
+    let deltas = vec![end_delta(key, net.now.plus(1_000))];
     Message::Deltas(Batch { number: 1, deltas })
 }
 
@@ -150,7 +150,7 @@ fn digests_of_slots_that_a_node_does_not_own_are_ignored() {
     let round = asked(&net).expect("it does");
     net.log.clear();
     let mut digests = protocol::Store::new(0, Slot::COUNT, 1, protocol::Rules::default());
-    digests.apply(tomb(foreign, net.now.plus(1_000)), net.now);
+    digests.apply(end_delta(foreign, net.now.plus(1_000)), net.now);
     let slots = vec![(foreign.slot(), digests.root())];
     net.inject(1, 0, Message::Digests { round, slots });
     assert_eq!(net.count(|e| matches!(e.message, Message::Compare { .. })), 0);
@@ -166,13 +166,13 @@ fn digests_of_slots_that_a_node_does_not_own_are_ignored() {
 fn deltas_for_a_slot_that_a_node_does_not_own_are_not_kept() {
     let (mut net, _, foreign) = three();
     let whole = net.node(1).store().extract(foreign, &VersionVector::new()).expect("b has it");
-    for delta in [whole, tomb(foreign, net.now.plus(1_000))] {
+    for delta in [whole, end_delta(foreign, net.now.plus(1_000))] {
         is_ignored(&mut net, Message::Deltas(Batch { number: 1, deltas: vec![delta] }));
         let answer = net.log.last().map(|envelope| envelope.message.clone());
         let refused = vec![(foreign, DeltaRefusal::NotOwner)];
         assert_eq!(answer, Some(Message::Ack { batch: 1, refused }));
     }
-    let DeltaBody::End(end) = tomb(foreign, net.now.plus(1_000)).body else {
+    let DeltaBody::End(end) = end_delta(foreign, net.now.plus(1_000)).body else {
         unreachable!("it is one")
     };
     let refused = vec![(foreign, DeltaRefusal::Ended(end))];
@@ -196,7 +196,7 @@ fn supplies_of_a_slot_that_a_node_does_not_own_are_not_kept() {
     };
     net.run_until("a asks", |net| asked(net).is_some());
     let request = asked(&net).expect("it does");
-    let deltas: Vec<Delta> = vec![tomb(foreign, net.now.plus(1_000))];
+    let deltas: Vec<Delta> = vec![end_delta(foreign, net.now.plus(1_000))];
     let supply = Supply { deltas, ..Supply::default() };
     net.inject(1, 0, Message::Supplied { request, supply });
     assert!(!net.holds(0, foreign));

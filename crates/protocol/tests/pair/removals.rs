@@ -2,7 +2,7 @@
 
 use protocol::{Ack, CommitOutcome, MembershipCommand, Message, OpenOutcome, View};
 
-use super::views::{fill, holders, keys, speaks_for_all};
+use super::views::{fill, holders, is_authoritative_for_all, keys};
 use crate::support::{Net, is_repair, key, set};
 
 /// Tests rule explicit-loss (V8): all members learn of a loss.
@@ -74,7 +74,7 @@ fn a_removed_process_is_ignored() {
     assert!(keys().all(|key| !net.node(2).is_authoritative_for(key)), "only another process can");
     net.join(2);
     net.settle();
-    assert!(speaks_for_all(net.node(2)));
+    assert!(is_authoritative_for_all(net.node(2)));
 }
 
 /// Tests rules rendezvous-placement (P1) and return-with-data (V11): a new process of a member owns

@@ -31,7 +31,7 @@ pub(super) fn holders(net: &Net, key: SessionKey) -> usize {
     (0..net.hosts.len()).filter(|host| net.runs(*host) && net.holds(*host, key)).count()
 }
 
-pub(super) fn speaks_for_all(node: &Node) -> bool {
+pub(super) fn is_authoritative_for_all(node: &Node) -> bool {
     keys().all(|key| node.is_authoritative_for(key))
 }
 
@@ -63,7 +63,7 @@ fn a_joining_node_is_not_authoritative_before_it_has_everything() {
     assert!(net.hosts[2].synced.is_empty());
     net.lose_nothing();
     net.run_until("c has caught up", |net| !net.hosts[2].synced.is_empty());
-    assert!(speaks_for_all(net.node(2)));
+    assert!(is_authoritative_for_all(net.node(2)));
     assert!(keys().all(|key| net.session(2, key).is_some()));
     net.calm();
     assert_eq!(net.register(2, key(3), "register"), "x");

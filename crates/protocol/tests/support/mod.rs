@@ -35,7 +35,7 @@ pub(crate) const START: Time = Time(1_800_000_000_000);
 const LATENCY_MS: u64 = 2;
 
 /// Longest time that a test waits for a condition, in simulated milliseconds.
-const PATIENCE_MS: u64 = 120_000;
+const TIME_LIMIT_MS: u64 = 120_000;
 
 pub(crate) const REQUEST_MS: u64 = 5_000;
 
@@ -331,7 +331,7 @@ impl Net {
     }
 
     pub(crate) fn run_until(&mut self, what: &str, mut holds: impl FnMut(&Self) -> bool) {
-        let end = self.now.plus(PATIENCE_MS);
+        let end = self.now.plus(TIME_LIMIT_MS);
         while !holds(self) {
             assert!(self.now < end, "waited in vain until {what}");
             self.step();
@@ -375,7 +375,7 @@ impl Net {
     pub(crate) fn drain(&mut self, host: usize) {
         let now = self.time(host);
         while let Some(event) = self.hosts[host].liveness.poll_event() {
-            self.heed(host, event, now);
+            self.observe(host, event, now);
         }
         let Some(node) = &mut self.hosts[host].node else {
             return;
@@ -416,7 +416,7 @@ impl Net {
         }
     }
 
-    fn heed(&mut self, host: usize, event: LivenessEvent, now: Time) {
+    fn observe(&mut self, host: usize, event: LivenessEvent, now: Time) {
         let member = |hosts: &[Host], name| hosts.iter().position(|host| host.name == name);
         if let LivenessEvent::Send(name, beat) = event {
             let to = member(&self.hosts, name).expect("a member");

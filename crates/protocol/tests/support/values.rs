@@ -110,7 +110,7 @@ fn refusals() -> Vec<DeltaRefusal> {
         EndReason::Expired,
         EndReason::Conflict,
     ];
-    let tombs = reasons.map(|reason| DeltaRefusal::Ended(Tombstone { deadline: NOW, reason }));
+    let tombstones = reasons.map(|reason| DeltaRefusal::Ended(Tombstone { deadline: NOW, reason }));
     let mut refusals = vec![
         DeltaRefusal::MissingBase(VersionVector::new()),
         DeltaRefusal::MissingBase(version(&[(1, 0), (2, 3)])),
@@ -118,7 +118,7 @@ fn refusals() -> Vec<DeltaRefusal> {
         DeltaRefusal::Expired,
         DeltaRefusal::NotOwner,
     ];
-    refusals.extend(tombs);
+    refusals.extend(tombstones);
     refusals
 }
 

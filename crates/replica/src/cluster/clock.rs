@@ -49,7 +49,7 @@ pub(crate) enum ClockAdjustment {
 }
 
 /// A clock that follows the monotonic clock, up to half a percent faster or slower.
-// Rule H2.
+// Rule monotonic-time (H2).
 #[derive(Clone, Copy, Debug)]
 struct SlewedClock {
     /// Monotonic time of the last adjustment, in microseconds.
@@ -137,14 +137,14 @@ impl Clock {
     }
 
     /// The current cluster time. It may go back when this clock turns out to be wrong.
-    // Rule H3.
+    // Rule wrong-clock (H3).
     pub(crate) fn cluster_time(&self) -> Time {
         let ahead_ms = self.cluster_ahead_ms.load(Ordering::Relaxed);
         Time(self.now().0.saturating_add_signed(ahead_ms))
     }
 
     /// Applies the result of the comparison with the other members' clocks. Logs a change.
-    // Rule H3.
+    // Rule wrong-clock (H3).
     pub(crate) fn note(&self, state: ClockState, members: usize) {
         let ahead_ms = match state {
             ClockState::Wrong { cluster_ahead_ms } => cluster_ahead_ms,
@@ -214,7 +214,7 @@ mod tests {
         (least, greatest)
     }
 
-    /// Tests rule H2.
+    /// Tests rule monotonic-time (H2).
     #[test]
     fn a_small_error_is_worked_off_at_half_a_percent_at_most() {
         for offset in [150_000, -150_000, -3_600 * SECOND as i64] {
@@ -229,7 +229,8 @@ mod tests {
         assert!(error < 1_000, "{error} us");
     }
 
-    /// Tests rule H2: a slew rate does not apply to the hours in which a machine sleeps.
+    /// Tests rule monotonic-time (H2): a slew rate does not apply to the hours in which a machine
+    /// sleeps.
     #[test]
     fn bound_slewed_us() {
         let mut slewed = started();
@@ -240,7 +241,7 @@ mod tests {
         assert_eq!(ahead, slewed.at(SLEWED_US_MAX) - (START + SLEWED_US_MAX));
     }
 
-    /// Tests rule H2: the time does not go back when the wall clock does.
+    /// Tests rule monotonic-time (H2): the time does not go back when the wall clock does.
     #[test]
     fn time_never_goes_back() {
         let mut slewed = started();
@@ -253,8 +254,8 @@ mod tests {
         }
     }
 
-    /// Tests rule H2: the monotonic clock may stand still while the machine sleeps or its host
-    /// pauses it.
+    /// Tests rule monotonic-time (H2): the monotonic clock may stand still while the machine sleeps
+    /// or its host pauses it.
     #[test]
     fn after_a_suspend_the_wall_clock_is_followed_at_once() {
         let mut slewed = started();
@@ -267,9 +268,9 @@ mod tests {
         assert_eq!(slewed.at(SECOND), START + SECOND + 3_599 * SECOND, "no more than both say");
     }
 
-    /// Tests rule H2: without confirmation by the others, a wall clock that is off by an hour is
-    /// not followed, neither by a step nor by slewing. The others' clocks alone do not move this
-    /// clock either.
+    /// Tests rule monotonic-time (H2): without confirmation by the others, a wall clock that is off
+    /// by an hour is not followed, neither by a step nor by slewing. The others' clocks alone do
+    /// not move this clock either.
     #[test]
     fn a_wall_clock_that_is_set_wrong_is_not_followed() {
         let hour = 3_600 * SECOND;

@@ -20,12 +20,12 @@ const REFUSE_AFTER: Duration = Duration::from_secs(1);
 
 /// Number of members, and how many of them this node reaches, itself included.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Reach {
+struct Reachability {
     members: usize,
     reached: usize,
 }
 
-impl Reach {
+impl Reachability {
     const fn is_majority(self) -> bool {
         self.reached * 2 > self.members
     }
@@ -34,7 +34,7 @@ impl Reach {
 #[derive(Clone, Copy, Debug)]
 struct LostMajority {
     since: Instant,
-    reach: Reach,
+    reach: Reachability,
     /// True once writes are refused.
     refuses: bool,
 }
@@ -54,7 +54,7 @@ impl Majority {
     /// Why this node refuses writes; `None` if it accepts them.
     pub(crate) fn refusal(&self) -> Option<String> {
         let lost = (*self.lost.lock()).filter(|lost| lost.refuses)?;
-        let Reach { members, reached } = lost.reach;
+        let Reachability { members, reached } = lost.reach;
         Some(format!(
             "this node reaches {reached} of {members} members, itself included, and takes no \
              writes without a majority (cluster.without_majority = \"refuse\"): start the others, \
@@ -69,7 +69,7 @@ impl Majority {
     }
 
     /// Records the reachable members. Returns true if this node begins or ceases to refuse writes.
-    fn note(&self, reach: Reach, now: Instant) -> bool {
+    fn note(&self, reach: Reachability, now: Instant) -> bool {
         let mut lost = self.lost.lock();
         let refused = lost.is_some_and(|lost| lost.refuses);
         *lost = (!reach.is_majority()).then(|| {
@@ -101,7 +101,7 @@ impl Driver {
                 // In a large cluster, distant members send no heartbeats, so probe them.
                 cluster.liveness.ask(&incs, self.clock.now());
             }
-            Reach { members, reached }
+            Reachability { members, reached }
         };
         if self.majority.note(reach, Instant::now()) {
             match self.majority.refusal() {
@@ -118,8 +118,8 @@ mod tests {
 
     const MOMENT: Duration = Duration::from_millis(1);
 
-    fn reach(reached: usize, members: usize) -> Reach {
-        Reach { members, reached }
+    fn reach(reached: usize, members: usize) -> Reachability {
+        Reachability { members, reached }
     }
 
     #[test]

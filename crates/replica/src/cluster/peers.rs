@@ -154,7 +154,7 @@ impl PeerDirectory {
     }
 
     /// Sets the wire version of the cluster.
-    // Rule W2.
+    // Rule version-overlap (W2).
     pub(crate) fn set_protocol(&self, protocol: u8) {
         self.protocol.store(protocol, Ordering::Relaxed);
     }
@@ -165,7 +165,7 @@ impl PeerDirectory {
     }
 
     /// The wire version for messages to `peer`.
-    // Rule W2.
+    // Rule version-overlap (W2).
     pub(crate) fn version_for(&self, peer: &NodeName) -> u8 {
         self.limited(self.names.read().versions.get(peer))
     }
@@ -450,8 +450,8 @@ mod tests {
         );
     }
 
-    /// Tests rule W2: two processes use a common version. Without one, the message says which side
-    /// to upgrade.
+    /// Tests rule version-overlap (W2): two processes use a common version. Without one, the
+    /// message says which side to upgrade.
     #[test]
     fn processes_of_neighbouring_releases_talk_and_others_do_not() {
         let (a, b) = (directory("a", 4096, &THREE), "b".parse().unwrap());
@@ -469,8 +469,8 @@ mod tests {
         assert!(refused.starts_with("it speaks wire version 2, this node"), "{refused}");
     }
 
-    /// Tests rule W2: members use the version of the view, but never one that the peer does not
-    /// support.
+    /// Tests rule version-overlap (W2): members use the version of the view, but never one that the
+    /// peer does not support.
     #[test]
     fn messages_use_the_version_of_the_view() {
         let peer: NodeName = "b".parse().unwrap();
@@ -565,8 +565,8 @@ mod tests {
         assert_eq!(accept(1), Ok(announced(1)), "its name is free again");
     }
 
-    /// Tests rule D1: which messages require an answer, and which frames prove that a distant peer
-    /// is alive.
+    /// Tests rule suspect-silent-peers (D1): which messages require an answer, and which frames
+    /// prove that a distant peer is alive.
     #[test]
     fn traffic_is_reported_once() {
         let directory = PeerDirectory::joining(&"a".parse().unwrap(), 77, &"shop".parse().unwrap());

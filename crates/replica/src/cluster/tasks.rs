@@ -90,16 +90,16 @@ impl Fatal {
 /// Starts a task. If it panics, the node reports that it cannot continue, because it would be only
 /// partly functional.
 fn spawn(fatal: &Fatal, task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
-    let alarm = Alarm(fatal.clone());
+    let panic_guard = PanicGuard(fatal.clone());
     tokio::spawn(async move {
-        let _alarm = alarm;
+        let _panic_guard = panic_guard;
         task.await;
     })
 }
 
-struct Alarm(Fatal);
+struct PanicGuard(Fatal);
 
-impl Drop for Alarm {
+impl Drop for PanicGuard {
     fn drop(&mut self) {
         if std::thread::panicking() {
             self.0.note("a task of this node has failed; start it again".to_owned());

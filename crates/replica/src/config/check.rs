@@ -81,12 +81,12 @@ impl<'a> Checker<'a> {
     }
 
     fn refuse_value(&mut self, key: &str, value: Option<String>, fault: Fault) {
-        let place = match self.layers.place(key) {
+        let value_source = match self.layers.value_source(key) {
             // The key is not set, so the remedy is to set it in a file.
             ValueSource::Default => self.layers.files_place(),
             said @ (ValueSource::File(_) | ValueSource::Variable(_)) => said,
         };
-        self.problems.push(Problem { place, key: key.to_owned(), value, fault });
+        self.problems.push(Problem { value_source, key: key.to_owned(), value, fault });
     }
 
     /// The value as written, or the default.

@@ -55,7 +55,7 @@ impl std::error::Error for ConfigError {}
 #[derive(Debug)]
 pub struct Problem {
     /// Where the value was set.
-    pub(super) place: ValueSource,
+    pub(super) value_source: ValueSource,
     /// The full key, such as `session.idle_timeout`; empty if the problem concerns a whole file.
     pub(super) key: String,
     /// The value as written; `None` if there is none or it is irrelevant.
@@ -79,9 +79,11 @@ impl Problem {
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.key.as_str(), &self.value) {
-            ("", _) => write!(f, "{} {}", self.place, self.fault),
-            (key, None) => write!(f, "{}: {key} {}", self.place, self.fault),
-            (key, Some(value)) => write!(f, "{}: {key} = {value} {}", self.place, self.fault),
+            ("", _) => write!(f, "{} {}", self.value_source, self.fault),
+            (key, None) => write!(f, "{}: {key} {}", self.value_source, self.fault),
+            (key, Some(value)) => {
+                write!(f, "{}: {key} = {value} {}", self.value_source, self.fault)
+            }
         }
     }
 }

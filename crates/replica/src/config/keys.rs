@@ -28,23 +28,23 @@ pub(super) fn tables() -> Vec<String> {
 
 /// Removes unknown keys from the tree and returns a problem for each.
 pub(super) fn take_unknown(layers: &mut Layers) -> Vec<Problem> {
-    let known = Known { keys: all(), tables: tables() };
+    let known = KnownKeys { keys: all(), tables: tables() };
     let mut unknown = Vec::new();
     known.take_others(layers.root_mut(), "", &mut unknown);
     unknown.sort_by(|(key, _), (other, _)| key.cmp(other));
     let problem = |(key, value): (String, Value)| {
-        let (place, fault) = (layers.place_of(&key, &value), known.fault(&key));
-        Problem { place, key, value: None, fault }
+        let (value_source, fault) = (layers.source_of(&key, &value), known.fault(&key));
+        Problem { value_source, key, value: None, fault }
     };
     unknown.into_iter().map(problem).collect()
 }
 
-struct Known {
+struct KnownKeys {
     keys: Vec<String>,
     tables: Vec<String>,
 }
 
-impl Known {
+impl KnownKeys {
     fn take_others(&self, value: &mut Value, table: &str, unknown: &mut Vec<(String, Value)>) {
         let ValueKind::Table(entries) = &mut value.kind else { return };
         entries.retain(|name, value| {

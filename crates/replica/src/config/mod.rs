@@ -165,7 +165,7 @@ impl Config {
         Self::check(&raw, layers).map_err(ConfigError::new)
     }
 
-    fn check(raw: &raw::Raw, layers: Layers) -> Result<Self, Vec<Problem>> {
+    fn check(raw: &raw::RawConfig, layers: Layers) -> Result<Self, Vec<Problem>> {
         let mut checker = Checker::new(&layers);
         let node = check::node(&mut checker, &raw.node);
         let cluster = check::cluster(&mut checker, &raw.cluster);
@@ -267,9 +267,9 @@ impl fmt::Debug for Config {
 
 /// Reads all sections. A value of the wrong type is reported and then treated as absent, so that
 /// one run finds all problems.
-fn raw_of(layers: &Layers) -> (raw::Raw, Vec<Problem>) {
+fn raw_of(layers: &Layers) -> (raw::RawConfig, Vec<Problem>) {
     let mut problems = Vec::new();
-    let raw = raw::Raw {
+    let raw = raw::RawConfig {
         node: section(layers, "node", &mut problems),
         cluster: section(layers, "cluster", &mut problems),
         replication: section(layers, "replication", &mut problems),
@@ -306,9 +306,9 @@ fn section<T: DeserializeOwned + Default>(
 fn problem_at(layers: &Layers, key: String, fault: Fault) -> Problem {
     let is_unknown = matches!(fault, Fault::UnknownKey { .. });
     let value = if is_unknown { None } else { layers.shown(&key) };
-    let place = match layers.find(&key) {
-        Some(value) => layers.place_of(&key, value),
+    let value_source = match layers.find(&key) {
+        Some(value) => layers.source_of(&key, value),
         None => layers.files_place(),
     };
-    Problem { place, key, value, fault }
+    Problem { value_source, key, value, fault }
 }

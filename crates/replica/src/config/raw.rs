@@ -18,7 +18,7 @@ const HOUR: Duration = Duration::from_secs(60 * 60);
 
 /// All sections except `[app]`, which belongs to the embedding program.
 #[derive(Debug, Default)]
-pub(super) struct Raw {
+pub(super) struct RawConfig {
     pub(super) node: Node,
     pub(super) cluster: Cluster,
     pub(super) replication: Replication,

@@ -105,7 +105,7 @@ fn folder_of(path: &Path) -> PathBuf {
 }
 
 fn about_file(label: String, fault: Fault) -> Problem {
-    Problem { place: ValueSource::File(label), key: String::new(), value: None, fault }
+    Problem { value_source: ValueSource::File(label), key: String::new(), value: None, fault }
 }
 
 /// Shortens a parser error, which is `TOML parse error at line 3, column 5`, a drawing, and the
@@ -201,16 +201,16 @@ impl Layers {
     }
 
     /// Where a key was set.
-    pub(super) fn place(&self, key: &str) -> ValueSource {
-        self.find(key).map_or(ValueSource::Default, |value| self.place_of(key, value))
+    pub(super) fn value_source(&self, key: &str) -> ValueSource {
+        self.find(key).map_or(ValueSource::Default, |value| self.source_of(key, value))
     }
 
     /// Where the value of `key` was set; for a table, where its first value was set.
-    pub(super) fn place_of(&self, key: &str, value: &Value) -> ValueSource {
+    pub(super) fn source_of(&self, key: &str, value: &Value) -> ValueSource {
         if let Some(table) = table_of(value)
             && let Some((first, inner)) = sorted(table).first()
         {
-            return self.place_of(&format!("{key}.{first}"), inner);
+            return self.source_of(&format!("{key}.{first}"), inner);
         }
         match value.origin() {
             Some(ENVIRONMENT) => ValueSource::Variable(variable(key)),
@@ -236,7 +236,7 @@ impl Layers {
     /// Resolves a relative path. It starts from the folder of the file that contains it; a default,
     /// from the folder of the first file; a path from a variable, from the working directory.
     pub(super) fn resolve(&self, key: &str, path: &str) -> PathBuf {
-        let folder = match self.place(key) {
+        let folder = match self.value_source(key) {
             ValueSource::File(label) => self.files.iter().find(|(known, _)| *known == label),
             ValueSource::Default => self.files.first(),
             ValueSource::Variable(_) => None,
@@ -347,7 +347,7 @@ fn is_within(key: &str, table: &str) -> bool {
 }
 
 fn about_variable(name: String, key: String, fault: Fault) -> Problem {
-    Problem { place: ValueSource::Variable(name), key, value: None, fault }
+    Problem { value_source: ValueSource::Variable(name), key, value: None, fault }
 }
 
 #[cfg(test)]

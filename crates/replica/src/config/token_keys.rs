@@ -90,9 +90,9 @@ impl fmt::Debug for TokenKeyFile {
 }
 
 fn about(path: &Path, fault: Fault) -> ConfigError {
-    let place = ValueSource::File(path.display().to_string());
+    let value_source = ValueSource::File(path.display().to_string());
     let key = KEY.to_owned();
-    Problem { place, key, value: None, fault }.into()
+    Problem { value_source, key, value: None, fault }.into()
 }
 
 fn read(path: &Path) -> Result<String, Fault> {

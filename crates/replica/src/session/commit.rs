@@ -265,7 +265,7 @@ impl Session {
 
     /// Creates a session, then ends the session that it replaces, if any, at the level `all`. The
     /// old id does not lead to the new one.
-    // Rule D2.
+    // Rule login-rotates-id (D2).
     async fn replace(&self, changes: &mut Changes) -> std::result::Result<AckReport, CommitError> {
         let working = &self.0.working;
         // A concurrent sign-in gives the browser another id. An id from this request would

@@ -5,7 +5,7 @@ use session::{EndReason, SessionKey, UserName};
 use tokio::time::MissedTickBehavior;
 
 use crate::error::{CommitError, Result};
-use crate::limits::END_LOOK;
+use crate::limits::END_POLL_INTERVAL;
 use crate::session::Session;
 
 impl Session {
@@ -36,10 +36,10 @@ impl Session {
             (named, working.data.header.user.clone())
         };
         let Some((key, token)) = named else { return std::future::pending().await };
-        let mut looks = tokio::time::interval(END_LOOK);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut polls = tokio::time::interval(END_POLL_INTERVAL);
+        polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            looks.tick().await;
+            polls.tick().await;
             if self.0.replica.shared.driver.has_live_copy(key)
                 || self.is_listed(key, user.as_ref()).await
             {

@@ -19,7 +19,7 @@ use crate::session::sign_in::{Attributes, Lifetime, SignIn};
 
 /// Writer of the stamps in a working copy. They are never sent: the committing node assigns new
 /// ones.
-const NOBODY: Incarnation = Incarnation(u64::MAX);
+const DRAFT_WRITER: Incarnation = Incarnation(u64::MAX);
 
 /// The session of a request as its handler sees it.
 pub(crate) struct WorkingCopy {
@@ -211,7 +211,7 @@ impl WorkingCopy {
             | Edit::Insert(..)
             | Edit::RemoveElement(..) => edit,
         };
-        let stamp = Timestamp { hlc: self.data.version.newest().next(), incarnation: NOBODY };
+        let stamp = Timestamp { hlc: self.data.version.newest().next(), incarnation: DRAFT_WRITER };
         let (edits, context) = (std::slice::from_ref(plain), &self.data.version);
         // The delta needs a key, but never leaves this function.
         let key = session::SessionKey([0; session::SessionKey::BYTES]);
@@ -316,7 +316,7 @@ impl WorkingCopy {
 
 /// An empty session that exists on no node.
 fn empty(idle_ms: u64, now: Time) -> Data {
-    let created = Timestamp { hlc: HybridTime::at(now), incarnation: NOBODY };
+    let created = Timestamp { hlc: HybridTime::at(now), incarnation: DRAFT_WRITER };
     Data::new(SessionHeader { created, hard_deadline: now, idle_ms, user: None })
 }
 

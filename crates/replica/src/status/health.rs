@@ -9,7 +9,7 @@ use crate::cluster::membership_task::MembershipHandle;
 use crate::replica::Replica;
 
 /// Message while memory for sessions is full.
-// Rule M1.
+// Rule memory-pressure (M1).
 pub(crate) const FULL: &str = "memory for sessions is full (limits.memory): sessions neither begin nor grow, and new visitors \
      get 503. Give the nodes more memory, or shorten session.idle_timeout";
 
@@ -137,7 +137,7 @@ pub(crate) fn name_in_use(peers: &[transport::PeerStatus]) -> Option<String> {
 }
 
 /// Message about a wrong clock of this machine.
-// Rule H3.
+// Rule wrong-clock (H3).
 pub(crate) fn wrong_clock(cluster_ahead_ms: i64, members: usize) -> String {
     let whose = if members == 2 { "the other member's" } else { "most members' clocks" };
     let seconds = cluster_ahead_ms.unsigned_abs() / 1_000;
@@ -208,7 +208,7 @@ mod tests {
         }
     }
 
-    /// Tests rule H3: the message names the problem, the offset and the remedy.
+    /// Tests rule wrong-clock (H3): the message names the problem, the offset and the remedy.
     #[test]
     fn a_wrong_clock_is_explained() {
         for (ahead_ms, members, expected) in [

@@ -130,7 +130,7 @@ impl RequestSession {
         }
         // Only now, because the status has decided what to commit.
         response = self.render(response);
-        self.tell(session, committed.err().as_ref(), response.headers_mut());
+        self.set_headers(session, committed.err().as_ref(), response.headers_mut());
         if keep != Keep::All {
             response.headers_mut().remove(ACK);
         }
@@ -161,7 +161,7 @@ impl RequestSession {
 
     /// Sets cookies and other headers. A save before a failed commit stays valid, so the client
     /// must learn a new id even then.
-    fn tell(&self, session: &Session, error: Option<&CommitError>, headers: &mut HeaderMap) {
+    fn set_headers(&self, session: &Session, error: Option<&CommitError>, headers: &mut HeaderMap) {
         let replica = &self.0.settings.replica;
         let section = replica.cookie();
         let mut working = session.0.working.lock();

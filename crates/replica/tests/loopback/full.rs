@@ -9,8 +9,8 @@ use crate::support::{Cluster, until};
 
 const CART: Register<String> = Register::new("cart");
 
-/// Tests rule M1: a session that would exceed the limit is unchanged, its user can sign out, and
-/// another user can sign in.
+/// Tests rule memory-pressure (M1): a session that would exceed the limit is unchanged, its user
+/// can sign out, and another user can sign in.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_node_says_so_and_loses_nothing() {
     let cluster = Cluster::start_with("limits.memory = \"16MiB\"").await;
@@ -48,7 +48,7 @@ async fn a_full_node_says_so_and_loses_nothing() {
     other.save().await.unwrap();
 }
 
-/// Tests rule M1: `/health` names the remedy while a node is full, and only then.
+/// Tests rule memory-pressure (M1): `/health` names the remedy while a node is full, and only then.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_node_tells_its_operator() {
     let cluster = Cluster::start_with("limits.memory = \"16MiB\"").await;

@@ -181,7 +181,8 @@ async fn renewing_does_not_prolong_a_session() {
     assert!(session.expires() > expires);
 }
 
-/// Tests rule D7: both owners of the session may be down for minutes, but its user can go on.
+/// Tests rule end-without-copy (D7): both owners of the session may be down for minutes, but its
+/// user can go on.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_login_and_a_logout_do_not_wait_for_a_session_that_is_unavailable() {
     let (cluster, ada) = Cluster::with_unavailable_session().await;

@@ -24,7 +24,7 @@ use transport::issue::{Ca, CertAndKey, Validity};
 use transport::{Identity, PeerAddress};
 
 /// Far longer than any step of these tests takes.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIME_LIMIT: Duration = Duration::from_secs(20);
 
 const NAMES: [&str; 3] = ["n1", "n2", "n3"];
 
@@ -195,17 +195,17 @@ fn is_in_use(error: &ConfigError) -> bool {
 
 /// Waits for a condition. The test fails if it does not hold in time.
 pub(crate) async fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + TIME_LIMIT;
     let mut looks = tokio::time::interval(Duration::from_millis(2));
     while !holds() {
-        assert!(tokio::time::Instant::now() < deadline, "not in {PATIENCE:?}: {what}");
+        assert!(tokio::time::Instant::now() < deadline, "not in {TIME_LIMIT:?}: {what}");
         looks.tick().await;
     }
 }
 
 /// Waits until this node finds that many sessions of a user.
 pub(crate) async fn until_user_has(node: &Replica, user: &str, count: usize) {
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + TIME_LIMIT;
     while node.sessions_of(user).await.unwrap().len() != count {
         assert!(tokio::time::Instant::now() < deadline, "{user} has not {count} sessions");
         tokio::time::sleep(Duration::from_millis(2)).await;

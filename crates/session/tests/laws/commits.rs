@@ -28,8 +28,8 @@ fn effective(history: &History) -> impl Iterator<Item = (&Commit, &SessionFragme
 proptest! {
     #![proptest_config(config())]
 
-    /// Tests rules A4 and R5: the delta of a commit equals the delta that repair would send, with
-    /// one timestamp.
+    /// Tests rules one-stamp-per-commit (A4) and edits-are-atomic (R5): the delta of a commit
+    /// equals the delta that repair would send, with one timestamp.
     #[test]
     fn a_commit_is_one_delta_with_one_timestamp(steps in steps()) {
         for (commit, change, after) in effective(&History::of(&steps)) {
@@ -147,7 +147,7 @@ fn add(amount: i64) -> Edit {
     Edit::Add(name("counter"), amount)
 }
 
-/// Tests rule A1: no first addition replaces the other.
+/// Tests rule additions-keep-since (A1): no first addition replaces the other.
 #[test]
 fn first_additions_at_two_nodes_both_count() {
     let (mut a, mut b) = two();
@@ -158,7 +158,7 @@ fn first_additions_at_two_nodes_both_count() {
     assert!(a.holds("x") && a.holds("y"));
 }
 
-/// Tests rule A1: the same holds after a removal of the attribute.
+/// Tests rule additions-keep-since (A1): the same holds after a removal of the attribute.
 #[test]
 fn additions_after_a_removal_both_count() {
     let (mut a, mut b) = two();
@@ -172,7 +172,7 @@ fn additions_after_a_removal_both_count() {
     assert!(a.holds("x") && a.holds("y") && !a.holds("old"));
 }
 
-/// Tests rule A2.
+/// Tests rule attribute-join (A2).
 #[test]
 fn of_a_concurrent_counter_and_set_the_set_wins() {
     let (mut a, mut b) = two();
@@ -182,7 +182,7 @@ fn of_a_concurrent_counter_and_set_the_set_wins() {
     assert_eq!(a.content("any").kind(), AttributeKind::Set);
 }
 
-/// Tests rule A2.
+/// Tests rule attribute-join (A2).
 #[test]
 fn a_reset_discards_concurrent_additions() {
     let (mut a, mut b) = two();
@@ -194,7 +194,7 @@ fn a_reset_discards_concurrent_additions() {
     assert_eq!(a.count(), 1);
 }
 
-/// Tests rule A3: the removing request has not seen the concurrent addition.
+/// Tests rule remove-only-seen (A3): the removing request has not seen the concurrent addition.
 #[test]
 fn a_concurrent_addition_survives_a_removal() {
     let (mut a, mut b) = two();
@@ -206,8 +206,8 @@ fn a_concurrent_addition_survives_a_removal() {
     assert!(a.holds("x") && !a.holds("y"));
 }
 
-/// Tests rule A3: a removal does not affect additions that arrived after the request opened the
-/// session.
+/// Tests rule remove-only-seen (A3): a removal does not affect additions that arrived after the
+/// request opened the session.
 #[test]
 fn a_removal_affects_only_what_its_request_has_seen() {
     let (mut a, mut b) = two();
@@ -223,8 +223,8 @@ fn a_removal_affects_only_what_its_request_has_seen() {
     assert!(!b.holds("x"));
 }
 
-/// Tests rule A3: the removal also affects the addition in the same commit, and this addition must
-/// not have replaced the unseen one.
+/// Tests rule remove-only-seen (A3): the removal also affects the addition in the same commit, and
+/// this addition must not have replaced the unseen one.
 #[test]
 fn adding_and_removing_in_one_commit_keeps_unseen_additions() {
     let (mut a, mut b) = two();
@@ -253,7 +253,7 @@ fn a_conditional_write_fails_only_after_a_write_of_another_request() {
     assert_eq!(a.commit(&[write(seen)]), Err(EditError::Changed(text())));
 }
 
-/// Tests rule R5: the edits before the refused one have no effect either.
+/// Tests rule edits-are-atomic (R5): the edits before the refused one have no effect either.
 #[test]
 fn one_refused_edit_refuses_the_commit() {
     let (mut a, _) = two();

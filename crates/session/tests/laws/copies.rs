@@ -13,7 +13,7 @@ proptest! {
     /// Counters are exact; additions survive concurrent removals; first additions on two nodes both
     /// count; removals delete what their request has seen; of two kinds, the greater wins.
     ///
-    /// Tests rules A1, A2 and A3.
+    /// Tests rules additions-keep-since (A1), attribute-join (A2) and remove-only-seen (A3).
     #[test]
     fn every_copy_equals_the_merge_of_the_writes_it_covers(steps in steps()) {
         let history = History::of(&steps);
@@ -45,7 +45,8 @@ proptest! {
         }
     }
 
-    /// Tests rule R4: holds for all copies at all times, except for the last access.
+    /// Tests rule version-determines-content (R4): holds for all copies at all times, except for
+    /// the last access.
     #[test]
     fn copies_at_equal_versions_are_equal(steps in steps()) {
         let history = History::of(&steps);
@@ -59,7 +60,7 @@ proptest! {
         }
     }
 
-    /// Tests rule H1: a timestamp is later than everything that its writer has seen.
+    /// Tests rule hybrid-clock (H1): a timestamp is later than everything that its writer has seen.
     #[test]
     fn a_timestamp_is_later_than_everything_its_writer_has_seen(steps in steps()) {
         for commit in &History::of(&steps).commits {
@@ -68,7 +69,8 @@ proptest! {
         }
     }
 
-    /// Tests rules R2 and R3: repair needs one delta in each direction, whatever was lost before.
+    /// Tests rules extract-on-send (R2) and merge-needs-base (R3): repair needs one delta in each
+    /// direction, whatever was lost before.
     #[test]
     fn copies_become_equal_after_one_exchange(steps in steps()) {
         let mut copies = History::of(&steps).copies;

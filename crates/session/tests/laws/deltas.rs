@@ -48,7 +48,7 @@ proptest! {
         prop_assert_eq!(merged, join(receiver, sender));
     }
 
-    /// Tests rule R2: a delta omits attributes that the receiver has already.
+    /// Tests rule extract-on-send (R2): a delta omits attributes that the receiver has already.
     #[test]
     fn a_delta_for_an_equal_copy_is_empty(
         steps in steps(),
@@ -65,7 +65,8 @@ proptest! {
         }
     }
 
-    /// Tests rules R3 and R5: a delta takes effect completely, or not at all.
+    /// Tests rules merge-needs-base (R3) and edits-are-atomic (R5): a delta takes effect
+    /// completely, or not at all.
     #[test]
     fn a_delta_takes_effect_completely_or_not_at_all(steps in steps()) {
         for delivery in &History::of(&steps).deliveries {
@@ -84,7 +85,8 @@ proptest! {
         }
     }
 
-    /// Tests rule R3: otherwise a version would hide missing writes, and rule R4 would fail.
+    /// Tests rule merge-needs-base (R3): otherwise a version would hide missing writes, and rule R4
+    /// would fail.
     #[test]
     fn versions_are_compared_entry_by_entry(
         steps in steps(),

@@ -100,7 +100,7 @@ fn register() -> Attribute {
     attribute(Some(stamp(5)), AttributeValue::Register(EncodedValue::from("text")))
 }
 
-/// Tests rule R3: `version` must match the timestamps in the change.
+/// Tests rule merge-needs-base (R3): `version` must match the timestamps in the change.
 #[test]
 fn a_change_with_timestamps_beyond_its_version_is_malformed() {
     let contents = |last: Timestamp| {
@@ -157,7 +157,7 @@ fn a_whole_session_has_a_header_that_its_version_covers() {
     assert!(change.is_well_formed());
 }
 
-/// Tests rule T1.
+/// Tests rule hard-deadline (T1).
 #[test]
 fn no_session_and_no_tombstone_lasts_longer_than_thirty_days() {
     let mut change = whole(&register());
@@ -177,7 +177,7 @@ fn no_session_and_no_tombstone_lasts_longer_than_thirty_days() {
     assert!(!forever.is_well_formed(created));
 }
 
-/// Tests rule H4: the version of a valid change covers its newest timestamp.
+/// Tests rule refuse-future (H4): the version of a valid change covers its newest timestamp.
 #[test]
 fn the_newest_time_of_a_change_includes_the_last_access() {
     let mut change = whole(&register());

@@ -54,7 +54,7 @@ fn join(a: &SessionState, b: &SessionState) -> SessionState {
 proptest! {
     #![proptest_config(config())]
 
-    /// Tests rule A2.
+    /// Tests rule attribute-join (A2).
     #[test]
     fn merging_is_commutative_associative_and_idempotent(
         (ours, theirs, picks) in triple()
@@ -83,7 +83,7 @@ proptest! {
         }
     }
 
-    /// Tests rule R2: the delta for a node without a copy.
+    /// Tests rule extract-on-send (R2): the delta for a node without a copy.
     #[test]
     fn a_whole_delta_is_the_session(ours in steps(), number: usize) {
         let history = History::of(&ours);

@@ -70,7 +70,7 @@ fn show(plan: &Plan, arguments: &Arguments) -> bool {
         plan.about, plan.allowance, explored.crowded, explored.rested
     );
     let Some(found) = &explored.found else { return true };
-    println!("{}: {}", found.breach.rule, found.breach.detail);
+    println!("{}: {}", found.violation.rule, found.violation.detail);
     for line in &found.trace {
         println!("{line}");
     }

@@ -5,7 +5,7 @@ use protocol::limits::{REPAIR_INTERVAL_MS, SURPLUS_MS};
 use session::SessionKey;
 
 use crate::fault::FaultKind;
-use crate::world::{Violation, World};
+use crate::world::{Simulation, Violation};
 
 /// Time limit until every host is a member again and one layout is in force, in microseconds.
 const FINAL_US: u64 = 14_000_000;
@@ -14,7 +14,7 @@ const FINAL_US: u64 = 14_000_000;
 /// joins again waits for several comparisons in a row.
 const FINAL_SLOW_US: u64 = 10_000_000;
 
-impl World {
+impl Simulation {
     /// Calm under load: all hosts become members again in time, and serve requests.
     pub(crate) fn check_calm(&mut self) -> Result<(), Violation> {
         if self.scenario.is_agreed() {

@@ -7,13 +7,13 @@ use protocol::limits::{EVICT_ABOVE_PERCENT, EVICT_SAMPLE_MAX};
 use session::{Incarnation, SessionKey, Time};
 
 use crate::host::Process;
-use crate::world::{Violation, World};
+use crate::world::{Simulation, Violation};
 
 /// How much a store may grow in the step that evicts, in bytes: waiting creations are executed in
 /// the same step.
 const GROWTH_BYTES: usize = 8_192;
 
-impl World {
+impl Simulation {
     /// Notes the state of the store before the next step.
     pub(crate) fn note_store(&mut self, host: usize) {
         let Some(process) = &mut self.hosts[host].process else { return };

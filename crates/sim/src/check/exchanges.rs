@@ -10,7 +10,7 @@ use protocol::{Envelope, MemoryPressure, Message, View};
 use session::{Incarnation, SessionKey, Slot, Time};
 
 use crate::host::Process;
-use crate::world::{Violation, World};
+use crate::world::{Simulation, Violation};
 
 /// During a comparison, the node that started it sends a request at least this often, in
 /// milliseconds: it repeats a request after one second without an answer.
@@ -130,9 +130,9 @@ pub(crate) const fn acked(message: &Message) -> Option<u64> {
     if let Message::Ack { batch, .. } = message { Some(*batch) } else { None }
 }
 
-impl World {
+impl Simulation {
     /// Notes a message that the host sends.
-    pub(crate) fn note_said(&mut self, host: usize, envelope: &Envelope) {
+    pub(crate) fn note_sent_message(&mut self, host: usize, envelope: &Envelope) {
         let now = self.hosts[host].now(self.now_us);
         if let Some(process) = &mut self.hosts[host].process {
             process.exchanges.said(envelope, now);

@@ -7,11 +7,11 @@ use protocol::StateRef;
 use session::{SessionKey, Time, VersionVector};
 
 use crate::fault::FaultKind;
-use crate::world::{Violation, World};
+use crate::world::{Simulation, Violation};
 
 /// What the living processes hold of one session, taken together.
 #[derive(Clone, Default)]
-pub(crate) struct Together {
+pub(crate) struct CombinedCopies {
     version: VersionVector,
     has_ended: bool,
     /// When the most recently used copy expires.
@@ -21,15 +21,15 @@ pub(crate) struct Together {
 /// All data that living processes held when the faults were repaired.
 #[derive(Default)]
 pub(crate) struct Healed {
-    sessions: BTreeMap<SessionKey, Together>,
+    sessions: BTreeMap<SessionKey, CombinedCopies>,
     /// The epoch of the latest view at that time.
     epoch: u64,
 }
 
-impl World {
+impl Simulation {
     /// Notes what all living processes hold, including removed ones.
     pub(crate) fn note_healed(&mut self) {
-        let mut sessions = BTreeMap::<SessionKey, Together>::new();
+        let mut sessions = BTreeMap::<SessionKey, CombinedCopies>::new();
         // A member that no longer owns the slot is about to drop its copy: the owners had all of it.
         let is_leftover = |host: usize, key: SessionKey| {
             self.is_present(host) && !self.counts(host, key) && !self.knows_lacking(host, key)

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use protocol::{REFRESH_TOKEN, SessionChange, SessionEvent, StateRef};
 use session::{EndReason, Incarnation, SessionKey};
 
-use crate::world::{Violation, World};
+use crate::world::{Simulation, Violation};
 
 /// An application may take this long to handle an event, in microseconds. If its process crashes
 /// before, the event is lost.
@@ -61,7 +61,7 @@ impl Reports {
     }
 }
 
-impl World {
+impl Simulation {
     /// The refresh token that started this session, and all others that it started; or those that this
     /// refresh token started.
     pub(crate) fn relatives(&self, key: SessionKey) -> impl Iterator<Item = SessionKey> + '_ {

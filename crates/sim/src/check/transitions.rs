@@ -4,8 +4,8 @@ use protocol::StateRef;
 use session::{Incarnation, SessionKey, VersionVector};
 
 use crate::client::Request;
-use crate::world::log::Agreed;
-use crate::world::{Violation, World};
+use crate::world::log::CommittedView;
+use crate::world::{Simulation, Violation};
 
 /// What a process held when it adopted a view with a transition.
 pub(crate) struct Sealed {
@@ -14,7 +14,7 @@ pub(crate) struct Sealed {
     held: Vec<(SessionKey, Option<VersionVector>)>,
 }
 
-impl World {
+impl Simulation {
     // --- acknowledgements ---
 
     /// I-ACK, V3, V5: the reported number of acknowledgements holds in each layout of the host's
@@ -87,7 +87,7 @@ impl World {
     // --- catching up ---
 
     /// Notes what the host holds when it adopts this view.
-    pub(crate) fn note_sealed(&mut self, host: usize, agreed: &Agreed) {
+    pub(crate) fn note_sealed(&mut self, host: usize, agreed: &CommittedView) {
         if agreed.view.layouts.len() < 2 {
             return;
         }

@@ -7,14 +7,14 @@ use session::{SESSION_BYTES_MAX, SessionKey, Slot};
 
 use crate::client::Request;
 use crate::fault::FaultKind;
-use crate::world::log::Agreed;
-use crate::world::{Violation, World};
+use crate::world::log::CommittedView;
+use crate::world::{Simulation, Violation};
 
-impl World {
+impl Simulation {
     // --- ownership according to the log ---
 
     /// The view that the host has adopted, as recorded in the log.
-    pub(crate) fn adopted(&self, host: usize) -> Option<&Rc<Agreed>> {
+    pub(crate) fn adopted(&self, host: usize) -> Option<&Rc<CommittedView>> {
         let view = self.hosts[host].process.as_ref()?.node.view();
         self.log.view(view.generation, view.epoch)
     }
@@ -90,8 +90,8 @@ impl World {
             return Ok(());
         }
         let Some(process) = &self.hosts[host].process else { return Ok(()) };
-        let speaks = process.node.is_authoritative_for(key);
-        if !speaks || !self.owns_by_own_view(host, key) {
+        let is_authoritative = process.node.is_authoritative_for(key);
+        if !is_authoritative || !self.owns_by_own_view(host, key) {
             let detail = format!("n{} writes to {key:?} and is not authoritative for it", host + 1);
             return Err(self.violation("I-OWN", detail));
         }
@@ -115,19 +115,20 @@ impl World {
         if !self.scenario.is_agreed() || moved || impatient || self.may_be_over(key) {
             return Ok(());
         }
-        let speaks = |h: &usize| {
+        let is_authoritative = |h: &usize| {
             self.hosts[*h]
                 .process
                 .as_ref()
                 .is_some_and(|process| process.node.is_authoritative_for(key))
         };
-        let speakers: Vec<usize> = (0..self.hosts.len()).filter(speaks).collect();
+        let authoritative_hosts: Vec<usize> =
+            (0..self.hosts.len()).filter(is_authoritative).collect();
         let held = |h: &usize| {
             let start = self.hosts[*h].starts;
             request.holders.iter().any(|(holder, at, _)| holder == h && *at == start)
                 && matches!(self.held(*h, key), Some(protocol::StateRef::Alive(_)))
         };
-        if !speakers.is_empty() && speakers.iter().all(held) {
+        if !authoritative_hosts.is_empty() && authoritative_hosts.iter().all(held) {
             let detail = format!(
                 "n{} answers that {key:?} does not exist; all authoritative owners have it",
                 host + 1

@@ -7,12 +7,12 @@ use session::{
 
 use super::{COUNTER, Purpose};
 use crate::fault::FaultKind;
-use crate::world::World;
+use crate::world::Simulation;
 
 /// How long a draining host still accepts requests, in microseconds.
 const DRAIN_GRACE_US: u64 = 1_000_000;
 
-impl World {
+impl Simulation {
     /// Picks a host like a load balancer: it skips hosts without a process and hosts that are
     /// draining.
     pub(super) fn draw_host(&mut self) -> Option<usize> {

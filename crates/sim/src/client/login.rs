@@ -8,10 +8,11 @@ use session::{
 use super::draw::copy_edits;
 use super::{BrowserToken, DEADLINE_MS, Request, Stage};
 use crate::fault::FaultKind;
-use crate::world::World;
+use crate::world::Simulation;
 
-impl World {
-    /// Rule D2: a login copies the attributes to a new session, then ends the old one.
+impl Simulation {
+    /// Rule login-rotates-id (D2): a login copies the attributes to a new session, then ends the
+    /// old one.
     pub(super) fn login(&mut self, host: usize, id: u64, request: &Request) {
         let now = self.hosts[host].now(self.now_us);
         let (absolute_ms, idle_ms) = self.draw_lives();
@@ -67,7 +68,7 @@ impl World {
         }
     }
 
-    /// Rule D2: deletes the new session, whose id no client has received.
+    /// Rule login-rotates-id (D2): deletes the new session, whose id no client has received.
     pub(super) fn undo(&mut self, host: usize, id: u64) {
         let now = self.hosts[host].now(self.now_us);
         let Some(request) = self.requests.get_mut(&id) else { return };

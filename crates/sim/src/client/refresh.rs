@@ -8,7 +8,7 @@ use session::{
 
 use super::{Purpose, Request, name};
 use crate::fault::FaultKind;
-use crate::world::{Violation, World};
+use crate::world::{Simulation, Violation};
 
 /// For so long an exchanged secret gives the same successor again, in milliseconds. The library has
 /// 30 s, which is longer than a run is calm.
@@ -38,7 +38,7 @@ pub(crate) struct Exchanged {
     done: Option<(u64, u64)>,
 }
 
-impl World {
+impl Simulation {
     /// A secret for a new refresh token, and what nodes store of it.
     pub(super) fn new_secret(&mut self) -> (RefreshSecret, Edit) {
         let [secret, salt] = [(); 2].map(|()| std::array::from_fn(|_| self.rng.u8(..)));
@@ -51,8 +51,8 @@ impl World {
         if self.rng.u8(0..10) > 0 {
             return None;
         }
-        let is_thief = browser >= self.browsers.len() - Self::visitors_of(self.clients);
-        if is_thief && !self.stolen_tokens.is_empty() {
+        let is_attacker = browser >= self.browsers.len() - Self::visitors_of(self.clients);
+        if is_attacker && !self.stolen_tokens.is_empty() {
             let stolen = self.rng.usize(0..self.stolen_tokens.len());
             return Some(self.stolen_tokens[stolen].clone());
         }

@@ -10,11 +10,11 @@ use session::{
     VersionVector,
 };
 
-use super::visitors::TOLD_US;
+use super::visitors::PROPAGATION_US;
 use super::{DEADLINE_MS, Purpose, Request, Stage, name};
 use crate::fault::FaultKind;
 use crate::host::BEGIN_MS;
-use crate::world::{Violation, World};
+use crate::world::{Simulation, Violation};
 
 /// Clients that sign in as the same user.
 const CLIENTS_PER_USER: usize = 3;
@@ -57,7 +57,7 @@ impl Request {
     }
 }
 
-impl World {
+impl Simulation {
     pub(super) fn user_of(&self, browser: usize) -> UserName {
         self.users[browser % self.users.len()].clone()
     }
@@ -226,7 +226,7 @@ impl World {
         if !self.must_serve_since(request) || excused.iter().any(|kind| self.kinds.contains(kind)) {
             return Ok(());
         }
-        let known = Time(BEGIN_MS + request.began_us / 1_000).minus(TOLD_US / 1_000);
+        let known = Time(BEGIN_MS + request.began_us / 1_000).minus(PROPAGATION_US / 1_000);
         for (key, record) in &self.oracle.records {
             let Some(header) = &record.header else { continue };
             let is_alive = header.user.as_ref().map(UserName::key) == Some(user)
@@ -260,7 +260,8 @@ impl World {
         let Some((time, at_us)) = self.oracle.signed_out.get(&user) else { return Ok(()) };
         let acked = records.get(&user).and_then(|record| record.end_acked);
         let is_known = acked.is_some_and(|(got, crashed)| crashed <= got);
-        let is_over = header.created.hlc.time() < *time && at_us + TOLD_US < request.began_us;
+        let is_over =
+            header.created.hlc.time() < *time && at_us + PROPAGATION_US < request.began_us;
         if is_known && is_over && self.must_serve_since(request) {
             let detail = format!("n{} serves {key:?}, whose user was signed out", host + 1);
             return Err(self.violation("D8 served", detail));

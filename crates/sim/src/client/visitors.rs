@@ -3,7 +3,7 @@
 
 use session::{SessionKey, VersionToken};
 
-use crate::world::{Violation, World};
+use crate::world::{Simulation, Violation};
 
 use super::Request;
 
@@ -11,9 +11,9 @@ use super::Request;
 const OLD_MAX: usize = 32;
 
 /// Without faults, every owner has the tombstone after this time, in microseconds.
-pub(super) const TOLD_US: u64 = 3_000_000;
+pub(super) const PROPAGATION_US: u64 = 3_000_000;
 
-impl World {
+impl Simulation {
     /// Number of browsers that use old cookies.
     pub(crate) const fn visitors_of(clients: usize) -> usize {
         clients / 20 + 1
@@ -51,7 +51,7 @@ impl World {
         self.check_stays_signed_out(host, key, request)?;
         let Some(record) = self.oracle.records.get(&key) else { return Ok(()) };
         let is_known = record.end_acked.is_some_and(|(got, crashed)| crashed <= got);
-        let is_old = |at: u64| at + TOLD_US < request.began_us;
+        let is_old = |at: u64| at + PROPAGATION_US < request.began_us;
         let ended = is_known && record.causes.ended_us.is_some_and(is_old);
         if ended && self.must_serve_since(request) {
             let detail = format!("n{} serves {key:?}, whose end was acknowledged", host + 1);

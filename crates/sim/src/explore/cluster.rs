@@ -10,8 +10,8 @@ use protocol::{
 use session::{Incarnation, SessionKey, SessionLimits, Slot, Time};
 
 use super::ledger::Ledger;
-use super::plan::{Allowance, Plan, Resolve, SLOTS, names};
-use super::print::Print;
+use super::plan::{EventBudget, Plan, Resolve, SLOTS, names};
+use super::print::StateHasher;
 
 /// The only session.
 pub(super) const KEY: SessionKey = SessionKey([0; SessionKey::BYTES]);
@@ -27,14 +27,14 @@ pub(super) const READING: Ticket = Ticket(2_000);
 
 /// A violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Breach {
+pub struct InvariantViolation {
     /// The invariant or rule.
     pub rule: &'static str,
     /// Details.
     pub detail: String,
 }
 
-impl Breach {
+impl InvariantViolation {
     pub(super) const fn new(rule: &'static str, detail: String) -> Self {
         Self { rule, detail }
     }
@@ -58,7 +58,7 @@ pub(super) struct Host {
 }
 
 /// A message in flight.
-pub(super) struct Flying {
+pub(super) struct InFlight {
     print: u128,
     pub(super) envelope: Envelope,
 }
@@ -97,10 +97,10 @@ pub(super) struct Cluster {
     pub(super) now: Time,
     pub(super) hosts: Vec<Host>,
     /// Messages in flight, ordered by hash.
-    pub(super) air: Vec<Rc<Flying>>,
+    pub(super) in_flight: Vec<Rc<InFlight>>,
     pub(super) log: Rc<Log>,
     pub(super) ledger: Ledger,
-    pub(super) left: Allowance,
+    pub(super) left: EventBudget,
 }
 
 impl Cluster {
@@ -123,7 +123,7 @@ impl Cluster {
         Self {
             now: BEGIN,
             hosts: vec![Host::default(); plan.hosts],
-            air: Vec::new(),
+            in_flight: Vec::new(),
             log: Rc::new(log),
             ledger: Ledger::default(),
             left: plan.allowance,
@@ -143,10 +143,11 @@ impl Cluster {
                 )
             })
             .collect();
-        let air: Vec<u128> = self.air.iter().map(|flying| flying.print).collect();
+        let in_flight: Vec<u128> =
+            self.in_flight.iter().map(|sent_message| sent_message.print).collect();
         let log =
             (&self.log.membership_state, self.log.views.len(), self.log.decided, self.log.index);
-        Print::of(&(self.now, hosts, air, log, &self.ledger, self.left))
+        StateHasher::of(&(self.now, hosts, in_flight, log, &self.ledger, self.left))
     }
 
     // --- getters ---
@@ -179,7 +180,7 @@ impl Cluster {
     // --- events ---
 
     /// Starts a process on that host. With agreed views, it joins.
-    pub(super) fn start(&mut self, plan: &Plan, host: usize) -> Result<(), Breach> {
+    pub(super) fn start(&mut self, plan: &Plan, host: usize) -> Result<(), InvariantViolation> {
         let name = names(plan.hosts)[host].clone();
         self.hosts[host].starts += 1;
         let starts = self.hosts[host].starts;
@@ -225,10 +226,10 @@ impl Cluster {
     }
 
     /// The process of that host crashes, and its peers notice.
-    pub(super) fn crash(&mut self, host: usize) -> Result<(), Breach> {
+    pub(super) fn crash(&mut self, host: usize) -> Result<(), InvariantViolation> {
         let Some(process) = self.hosts[host].process.take() else { return Ok(()) };
         self.ledger.crashed(&process);
-        self.air.retain(|flying| flying.envelope.to != process.incarnation);
+        self.in_flight.retain(|sent_message| sent_message.envelope.to != process.incarnation);
         for peer in 0..self.hosts.len() {
             self.drive(peer, |node, now| node.handle_reachable(process.incarnation, false, now))?;
         }
@@ -236,7 +237,7 @@ impl Cluster {
     }
 
     /// Applies the next command of the plan.
-    pub(super) fn decide(&mut self, plan: &Plan) -> Result<(), Breach> {
+    pub(super) fn decide(&mut self, plan: &Plan) -> Result<(), InvariantViolation> {
         let Some(resolve) = plan.commands.get(self.log.decided) else { return Ok(()) };
         Rc::make_mut(&mut self.log).decided += 1;
         let member = |host: usize| {
@@ -265,7 +266,7 @@ impl Cluster {
     }
 
     /// The host adopts the next view, or the latest one.
-    pub(super) fn adopt(&mut self, host: usize, latest: bool) -> Result<(), Breach> {
+    pub(super) fn adopt(&mut self, host: usize, latest: bool) -> Result<(), InvariantViolation> {
         let Some(process) = self.hosts[host].process.as_mut() else { return Ok(()) };
         process.adopted = if latest { self.log.views.len() } else { process.adopted + 1 };
         let view = self.log.views[process.adopted - 1].clone();
@@ -273,16 +274,16 @@ impl Cluster {
     }
 
     /// Time passes, and every node handles a tick.
-    pub(super) fn pass(&mut self, ms: u64) -> Result<(), Breach> {
+    pub(super) fn pass(&mut self, ms: u64) -> Result<(), InvariantViolation> {
         self.now = self.now.plus(ms);
         (0..self.hosts.len()).try_for_each(|host| self.drive(host, Node::handle_tick))
     }
 
     /// Delivers the message with that index.
-    pub(super) fn deliver(&mut self, number: usize) -> Result<(), Breach> {
-        let flying = self.air.remove(number);
-        let Some(host) = self.host_of(flying.envelope.to) else { return Ok(()) };
-        let envelope = flying.envelope.clone();
+    pub(super) fn deliver(&mut self, number: usize) -> Result<(), InvariantViolation> {
+        let sent_message = self.in_flight.remove(number);
+        let Some(host) = self.host_of(sent_message.envelope.to) else { return Ok(()) };
+        let envelope = sent_message.envelope.clone();
         self.drive(host, |node, now| node.handle_message(envelope.from, envelope, now))
     }
 
@@ -292,7 +293,7 @@ impl Cluster {
         &mut self,
         host: usize,
         act: impl FnOnce(&mut Node, Time),
-    ) -> Result<(), Breach> {
+    ) -> Result<(), InvariantViolation> {
         let now = self.now;
         let Some(process) = self.hosts[host].process.as_mut() else { return Ok(()) };
         let before = Rc::clone(&process.node);
@@ -300,10 +301,10 @@ impl Cluster {
         act(node, now);
         let events: Vec<Event> = std::iter::from_fn(|| node.poll_event()).collect();
         let sent: Vec<_> = std::iter::from_fn(|| node.poll_transmit(now)).collect();
-        process.print = Print::of(node);
+        process.print = StateHasher::of(node);
         for transmit in sent {
             if self.host_of(transmit.to).is_some() {
-                self.fly(transmit.envelope);
+                self.put_in_flight(transmit.envelope);
             }
         }
         self.observe(host, &before)?;
@@ -313,24 +314,24 @@ impl Cluster {
         Ok(())
     }
 
-    fn fly(&mut self, envelope: Envelope) {
-        let print = Print::of(&envelope);
-        let place = self.air.partition_point(|flying| flying.print < print);
-        self.air.insert(place, Rc::new(Flying { print, envelope }));
+    fn put_in_flight(&mut self, envelope: Envelope) {
+        let print = StateHasher::of(&envelope);
+        let place = self.in_flight.partition_point(|sent_message| sent_message.print < print);
+        self.in_flight.insert(place, Rc::new(InFlight { print, envelope }));
     }
 
     /// Duplicates the message with that index.
     pub(super) fn duplicate(&mut self, number: usize) {
-        let copy = Rc::clone(&self.air[number]);
-        self.air.insert(number, copy);
+        let copy = Rc::clone(&self.in_flight[number]);
+        self.in_flight.insert(number, copy);
     }
 
     /// True if the message equals the one before it.
     pub(super) fn is_repeated(&self, number: usize) -> bool {
-        number > 0 && self.air[number].print == self.air[number - 1].print
+        number > 0 && self.in_flight[number].print == self.in_flight[number - 1].print
     }
 
-    fn heard(&mut self, host: usize, event: Event) -> Result<(), Breach> {
+    fn heard(&mut self, host: usize, event: Event) -> Result<(), InvariantViolation> {
         match event {
             Event::Committed(ticket, outcome) => self.committed(host, ticket, outcome),
             Event::Opened(ticket, opened) => self.opened(host, ticket, &opened),
@@ -343,7 +344,7 @@ impl Cluster {
                 }
                 Ok(())
             }
-            Event::Violation(peer, violation) => Err(Breach::new(
+            Event::Violation(peer, violation) => Err(InvariantViolation::new(
                 "V10",
                 format!("n{} reports a violation by {peer:?}: {violation}", host + 1),
             )),

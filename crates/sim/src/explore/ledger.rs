@@ -7,9 +7,9 @@ use session::{
     AttributeName, AttributeValue, Incarnation, Session, Timestamp, VersionToken, VersionVector,
 };
 
-use super::cluster::{Breach, Cluster, FOUNDING, KEY, Process, READING, slot};
+use super::cluster::{Cluster, FOUNDING, InvariantViolation, KEY, Process, READING, slot};
 use super::plan::SLOTS;
-use super::print::Print;
+use super::print::StateHasher;
 
 /// A write, or the end of the session.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -132,7 +132,7 @@ impl Cluster {
     }
 
     /// Checks the changes of a node since `before`.
-    pub(super) fn observe(&mut self, host: usize, before: &Node) -> Result<(), Breach> {
+    pub(super) fn observe(&mut self, host: usize, before: &Node) -> Result<(), InvariantViolation> {
         let Some(process) = self.hosts[host].process.clone() else { return Ok(()) };
         let (node, incarnation) = (&process.node, process.incarnation);
         let held = before.store().get(KEY).filter(|_| before.incarnation() == incarnation);
@@ -164,7 +164,12 @@ impl Cluster {
     }
 
     /// Notes the writes that this node has stamped.
-    fn observe_stamp(&mut self, host: usize, node: &Node, copy: &Session) -> Result<(), Breach> {
+    fn observe_stamp(
+        &mut self,
+        host: usize,
+        node: &Node,
+        copy: &Session,
+    ) -> Result<(), InvariantViolation> {
         let sum = counter(copy);
         let incarnation = node.incarnation();
         for (number, write) in self.ledger.writes.iter_mut().enumerate() {
@@ -185,7 +190,7 @@ impl Cluster {
 
     /// I-COV: a copy has exactly the writes that its version covers. I-DET: equal versions have
     /// equal content.
-    fn check_content(&mut self, host: usize, copy: &Session) -> Result<(), Breach> {
+    fn check_content(&mut self, host: usize, copy: &Session) -> Result<(), InvariantViolation> {
         let covered = |write: &Write| write.stamp.is_some_and(|s| copy.version.covers(s));
         let writes = self.ledger.writes.iter().enumerate().filter(|(_, write)| covered(write));
         let due: i64 = writes.map(|(number, _)| 1_i64 << number).sum();
@@ -200,8 +205,10 @@ impl Cluster {
         if let Some((number, _)) = writes.find(|(number, write)| covered(write) != has(*number)) {
             return Err(told("I-COV", host, &format!("has only one of w{number} and its stamp")));
         }
-        let (version, content) =
-            (Print::of(&copy.version) as u64, Print::of(&(&copy.header, &copy.attributes)) as u64);
+        let (version, content) = (
+            StateHasher::of(&copy.version) as u64,
+            StateHasher::of(&(&copy.header, &copy.attributes)) as u64,
+        );
         if *self.ledger.contents.entry(version).or_insert(content) != content {
             return Err(told("I-DET", host, "differs from a copy with the same version"));
         }
@@ -210,7 +217,7 @@ impl Cluster {
 
     /// I-NF: a node without a copy does not answer "not found" while another member has the
     /// session.
-    fn check_absence(&self, host: usize, node: &Node) -> Result<(), Breach> {
+    fn check_absence(&self, host: usize, node: &Node) -> Result<(), InvariantViolation> {
         let mut asked = node.clone();
         asked.open(READING, KEY, None, self.now.plus(2_000), self.now);
         let denies = std::iter::from_fn(|| asked.poll_event())
@@ -235,7 +242,7 @@ impl Cluster {
         host: usize,
         ticket: Ticket,
         outcome: CommitOutcome,
-    ) -> Result<(), Breach> {
+    ) -> Result<(), InvariantViolation> {
         let CommitOutcome::Done(acked) = outcome else { return Ok(()) };
         let others = self.ledger.others;
         let number = usize::try_from(ticket.0).unwrap_or(usize::MAX);
@@ -268,7 +275,11 @@ impl Cluster {
 
     /// V5: a reached level holds in each layout that the coordinator knows: if a layout has other
     /// owners, one of them has the write.
-    fn check_layouts(&self, host: usize, holders: &BTreeSet<Incarnation>) -> Result<(), Breach> {
+    fn check_layouts(
+        &self,
+        host: usize,
+        holders: &BTreeSet<Incarnation>,
+    ) -> Result<(), InvariantViolation> {
         let Some(process) = self.process(host) else {
             return Ok(());
         };
@@ -289,13 +300,13 @@ impl Cluster {
     }
 
     /// Checks the answer to a read request.
-    // Rules K3, N1.
+    // Rules report-lost-writes (K3), confirm-absence (N1).
     pub(super) fn opened(
         &mut self,
         host: usize,
         _ticket: Ticket,
         opened: &OpenOutcome,
-    ) -> Result<(), Breach> {
+    ) -> Result<(), InvariantViolation> {
         let Some(read) = self.ledger.read.take() else { return Ok(()) };
         let still = |since: &BTreeSet<Incarnation>, has: &dyn Fn(&Node) -> bool| {
             self.processes()
@@ -334,14 +345,14 @@ impl Cluster {
     }
 
     /// Invariants of the state as a whole.
-    pub(super) fn check(&mut self) -> Result<(), Breach> {
+    pub(super) fn check(&mut self) -> Result<(), InvariantViolation> {
         self.check_survival()?;
         self.check_outboxes()
     }
 
     /// I-DUR: a member holds each stamped write, unless more of its holders failed than the
     /// acknowledged level survives.
-    fn check_survival(&mut self) -> Result<(), Breach> {
+    fn check_survival(&mut self) -> Result<(), InvariantViolation> {
         let processes: Vec<Process> = self.processes().cloned().collect();
         let view = self.log.view().clone();
         for (number, write) in self.ledger.writes.iter_mut().enumerate() {
@@ -356,14 +367,14 @@ impl Cluster {
                 let detail = format!(
                     "no member has {what} after {failed} failures; it must survive {survives}"
                 );
-                return Err(Breach::new("I-DUR", detail));
+                return Err(InvariantViolation::new("I-DUR", detail));
             }
         }
         Ok(())
     }
 
     /// B1: if another owner lacks a write of this node, the outbox knows it.
-    fn check_outboxes(&self) -> Result<(), Breach> {
+    fn check_outboxes(&self) -> Result<(), InvariantViolation> {
         for a in self.processes() {
             let Some(copy) = a.node.store().session(KEY) else { continue };
             let Some(hlc) = copy.version.get(a.incarnation) else { continue };
@@ -373,18 +384,18 @@ impl Cluster {
             }
             for b in self.processes().filter(|b| b.incarnation != a.incarnation) {
                 let owns = a.node.owners(KEY).contains(&b.incarnation) && b.node.owns(KEY);
-                let speaks = a.node.view().is_fixed() || b.node.is_authoritative_for(KEY);
+                let is_authoritative = a.node.view().is_fixed() || b.node.is_authoritative_for(KEY);
                 let has = match b.node.store().get(KEY) {
                     Some(StateRef::Ended(_)) => true,
                     Some(StateRef::Alive(copy)) => copy.version.covers(own),
                     None => false,
                 };
-                if owns && speaks && !has && !a.node.may_lack(b.incarnation, KEY) {
+                if owns && is_authoritative && !has && !a.node.may_lack(b.incarnation, KEY) {
                     let detail = format!(
                         "{:?} assumes that {:?} has its write",
                         a.incarnation, b.incarnation
                     );
-                    return Err(Breach::new("B1", detail));
+                    return Err(InvariantViolation::new("B1", detail));
                 }
             }
         }
@@ -393,26 +404,26 @@ impl Cluster {
 
     /// V8: after a removal, an authoritative owner is left or the loss is recorded. The log may not
     /// know yet that a member has crashed.
-    pub(super) fn check_gate(&self, removed: Incarnation) -> Result<(), Breach> {
+    pub(super) fn check_gate(&self, removed: Incarnation) -> Result<(), InvariantViolation> {
         let view = self.log.view();
-        let speaks = |incarnation: Incarnation| {
+        let is_authoritative = |incarnation: Incarnation| {
             self.host_of(incarnation)
                 .and_then(|host| self.process(host))
                 .is_none_or(|process| process.node.is_authoritative_for(KEY))
         };
         if view.losses.contains_key(&slot())
-            || view.members.iter().filter_map(|member| member.incarnation).any(speaks)
+            || view.members.iter().filter_map(|member| member.incarnation).any(is_authoritative)
         {
             return Ok(());
         }
         let detail =
             format!("{removed:?} was the last authoritative owner, and no loss is recorded");
-        Err(Breach::new("V8", detail))
+        Err(InvariantViolation::new("V8", detail))
     }
 }
 
-pub(super) fn told(rule: &'static str, host: usize, what: &str) -> Breach {
-    Breach::new(rule, format!("n{} {what}", host + 1))
+pub(super) fn told(rule: &'static str, host: usize, what: &str) -> InvariantViolation {
+    InvariantViolation::new(rule, format!("n{} {what}", host + 1))
 }
 
 /// Name of the register that a write sets.

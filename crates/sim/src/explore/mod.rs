@@ -10,7 +10,7 @@
 //! search   breadth-first over hashed states, so that traces are as short as possible
 //! ```
 //!
-//! Storms ([`crate::World`]) reach distant states but miss many near ones; the exploration visits
+//! Storms ([`crate::Simulation`]) reach distant states but miss many near ones; the exploration visits
 //! all near ones. A message in flight may arrive at any later time and in any order. Dropping it
 //! only makes room for another message.
 
@@ -22,7 +22,7 @@ mod rest;
 mod search;
 mod step;
 
-pub use cluster::Breach;
-pub use plan::{Allowance, Plan, Resolve};
-pub(crate) use print::Print;
-pub use search::{Bounds, Explored, Found, explore};
+pub use cluster::InvariantViolation;
+pub use plan::{EventBudget, Plan, Resolve};
+pub(crate) use print::StateHasher;
+pub use search::{Bounds, Counterexample, Explored, explore};

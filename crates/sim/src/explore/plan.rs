@@ -23,7 +23,7 @@ pub enum Resolve {
 
 /// How often each kind of event may occur. This makes the number of states finite.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Allowance {
+pub struct EventBudget {
     /// Writes to the session, at any node.
     pub writes: u8,
     /// Ends of the session.
@@ -64,16 +64,16 @@ pub struct Plan {
     /// Consistency level of writes.
     pub level: Ack,
     /// The events allowed.
-    pub allowance: Allowance,
+    pub allowance: EventBudget,
     /// Maximum number of messages in flight; states with more are skipped.
-    pub air_max: usize,
+    pub in_flight_max: usize,
     /// Default for the maximum number of events.
     pub depth: usize,
     /// The protocol rules in force.
     pub rules: Rules,
 }
 
-const ALLOWANCE: Allowance = Allowance {
+const ALLOWANCE: EventBudget = EventBudget {
     writes: 2,
     ends: 1,
     reads: 0,
@@ -85,7 +85,7 @@ const ALLOWANCE: Allowance = Allowance {
 };
 
 /// The base for plans with few events and a large depth.
-const NOTHING: Allowance = Allowance {
+const NOTHING: EventBudget = EventBudget {
     writes: 0,
     ends: 0,
     reads: 0,
@@ -115,7 +115,7 @@ impl Plan {
             created: true,
             level: Ack::One,
             allowance: ALLOWANCE,
-            air_max: 6,
+            in_flight_max: 6,
             depth: if nodes > 2 { 6 } else { 8 },
             rules: Rules::default(),
         };
@@ -124,7 +124,7 @@ impl Plan {
                 name: "new",
                 about: "the view is fixed, the first write creates the session",
                 created: false,
-                allowance: Allowance { writes: 3, reads: 1, ends: 0, ..ALLOWANCE },
+                allowance: EventBudget { writes: 3, reads: 1, ends: 0, ..ALLOWANCE },
                 ..fixed.clone()
             },
             Self {
@@ -146,7 +146,7 @@ impl Plan {
         let wide = u16::try_from(nodes).unwrap_or(u16::MAX);
         let agreed = Self {
             fixed: false,
-            allowance: Allowance { reads: 1, duplicates: 0, drops: 1, ..ALLOWANCE },
+            allowance: EventBudget { reads: 1, duplicates: 0, drops: 1, ..ALLOWANCE },
             depth: if nodes > 2 { 6 } else { 8 },
             ..self.clone()
         };
@@ -191,7 +191,7 @@ impl Plan {
     pub fn far(nodes: usize) -> Vec<Self> {
         let far = |name, plan: Self| Self {
             name,
-            allowance: Allowance { writes: 1, crashes: 1, ..NOTHING },
+            allowance: EventBudget { writes: 1, crashes: 1, ..NOTHING },
             depth: if nodes > 2 { 8 } else { 11 },
             ..plan
         };
@@ -209,23 +209,23 @@ impl Plan {
     /// Plans that detect a disabled rule: few events and a large depth.
     #[must_use]
     pub fn hunts() -> Vec<Self> {
-        let writes = |writes| Allowance { writes, ..NOTHING };
+        let writes = |writes| EventBudget { writes, ..NOTHING };
         let hunt = |nodes, base, allowance, depth| {
             let plan = Self::all(nodes).into_iter().find(|plan| plan.name == base)?;
             Some(Self { allowance, depth, ..plan })
         };
         let plans = [
-            hunt(2, "fixed", Allowance { ends: 1, crashes: 1, duplicates: 1, ..writes(2) }, 5),
+            hunt(2, "fixed", EventBudget { ends: 1, crashes: 1, duplicates: 1, ..writes(2) }, 5),
             hunt(3, "fixed", writes(2), 4),
             hunt(2, "drain", writes(1), 12),
             hunt(2, "move", writes(1), 13),
-            hunt(2, "resize", Allowance { reads: 1, ..writes(1) }, 7),
+            hunt(2, "resize", EventBudget { reads: 1, ..writes(1) }, 7),
             hunt(3, "join", writes(1), 5),
             hunt(3, "drain", writes(2), 3),
             hunt(3, "move", writes(1), 6),
-            hunt(3, "all", Allowance { seconds: 1, ..writes(1) }, 6),
-            hunt(3, "fixed", Allowance { reads: 1, ..writes(2) }, 5),
-            hunt(2, "fixed", Allowance { reads: 1, crashes: 1, seconds: 1, ..writes(1) }, 7),
+            hunt(3, "all", EventBudget { seconds: 1, ..writes(1) }, 6),
+            hunt(3, "fixed", EventBudget { reads: 1, ..writes(2) }, 5),
+            hunt(2, "fixed", EventBudget { reads: 1, crashes: 1, seconds: 1, ..writes(1) }, 7),
             hunt(3, "fixed", writes(3), 6),
         ];
         plans.into_iter().flatten().collect()

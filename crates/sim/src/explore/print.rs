@@ -3,12 +3,12 @@
 use std::hash::{Hash, Hasher};
 
 /// Folds words into two lanes, each with a wide multiplication.
-pub(crate) struct Print {
+pub(crate) struct StateHasher {
     low: u64,
     high: u64,
 }
 
-impl Print {
+impl StateHasher {
     /// Hashes one value.
     pub(crate) fn of(value: &(impl Hash + ?Sized)) -> u128 {
         let mut print = Self { low: 0x243f_6a88_85a3_08d3, high: 0x1319_8a2e_0370_7344 };
@@ -32,7 +32,7 @@ const fn fold(a: u64, b: u64) -> u64 {
     (wide as u64) ^ ((wide >> 64) as u64)
 }
 
-impl Hasher for Print {
+impl Hasher for StateHasher {
     fn write(&mut self, bytes: &[u8]) {
         for chunk in bytes.chunks(8) {
             let mut word = [0; 8];
@@ -73,11 +73,11 @@ mod tests {
 
     #[test]
     fn small_differences_change_the_hash() {
-        let mut seen: Vec<u128> = (0_u64..10_000).map(|n| Print::of(&n)).collect();
-        seen.extend((0_u64..10_000).map(|n| Print::of(&(n, 0_u64))));
-        seen.extend((1_u64..10_000).map(|n| Print::of(&(0_u64, n))));
+        let mut seen: Vec<u128> = (0_u64..10_000).map(|n| StateHasher::of(&n)).collect();
+        seen.extend((0_u64..10_000).map(|n| StateHasher::of(&(n, 0_u64))));
+        seen.extend((1_u64..10_000).map(|n| StateHasher::of(&(0_u64, n))));
         seen.sort_unstable();
         assert!(seen.windows(2).all(|pair| pair[0] != pair[1]));
-        assert_ne!(Print::of("a\0"), Print::of("a"));
+        assert_ne!(StateHasher::of("a\0"), StateHasher::of("a"));
     }
 }

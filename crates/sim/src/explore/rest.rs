@@ -1,6 +1,6 @@
 //! The cluster must converge if nothing more happens.
 
-use super::cluster::{Breach, Cluster, KEY, Process};
+use super::cluster::{Cluster, InvariantViolation, KEY, Process};
 use super::ledger::told;
 use super::plan::Plan;
 use protocol::StateRef;
@@ -13,10 +13,11 @@ impl Cluster {
     ///
     /// # Errors
     /// Returns an error if the cluster does not converge.
-    // Tests rules V7, V9, B1, P3.
-    pub(super) fn rest(&mut self, plan: &Plan, lose: bool) -> Result<(), Breach> {
+    // Tests rules catch-up-before-switch (V7), drop-after-handoff (V9), dirty-until-acked (B1),
+    // pull-repair (P3).
+    pub(super) fn rest(&mut self, plan: &Plan, lose: bool) -> Result<(), InvariantViolation> {
         if lose {
-            self.air.clear();
+            self.in_flight.clear();
         }
         for host in 0..self.hosts.len() {
             if self.hosts[host].process.is_none() && self.hosts[host].starts > 0 {
@@ -25,7 +26,7 @@ impl Cluster {
         }
         self.settle(TICKS)?;
         if self.log.view().layouts.len() > 1 {
-            return Err(Breach::new("V7", "a transition does not end".to_owned()));
+            return Err(InvariantViolation::new("V7", "a transition does not end".to_owned()));
         }
         let members: Vec<&Process> =
             self.processes().filter(|p| self.is_member(p.incarnation)).collect();

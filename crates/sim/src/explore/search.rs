@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use super::cluster::{Breach, Cluster};
+use super::cluster::{Cluster, InvariantViolation};
 use super::plan::Plan;
 use super::step::Step;
 
@@ -24,9 +24,9 @@ impl Default for Bounds {
 
 /// A violation, and how to reach it.
 #[derive(Clone, Debug)]
-pub struct Found {
+pub struct Counterexample {
     /// The violated invariant.
-    pub breach: Breach,
+    pub violation: InvariantViolation,
     /// A shortest trace: one event per line, each followed by the state of the nodes.
     pub trace: Vec<String>,
 }
@@ -43,7 +43,7 @@ pub struct Explored {
     /// True if all levels were completed.
     pub complete: bool,
     /// The violation, if any.
-    pub found: Option<Found>,
+    pub found: Option<Counterexample>,
 }
 
 impl Explored {
@@ -55,7 +55,7 @@ impl Explored {
 }
 
 /// The events that lead to a state, last one first.
-struct Way {
+struct Trace {
     step: Step,
     before: Option<Rc<Self>>,
 }
@@ -67,7 +67,7 @@ struct Search<'a> {
     seen: BTreeSet<u128>,
     /// The states along the last replayed path. The search stores only paths and replays them;
     /// neighbouring paths share all but their last events.
-    along: Vec<(Rc<Way>, Cluster)>,
+    along: Vec<(Rc<Trace>, Cluster)>,
     explored: Explored,
 }
 
@@ -77,9 +77,12 @@ struct Search<'a> {
 pub fn explore(plan: &Plan, bounds: Bounds, go_on: &mut dyn FnMut(usize) -> bool) -> Explored {
     let begin = match Cluster::begin(plan) {
         Ok(begin) => begin,
-        Err(breach) => {
+        Err(violation) => {
             let trace = vec!["before anything is explored".to_owned()];
-            return Explored { found: Some(Found { breach, trace }), ..Explored::default() };
+            return Explored {
+                found: Some(Counterexample { violation, trace }),
+                ..Explored::default()
+            };
         }
     };
     let explored = Explored { levels: vec![1], ..Explored::default() };
@@ -112,19 +115,20 @@ impl Search<'_> {
     /// Tries every event in one state.
     fn expand(
         &mut self,
-        way: Option<&Rc<Way>>,
+        way: Option<&Rc<Trace>>,
         depth: usize,
-        next: &mut Vec<Option<Rc<Way>>>,
-    ) -> Result<(), Found> {
+        next: &mut Vec<Option<Rc<Trace>>>,
+    ) -> Result<(), Counterexample> {
         let state = self.go(way);
         let is_last = depth == self.bounds.depth;
         for step in state.steps(self.plan) {
-            let found = |breach, rests| Found {
-                breach,
+            let found = |violation, rests| Counterexample {
+                violation,
                 trace: trace(self.plan, &self.begin, way, step, rests),
             };
-            let after = state.after(self.plan, step).map_err(|breach| found(breach, false))?;
-            if after.air.len() > self.plan.air_max {
+            let after =
+                state.after(self.plan, step).map_err(|violation| found(violation, false))?;
+            if after.in_flight.len() > self.plan.in_flight_max {
                 self.explored.crowded += 1;
                 continue;
             }
@@ -134,18 +138,20 @@ impl Search<'_> {
             }
             self.explored.levels[depth] += 1;
             if !is_last {
-                next.push(Some(Rc::new(Way { step, before: way.cloned() })));
+                next.push(Some(Rc::new(Trace { step, before: way.cloned() })));
             } else if self.bounds.rest_of > 0 && (print >> 64).is_multiple_of(self.bounds.rest_of) {
                 self.explored.rested += 1;
                 let mut at_rest = after;
-                at_rest.rest(self.plan, print & 1 == 1).map_err(|breach| found(breach, true))?;
+                at_rest
+                    .rest(self.plan, print & 1 == 1)
+                    .map_err(|violation| found(violation, true))?;
             }
         }
         Ok(())
     }
 
     /// Replays a path and returns its last state.
-    fn go(&mut self, way: Option<&Rc<Way>>) -> Cluster {
+    fn go(&mut self, way: Option<&Rc<Trace>>) -> Cluster {
         let ways = ways(way);
         let shared =
             self.along.iter().zip(&ways).take_while(|((a, _), b)| Rc::ptr_eq(a, b)).count();
@@ -161,7 +167,7 @@ impl Search<'_> {
 }
 
 /// The steps of a path, first one first.
-fn ways(way: Option<&Rc<Way>>) -> Vec<Rc<Way>> {
+fn ways(way: Option<&Rc<Trace>>) -> Vec<Rc<Trace>> {
     let mut ways = Vec::new();
     let mut rest = way;
     while let Some(way) = rest {
@@ -175,7 +181,7 @@ fn ways(way: Option<&Rc<Way>>) -> Vec<Rc<Way>> {
 fn trace(
     plan: &Plan,
     begin: &Cluster,
-    way: Option<&Rc<Way>>,
+    way: Option<&Rc<Trace>>,
     last: Step,
     rests: bool,
 ) -> Vec<String> {

@@ -3,7 +3,7 @@
 use protocol::{Commit, Life, Message, Node, StateRef};
 use session::{AttributeName, Edit, EncodedValue, EndReason, SessionHeader, Time, VersionVector};
 
-use super::cluster::{Breach, Cluster, FOUNDING, KEY, READING};
+use super::cluster::{Cluster, FOUNDING, InvariantViolation, KEY, READING};
 use super::ledger::{counter, register};
 use super::plan::Plan;
 
@@ -14,7 +14,7 @@ const SECOND_MS: u64 = 1_100;
 const INTERVAL_MS: u64 = 13_000;
 
 /// Deadline of requests.
-const PATIENCE_MS: u64 = 2_000;
+const TIME_LIMIT_MS: u64 = 2_000;
 
 /// An event. Hosts and messages are given by index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,12 +40,12 @@ impl Cluster {
     pub(super) fn steps(&self, plan: &Plan) -> Vec<Step> {
         let left = self.left;
         let mut steps = Vec::new();
-        for number in 0..self.air.len() {
+        for number in 0..self.in_flight.len() {
             if !self.is_repeated(number) {
                 let message = narrow(number);
                 steps.push(Step::Deliver(message));
                 steps.extend((left.drops > 0).then_some(Step::Drop(message)));
-                let room = left.duplicates > 0 && self.air.len() < plan.air_max;
+                let room = left.duplicates > 0 && self.in_flight.len() < plan.in_flight_max;
                 steps.extend(room.then_some(Step::Duplicate(message)));
             }
         }
@@ -74,14 +74,14 @@ impl Cluster {
     }
 
     /// The state after that event, or the invariant that it violates.
-    pub(super) fn after(&self, plan: &Plan, step: Step) -> Result<Self, Breach> {
+    pub(super) fn after(&self, plan: &Plan, step: Step) -> Result<Self, InvariantViolation> {
         let mut next = self.clone();
         next.take(plan, step)?;
         next.check()?;
         Ok(next)
     }
 
-    fn take(&mut self, plan: &Plan, step: Step) -> Result<(), Breach> {
+    fn take(&mut self, plan: &Plan, step: Step) -> Result<(), InvariantViolation> {
         match step {
             Step::Write(host) => {
                 self.left.writes -= 1;
@@ -95,13 +95,13 @@ impl Cluster {
                 self.left.reads -= 1;
                 let token = self.begin_read();
                 self.drive(usize::from(host), |node, now| {
-                    node.open(READING, KEY, Some(token), now.plus(PATIENCE_MS), now);
+                    node.open(READING, KEY, Some(token), now.plus(TIME_LIMIT_MS), now);
                 })
             }
             Step::Deliver(message) => self.deliver(usize::from(message)),
             Step::Drop(message) => {
                 self.left.drops -= 1;
-                self.air.remove(usize::from(message));
+                self.in_flight.remove(usize::from(message));
                 Ok(())
             }
             Step::Duplicate(message) => {
@@ -130,7 +130,7 @@ impl Cluster {
     }
 
     /// Write `n` adds 2ⁿ to the counter and sets its own register.
-    fn write(&mut self, plan: &Plan, host: usize) -> Result<(), Breach> {
+    fn write(&mut self, plan: &Plan, host: usize) -> Result<(), InvariantViolation> {
         let ticket = self.begin_write(false);
         let number = ticket.0;
         let first = number == 0 && !plan.created;
@@ -143,39 +143,39 @@ impl Cluster {
             let life = if first { Life::Create(header(node, now)) } else { Life::Keep };
             let at = node.store().version(KEY);
             let commit = Commit { key: KEY, life, context: at, edits, level };
-            node.commit(ticket, commit, now.plus(PATIENCE_MS), now);
+            node.commit(ticket, commit, now.plus(TIME_LIMIT_MS), now);
         })
     }
 
-    fn end(&mut self, plan: &Plan, host: usize) -> Result<(), Breach> {
+    fn end(&mut self, plan: &Plan, host: usize) -> Result<(), InvariantViolation> {
         let ticket = self.begin_write(true);
         let level = plan.level;
         self.drive(host, |node, now| {
             let at = node.store().version(KEY);
             let life = Life::End(EndReason::Logout);
             let commit = Commit { key: KEY, life, context: at, edits: Vec::new(), level };
-            node.commit(ticket, commit, now.plus(PATIENCE_MS), now);
+            node.commit(ticket, commit, now.plus(TIME_LIMIT_MS), now);
         })
     }
 
     /// The initial state of a plan: all members are synced and, unless the plan says otherwise,
     /// have the session.
-    pub(super) fn begin(plan: &Plan) -> Result<Self, Breach> {
+    pub(super) fn begin(plan: &Plan) -> Result<Self, InvariantViolation> {
         let mut cluster = Self::empty(plan);
         for host in &plan.members {
             cluster.start(plan, *host)?;
         }
         cluster.settle(80)?;
         if plan.created {
-            let speaks = |host: &usize| {
+            let is_authoritative = |host: &usize| {
                 cluster.process(*host).is_some_and(|process| process.node.is_authoritative_for(KEY))
             };
-            let host = plan.members.iter().copied().find(speaks).unwrap_or(0);
+            let host = plan.members.iter().copied().find(is_authoritative).unwrap_or(0);
             cluster.drive(host, |node, now| {
                 let life = Life::Create(header(node, now));
                 let (at, level) = (VersionVector::new(), protocol::Ack::All);
                 let commit = Commit { key: KEY, life, context: at, edits: Vec::new(), level };
-                node.commit(FOUNDING, commit, now.plus(PATIENCE_MS), now);
+                node.commit(FOUNDING, commit, now.plus(TIME_LIMIT_MS), now);
             })?;
             cluster.settle(240)?;
             let version = cluster.process(host).map(|p| p.node.store().version(KEY));
@@ -186,7 +186,7 @@ impl Cluster {
     }
 
     /// Lets this many ticks pass. All messages arrive at once, and all views are adopted.
-    pub(super) fn settle(&mut self, ticks: usize) -> Result<(), Breach> {
+    pub(super) fn settle(&mut self, ticks: usize) -> Result<(), InvariantViolation> {
         for _ in 0..ticks {
             for host in 0..self.hosts.len() {
                 let behind = self.process(host).is_some_and(|p| p.adopted < self.log.views.len());
@@ -196,7 +196,7 @@ impl Cluster {
             }
             self.pass(protocol::limits::TICK_MS)?;
             let mut arrivals = 0;
-            while !self.air.is_empty() && arrivals < 1_000 {
+            while !self.in_flight.is_empty() && arrivals < 1_000 {
                 self.deliver(0)?;
                 arrivals += 1;
             }
@@ -231,7 +231,7 @@ impl Cluster {
     }
 
     fn tell_message(&self, message: u8) -> String {
-        let envelope = &self.air[usize::from(message)].envelope;
+        let envelope = &self.in_flight[usize::from(message)].envelope;
         let name = |incarnation| {
             self.host_of(incarnation)
                 .map_or_else(|| format!("{incarnation:?}"), |h| format!("n{}", h + 1))

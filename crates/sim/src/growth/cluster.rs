@@ -31,7 +31,7 @@ struct Machine {
     shards: Vec<Node>,
 }
 
-enum Happening {
+enum SimEvent {
     /// A message arrives at a process.
     Message(usize, Box<Envelope>),
     /// A heartbeat arrives at the first process from the second.
@@ -40,7 +40,7 @@ enum Happening {
     /// Two processes connect.
     Link(usize, usize),
     /// A visitor creates a session.
-    Found(usize),
+    Counterexample(usize),
     /// A visitor whose session was created on that process writes.
     Write(usize),
 }
@@ -51,7 +51,7 @@ pub(super) struct Cluster {
     now_us: u64,
     sequence: u64,
     /// Ordered by time, then by sequence number.
-    queue: BTreeMap<(u64, u64), Happening>,
+    queue: BTreeMap<(u64, u64), SimEvent>,
     network: Network,
     /// Ordered by name.
     machines: Vec<Machine>,
@@ -91,10 +91,10 @@ impl Cluster {
     fn begin(&mut self, start_us: u64) {
         for a in 0..self.machines.len() {
             let in_us = self.rng.u64(0..TICK_MS * 1_000);
-            self.schedule(in_us, Happening::Tick(a));
+            self.schedule(in_us, SimEvent::Tick(a));
             for b in a + 1..self.machines.len() {
                 let in_us = self.rng.u64(0..start_us);
-                self.schedule(in_us, Happening::Link(a, b));
+                self.schedule(in_us, SimEvent::Link(a, b));
             }
         }
     }
@@ -128,30 +128,30 @@ impl Cluster {
     pub(super) fn run_for(&mut self, ms: u64) {
         let until_us = self.now_us + ms * 1_000;
         while let Some(next) = self.queue.first_entry().filter(|next| next.key().0 <= until_us) {
-            let ((at_us, _), happening) = next.remove_entry();
+            let ((at_us, _), sim_event) = next.remove_entry();
             self.now_us = at_us;
-            self.happen(happening);
+            self.handle_event(sim_event);
         }
         self.now_us = until_us;
     }
 
-    fn schedule(&mut self, in_us: u64, happening: Happening) {
+    fn schedule(&mut self, in_us: u64, sim_event: SimEvent) {
         self.sequence += 1;
-        self.queue.insert((self.now_us + in_us, self.sequence), happening);
+        self.queue.insert((self.now_us + in_us, self.sequence), sim_event);
     }
 
     pub(super) fn schedule_founding(&mut self, in_us: u64, visitor: usize) {
-        self.schedule(in_us, Happening::Found(visitor));
+        self.schedule(in_us, SimEvent::Counterexample(visitor));
     }
 
     pub(super) fn schedule_write(&mut self, in_us: u64, home: usize) {
-        self.schedule(in_us, Happening::Write(home));
+        self.schedule(in_us, SimEvent::Write(home));
     }
 
-    fn happen(&mut self, happening: Happening) {
+    fn handle_event(&mut self, sim_event: SimEvent) {
         let now = self.now();
-        match happening {
-            Happening::Message(to, envelope) => {
+        match sim_event {
+            SimEvent::Message(to, envelope) => {
                 let shard = usize::from(envelope.shard);
                 if let Some(from) = self.places.get(&envelope.from) {
                     let name = self.machines[*from].name.clone();
@@ -161,18 +161,18 @@ impl Cluster {
                     node.handle_message(envelope.from, *envelope, now);
                 });
             }
-            Happening::Heartbeat(to, from, beat) => {
+            SimEvent::Heartbeat(to, from, beat) => {
                 let name = self.machines[from].name.clone();
                 self.machines[to].liveness.handle_heartbeat(&name, beat, now);
                 self.settle(to);
             }
-            Happening::Tick(machine) => {
+            SimEvent::Tick(machine) => {
                 self.machines[machine].liveness.handle_tick(now);
                 self.settle(machine);
                 self.drive_all(machine, Node::handle_tick);
-                self.schedule(TICK_MS * 1_000, Happening::Tick(machine));
+                self.schedule(TICK_MS * 1_000, SimEvent::Tick(machine));
             }
-            Happening::Link(a, b) => {
+            SimEvent::Link(a, b) => {
                 for (machine, peer) in [(a, b), (b, a)] {
                     let (name, incarnation) =
                         (self.machines[peer].name.clone(), self.machines[peer].incarnation);
@@ -180,8 +180,8 @@ impl Cluster {
                     self.settle(machine);
                 }
             }
-            Happening::Found(visitor) => self.create(visitor),
-            Happening::Write(home) => self.write(home),
+            SimEvent::Counterexample(visitor) => self.create(visitor),
+            SimEvent::Write(home) => self.write(home),
         }
     }
 
@@ -193,7 +193,7 @@ impl Cluster {
                     let to = self.machines.binary_search_by(|machine| machine.name.cmp(&name));
                     let Ok(to) = to else { continue };
                     self.traffic.count(None, &Frame::Heartbeat(beat));
-                    self.post(machine, to, Happening::Heartbeat(to, machine, beat));
+                    self.post(machine, to, SimEvent::Heartbeat(to, machine, beat));
                 }
                 LivenessEvent::Reachable(_, incarnation) => {
                     self.drive_all(machine, |node, now| {
@@ -244,7 +244,7 @@ impl Cluster {
             let frame = Frame::Envelope(envelope);
             self.traffic.count(Some(lane), &frame);
             if let Frame::Envelope(envelope) = frame {
-                self.post(machine, to, Happening::Message(to, Box::new(envelope)));
+                self.post(machine, to, SimEvent::Message(to, Box::new(envelope)));
             }
         }
         for event in events {
@@ -252,10 +252,10 @@ impl Cluster {
         }
     }
 
-    fn post(&mut self, from: usize, to: usize, happening: Happening) {
+    fn post(&mut self, from: usize, to: usize, sim_event: SimEvent) {
         let [at_us, _] = self.network.arrivals(&mut self.rng, from, to, self.now_us);
         if let Some(at_us) = at_us {
-            self.schedule(at_us - self.now_us, happening);
+            self.schedule(at_us - self.now_us, sim_event);
         }
     }
 }

@@ -211,7 +211,7 @@ mod tests {
         }
     }
 
-    /// Tests rule D1: two heartbeats per second to each neighbour.
+    /// Tests rule suspect-silent-peers (D1): two heartbeats per second to each neighbour.
     #[test]
     fn heartbeats_go_to_neighbours_only() {
         let two = NonZeroU16::new(2).map_or(Copies::All, Copies::Count);

@@ -6,17 +6,17 @@ use std::collections::BTreeSet;
 use protocol::{Commit, Life, StateRef};
 use session::{EndReason, SKEW_MS_MAX, Session, SessionKey, Time, Tombstone, touch_granularity_ms};
 
-use super::Seen;
+use super::LastObserved;
 use crate::client::Request;
 use crate::fault::FaultKind;
 use crate::host::BEGIN_MS;
-use crate::world::{Violation, World};
+use crate::world::{Simulation, Violation};
 
 /// Maximum error of a wrong clock, in milliseconds.
 const WRONG_MS: u64 = 2_500;
 
 /// Without faults, every owner has a new session after this time, in milliseconds.
-const TOLD_MS: u64 = 3_000;
+const PROPAGATION_MS: u64 = 3_000;
 
 /// A request that used a session.
 #[derive(Clone, Copy)]
@@ -57,7 +57,7 @@ impl Causes {
     }
 }
 
-impl World {
+impl Simulation {
     /// A client was served the session, or its request changed it.
     pub(crate) fn note_use(&mut self, key: SessionKey, request: &Request) {
         // Uses at a process that does not know of its own removal are lost with it.
@@ -125,7 +125,7 @@ impl World {
         host: usize,
         key: SessionKey,
         tombstone: Tombstone,
-        before: Option<&Seen>,
+        before: Option<&LastObserved>,
     ) -> Result<(), Violation> {
         let now_us = self.now_us;
         let record = self.oracle.records.entry(key).or_default();
@@ -167,11 +167,11 @@ impl World {
                 }
             }
         }
-        self.check_end_is_told(host, key)
+        self.check_end_is_replicated(host, key)
     }
 
     /// B1: a host that ends a session tells all its other owners.
-    fn check_end_is_told(&self, host: usize, key: SessionKey) -> Result<(), Violation> {
+    fn check_end_is_replicated(&self, host: usize, key: SessionKey) -> Result<(), Violation> {
         let Some(process) = &self.hosts[host].process else { return Ok(()) };
         let header = self.oracle.records.get(&key).and_then(|record| record.header.as_ref());
         let knows = |header| (0..self.hosts.len()).any(|host| self.is_signed_out(host, header));
@@ -212,7 +212,7 @@ impl World {
             record.and_then(|record| record.header.as_ref()).map(|header| header.created.hlc);
         let began = Time(BEGIN_MS + request.began_us / 1_000);
         let is_slow = self.kinds.contains(&FaultKind::SmallOutbox);
-        let is_new = created.is_none_or(|created| created.time().plus(TOLD_MS) > began);
+        let is_new = created.is_none_or(|created| created.time().plus(PROPAGATION_MS) > began);
         if (!seen && (is_slow || is_new)) || self.forgets_before_touches_arrive() {
             return Ok(());
         }
@@ -254,7 +254,7 @@ impl World {
         let now = Time(BEGIN_MS + self.now_us / 1_000);
         // Shortly before the idle time is over, one node may serve a session that another has
         // already expired, because it has not heard of the last use.
-        let is_told = ago_ms >= TOLD_MS;
+        let is_told = ago_ms >= PROPAGATION_MS;
         let within = is_told
             && ago_ms + error_ms < header.idle_ms
             && now.plus(error_ms) < header.hard_deadline;

@@ -2,11 +2,11 @@
 
 use session::{Incarnation, SessionKey, Time};
 
-use super::{AckedWrite, Dead, Seen};
-use crate::world::log::Agreed;
-use crate::world::{Violation, World};
+use super::{AckedWrite, CrashedHolder, LastObserved};
+use crate::world::log::CommittedView;
+use crate::world::{Simulation, Violation};
 
-impl World {
+impl Simulation {
     /// A process is about to crash. Data that only this process held is lost; this must be within
     /// the promise (I-DUR). A removed process that still runs has lost nothing.
     pub(crate) fn oracle_crash(&mut self, host: usize) -> Result<(), Violation> {
@@ -69,7 +69,7 @@ impl World {
         }
         let incarnation = self.hosts[host].process.as_ref().map(|process| process.incarnation);
         let seen = self.oracle.seen[host].get(&key);
-        let died = incarnation.zip(seen).map(|(incarnation, seen)| Dead {
+        let died = incarnation.zip(seen).map(|(incarnation, seen)| CrashedHolder {
             incarnation,
             held: seen.ended.is_none().then(|| seen.version.clone()),
         });
@@ -104,7 +104,7 @@ impl World {
         &self,
         key: SessionKey,
         has: &dyn Fn(usize) -> bool,
-        had: &dyn Fn(&Dead) -> bool,
+        had: &dyn Fn(&CrashedHolder) -> bool,
     ) -> bool {
         let agreed = &self.log.newest;
         let Some(newest) = agreed.view.layouts.len().checked_sub(1) else { return false };
@@ -122,7 +122,7 @@ impl World {
 
     /// A new layout begins. From now on, acknowledged writes survive at most as many crashes as
     /// this layout has spare copies.
-    pub(crate) fn cap_acknowledged(&mut self, agreed: &Agreed) {
+    pub(crate) fn cap_acknowledged(&mut self, agreed: &CommittedView) {
         let Some(newest) = agreed.view.layouts.len().checked_sub(1) else { return };
         for (key, record) in &mut self.oracle.records {
             let spare = spare_copies(agreed, newest, *key);
@@ -158,7 +158,7 @@ impl World {
         host: usize,
         incarnation: Incarnation,
         key: SessionKey,
-        before: Option<&Seen>,
+        before: Option<&LastObserved>,
     ) -> Result<(), Violation> {
         self.oracle.given_up += 1;
         self.oracle.seen[host].remove(&key);
@@ -175,7 +175,7 @@ impl World {
         let owns = |h: usize| self.is_present(h) && self.counts(h, key);
         let left = |h: &usize| *h != host && owns(*h);
         let others = || (0..self.hosts.len()).filter(left);
-        let has = |h: usize, of: &dyn Fn(&Seen) -> bool| {
+        let has = |h: usize, of: &dyn Fn(&LastObserved) -> bool| {
             self.oracle.seen[h].get(&key).is_some_and(|s| s.ended.is_some() || of(s))
         };
         let at = format!("{key:?} is given up by n{}", host + 1);
@@ -199,36 +199,36 @@ impl World {
         // adopts the view that this host has adopted.
         let epoch = |host| self.adopted(host).map_or(0, |agreed| agreed.view.epoch);
         let must_send = |h| self.knows_lacking(h, key) || epoch(h) < epoch(host);
-        let on_its_way = |covers: &dyn Fn(&Seen) -> bool| {
+        let version_in_flight = |covers: &dyn Fn(&LastObserved) -> bool| {
             let mut others = (0..self.hosts.len()).filter(|h| *h != host && self.keeps(*h));
             others.any(|h| has(h, covers) && must_send(h))
         };
         if ended {
-            let told = others().any(|h| has(h, &|_| false)) || on_its_way(&|_| false);
+            let told = others().any(|h| has(h, &|_| false)) || version_in_flight(&|_| false);
             if !told && record.end_acked.is_some_and(|(got, crashed)| crashed <= got) {
                 return Err(self.violation("V9", format!("{at}, and no owner has its tombstone")));
             }
             return Ok(());
         }
         for write in &record.acked {
-            let covers = |s: &Seen| s.version.covers_all(&write.version);
+            let covers = |s: &LastObserved| s.version.covers_all(&write.version);
             if seen.version.covers_all(&write.version)
                 && write.crashed <= write.got
                 && !others().any(|h| has(h, &covers))
-                && !on_its_way(&covers)
+                && !version_in_flight(&covers)
             {
                 let detail = format!("{at}, and no owner has {:?}", write.version);
                 return Err(self.violation("V9", detail));
             }
         }
         for write in record.log.iter().filter(|write| seen.version.covers(write.stamp)) {
-            let covers = |s: &Seen| s.version.covers(write.stamp);
+            let covers = |s: &LastObserved| s.version.covers(write.stamp);
             // Writes of a process that does not know of its own removal may be lost.
             let counts = self.log.newest.view.contains(write.stamp.incarnation);
             if write.crashes == self.oracle.crashes
                 && counts
                 && !others().any(|h| has(h, &covers))
-                && !on_its_way(&covers)
+                && !version_in_flight(&covers)
             {
                 let detail = format!("{at}, and no owner has {:?}", write.stamp);
                 return Err(self.violation("V9", detail));
@@ -238,6 +238,6 @@ impl World {
     }
 }
 
-fn spare_copies(agreed: &Agreed, age: usize, key: SessionKey) -> usize {
+fn spare_copies(agreed: &CommittedView, age: usize, key: SessionKey) -> usize {
     agreed.placement.owners_by(age, key.slot()).count().saturating_sub(1)
 }

@@ -5,7 +5,7 @@ use protocol::wire::{Frame, WIRE_VERSION};
 use protocol::{Envelope, Event, LivenessEvent, Message, Ticket, Transmit};
 use session::{Delta, Edit};
 
-use super::{Arrival, Happening, Violation, World};
+use super::{Arrival, SimEvent, Simulation, Violation};
 use crate::check::exchanges;
 use crate::coverage::Point;
 use crate::host::Host;
@@ -13,7 +13,7 @@ use crate::host::Host;
 /// Size of the frame header, addresses and QUIC overhead, in bytes.
 const HEADER_BYTES: usize = 100;
 
-impl World {
+impl Simulation {
     pub(super) fn arrive(&mut self, host: usize, arrival: Arrival) -> Result<(), Violation> {
         if self.hosts[host].paused {
             self.waiting[host].push_back(arrival);
@@ -144,7 +144,7 @@ impl World {
                     }
                     self.trace(|_| format!("n{} synced in {epoch}", host + 1));
                     if self.scenario.is_agreed() {
-                        self.propose_wishes(host);
+                        self.propose_wanted_commands(host);
                     }
                 }
                 Event::Behind(generation, epoch) => self.pull(host, generation, epoch),
@@ -184,7 +184,7 @@ impl World {
         {
             process.liveness.handle_request_sent(name, now);
         }
-        self.note_said(host, &envelope);
+        self.note_sent_message(host, &envelope);
         self.count(&envelope);
         self.check_push_back(host, &envelope)?;
         let is_target = |h: &Host| h.process.as_ref().is_some_and(|p| p.incarnation == to);
@@ -218,7 +218,7 @@ impl World {
         let sent = self.network.sent_by(from, to, self.now_us, bytes);
         let arrivals = self.network.arrivals(&mut self.rng, from, to, sent);
         for at in arrivals.into_iter().flatten() {
-            self.schedule(at, Happening::Arrive(to, arrival.clone()));
+            self.schedule(at, SimEvent::Arrive(to, arrival.clone()));
         }
     }
 }

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use protocol::MembershipCommand;
 use session::Incarnation;
 
-use super::{Happening, Phase, Violation, World};
+use super::{Phase, SimEvent, Simulation, Violation};
 
 /// Check interval, in microseconds.
-const LOOK_US: u64 = 500_000;
+const CHECK_INTERVAL_US: u64 = 500_000;
 
 /// Within this time, at most a minority of the members is removed while running, in microseconds.
 const CAUTION_US: u64 = 30_000_000;
@@ -16,7 +16,7 @@ const CAUTION_US: u64 = 30_000_000;
 /// The state of the failure detector.
 pub(crate) struct Detector {
     /// How long a member may be silent before it is removed, in microseconds.
-    patience_us: u64,
+    wait_us: u64,
     /// How long it may be silent before it is removed even if data is lost, in microseconds.
     despair_us: u64,
     silent_since: BTreeMap<Incarnation, u64>,
@@ -26,15 +26,15 @@ pub(crate) struct Detector {
 
 impl Detector {
     pub(crate) fn new(rng: &mut fastrand::Rng) -> Self {
-        let patience_us = rng.u64(2_500_000..6_000_000);
-        let despair_us = patience_us + rng.u64(1_000_000..6_000_000);
-        Self { patience_us, despair_us, silent_since: BTreeMap::new(), removals: Vec::new() }
+        let wait_us = rng.u64(2_500_000..6_000_000);
+        let despair_us = wait_us + rng.u64(1_000_000..6_000_000);
+        Self { wait_us, despair_us, silent_since: BTreeMap::new(), removals: Vec::new() }
     }
 }
 
-impl World {
+impl Simulation {
     pub(super) fn detect(&mut self) -> Result<(), Violation> {
-        self.schedule(self.now_us + LOOK_US, Happening::Detect);
+        self.schedule(self.now_us + CHECK_INTERVAL_US, SimEvent::Detect);
         if !self.has_leader() {
             return Ok(());
         }
@@ -57,7 +57,7 @@ impl World {
                 continue;
             }
             let silent = now_us - *self.detector.silent_since.entry(incarnation).or_insert(now_us);
-            if silent >= self.detector.patience_us && (dead || self.may_remove()) {
+            if silent >= self.detector.wait_us && (dead || self.may_remove()) {
                 let accept_loss = silent >= self.detector.despair_us;
                 let removed =
                     self.decide(&MembershipCommand::Remove { incarnation, accept_loss })?;

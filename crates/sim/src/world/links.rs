@@ -6,13 +6,13 @@ use protocol::limits::TICK_MS;
 use protocol::{Copies, MembershipCommand};
 use session::Incarnation;
 
-use super::{Arrival, Happening, Phase, Violation, World};
+use super::{Arrival, Phase, SimEvent, Simulation, Violation};
 use crate::client::Stage;
 use crate::coverage::Point;
 use crate::fault::strikes::Strike;
 use crate::host::Host;
 
-impl World {
+impl Simulation {
     // --- faults ---
 
     pub(super) fn strike(&mut self, strike: &Strike) -> Result<(), Violation> {
@@ -25,7 +25,7 @@ impl World {
             Strike::Cut(ways) => {
                 for &(a, b) in ways {
                     self.network.cut(a, b);
-                    self.schedule(self.now_us + 5_000_000, Happening::Idle(a, b));
+                    self.schedule(self.now_us + 5_000_000, SimEvent::Idle(a, b));
                 }
             }
             Strike::Heal(ways) => {
@@ -77,7 +77,7 @@ impl World {
         });
         if staying.count() > 0 && process.draining.is_none() {
             process.draining = Some(now_us);
-            self.propose_wishes(host);
+            self.propose_wanted_commands(host);
         }
     }
 
@@ -101,11 +101,11 @@ impl World {
             for other in (0..self.hosts.len()).filter(|other| !hosts.contains(other)) {
                 self.network.cut(host, other);
                 self.network.cut(other, host);
-                self.schedule(self.now_us + 5_000_000, Happening::Idle(host, other));
+                self.schedule(self.now_us + 5_000_000, SimEvent::Idle(host, other));
             }
         }
         let in_us = self.rng.u64(500_000..1_900_000);
-        self.schedule(self.now_us + in_us, Happening::Recover(hosts.to_vec()));
+        self.schedule(self.now_us + in_us, SimEvent::Recover(hosts.to_vec()));
         Ok(())
     }
 
@@ -156,7 +156,7 @@ impl World {
         self.hosts[host].paused = false;
         let waiting = std::mem::take(&mut self.waiting[host]);
         for arrival in waiting {
-            self.schedule(self.now_us, Happening::Arrive(host, arrival));
+            self.schedule(self.now_us, SimEvent::Arrive(host, arrival));
         }
     }
 
@@ -204,7 +204,7 @@ impl World {
             self.hosts[host].starts += 1;
             self.hosts[host].joining = Some(self.starts);
             self.trace(|world| format!("start {} at n{}", world.starts, host + 1));
-            return self.propose_wishes(host);
+            return self.propose_wanted_commands(host);
         }
         let (settings, seed, now) = (self.settings, self.seed, self.now_us);
         let incarnation = self.hosts[host].start(&settings, seed, now);
@@ -256,7 +256,7 @@ impl World {
             for b in a + 1..self.hosts.len() {
                 if !self.connected[self.pair(a, b)] {
                     let in_us = self.rng.u64(1_000..200_000);
-                    self.schedule(self.now_us + in_us, Happening::Connect(a, b));
+                    self.schedule(self.now_us + in_us, SimEvent::Connect(a, b));
                 }
             }
         }
@@ -271,7 +271,7 @@ impl World {
         if !ready(&self.hosts[a]) || !ready(&self.hosts[b]) {
             // A paused host answers later.
             if self.hosts[a].process.is_some() && self.hosts[b].process.is_some() {
-                self.schedule(self.now_us + 200_000, Happening::Connect(a, b));
+                self.schedule(self.now_us + 200_000, SimEvent::Connect(a, b));
             }
             return Ok(());
         }

@@ -9,7 +9,7 @@ use session::{Incarnation, Slot};
 
 /// A view from the log, and its placement.
 #[derive(Debug)]
-pub(crate) struct Agreed {
+pub(crate) struct CommittedView {
     pub(crate) view: View,
     pub(crate) placement: Placement,
 }
@@ -20,8 +20,8 @@ pub(crate) struct ViewLog {
     slots: u16,
     pub(crate) index: u64,
     /// All views by generation and epoch.
-    views: BTreeMap<(u64, u64), Rc<Agreed>>,
-    pub(crate) newest: Rc<Agreed>,
+    views: BTreeMap<(u64, u64), Rc<CommittedView>>,
+    pub(crate) newest: Rc<CommittedView>,
     /// Number of current reasons why there is no leader.
     pub(crate) leaderless: u32,
     /// The owners that reported to be synced, by layout; independent of the membership state.
@@ -39,7 +39,7 @@ pub(crate) struct ViewLog {
 impl ViewLog {
     pub(crate) fn new(slots: u16, rules: Rules) -> Self {
         let membership_state = MembershipState::new(slots, rules);
-        let newest = Rc::new(Agreed {
+        let newest = Rc::new(CommittedView {
             view: membership_state.view().clone(),
             placement: Placement::new(membership_state.view(), 0, slots),
         });
@@ -63,7 +63,7 @@ impl ViewLog {
         &mut self,
         gap: u64,
         command: &MembershipCommand,
-    ) -> Result<Rc<Agreed>, CommandError> {
+    ) -> Result<Rc<CommittedView>, CommandError> {
         self.index += 1 + gap;
         self.membership_state.apply(self.index, command)?;
         if let MembershipCommand::Synced { incarnation, epoch } = command {
@@ -87,7 +87,7 @@ impl ViewLog {
             true => self.newest.placement.clone(),
             false => Placement::new(&view, 0, self.slots),
         };
-        let agreed = Rc::new(Agreed { view, placement });
+        let agreed = Rc::new(CommittedView { view, placement });
         let number = (agreed.view.generation, agreed.view.epoch);
         self.views.insert(number, Rc::clone(&agreed));
         self.newest = Rc::clone(&agreed);
@@ -95,12 +95,12 @@ impl ViewLog {
     }
 
     /// Finds a view by generation and epoch.
-    pub(crate) fn view(&self, generation: u64, epoch: u64) -> Option<&Rc<Agreed>> {
+    pub(crate) fn view(&self, generation: u64, epoch: u64) -> Option<&Rc<CommittedView>> {
         self.views.get(&(generation, epoch))
     }
 
     /// One of the latest views; 0 is the newest.
-    pub(crate) fn earlier(&self, back: usize) -> Rc<Agreed> {
+    pub(crate) fn earlier(&self, back: usize) -> Rc<CommittedView> {
         self.views.values().rev().nth(back).map_or_else(|| Rc::clone(&self.newest), Rc::clone)
     }
 

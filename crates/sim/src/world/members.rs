@@ -6,8 +6,8 @@ use protocol::limits::TICK_MS;
 use protocol::{Member, MembershipCommand};
 use session::Incarnation;
 
-use super::log::Agreed;
-use super::{Arrival, Happening, Phase, Violation, World};
+use super::log::CommittedView;
+use super::{Arrival, Phase, SimEvent, Simulation, Violation};
 use crate::coverage::Point;
 use crate::fault::FaultKind;
 use crate::host::Host;
@@ -16,7 +16,7 @@ use crate::host::Host;
 /// varies by half.
 const POLL_US: u64 = 700_000;
 
-impl World {
+impl Simulation {
     /// True if the host and the log reach each other: the host is connected with the majority of
     /// those that are not cut off for good.
     pub(super) fn reaches_log(&self, host: usize) -> bool {
@@ -50,12 +50,12 @@ impl World {
             let late = lossy && self.rng.u8(0..5) == 0;
             let in_us =
                 if late { self.rng.u64(500_000..6_000_000) } else { self.rng.u64(500..20_000) };
-            self.schedule(self.now_us + in_us, Happening::Propose(command.clone()));
+            self.schedule(self.now_us + in_us, SimEvent::Propose(command.clone()));
         }
     }
 
     /// The commands that this host wants to propose.
-    fn wishes(&self, host: usize) -> Vec<MembershipCommand> {
+    fn wanted_commands(&self, host: usize) -> Vec<MembershipCommand> {
         let at = &self.hosts[host];
         if let Some(start) = at.joining {
             let (name, zone) = (at.name.clone(), at.zone.clone());
@@ -71,22 +71,22 @@ impl World {
         let (incarnation, view) = (process.incarnation, process.node.view());
         let open = |epoch: &&u64| view.layouts.iter().skip(1).any(|l| l.epoch == **epoch);
         let synced = process.synced.iter().filter(open);
-        let mut wishes: Vec<MembershipCommand> =
+        let mut wanted_commands: Vec<MembershipCommand> =
             synced.map(|epoch| MembershipCommand::Synced { incarnation, epoch: *epoch }).collect();
         if process.draining.is_some() {
             let leaving =
                 view.members.iter().any(|m| m.incarnation == Some(incarnation) && m.leaving);
             if !leaving {
-                wishes.push(MembershipCommand::Drain { incarnation });
+                wanted_commands.push(MembershipCommand::Drain { incarnation });
             } else if process.node.handoff_progress().is_complete() {
-                wishes.push(MembershipCommand::Leave { incarnation });
+                wanted_commands.push(MembershipCommand::Leave { incarnation });
             }
         }
-        wishes
+        wanted_commands
     }
 
-    pub(super) fn propose_wishes(&mut self, host: usize) {
-        for wish in self.wishes(host) {
+    pub(super) fn propose_wanted_commands(&mut self, host: usize) {
+        for wish in self.wanted_commands(host) {
             self.propose(host, &wish);
         }
     }
@@ -94,7 +94,7 @@ impl World {
     /// A host requests the view and repeats its proposals.
     pub(super) fn poll(&mut self, host: usize) {
         let in_us = self.rng.u64(POLL_US / 2..POLL_US * 3 / 2);
-        self.schedule(self.now_us + in_us, Happening::Poll(host));
+        self.schedule(self.now_us + in_us, SimEvent::Poll(host));
         let at = &self.hosts[host];
         if at.paused || (at.process.is_none() && at.joining.is_none()) || !self.reaches_log(host) {
             return;
@@ -108,7 +108,7 @@ impl World {
             let in_us = self.rng.u64(1_000..30_000);
             self.schedule_arrival(in_us, host, Arrival::View(agreed));
         }
-        self.propose_wishes(host);
+        self.propose_wanted_commands(host);
     }
 
     /// A peer of this host has a later view: the host requests one at least as new from any
@@ -181,7 +181,11 @@ impl World {
     }
 
     /// Tells the oracle about a new view.
-    fn note_decided(&mut self, before: &Agreed, agreed: &Agreed) -> Result<(), Violation> {
+    fn note_decided(
+        &mut self,
+        before: &CommittedView,
+        agreed: &CommittedView,
+    ) -> Result<(), Violation> {
         if agreed.view.layouts.len() > 2 {
             self.coverage.hit(Point::ThreeLayouts);
         }
@@ -207,7 +211,7 @@ impl World {
                 }
             }
         }
-        let newest = |agreed: &Agreed| agreed.view.layouts.last().map(|layout| layout.epoch);
+        let newest = |agreed: &CommittedView| agreed.view.layouts.last().map(|layout| layout.epoch);
         if newest(agreed) != newest(before) {
             self.cap_acknowledged(agreed);
         }
@@ -215,7 +219,7 @@ impl World {
     }
 
     /// Sends the view to every host, with its own delay.
-    fn announce(&mut self, agreed: &Rc<Agreed>) {
+    fn announce(&mut self, agreed: &Rc<CommittedView>) {
         let storm = self.phase == Phase::Storm;
         for host in 0..self.hosts.len() {
             let runs = self.hosts[host].process.is_some() || self.hosts[host].joining.is_some();
@@ -233,7 +237,11 @@ impl World {
     // --- views at hosts ---
 
     /// A view arrives at a host.
-    pub(super) fn take_view(&mut self, host: usize, agreed: &Agreed) -> Result<(), Violation> {
+    pub(super) fn take_view(
+        &mut self,
+        host: usize,
+        agreed: &CommittedView,
+    ) -> Result<(), Violation> {
         let number = (agreed.view.generation, agreed.view.epoch);
         // An old view must not admit a removed process again.
         if number <= self.hosts[host].latest {
@@ -261,7 +269,7 @@ impl World {
     }
 
     /// Runs the waiting process of the host, if it is a member in this view.
-    fn run_if_member(&mut self, host: usize, agreed: &Agreed) -> Result<(), Violation> {
+    fn run_if_member(&mut self, host: usize, agreed: &CommittedView) -> Result<(), Violation> {
         let Host { name, joining, .. } = &self.hosts[host];
         let is_me = |member: &&Member| member.name == *name && Some(member.start) == *joining;
         match agreed.view.members.iter().find(is_me).and_then(|member| member.incarnation) {
@@ -275,7 +283,7 @@ impl World {
         &mut self,
         host: usize,
         incarnation: Incarnation,
-        agreed: &Agreed,
+        agreed: &CommittedView,
     ) -> Result<(), Violation> {
         if !self.oracle.incs.insert(incarnation) {
             return Err(self.violation("I-INC", format!("{incarnation:?} is used twice")));
@@ -297,7 +305,7 @@ impl World {
 
     /// The node has learned that it was removed: it joins again with its data, or ends if it has
     /// handed over everything.
-    // Rule V11.
+    // Rule return-with-data (V11).
     pub(super) fn leave(&mut self, host: usize) -> Result<(), Violation> {
         let Some(process) = &self.hosts[host].process else { return Ok(()) };
         let drained = process.draining.is_some() && process.node.store().is_vacant();
@@ -306,7 +314,7 @@ impl World {
             self.note_counters(host);
             self.hosts[host].join_again();
             self.lose_links(host, true)?;
-            self.propose_wishes(host);
+            self.propose_wanted_commands(host);
             // Its repeated request may have admitted it again already.
             let (generation, epoch) = self.hosts[host].latest;
             let latest = self.log.view(generation, epoch).map(Rc::clone);
@@ -316,12 +324,12 @@ impl World {
         let calm = self.phase != Phase::Storm;
         let most = if drained && !calm { 5_000_000 } else { 1_500_000 };
         let in_us = self.rng.u64(20_000..most);
-        self.schedule(self.now_us + in_us, Happening::Start(host));
+        self.schedule(self.now_us + in_us, SimEvent::Start(host));
         Ok(())
     }
 }
 
-fn told(agreed: &Agreed) -> String {
+fn told(agreed: &CommittedView) -> String {
     let view = &agreed.view;
     let members: Vec<String> = view
         .members

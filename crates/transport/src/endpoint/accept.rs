@@ -22,7 +22,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     let handshakes = Handshakes::default();
     while let Some(incoming) = shared.endpoint.accept().await {
         let from = incoming.remote_address();
-        let Some((incoming, place)) = admit(&shared, incoming, &handshakes) else {
+        let Some((incoming, handshake_slot)) = admit(&shared, incoming, &handshakes) else {
             continue;
         };
         let connecting = match incoming.accept() {
@@ -35,7 +35,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         let handshake = receive(shared.clone(), connecting, from);
         shared.spawn(async move {
             handshake.await;
-            drop(place);
+            drop(handshake_slot);
         });
     }
 }
@@ -54,7 +54,7 @@ fn admit(
         handshakes.admit(from.ip(), incoming.remote_address_validated(), is_member, limits)
     };
     match admission {
-        Admission::Slot(place) => return Some((incoming, place)),
+        Admission::Slot(handshake_slot) => return Some((incoming, handshake_slot)),
         Admission::Prove => {
             count(&shared.meters.retries);
             // `retry` fails only if the address is already validated, and here it is not.
@@ -71,7 +71,7 @@ fn admit(
 /// A connection with a complete handshake.
 enum Arrival {
     /// One of the two connections of a link.
-    HalfLink(NodeName, Offer),
+    LinkConnection(NodeName, Offer),
     Operator(Connection, NodeName),
 }
 
@@ -80,7 +80,7 @@ async fn receive(shared: Arc<Shared>, connecting: Connecting, from: SocketAddr) 
     let limit = shared.limits.connect_timeout;
     let arrival = timeout(limit, arrive(&shared, connecting)).await;
     match arrival.unwrap_or(Err(AttemptError::Slow)) {
-        Ok(Arrival::HalfLink(name, offer)) => shared.peers.hand_over(&shared, &name, offer),
+        Ok(Arrival::LinkConnection(name, offer)) => shared.peers.hand_over(&shared, &name, offer),
         Ok(Arrival::Operator(connection, name)) => {
             // Use a separate task: the current one counts as a handshake.
             shared.spawn(operators::serve(shared.clone(), connection, name.to_string()));
@@ -91,14 +91,15 @@ async fn receive(shared: Arc<Shared>, connecting: Connecting, from: SocketAddr) 
 
 async fn arrive(shared: &Shared, connecting: Connecting) -> Result<Arrival, AttemptError> {
     let connection = connecting.await?;
-    let turn_away = |words: &str| connection.close(Close::Refused.code(), words.as_bytes());
+    let turn_away =
+        |reason_text: &str| connection.close(Close::Refused.code(), reason_text.as_bytes());
     match Purpose::of(&connection) {
         Some(Purpose::Lanes) => {
             let name = identify(shared, &connection)
-                .inspect_err(|refusal| turn_away(&shared.words(*refusal)))
+                .inspect_err(|refusal| turn_away(&shared.reason_text(*refusal)))
                 .map_err(AttemptError::Refused)?;
             let (lane, receive, stream_header) = StreamHeader::receive(&connection).await?;
-            Ok(Arrival::HalfLink(name, Offer { connection, lane, receive, stream_header }))
+            Ok(Arrival::LinkConnection(name, Offer { connection, lane, receive, stream_header }))
         }
         // The client only wants this node's certificate, and closes the connection itself.
         Some(Purpose::Identify) => Err(connection.closed().await.into()),

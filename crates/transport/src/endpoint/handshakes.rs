@@ -97,11 +97,11 @@ mod tests {
     /// Takes all slots available to this address after a proof.
     fn take(handshakes: &Handshakes, from: IpAddr, is_member: bool) -> Vec<HandshakeSlot> {
         let limits = Limits::default();
-        let place = || match handshakes.admit(from, true, || is_member, &limits) {
-            Admission::Slot(place) => Some(place),
+        let handshake_slot = || match handshakes.admit(from, true, || is_member, &limits) {
+            Admission::Slot(handshake_slot) => Some(handshake_slot),
             Admission::Prove | Admission::Busy => None,
         };
-        std::iter::from_fn(place).collect()
+        std::iter::from_fn(handshake_slot).collect()
     }
 
     #[test]
@@ -123,7 +123,7 @@ mod tests {
         let (handshakes, limits) = (Handshakes::default(), Limits::default());
         let unproved = || handshakes.admit(address(1), false, || true, &limits);
         let places: Vec<_> = (0..UNPROVED_HANDSHAKES_MAX).map(|_| unproved()).collect();
-        assert!(places.iter().all(|place| matches!(place, Admission::Slot(_))));
+        assert!(places.iter().all(|handshake_slot| matches!(handshake_slot, Admission::Slot(_))));
         assert!(matches!(unproved(), Admission::Prove));
         assert!(!take(&handshakes, address(1), true).is_empty());
     }

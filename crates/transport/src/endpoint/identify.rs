@@ -16,8 +16,8 @@ use tokio::time::timeout;
 
 use crate::counters::Refusal;
 use crate::endpoint::Shared;
-use crate::error::{AttemptError, closing_words};
-use crate::event::{Close, words};
+use crate::error::{AttemptError, close_reason_text};
+use crate::event::{Close, reason_text};
 use crate::name::{ClusterName, NodeName};
 use crate::tls::credentials::provider;
 use crate::tls::{self, subject};
@@ -44,12 +44,14 @@ pub enum IdentifyError {
         refusal: Refusal,
     },
     /// The node there refuses connections of this node.
-    #[error("UDP {address} refuses this node: {words}; try again later, or correct the address")]
+    #[error(
+        "UDP {address} refuses this node: {reason_text}; try again later, or correct the address"
+    )]
     RefusedThere {
         /// The address.
         address: SocketAddr,
         /// Its reason.
-        words: String,
+        reason_text: String,
     },
     /// This node's socket cannot connect to the address.
     #[error("UDP {address} cannot be dialled: {source}; correct the address, or `node.listen`")]
@@ -123,10 +125,10 @@ impl IdentifyError {
             None => match error {
                 AttemptError::Dial(source) => Self::Dial { address, source: DialError(source) },
                 AttemptError::Connection(ConnectionError::ApplicationClosed(close)) => {
-                    Self::RefusedThere { address, words: words(&close.reason) }
+                    Self::RefusedThere { address, reason_text: reason_text(&close.reason) }
                 }
                 AttemptError::Connection(ConnectionError::ConnectionClosed(close)) => {
-                    Self::RefusedThere { address, words: closing_words(&close) }
+                    Self::RefusedThere { address, reason_text: close_reason_text(&close) }
                 }
                 AttemptError::NoAnswer(_)
                 | AttemptError::Connection(_)

@@ -130,7 +130,7 @@ pub(crate) struct Shared {
     pub(crate) settings: RwLock<Settings>,
     pub(crate) revocations: Arc<Revocations>,
     pub(crate) peers: Peers,
-    pub(crate) desk: OperatorQueue,
+    pub(crate) operator_queue: OperatorQueue,
     inboxes: Inboxes,
     pub(crate) meters: Arc<Meters>,
     stopping: watch::Sender<bool>,
@@ -187,7 +187,7 @@ impl Endpoint {
             settings: RwLock::new(settings),
             revocations,
             peers: Peers::new(config.strangers_max),
-            desk: OperatorQueue::new(),
+            operator_queue: OperatorQueue::new(),
             inboxes: inboxes.clone(),
             meters,
             stopping: watch::Sender::new(false),
@@ -252,7 +252,7 @@ impl Endpoint {
     /// Returns the receiver for requests of operators; `None` from the second call on. Operators
     /// are refused before this call, and after the receiver is dropped.
     pub fn operators(&self) -> Option<Operators> {
-        self.shared.desk.operators(self.shared.stopping.subscribe())
+        self.shared.operator_queue.operators(self.shared.stopping.subscribe())
     }
 
     /// Ends the link with a peer, if there is one, and reconnects after a pause. Use it for a peer
@@ -290,7 +290,7 @@ impl Endpoint {
             }
         }
         // Wait until operators have received the answers to their requests.
-        let _ = timeout_at(flush_until.into(), self.shared.desk.left()).await;
+        let _ = timeout_at(flush_until.into(), self.shared.operator_queue.left()).await;
         self.shared.close();
         let until = until.min(Instant::now() + GOODBYE_WAIT_MAX);
         let _ = timeout_at(until.into(), self.shared.endpoint.wait_idle()).await;
@@ -369,7 +369,7 @@ impl Shared {
     }
 
     /// The explanation sent to a refused node.
-    pub(crate) fn words(&self, refusal: Refusal) -> String {
+    pub(crate) fn reason_text(&self, refusal: Refusal) -> String {
         if refusal == Refusal::TooManyStrangers {
             // The remedy is on this node, so the message names it.
             return format!("{} admits no more nodes that it does not know", self.name);
@@ -400,9 +400,10 @@ impl Shared {
         &self,
         task: impl Future<Output = T> + Send + 'static,
     ) -> JoinHandle<T> {
-        let alarm = Alarm { inboxes: self.inboxes.clone(), endpoint: self.endpoint.clone() };
+        let panic_guard =
+            PanicGuard { inboxes: self.inboxes.clone(), endpoint: self.endpoint.clone() };
         self.runtime.spawn(async move {
-            let _alarm = alarm;
+            let _panic_guard = panic_guard;
             task.await
         })
     }
@@ -438,12 +439,12 @@ impl Inboxes {
 }
 
 /// Ends the endpoint when a task panics.
-struct Alarm {
+struct PanicGuard {
     inboxes: Inboxes,
     endpoint: quinn::Endpoint,
 }
 
-impl Drop for Alarm {
+impl Drop for PanicGuard {
     fn drop(&mut self) {
         if std::thread::panicking() {
             tracing::error!("a network task has failed; the endpoint stops");

@@ -115,7 +115,7 @@ impl Peers {
         }
         if let Err(refusal) = self.admits_stranger(&known) {
             shared.meters.refuse(refusal, name);
-            return offer.refuse(Close::Refused, &shared.words(refusal));
+            return offer.refuse(Close::Refused, &shared.reason_text(refusal));
         }
         let peer = start_pair(shared, pairs, name.clone(), None);
         // Send the offer before the task can see it missing: without an offer, the task of a

@@ -93,8 +93,8 @@ impl HostileConnection {
 
     /// Closes the connection like a node that is already connected to another process of the same
     /// name, with any reason text.
-    pub fn close_as_name_in_use(&self, words: &str) {
-        self.connection.close(Close::NameInUse.code(), words.as_bytes());
+    pub fn close_as_name_in_use(&self, reason_text: &str) {
+        self.connection.close(Close::NameInUse.code(), reason_text.as_bytes());
     }
 
     /// Opens a stream and sends any bytes. The stream stays open until it is dropped.
@@ -287,7 +287,7 @@ impl HostileServer {
         let accepting = endpoint.clone();
         tokio::spawn(async move {
             while let Some(incoming) = accepting.accept().await {
-                tokio::spawn(attend(incoming, says.clone()));
+                tokio::spawn(serve_connection(incoming, says.clone()));
             }
         });
         Ok(Self(endpoint))
@@ -309,7 +309,10 @@ impl Drop for HostileServer {
 }
 
 /// Sends the configured messages, and holds the connection until the other side closes it.
-async fn attend(incoming: Incoming, says: Option<ServerMessages>) -> Result<(), AttemptError> {
+async fn serve_connection(
+    incoming: Incoming,
+    says: Option<ServerMessages>,
+) -> Result<(), AttemptError> {
     let connection = incoming.await?;
     if let Some(ServerMessages { welcome, answer }) = says {
         connection.set_max_concurrent_bi_streams(VarInt::from_u32(8));

@@ -22,7 +22,7 @@ use crate::random;
 
 /// One of the two connections of a future link, with its first streams.
 #[derive(Debug)]
-pub(crate) struct HalfLink {
+pub(crate) struct LinkConnection {
     pub(crate) connection: Connection,
     pub(crate) send: SendStream,
     pub(crate) receive: RecvStream,
@@ -40,30 +40,30 @@ pub(crate) struct Offer {
 
 impl Offer {
     /// Refuses and closes the connection, with a reason.
-    pub(crate) fn refuse(self, close: Close, words: &str) {
-        self.connection.close(close.code(), words.as_bytes());
+    pub(crate) fn refuse(self, close: Close, reason_text: &str) {
+        self.connection.close(close.code(), reason_text.as_bytes());
     }
 
-    async fn answer(self, stream_header: &StreamHeader) -> Result<HalfLink, AttemptError> {
+    async fn answer(self, stream_header: &StreamHeader) -> Result<LinkConnection, AttemptError> {
         let Self { connection, lane, receive, stream_header: theirs } = self;
         let send = stream_header.send(&connection, lane).await?;
-        Ok(HalfLink { connection, send, receive, stream_header: theirs })
+        Ok(LinkConnection { connection, send, receive, stream_header: theirs })
     }
 }
 
 /// A complete attempt that may be chosen as the link.
 #[derive(Debug)]
 pub(crate) struct Candidate {
-    pub(crate) control: HalfLink,
-    pub(crate) data: HalfLink,
+    pub(crate) control: LinkConnection,
+    pub(crate) data: LinkConnection,
 }
 
 impl Candidate {
     /// Closes both connections, because another link was chosen.
     pub(crate) fn refuse(&self) {
-        let words = b"another link stands";
+        let reason_text = b"another link stands";
         for half in [&self.control, &self.data] {
-            half.connection.close(Close::Superseded.code(), words);
+            half.connection.close(Close::Superseded.code(), reason_text);
         }
     }
 }
@@ -76,7 +76,7 @@ pub(crate) struct Attempt {
     /// The last link with this peer that this node knows to have ended.
     pub(crate) lost: u64,
     /// The current link with this peer.
-    pub(crate) standing: Option<Arc<Link>>,
+    pub(crate) established: Option<Arc<Link>>,
 }
 
 impl Attempt {
@@ -126,14 +126,14 @@ impl Attempt {
         let link = random::nonzero()?;
         let settings = self.shared.settings.read().clone();
         // Dial one after the other, so that an unreachable peer costs only one timeout.
-        let control = self.dial_half(remote, settings.control, link, Lane::Control).await?;
-        let data = self.dial_half(remote, settings.data, link, Lane::Live).await?;
+        let control = self.dial_connection(remote, settings.control, link, Lane::Control).await?;
+        let data = self.dial_connection(remote, settings.data, link, Lane::Live).await?;
         let control = receive_answer(control, link, Lane::Control).await?;
         let data = receive_answer(data, link, Lane::Live).await?;
         self.finish(Candidate { control, data }).await
     }
 
-    async fn dial_half(
+    async fn dial_connection(
         &self,
         remote: SocketAddr,
         config: ClientConfig,
@@ -159,9 +159,9 @@ impl Attempt {
         let link = control.stream_header.link;
         let answers = async {
             if let Err(error) = self.check_name(&control).await {
-                let words = error.to_string();
-                control.refuse(Close::NameInUse, &words);
-                data.refuse(Close::NameInUse, &words);
+                let reason_text = error.to_string();
+                control.refuse(Close::NameInUse, &reason_text);
+                data.refuse(Close::NameInUse, &reason_text);
                 return Err(error);
             }
             let control = control.answer(&self.stream_header(link, Lane::Control)).await?;
@@ -177,7 +177,7 @@ impl Attempt {
     /// Otherwise, two processes with copies of one certificate would replace each other forever.
     async fn check_name(&self, offer: &Offer) -> Result<(), AttemptError> {
         let is_other = |link: &&Arc<Link>| link.instance != offer.stream_header.instance;
-        let Some(link) = self.standing.as_ref().filter(is_other) else { return Ok(()) };
+        let Some(link) = self.established.as_ref().filter(is_other) else { return Ok(()) };
         let limit = self.shared.limits.connect_timeout.mul_f64(PROBE_PART);
         if !link.probe(limit).await {
             return Ok(());
@@ -198,10 +198,10 @@ async fn receive_answer(
     (connection, send): (Connection, SendStream),
     link: u64,
     lane: Lane,
-) -> Result<HalfLink, AttemptError> {
+) -> Result<LinkConnection, AttemptError> {
     let (found, receive, stream_header) = StreamHeader::receive(&connection).await?;
     if found != lane || stream_header.link != link {
         return Err(AttemptError::StreamHeader);
     }
-    Ok(HalfLink { connection, send, receive, stream_header })
+    Ok(LinkConnection { connection, send, receive, stream_header })
 }

@@ -99,19 +99,19 @@ impl Link {
             self.control.set_receive_window(VarInt::from_u32(bytes));
         }
         let answer = async {
-            let mut looks = interval(PROBE_INTERVAL);
+            let mut polls = interval(PROBE_INTERVAL);
             while received() == before && self.control.close_reason().is_none() {
-                looks.tick().await;
+                polls.tick().await;
             }
         };
         timeout(limit, answer).await.is_ok() && self.control.close_reason().is_none()
     }
 
     fn close(&self, reason: &DownReason) {
-        let words = reason.to_string();
+        let reason_text = reason.to_string();
         let code = reason.close().code();
-        self.control.close(code, reason_bytes(&words));
-        self.data.close(code, reason_bytes(&words));
+        self.control.close(code, reason_bytes(&reason_text));
+        self.data.close(code, reason_bytes(&reason_text));
     }
 }
 
@@ -278,8 +278,8 @@ async fn wait_for_end(
     let mut aged = pin!(sleep_until((Instant::now() + age_max).into()));
     let mut revoked = pin!(async {
         tokio::select! {
-            words = revocations.revoked(&link.control) => words,
-            words = revocations.revoked(&link.data) => words,
+            reason_text = revocations.revoked(&link.control) => reason_text,
+            reason_text = revocations.revoked(&link.data) => reason_text,
         }
     });
     let unasked = |reason| LinkEnd { reason, flush_until: None };
@@ -288,9 +288,9 @@ async fn wait_for_end(
             // First: a revoked peer that learns of it closes the connection. Its frames must be dropped
             // even then.
             biased;
-            words = &mut revoked => {
-                link.cut(DownReason::Disconnected(words.to_owned()));
-                return unasked(DownReason::Disconnected(words.to_owned()));
+            reason_text = &mut revoked => {
+                link.cut(DownReason::Disconnected(reason_text.to_owned()));
+                return unasked(DownReason::Disconnected(reason_text.to_owned()));
             }
             end = &mut asked => match end.ok().and_then(|end| end.clone()) {
                 Some(end) => return end,

@@ -102,7 +102,7 @@ pub(crate) struct LinkTask {
     peer: Arc<Peer>,
     inbox: LinkInbox,
     /// Connections of the peer that wait for the second one of their link, with a deadline.
-    halves: Vec<(Offer, Instant)>,
+    unpaired: Vec<(Offer, Instant)>,
     attempts: JoinSet<AttemptResult>,
     /// The current link, which may be ending, with its start time and task.
     current: Option<(Arc<Link>, Instant, JoinHandle<DownReason>)>,
@@ -120,7 +120,7 @@ impl LinkTask {
             inbox: LinkInbox::new(shared.inbox(&peer.name)),
             shared,
             peer,
-            halves: Vec::new(),
+            unpaired: Vec::new(),
             attempts: JoinSet::new(),
             current: None,
             lost: 0,
@@ -139,8 +139,8 @@ impl LinkTask {
             }
             let is_idle = self.current.is_none() && self.attempts.is_empty();
             let may_dial = is_idle && address.is_some();
-            let is_over = is_idle && address.is_none() && self.halves.is_empty();
-            let half_until = self.halves.first().map(|(_, until)| *until);
+            let is_over = is_idle && address.is_none() && self.unpaired.is_empty();
+            let unpaired_until = self.unpaired.first().map(|(_, until)| *until);
             tokio::select! {
                 Ok(()) = phase.changed() => {}
                 Some(offer) = offers.recv() => self.handle_offer(offer),
@@ -151,8 +151,8 @@ impl LinkTask {
                 }
                 reason = ended(&mut self.current) => self.handle_down(&reason),
                 () = sleep_until(self.dial_at.into()), if may_dial => self.dial(),
-                () = sleep_until(half_until.unwrap_or(self.dial_at).into()),
-                    if half_until.is_some() => self.drop_old_halves(),
+                () = sleep_until(unpaired_until.unwrap_or(self.dial_at).into()),
+                    if unpaired_until.is_some() => self.drop_old_unpaired(),
                 // A stranger is forgotten only after its last event is taken. Otherwise it could
                 // reconnect repeatedly and fill the inbox.
                 () = self.inbox.taken(), if is_over => {
@@ -171,8 +171,8 @@ impl LinkTask {
 
     fn attempt(&self) -> Attempt {
         let (shared, peer) = (self.shared.clone(), self.peer.name.clone());
-        let standing = self.peer.state.lock().link.clone();
-        Attempt { shared, peer, lost: self.lost, standing }
+        let established = self.peer.state.lock().link.clone();
+        Attempt { shared, peer, lost: self.lost, established }
     }
 
     fn dial(&mut self) {
@@ -192,15 +192,15 @@ impl LinkTask {
     fn handle_offer(&mut self, offer: Offer) {
         let link = offer.stream_header.link;
         let other = |(half, _): &(Offer, Instant)| half.stream_header.link == link;
-        let Some(at) = self.halves.iter().position(other) else {
-            if self.halves.len() >= ATTEMPTS_MAX {
-                self.halves.remove(0).0.refuse(Close::Busy, "too many attempts at once");
+        let Some(at) = self.unpaired.iter().position(other) else {
+            if self.unpaired.len() >= ATTEMPTS_MAX {
+                self.unpaired.remove(0).0.refuse(Close::Busy, "too many attempts at once");
             }
             let until = Instant::now() + self.shared.limits.connect_timeout;
-            self.halves.push((offer, until));
+            self.unpaired.push((offer, until));
             return;
         };
-        let (half, _) = self.halves.remove(at);
+        let (half, _) = self.unpaired.remove(at);
         let (control, data) = match (half.lane, offer.lane) {
             (Lane::Control, Lane::Live) => (half, offer),
             (Lane::Live, Lane::Control) => (offer, half),
@@ -220,10 +220,10 @@ impl LinkTask {
         });
     }
 
-    fn drop_old_halves(&mut self) {
+    fn drop_old_unpaired(&mut self) {
         let now = Instant::now();
-        while self.halves.first().is_some_and(|(_, until)| *until <= now) {
-            self.halves.remove(0).0.refuse(Close::Abandoned, "the other half did not come");
+        while self.unpaired.first().is_some_and(|(_, until)| *until <= now) {
+            self.unpaired.remove(0).0.refuse(Close::Abandoned, "the other half did not come");
         }
     }
 
@@ -257,18 +257,18 @@ impl LinkTask {
             self.dial_at = Instant::now() + self.backoff.pause();
         }
         if dialed && !error.is_superseded() {
-            let words = error.describe(&self.peer.name);
+            let reason_text = error.describe(&self.peer.name);
             let name_in_use = error.is_name_in_use();
             let last = {
                 let mut state = self.peer.state.lock();
                 state.name_in_use = name_in_use;
-                state.last_error.replace(words.clone())
+                state.last_error.replace(reason_text.clone())
             };
             // The attempts are repeated, so log each reason only once.
-            if (error.is_refused_there() || name_in_use) && last.as_ref() != Some(&words) {
-                tracing::warn!("{words}");
+            if (error.is_refused_there() || name_in_use) && last.as_ref() != Some(&reason_text) {
+                tracing::warn!("{reason_text}");
             } else {
-                tracing::debug!("{words}");
+                tracing::debug!("{reason_text}");
             }
         }
     }
@@ -288,7 +288,7 @@ impl LinkTask {
             old.end(DownReason::Superseded, None);
             joined(task.await);
         }
-        let standing = EstablishedLink::new(
+        let established = EstablishedLink::new(
             candidate,
             self.peer.name.clone(),
             self.shared.limits.clone(),
@@ -296,15 +296,16 @@ impl LinkTask {
             self.shared.meters.clone(),
             self.shared.revocations.clone(),
         );
-        let link = standing.link.clone();
+        let link = established.link.clone();
         let now = Instant::now();
         *self.peer.state.lock() =
             PeerState { link: Some(link.clone()), since: now, ..PeerState::new() };
         let peer = self.peer.clone();
-        let task = self.shared.spawn(standing.run(move |reason| {
-            let words = Some(format!("{}: {reason}", peer.name));
+        let task = self.shared.spawn(established.run(move |reason| {
+            let reason_text = Some(format!("{}: {reason}", peer.name));
             let name_in_use = matches!(reason, DownReason::NameInUse(_));
-            *peer.state.lock() = PeerState { last_error: words, name_in_use, ..PeerState::new() };
+            *peer.state.lock() =
+                PeerState { last_error: reason_text, name_in_use, ..PeerState::new() };
         }));
         self.current = Some((link, now, task));
     }

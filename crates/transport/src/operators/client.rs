@@ -12,8 +12,8 @@ use tokio::time::timeout;
 
 use crate::counters::Refusal;
 use crate::endpoint::identify::{answered, dial};
-use crate::error::{AttemptError, TlsError, closing_words, refusal_of_alert};
-use crate::event::{Close, DownReason, words};
+use crate::error::{AttemptError, TlsError, close_reason_text, refusal_of_alert};
+use crate::event::{Close, DownReason, reason_text};
 use crate::limits::{
     GOODBYE_WAIT_MAX, Limits, OPERATOR_ADDRESSES_MAX, OPERATOR_ANSWER_BYTES_MAX,
     OPERATOR_REQUEST_BYTES_MAX,
@@ -67,22 +67,22 @@ pub enum OperatorError {
     },
     /// The node refuses the operator's certificate.
     #[error(
-        "{address} refuses this certificate: {words}; use one that `cert operator` made with the \
+        "{address} refuses this certificate: {reason_text}; use one that `cert operator` made with the \
          authority of its cluster"
     )]
     Refused {
         /// The address.
         address: SocketAddr,
         /// The reason given by the node.
-        words: String,
+        reason_text: String,
     },
     /// The node accepts no more connections.
-    #[error("{address} takes no connection: {words}; try again later")]
+    #[error("{address} takes no connection: {reason_text}; try again later")]
     Busy {
         /// The address.
         address: SocketAddr,
         /// The reason given by the node.
-        words: String,
+        reason_text: String,
     },
     /// The request is too long.
     #[error(
@@ -103,14 +103,14 @@ pub enum OperatorError {
     },
     /// The connection has ended. The request may have been executed.
     #[error(
-        "the connection to {node} has ended: {words}; look whether the request was carried out, \
+        "the connection to {node} has ended: {reason_text}; look whether the request was carried out, \
          and connect again"
     )]
     Lost {
         /// The node.
         node: NodeName,
         /// Why the connection ended, as far as known.
-        words: String,
+        reason_text: String,
     },
     /// The answer is malformed.
     #[error("the answer of {node} is not understood; use the release that it runs")]
@@ -159,7 +159,9 @@ impl Operator {
             match joined(end) {
                 Some(Ok(operator)) => return Ok(operator),
                 // A refusal is more informative than a timeout.
-                Some(Err(error)) if tells_more(&error, failed.as_ref()) => failed = Some(error),
+                Some(Err(error)) if is_more_specific(&error, failed.as_ref()) => {
+                    failed = Some(error)
+                }
                 Some(Err(_)) | None => {}
             }
         }
@@ -250,7 +252,10 @@ impl Operator {
     }
 
     fn lost(&self, error: &ConnectionError) -> OperatorError {
-        OperatorError::Lost { node: self.node.clone(), words: DownReason::of(error).to_string() }
+        OperatorError::Lost {
+            node: self.node.clone(),
+            reason_text: DownReason::of(error).to_string(),
+        }
     }
 }
 
@@ -282,18 +287,18 @@ impl OperatorError {
     fn of_end(address: SocketAddr, error: &ConnectionError) -> Self {
         match error {
             ConnectionError::ApplicationClosed(close) => {
-                let words = words(&close.reason);
+                let reason_text = reason_text(&close.reason);
                 if Close::of(close.error_code) == Some(Close::Refused) {
-                    return Self::Refused { address, words };
+                    return Self::Refused { address, reason_text };
                 }
-                Self::Busy { address, words }
+                Self::Busy { address, reason_text }
             }
             ConnectionError::ConnectionClosed(close) => {
                 match refusal_of_alert(u64::from(close.error_code), Side::Server) {
                     Some(refusal) => {
-                        Self::Refused { address, words: refusal.to_holder().to_owned() }
+                        Self::Refused { address, reason_text: refusal.to_holder().to_owned() }
                     }
-                    None => Self::Busy { address, words: closing_words(close) },
+                    None => Self::Busy { address, reason_text: close_reason_text(close) },
                 }
             }
             ConnectionError::VersionMismatch
@@ -306,7 +311,7 @@ impl OperatorError {
     }
 }
 
-fn tells_more(error: &OperatorError, than: Option<&OperatorError>) -> bool {
+fn is_more_specific(error: &OperatorError, than: Option<&OperatorError>) -> bool {
     let is_silence = |error: &OperatorError| {
         matches!(error, OperatorError::NoAnswer { .. } | OperatorError::Socket { .. })
     };

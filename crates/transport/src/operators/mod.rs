@@ -112,19 +112,19 @@ impl OperatorQueue {
 /// Serves an authenticated operator until it disconnects.
 pub(crate) async fn serve(shared: Arc<Shared>, connection: Connection, operator: String) {
     let from = connection.remote_address();
-    let Ok(_place) = shared.desk.places.clone().try_acquire_owned() else {
+    let Ok(_place) = shared.operator_queue.places.clone().try_acquire_owned() else {
         shared.meters.refuse(Refusal::Busy, from);
-        let words = format!("{} serves {OPERATORS_MAX} operators already", shared.name);
-        return connection.close(Close::Busy.code(), words.as_bytes());
+        let reason_text = format!("{} serves {OPERATORS_MAX} operators already", shared.name);
+        return connection.close(Close::Busy.code(), reason_text.as_bytes());
     };
     tracing::info!(operator, "an operator has connected from {from}");
-    let (close, words) = attend(&shared, &connection, &operator).await;
-    connection.close(close.code(), words.as_bytes());
+    let (close, reason_text) = serve_connection(&shared, &connection, &operator).await;
+    connection.close(close.code(), reason_text.as_bytes());
     tracing::info!(operator, "an operator has gone");
 }
 
 /// Answers requests until the connection must end. Returns the reason.
-async fn attend(
+async fn serve_connection(
     shared: &Arc<Shared>,
     connection: &Connection,
     operator: &str,
@@ -154,7 +154,7 @@ async fn attend(
             }
             Some(end) = requests.join_next() => drop(joined(end)),
             () = shared.stopped() => break (Close::Stopped, "this node was stopped"),
-            words = &mut revoked => return (Close::Refused, words),
+            reason_text = &mut revoked => return (Close::Refused, reason_text),
             () = &mut aged => break (Close::Aged, "the connection reached its maximum age"),
             () = sleep(idle_timeout), if requests.is_empty() => {
                 break (Close::Aged, "no requests for a while");
@@ -219,7 +219,7 @@ impl Request {
             ExchangeError::Stopped(_) | ExchangeError::Lost(_) => None,
         })?;
         let (answer, answered) = oneshot::channel();
-        shared.desk.put(OperatorRequest { operator, from, bytes, answer })?;
+        shared.operator_queue.put(OperatorRequest { operator, from, bytes, answer })?;
         let answer = tokio::select! {
             biased;
             answer = answered => answer.map_err(|_| RequestRejection::Dropped)?,

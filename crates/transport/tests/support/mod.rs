@@ -19,7 +19,7 @@ use transport::{
 };
 
 /// Longest wait for a condition. Reached only when the test fails.
-pub const PATIENCE: Duration = Duration::from_secs(20);
+pub const TIME_LIMIT: Duration = Duration::from_secs(20);
 
 /// Lets the system choose the port.
 pub const LOOPBACK: &str = "127.0.0.1:0";
@@ -48,8 +48,8 @@ pub fn runtime() -> Runtime {
 
 /// Timeouts longer than the test, so that it cannot pass by mere silence.
 pub fn patient(mut config: EndpointConfig) -> EndpointConfig {
-    config.limits.control_idle_timeout = 2 * PATIENCE;
-    config.limits.data_idle_timeout = 2 * PATIENCE;
+    config.limits.control_idle_timeout = 2 * TIME_LIMIT;
+    config.limits.data_idle_timeout = 2 * TIME_LIMIT;
     config
 }
 
@@ -173,7 +173,7 @@ impl Node {
     }
 
     pub async fn next(&mut self) -> Event {
-        timeout(PATIENCE, self.events.next()).await.expect("no event").expect("stopped")
+        timeout(TIME_LIMIT, self.events.next()).await.expect("no event").expect("stopped")
     }
 
     /// Expects `Up` as the next event. Returns the hello.
@@ -233,5 +233,5 @@ pub async fn until(condition: impl Fn() -> bool) {
             ticks.tick().await;
         }
     };
-    timeout(PATIENCE, poll).await.expect("the condition does not come true");
+    timeout(TIME_LIMIT, poll).await.expect("the condition does not come true");
 }

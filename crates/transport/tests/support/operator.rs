@@ -8,7 +8,7 @@ use transport::{
     Limits, Operator, OperatorError, OperatorIdentity, OperatorRequest, Operators, RequestRejection,
 };
 
-use super::{Cluster, Node, PATIENCE, limits, node_name};
+use super::{Cluster, Node, TIME_LIMIT, limits, node_name};
 
 /// The application protocol of operators.
 pub const PROTOCOL: &[u8] = b"replica-operators/1";
@@ -41,7 +41,7 @@ pub async fn connect(node: &Node, identity: &OperatorIdentity) -> Operator {
     let address = node.at().address;
     let limits = limits();
     let connect = Operator::connect(identity, &address, &limits);
-    timeout(PATIENCE, connect).await.expect("no connection").unwrap()
+    timeout(TIME_LIMIT, connect).await.expect("no connection").unwrap()
 }
 
 /// The connection of an operator who breaks the rules.
@@ -52,7 +52,7 @@ pub async fn hostile(cluster: &Cluster, node: &Node) -> HostileConnection {
 }
 
 pub async fn next(operators: &mut Operators) -> OperatorRequest {
-    timeout(PATIENCE, operators.next()).await.expect("no request").expect("stopped")
+    timeout(TIME_LIMIT, operators.next()).await.expect("no request").expect("stopped")
 }
 
 /// Sends a request, and answers it with the result of `answer`.
@@ -74,7 +74,7 @@ pub async fn ask(
 pub async fn unconnected(identity: &OperatorIdentity, address: &str, tells: &str) -> OperatorError {
     let limits = limits();
     let connect = Operator::connect(identity, address, &limits);
-    let error = timeout(PATIENCE, connect).await.expect("it hangs").unwrap_err();
+    let error = timeout(TIME_LIMIT, connect).await.expect("it hangs").unwrap_err();
     one_line(&error, tells);
     error
 }

@@ -168,7 +168,7 @@ fn repeated_suspicion_does_not_probe_a_peer_more_often() {
 #[test]
 fn distant_peers_get_the_timeout_of_most_neighbours() {
     let mut liveness = in_a_large_cluster();
-    liveness.peers.get_mut(&"b".into()).unwrap().patience = 2;
+    liveness.peers.get_mut(&"b".into()).unwrap().timeout_factor = 2;
     liveness.handle_request_sent(&"d".into(), Time(20_000));
     let suspected = run(&mut liveness, 20_000..30_000).into_iter().find(|(_, w)| *w == "suspected");
     assert_eq!(suspected, Some((20_000 + 2 * SUSPECT_MS + TICK_MS, "suspected")));

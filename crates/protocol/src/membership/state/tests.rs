@@ -389,7 +389,7 @@ fn one_survivor_continues_in_a_new_generation() {
     assert_eq!(log.layouts(), ["ab"]);
 }
 
-fn join_speaking(name: &str, version: u8) -> MembershipCommand {
+fn join_with_version(name: &str, version: u8) -> MembershipCommand {
     join_of(name, u64::from(version), version)
 }
 
@@ -400,21 +400,21 @@ fn a_later_version_of_the_wire_is_agreed_upon() {
     let mut log = Log::new();
     let begin = |protocol| MembershipCommand::Begin { generation: 1, copies: copies(2), protocol };
     log.ok(begin(3));
-    log.ok(join_speaking("a", 4));
-    log.ok(join_speaking("b", 3));
-    log.ok(join_speaking("c", 5));
+    log.ok(join_with_version("a", 4));
+    log.ok(join_with_version("b", 3));
+    log.ok(join_with_version("c", 5));
     assert_eq!((log.view().protocol, log.view().possible_protocol()), (3, 3));
     let raise = |version| MembershipCommand::SetProtocol { version };
-    log.refuses(raise(4), CommandError::VersionNotSpoken(vec!["b".into()]));
-    log.refuses(raise(5), CommandError::VersionNotSpoken(vec!["a".into(), "b".into()]));
+    log.refuses(raise(4), CommandError::VersionUnsupported(vec!["b".into()]));
+    log.refuses(raise(5), CommandError::VersionUnsupported(vec!["a".into(), "b".into()]));
     log.refuses(raise(3), CommandError::NoChange);
-    log.ok(join_speaking("b", 4));
+    log.ok(join_with_version("b", 4));
     log.ok(raise(4));
     assert_eq!((log.view().protocol, log.view().possible_protocol()), (4, 4));
     log.refuses(raise(3), CommandError::Stale);
-    log.refuses(join_speaking("d", 3), CommandError::VersionTooOld(4));
-    log.refuses(join_speaking("b", 3), CommandError::VersionTooOld(4));
-    log.ok(join_speaking("d", 9));
+    log.refuses(join_with_version("d", 3), CommandError::VersionTooOld(4));
+    log.refuses(join_with_version("b", 3), CommandError::VersionTooOld(4));
+    log.ok(join_with_version("d", 9));
     log.ok(recover(2, [log.incarnation("a")]));
     assert_eq!(log.view().protocol, 4, "also in what is made anew from it");
 }

@@ -100,7 +100,7 @@ impl Driver {
 
     /// Ends the shards, because this process is no longer the member that they belong to. Keeps
     /// their sessions until it is a member again.
-    // Rule V11.
+    // Rule return-with-data (V11).
     fn keep_snapshots(&self, view: &View) {
         if !self.is_member() {
             return;
@@ -146,7 +146,7 @@ impl Driver {
     }
 
     /// Probes the suspected processes that exchange no heartbeats with this one.
-    // Rule D5.
+    // Rule remove-confirmed-failures (D5).
     pub(crate) fn probe(&self, reported_suspects: &BTreeSet<Incarnation>) {
         self.with_cluster(|cluster, now| cluster.liveness.ask(reported_suspects, now));
     }

@@ -30,7 +30,7 @@ use transport::{Endpoint, NodeName, SendError};
 pub(crate) use self::create::Creation;
 pub(crate) use self::hang::HUNG;
 use self::hang::PauseRecovery;
-use self::pending::{Answer, Pending};
+use self::pending::{Pending, ShardResult};
 use self::shard::{Output, Shard};
 use crate::cluster::clock::Clock;
 use crate::cluster::majority::Majority;
@@ -131,7 +131,7 @@ impl Driver {
     }
 
     /// Starts the shards of the member `incarnation`, with the sessions that this process kept.
-    // Rule V11.
+    // Rule return-with-data (V11).
     fn start_shards(&self, incarnation: Incarnation, view: &View, clock: ClockState) {
         let now = self.clock.now();
         let mut snapshots = std::mem::take(&mut *self.snapshots.lock()).into_iter();
@@ -202,7 +202,7 @@ impl Driver {
     /// Commits without waiting; true if the commit has already taken effect.
     pub(crate) fn commit_detached(&self, commit: Commit) -> bool {
         let pending = self.start_commit(commit);
-        matches!(pending, Pending::Answered(Answer::Committed(CommitOutcome::Done(_))))
+        matches!(pending, Pending::Answered(ShardResult::Committed(CommitOutcome::Done(_))))
     }
 
     /// Looks at what this node holds under `key`, without asking others.
@@ -410,9 +410,9 @@ impl Driver {
     }
 
     fn dispatch(&self, output: Output) {
-        for (asker, answer) in output.resolved {
+        for (requester, answer) in output.resolved {
             // The request may have been cancelled meanwhile.
-            let _ = asker.send(answer);
+            let _ = requester.send(answer);
         }
         for Transmit { to, lane, envelope } in output.transmits {
             let Some((peer, version)) = self.peers.route(to, &envelope.message) else {

@@ -6,7 +6,7 @@ use tokio::sync::oneshot;
 use crate::status::meters::Meters;
 
 /// The answer to a request.
-pub(super) enum Answer {
+pub(super) enum ShardResult {
     Opened(OpenOutcome),
     Committed(CommitOutcome),
 }
@@ -17,8 +17,8 @@ pub(super) enum Pending {
     Closed,
     /// This process is not a member now.
     NoMember,
-    Answered(Answer),
-    Waiting(oneshot::Receiver<Answer>),
+    Answered(ShardResult),
+    Waiting(oneshot::Receiver<ShardResult>),
 }
 
 impl Pending {
@@ -27,14 +27,14 @@ impl Pending {
     pub(super) async fn opened(self, meters: &Meters) -> Option<OpenOutcome> {
         let is_local = matches!(self, Self::Answered(_));
         let answer = match self {
-            Self::Closed => Answer::Opened(OpenOutcome::Unavailable),
+            Self::Closed => ShardResult::Opened(OpenOutcome::Unavailable),
             Self::NoMember => return None,
             Self::Answered(answer) => answer,
             Self::Waiting(answer) => answer.await.ok()?,
         };
         let opened = match answer {
-            Answer::Opened(opened) => opened,
-            Answer::Committed(_) => OpenOutcome::Unavailable,
+            ShardResult::Opened(opened) => opened,
+            ShardResult::Committed(_) => OpenOutcome::Unavailable,
         };
         let counter = match &opened {
             OpenOutcome::Session { .. } if is_local => &meters.opens_hit,
@@ -54,9 +54,9 @@ impl Pending {
             Self::Waiting(answer) => answer.await.ok(),
         };
         match answer {
-            Some(Answer::Committed(outcome)) => outcome,
+            Some(ShardResult::Committed(outcome)) => outcome,
             // This process is stopping and may already have executed the commit.
-            Some(Answer::Opened(_)) | None => CommitOutcome::Unknown,
+            Some(ShardResult::Opened(_)) | None => CommitOutcome::Unknown,
         }
     }
 }

@@ -6,12 +6,12 @@ use protocol::{Event, Node, SessionEvent, Ticket, Transmit, Violation};
 use session::{Incarnation, Slot, Time};
 use tokio::sync::oneshot;
 
-use super::pending::Answer;
+use super::pending::ShardResult;
 
 /// One state machine and the requests that wait for it.
 pub(super) struct Shard {
     pub(super) node: Node,
-    pub(super) waiting: HashMap<Ticket, oneshot::Sender<Answer>>,
+    pub(super) waiting: HashMap<Ticket, oneshot::Sender<ShardResult>>,
     pub(super) tickets: u64,
 }
 
@@ -19,9 +19,9 @@ pub(super) struct Shard {
 #[derive(Default)]
 pub(super) struct Output {
     pub(super) transmits: Vec<Transmit>,
-    pub(super) resolved: Vec<(oneshot::Sender<Answer>, Answer)>,
+    pub(super) resolved: Vec<(oneshot::Sender<ShardResult>, ShardResult)>,
     /// The answer to the command of this call.
-    pub(super) own: Option<Answer>,
+    pub(super) own: Option<ShardResult>,
     pub(super) violations: Vec<(Incarnation, Violation)>,
     pub(super) synced: Vec<u64>,
     pub(super) behind: bool,
@@ -36,10 +36,10 @@ impl Shard {
         while let Some(event) = self.node.poll_event() {
             match event {
                 Event::Opened(ticket, opened) => {
-                    self.answer(ticket, Answer::Opened(opened), &mut output);
+                    self.answer(ticket, ShardResult::Opened(opened), &mut output);
                 }
                 Event::Committed(ticket, outcome) => {
-                    self.answer(ticket, Answer::Committed(outcome), &mut output);
+                    self.answer(ticket, ShardResult::Committed(outcome), &mut output);
                 }
                 Event::Session(event) => output.session_events.push(event),
                 Event::Synced(epoch) => output.synced.push(epoch),
@@ -60,16 +60,16 @@ impl Shard {
 
     /// Answers the request that waits for this ticket. Without one, the ticket belongs to the
     /// command of this call.
-    fn answer(&mut self, ticket: Ticket, answer: Answer, output: &mut Output) {
+    fn answer(&mut self, ticket: Ticket, answer: ShardResult, output: &mut Output) {
         match self.waiting.remove(&ticket) {
-            Some(asker) => output.resolved.push((asker, answer)),
+            Some(requester) => output.resolved.push((requester, answer)),
             None => output.own = Some(answer),
         }
     }
 
-    pub(super) fn wait(&mut self, ticket: Ticket) -> oneshot::Receiver<Answer> {
-        let (asker, answer) = oneshot::channel();
-        self.waiting.insert(ticket, asker);
+    pub(super) fn wait(&mut self, ticket: Ticket) -> oneshot::Receiver<ShardResult> {
+        let (requester, answer) = oneshot::channel();
+        self.waiting.insert(ticket, requester);
         answer
     }
 }

@@ -49,13 +49,13 @@ impl Driver {
     }
 
     /// Logs when memory for sessions runs out and when enough is free again.
-    // Rule M1.
+    // Rule memory-pressure (M1).
     fn check_memory(&self) {
-        let room = self.room();
+        let memory_pressure = self.memory_pressure();
         let was_full = self.is_full.load(Ordering::Relaxed);
-        if room >= MemoryPressure::Reserved && !was_full {
+        if memory_pressure >= MemoryPressure::Reserved && !was_full {
             tracing::error!("{FULL}");
-        } else if room == MemoryPressure::Low && was_full {
+        } else if memory_pressure == MemoryPressure::Low && was_full {
             tracing::info!("there is room for new sessions again");
         } else {
             return;
@@ -64,10 +64,10 @@ impl Driver {
     }
 
     /// The highest memory pressure of all shards.
-    pub(crate) fn room(&self) -> MemoryPressure {
-        let mut least = MemoryPressure::Low;
-        self.for_each_shard(|node| least = least.max(node.memory_pressure()));
-        least
+    pub(crate) fn memory_pressure(&self) -> MemoryPressure {
+        let mut highest = MemoryPressure::Low;
+        self.for_each_shard(|node| highest = highest.max(node.memory_pressure()));
+        highest
     }
 
     /// The memory limit of all shards together, in bytes.
@@ -76,7 +76,7 @@ impl Driver {
     }
 
     /// Slews the clock towards the wall clock, as far as the other members agree.
-    // Rule H2.
+    // Rule monotonic-time (H2).
     fn adjust_clock(&self) {
         let others = {
             let cluster = self.peers.cluster();

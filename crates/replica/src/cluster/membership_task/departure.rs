@@ -41,7 +41,7 @@ impl Departure {
 }
 
 impl MembershipTask {
-    // Rule V12.
+    // Rule drain-then-leave (V12).
     pub(super) fn advance_departure(&mut self, incarnation: Incarnation) {
         let Some(view) = self.known.view() else { return };
         let is_leaving =

@@ -29,7 +29,7 @@ const SEARCH_INTERVAL: Duration = Duration::from_millis(500);
 const FOUND_MAX: usize = 64;
 
 #[derive(Debug)]
-pub(super) enum Found {
+pub(super) enum DiscoveryResult {
     /// The addresses to which the seeds lead, each with its seed.
     Addresses(BTreeMap<SocketAddr, Address>),
     /// A node answers at an address.
@@ -46,7 +46,7 @@ pub(super) struct Discovery {
     /// The peers that the endpoint was last told to connect with.
     connected_to: Vec<PeerAddress>,
     needs_seeds: Arc<AtomicBool>,
-    found: mpsc::Receiver<Found>,
+    found: mpsc::Receiver<DiscoveryResult>,
     search: AbortHandle,
 }
 
@@ -72,7 +72,7 @@ impl Discovery {
         }
     }
 
-    pub(super) async fn next(&mut self) -> Option<Found> {
+    pub(super) async fn next(&mut self) -> Option<DiscoveryResult> {
         self.found.recv().await
     }
 
@@ -162,7 +162,8 @@ struct PeerAddresses {
 impl PeerAddresses {
     /// Takes the addresses of the members. Voters that are no longer members keep their last one.
     fn handle_view(&mut self, view: &View, voters: &BTreeMap<RaftId, RaftNode>) {
-        let voters: BTreeSet<&str> = voters.values().map(|place| place.name.0.as_str()).collect();
+        let voters: BTreeSet<&str> =
+            voters.values().map(|raft_node| raft_node.name.0.as_str()).collect();
         self.members.retain(|name, _| voters.contains(name.as_str()));
         for member in view.members.iter().filter(|member| !member.address.is_empty()) {
             if let Ok(name) = member.name.0.parse() {
@@ -193,7 +194,7 @@ async fn search(
     own_name: NodeName,
     seeds: Vec<Address>,
     needs_seeds: Arc<AtomicBool>,
-    found: mpsc::Sender<Found>,
+    found: mpsc::Sender<DiscoveryResult>,
 ) {
     let mut ticks = tokio::time::interval(SEARCH_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -207,12 +208,12 @@ async fn search(
             resolved.extend(resolve(seed).await.into_iter().map(|address| (address, seed.clone())));
         }
         let mut addresses = resolved.keys().map(|address| (*address, None)).collect();
-        if found.send(Found::Addresses(resolved)).await.is_err() {
+        if found.send(DiscoveryResult::Addresses(resolved)).await.is_err() {
             return;
         }
         // Names are needed for the count only if one seed leads to several nodes.
         let listed = largest_family(&addresses);
-        if listed <= seeds.len() && found.send(Found::Count(listed)).await.is_err() {
+        if listed <= seeds.len() && found.send(DiscoveryResult::Count(listed)).await.is_err() {
             return;
         }
         let mut asked = JoinSet::new();
@@ -227,13 +228,13 @@ async fn search(
             match answer {
                 Ok((address, Ok(name))) => {
                     addresses.insert(address, Some(name.clone()));
-                    if found.send(Found::Node { name, address }).await.is_err() {
+                    if found.send(DiscoveryResult::Node { name, address }).await.is_err() {
                         return;
                     }
                 }
                 Ok((address, Err(error))) => {
                     tracing::debug!("seed {address}: {error}");
-                    if found.send(Found::NoNode(address)).await.is_err() {
+                    if found.send(DiscoveryResult::NoNode(address)).await.is_err() {
                         return;
                     }
                 }
@@ -244,7 +245,7 @@ async fn search(
         if listed > seeds.len() {
             let is_listed = addresses.values().flatten().any(|name| *name == own_name);
             let count = largest_family(&addresses) + usize::from(!is_listed);
-            if found.send(Found::Count(count)).await.is_err() {
+            if found.send(DiscoveryResult::Count(count)).await.is_err() {
                 return;
             }
         }
@@ -356,8 +357,8 @@ mod tests {
     #[test]
     fn a_voter_that_is_no_longer_a_member_keeps_its_address() {
         let mut addresses = addresses(&["a", "b"], &[]);
-        let place = RaftNode { name: "b".into(), zone: "".into() };
-        addresses.handle_view(&view(&["a"]), &BTreeMap::from([(RaftId(1), place)]));
+        let raft_node = RaftNode { name: "b".into(), zone: "".into() };
+        addresses.handle_view(&view(&["a"]), &BTreeMap::from([(RaftId(1), raft_node)]));
         assert_eq!(peers(&addresses, &["a"]), ["a a:1", "b b:1"]);
         addresses.handle_view(&view(&["a"]), &BTreeMap::new());
         assert_eq!(peers(&addresses, &["a"]), ["a a:1"]);

@@ -75,7 +75,7 @@ impl Joining {
 
     fn find_obstacle(&self, local: &LocalNode, view: &View) -> Option<String> {
         if view.protocol > WIRE_VERSION {
-            // Rule W2.
+            // Rule version-overlap (W2).
             return Some(CommandError::VersionTooOld(view.protocol).to_string());
         }
         if !self.was_member {

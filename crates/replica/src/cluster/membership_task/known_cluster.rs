@@ -113,16 +113,16 @@ impl MembershipTask {
     }
 
     /// True if this node accepts a snapshot of `group` from that peer.
-    // Rule V14.
+    // Rule voters-decide (V14).
     fn trusts(&self, peer: &NodeName, group: RaftGroup) -> bool {
         let Some(known) = self.known.snapshot() else { return true };
-        known.believes(&member_name(peer), group, self.contact(known))
+        known.accepts_snapshot(&member_name(peer), group, self.contact(known))
     }
 
     /// True if this node acts on the news that the node `name` belongs to `group`. A later
     /// generation means that the Raft directory of this node is outdated. A sole voter always leads
     /// its own group and asks nobody, so it must accept such news from any member it knows.
-    // Rule V14.
+    // Rule voters-decide (V14).
     pub(super) fn trusts_group_of(&self, name: &MemberName, group: Option<RaftGroup>) -> bool {
         let (Some(group), Some(known), true) =
             (group, self.known.snapshot(), self.raft.has_voter())
@@ -136,7 +136,7 @@ impl MembershipTask {
         if contact == VoterReachability::Leader && known.voters.len() == 1 {
             contact = VoterReachability::Quorum;
         }
-        known.believes(name, group, contact)
+        known.accepts_snapshot(name, group, contact)
     }
 
     /// Whether this node reaches the leader, a majority of the voters, or neither.
@@ -165,8 +165,9 @@ mod tests {
 
     #[test]
     fn a_cluster_is_founded_when_as_many_have_joined_as_vote() {
-        let place = |name: &str| RaftNode { name: name.into(), zone: "".into() };
-        let voters: BTreeMap<_, _> = (1..).map(RaftId).zip(["n1", "n2", "n3"].map(place)).collect();
+        let raft_node = |name: &str| RaftNode { name: name.into(), zone: "".into() };
+        let voters: BTreeMap<_, _> =
+            (1..).map(RaftId).zip(["n1", "n2", "n3"].map(raft_node)).collect();
         let is_founded = |members: &[&str], voters_at| {
             let members = members.iter().map(|name| Member::unheard((*name).into())).collect();
             let view = View { members, ..View::fixed([], Copies::All) };

@@ -78,27 +78,28 @@ impl MembershipTask {
         let own_id = self.raft.raft_id()?;
         let own_name = self.local.member_name();
         let candidate = |member: &Member| {
-            let (raft_id, pulse) = if member.name == own_name {
+            let (raft_id, liveness) = if member.name == own_name {
                 (own_id, Liveness::AliveSince(0))
             } else if let Some(peer) = self.peers.get(&member.name) {
                 let (raft_id, _) = peer.status.directory.clone()?;
                 // A node cannot claim the Raft id of another node's voter.
-                if raft.voters.get(&raft_id).is_some_and(|place| place.name != member.name) {
+                if raft.voters.get(&raft_id).is_some_and(|raft_node| raft_node.name != member.name)
+                {
                     return None;
                 }
-                let pulse = if now.saturating_duration_since(peer.received) > QUIET_AFTER {
+                let liveness = if now.saturating_duration_since(peer.received) > QUIET_AFTER {
                     Liveness::SilentSince(at(peer.received))
                 } else {
                     Liveness::AliveSince(at(peer.alive_since))
                 };
-                (raft_id, pulse)
+                (raft_id, liveness)
             } else {
                 not_heard_yet(&member.name, &raft.voters)?
             };
             let candidate = VoterCandidate {
                 name: member.name.clone(),
                 zone: member.zone.clone(),
-                pulse,
+                liveness,
                 leaving: member.leaving,
                 caught_up: raft.caught_up.contains(&raft_id),
             };
@@ -121,7 +122,7 @@ fn not_heard_yet(
     name: &MemberName,
     voters: &BTreeMap<RaftId, RaftNode>,
 ) -> Option<(RaftId, Liveness)> {
-    let (raft_id, _) = voters.iter().find(|(_, place)| place.name == *name)?;
+    let (raft_id, _) = voters.iter().find(|(_, raft_node)| raft_node.name == *name)?;
     Some((*raft_id, Liveness::SilentSince(0)))
 }
 
@@ -132,17 +133,17 @@ mod tests {
     #[test]
     fn a_voter_that_has_not_been_heard_yet_stays_a_voter() {
         let ids = [1, 2, 3].map(RaftId);
-        let place =
+        let raft_node =
             |id: RaftId| RaftNode { name: format!("n{}", id.0).as_str().into(), zone: "".into() };
-        let voters: BTreeMap<_, _> = ids.map(|id| (id, place(id))).into();
+        let voters: BTreeMap<_, _> = ids.map(|id| (id, raft_node(id))).into();
         let candidate = |name: MemberName| {
-            let (id, pulse) = if name.0 == "n1" {
+            let (id, liveness) = if name.0 == "n1" {
                 (ids[0], Liveness::AliveSince(0))
             } else {
                 not_heard_yet(&name, &voters)?
             };
             let zone = "".into();
-            Some((id, VoterCandidate { name, zone, pulse, leaving: false, caught_up: false }))
+            Some((id, VoterCandidate { name, zone, liveness, leaving: false, caught_up: false }))
         };
         let names = ["n1", "n2", "n3", "n4"].map(MemberName::from);
         let mut situation = VoterSelectionInput {

@@ -37,7 +37,7 @@ const REQUESTS_MAX: usize = 256;
 pub(super) struct LocalRaft {
     driver: Arc<Driver>,
     rpc: Arc<RaftRpc>,
-    place: RaftNode,
+    raft_node: RaftNode,
     config: ClusterSection,
     /// Nodes that `cluster.seeds` lists, this one included.
     seeds: usize,
@@ -64,7 +64,7 @@ impl LocalRaft {
         let mut raft = Self {
             driver: driver.clone(),
             rpc: Arc::new(RaftRpc::new(driver)),
-            place: local.place(),
+            raft_node: local.raft_node(),
             config: config.clone(),
             seeds: config.seeds.len() + usize::from(!is_seed),
             directory: None,
@@ -86,9 +86,9 @@ impl LocalRaft {
     fn bootstrap(&self, store: &RaftStore) -> Result<Bootstrap, BootstrapError> {
         let identity = store.identity();
         let claimant =
-            FoundingCandidate { name: self.place.name.clone(), raft_id: identity.raft_id };
+            FoundingCandidate { name: self.raft_node.name.clone(), raft_id: identity.raft_id };
         let ClusterSection { expect, voters, .. } = self.config;
-        Bootstrap::new(claimant, identity.standing, self.seeds, expect, voters)
+        Bootstrap::new(claimant, identity.bootstrap_state, self.seeds, expect, voters)
     }
 
     // --- getters ---
@@ -133,7 +133,7 @@ impl LocalRaft {
 
     /// The Raft group of the directory.
     pub(super) fn group(&self) -> Option<RaftGroup> {
-        self.introduction()?.standing.group()
+        self.introduction()?.bootstrap_state.group()
     }
 
     /// What this node tells others during the bootstrap.
@@ -173,7 +173,9 @@ impl LocalRaft {
         let before = bootstrap.quorum();
         bootstrap.handle_seeds(nodes);
         let (expect, quorum) = (self.config.expect, bootstrap.quorum());
-        if quorum > before && quorum > expect && bootstrap.introduction().standing.group().is_none()
+        if quorum > before
+            && quorum > expect
+            && bootstrap.introduction().bootstrap_state.group().is_none()
         {
             tracing::warn!(
                 "cluster.expect = {expect} is not more than half of the {nodes} nodes that \
@@ -193,7 +195,7 @@ impl LocalRaft {
     /// learns of it in no other way.
     pub(super) fn note_snapshot(&self, snapshot: &ClusterSnapshot) {
         if let Some(voter) = &self.voter {
-            voter.heed(snapshot);
+            voter.observe(snapshot);
         }
     }
 
@@ -233,15 +235,17 @@ impl LocalRaft {
     /// a Raft group.
     pub(super) async fn advance_bootstrap(&mut self) {
         while let Some((store, bootstrap)) = &mut self.directory {
-            let standing = match bootstrap.step() {
+            let bootstrap_state = match bootstrap.step() {
                 BootstrapStep::Wait(_) => return,
                 BootstrapStep::Done { .. } => return self.start_voter().await,
-                BootstrapStep::Persist(standing) | BootstrapStep::Join { standing, .. } => standing,
+                BootstrapStep::Persist(bootstrap_state)
+                | BootstrapStep::Join { bootstrap_state, .. } => bootstrap_state,
             };
-            let (to, written) = (store.clone(), standing.clone());
-            let written = tokio::task::spawn_blocking(move || to.write_standing(written)).await;
+            let (to, written) = (store.clone(), bootstrap_state.clone());
+            let written =
+                tokio::task::spawn_blocking(move || to.write_bootstrap_state(written)).await;
             match written {
-                Ok(Ok(())) => bootstrap.written(standing),
+                Ok(Ok(())) => bootstrap.written(bootstrap_state),
                 Ok(Err(error)) => {
                     tracing::error!("cannot write to the Raft directory: {error}");
                     return;
@@ -257,8 +261,8 @@ impl LocalRaft {
             return;
         }
         self.start_at = Instant::now() + RESTART_INTERVAL;
-        let (store, place, rpc) = (store.clone(), self.place.clone(), self.rpc.clone());
-        match Voter::start(store, place, rpc, RaftSettings::default()).await {
+        let (store, raft_node, rpc) = (store.clone(), self.raft_node.clone(), self.rpc.clone());
+        match Voter::start(store, raft_node, rpc, RaftSettings::default()).await {
             Ok(voter) => {
                 self.views = Some(voter.views());
                 self.voter = Some(Arc::new(voter));
@@ -324,8 +328,8 @@ mod tests {
 
     #[test]
     fn a_restarted_leader_leads_when_a_majority_has_answered() {
-        let place = RaftNode { name: "n".into(), zone: "".into() };
-        let voters = |count| (0..count).map(|id| (RaftId(id), place.clone())).collect();
+        let raft_node = RaftNode { name: "n".into(), zone: "".into() };
+        let voters = |count| (0..count).map(|id| (RaftId(id), raft_node.clone())).collect();
         let status = |is_leader, count, quorum_ack_ms| RaftStatus {
             leader: Some(RaftId(0)),
             is_leader,

@@ -46,7 +46,7 @@ use crate::cluster::peers::member_name;
 use crate::cluster::tasks::Fatal;
 use crate::config::{ClusterSection, ReplicationSection};
 use departure::Departure;
-use discovery::{Discovery, Found};
+use discovery::{Discovery, DiscoveryResult};
 use joining::Joining;
 use known_cluster::KnownCluster;
 use local_raft::LocalRaft;
@@ -83,7 +83,7 @@ impl LocalNode {
         member_name(&self.name)
     }
 
-    fn place(&self) -> RaftNode {
+    fn raft_node(&self) -> RaftNode {
         RaftNode { name: self.member_name(), zone: self.zone.clone() }
     }
 }
@@ -241,10 +241,10 @@ impl MembershipTask {
                     None => return,
                 },
                 Some(found) = self.discovery.next() => match found {
-                    Found::Addresses(addresses) => self.discovery.note_addresses(addresses),
-                    Found::Node { name, address } => self.discovery.note_node(name, address),
-                    Found::NoNode(address) => self.discovery.note_no_node(address),
-                    Found::Count(nodes) => self.raft.handle_seeds(nodes),
+                    DiscoveryResult::Addresses(addresses) => self.discovery.note_addresses(addresses),
+                    DiscoveryResult::Node { name, address } => self.discovery.note_node(name, address),
+                    DiscoveryResult::NoNode(address) => self.discovery.note_no_node(address),
+                    DiscoveryResult::Count(nodes) => self.raft.handle_seeds(nodes),
                 },
                 Some((kind, result)) = self.proposals.next() => {
                     self.handle_proposed(kind, &result);
@@ -333,9 +333,9 @@ impl MembershipTask {
 
     fn handle_status(&mut self, peer: &NodeName, status: NodeStatus) {
         let introduction = status.introduction(member_name(peer));
-        if let Some(introduction) =
-            introduction.filter(|said| self.trusts_group_of(&said.from.name, said.standing.group()))
-        {
+        if let Some(introduction) = introduction.filter(|introduced| {
+            self.trusts_group_of(&introduced.from.name, introduced.bootstrap_state.group())
+        }) {
             self.raft.handle_introduction(introduction);
         }
         if let Some(incarnation) = self.driver.peers.incarnation_of(peer) {
@@ -364,7 +364,7 @@ impl MembershipTask {
 
     /// True if a process of that name may not join yet, because its member has just failed. A
     /// member that was removed and returns with its sessions has not crashed, and may join at once.
-    // Rules D6, V11.
+    // Rules flapping-quarantine (D6), return-with-data (V11).
     fn is_quarantined(&self, name: &MemberName, start: u64) -> bool {
         let mut absent = self.known.view().into_iter().flat_map(|view| &view.absent);
         let returns = absent.any(|absent| absent.name == *name && absent.start == start);

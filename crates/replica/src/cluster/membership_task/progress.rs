@@ -22,7 +22,7 @@ pub(crate) struct Progress {
     /// What has happened and what to do, if too few voters answer.
     pub(crate) stuck: Option<String>,
     /// Why the Raft of this node does not run.
-    pub(crate) trouble: Option<String>,
+    pub(crate) problem: Option<String>,
 }
 
 /// What was logged of the progress.
@@ -39,7 +39,7 @@ impl MembershipTask {
         let status = self.raft.status();
         let leader = status.as_ref().and_then(|status| {
             let raft = status.raft.as_ref()?;
-            raft.voters.get(&raft.leader?).map(|place| place.name.clone())
+            raft.voters.get(&raft.leader?).map(|raft_node| raft_node.name.clone())
         });
         let reported_leader =
             || self.peers.leader(|name| known.is_some_and(|known| known.is_voter(name))).cloned();
@@ -49,7 +49,7 @@ impl MembershipTask {
             voters: known.map(voter_names).unwrap_or_default(),
             leader: leader.or_else(reported_leader),
             stuck: known.and_then(|known| self.stuck(known)),
-            trouble: status.and_then(|status| status.trouble).map(|trouble| trouble.to_string()),
+            problem: status.and_then(|status| status.problem).map(|problem| problem.to_string()),
         };
         self.log_progress(&progress);
         self.progress.send_if_modified(|before| {
@@ -151,5 +151,5 @@ fn joined(addresses: &[impl ToString]) -> String {
 }
 
 fn voter_names(known: &ClusterSnapshot) -> Vec<MemberName> {
-    known.voters.values().map(|place| place.name.clone()).collect()
+    known.voters.values().map(|raft_node| raft_node.name.clone()).collect()
 }

@@ -99,10 +99,11 @@ impl MembershipTask {
         let own_name = self.local.member_name();
         let leads = |name: &MemberName| self.peers.get(name).is_some_and(PeerStatus::leads);
         let voters = self.known.snapshot().map(|known| {
-            let others = known.voters.iter().filter(|(_, place)| place.name != own_name);
-            let others: BTreeMap<_, _> = others.map(|(id, place)| (*id, place.clone())).collect();
+            let others = known.voters.iter().filter(|(_, raft_node)| raft_node.name != own_name);
+            let others: BTreeMap<_, _> =
+                others.map(|(id, raft_node)| (*id, raft_node.clone())).collect();
             let mut leaders = others.clone();
-            leaders.retain(|_, place| leads(&place.name));
+            leaders.retain(|_, raft_node| leads(&raft_node.name));
             (known.group, if leaders.is_empty() { others } else { leaders })
         });
         async move {

@@ -92,7 +92,7 @@ impl RaftTransport for RaftRpc {
         Box::pin(self.send(to, request))
     }
 
-    fn speaks(&self, to: &MemberName) -> u8 {
+    fn wire_version_for(&self, to: &MemberName) -> u8 {
         let peer: Option<NodeName> = to.0.parse().ok();
         let version = peer.zip(self.driver.upgrade());
         version.map_or(WIRE_VERSION_MIN, |(peer, driver)| driver.peers.version_for(&peer))

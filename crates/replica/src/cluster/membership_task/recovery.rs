@@ -28,16 +28,17 @@ impl MembershipTask {
         };
         self.probe_distant_members(&view).await;
         let unreachable = self.driver.unreachable_members();
-        let place = self.local.place();
+        let raft_node = self.local.raft_node();
         let survives = |incarnation: &Incarnation| {
-            !unreachable.contains(incarnation) || view.name_of(*incarnation) == Some(&place.name)
+            !unreachable.contains(incarnation)
+                || view.name_of(*incarnation) == Some(&raft_node.name)
         };
         let survivors: BTreeSet<Incarnation> =
             view.members.iter().filter_map(|member| member.incarnation).filter(survives).collect();
         let names = survivors.iter().filter_map(|incarnation| view.name_of(*incarnation));
         let names: Vec<String> = names.map(ToString::to_string).collect();
         let slots = RaftSettings::default().slots;
-        let recover = move |store: &RaftStore| store.recover(&place, &view, slots, &survivors);
+        let recover = move |store: &RaftStore| store.recover(&raft_node, &view, slots, &survivors);
         self.raft.rewrite(store, recover).await?;
         tracing::warn!("founded a new Raft group with {}", names.join(", "));
         Ok(names)

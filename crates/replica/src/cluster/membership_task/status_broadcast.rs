@@ -48,11 +48,12 @@ impl StatusBroadcast {
 
 impl MembershipTask {
     pub(super) fn own_status(&self) -> NodeStatus {
-        let directory = self.raft.introduction().map(|BootstrapMessage { from, standing }| {
-            // The group is final once this node knows a snapshot: most founding voters have begun.
-            let group = standing.group().filter(|_| self.known.snapshot().is_some());
-            (from.raft_id, group.map_or(standing, BootstrapState::Joined))
-        });
+        let directory =
+            self.raft.introduction().map(|BootstrapMessage { from, bootstrap_state }| {
+                // The group is final once this node knows a snapshot: most founding voters have begun.
+                let group = bootstrap_state.group().filter(|_| self.known.snapshot().is_some());
+                (from.raft_id, group.map_or(bootstrap_state, BootstrapState::Joined))
+            });
         NodeStatus {
             directory,
             seen: self.known.version(),

@@ -288,15 +288,15 @@ impl Revocations {
 
     async fn tell(&self, connection: &Connection) -> ReadEnd {
         let mut newest = self.newest.subscribe();
-        let mut told = NewestLists::default();
+        let mut sent_lists = NewestLists::default();
         loop {
             let now = newest.borrow_and_update().clone();
-            for list in now.0.iter().filter(|list| !told.0.contains(list)) {
+            for list in now.0.iter().filter(|list| !sent_lists.0.contains(list)) {
                 if send(connection, list).await.is_err() {
                     return ReadEnd::Lost;
                 }
             }
-            told = now;
+            sent_lists = now;
             tokio::select! {
                 _ = newest.changed() => {}
                 _ = connection.closed() => return ReadEnd::Lost,

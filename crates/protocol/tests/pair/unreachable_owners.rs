@@ -11,7 +11,7 @@ const LINK_MS: u64 = 60;
 
 /// `a` has a write that no other owner has, and the link between `a` and `b` is down. Returns the
 /// version after it, which a client has seen.
-fn out_of_sight(hosts: usize) -> (Net, VersionVector) {
+fn with_unreachable_owner(hosts: usize) -> (Net, VersionVector) {
     let mut net = Net::with_session(hosts);
     let a = net.incarnation(0);
     net.lose(move |e| e.from == a && (is_deltas(e) || is_repair(e)));
@@ -46,7 +46,7 @@ fn assert_moment(took: u64) {
 /// Tests rule read-covers-token (K2): a request that arrives during a reconnection does not fail.
 #[test]
 fn an_owner_serves_when_the_link_that_it_needs_comes_back_in_a_moment() {
-    let (mut net, seen) = out_of_sight(2);
+    let (mut net, seen) = with_unreachable_owner(2);
     let (open, edit) = (ask_open(&mut net, 1, key(1), &seen), ask_edit(&mut net, 1, &seen));
     net.run_ms(LINK_MS);
     assert!(net.hosts[1].opened.is_empty(), "a is about to come back");
@@ -61,7 +61,7 @@ fn an_owner_serves_when_the_link_that_it_needs_comes_back_in_a_moment() {
 /// its deadline for a node that stays away.
 #[test]
 fn bound_hopeless_ms() {
-    let (mut net, seen) = out_of_sight(2);
+    let (mut net, seen) = with_unreachable_owner(2);
     let (open, edit) = (ask_open(&mut net, 1, key(1), &seen), ask_edit(&mut net, 1, &seen));
     let took = wait(&mut net, "both are answered", |net| {
         let host = &net.hosts[1];
@@ -76,7 +76,7 @@ fn bound_hopeless_ms() {
 /// Tests rule read-covers-token (K2): the grace period never exceeds the deadline of the request.
 #[test]
 fn a_request_with_less_time_than_that_moment_is_answered_in_time() {
-    let (mut net, seen) = out_of_sight(2);
+    let (mut net, seen) = with_unreachable_owner(2);
     let token = VersionToken { version: seen, may_expire: net.now.plus(LIFE_MS) };
     let ticket = net.ask_open_within(1, key(1), Some(token), 200);
     let took = wait(&mut net, "it is answered", |net| net.hosts[1].opened.contains_key(&ticket));
@@ -150,7 +150,7 @@ fn an_owner_that_was_asked_refuses_at_once_so_that_another_is_asked() {
 /// others in time.
 #[test]
 fn requests_that_wait_for_an_owner_that_stays_away_are_bounded() {
-    let (mut net, seen) = out_of_sight(2);
+    let (mut net, seen) = with_unreachable_owner(2);
     let tickets: Vec<Ticket> =
         (0..PENDING_READS_MAX + 10).map(|_| ask_open(&mut net, 1, key(1), &seen)).collect();
     assert_eq!((net.node(1).waiting().0, net.hosts[1].opened.len()), (PENDING_READS_MAX, 10));
