@@ -181,7 +181,7 @@ impl Session {
         draft.check(&version, limits)?;
         let drafts = draft.drafts.into_iter();
         let drafts = drafts.map(|draft| (draft.name.as_str().as_bytes(), draft.attribute));
-        let attributes = AttributeMap::from_sorted(self.header.created, drafts);
+        let attributes = AttributeMap::from_sorted(stamp, drafts);
         let last_access = self.last_access;
         let base = self.version.clone();
         let change = SessionFragment { header: None, base, version, attributes, last_access };
