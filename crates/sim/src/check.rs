@@ -165,6 +165,7 @@ impl Simulation {
             let is_lost = self.log.newest.view.losses.contains_key(&key.slot());
             let holds = self.hosts[holder].starts == start
                 && (owns || !is_lost)
+                && (is_asked || !self.has_leftover_copy(holder, key))
                 && (is_asked || !self.is_used_late(key))
                 && later.plus(1_000) < expires
                 && (rule == "I-NF" || self.is_known_to(host, holder, key))

@@ -216,7 +216,7 @@ async fn a_revoked_operator_is_disconnected_and_refused() {
     replace(&given(&cluster, "n1"), &revoke(&cluster, None, &paths));
     let lost = operator.request(Bytes::from("status")).await.unwrap_err();
     assert!(
-        matches!(&lost, OperatorError::Lost { words, .. } if words.contains(REVOKED)),
+        matches!(&lost, OperatorError::Lost { reason_text, .. } if reason_text.contains(REVOKED)),
         "{lost}"
     );
     let refused = support::operator::unconnected(&identity, &node.at().address, "revoked").await;

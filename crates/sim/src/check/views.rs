@@ -36,6 +36,24 @@ impl Simulation {
         })
     }
 
+    /// True if the host is a former owner that may drop its copy at any moment (rule V9), and no promise
+    /// depends on that copy: more holders have crashed than any write survives (promise P2). Writers and
+    /// processes that return must always be asked.
+    pub(super) fn has_leftover_copy(&self, host: usize, key: SessionKey) -> bool {
+        let (Some(process), Some(record)) =
+            (&self.hosts[host].process, self.oracle.records.get(&key))
+        else {
+            return false;
+        };
+        let (view, holder) = (&self.log.newest.view, process.incarnation);
+        let mut settled = view.layouts.iter().take(1).flat_map(|layout| layout.members.iter());
+        !self.counts(host, key)
+            && view.contains(holder)
+            && settled.any(|member| member.incarnation == Some(holder))
+            && record.log.iter().all(|write| write.stamp.incarnation.process() != holder)
+            && record.acked.iter().all(|write| write.crashed > write.got)
+    }
+
     /// True if the copy of `holder` counts, and `host` knows the holder as a member.
     pub(super) fn is_known_to(&self, host: usize, holder: usize, key: SessionKey) -> bool {
         let incarnation = self.hosts[holder].process.as_ref().map(|process| process.incarnation);

@@ -165,7 +165,8 @@ impl Simulation {
         let Some(record) = self.oracle.records.get_mut(&key) else { return Ok(()) };
         // The host may get the session again from a peer that has not heard of its end.
         record.ended_at.remove(&incarnation);
-        let own = before.into_iter().flat_map(|seen| seen.version.iter());
+        // From the log, because a dropped tombstone has no version.
+        let own = record.log.iter().map(|write| (write.stamp.incarnation, write.stamp.hlc));
         record.given_up.extend(own.filter(|(writer, _)| writer.process() == incarnation));
         // Data of a removed process was already counted as lost.
         let over = self.may_be_over(key) || !self.is_present(host);

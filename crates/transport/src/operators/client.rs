@@ -160,7 +160,7 @@ impl Operator {
                 Some(Ok(operator)) => return Ok(operator),
                 // A refusal is more informative than a timeout.
                 Some(Err(error)) if is_more_specific(&error, failed.as_ref()) => {
-                    failed = Some(error)
+                    failed = Some(error);
                 }
                 Some(Err(_)) | None => {}
             }
