@@ -112,12 +112,16 @@ impl Node {
             ended.map(|(key, session)| (self.device_of(key), &session.header)).collect();
         let sessions = self.store.sessions_of(user);
         let held = sessions.filter(|(key, _)| devices.contains_key(&self.device_of(*key)));
-        let held = held.map(|(key, session)| (key, session.header.hard_deadline));
+        let held = held.map(|(key, it)| (key, it.header.hard_deadline, is_over(it)));
         let missing = devices.iter().filter(|(token, _)| self.store.get(**token).is_none());
-        let missing = missing.map(|(token, header)| (*token, latest_token_deadline(header)));
-        for (key, deadline) in held.chain(missing).collect::<Vec<_>>() {
+        let missing = missing.map(|(token, header)| (*token, latest_token_deadline(header), false));
+        for (key, deadline, is_over) in held.chain(missing).collect::<Vec<_>>() {
             let body = DeltaBody::End(Tombstone { deadline, reason: EndReason::Forced });
             self.apply_one(Delta { key, body }, is_own, now);
+            // Other owners may lack the session that makes this one end.
+            if is_own && !is_over {
+                self.mark_owners(key, &VersionVector::new());
+            }
         }
     }
 

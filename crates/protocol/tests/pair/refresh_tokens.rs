@@ -154,6 +154,17 @@ fn a_sign_out_everywhere_ends_the_younger_token_of_a_session() {
     }
 }
 
+/// Tests rule refresh-token-ends (D10): an owner without the session learns of the end of its token at
+/// once, not by the next comparison.
+#[test]
+fn a_sign_out_everywhere_sends_the_end_of_a_younger_token() {
+    let mut net = Net::synced(2);
+    create(&mut net, 0, 1);
+    net.run_ms(20);
+    sign_out_everywhere(&mut net, 0);
+    assert!(net.node(0).may_lack(net.incarnation(1), key(0)));
+}
+
 /// Tests rules end-without-copy (D7) and refresh-token-ends (D10): the only node with the sessions was
 /// removed, and another one owns some of them when it returns. That one learns of the token then.
 #[test]
