@@ -89,6 +89,11 @@ pub(crate) struct Record {
 }
 
 impl Record {
+    /// True if a holder has crashed, and no acknowledged write must survive that (promise P2).
+    pub(crate) fn may_be_lost(&self) -> bool {
+        !self.died.is_empty() && self.acked.is_empty()
+    }
+
     /// Records the values that this stamp wrote. Returns the earlier stamp if one was written
     /// before.
     fn written_before(&mut self, delta: &Delta, stamp: Timestamp) -> Option<Timestamp> {

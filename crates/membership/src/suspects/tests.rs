@@ -1,5 +1,4 @@
-//! Tests rules remove-confirmed-failures (D5) and flapping-quarantine (D6): suspicion reports and
-//! the resulting removals, and a random test.
+//! Tests rules remove-confirmed-failures (D5) and flapping-quarantine (D6).
 
 use proptest::prelude::*;
 use protocol::Copies;
@@ -145,8 +144,7 @@ fn bound_settle_ms() {
     assert_eq!(again, [(2_000 + POLICY.settle_ms, 3)]);
 }
 
-/// Tests rule remove-confirmed-failures (D5): a single report never removes a member, however often
-/// the leader decides.
+/// A single report never removes a member, however often the leader decides.
 #[test]
 fn bound_report_ms() {
     let view = view_of(&["z"; 5]);
@@ -203,8 +201,7 @@ fn a_new_term_starts_without_suspicions() {
     assert_eq!(at(7_000, 3, &[], &[2, 4]), [Incarnation(3)]);
 }
 
-/// Tests rule remove-confirmed-failures (D5): a suspended leader does not know what happened in the
-/// meantime.
+/// A suspended leader does not know what happened in the meantime.
 #[test]
 fn a_pause_of_the_leader_interrupts_a_suspicion() {
     let view = view_of(&["z"; 5]);
@@ -241,8 +238,7 @@ fn bound_window_ms() {
     assert_eq!(suspects.held(), &BTreeSet::new());
 }
 
-/// Tests rule remove-confirmed-failures (D5): in a partition, members are suspected one after
-/// another.
+/// In a partition, members are suspected one after another.
 #[test]
 fn half_of_the_members_is_not_removed_even_if_they_fail_one_by_one() {
     let view = view_of(&["z"; 6]);
@@ -257,8 +253,7 @@ fn half_of_the_members_is_not_removed_even_if_they_fail_one_by_one() {
     assert_eq!(suspects.held(), &BTreeSet::new());
 }
 
-/// Tests rule remove-confirmed-failures (D5): after a partition, connections recover one after
-/// another.
+/// After a partition, connections recover one after another.
 #[test]
 fn bound_heal_ms() {
     let view = view_of(&["z"; 4]);
@@ -273,8 +268,7 @@ fn bound_heal_ms() {
     assert_eq!(later, [(16_000, 4)], "removed later");
 }
 
-/// Tests rule remove-confirmed-failures (D5): a new leader counts the removals of its predecessor,
-/// but not members that left.
+/// A new leader counts the removals of its predecessor, but not members that left.
 #[test]
 fn removals_of_an_earlier_leader_count() {
     let seven = view_of(&["z"; 7]);

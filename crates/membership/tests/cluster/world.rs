@@ -222,11 +222,10 @@ impl TestCluster {
             let store = node.store.as_ref()?;
             let (name, raft_id) = (node.raft_node.name.clone(), node.raft_id);
             let me = FoundingCandidate { name, raft_id };
-            let bootstrap_state = store.identity().bootstrap_state;
+            let state = store.identity().bootstrap_state;
             {
                 let voters_max = self.policy.voters_max;
-                let mut new =
-                    Bootstrap::new(me, bootstrap_state, count, count, voters_max).unwrap();
+                let mut new = Bootstrap::new(me, state, count, count, voters_max).unwrap();
                 new.handle_seeds(count);
                 Some(new)
             }

@@ -250,20 +250,12 @@ impl Node {
             }
             // Rule confirm-idle (E1): a request that changes nothing is at most a touch, and no
             // client waits for it.
-            Ok(None) if !touch => {
-                return self.answer_when_acknowledged(
-                    requester,
-                    key,
-                    before,
-                    Target::Write(stamp),
-                    Ack::Local,
-                    now,
-                );
-            }
             Ok(None) => {
-                let delta = session.touch(key, now);
-                self.apply_delta(delta, now);
-                self.mark_owners(key, &before);
+                if touch {
+                    let delta = session.touch(key, now);
+                    self.apply_delta(delta, now);
+                    self.mark_owners(key, &before);
+                }
                 return self.answer_when_acknowledged(
                     requester,
                     key,

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use protocol::{REFRESH_TOKEN, SessionChange, SessionEvent, StateRef};
 use session::{EndReason, Incarnation, SessionKey};
 
+use crate::oracle::Record;
 use crate::world::{Simulation, Violation};
 
 /// An application may take this long to handle an event, in microseconds. If its process crashes
@@ -123,6 +124,12 @@ impl Simulation {
                         Some((got, crashed)) => crashed > got,
                         None => record.died.iter().any(|dead| dead.held.is_none()),
                     });
+                    // Or the key of the token was lost with the session, before any node ended it. Only
+                    // its browser can end such a session, and the layer ends the token in its cookie.
+                    let is_lost = is_lost
+                        || record.is_some_and(|record| {
+                            record.may_be_lost() && ended_without_copy(record, end)
+                        });
                     ends(end)
                         && !is_replaced
                         && !is_lost
@@ -168,4 +175,9 @@ impl Simulation {
         }
         Ok(())
     }
+}
+
+/// True if the writer of the tombstone did not know the deadline of the session (rule D7).
+fn ended_without_copy(record: &Record, end: session::Tombstone) -> bool {
+    record.header.as_ref().is_some_and(|header| end.deadline > header.hard_deadline)
 }

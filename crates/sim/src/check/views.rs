@@ -36,9 +36,8 @@ impl Simulation {
         })
     }
 
-    /// True if the host is a former owner that may drop its copy at any moment (rule V9), and no promise
-    /// depends on that copy: more holders have crashed than any write survives (promise P2). Writers and
-    /// processes that return must always be asked.
+    /// True if the host is a former owner that may drop its copy at any moment (rule V9), and no
+    /// promise depends on that copy. Writers and processes that return must always be asked.
     pub(super) fn has_leftover_copy(&self, host: usize, key: SessionKey) -> bool {
         let (Some(process), Some(record)) =
             (&self.hosts[host].process, self.oracle.records.get(&key))
@@ -51,7 +50,7 @@ impl Simulation {
             && view.contains(holder)
             && settled.any(|member| member.incarnation == Some(holder))
             && record.log.iter().all(|write| write.stamp.incarnation.process() != holder)
-            && record.acked.iter().all(|write| write.crashed > write.got)
+            && record.may_be_lost()
     }
 
     /// True if the copy of `holder` counts, and `host` knows the holder as a member.
