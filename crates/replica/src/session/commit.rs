@@ -108,12 +108,29 @@ impl Session {
         keep: Keep,
     ) -> std::result::Result<Option<AckReport>, CommitError> {
         let turn = self.0.turn.clone().lock_owned().await;
-        if keep == Keep::All && self.0.working.lock().state == State::Renewing {
-            Box::pin(self.catch_up()).await;
-        }
-        let changes = {
+        let (is_dirty, keeps_id) = {
             let mut working = self.0.working.lock();
             working.keep(keep);
+            (working.is_dirty(), working.id.is_some() && working.state == State::Open)
+        };
+        if keeps_id || !is_dirty {
+            return self.commit_in_turn().await;
+        }
+        // If the caller is dropped, for example by a timeout, a sign-in must not leave two sessions, or
+        // a client without its new id.
+        let session = self.clone();
+        FinishOnDrop::new(async move {
+            let _turn = turn;
+            session.catch_up().await?;
+            session.commit_in_turn().await
+        })
+        .await
+    }
+
+    /// The caller holds the lock `turn`.
+    async fn commit_in_turn(&self) -> std::result::Result<Option<AckReport>, CommitError> {
+        let changes = {
+            let mut working = self.0.working.lock();
             if working.state == State::SignedOut {
                 working.browser_token.end(&self.0.replica);
             }
@@ -124,38 +141,31 @@ impl Session {
             return Ok(None);
         };
         let span = tracing::debug_span!("commit", edits = changes.edits.len());
-        if changes.id.is_some() && changes.state == State::Open {
-            // Boxed, so that requests that only read have a small future.
-            return Box::pin(self.execute(changes).instrument(span)).await;
-        }
-        // If the caller is dropped, for example by a timeout, a sign-in must not leave two sessions, or
-        // a client without its new id.
-        let session = self.clone();
-        FinishOnDrop::new(async move {
-            let committed = session.execute(changes).instrument(span).await;
-            drop(turn);
-            committed
-        })
-        .await
+        // Boxed, so that requests that only read have a small future.
+        Box::pin(self.execute(changes).instrument(span)).await
     }
 
-    /// The next commit continues the session under another id: takes over what others have written
+    /// If the next commit continues the session under another id, takes over what others have written
     /// meanwhile. Otherwise a role that was just revoked would be back.
-    async fn catch_up(&self) {
+    async fn catch_up(&self) -> std::result::Result<(), CommitError> {
         let (key, token) = {
             let working = self.0.working.lock();
-            let Some(id) = working.id.as_ref().filter(|_| !working.is_unavailable) else { return };
+            let is_renewing = working.state == State::Renewing && !working.is_unavailable;
+            let Some(id) = working.id.as_ref().filter(|_| is_renewing) else { return Ok(()) };
             (id.key(), working.token())
         };
         let replica = &self.0.replica;
-        if let OpenOutcome::Session { session, .. } = replica.load(key, token).await {
-            let mut working = self.0.working.lock();
-            let is_newer =
-                session.version.covers_all(&working.seen) && session.version != working.context;
-            if is_newer && working.state == State::Renewing {
-                working.rebase_if_edits_fit(*session, &replica.shared.config.session().limits);
-            }
+        let latest = match replica.load(key, token).await {
+            OpenOutcome::Session { session, .. } => *session,
+            OpenOutcome::Unavailable => return Err(CommitError::Unavailable),
+            // The commit reports it.
+            OpenOutcome::Ended(_) | OpenOutcome::NotFound => return Ok(()),
+        };
+        let mut working = self.0.working.lock();
+        if latest.version == working.context || working.state != State::Renewing {
+            return Ok(());
         }
+        working.try_rebase(latest, &replica.shared.config.session().limits)
     }
 
     async fn execute(

@@ -77,10 +77,13 @@ impl Session {
     /// The other sessions of the user end, and with them the refresh token of this one. Plans a new
     /// one for the rest of its lifetime.
     pub(crate) async fn keep_refresh_token(&self, changes: &mut Changes) {
-        if self.0.working.lock().browser_token.planned.is_some() {
+        let names_token = |edit: &Edit| *edit.name() == started_by();
+        if let Some(planned) = self.0.working.lock().browser_token.planned {
+            // If a failed commit has planned it, the working copy still names the old token.
+            changes.edits.retain(|edit| !names_token(edit));
+            changes.edits.push(names(planned.key));
             return;
         }
-        let names_token = |edit: &Edit| *edit.name() == started_by();
         let Some(Edit::Set(_, key)) = changes.edits.iter().find(|edit| names_token(edit)) else {
             return;
         };

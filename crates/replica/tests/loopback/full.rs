@@ -1,9 +1,11 @@
 //! What users and operators see when memory for sessions is full.
 
+use std::time::Duration;
+
 use axum::http::StatusCode;
 use axum::http::header::RETRY_AFTER;
 use axum::response::IntoResponse;
-use replica::{CommitError, Error, Health, Register, Session};
+use replica::{CommitError, Error, Health, Register, Replica, Session, SignIn};
 
 use crate::support::{Cluster, until};
 
@@ -71,4 +73,28 @@ async fn a_full_node_tells_its_operator() {
         session.save().await.unwrap();
     }
     until("there is room again", || node.health() == Health::Ready).await;
+}
+
+/// The old refresh token ends with the other sessions. It must not take the new session with it.
+#[tokio::test]
+async fn a_repeated_sign_out_of_others_keeps_this_session() {
+    let node = Replica::local_with("limits.memory = \"16MiB\"").await.unwrap();
+    let large = |options: SignIn| {
+        let session = node.new_session();
+        session.sign_in_with("ada", options).unwrap();
+        session.set(CART, "x".repeat(200_000)).unwrap();
+        session
+    };
+    let own = large(SignIn::new().remember(Duration::from_secs(3_600)));
+    own.save().await.unwrap();
+    let other = large(SignIn::new());
+    other.save().await.unwrap();
+    while large(SignIn::new()).save().await.is_ok() {}
+    own.sign_out_others();
+    assert!(matches!(own.save().await, Err(Error::Commit(CommitError::Full))));
+    other.sign_out();
+    other.save().await.unwrap();
+    own.save().await.unwrap();
+    let left = node.sessions_of("ada").await.unwrap();
+    assert_eq!(left.iter().map(|it| Some(it.handle)).collect::<Vec<_>>(), [own.handle()]);
 }

@@ -312,3 +312,18 @@ async fn a_sign_in_chooses_the_lifetime_of_session_and_cookies() {
         assert_eq!(idle.as_secs(), expected.as_secs(), "{path}");
     }
 }
+
+#[tokio::test]
+async fn a_renewal_that_conflicts_with_a_newer_write_is_refused() {
+    let replica = Replica::local().await.unwrap();
+    let session = replica.new_session();
+    session.sign_in("ada").unwrap();
+    session.save().await.unwrap();
+    let other = replica.open_one("ada", session.handle().unwrap()).await.unwrap().unwrap();
+    other.set(ROLE, "guest").unwrap();
+    other.save().await.unwrap();
+    session.add(replica::Counter::new("role"), 1).unwrap();
+    session.renew();
+    assert!(matches!(session.save().await, Err(Error::Commit(CommitError::Refused(_)))));
+    assert_eq!(session.get(ROLE).unwrap().as_deref(), Some("guest"));
+}

@@ -175,15 +175,21 @@ impl WorkingCopy {
     }
 
     /// Does the same, unless an edit of this request no longer fits, for example because another
-    /// request has changed the kind of the attribute. Then this request keeps the copy that it saw.
-    pub(crate) fn rebase_if_edits_fit(&mut self, data: Data, limits: &SessionLimits) {
+    /// request has changed the kind of the attribute. Then all changes of this request are discarded.
+    pub(crate) fn try_rebase(
+        &mut self,
+        data: Data,
+        limits: &SessionLimits,
+    ) -> Result<(), CommitError> {
         let own = std::mem::replace(&mut self.data, data.clone());
         let edits = std::mem::take(&mut self.edits);
-        let fit = edits.iter().all(|edit| self.apply(edit, limits).is_ok());
+        let applied = edits.iter().try_for_each(|edit| self.apply(edit, limits).map(drop));
         (self.data, self.edits) = (own, edits);
-        if fit {
-            self.rebase(data, limits);
+        if applied.is_err() {
+            self.discard();
         }
+        self.rebase(data, limits);
+        applied.map_err(CommitError::Refused)
     }
 
     /// Applies edits again. The committing node refuses an edit that no longer fits.
