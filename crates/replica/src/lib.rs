@@ -56,4 +56,6 @@ pub use status::meters::MeterStatus;
 pub use status::network::{LaneStatus, NetworkStatus};
 pub use status::{MemberStatus, PeerStatus, Status};
 #[cfg(feature = "axum")]
-pub use web::{AuthUser, Csrf, FailedRequest, LoginSession, SessionLayer, SessionService};
+pub use web::{
+    AuthUser, Csrf, FailedRequest, LoginSession, SessionLayer, SessionService, long_poll,
+};

@@ -145,7 +145,9 @@ fn a_sign_out_everywhere_ends_the_younger_token_of_a_session() {
         net.run_ms(20);
         sign_out_everywhere(&mut net, 1);
         net.run_ms(20);
-        create(&mut net, 0, 0);
+        let token = creation(&mut net, 0, 0);
+        let ticket = net.ask(0, token);
+        assert_eq!(net.outcome(0, ticket) == CommitOutcome::Gone, !is_cut);
         net.mend(0, 1);
         net.run_until_calm();
         for host in 0..2 {

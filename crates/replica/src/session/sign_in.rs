@@ -1,10 +1,11 @@
-//! What an application chooses when a visitor signs in.
+//! What an application chooses when a visitor signs in, and later changes of the timeouts.
 
 use std::time::Duration;
 
 use session::ABSOLUTE_TIMEOUT_MS_MAX;
 
 use crate::cluster::driver::millis;
+use crate::session::Session;
 use crate::session::key::Register;
 
 /// Set in sessions whose cookies outlive the browser.
@@ -89,6 +90,26 @@ impl SignIn {
     pub fn absolute_timeout(mut self, timeout: Duration) -> Self {
         self.lifetime.absolute_ms = Some(bounded(timeout));
         self
+    }
+}
+
+impl Session {
+    /// From now on the session ends if it is not used for this time, at most 30 days.
+    ///
+    /// The timeouts of a session never change, because its end is remembered only until its deadline.
+    /// So this [renews](Self::renew) the session: it gets a fresh id, and keeps its user and attributes.
+    pub fn set_idle_timeout(&self, timeout: Duration) {
+        let mut working = self.0.working.lock();
+        working.renew();
+        working.lifetime.idle_ms = Some(bounded(timeout));
+    }
+
+    /// The session ends after this time from now, at most 30 days. Like
+    /// [`set_idle_timeout`](Self::set_idle_timeout), this renews the session.
+    pub fn set_absolute_timeout(&self, timeout: Duration) {
+        let mut working = self.0.working.lock();
+        working.renew();
+        working.lifetime.absolute_ms = Some(bounded(timeout));
     }
 }
 

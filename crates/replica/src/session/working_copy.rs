@@ -45,7 +45,7 @@ pub(crate) struct WorkingCopy {
     /// The edited attributes as they were before the edits; `None` for a new attribute.
     before: BTreeMap<AttributeName, Option<Attribute>>,
     /// The timeouts of the next session that this request creates.
-    lifetime: Lifetime,
+    pub(super) lifetime: Lifetime,
     /// False if this request does not count as a use of the session.
     pub(crate) is_use: bool,
     pub(crate) browser_token: BrowserToken,
@@ -266,6 +266,7 @@ impl WorkingCopy {
     pub(crate) fn renew(&mut self) {
         if self.state == State::Open && self.id.is_some() {
             self.state = State::Renewing;
+            self.lifetime = Lifetime::default();
         }
         self.has_new_id = true;
     }

@@ -8,6 +8,7 @@ mod event_stream;
 mod extract;
 mod health;
 mod layer;
+mod long_poll;
 mod request;
 mod serve;
 
@@ -15,3 +16,4 @@ pub use csrf::Csrf;
 pub use error::FailedRequest;
 pub use extract::{AuthUser, LoginSession};
 pub use layer::{SessionLayer, SessionService};
+pub use long_poll::long_poll;

@@ -18,7 +18,7 @@ use replica::{
 use tower::ServiceExt as _;
 
 use crate::agreed;
-use crate::support::{Browser, Cluster, until_user_has};
+use crate::support::{Browser, Cluster, until, until_user_has};
 
 const ROLE: Register<String> = Register::new("role");
 
@@ -326,4 +326,47 @@ async fn a_renewal_that_conflicts_with_a_newer_write_is_refused() {
     session.renew();
     assert!(matches!(session.save().await, Err(Error::Commit(CommitError::Refused(_)))));
     assert_eq!(session.get(ROLE).unwrap().as_deref(), Some("guest"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_logout_ends_a_long_poll_on_another_node() {
+    let cluster = Cluster::start().await;
+    let (waits, mut is_waiting) = tokio::sync::mpsc::channel(1);
+    let news = move || async move {
+        waits.send(()).await.unwrap();
+        std::future::pending::<()>().await;
+    };
+    let app = Router::new()
+        .route("/news", get(news).layer(axum::middleware::from_fn(replica::long_poll)))
+        .layer(SessionLayer::new(&cluster.nodes[1]));
+    let mut browser = Browser::default();
+    browser.ok(&cluster.apps[0], "/login?user=ada").await;
+    let poll = tokio::spawn(app.oneshot(browser.request("/news")));
+    is_waiting.recv().await.unwrap();
+    browser.ok(&cluster.apps[2], "/logout").await;
+    until("the poll has ended", || poll.is_finished()).await;
+    assert_eq!(poll.await.unwrap().unwrap().status(), StatusCode::GONE);
+}
+
+#[tokio::test]
+async fn a_new_timeout_replaces_the_session() {
+    const HOUR: Duration = Duration::from_secs(3_600);
+    let replica = Replica::local().await.unwrap();
+    let open = async |id| replica.open(id, None).await.unwrap();
+    let session = replica.new_session();
+    session.sign_in_with("ada", SignIn::new().absolute_timeout(HOUR)).unwrap();
+    session.set(ROLE, "admin").unwrap();
+    session.save().await.unwrap();
+    let first = session.id().unwrap();
+    session.set_idle_timeout(10 * HOUR);
+    session.set_absolute_timeout(3 * HOUR);
+    session.save().await.unwrap();
+    assert!(!open(first).await.exists());
+
+    replica.advance_clock(2 * HOUR);
+    assert_eq!(open(session.id().unwrap()).await.get(ROLE).unwrap().as_deref(), Some("admin"));
+    session.renew();
+    session.save().await.unwrap();
+    replica.advance_clock(2 * HOUR);
+    assert!(!open(session.id().unwrap()).await.exists(), "a plain renewal keeps the deadline");
 }

@@ -40,7 +40,7 @@ enum SimEvent {
     /// Two processes connect.
     Link(usize, usize),
     /// A visitor creates a session.
-    Counterexample(usize),
+    Create(usize),
     /// A visitor whose session was created on that process writes.
     Write(usize),
 }
@@ -141,7 +141,7 @@ impl Cluster {
     }
 
     pub(super) fn schedule_founding(&mut self, in_us: u64, visitor: usize) {
-        self.schedule(in_us, SimEvent::Counterexample(visitor));
+        self.schedule(in_us, SimEvent::Create(visitor));
     }
 
     pub(super) fn schedule_write(&mut self, in_us: u64, home: usize) {
@@ -180,7 +180,7 @@ impl Cluster {
                     self.settle(machine);
                 }
             }
-            SimEvent::Counterexample(visitor) => self.create(visitor),
+            SimEvent::Create(visitor) => self.create(visitor),
             SimEvent::Write(home) => self.write(home),
         }
     }

@@ -26,6 +26,7 @@ impl WorkingCopy {
         self.state = State::Open;
         self.promised_id = None;
         self.others_of = None;
+        self.lifetime = Lifetime::default();
         self.browser_token.planned = None;
         self.has_new_id = false;
     }
@@ -60,13 +61,16 @@ impl WorkingCopy {
         let (user, deadline) = match &self.state {
             State::Open | State::SignedOut => (None, None),
             State::SigningIn { user, .. } => (Some(user.clone()), None),
-            State::Renewing => (header.user.clone(), Some(header.hard_deadline)),
+            State::Renewing => (
+                header.user.clone(),
+                self.lifetime.absolute_ms.is_none().then_some(header.hard_deadline),
+            ),
         };
         let lifetime = match &self.state {
-            // The deadline is inherited.
+            // What the request has not changed is inherited.
             State::Renewing => Lifetime {
-                idle_ms: Some(header.idle_ms),
-                absolute_ms: Some(ABSOLUTE_TIMEOUT_MS_MAX),
+                idle_ms: self.lifetime.idle_ms.or(Some(header.idle_ms)),
+                absolute_ms: self.lifetime.absolute_ms.or(Some(ABSOLUTE_TIMEOUT_MS_MAX)),
             },
             State::Open | State::SignedOut | State::SigningIn { .. } => self.lifetime,
         };
