@@ -14,13 +14,16 @@ use sim::growth::{Figures, Plan, Rate, measure};
 /// Measures clusters of growing size: cost per write, memory per node, and traffic of an idle node.
 #[derive(Args)]
 pub(crate) struct Settings {
-    /// Numbers of members, separated by commas; at most 1,000.
+    /// Numbers of members, separated by commas; at most 1,000, which take 13 GB of memory.
     #[arg(long, value_delimiter = ',', default_value = "3,5,10,25,50,100,200")]
     #[arg(value_parser = clap::value_parser!(u16).range(2..=1_000))]
     members: Vec<u16>,
     /// Largest cluster that is measured with a copy on every member: this takes time and memory.
     #[arg(long, default_value_t = 50)]
     all_up_to: u16,
+    /// Largest cluster that is measured with two backups as well as with one.
+    #[arg(long, default_value_t = 200)]
+    two_backups_up_to: u16,
     /// The same seed gives the same results.
     #[arg(long, default_value_t = 1)]
     seed: u64,
@@ -36,15 +39,16 @@ struct Series {
 
 pub(crate) fn run(settings: &Settings) -> Result<()> {
     let count = |copies| NonZeroU16::new(copies).map_or(Copies::All, Copies::Count);
-    let kinds = [("all-to-all", Copies::All), ("2 backups", count(3)), ("1 backup", count(2))];
-    let sizes = |copies| {
-        let most = if copies == Copies::All { settings.all_up_to } else { u16::MAX };
-        settings.members.iter().filter(move |members| **members <= most)
-    };
-    let progress = Progress::new(kinds.iter().map(|(_, copies)| sizes(*copies).count()).sum());
+    let kinds = [
+        ("all-to-all", Copies::All, settings.all_up_to),
+        ("2 backups", count(3), settings.two_backups_up_to),
+        ("1 backup", count(2), u16::MAX),
+    ];
+    let sizes = |most: u16| settings.members.iter().filter(move |members| **members <= most);
+    let progress = Progress::new(kinds.iter().map(|(.., most)| sizes(*most).count()).sum());
     // One after another, because a large cluster takes gigabytes.
-    let all = kinds.map(|(name, copies)| {
-        let figures = sizes(copies).map(|members| {
+    let all = kinds.map(|(name, copies, most)| {
+        let figures = sizes(most).map(|members| {
             progress.step(&format!("{name}, {members} members"));
             measure(&Plan::new(usize::from(*members), copies), settings.seed)
         });

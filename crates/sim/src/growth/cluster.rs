@@ -36,7 +36,10 @@ enum SimEvent {
     Message(usize, Box<Envelope>),
     /// A heartbeat arrives at the first process from the second.
     Heartbeat(usize, usize, Heartbeat),
+    /// Time passes for the failure detector of a process.
     Tick(usize),
+    /// Time passes for its shards.
+    ShardTick(usize),
     /// Two processes connect.
     Link(usize, usize),
     /// A visitor creates a session.
@@ -87,11 +90,13 @@ impl Cluster {
         cluster
     }
 
-    /// Schedules all connections within this time, in microseconds.
+    /// Schedules all connections and the first comparisons within this time, in microseconds.
     fn begin(&mut self, start_us: u64) {
         for a in 0..self.machines.len() {
             let in_us = self.rng.u64(0..TICK_MS * 1_000);
             self.schedule(in_us, SimEvent::Tick(a));
+            let in_us = self.rng.u64(0..start_us);
+            self.schedule(in_us, SimEvent::ShardTick(a));
             for b in a + 1..self.machines.len() {
                 let in_us = self.rng.u64(0..start_us);
                 self.schedule(in_us, SimEvent::Link(a, b));
@@ -169,8 +174,14 @@ impl Cluster {
             SimEvent::Tick(machine) => {
                 self.machines[machine].liveness.handle_tick(now);
                 self.settle(machine);
-                self.drive_all(machine, Node::handle_tick);
                 self.schedule(TICK_MS * 1_000, SimEvent::Tick(machine));
+            }
+            SimEvent::ShardTick(machine) => {
+                self.drive_all(machine, Node::handle_tick);
+                // Without faults a tick only starts comparisons, but it looks at every peer. So large
+                // clusters tick less often: a thousand members once a second.
+                let interval_ms = TICK_MS.max(self.machines.len() as u64);
+                self.schedule(interval_ms * 1_000, SimEvent::ShardTick(machine));
             }
             SimEvent::Link(a, b) => {
                 for (machine, peer) in [(a, b), (b, a)] {
@@ -195,11 +206,8 @@ impl Cluster {
                     self.traffic.count(None, &Frame::Heartbeat(beat));
                     self.post(machine, to, SimEvent::Heartbeat(to, machine, beat));
                 }
-                LivenessEvent::Reachable(_, incarnation) => {
-                    self.drive_all(machine, |node, now| {
-                        node.handle_reachable(incarnation, true, now);
-                    });
-                }
+                // The shards know it from their start.
+                LivenessEvent::Reachable(..) => {}
                 LivenessEvent::Suspected(_, incarnation) => {
                     self.drive_all(machine, |node, now| {
                         node.handle_reachable(incarnation, false, now);
@@ -273,12 +281,23 @@ fn machine(view: &View, name: MemberName, incarnation: Incarnation, seed: u64) -
         neighbours_a_side: NEIGHBOURS_A_SIDE,
     };
     let options = host::options(&settings, incarnation, name.clone(), seed);
+    let own = view.members.iter().filter(|member| member.name == name).cloned().collect();
+    let alone = View { epoch: view.epoch - 1, members: own, layouts: Vec::new(), ..view.clone() };
+    let now = Time(BEGIN_MS);
     let node = |shard: u16| {
         let jitter_seed = options.jitter_seed.wrapping_add(u64::from(shard));
-        Node::new(Options { shard, jitter_seed, ..options.clone() }, view.clone(), Time(BEGIN_MS))
+        let mut node =
+            Node::new(Options { shard, jitter_seed, ..options.clone() }, alone.clone(), now);
+        // Before the view, because afterwards each peer would cost a tick.
+        let members = view.members.iter().filter_map(|member| member.incarnation);
+        for peer in members.filter(|peer| *peer != incarnation) {
+            node.handle_reachable(peer, true, now);
+        }
+        node.handle_view(view.clone(), now);
+        node
     };
     let mut liveness = Liveness::new(incarnation);
-    liveness.handle_neighbours(neighbours(view, &name, NEIGHBOURS_A_SIDE), Time(BEGIN_MS));
+    liveness.handle_neighbours(neighbours(view, &name, NEIGHBOURS_A_SIDE), now);
     Machine { name, incarnation, liveness, shards: (0..SHARDS).map(node).collect() }
 }
 

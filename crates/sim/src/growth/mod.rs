@@ -1,7 +1,7 @@
 //! Measures the cost of a cluster by its size: messages and bytes per write, memory per node, and
 //! the traffic of an idle node.
 //!
-//! Simulates up to hundreds of members with all their shards, on a network without faults. Sessions
+//! Simulates up to a thousand members with all their shards, on a network without faults. Sessions
 //! and writes are proportional to the number of members, so any growth per node is overhead of the
 //! larger cluster. Promises are checked by the storms, not here.
 //!
@@ -56,9 +56,11 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// The parameters used in `docs/testing.md`.
+    /// The parameters of `cargo x bench growth`.
     #[must_use]
     pub const fn new(members: usize, held_by: Copies) -> Self {
+        // Many members give enough samples in a short time.
+        let (load_ms, idle_ms) = if members < 200 { (6_000, 30_000) } else { (1_000, 10_000) };
         Self {
             members,
             held_by,
@@ -66,8 +68,8 @@ impl Plan {
             writes_per_second: 5,
             value_bytes: 100,
             start_ms: REPAIR_INTERVAL_MS,
-            load_ms: 6_000,
-            idle_ms: 30_000,
+            load_ms,
+            idle_ms,
         }
     }
 }
