@@ -31,7 +31,8 @@ impl Node {
         let outcome = self.apply_one(delta, is_own, now);
         if matches!(outcome, ApplyOutcome::Merged(Effect::Ended) | ApplyOutcome::Ended(_)) {
             for delta in linked_ends {
-                self.apply_one(delta.clone(), is_own, now);
+                // Other owners may lack the session, so its event counts as one of this node.
+                self.apply_one(delta.clone(), true, now);
             }
         }
         outcome

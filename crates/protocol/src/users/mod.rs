@@ -117,7 +117,8 @@ impl Node {
         let missing = missing.map(|(token, header)| (*token, latest_token_deadline(header), false));
         for (key, deadline, is_over) in held.chain(missing).collect::<Vec<_>>() {
             let body = DeltaBody::End(Tombstone { deadline, reason: EndReason::Forced });
-            self.apply_one(Delta { key, body }, is_own, now);
+            // Rule one-owner-reports (D11): each owner ends the session by itself.
+            self.apply_one(Delta { key, body }, true, now);
             // Other owners may lack the session that makes this one end.
             if is_own && !is_over {
                 self.mark_owners(key, &VersionVector::new());
