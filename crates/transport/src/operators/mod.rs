@@ -218,13 +218,15 @@ impl Request {
             ExchangeError::Malformed => Some(RequestRejection::Malformed),
             ExchangeError::Stopped(_) | ExchangeError::Lost(_) => None,
         })?;
-        let (answer, answered) = oneshot::channel();
+        let (answer, mut answered) = oneshot::channel();
         shared.operator_queue.put(OperatorRequest { operator, from, bytes, answer })?;
         let answer = tokio::select! {
-            biased;
-            answer = answered => answer.map_err(|_| RequestRejection::Dropped)?,
+            answer = &mut answered => answer.map_err(|_| RequestRejection::Dropped)?,
             _ = send.stopped() => return Err(None),
-            () = shared.stopped() => return Err(Some(RequestRejection::Interrupted)),
+            // Another thread can answer and then stop the node between the polls of two branches.
+            () = shared.stopped() => {
+                answered.try_recv().map_err(|_| RequestRejection::Interrupted)?
+            }
         };
         if answer.len() > OPERATOR_ANSWER_BYTES_MAX {
             tracing::warn!("an answer to an operator has {} bytes, too many", answer.len());
