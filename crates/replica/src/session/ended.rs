@@ -12,7 +12,8 @@ impl Session {
     /// Completes when this session has ended, on whichever node, within about a second. Returns the
     /// reason, if a node knows it. Waiting does not keep the session alive.
     ///
-    /// The layer ends event streams by itself. For a WebSocket, wait for this beside its messages:
+    /// The layer ends event streams, and `Replica::serve` closes WebSockets. With another server,
+    /// wait for this beside the messages of a WebSocket:
     ///
     /// ```
     /// # async fn chat(session: replica::Session, mut messages: tokio::sync::mpsc::Receiver<String>) {

@@ -11,6 +11,7 @@ use axum::response::{IntoResponse, Response};
 use session::{EndReason, SessionId};
 use tokio::sync::OnceCell;
 
+use super::connection::UpgradedSession;
 use super::cookies::{self, Cookies};
 use super::error::FailedRequest;
 use super::event_stream;
@@ -135,6 +136,9 @@ impl RequestSession {
             response.headers_mut().remove(ACK);
         }
         self.mark_as_personal(response.headers_mut());
+        if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+            response.extensions_mut().insert(UpgradedSession(session.clone()));
+        }
         event_stream::end_with(response, || {
             let session = session.clone();
             async move {

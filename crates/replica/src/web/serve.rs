@@ -1,12 +1,16 @@
 //! Serves an application until the process is asked to stop, and then stops the node cleanly.
 
+use std::future::ready;
 use std::time::Duration;
 
 use axum::Router;
+use axum::response::Response;
+use axum::serve::IncomingStream;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
-use tower::util::MapResponseLayer;
+use tower::util::{MapResponse, service_fn};
 
+use super::connection::ConnectionListener;
 use super::event_stream;
 use crate::{Replica, ServeError, shutdown_signal};
 
@@ -18,6 +22,9 @@ impl Replica {
     /// routes](Self::health_routes) until Ctrl-C, SIGTERM or an operator stops it. Then it drains
     /// like [`drain_on`](Self::drain_on), ends all event streams, waits at most 15 s for other open
     /// requests, and [stops](Self::stop) the node.
+    ///
+    /// If the handler of a WebSocket has asked for the session or its user, the connection is closed
+    /// when that session ends, on whichever node.
     ///
     /// A second signal ends the process at once, and the last writes may be lost; see
     /// [`shutdown_signal`].
@@ -39,14 +46,20 @@ impl Replica {
     ) -> Result<(), ServeError> {
         let (closing, closed) = watch::channel(false);
         let drained = self.drain_on(stopped);
-        let mut for_streams = closed.clone();
-        let end_streams = MapResponseLayer::new(move |response| {
-            event_stream::end_with(response, || async move {
-                let _ = for_streams.wait_for(|closed| *closed).await;
-            })
+        let for_streams = closed.clone();
+        // `with_state` builds the routes now instead of in each request.
+        let app: Router = app.merge(self.health_routes()).with_state(());
+        let connect = service_fn(move |incoming: IncomingStream<'_, ConnectionListener>| {
+            let (socket, mut closed) = (incoming.io().0.clone(), for_streams.clone());
+            ready(Ok(MapResponse::new(app.clone(), move |mut response: Response| {
+                socket.close_with_session(&mut response);
+                event_stream::end_with(response, || async move {
+                    let _ = closed.wait_for(|closed| *closed).await;
+                })
+            })))
         });
-        let app = app.merge(self.health_routes()).layer(end_streams);
-        let server = axum::serve(listener, app).with_graceful_shutdown(async move {
+        let server = axum::serve(ConnectionListener(listener), connect);
+        let server = server.with_graceful_shutdown(async move {
             drained.await;
             closing.send_replace(true);
         });
@@ -69,20 +82,25 @@ async fn overdue(mut closed: watch::Receiver<bool>) {
     tracing::warn!("closing requests that are still open after {REQUESTS_TIMEOUT:?}");
 }
 
-#[cfg(all(test, feature = "local"))]
+#[cfg(all(test, feature = "testing"))]
 mod tests {
+    use std::net::SocketAddr;
     use std::pin::Pin;
     use std::task::{Context, Poll};
 
     use axum::body::{Body, Bytes, HttpBody};
+    use axum::extract::Request;
+    use axum::http::StatusCode;
     use axum::http::header::CONTENT_TYPE;
     use axum::routing::get;
     use http_body::Frame;
+    use hyper_util::rt::TokioIo;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpStream;
     use tokio::sync::oneshot;
 
     use super::*;
+    use crate::{AuthUser, Session, SessionLayer};
 
     /// The body of a page that waits for events.
     struct NoEvents;
@@ -122,5 +140,57 @@ mod tests {
         let served = replica.serve_until(stopped, listener, app);
         let both = async { tokio::join!(served, visit).0 };
         tokio::time::timeout(REQUESTS_TIMEOUT, both).await.unwrap().unwrap();
+    }
+
+    /// Upgrades the connection, as a WebSocket does, and echoes two bytes. It ignores its session.
+    async fn echo(_: AuthUser, request: Request) -> StatusCode {
+        tokio::spawn(async move {
+            let socket = TokioIo::new(hyper::upgrade::on(request).await.unwrap());
+            let (reader, mut writer) = tokio::io::split(socket);
+            tokio::io::copy(&mut reader.take(2), &mut writer).await
+        });
+        StatusCode::SWITCHING_PROTOCOLS
+    }
+
+    /// Signs in on `node`, and upgrades a connection to `address` with that session.
+    async fn upgraded(node: &Replica, address: SocketAddr) -> (Session, TcpStream) {
+        let session = node.new_session();
+        session.sign_in("ada").unwrap();
+        session.save().await.unwrap();
+        let (name, id) = (&node.cookie().name, session.id().unwrap().to_cookie());
+        let request = format!(
+            "GET / HTTP/1.1\r\nHost: x\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\
+             Cookie: {name}={id}\r\n\r\n"
+        );
+        let mut stream = TcpStream::connect(address).await.unwrap();
+        stream.write_all(request.as_bytes()).await.unwrap();
+        let mut head = Vec::new();
+        while !head.ends_with(b"\r\n\r\n") {
+            head.push(stream.read_u8().await.unwrap());
+        }
+        assert!(head.starts_with(b"HTTP/1.1 101"));
+        stream.write_u8(1).await.unwrap();
+        assert_eq!(stream.read_u8().await.unwrap(), 1);
+        (session, stream)
+    }
+
+    #[tokio::test]
+    async fn a_logout_on_another_node_closes_only_the_websocket_of_its_session() {
+        let [here, there] = crate::testing::cluster().await.unwrap();
+        let app = Router::new().route("/", get(echo)).layer(SessionLayer::new(&here));
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        tokio::spawn(async move { here.serve_until(std::future::pending(), listener, app).await });
+        let visit = async {
+            let (session, mut closed) = upgraded(&there, address).await;
+            let (_, mut open) = upgraded(&there, address).await;
+            session.sign_out();
+            session.save().await.unwrap();
+            assert!(closed.read_u8().await.is_err());
+            open.write_u8(2).await.unwrap();
+            assert_eq!(open.read_u8().await.unwrap(), 2);
+            assert!(open.read_u8().await.is_err(), "a handler can still close its connection");
+        };
+        tokio::time::timeout(REQUESTS_TIMEOUT, visit).await.unwrap();
     }
 }
