@@ -44,7 +44,7 @@ pub(crate) fn routes(replica: &Replica) -> Router {
         .route("/logout", get(logout))
         .layer((MapResponseLayer::new(gone_is_none), SessionLayer::new(replica)));
     let users = Router::new().route("/logout-user", get(logout_user)).with_state(replica.clone());
-    sessions.merge(users).route("/mem", get(mem))
+    sessions.merge(users).route("/mem", get(memory::mem))
 }
 
 /// A session that ended during the request is reported like one that had ended before.
@@ -193,13 +193,6 @@ async fn logout_user(
         response.headers_mut().insert(ACK, HeaderValue::try_from(ack).expect("digits"));
     }
     Ok(response)
-}
-
-async fn mem() -> Response {
-    match memory::allocated_bytes() {
-        Ok(bytes) => bytes.to_string().into_response(),
-        Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
-    }
 }
 
 fn register(name: &str) -> Result<Register<String>, Error> {

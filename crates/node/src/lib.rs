@@ -28,6 +28,8 @@ use std::process::ExitCode;
 
 use clap::Parser as _;
 
+pub use memory::mem;
+
 /// Runs the program with the arguments of this process. Errors are written to standard error, one
 /// per line, with exit status 1. Invalid arguments cause status 2.
 #[must_use]

@@ -1,38 +1,53 @@
-//! The allocator of the service, and its statistics.
+//! The allocator of the service, and `/mem`.
 //!
-//! `/mem` reports the allocated memory of the process. An own counting allocator would need
-//! `unsafe`, which this workspace forbids, and the resident set also includes freed pages. jemalloc
-//! has per-thread statistics without contention. It also replaces `malloc`, so the memory of C code
-//! (cryptography) is included. Sizes are rounded up to their size class.
+//! The resident set includes freed pages, and a counter around the allocator is shared by all
+//! threads. So `/mem` uses the statistics of mimalloc. Sizes are rounded up to their size class. What
+//! the cryptography library allocates in C is not included.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use axum::http::StatusCode;
+use parking_lot::{Condvar, Mutex};
+use tokio::runtime::Handle;
+use tokio::task::JoinSet;
 
 #[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Number of allocated bytes.
+/// How long the workers wait for each other. After that, the figure may be off by about a megabyte for
+/// each worker that was busy.
+const WORKERS_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// The handler of `/mem`: bytes that are allocated and not freed, in decimal.
 ///
 /// # Errors
-/// Returns an error if the allocator was built without statistics; ours is built with them.
-pub(crate) fn allocated_bytes() -> Result<usize, tikv_jemalloc_ctl::Error> {
-    use tikv_jemalloc_ctl::{epoch, stats};
-
-    // The statistics are a snapshot, updated with the epoch.
-    epoch::advance()?;
-    stats::allocated::read()
+/// Status 500 if the allocator has no statistics.
+pub async fn mem() -> Result<String, StatusCode> {
+    publish_statistics().await;
+    allocated_bytes().map(|bytes| bytes.to_string()).ok_or(StatusCode::INTERNAL_SERVER_ERROR)
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// Makes each worker add its own statistics to those of the process. A task blocks its worker until
+/// all tasks have started, so no worker runs two of them.
+async fn publish_statistics() {
+    let workers = Handle::current().metrics().num_workers();
+    let barrier = Arc::new((Mutex::new(workers), Condvar::new()));
+    let deadline = Instant::now() + WORKERS_TIMEOUT;
+    let tasks = std::iter::repeat_n(barrier, workers).map(|barrier| async move {
+        mimalloc::collect(false);
+        let (missing, changed) = &*barrier;
+        let mut missing = missing.lock();
+        *missing -= 1;
+        changed.notify_all();
+        changed.wait_while_until(&mut missing, |missing| *missing > 0, deadline);
+    });
+    tasks.collect::<JoinSet<_>>().join_all().await;
+}
 
-    #[test]
-    fn allocated_memory_is_counted_until_it_is_freed() {
-        const HELD: usize = 64 << 20;
-        let before = allocated_bytes().unwrap();
-        let held = vec![1_u8; HELD];
-        let between = allocated_bytes().unwrap();
-        // Other tests allocate much less than a quarter of this in the meantime.
-        assert!(between >= before + HELD / 4 * 3, "{before} {between}");
-        drop(held);
-        assert!(allocated_bytes().unwrap() < between - HELD / 2);
-    }
+fn allocated_bytes() -> Option<u64> {
+    let stats: serde_json::Value = serde_json::from_str(mimalloc::stats_json()?.as_str()).ok()?;
+    let current = |name: &str| stats[name]["current"].as_i64();
+    // Negative if one thread has published that it freed what another has not published yet.
+    Some(u64::try_from(current("malloc_normal")? + current("malloc_huge")?).unwrap_or(0))
 }

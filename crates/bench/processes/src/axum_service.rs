@@ -51,7 +51,7 @@ pub(crate) async fn run(redis: Option<SocketAddr>) -> Result<()> {
     };
     let listener = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
     println!("ready http={}", listener.local_addr()?);
-    axum::serve(listener, app.route("/mem", get(mem))).await?;
+    axum::serve(listener, app.route("/mem", get(node::mem))).await?;
     Ok(())
 }
 
@@ -156,14 +156,4 @@ fn without_sessions() -> Router {
         .route("/incr", get(async || 1.to_string()))
         .route("/count", get(async || 1.to_string()))
         .route("/logout", get(async || "ok"))
-}
-
-/// The allocator is that of `replica-node`.
-async fn mem() -> Response {
-    use tikv_jemalloc_ctl::{epoch, stats};
-    let allocated = epoch::advance().and_then(|_| stats::allocated::read());
-    match allocated {
-        Ok(bytes) => bytes.to_string().into_response(),
-        Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
-    }
 }
