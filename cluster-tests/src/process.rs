@@ -111,7 +111,7 @@ impl Process {
         Ok(())
     }
 
-    /// Waits until the process ends by itself.
+    /// Waits until the process exits.
     pub fn wait_for_exit(&mut self, timeout: Duration) -> Result<ExitStatus> {
         let poll = || self.child.try_wait().transpose();
         let status = wait_for_within("the process ends", timeout, POLL_INTERVAL, poll);

@@ -100,7 +100,7 @@ impl Browser {
         self.post("goog/cdp/execute", &json!({ "cmd": command, "params": params }))
     }
 
-    /// Runs the body of a function in the page. Returns its result, or that of its promise.
+    /// Runs the body of a function in the page. Returns its result, or the value of its promise.
     pub fn run(&self, script: &str) -> Result<Value> {
         self.post("execute/sync", &json!({ "script": script, "args": [] }))
     }

@@ -65,7 +65,7 @@ async fn forward(mut client: TcpStream, balancer: Arc<Balancer>, number: usize) 
     for attempt in number..number + balancer.addresses().node_count() {
         let address = balancer.addresses().of(balancer.choose(attempt, attempt));
         if let Ok(mut node) = TcpStream::connect(address).await {
-            // Both sides notice an error by themselves.
+            // Both sides notice an error independently.
             let _ = copy_bidirectional(&mut client, &mut node).await;
             return;
         }

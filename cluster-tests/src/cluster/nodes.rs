@@ -131,7 +131,7 @@ pub trait Nodes {
                 format!("{name} reachable={reachable} slots={slots} sessions={sessions} {error}")
             });
             let [health, epoch, transition, voters, leader, problem] =
-                ["health", "epoch", "is_in_transition", "voters", "leader", "raft_trouble"]
+                ["health", "epoch", "is_in_transition", "voters", "leader", "raft_problem"]
                     .map(|key| &status[key]);
             format!(
                 "{}: {health} epoch={epoch} transition={transition} members={:?} voters={voters} \

@@ -4,7 +4,9 @@ use clap::ValueEnum;
 use membership::ClusterSnapshot;
 use protocol::limits::{FRAME_BYTES_MAX, NEED_KEYS_MAX};
 use protocol::wire::{Frame, WIRE_VERSION};
-use protocol::{Batch, Commit, DeltaRefusal, Envelope, Heartbeat, Life, MemoryPressure, Message};
+use protocol::{
+    Batch, Commit, DeltaRefusal, Envelope, Heartbeat, Lifecycle, MemoryPressure, Message,
+};
 use session::{
     AttributeMap, Delta, DeltaBody, HybridTime, Incarnation, SessionFragment, SessionHeader,
     SessionKey, Slot, Time, Timestamp, VersionVector,
@@ -324,7 +326,7 @@ impl Knowledge {
         let key = self.key(random);
         let unknown = Timestamp { hlc: HybridTime::at(self.now()), incarnation: self.own };
         let (context, level) = (unknown.into(), protocol::Ack::All);
-        let commit = Commit { key, life: Life::Keep, context, edits: Vec::new(), level };
+        let commit = Commit { key, lifecycle: Lifecycle::Keep, context, edits: Vec::new(), level };
         let deadline = self.now().plus(LIFETIME_MS);
         self.encode(self.shard_of(key), Message::Forward { request: number, deadline, commit })
     }

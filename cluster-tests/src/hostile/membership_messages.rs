@@ -197,7 +197,7 @@ mod tests {
         let known = snapshot();
         for is_recovery in [false, true] {
             let forged = snapshot_without_others(Incarnation(4), &known, is_recovery);
-            assert!(forged.is_sound() && forged.seen() > known.seen());
+            assert!(forged.is_well_formed() && forged.seen() > known.seen());
             assert_eq!(forged.view.members.len(), 1);
             assert_eq!(forged.group == known.group, !is_recovery);
         }

@@ -43,14 +43,14 @@ pub(super) fn full_disk(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
         let since = Instant::now();
         test.kill(other)?;
         test.wait_until("it reports that it does not vote", |cluster| {
-            raft_trouble(cluster, node).is_some()
+            raft_problem(cluster, node).is_some()
         })?;
         test.wait_for_full_copies(since)?;
         use_session(test, node)?;
         test.start(other)?;
         test.wait_for_full_copies(Instant::now())?;
         test.wait_for_requests()?;
-        ensure!(raft_trouble(test.cluster, node).is_some(), "{name} votes without a disk");
+        ensure!(raft_problem(test.cluster, node).is_some(), "{name} votes without a disk");
         use_session(test, node)?;
         test.step(&format!("the disk of {name} has room again"));
         test.cluster.process(node)?.limit_file_size(None)?;
@@ -60,14 +60,14 @@ pub(super) fn full_disk(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
 }
 
 /// The problem that a voter reports; `None` also if it does not answer.
-fn raft_trouble(cluster: &Cluster, node: usize) -> Option<String> {
+fn raft_problem(cluster: &Cluster, node: usize) -> Option<String> {
     let status = cluster.status(node).ok()?;
-    (!status["raft_trouble"].is_null()).then(|| status["raft_trouble"].to_string())
+    (!status["raft_problem"].is_null()).then(|| status["raft_problem"].to_string())
 }
 
 fn wait_for_recovery(test: &LoadTest<'_>, node: usize) -> Result<()> {
     test.wait_until("it votes again", |cluster| {
-        cluster.status(node).is_ok_and(|status| status["raft_trouble"].is_null())
+        cluster.status(node).is_ok_and(|status| status["raft_problem"].is_null())
     })
 }
 
@@ -79,7 +79,7 @@ fn use_session(test: &LoadTest<'_>, node: usize) -> Result<()> {
     client.get_ok(node, "/count").map(drop)
 }
 
-/// The disk of a follower is slow, then that of the leader. Members can leave and join meanwhile,
+/// The disk of a follower is slow, then the leader's disk. Members can leave and join meanwhile,
 /// and another node takes over the leadership.
 pub(super) fn slow_disk(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
     let (mut cluster, faults) = start(run)?;
@@ -132,7 +132,7 @@ fn replace_member(test: &mut LoadTest<'_>, slow: usize, other: usize) -> Result<
     test.wait_for_full_copies(since)?;
     let removed = since.elapsed().as_secs_f64();
     test.wait_until("the voter reports its slow disk", |cluster| {
-        raft_trouble(cluster, slow).is_some_and(|problem| problem.contains("slow"))
+        raft_problem(cluster, slow).is_some_and(|problem| problem.contains("slow"))
     })?;
     let since = Instant::now();
     test.start(other)?;

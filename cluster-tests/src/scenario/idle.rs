@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use anyhow::{Context as _, Result};
-use protocol::limits::{HEARTBEAT_MS, NEIGHBOURS_A_SIDE, REPAIR_INTERVAL_MS};
+use protocol::limits::{HEARTBEAT_MS, NEIGHBOURS_PER_SIDE, REPAIR_INTERVAL_MS};
 use replica::limits::SHARDS;
 use serde_json::Value;
 
@@ -45,7 +45,7 @@ const fn messages(per_second: f64, bytes: f64) -> f64 {
 /// Upper limit of the bytes that a node may send per second.
 fn bytes_max(nodes: usize, is_leader: bool) -> f64 {
     let others = |count: usize| count.saturating_sub(1) as f64;
-    let neighbours = others(nodes).min(2.0 * NEIGHBOURS_A_SIDE as f64);
+    let neighbours = others(nodes).min(2.0 * NEIGHBOURS_PER_SIDE as f64);
     let status_receivers =
         if is_leader { others(nodes) } else { others(nodes).min(neighbours + VOTERS as f64) };
     others(nodes) * PER_PEER

@@ -52,7 +52,7 @@ pub(super) fn surge(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
     Ok(report)
 }
 
-/// Sessions of which a node knows that a peer lacks writes, summed over all pairs of nodes.
+/// Sessions for which a node knows that a peer lacks writes, summed over all pairs of nodes.
 fn lagging_sessions(cluster: &Cluster) -> Result<u64> {
     let mut sum = 0;
     for node in cluster.running() {

@@ -56,7 +56,7 @@ use crate::node_program::NodeProgram;
 pub enum Scenario {
     /// Each node is stopped with SIGTERM and started again, one after another
     RollingRestart,
-    /// The nodes are upgraded to the next release, downgraded, and upgraded for good; then the old release is refused
+    /// The nodes are upgraded to the next release, downgraded, and upgraded permanently; then the old release is refused
     Upgrade,
     /// Nodes are killed, removed, and started again: the leader, a voter, another node
     Crash,

@@ -130,7 +130,7 @@ impl ScenarioReport {
     }
 }
 
-/// Prints the reports as a table, with their notes and problems. The status is that of the program.
+/// Prints the reports as a table, with their notes and problems. Returns the exit status.
 pub fn print_table(reports: &[ScenarioReport]) -> ExitCode {
     println!(
         "scenario        mode             sessions   writes  lost  stale  failed  in flight  \

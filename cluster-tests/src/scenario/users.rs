@@ -1,5 +1,5 @@
 //! Users stay signed in on two devices, and sign out on one or on all of them, while a node is down or
-//! cut off. Afterwards no device may be signed out by itself, and none may sign itself in again.
+//! cut off. Afterwards no device may be signed out without a cause, and none may sign itself in again.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};

@@ -46,7 +46,7 @@ fn send_forged(
 
 /// Promises P5, P9.
 #[test]
-fn forged_truncated_and_foreign_cookies_are_none_and_counted() {
+fn forged_truncated_and_foreign_cookies_are_ignored_and_counted() {
     let cluster = Cluster::start(&program(), 2).unwrap();
     let jar = log_in(&cluster);
     let id = |forge: fn(&str) -> String| send_forged(&cluster, &jar, false, forge);

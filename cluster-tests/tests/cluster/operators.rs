@@ -59,7 +59,7 @@ fn a_node_that_does_not_vote_accepts_commands_too() {
     assert!(output.contains("primary-backup, backups: 1"), "{output}");
 }
 
-/// A node that hung or was cut off for a few seconds is removed, and returns by itself. In between
+/// A node that hung or was cut off for a few seconds is removed, and returns automatically. In between
 /// it has no shards for a fraction of a second.
 #[test]
 fn a_node_that_is_removed_while_it_runs_serves_until_it_returns() {

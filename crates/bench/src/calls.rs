@@ -3,7 +3,7 @@
 use std::hint::black_box;
 
 use protocol::wire::{Frame, WIRE_VERSION};
-use protocol::{Batch, Envelope, Life, Message, Node, Transmit};
+use protocol::{Batch, Envelope, Lifecycle, Message, Node, Transmit};
 use session::{Edit, SessionKey, VersionVector};
 
 use crate::pair::{Pair, key, large, typical};
@@ -137,7 +137,7 @@ fn open(stage: &mut Stage) {
 fn commit(stage: &mut Stage) {
     let (key, edit) = (stage.key, stage.edit.clone());
     stage.measure(
-        |stage| (stage.pair.ticket(), stage.pair.commit(key, Life::Keep, vec![edit.clone()])),
+        |stage| (stage.pair.ticket(), stage.pair.commit(key, Lifecycle::Keep, vec![edit.clone()])),
         |pair, (ticket, commit)| {
             pair.nodes[0].commit(ticket, commit, pair.now.plus(1_000), pair.now);
             drop(black_box(pair.nodes[0].poll_event()));
@@ -152,7 +152,7 @@ fn apply(stage: &mut Stage) {
     let (key, edit) = (stage.key, stage.edit.clone());
     stage.measure(
         |stage| {
-            let commit = stage.pair.commit(key, Life::Keep, vec![edit.clone()]);
+            let commit = stage.pair.commit(key, Lifecycle::Keep, vec![edit.clone()]);
             let (ticket, now) = (stage.pair.ticket(), stage.pair.now);
             let node = &mut stage.pair.nodes[0];
             node.commit(ticket, commit, now.plus(1_000), now);

@@ -5,7 +5,7 @@ use protocol::limits::{
 };
 use protocol::wire::{Frame, WIRE_VERSION};
 use protocol::{
-    Ack, ClockState, Commit, CommitOutcome, Copies, Envelope, Event, Life, MemberName, Node,
+    Ack, ClockState, Commit, CommitOutcome, Copies, Envelope, Event, Lifecycle, MemberName, Node,
     Options, Rules, Ticket, Transmit, View,
 };
 use session::{
@@ -87,7 +87,7 @@ impl Pair {
             idle_ms: 30 * 60_000,
             user: user.map(|user| UserName::new(user).expect("a short name")),
         };
-        let commit = self.commit(key, Life::Create(header), edits);
+        let commit = self.commit(key, Lifecycle::Create(header), edits);
         let (ticket, now) = (self.ticket(), self.now);
         self.nodes[0].commit(ticket, commit, now.plus(1_000), now);
         self.exchange();
@@ -96,9 +96,9 @@ impl Pair {
     }
 
     /// A commit at the version of the first node.
-    pub(crate) fn commit(&self, key: SessionKey, life: Life, edits: Vec<Edit>) -> Commit {
+    pub(crate) fn commit(&self, key: SessionKey, lifecycle: Lifecycle, edits: Vec<Edit>) -> Commit {
         let context = self.nodes[0].store().version(key);
-        Commit { key, life, context, edits, level: Ack::Local }
+        Commit { key, lifecycle, context, edits, level: Ack::Local }
     }
 }
 

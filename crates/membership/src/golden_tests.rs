@@ -47,7 +47,7 @@ struct GoldenSample {
     is_read: IsRead,
 }
 
-fn said<T: Serialize + DeserializeOwned>(label: &str, message: &T) -> GoldenSample {
+fn message_sample<T: Serialize + DeserializeOwned>(label: &str, message: &T) -> GoldenSample {
     let is_read = |bytes: &[u8]| {
         wire::decode::<T>(bytes).is_ok_and(|read| wire::encode(WIRE_VERSION_MIN, &read) == bytes)
     };
@@ -150,8 +150,8 @@ fn bootstrap_states() -> Vec<(&'static str, BootstrapState)> {
     let voters = BTreeMap::from([(RaftId(1), "n1".into()), (RaftId(2), "n2".into())]);
     let claimant = FoundingCandidate { name: "n1".into(), raft_id: RaftId(1) };
     vec![
-        ("outside", BootstrapState::NotJoined { backs: None }),
-        ("outside, backing", BootstrapState::NotJoined { backs: Some(claimant) }),
+        ("outside", BootstrapState::NotJoined { supports: None }),
+        ("outside, backing", BootstrapState::NotJoined { supports: Some(claimant) }),
         ("inside", BootstrapState::Joined(GROUP)),
         ("founded", BootstrapState::Founded { group: GROUP, voters }),
     ]
@@ -165,8 +165,8 @@ fn messages() -> Vec<GoldenSample> {
         voters_at: 7,
     };
     let mut messages = vec![
-        said("message: no status", &MembershipMessage::NodeStatus(NodeStatus::default())),
-        said("message: a snapshot, please", &MembershipMessage::SnapshotRequest),
+        message_sample("message: no status", &MembershipMessage::NodeStatus(NodeStatus::default())),
+        message_sample("message: a snapshot, please", &MembershipMessage::SnapshotRequest),
     ];
     for (label, bootstrap_state) in bootstrap_states() {
         let node_status = NodeStatus {
@@ -175,20 +175,20 @@ fn messages() -> Vec<GoldenSample> {
             suspects: [Incarnation(2), Incarnation(9)].into(),
             leads: true,
         };
-        messages.push(said(
+        messages.push(message_sample(
             &format!("message: status, {label}"),
             &MembershipMessage::NodeStatus(node_status),
         ));
     }
-    messages.push(said(
+    messages.push(message_sample(
         "message: a snapshot",
         &MembershipMessage::ClusterSnapshot(Box::new(cluster_snapshot)),
     ));
-    messages.push(said(
+    messages.push(message_sample(
         "message: a question",
         &MembershipMessage::Request { number: 300, request: vec![1, 2] },
     ));
-    messages.push(said(
+    messages.push(message_sample(
         "message: an answer",
         &MembershipMessage::Response { number: 300, answer: vec![3] },
     ));
@@ -214,7 +214,7 @@ fn requests() -> Vec<GoldenSample> {
     ];
     let requests = requests.into_iter().chain(propose.map(|propose| ("decision", propose)));
     requests
-        .map(|(label, request)| said(&format!("request: {label}"), &(HEADER, request)))
+        .map(|(label, request)| message_sample(&format!("request: {label}"), &(HEADER, request)))
         .collect()
 }
 
@@ -257,7 +257,7 @@ fn answers() -> Vec<GoldenSample> {
     let answers = answers.chain(refusals.map(RaftResponse::Rejected));
     let answers =
         answers.chain(denied.map(|why| RaftResponse::Proposed(ProposalResult::Denied(why))));
-    answers.map(|answer| said("answer", &answer)).collect()
+    answers.map(|answer| message_sample("answer", &answer)).collect()
 }
 
 fn records() -> Vec<GoldenSample> {

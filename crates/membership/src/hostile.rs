@@ -71,7 +71,7 @@ pub fn read_request(bytes: &[u8]) -> Option<Carried> {
     let again =
         wire::decode::<(RequestHeader, RaftRequest)>(&written).expect("it was written here");
     assert_eq!(wire::encode(WIRE_VERSION, &again), written);
-    if !requests::is_sound(header.from, &request) {
+    if !requests::is_well_formed(header.from, &request) {
         return None;
     }
     Some(match request {

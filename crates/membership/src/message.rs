@@ -156,7 +156,7 @@ impl ClusterSnapshot {
 
     /// Checks that the view is ordered and within its limits. No voter sends one that is not.
     #[must_use]
-    pub fn is_sound(&self) -> bool {
+    pub fn is_well_formed(&self) -> bool {
         let View { generation, epoch, members, layouts, losses, absent, protocol } = &self.view;
         let in_order = |members: &[Member]| {
             members.len() as u64 <= Incarnation::MEMBERS_MAX
@@ -260,11 +260,12 @@ mod tests {
         let later = RaftGroup { generation: 2, ..GROUP };
         let accepted = |contact| {
             let senders = ["a", "b", "x"].map(MemberName::from);
-            let told = senders.iter().flat_map(|sent_by| [(sent_by, GROUP), (sent_by, later)]);
-            let told = told.filter(|(sent_by, group)| {
+            let pairs = senders.iter().flat_map(|sent_by| [(sent_by, GROUP), (sent_by, later)]);
+            let accepted = pairs.filter(|(sent_by, group)| {
                 cluster_snapshot().accepts_snapshot(sent_by, *group, contact)
             });
-            told.map(|(sent_by, group)| format!("{sent_by}{}", group.generation))
+            accepted
+                .map(|(sent_by, group)| format!("{sent_by}{}", group.generation))
                 .collect::<Vec<_>>()
         };
         // a is a voter, b a member, x is unknown.
@@ -309,8 +310,8 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_snapshot_out_of_order_is_not_sound() {
-        assert!(cluster_snapshot().is_sound());
+    fn an_unordered_cluster_snapshot_is_malformed() {
+        assert!(cluster_snapshot().is_well_formed());
         let corruptions: [fn(&mut ClusterSnapshot); 8] = [
             |cluster_snapshot| cluster_snapshot.view.generation = 0,
             |cluster_snapshot| cluster_snapshot.view.members.reverse(),
@@ -327,7 +328,7 @@ mod tests {
             let mut cluster_snapshot = cluster_snapshot();
             assert_eq!(cluster_snapshot.view.layouts.len(), 2);
             spoil(&mut cluster_snapshot);
-            assert!(!cluster_snapshot.is_sound(), "{number}");
+            assert!(!cluster_snapshot.is_well_formed(), "{number}");
         }
     }
 

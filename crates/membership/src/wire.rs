@@ -206,10 +206,10 @@ mod tests {
     /// response uses the version of its request.
     #[cfg(feature = "next")]
     #[test]
-    fn what_a_next_release_brings_is_said_in_its_version_only() {
+    fn new_fields_are_encoded_only_in_the_new_version() {
         for request in requests() {
-            let said = |version| encode(version, &(header(), &request));
-            let (before, after) = (said(WIRE_VERSION_MIN), said(WIRE_VERSION));
+            let encoded = |version| encode(version, &(header(), &request));
+            let (before, after) = (encoded(WIRE_VERSION_MIN), encoded(WIRE_VERSION));
             assert_eq!(after.len(), before.len() + 1, "a field more");
             for bytes in [before, after] {
                 assert!(decode::<(RequestHeader, RaftRequest)>(&bytes).is_ok());

@@ -51,7 +51,7 @@ enum Command {
     Members(MembersArgs),
     /// Change how many nodes keep each session, on the running cluster
     #[command(name = "mode")]
-    Spread(SpreadArgs),
+    Mode(ModeArgs),
     /// Let a node hand over its data, leave the cluster and end
     Drain(OperateArgs),
     /// Enable the features of a new release once all nodes run it. The old release can then no
@@ -100,7 +100,7 @@ pub(crate) enum MembersCommand {
         #[arg(long)]
         accept_loss: bool,
     },
-    /// Recover the cluster from this node, after the majority of the voters is lost for good
+    /// Recover the cluster from this node, after the majority of the voters is lost permanently
     Recover {
         /// Recover; without this flag, only explain the consequences
         #[arg(long)]
@@ -110,7 +110,7 @@ pub(crate) enum MembersCommand {
 
 /// Arguments of `mode`.
 #[derive(Debug, Args)]
-pub(crate) struct SpreadArgs {
+pub(crate) struct ModeArgs {
     /// "all-to-all": every node keeps every session; "primary-backup": one node and its backups
     #[arg(value_name = "WORD")]
     pub(crate) word: String,
@@ -133,7 +133,7 @@ pub(crate) struct DemoArgs {
     pub(crate) nodes: u8,
     /// "all-to-all": every node keeps every session; "primary-backup": two nodes keep each one
     #[arg(long = "mode", value_name = "WORD", default_value = "all-to-all")]
-    pub(crate) spread: String,
+    pub(crate) replication: String,
     /// Port of the page; the nodes use the following ports. Default: 8080 if it is free, and any
     /// free ports for the nodes
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
@@ -310,7 +310,7 @@ impl Cli {
             Command::Health(args) => Ok(run::health(&args)?),
             Command::Status(args) => Ok(operate::status(&args)?),
             Command::Members(args) => Ok(operate::members(&args.operate, args.command.as_ref())?),
-            Command::Spread(args) => Ok(operate::spread(&args)?),
+            Command::Mode(args) => Ok(operate::set_mode(&args)?),
             Command::Drain(args) => Ok(operate::drain(&args)?),
             Command::Upgrade(args) => Ok(operate::upgrade(&args)?),
             Command::Cert(command) => {

@@ -19,10 +19,11 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// each worker that was busy.
 const WORKERS_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// The handler of `/mem`: bytes that are allocated and not freed, in decimal.
+/// The handler of `/mem`: bytes that are allocated and not freed, in decimal. It pauses the workers
+/// until all have finished their current poll. Other threads allocate little, and are counted late.
 ///
 /// # Errors
-/// Status 500 if the allocator has no statistics.
+/// Status 500 if the allocator has no valid statistics.
 pub async fn mem() -> Result<String, StatusCode> {
     publish_statistics().await;
     allocated_bytes().map(|bytes| bytes.to_string()).ok_or(StatusCode::INTERNAL_SERVER_ERROR)
@@ -31,6 +32,8 @@ pub async fn mem() -> Result<String, StatusCode> {
 /// Makes each worker add its own statistics to those of the process. A task blocks its worker until
 /// all tasks have started, so no worker runs two of them.
 async fn publish_statistics() {
+    static ONE_AT_A_TIME: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+    let _lock = ONE_AT_A_TIME.lock().await;
     let workers = Handle::current().metrics().num_workers();
     let barrier = Arc::new((Mutex::new(workers), Condvar::new()));
     let deadline = Instant::now() + WORKERS_TIMEOUT;
@@ -48,6 +51,5 @@ async fn publish_statistics() {
 fn allocated_bytes() -> Option<u64> {
     let stats: serde_json::Value = serde_json::from_str(mimalloc::stats_json()?.as_str()).ok()?;
     let current = |name: &str| stats[name]["current"].as_i64();
-    // Negative if one thread has published that it freed what another has not published yet.
-    Some(u64::try_from(current("malloc_normal")? + current("malloc_huge")?).unwrap_or(0))
+    u64::try_from(current("malloc_normal")? + current("malloc_huge")?).ok()
 }

@@ -15,7 +15,7 @@ use transport::{
     TlsPaths,
 };
 
-use crate::cli::{MembersCommand, OperateArgs, SpreadArgs};
+use crate::cli::{MembersCommand, ModeArgs, OperateArgs};
 use crate::print_line;
 
 /// Polling interval while a change is in progress.
@@ -162,7 +162,7 @@ pub(crate) fn members(
             Some(MembersCommand::Recover { yes: false }) => {
                 print_line(
                     "This recovers the cluster from this node, after the majority of the voters is \
-                     lost for good.\nMembers that this node does not reach are removed. If the \
+                     lost permanently.\nMembers that this node does not reach are removed. If the \
                      lost voters still run elsewhere,\nthere will be two clusters. To continue, \
                      add --yes.",
                 );
@@ -187,7 +187,7 @@ pub(crate) fn members(
 }
 
 /// `mode`
-pub(crate) fn spread(args: &SpreadArgs) -> Result<ExitCode, OperateError> {
+pub(crate) fn set_mode(args: &ModeArgs) -> Result<ExitCode, OperateError> {
     let copies = copies(&args.word, args.backups)?;
     let backups = serde_json::json!((args.word == "primary-backup").then_some(args.backups));
     run(Session::open_to_change(&args.operate), async |session| {
@@ -300,7 +300,7 @@ fn shown(status: &Value) -> String {
         let (revoked, list) = (text(&network["revoked"]), text(&network["revocation_list"]));
         lines.push(format!("revoked   {revoked} certificates (list {list})"));
     }
-    if let Value::String(problem) = &status["raft_trouble"] {
+    if let Value::String(problem) = &status["raft_problem"] {
         lines.push(format!("raft      {problem}"));
     }
     lines.push(members_table(status));

@@ -16,6 +16,8 @@ async fn assert_allocated(expected: usize) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn memory_of_a_worker_counts_until_it_is_freed() {
+    // As in a node, the total is far above what other threads have not published.
+    let _program = vec![1_u8; 4 << 20];
     let before = allocated().await;
     for (count, bytes) in [(500, 1_024), (1, 64 << 20)] {
         let held = tokio::spawn(async move { vec![vec![1_u8; bytes]; count] }).await.unwrap();

@@ -68,7 +68,7 @@ mod tests {
 
     /// Tests rule frame-format (W1): trailing bytes are refused.
     #[test]
-    fn nothing_is_left_over() {
+    fn trailing_bytes_are_refused() {
         let mut bytes = Vec::new();
         encode(&(7_u64, vec![1_u8, 2]), &mut bytes);
         assert_eq!(decode::<(u64, Vec<u8>)>(&bytes), Ok((7, vec![1, 2])));

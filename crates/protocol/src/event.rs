@@ -152,7 +152,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn levels_ask_for_what_they_say() {
+    fn each_level_requires_its_number_of_acks() {
         let levels = [Ack::Local, Ack::One, Ack::Quorum, Ack::All];
         let asked = |owners| levels.map(|level| level.asked(owners, true));
         assert_eq!(asked(1), [0, 0, 0, 0]);

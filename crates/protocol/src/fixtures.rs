@@ -58,7 +58,7 @@ pub(crate) fn member(incarnation: u64) -> Member {
     Member {
         incarnation: Some(Incarnation(incarnation)),
         start: incarnation,
-        ..Member::unheard(name)
+        ..Member::without_process(name)
     }
 }
 
@@ -67,8 +67,8 @@ pub(crate) fn member(incarnation: u64) -> Member {
 pub(crate) fn agreed(epoch: u64, layouts: &[&[u64]]) -> View {
     let all: std::collections::BTreeSet<u64> = layouts.iter().copied().flatten().copied().collect();
     let first = epoch + 1 - layouts.len() as u64;
-    let layout = |(epoch, incs): (u64, &&[u64])| {
-        let mut members: Vec<Member> = incs.iter().copied().map(member).collect();
+    let layout = |(epoch, incarnations): (u64, &&[u64])| {
+        let mut members: Vec<Member> = incarnations.iter().copied().map(member).collect();
         members.sort_by(|a, b| a.name.cmp(&b.name));
         Layout { epoch, copies: Copies::All, members }
     };

@@ -54,7 +54,7 @@ pub use membership::{
     MembershipState, Placement, View, Zone,
 };
 pub use message::{
-    Batch, Commit, DeltaRefusal, Envelope, Lane, Life, MemoryPressure, Message, Supply,
+    Batch, Commit, DeltaRefusal, Envelope, Lane, Lifecycle, MemoryPressure, Message, Supply,
 };
 pub use node::{Lag, Node, Snapshot, Transmit};
 pub use options::Options;

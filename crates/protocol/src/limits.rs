@@ -51,7 +51,7 @@ pub const SUSPECT_MS: u64 = 2_000;
 /// among 17 members or fewer, with all. Even if most of these neighbours crash together with the
 /// member that they watch, two are left to report it (rule D5). 32 small frames per second are
 /// cheap.
-pub const NEIGHBOURS_A_SIDE: usize = 8;
+pub const NEIGHBOURS_PER_SIDE: usize = 8;
 
 /// Interval of heartbeats, in milliseconds.
 pub const HEARTBEAT_MS: u64 = 500;
@@ -225,7 +225,7 @@ pub const BEHIND_MS: u64 = 1_000;
 pub const NEWCOMER_MS: u64 = 60_000;
 
 /// Messages that one shard queues for sending, apart from delta batches. Further messages are
-/// dropped; whoever needs them asks again.
+/// dropped; the requester asks again.
 pub const ANSWERS_MAX: usize = 8_192;
 
 const _: () = assert!(FRAME_BYTES_MAX >= 16 * SESSION_BYTES_MAX);

@@ -13,7 +13,7 @@ use crate::rules::Rule;
 
 /// A peer that is short of memory.
 #[derive(Clone, Hash)]
-pub(crate) struct ShortPeer {
+pub(crate) struct PeerPressure {
     memory_pressure: MemoryPressure,
     /// When it last reported this.
     at: Time,
@@ -25,7 +25,7 @@ pub(crate) struct ShortPeer {
     last: Option<SessionKey>,
 }
 
-impl ShortPeer {
+impl PeerPressure {
     fn is_current(&self, now: Time) -> bool {
         now.since(self.at) < MEMORY_PRESSURE_VALID_MS
     }
@@ -56,11 +56,11 @@ impl Node {
         now: Time,
     ) {
         if memory_pressure > MemoryPressure::Low {
-            let first = ShortPeer { memory_pressure, at: now, round: 1, left: 1, last: None };
-            let short = self.short_peers.entry(peer).or_insert(first);
+            let first = PeerPressure { memory_pressure, at: now, round: 1, left: 1, last: None };
+            let short = self.peer_pressures.entry(peer).or_insert(first);
             (short.memory_pressure, short.at) = (memory_pressure, now);
         } else if !self.options.rules.off(Rule::PressureCleared) {
-            self.short_peers.remove(&peer);
+            self.peer_pressures.remove(&peer);
         }
     }
 
@@ -90,7 +90,8 @@ impl Node {
     /// of them accepts, whatever its own limit is.
     // Rule memory-pressure (M1).
     pub(crate) fn memory_pressure_of(&self, slot: Slot, now: Time) -> MemoryPressure {
-        let others = self.placement.owners(slot).filter_map(|owner| self.short_peers.get(&owner));
+        let others =
+            self.placement.owners(slot).filter_map(|owner| self.peer_pressures.get(&owner));
         let known = others.filter(|short| short.is_current(now));
         known.map(|short| short.memory_pressure).fold(self.memory_pressure(), MemoryPressure::max)
     }
@@ -116,7 +117,7 @@ impl Node {
     /// before, so that evictions keep up with a flood and at least about half of them are needed.
     // Rule memory-pressure (M1).
     fn start_eviction_rounds(&mut self) {
-        for (peer, short) in &mut self.short_peers {
+        for (peer, short) in &mut self.peer_pressures {
             let lacks = |last| self.outbox.peer(*peer).is_some_and(|outbox| outbox.may_lack(last));
             if short.left == 0 && !short.last.is_some_and(lacks) {
                 short.round = (2 * short.round).min(EVICT_PER_TICK_MAX);
@@ -126,10 +127,10 @@ impl Node {
     }
 
     /// The other owners of the slot that need an eviction now.
-    fn evicts_for(&self, slot: Slot, now: Time) -> impl Iterator<Item = Incarnation> {
-        let is_short = move |short: &ShortPeer| short.left > 0 && short.is_current(now);
+    fn peers_needing_eviction(&self, slot: Slot, now: Time) -> impl Iterator<Item = Incarnation> {
+        let is_short = move |short: &PeerPressure| short.left > 0 && short.is_current(now);
         let owners = self.placement.owners(slot);
-        owners.filter(move |owner| self.short_peers.get(owner).is_some_and(is_short))
+        owners.filter(move |owner| self.peer_pressures.get(owner).is_some_and(is_short))
     }
 
     /// Evicts anonymous sessions, the least recently used of a sample first, while an owner has
@@ -139,7 +140,8 @@ impl Node {
     /// session is created.
     // Rule memory-pressure (M1).
     pub(crate) fn tick_evict(&mut self, now: Time) {
-        let is_short = self.memory_pressure() > MemoryPressure::Low || !self.short_peers.is_empty();
+        let is_short =
+            self.memory_pressure() > MemoryPressure::Low || !self.peer_pressures.is_empty();
         if !is_short || !self.catch_up.is_authoritative_for_any() || self.has_clock_fault() {
             return;
         }
@@ -158,7 +160,8 @@ impl Node {
         };
         let wants = |slot: Slot| {
             decides(slot)
-                && (mine > MemoryPressure::Low || self.evicts_for(slot, now).next().is_some())
+                && (mine > MemoryPressure::Low
+                    || self.peers_needing_eviction(slot, now).next().is_some())
         };
         let (mut idle, mut seen, mut last) = (Vec::new(), 0, None);
         for entry in self.store.due_after(self.evict_after).take(EVICT_SAMPLE_MAX) {
@@ -178,7 +181,7 @@ impl Node {
         }
         let mut evicted = 0;
         for (_, key) in idle {
-            let peers: Vec<Incarnation> = self.evicts_for(key.slot(), now).collect();
+            let peers: Vec<Incarnation> = self.peers_needing_eviction(key.slot(), now).collect();
             if evicted == EVICT_PER_TICK_MAX
                 || (peers.is_empty() && self.memory_pressure() == MemoryPressure::Low)
             {
@@ -187,7 +190,9 @@ impl Node {
             self.end_session(key, EndReason::Evicted, now);
             self.counters.evicted += 1;
             evicted += 1;
-            for (_, short) in self.short_peers.iter_mut().filter(|(peer, _)| peers.contains(peer)) {
+            for (_, short) in
+                self.peer_pressures.iter_mut().filter(|(peer, _)| peers.contains(peer))
+            {
                 short.left -= 1;
                 short.last = Some(key);
             }

@@ -261,7 +261,7 @@ pub struct Commit {
     /// The session.
     pub key: SessionKey,
     /// Whether this commit creates or ends the session.
-    pub life: Life,
+    pub lifecycle: Lifecycle,
     /// Causal context: the version that the request saw when it opened the session (rule A3).
     pub context: VersionVector,
     /// The edits, in order.
@@ -272,7 +272,7 @@ pub struct Commit {
 
 /// Effect of a commit on the lifetime of its session, or on all sessions of a user.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Life {
+pub enum Lifecycle {
     /// The session continues.
     Keep,
     /// The session begins. The node that generated its id made the header.
@@ -288,8 +288,8 @@ pub enum Life {
     List,
 }
 
-impl Life {
-    /// True if the commit concerns all sessions of a user, and its key is that of the user.
+impl Lifecycle {
+    /// True if the commit concerns all sessions of a user, and its key is the user's key.
     #[must_use]
     pub const fn is_for_user(&self) -> bool {
         matches!(self, Self::EndAll(_) | Self::List)

@@ -11,7 +11,7 @@ use crate::handoff::CatchUp;
 use crate::limits::ANSWERS_MAX;
 use crate::liveness::ClockState;
 use crate::membership::{Copies, Layout, Placement, View};
-use crate::memory::ShortPeer;
+use crate::memory::PeerPressure;
 use crate::message::{Commit, Envelope, Lane, Message};
 use crate::options::Options;
 use crate::read::PendingReads;
@@ -39,7 +39,7 @@ pub struct Transmit {
 pub struct Lag {
     /// The peer.
     pub peer: Incarnation,
-    /// Sessions of which it lacks changes.
+    /// Sessions with changes that it lacks.
     pub sessions: usize,
     /// Slots in which it may lack any session.
     pub slots: usize,
@@ -53,7 +53,7 @@ pub struct Snapshot {
     store: Store,
     clock: HybridClock,
     held_events: HeldEvents,
-    crowded: BTreeMap<SessionKey, Time>,
+    users_over_limit: BTreeMap<SessionKey, Time>,
 }
 
 impl Snapshot {
@@ -91,7 +91,7 @@ pub struct Node {
     /// Processes that answer, members or not. The driver's connections limit their number.
     pub(crate) reachable: BTreeSet<Incarnation>,
     /// When the last message from each member arrived.
-    pub(crate) heard: BTreeMap<Incarnation, Time>,
+    pub(crate) last_received: BTreeMap<Incarnation, Time>,
     /// Removed processes that may return, and since when this node knows that (rule V13).
     pub(crate) absent: BTreeMap<Incarnation, Time>,
     pub(crate) store: Store,
@@ -105,9 +105,9 @@ pub struct Node {
     /// Where the next tick resumes the search for sessions to evict.
     pub(crate) evict_after: Option<(Time, SessionKey)>,
     /// Users who may have too many sessions, and since when (rule D9).
-    pub(crate) crowded: BTreeMap<SessionKey, Time>,
+    pub(crate) users_over_limit: BTreeMap<SessionKey, Time>,
     /// Peers that are short of memory.
-    pub(crate) short_peers: BTreeMap<Incarnation, ShortPeer>,
+    pub(crate) peer_pressures: BTreeMap<Incarnation, PeerPressure>,
     pub(crate) held_events: HeldEvents,
     pub(crate) catch_up: CatchUp,
     /// Processes that this node must compare with before it is synced in a layout (rule V7).
@@ -131,8 +131,8 @@ impl Node {
         let first = slots * options.shard;
         let store = Store::new(first, slots, options.digest_seed, options.rules);
         let clock = HybridClock::new(options.incarnation);
-        let (held_events, crowded) = (HeldEvents::default(), BTreeMap::new());
-        let snapshot = Snapshot { store, clock, held_events, crowded };
+        let (held_events, users_over_limit) = (HeldEvents::default(), BTreeMap::new());
+        let snapshot = Snapshot { store, clock, held_events, users_over_limit };
         Self::with(options, view, snapshot, now)
     }
 
@@ -152,7 +152,7 @@ impl Node {
     fn with(options: Options, view: View, snapshot: Snapshot, now: Time) -> Self {
         let slots = Slot::COUNT / options.shards;
         let first = slots * options.shard;
-        let Snapshot { store, clock, held_events, crowded } = snapshot;
+        let Snapshot { store, clock, held_events, users_over_limit } = snapshot;
         let others =
             view.members.iter().map(|m| m.name.clone()).filter(|name| *name != options.name);
         let mut node = Self {
@@ -161,7 +161,7 @@ impl Node {
             placement: Placement::new(&view, first, slots),
             peers: BTreeSet::new(),
             reachable: BTreeSet::new(),
-            heard: BTreeMap::new(),
+            last_received: BTreeMap::new(),
             absent: BTreeMap::new(),
             returning: !store.is_vacant(),
             store,
@@ -173,8 +173,8 @@ impl Node {
             supply_budget: ByteBudget::new(options.repair_bytes_per_second, now),
             retry_budget: RetryBudget::new(now),
             evict_after: None,
-            crowded,
-            short_peers: BTreeMap::new(),
+            users_over_limit,
+            peer_pressures: BTreeMap::new(),
             held_events,
             catch_up: CatchUp::new(now, others, (first, slots), options.rules),
             sources: BTreeSet::new(),
@@ -228,8 +228,8 @@ impl Node {
     /// Returns what [`restore`](Self::restore) needs after this process was removed.
     #[must_use]
     pub fn into_snapshot(self) -> Snapshot {
-        let Self { store, clock, held_events, crowded, .. } = self;
-        Snapshot { store, clock, held_events, crowded }
+        let Self { store, clock, held_events, users_over_limit, .. } = self;
+        Snapshot { store, clock, held_events, users_over_limit }
     }
 
     /// State of this process's clock.
@@ -361,7 +361,7 @@ impl Node {
             self.counters.strangers += 1;
             return;
         }
-        self.heard.insert(from, now);
+        self.last_received.insert(from, now);
         self.note_memory_pressure(from, envelope.memory_pressure, now);
         match envelope.message {
             Message::Deltas(batch) => self.handle_deltas(from, batch, now),
@@ -408,7 +408,7 @@ impl Node {
         self.tick_pending_commits(now);
         self.tick_sweep(now);
         self.tick_evict(now);
-        self.tick_crowded(now);
+        self.tick_user_limits(now);
         self.tick_events(now);
     }
 

@@ -4,7 +4,7 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Violation {
     /// A count in the message exceeds its limit.
-    TooMuch,
+    LimitExceeded,
     /// The parts of a delta contradict each other or the time limits.
     MalformedDelta,
     /// A key belongs to another shard.
@@ -18,7 +18,7 @@ pub enum Violation {
 impl std::fmt::Display for Violation {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
-            Self::TooMuch => "a message exceeds its bounds",
+            Self::LimitExceeded => "a message exceeds its bounds",
             Self::MalformedDelta => "a delta contradicts itself",
             Self::WrongShard => "a key belongs to another shard",
             Self::WrongSender => "a message names the wrong sender",

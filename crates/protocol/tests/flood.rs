@@ -5,7 +5,8 @@ use protocol::limits::{
     OUTBOX_SESSIONS_MAX, REPAIR_BYTES_PER_SECOND, REPAIR_INTERVAL_MS, RETURN_WITHIN_MS, TICK_MS,
 };
 use protocol::{
-    Ack, ClockState, Commit, CommitOutcome, Copies, Event, Life, Node, Options, Rules, Ticket, View,
+    Ack, ClockState, Commit, CommitOutcome, Copies, Event, Lifecycle, Node, Options, Rules, Ticket,
+    View,
 };
 use session::{
     AttributeName, Edit, EncodedValue, EndReason, Incarnation, SessionHeader, SessionKey,
@@ -87,12 +88,12 @@ impl Flooded {
         &mut self.shards[usize::from(key.slot().number() / (4_096 / SHARDS))]
     }
 
-    fn commit(&mut self, key: SessionKey, life: Life, edits: Vec<Edit>) -> CommitOutcome {
+    fn commit(&mut self, key: SessionKey, lifecycle: Lifecycle, edits: Vec<Edit>) -> CommitOutcome {
         self.tickets += 1;
         let (ticket, now) = (Ticket(self.tickets), self.now);
         let node = self.node(key);
         let at = node.store().version(key);
-        let commit = Commit { key, life, context: at, edits, level: Ack::All };
+        let commit = Commit { key, lifecycle, context: at, edits, level: Ack::All };
         node.commit(ticket, commit, now.plus(1_000), now);
         loop {
             match node.poll_event() {
@@ -111,13 +112,13 @@ impl Flooded {
             idle_ms: 30 * 60_000,
             user: user.map(|user| UserName::new(user).expect("a short name")),
         };
-        let outcome = self.commit(key, Life::Create(header), vec![cart("one book")]);
+        let outcome = self.commit(key, Lifecycle::Create(header), vec![cart("one book")]);
         assert!(matches!(outcome, CommitOutcome::Done(_)), "{outcome:?} at {:?}", self.now);
         key
     }
 
     fn end(&mut self, key: SessionKey, reason: EndReason) {
-        let outcome = self.commit(key, Life::End(reason), Vec::new());
+        let outcome = self.commit(key, Lifecycle::End(reason), Vec::new());
         assert!(matches!(outcome, CommitOutcome::Done(_)), "{outcome:?}");
     }
 
@@ -159,7 +160,7 @@ fn flood(visits: u64, per_second: u64, bytes_max: usize) {
         }
         if visit % per_tick == 0 {
             let user = users[(visit / per_tick % USERS) as usize];
-            let outcome = flooded.commit(user, Life::Keep, vec![cart(&visit.to_string())]);
+            let outcome = flooded.commit(user, Lifecycle::Keep, vec![cart(&visit.to_string())]);
             assert!(matches!(outcome, CommitOutcome::Done(_)), "a user at work: {outcome:?}");
             flooded.pass(TICK_MS);
             most = most.max(flooded.sum(|node| node.store().bytes()));

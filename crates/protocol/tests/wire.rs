@@ -111,7 +111,7 @@ fn neighbouring_releases_have_a_version_in_common() {
 /// next one has.
 #[cfg(feature = "next")]
 #[test]
-fn what_a_next_release_brings_is_said_in_its_version_only() {
+fn new_fields_are_encoded_only_in_the_new_version() {
     let beat = Frame::Heartbeat(protocol::Heartbeat { sent: NOW, echo: None });
     for version in [WIRE_VERSION_MIN, WIRE_VERSION] {
         assert_eq!(Frame::decode(&beat.encode(version)), Ok(beat.clone()));

@@ -90,7 +90,7 @@ impl ReplicaStore {
     }
 
     /// Writes what the request has changed; without data, only the expiry. Fails if the session has
-    /// ended. Both libraries then send no cookie, which could replace that of a new login.
+    /// ended. Both libraries then send no cookie, which could replace the cookie of a new login.
     pub(crate) async fn save_session(
         &self,
         id: SessionId,

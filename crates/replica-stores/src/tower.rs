@@ -60,7 +60,7 @@ macro_rules! implement_store {
 
             #[async_trait]
             impl ExpiredDeletion for ReplicaStore {
-                /// Does nothing: each node deletes expired sessions by itself.
+                /// Does nothing: each node deletes expired sessions locally.
                 async fn delete_expired(&self) -> Result<()> {
                     Ok(())
                 }

@@ -20,7 +20,7 @@ pub const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 /// A request that waits longer than this for this process to become a member again fails. A live
 /// process that was removed, after a pause or a partition, joins again within a fraction of this
 /// time. `/health` reports a longer absence.
-pub(crate) const MEMBER_AGAIN: Duration =
+pub(crate) const REJOIN_TIMEOUT: Duration =
     Duration::from_millis(protocol::limits::RECONNECT_GRACE_MS);
 
 /// How long a commit waits for a node that can execute it. The wait for acknowledgements has its
@@ -43,11 +43,11 @@ pub(crate) const END_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Pause before a sign-in is tried again because the user was signed out everywhere a moment ago.
 /// Clocks differ by less than half a second, and mostly by a few milliseconds.
-pub(crate) const SIGN_IN_AGAIN: Duration = Duration::from_millis(20);
+pub(crate) const SIGN_IN_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How long an exchanged refresh token gives the same successor again: parallel tabs, and responses
 /// that were lost. A thief can use a stolen one for as long.
-pub(crate) const REFRESH_AGAIN: Duration = Duration::from_secs(30);
+pub(crate) const REFRESH_GRACE: Duration = Duration::from_secs(30);
 
 /// Attempts to exchange a refresh token while other requests do the same. The second one normally
 /// finds the successor.
@@ -69,8 +69,8 @@ pub(crate) const FLUSH_POLL_INTERVAL: Duration = Duration::from_millis(10);
 pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Attempts to draw an id in a slot of this node. With one copy on each of 64 nodes, one in fifty
-/// sessions needs more, and is kept on another node. A node that has just joined owns no slot, so it
-/// tries in vain.
+/// sessions needs more, and is kept on another node. A node that has just joined owns no slot, so all
+/// its attempts fail.
 pub(crate) const PREFIX_DRAWS_MAX: usize = 256;
 
 /// How long a request may still be in progress after a login has replaced its session id, in

@@ -38,7 +38,7 @@ pub enum Request {
     /// Switch the cluster to the latest wire version that all members support. Nodes of the
     /// previous release can then no longer join.
     Upgrade,
-    /// Recover after the majority of the voters is lost for good: this node founds a new Raft group
+    /// Recover after the majority of the voters is lost permanently: this node founds a new Raft group
     /// with the members that it reaches.
     Recover,
 }
@@ -154,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn requests_are_read_as_they_were_written_and_nothing_else_is() {
+    fn requests_round_trip_and_invalid_ones_are_refused() {
         let two = Copies::Count(2.try_into().unwrap());
         let remove = Request::Remove { name: "n2".to_owned(), accept_loss: true };
         for request in [

@@ -62,7 +62,7 @@ pub(crate) struct Shared {
 impl Replica {
     /// Starts this node. It finds the other nodes, joins their cluster or founds a new one with
     /// them, and catches up. Sessions are unavailable until the node is a member.
-    /// [`ready`](Self::ready) completes when it serves every session by itself.
+    /// [`ready`](Self::ready) completes when it serves every session without help.
     ///
     /// # Errors
     /// [`StartError`] prints one line per problem, with its remedy.
@@ -154,7 +154,7 @@ impl Replica {
             verified.inspect_err(|_| shared.driver.meters.tokens_refused.count()).ok()
         });
         let working = match shared.driver.open(key, token.clone()).await {
-            // Not lost, only foreign, so it needs no report.
+            // The session belongs to another namespace. Do not report it as lost.
             OpenOutcome::Session { session, .. }
                 if !application.namespace.has(&session.attributes) =>
             {
@@ -219,7 +219,7 @@ impl Replica {
         self.shared.driver.endpoint.local_addr()
     }
 
-    /// Completes once this node has caught up with the others and serves every session by itself.
+    /// Completes once this node has caught up with the others and serves every session without help.
     pub async fn ready(&self) {
         // The sender lives as long as the driver, which this handle holds.
         let _ = self.shared.driver.synced().wait_for(|synced| *synced).await;

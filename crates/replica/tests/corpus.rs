@@ -21,6 +21,6 @@ fn texts_of_the_corpus_are_configurations_or_explained() {
 /// Tests rule ignore-bad-tokens (K4): no cookie causes an error response, and no token hides a
 /// session.
 #[test]
-fn cookies_of_the_corpus_are_read_or_taken_for_none() {
+fn cookies_of_the_corpus_are_read_or_ignored() {
     assert!(replay(format!("{CORPUS}/cookies"), targets::cookies) >= 10);
 }

@@ -122,7 +122,7 @@ async fn sessions_expire_when_the_clock_moves() {
 }
 
 #[tokio::test]
-async fn a_page_that_asks_for_news_keeps_nobody_signed_in() {
+async fn polling_does_not_prolong_a_session() {
     let replica = Replica::local().await.unwrap();
     let news = async |AuthUser(_): AuthUser, session: Session| session.do_not_prolong();
     let app = Router::new().route("/news", get(news)).layer(SessionLayer::new(&replica));

@@ -185,7 +185,7 @@ impl AttributeMap {
         self.view(name).is_some()
     }
 
-    /// Inserts an attribute and returns the one that it replaces.
+    /// Inserts an attribute and returns the previous value.
     pub fn insert(&mut self, name: &AttributeName, attribute: &Attribute) -> Option<Attribute> {
         let mut replaced = None;
         *self = self.changed([(name.as_str().as_bytes(), attribute)], 0, |held, attribute| {
@@ -221,8 +221,8 @@ impl AttributeMap {
         })
     }
 
-    /// The attributes of which a copy at `version` lacks something.
-    pub(crate) fn lacking_at(&self, version: &VersionVector) -> Self {
+    /// The attributes with changes that a copy at `version` lacks.
+    pub(crate) fn changed_since(&self, version: &VersionVector) -> Self {
         if version.is_empty() {
             return self.clone();
         }
@@ -320,7 +320,7 @@ impl Serialize for PackedName<'_> {
         if serializer.is_human_readable() {
             AttributeName::unpack(self.0).serialize(serializer)
         } else {
-            // The encoding of a text is that of its bytes.
+            // A text is encoded like its bytes.
             serializer.serialize_bytes(self.0)
         }
     }

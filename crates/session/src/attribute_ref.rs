@@ -68,7 +68,8 @@ impl<'a> AttributeRef<'a> {
                         here.to_mut().join(&there, mine, theirs);
                         ValueRef::Set(here)
                     }
-                    // Equal timestamps come from one write, so these values are equal.
+                    // Equal timestamps come from one write, so these values are equal. A kind that
+                    // merges needs its own arm above.
                     (
                         content @ (ValueRef::Absent
                         | ValueRef::Counter(_)

@@ -75,7 +75,7 @@ impl Session {
                 header: base.is_empty().then(|| self.header.clone()),
                 base: base.clone(),
                 version: self.version.clone(),
-                attributes: self.attributes.lacking_at(base),
+                attributes: self.attributes.changed_since(base),
                 last_access: self.last_access,
             }),
         }

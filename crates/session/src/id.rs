@@ -49,7 +49,7 @@ impl SessionId {
 
     /// True if this id may belong to a session of `user`.
     #[must_use]
-    pub fn suits(&self, user: &UserName) -> bool {
+    pub fn has_prefix_of(&self, user: &UserName) -> bool {
         self.0.starts_with(&user.key().prefix())
     }
 
@@ -161,7 +161,7 @@ impl SessionKey {
 
     /// The keys that sessions with this prefix can have.
     #[must_use]
-    pub fn sessions_beside(self) -> RangeInclusive<Self> {
+    pub fn prefix_range(self) -> RangeInclusive<Self> {
         let (mut first, mut last) = ([0; Self::BYTES], [u8::MAX; Self::BYTES]);
         first[..SessionId::PREFIX_BYTES].copy_from_slice(&self.prefix());
         last[..SessionId::PREFIX_BYTES].copy_from_slice(&self.prefix());
@@ -301,13 +301,13 @@ mod tests {
             let id = SessionId::from_random([byte; 32]);
             let of_ada = id.clone().with_prefix(ada.key().prefix());
             let key = of_ada.key();
-            assert!(of_ada.suits(&ada) && !of_ada.suits(&bob));
+            assert!(of_ada.has_prefix_of(&ada) && !of_ada.has_prefix_of(&bob));
             assert_eq!((key.slot(), key.is_user()), (ada.key().slot(), false));
-            assert!(ada.key().sessions_beside().contains(&key), "{byte}");
-            assert!(!bob.key().sessions_beside().contains(&key), "{byte}");
+            assert!(ada.key().prefix_range().contains(&key), "{byte}");
+            assert!(!bob.key().prefix_range().contains(&key), "{byte}");
             assert!(!id.key().is_user());
         }
-        assert!(ada.key().is_user() && !ada.key().sessions_beside().contains(&ada.key()));
+        assert!(ada.key().is_user() && !ada.key().prefix_range().contains(&ada.key()));
     }
 
     /// Tests rule writer-edition (E4): each edition is a separate writer of the same process.

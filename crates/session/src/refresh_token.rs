@@ -88,13 +88,13 @@ impl StoredRefreshToken {
         SessionId::from_random(bytes).with_prefix(user.key().prefix())
     }
 
-    /// Judges a secret. For `again_ms` milliseconds after an exchange, the old secret gives the same
+    /// Judges a secret. For `grace_ms` milliseconds after an exchange, the old secret gives the same
     /// successor again.
     // Rule one-successor (D12).
     #[must_use]
-    pub fn judge(&self, secret: &RefreshSecret, now: Time, again_ms: u64) -> RefreshVerdict {
+    pub fn judge(&self, secret: &RefreshSecret, now: Time, grace_ms: u64) -> RefreshVerdict {
         let presented = hash(secret);
-        let is_recent = now.since(self.since) < again_ms;
+        let is_recent = now.since(self.since) < grace_ms;
         if presented == self.current {
             if is_recent {
                 // With a new secret for each request, a slow one would soon have an old one.
@@ -137,20 +137,20 @@ mod tests {
 
     const FIRST: RefreshSecret = [1; SECRET_BYTES];
     const SALT: RefreshSecret = [2; SECRET_BYTES];
-    const AGAIN_MS: u64 = 30_000;
+    const GRACE_MS: u64 = 30_000;
 
     /// Tests rule one-successor (D12).
     #[test]
     fn a_secret_gives_one_successor() {
         let new = StoredRefreshToken::new(&FIRST, SALT, [Some(5), None]);
         let now = Time(1_000_000);
-        let judge = |stored: &StoredRefreshToken, secret, at| stored.judge(secret, at, AGAIN_MS);
+        let judge = |stored: &StoredRefreshToken, secret, at| stored.judge(secret, at, GRACE_MS);
         let RefreshVerdict::Exchange(stored, second) = judge(&new, &FIRST, now) else {
             panic!("the first use is valid");
         };
         assert_eq!(StoredRefreshToken::decode(&stored.encode()), Some(stored));
         // Two tabs, a lost response, or the other side of a partition.
-        let soon = now.plus(AGAIN_MS - 1);
+        let soon = now.plus(GRACE_MS - 1);
         assert_eq!(judge(&stored, &FIRST, soon), RefreshVerdict::Again(second));
         assert_eq!(judge(&stored, &second, soon), RefreshVerdict::Again(second));
         let RefreshVerdict::Exchange(elsewhere, same) = judge(&new, &FIRST, soon) else {
@@ -158,7 +158,7 @@ mod tests {
         };
         assert_eq!((same, elsewhere.current), (second, stored.current));
 
-        let late = now.plus(AGAIN_MS);
+        let late = now.plus(GRACE_MS);
         assert_eq!(judge(&stored, &FIRST, late), RefreshVerdict::Reused);
         let RefreshVerdict::Exchange(third, _) = judge(&stored, &second, late) else {
             panic!("the successor is valid");
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nodes_store_gives_no_access() {
+    fn a_stored_token_gives_no_access() {
         let stored = StoredRefreshToken::new(&FIRST, SALT, [None, None]).encode();
         assert!(!stored.windows(SECRET_BYTES).any(|window| window == FIRST));
     }

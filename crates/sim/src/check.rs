@@ -4,7 +4,7 @@ mod calm;
 mod evictions;
 pub(crate) mod exchanges;
 pub(crate) mod heal;
-pub(crate) mod lives;
+pub(crate) mod lifecycle;
 pub(crate) mod transitions;
 mod views;
 
@@ -16,7 +16,7 @@ use crate::client::{COUNTER, Purpose, Request, Stage, name};
 use crate::fault::FaultKind;
 use crate::host::Process;
 use crate::oracle::{AckedWrite, CrashedHolder};
-use crate::world::{Simulation, Violation};
+use crate::simulation::{Simulation, Violation};
 
 impl Simulation {
     /// Hosts whose copy covers `version` and is far from expiry. Each comes with its start number
@@ -30,7 +30,7 @@ impl Simulation {
         for host in 0..self.hosts.len() {
             let later = self.hosts[host].now(self.now_us).plus(1_500);
             let starts = self.hosts[host].starts;
-            let Some(copy) = self.living(host, key) else { continue };
+            let Some(copy) = self.live_copy(host, key) else { continue };
             if copy.version.covers_all(version) && !copy.is_idle(later) {
                 holders.push((host, starts, copy.purge_after()));
             }
@@ -38,7 +38,7 @@ impl Simulation {
         holders
     }
 
-    fn living(&self, host: usize, key: SessionKey) -> Option<&Session> {
+    fn live_copy(&self, host: usize, key: SessionKey) -> Option<&Session> {
         self.hosts[host].store()?.session(key)
     }
 
@@ -74,7 +74,7 @@ impl Simulation {
                     return Err(self.violation("I-RYW", detail));
                 }
                 if !lost.is_empty() {
-                    self.check_nobody_holds(host, *key, &request, "K3")?;
+                    self.check_no_copy(host, *key, &request, "K3")?;
                 }
                 let now = self.hosts[host].now(self.now_us);
                 if !session.needs_touch(now) {
@@ -84,7 +84,7 @@ impl Simulation {
             OpenOutcome::NotFound => {
                 let now = self.hosts[host].now(self.now_us);
                 if token.may_expire >= now {
-                    self.check_nobody_holds(host, *key, &request, "I-NF")?;
+                    self.check_no_copy(host, *key, &request, "I-NF")?;
                 }
                 // In calm, even a client with an old cookie or without a token must find its
                 // session.
@@ -136,14 +136,14 @@ impl Simulation {
     /// A holder that had the client's version when the request began, and still has it, must have
     /// been asked. This includes a removed process that may join again. Only single writes that no
     /// other process has may be reported as lost until it does.
-    fn check_nobody_holds(
+    fn check_no_copy(
         &mut self,
         host: usize,
         key: SessionKey,
         request: &Request,
         rule: &'static str,
     ) -> Result<(), Violation> {
-        if self.kinds.contains(&FaultKind::Impatient)
+        if self.kinds.contains(&FaultKind::ShortReturnWindow)
             || (rule == "I-NF" && self.forgets_before_touches_arrive())
         {
             return Ok(());
@@ -169,7 +169,7 @@ impl Simulation {
                 && (is_asked || !self.is_used_late(key))
                 && later.plus(1_000) < expires
                 && (rule == "I-NF" || self.is_known_to(host, holder, key))
-                && self.living(holder, key).is_some();
+                && self.live_copy(holder, key).is_some();
             if holds {
                 let detail = format!(
                     "n{} did not find {key:?}, which n{} had all the time",
@@ -215,7 +215,7 @@ impl Simulation {
                 // Excused: a slot in the outbox instead of single sessions, and a session about to
                 // expire, get no acknowledgement; a slow host acknowledges too late.
                 let excused = has(FaultKind::SmallOutbox)
-                    || has(FaultKind::ShortLives)
+                    || has(FaultKind::ShortLifetimes)
                     || has(FaultKind::Slow);
                 if calm && got < usize::from(asked) && !excused {
                     let detail = format!("request {id} was acknowledged by {got} of {asked}");
@@ -229,8 +229,8 @@ impl Simulation {
                     self.check_ack(key, &acked.version, since, got)?;
                 }
                 // An owner in the newest view still has its copy, unless it lost the slot and got
-                // it back. Then `goes_by_newest` is false.
-                if !crashed && (!moved || self.goes_by_newest(host)) && self.scenario.is_agreed() {
+                // it back. Then `has_newest_view` is false.
+                if !crashed && (!moved || self.has_newest_view(host)) && self.scenario.is_agreed() {
                     self.check_ack_in_layouts(host, key, &acked.version, request, got)?;
                 }
                 if request.stage == Stage::Usual && !ends {
@@ -338,10 +338,10 @@ impl Simulation {
     ) -> Result<(), Violation> {
         let Message::Ack { refused, .. } = &envelope.message else { return Ok(()) };
         for key in std::mem::take(&mut self.ended_before) {
-            let told = refused.iter().any(|(refused, why)| {
+            let is_reported = refused.iter().any(|(refused, why)| {
                 *refused == key && !matches!(why, DeltaRefusal::MissingBase(_))
             });
-            if !told {
+            if !is_reported {
                 let detail = format!("n{} accepts a write to {key:?}, which has ended", host + 1);
                 return Err(self.violation("T5", detail));
             }
@@ -433,7 +433,7 @@ impl Simulation {
         // A peer needs only what it owns. A new owner compares itself with this host before it
         // becomes authoritative.
         let owes = !self.scenario.is_agreed()
-            || (self.is_owner_by(host, key, peer.incarnation)
+            || (self.is_owner_in(host, key, peer.incarnation)
                 && peer.node.is_authoritative_for(key));
         // A deleted copy comes back from other hosts. An owner that started empty after a loss may
         // lack it (V8).
@@ -460,7 +460,7 @@ impl Simulation {
     /// I-COV: a copy equals the join of the writes that its version covers, and the counter equals
     /// the sum of their additions.
     fn check_coverage(&self, host: usize, key: SessionKey) -> Result<(), Violation> {
-        let Some(copy) = self.living(host, key) else { return Ok(()) };
+        let Some(copy) = self.live_copy(host, key) else { return Ok(()) };
         let at = || format!("{key:?} at n{}, {:?}", host + 1, copy.version);
         let Some(expected) = self.oracle.expected(key, &copy.version) else {
             return Err(self.violation("I-PHANTOM", format!("{} was never created", at())));

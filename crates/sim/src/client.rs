@@ -8,13 +8,13 @@ mod visitors;
 
 use std::rc::Rc;
 
-use protocol::{Ack, Commit, CommitOutcome, Life, OpenOutcome, Ticket};
+use protocol::{Ack, Commit, CommitOutcome, Lifecycle, OpenOutcome, Ticket};
 use session::{
     Edit, EndReason, RefreshSecret, Session, SessionKey, Time, VersionToken, VersionVector,
 };
 
 use crate::fault::FaultKind;
-use crate::world::{Arrival, Phase, Simulation, Violation};
+use crate::simulation::{Arrival, Phase, Simulation, Violation};
 pub(crate) use draw::name;
 pub(crate) use refresh::{BrowserToken, Exchanged};
 
@@ -240,8 +240,13 @@ impl Simulation {
         let Some(request) = self.requests.get(&id) else { return };
         let (Some(session), Some((key, _))) = (&request.opened, &request.cookie) else { return };
         let context = session.version.clone();
-        let commit =
-            Commit { key: *key, life: Life::Keep, context, edits: Vec::new(), level: Ack::Local };
+        let commit = Commit {
+            key: *key,
+            lifecycle: Lifecycle::Keep,
+            context,
+            edits: Vec::new(),
+            level: Ack::Local,
+        };
         let Some(process) = &mut self.hosts[host].process else { return };
         process.node.commit(Ticket(u64::MAX), commit, now.plus(DEADLINE_MS), now);
     }
@@ -257,15 +262,15 @@ impl Simulation {
             (_, None) => self.done(id),
             (Purpose::Read, Some(session)) => self.read(host, id, session, &request),
             (Purpose::Edit(edits), Some(session)) => {
-                self.commit(host, id, session, Life::Keep, edits.to_vec(), request.level);
+                self.commit(host, id, session, Lifecycle::Keep, edits.to_vec(), request.level);
             }
             (Purpose::LogoutAll | Purpose::List, Some(session)) if session.user_key().is_some() => {
                 self.ask_for_user(host, id, session, &request.purpose);
             }
             (Purpose::List, Some(session)) => self.read(host, id, session, &request),
             (Purpose::Logout | Purpose::LogoutAll, Some(session)) => {
-                let life = Life::End(EndReason::Logout);
-                self.commit(host, id, session, life, Vec::new(), request.level.max(Ack::One));
+                let lifecycle = Lifecycle::End(EndReason::Logout);
+                self.commit(host, id, session, lifecycle, Vec::new(), request.level.max(Ack::One));
             }
         }
         Ok(())
@@ -274,7 +279,7 @@ impl Simulation {
     fn read(&mut self, host: usize, id: u64, session: &Session, request: &Request) {
         let now = self.hosts[host].now(self.now_us);
         if session.needs_touch(now) {
-            return self.commit(host, id, session, Life::Keep, Vec::new(), Ack::Local);
+            return self.commit(host, id, session, Lifecycle::Keep, Vec::new(), Ack::Local);
         }
         if let Some((key, _)) = request.cookie {
             self.take_cookie(request.browser, key, session.version.clone(), session.purge_after());
@@ -287,7 +292,7 @@ impl Simulation {
         host: usize,
         id: u64,
         session: &Session,
-        life: Life,
+        lifecycle: Lifecycle,
         edits: Vec<Edit>,
         level: Ack,
     ) {
@@ -295,7 +300,7 @@ impl Simulation {
         let Some(key) = self.requests.get(&id).and_then(|r| r.cookie.as_ref()).map(|c| c.0) else {
             return self.done(id);
         };
-        let commit = Commit { key, life, context: session.version.clone(), edits, level };
+        let commit = Commit { key, lifecycle, context: session.version.clone(), edits, level };
         self.oracle.attempted(&commit);
         self.trace(|_| format!("request {id} commits {commit:?}"));
         let Some(process) = &mut self.hosts[host].process else { return self.done(id) };

@@ -59,7 +59,7 @@ points! {
     RunningRemoved "a running process is removed",
     Drained "a node drains completely and leaves",
     Resized "the number of copies changes under load",
-    LastSpeakerCrashed "a slot loses its last authoritative owner in a crash",
+    LastAuthoritativeCrashed "a slot loses its last authoritative owner in a crash",
     BudgetSpent "a repair request is deferred because of the bandwidth budget",
     DistantSilent "a distant member does not answer",
 }
@@ -84,7 +84,7 @@ impl Point {
                 | Self::RunningRemoved
                 | Self::Drained
                 | Self::Resized
-                | Self::LastSpeakerCrashed
+                | Self::LastAuthoritativeCrashed
                 | Self::BudgetSpent
                 | Self::DistantSilent
         )

@@ -1,7 +1,7 @@
 //! The kinds of faults. Each seed draws some of them.
 
+pub(crate) mod injection;
 pub(crate) mod schedule;
-pub(crate) mod strikes;
 
 use clap::ValueEnum;
 
@@ -9,7 +9,7 @@ use crate::scenario::Views;
 
 /// A kind of fault. Each seed draws a subset (swarm testing: Groce et al., ISSTA 2012), because
 /// faults that are always present hide each other. With a fixed view, only those up to
-/// [`Self::ThinLines`] are possible.
+/// [`Self::LowBandwidth`] are possible.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum FaultKind {
     /// Messages are lost.
@@ -43,13 +43,13 @@ pub enum FaultKind {
     /// A few sessions receive all requests.
     Hot,
     /// Sessions expire within seconds.
-    ShortLives,
+    ShortLifetimes,
     /// Some values have the maximum size of a session.
     LargeValues,
     /// Clocks differ by the maximum tolerated skew.
     EdgeClocks,
     /// Bandwidth is limited, so that a large message delays those behind it.
-    ThinLines,
+    LowBandwidth,
     /// The network splits into two halves, as equal as possible.
     EvenSplit,
     /// One node is cut off from all others.
@@ -78,14 +78,14 @@ pub enum FaultKind {
     LostDecisions,
     /// A running process is removed.
     WrongRemoval,
-    /// Most nodes seem lost for good; the cluster is recovered from the survivors.
+    /// Most nodes seem lost permanently; the cluster is recovered from the survivors.
     Recover,
     /// The nodes are in two or three zones.
     Zones,
     /// The repair bandwidth is small.
     SmallBudget,
     /// Unreachable members are waited for only briefly.
-    Impatient,
+    ShortReturnWindow,
 }
 
 impl FaultKind {
@@ -93,6 +93,6 @@ impl FaultKind {
     #[must_use]
     pub fn possible(views: Views) -> Vec<Self> {
         let all = Self::value_variants().iter().copied();
-        all.filter(|kind| views != Views::Fixed || *kind <= Self::ThinLines).collect()
+        all.filter(|kind| views != Views::Fixed || *kind <= Self::LowBandwidth).collect()
     }
 }

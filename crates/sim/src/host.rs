@@ -55,7 +55,7 @@ pub(crate) struct Host {
     pub(crate) late: bool,
     /// True while it is cut off from membership: it receives no views, and the others can remove
     /// it.
-    pub(crate) exiled: bool,
+    pub(crate) is_presumed_lost: bool,
     pub(crate) paused: bool,
     skew_ms: i64,
     drift_ppm: i64,
@@ -74,7 +74,7 @@ pub(crate) struct Settings {
     pub(crate) bytes_max: usize,
     pub(crate) user_limit: Option<UserLimit>,
     pub(crate) rules: Rules,
-    pub(crate) neighbours_a_side: usize,
+    pub(crate) neighbours_per_side: usize,
 }
 
 impl Settings {
@@ -96,7 +96,7 @@ impl Host {
             joining: None,
             latest: (0, 0),
             late: false,
-            exiled: false,
+            is_presumed_lost: false,
             paused: false,
             skew_ms,
             drift_ppm,
@@ -199,7 +199,7 @@ impl Host {
     /// Finds the heartbeat neighbours, which follow from the view.
     pub(crate) fn find_neighbours(&mut self, settings: &Settings, now: Time) {
         if let Some(process) = &mut self.process {
-            let near = neighbours(process.node.view(), &self.name, settings.neighbours_a_side);
+            let near = neighbours(process.node.view(), &self.name, settings.neighbours_per_side);
             process.liveness.handle_neighbours(near, now);
         }
     }

@@ -5,17 +5,17 @@
 //! converge. A failure prints the command line that reproduces it.
 //!
 //! ```text
-//! world    the event queue and the hosts
-//! network  delay, loss, duplication and partitions
-//! fault    which faults occur, and when
-//! client   browsers with cookies and tokens; they use any host
-//! oracle   every write, and which host had it when
-//! check    what must hold after every step, every second, and at the end
-//! coverage which situations a run has reached
+//! simulation  the event queue and the hosts
+//! network     delay, loss, duplication and partitions
+//! fault       which faults occur, and when
+//! client      browsers with cookies and tokens; they use any host
+//! oracle      every write, and which host had it when
+//! check       what must hold after every step, every second, and at the end
+//! coverage    which situations a run has reached
 //! ```
 //!
 //! Two more tools use the same network: [`explore`] tries every order of events on two or three
-//! nodes, and [`growth`] measures the cost of clusters of up to hundreds of nodes.
+//! nodes, and [`growth`] measures the cost of clusters of up to a thousand nodes.
 //!
 //! The simulator drives the same protocol code as the runtime. Its only source of time and
 //! randomness is the seed.
@@ -30,12 +30,12 @@ mod host;
 mod network;
 mod oracle;
 mod scenario;
-mod world;
+mod simulation;
 
 pub use coverage::{Coverage, Point};
 pub use fault::FaultKind;
 pub use scenario::{Scenario, Views, name_of};
-pub use world::{Report, Simulation, Violation};
+pub use simulation::{Report, Simulation, Violation};
 
 /// Runs one seed to its end.
 ///

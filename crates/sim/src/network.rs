@@ -47,13 +47,13 @@ impl Network {
             delay_percent: if has(FaultKind::Delay) { rng.u8(1..5) } else { 0 },
             in_order: !has(FaultKind::Reorder),
             last_arrival: vec![0; nodes * nodes],
-            bytes_per_second: has(FaultKind::ThinLines).then(|| 40_000 << rng.u8(0..6)),
+            bytes_per_second: has(FaultKind::LowBandwidth).then(|| 40_000 << rng.u8(0..6)),
             busy_until: vec![0; nodes * nodes],
         }
     }
 
     /// True if bandwidth is limited, so that the size of messages matters.
-    pub(crate) const fn is_thin(&self) -> bool {
+    pub(crate) const fn has_low_bandwidth(&self) -> bool {
         self.bytes_per_second.is_some()
     }
 
@@ -74,8 +74,8 @@ impl Network {
         to: usize,
         now_us: u64,
     ) -> [Option<u64>; 2] {
-        let way = from * self.nodes + to;
-        if self.cuts[way] > 0 || rng.u8(0..100) < self.loss_percent {
+        let path = from * self.nodes + to;
+        if self.cuts[path] > 0 || rng.u8(0..100) < self.loss_percent {
             return [None, None];
         }
         let first = self.arrival(rng, from, to, now_us);
@@ -85,7 +85,7 @@ impl Network {
     }
 
     fn arrival(&mut self, rng: &mut Rng, from: usize, to: usize, now_us: u64) -> u64 {
-        let way = from * self.nodes + to;
+        let path = from * self.nodes + to;
         let mut at = now_us
             + self.base_us
             + rng.u64(0..self.jitter_us)
@@ -95,8 +95,8 @@ impl Network {
             return at + rng.u64(100_000..15_000_000);
         }
         if self.in_order {
-            at = at.max(self.last_arrival[way] + 1);
-            self.last_arrival[way] = at;
+            at = at.max(self.last_arrival[path] + 1);
+            self.last_arrival[path] = at;
         }
         at
     }

@@ -12,11 +12,11 @@ use session::{
     SKEW_MS_MAX, Session, SessionHeader, SessionKey, SessionState, Time, Timestamp, VersionVector,
 };
 
-use crate::check::lives::Reports;
+use crate::check::lifecycle::Reports;
 use crate::client::{COUNTER, Exchanged, name};
 use crate::coverage::Point;
 use crate::explore::StateHasher;
-use crate::world::{Simulation, Violation};
+use crate::simulation::{Simulation, Violation};
 
 /// A write and its stamp.
 pub(crate) struct Logged {
@@ -147,14 +147,14 @@ pub(crate) struct Oracle {
     /// Reported events.
     pub(crate) reports: Reports,
     /// Every incarnation so far.
-    pub(crate) incs: BTreeSet<Incarnation>,
+    pub(crate) incarnations: BTreeSet<Incarnation>,
     /// Forwarded edits that have arrived: sender and its request number.
     pub(crate) forwards: BTreeSet<(Incarnation, u64)>,
     /// Messages beyond the start of a comparison since the last check.
-    pub(crate) loud: u64,
-    pub(crate) last_loud: String,
+    pub(crate) idle_messages: u64,
+    pub(crate) last_idle_message: String,
     /// True once the cluster should be quiet.
-    pub(crate) listening: bool,
+    pub(crate) expects_idle: bool,
 }
 
 impl Oracle {
@@ -170,11 +170,11 @@ impl Oracle {
             tokens: BTreeMap::new(),
             exchanged: BTreeMap::new(),
             reports: Reports::default(),
-            incs: BTreeSet::new(),
+            incarnations: BTreeSet::new(),
             forwards: BTreeSet::new(),
-            loud: 0,
-            last_loud: String::new(),
-            listening: false,
+            idle_messages: 0,
+            last_idle_message: String::new(),
+            expects_idle: false,
         }
     }
 
@@ -186,7 +186,7 @@ impl Oracle {
     pub(crate) fn attempted(&mut self, commit: &Commit) {
         let record = self.records.entry(commit.key).or_default();
         record.causes.attempted(commit);
-        if let Some(header) = commit.life.header() {
+        if let Some(header) = commit.lifecycle.header() {
             record.header = Some(header.clone());
         }
         for edit in &commit.edits {
@@ -219,14 +219,14 @@ impl Oracle {
         }
     }
 
-    pub(crate) fn noise(&mut self, message: &Message) {
+    pub(crate) fn count_idle_message(&mut self, message: &Message) {
         if !matches!(
             message,
             Message::Root { .. } | Message::Same { .. } | Message::Compared { .. }
         ) {
-            self.loud += 1;
-            if self.listening {
-                self.last_loud = format!("{message:?}");
+            self.idle_messages += 1;
+            if self.expects_idle {
+                self.last_idle_message = format!("{message:?}");
             }
         }
     }
@@ -342,8 +342,8 @@ impl Simulation {
         before: Option<&LastObserved>,
         now: Time,
     ) -> Result<(), Violation> {
-        let wrong = |world: &Self, rule, what: &str| {
-            Err(world.violation(rule, format!("{key:?} at n{} {what}", host + 1)))
+        let wrong = |simulation: &Self, rule, what: &str| {
+            Err(simulation.violation(rule, format!("{key:?} at n{} {what}", host + 1)))
         };
         // By a clock that was ahead, the session may have been over when its user was signed out.
         let is_lasting = now.plus(5_000) < session.header.hard_deadline;

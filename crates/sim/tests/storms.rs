@@ -58,7 +58,7 @@ fn the_same_seed_gives_an_identical_run() {
 
 /// Without effective faults, the storms would prove nothing.
 #[test]
-fn every_kind_of_fault_strikes() {
+fn every_kind_of_fault_is_injected() {
     for views in [Views::Fixed, Views::AgreedBackups] {
         let quiet = Scenario { faults: Vec::new(), storm_ms: 20_000, ..Scenario::of(views) };
         let run = |scenario: &Scenario, seed| sim::run(scenario, seed).expect("no violation");

@@ -129,7 +129,7 @@ impl AttemptError {
     }
 
     /// True if the other side refused this node and gave a reason.
-    pub(crate) fn is_refused_there(&self) -> bool {
+    pub(crate) fn is_refused_by_peer(&self) -> bool {
         matches!(self, Self::Connection(ConnectionError::ApplicationClosed(close))
             if Close::of(close.error_code) == Some(Close::Refused))
     }

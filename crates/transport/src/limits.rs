@@ -64,7 +64,7 @@ pub(crate) const SOCKET_BUFFER_BYTES: usize = 4 * 1024 * 1024;
 
 /// Longest wait for closed connections when the endpoint stops. The close was sent before. A peer
 /// that missed it gets a reset or times out.
-pub(crate) const GOODBYE_WAIT_MAX: Duration = Duration::from_millis(500);
+pub(crate) const CLOSE_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// Time in which a connected process must answer a probe before another process of its name
 /// replaces it, as a part of `connect_timeout`. The new process waits for the result.

@@ -23,8 +23,8 @@ async fn a_second_process_is_refused_while_the_first_answers() {
         second.knows(&[&peer]);
         let status = || second.endpoint.status().remove(0);
         until(|| status().name_in_use).await;
-        let told = format!("another process runs as {copied}, at {}", first.at().address);
-        assert!(status().last_error.unwrap().contains(&told), "{:?}", status().last_error);
+        let expected_text = format!("another process runs as {copied}, at {}", first.at().address);
+        assert!(status().last_error.unwrap().contains(&expected_text), "{:?}", status().last_error);
         peer.counted(|counters| counters.refused(Refusal::NameInUse) > 1).await;
         for node in [&peer, &first] {
             let counters = node.endpoint.counters();

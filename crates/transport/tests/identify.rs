@@ -23,7 +23,7 @@ async fn refused(node: &Node, address: SocketAddr) -> IdentifyError {
 }
 
 /// Checks that no link and no refusal was counted.
-fn unmoved(node: &Node) {
+fn assert_untouched(node: &Node) {
     let counters = node.endpoint.counters();
     assert_eq!(counters.refused.iter().sum::<u64>(), 0, "{counters:?}");
     assert_eq!(counters.links_up, 0);
@@ -31,15 +31,15 @@ fn unmoved(node: &Node) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_is_known_by_its_address_and_neither_side_is_troubled() {
+async fn identifying_a_node_does_not_affect_either_side() {
     let cluster = Cluster::new("c1");
     let (a, mut b) = (cluster.start("n1"), cluster.start("n2"));
     for _ in 0..10 {
         assert_eq!(a.endpoint.identify(b.endpoint.local_addr()).await.unwrap(), b.name);
     }
     // Neither is a peer of the other, and `b` accepts no strangers.
-    unmoved(&a);
-    unmoved(&b);
+    assert_untouched(&a);
+    assert_untouched(&b);
     assert_eq!(b.events.try_next(), None);
     // A refusal of the earlier connections would have been counted before this one.
     let c = cluster.start("n3");
@@ -54,11 +54,11 @@ async fn a_node_may_find_itself() {
     let cluster = Cluster::new("c1");
     let a = cluster.start("n1");
     assert_eq!(a.endpoint.identify(a.endpoint.local_addr()).await.unwrap(), a.name);
-    unmoved(&a);
+    assert_untouched(&a);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_peer_is_known_while_it_is_linked_with() {
+async fn a_connected_peer_can_be_identified() {
     let cluster = Cluster::new("c1");
     let (mut a, mut b) = cluster.pair().await;
     assert_eq!(a.endpoint.identify(b.endpoint.local_addr()).await.unwrap(), b.name);

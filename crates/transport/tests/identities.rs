@@ -43,17 +43,17 @@ impl Holder {
     /// message.
     fn refused(self, cluster: &Cluster, paths: &TlsPaths, file: &Path) -> IdentityError {
         let error = self.load(paths, cluster.ca.cluster()).expect_err("it must be refused");
-        self.says(&error, file);
-        let told = match error.file() {
+        self.assert_message(&error, file);
+        let expected_text = match error.file() {
             TlsFile::Ca => &paths.ca,
             TlsFile::Cert => &paths.cert,
             TlsFile::Key => &paths.key,
         };
-        assert_eq!(told, file, "{error}");
+        assert_eq!(expected_text, file, "{error}");
         error
     }
 
-    fn says(self, error: &IdentityError, file: &Path) {
+    fn assert_message(self, error: &IdentityError, file: &Path) {
         let text = error.to_string();
         assert!(text.contains(&file.display().to_string()), "{text}");
         let remedy = text.split_once(';').map_or("", |(_, remedy)| remedy);
@@ -148,7 +148,7 @@ fn a_certificate_with_another_key_time_authority_or_cluster() {
             assert!(matches!(error, IdentityError::OtherAuthority { .. }), "{error}");
         }
         let error = holder.load(&good, &"c2".parse().unwrap()).unwrap_err();
-        holder.says(&error, &good.cert);
+        holder.assert_message(&error, &good.cert);
         assert!(matches!(error, IdentityError::OtherCluster { .. }), "{error}");
     }
 }

@@ -50,7 +50,7 @@ async fn operators_are_few_and_make_room_when_they_go() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_with_too_many_connections_is_no_refusal_of_a_certificate() {
+async fn a_busy_node_is_not_reported_as_a_refused_certificate() {
     let cluster = Cluster::new("c1");
     let (node, _operators) = node_with(&cluster, |limits| limits.connections_max = 0);
     let tells = "there are too many connections at once";
@@ -59,7 +59,7 @@ async fn a_node_with_too_many_connections_is_no_refusal_of_a_certificate() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_operator_who_asks_nothing_loses_the_place() {
+async fn an_idle_operator_is_disconnected() {
     let cluster = Cluster::new("c1");
     let idle = |limits: &mut Limits| limits.operator_idle_timeout = Duration::from_millis(50);
     let (node, _operators) = node_with(&cluster, idle);
@@ -176,14 +176,14 @@ async fn an_operator_is_told_why_the_certificate_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn where_no_node_of_the_cluster_answers_the_operator_is_told() {
+async fn an_operator_gets_an_error_if_no_node_answers() {
     let cluster = Cluster::new("c1");
     let identity = ann(&cluster);
     // A bound socket that never answers, so that no other process has this port.
     let silent = std::net::UdpSocket::bind(LOOPBACK).unwrap();
     let address = silent.local_addr().unwrap().to_string();
-    let impatient = Limits { connect_timeout: Duration::from_millis(100), ..support::limits() };
-    let error = Operator::connect(&identity, &address, &impatient).await.unwrap_err();
+    let short_timeout = Limits { connect_timeout: Duration::from_millis(100), ..support::limits() };
+    let error = Operator::connect(&identity, &address, &short_timeout).await.unwrap_err();
     one_line(&error, &format!("no answer from {address} on UDP: "));
     assert!(matches!(error, OperatorError::NoAnswer { .. }), "{error}");
 

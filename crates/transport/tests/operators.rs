@@ -45,7 +45,7 @@ async fn an_operator_asks_and_the_program_answers() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn requests_of_many_operators_are_answered_each_its_own() {
+async fn each_operator_gets_the_answer_to_its_request() {
     let cluster = Cluster::new("c1");
     let (node, mut operators) = node(&cluster);
     let identity = ann(&cluster);
@@ -112,12 +112,12 @@ async fn requests_are_refused_if_the_program_takes_none() {
     let cluster = Cluster::new("c1");
     let node = cluster.start("n1");
     let operator = connect(&node, &ann(&cluster)).await;
-    assert_eq!(why(operator.request("status".into()).await), RequestRejection::Nobody);
+    assert_eq!(why(operator.request("status".into()).await), RequestRejection::NoHandler);
     let mut operators = node.endpoint.operators().unwrap();
     assert!(node.endpoint.operators().is_none(), "they are taken once");
     ask(&operator, &mut operators, "status".into(), |_| "well".into()).await.unwrap();
     drop(operators);
-    assert_eq!(why(operator.request("status".into()).await), RequestRejection::Nobody);
+    assert_eq!(why(operator.request("status".into()).await), RequestRejection::NoHandler);
     node.counted(|counters| counters.operator_requests_refused == 2).await;
 }
 
@@ -132,7 +132,7 @@ async fn a_request_that_the_program_drops_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_request_that_is_not_answered_in_time_is_told_so() {
+async fn a_request_that_is_not_answered_in_time_fails() {
     let cluster = Cluster::new("c1");
     let short = |limits: &mut Limits| limits.operator_deadline = Duration::from_millis(300);
     let (node, mut operators) = node_with(&cluster, short);
@@ -217,8 +217,9 @@ async fn an_operator_waits_no_longer_than_a_node_may_take() {
     // The program never takes a request.
     let (node, _operators) = node(&cluster);
     // Long enough for the request to arrive on a busy machine.
-    let impatient = Limits { operator_deadline: Duration::from_secs(1), ..support::limits() };
-    let operator = Operator::connect(&ann(&cluster), &node.at().address, &impatient).await.unwrap();
+    let short_timeout = Limits { operator_deadline: Duration::from_secs(1), ..support::limits() };
+    let operator =
+        Operator::connect(&ann(&cluster), &node.at().address, &short_timeout).await.unwrap();
     let outcome = timeout(TIME_LIMIT, operator.request("status".into())).await.unwrap();
     assert_eq!(why(outcome), RequestRejection::Late);
     node.counted(|counters| counters.operator_requests_refused == 1).await;

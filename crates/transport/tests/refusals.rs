@@ -34,7 +34,7 @@ async fn refused(node: &Node, credentials: Option<&CertAndKey>, why: Refusal) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_is_no_node_of_this_cluster_is_refused_and_counted() {
+async fn a_client_outside_of_the_cluster_is_refused_and_counted() {
     let cluster = Cluster::new("c1");
     let mut config = cluster.config("n1");
     config.strangers_max = 8;
@@ -98,7 +98,7 @@ async fn nodes_of_two_authorities_refuse_each_other_and_say_why() {
 }
 
 #[tokio::test]
-async fn a_hello_over_the_limit_is_not_started_with() {
+async fn an_oversized_hello_fails_the_start() {
     let cluster = Cluster::new("c1");
     let mut config = cluster.config("n1");
     config.hello = Bytes::from(vec![0; transport::HELLO_BYTES_MAX + 1]);

@@ -67,7 +67,7 @@ fn a_restarted_peer_that_does_not_dial_is_noticed_by_its_reset() {
 }
 
 #[test]
-fn a_restarted_peer_that_dials_takes_the_place_of_its_former_self() {
+fn a_restarted_peer_that_dials_replaces_its_old_link() {
     for names in [["n1", "n2"], ["n2", "n1"]] {
         let reason = crash_and_restart(names, true);
         let noticed = matches!(reason, DownReason::Restarted | DownReason::Superseded);

@@ -48,7 +48,7 @@ fn is_revoked(reason: &DownReason) -> bool {
 }
 
 /// An attacker with the key and certificate of n3.
-fn thief(cluster: &Cluster) -> (Node, TlsPaths) {
+fn stolen_identity(cluster: &Cluster) -> (Node, TlsPaths) {
     let issued = cluster.ca.node(&node_name("n3"), Validity::days(5)).unwrap();
     let stolen = cluster.write("stolen", &issued);
     let identity = Identity::load(&stolen, cluster.ca.cluster()).unwrap();
@@ -62,16 +62,16 @@ async fn a_revoked_node_is_shut_out_everywhere_and_its_next_certificate_is_let_i
     let (mut a, mut b) = (start(&cluster, "n1"), start(&cluster, "n2"));
     introduce(&a, &b);
     both_up(&mut a, &mut b).await;
-    let (mut thief, stolen) = thief(&cluster);
-    thief.knows(&[&a, &b]);
-    a.knows(&[&b, &thief]);
-    b.knows(&[&a, &thief]);
+    let (mut stolen_identity, stolen) = stolen_identity(&cluster);
+    stolen_identity.knows(&[&a, &b]);
+    a.knows(&[&b, &stolen_identity]);
+    b.knows(&[&a, &stolen_identity]);
     both_up(&mut a, &mut b).await;
-    thief.up().await;
-    thief.up().await;
+    stolen_identity.up().await;
+    stolen_identity.up().await;
 
     // Received frames that were not taken yet are dropped.
-    thief.send(&a, Lane::Live, "late");
+    stolen_identity.send(&a, Lane::Live, "late");
     a.counted(|counters| counters.lane(Lane::Live).frames_in == 1).await;
     replace(&given(&cluster, "n1"), &revoke(&cluster, None, &stolen));
     assert!(is_revoked(&b.down().await), "the other node was told nothing");
@@ -86,7 +86,7 @@ async fn a_revoked_node_is_shut_out_everywhere_and_its_next_certificate_is_let_i
         );
     }
     until(|| {
-        let status = thief.endpoint.status();
+        let status = stolen_identity.endpoint.status();
         status.iter().all(|peer| {
             !peer.up && peer.last_error.as_ref().is_some_and(|why| why.contains(REVOKED))
         })
@@ -105,13 +105,13 @@ async fn a_revoked_node_is_shut_out_everywhere_and_its_next_certificate_is_let_i
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restarted_node_knows_the_revocations_before_it_connects() {
     let cluster = Cluster::new("c1");
-    let (a, (thief, stolen)) = (start(&cluster, "n1"), thief(&cluster));
+    let (a, (stolen_identity, stolen)) = (start(&cluster, "n1"), stolen_identity(&cluster));
     replace(&given(&cluster, "n1"), &revoke(&cluster, None, &stolen));
     until(|| cluster.path("n1.kept").exists()).await;
     drop(a);
     std::fs::remove_file(given(&cluster, "n1")).unwrap();
     let a = start(&cluster, "n1");
-    introduce(&a, &thief);
+    introduce(&a, &stolen_identity);
     a.counted(|counters| counters.refused(Refusal::Revoked) > 1).await;
     assert_eq!(a.endpoint.counters().links_up, 0);
 }

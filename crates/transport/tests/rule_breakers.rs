@@ -127,7 +127,7 @@ async fn a_wrong_first_message_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_handshake_that_says_nothing_ends_by_itself() {
+async fn a_silent_handshake_times_out() {
     let cluster = Cluster::new("c1");
     let (node, peer) = impatient_node_and_peer(&cluster);
     let connection =
@@ -137,7 +137,7 @@ async fn a_handshake_that_says_nothing_ends_by_itself() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn halves_without_their_other_half_are_few_and_end() {
+async fn unpaired_connections_are_limited_and_time_out() {
     let cluster = Cluster::new("c1");
     let (node, peer) = impatient_node_and_peer(&cluster);
     let mut connections = Vec::new();

@@ -55,7 +55,7 @@ fn one_link(nodes: [&Node; 2]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stranger_is_linked_with_like_a_peer() {
+async fn a_stranger_connects_like_a_peer() {
     let cluster = Cluster::new("c1");
     for order in ORDERS {
         let (mut host, mut guest) = host_and_guest(&cluster, order).await;
@@ -81,8 +81,8 @@ async fn more_strangers_than_the_bound_are_refused_and_told_why() {
     let mut late = cluster.start("n3");
     late.knows(&[&host]);
     host.counted(|counters| counters.refused(Refusal::TooManyStrangers) > 0).await;
-    let told = "n1 admits no more nodes that it does not know";
-    until(|| status(&late).last_error.is_some_and(|error| error.contains(told))).await;
+    let expected_text = "n1 admits no more nodes that it does not know";
+    until(|| status(&late).last_error.is_some_and(|error| error.contains(expected_text))).await;
     assert_eq!(status(&host).name, guest.name);
     one_link([&host, &guest]);
     // It is accepted as soon as there is room.
@@ -92,7 +92,7 @@ async fn more_strangers_than_the_bound_are_refused_and_told_why() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_peer_takes_no_strangers_place() {
+async fn a_peer_does_not_count_towards_the_limit_of_strangers() {
     let cluster = Cluster::new("c1");
     let (mut host, guest) = host_and_guest(&cluster, ["n1", "n2"]).await;
     host.knows(&[&guest]);
@@ -168,7 +168,7 @@ async fn a_stranger_is_forgotten_once_its_last_event_is_taken() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn half_a_link_of_a_stranger_is_forgotten() {
+async fn an_unpaired_connection_of_a_stranger_is_forgotten() {
     let cluster = Cluster::new("c1");
     let mut config = cluster.config("n1");
     config.strangers_max = 1;
@@ -223,7 +223,7 @@ async fn nodes_that_dial_each_other_at_once_have_one_link() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_host_stops_in_good_order() {
+async fn an_endpoint_with_strangers_stops_cleanly() {
     let cluster = Cluster::new("c1");
     let (host, mut guest) = host_and_guest(&cluster, ["n1", "n2"]).await;
     host.send(&guest, Lane::Bulk, "the last word");

@@ -103,14 +103,14 @@ fn check_package(file: &File, table: &Table, root: &Table) -> Vec<Finding> {
     for dependency in dependencies(table, root) {
         // Fuzz targets use their own crate, and the tests of a crate may enable its own features.
         let is_itself = dependency.package == owner;
-        if !is_itself && let Some(message) = objection(owner, allowed, &dependency.package) {
+        if !is_itself && let Some(message) = edge_violation(owner, allowed, &dependency.package) {
             findings.push(Finding::new(&file.path, 0, message));
         }
     }
     findings
 }
 
-fn objection(owner: &str, allowed: &[&str], package: &str) -> Option<String> {
+fn edge_violation(owner: &str, allowed: &[&str], package: &str) -> Option<String> {
     let is_ours = EDGES.iter().any(|(name, _)| *name == package);
     if is_ours && !allowed.contains(&package) {
         return Some(format!("`{owner}` must not depend on `{package}`"));

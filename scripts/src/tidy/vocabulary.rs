@@ -91,7 +91,7 @@ fn is_named(word: &Word<'_>, name: &str) -> bool {
 /// Any identifier that contains the word, except for file permissions.
 fn says_mode(word: &Word<'_>, name: &str) -> bool {
     let plural = format!("{name}s");
-    let is_said = humps(word.text).iter().any(|hump| *hump == name || *hump == plural);
+    let is_said = name_parts(word.text).iter().any(|hump| *hump == name || *hump == plural);
     is_said && !is_permission(word)
 }
 
@@ -110,19 +110,19 @@ fn reads_copies(word: &Word<'_>, name: &str) -> bool {
 }
 
 /// The parts of `snake_case` and `CamelCase` names in lower case.
-fn humps(name: &str) -> Vec<String> {
-    let mut humps = vec![String::new()];
+fn name_parts(name: &str) -> Vec<String> {
+    let mut name_parts = vec![String::new()];
     let mut was_lower = false;
     for character in name.chars() {
         if character == '_' || (character.is_uppercase() && was_lower) {
-            humps.push(String::new());
+            name_parts.push(String::new());
         }
         was_lower = character.is_lowercase();
-        if let (Some(hump), true) = (humps.last_mut(), character != '_') {
+        if let (Some(hump), true) = (name_parts.last_mut(), character != '_') {
             hump.extend(character.to_lowercase());
         }
     }
-    humps
+    name_parts
 }
 
 #[cfg(test)]

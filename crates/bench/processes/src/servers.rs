@@ -150,7 +150,7 @@ impl Servers {
         Ok(change.map(|bytes| bytes as f64 / writes as f64))
     }
 
-    /// Processor time of all processes, with that of Redis.
+    /// Processor time of all processes, including Redis.
     pub(crate) fn cpu_time(&self) -> Result<Duration> {
         match &self.owner {
             Owner::Replica(cluster) => {
@@ -161,7 +161,7 @@ impl Servers {
         }
     }
 
-    /// Allocated memory of all processes, with that of Redis.
+    /// Allocated memory of all processes, including Redis.
     pub(crate) fn memory_bytes(&self) -> Result<u64> {
         let mut bytes = match &self.owner {
             Owner::Others { redis: Some(redis), .. } => redis_memory_bytes(*redis)?,

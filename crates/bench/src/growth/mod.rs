@@ -67,7 +67,7 @@ const HEAD: &str = "| copies | members | sessions of a node | most | a write, st
 
 fn markdown((name, figures): (&str, &Figures)) -> String {
     let Figures { members, held, refused, .. } = figures;
-    let rates = [figures.staying, figures.roaming, figures.idle_heartbeats, figures.idle_repair];
+    let rates = [figures.sticky, figures.any_node, figures.idle_heartbeats, figures.idle_repair];
     let rates = rates.map(|rate| format!("{:.1} ({:.0} B)", rate.messages, rate.bytes)).join(" | ");
     let (mean, most) = (held.sessions_mean, held.sessions_max);
     format!("| {name} | {members} | {mean:.0} | {most} | {rates} | {refused} |\n")
@@ -83,7 +83,7 @@ fn to_json((name, figures): (&str, &Figures)) -> Value {
         "failed": figures.refused,
         "sessions_per_node": { "mean": held.sessions_mean, "max": held.sessions_max },
         "bytes_per_node": { "mean": held.bytes_mean, "max": held.bytes_max },
-        "per_write": { "sticky": rate(figures.staying), "any_node": rate(figures.roaming) },
+        "per_write": { "sticky": rate(figures.sticky), "any_node": rate(figures.any_node) },
         "per_idle_second": {
             "heartbeats": rate(figures.idle_heartbeats),
             "comparisons": rate(figures.idle_repair),

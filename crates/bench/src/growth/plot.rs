@@ -42,10 +42,10 @@ fn panels(all: &[Series]) -> [(&'static str, Vec<Line>); 4] {
         let series = all.iter().zip(COLOURS);
         series.map(|(series, colour)| Line::new(series.name, colour, series, value)).collect()
     };
-    let mut writes = lines(|figures| figures.staying.messages);
+    let mut writes = lines(|figures| figures.sticky.messages);
     for (series, colour) in all.iter().zip(COLOURS).skip(1) {
         let name = format!("{}, any node", series.name);
-        let line = Line::new(&name, colour, series, |figures| figures.roaming.messages);
+        let line = Line::new(&name, colour, series, |figures| figures.any_node.messages);
         writes.push(Line { width: 1, ..line });
     }
     let with_heartbeats = |value, beats: fn(&Figures) -> f64| {

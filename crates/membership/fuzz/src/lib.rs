@@ -39,8 +39,8 @@ pub fn request(bytes: &[u8]) {
         return;
     };
     if let Some(mut replaced) = replaced {
-        tell(&replaced);
-        go_on(&mut replaced);
+        send_snapshot(&replaced);
+        apply_more(&mut replaced);
         return;
     }
     let mut state = state();
@@ -49,21 +49,21 @@ pub fn request(bytes: &[u8]) {
         let next = state.view().epoch.saturating_add(1);
         let _ = state.apply(if *index == 0 { next } else { *index }, command);
     }
-    assert!(tell(&state), "invalid state {:?}", state.view());
+    assert!(send_snapshot(&state), "invalid state {:?}", state.view());
 }
 
 /// Sends the state to a member as a cluster snapshot; returns false if the snapshot is invalid.
-fn tell(state: &MembershipState) -> bool {
+fn send_snapshot(state: &MembershipState) -> bool {
     let snapshot = snapshot_of(state);
-    let is_sound = snapshot.is_sound();
-    if is_sound {
+    let is_well_formed = snapshot.is_well_formed();
+    if is_well_formed {
         Receiver::member().take(&snapshot);
     }
-    is_sound
+    is_well_formed
 }
 
 /// Applies further commands to a state that another voter has sent.
-fn go_on(state: &mut MembershipState) {
+fn apply_more(state: &mut MembershipState) {
     let members = state.view().members.iter().filter_map(|member| member.incarnation);
     let about = members.take(2).flat_map(|incarnation| {
         let remove = MembershipCommand::Remove { incarnation, accept_loss: true };

@@ -72,7 +72,7 @@ impl Receiver {
     /// A node that has not joined a cluster.
     pub fn outside() -> Self {
         let me = FoundingCandidate { name: NAMES[0].into(), raft_id: RaftId(1) };
-        let bootstrap_state = BootstrapState::NotJoined { backs: None };
+        let bootstrap_state = BootstrapState::NotJoined { supports: None };
         let bootstrap =
             Bootstrap::new(me, bootstrap_state, 3, 2, 3).expect("two are more than half");
         let suspects = SuspectTracker::new(RemovalPolicy::default());
@@ -103,7 +103,7 @@ impl Receiver {
                     });
                 }
                 let is_later = self.known.as_ref().is_none_or(|k| k.seen() < snapshot.seen());
-                if is_later && snapshot.is_sound() {
+                if is_later && snapshot.is_well_formed() {
                     self.take(snapshot);
                 }
             }

@@ -12,7 +12,7 @@
 //! clusters cannot be founded, whatever messages are lost, late or duplicated. Counting the nodes
 //! that answer is not enough for that: see decision 015.
 //!
-//! A candidate that hears of another one with a lower name withdraws for good, and its supporters
+//! A candidate that hears of another one with a lower name withdraws permanently, and its supporters
 //! follow it. Nothing else changes a vote: neither a restart nor a silent candidate.
 //!
 //! The majority is counted over the nodes behind the configured seeds. One seed may be a DNS name
@@ -49,7 +49,7 @@ pub enum BootstrapState {
     /// In no cluster yet.
     NotJoined {
         /// The candidate it votes for; itself, if it is a candidate.
-        backs: Option<FoundingCandidate>,
+        supports: Option<FoundingCandidate>,
     },
     /// In the cluster of this group. If the founder is alone, it is the first voter.
     Joined(RaftGroup),
@@ -128,7 +128,7 @@ pub enum WaitReason {
     /// More nodes must answer.
     MoreNodes {
         /// Nodes that answered, including this one.
-        heard: usize,
+        answered: usize,
         /// Nodes needed.
         expect: usize,
     },
@@ -151,7 +151,7 @@ pub enum WaitReason {
 /// The Raft directory of this node belongs to an earlier generation: an operator recovered the
 /// cluster without it.
 ///
-/// The node must not run as its old voter. It does not discard the directory by itself either
+/// The node must not run as its old voter. It does not discard the directory automatically either
 /// (decision 018).
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
@@ -180,7 +180,7 @@ pub struct Bootstrap {
     /// As persisted.
     bootstrap_state: BootstrapState,
     /// The latest message of each other node. Not persisted.
-    heard: BTreeMap<MemberName, BootstrapMessage>,
+    introductions: BTreeMap<MemberName, BootstrapMessage>,
 }
 
 impl Bootstrap {
@@ -200,7 +200,14 @@ impl Bootstrap {
         if expect.saturating_mul(2) <= nodes {
             return Err(BootstrapError::ExpectTooSmall { expect, nodes });
         }
-        Ok(Self { me, expect, nodes: None, voters_max, bootstrap_state, heard: BTreeMap::new() })
+        Ok(Self {
+            me,
+            expect,
+            nodes: None,
+            voters_max,
+            bootstrap_state,
+            introductions: BTreeMap::new(),
+        })
     }
 
     /// The seeds resolve to this many nodes, including this one. The greatest number counts: a name
@@ -222,17 +229,17 @@ impl Bootstrap {
     }
 
     /// Handles the message of another node. Call [`Self::step`] afterwards.
-    pub fn handle_introduction(&mut self, heard: BootstrapMessage) {
-        if heard.from.name == self.me.name {
+    pub fn handle_introduction(&mut self, introductions: BootstrapMessage) {
+        if introductions.from.name == self.me.name {
             return;
         }
-        let known = self.heard.get(&heard.from.name);
+        let known = self.introductions.get(&introductions.from.name);
         // A node that joined stays joined; a message that says otherwise is old.
         let is_late = known.is_some_and(|known| {
-            known.from == heard.from && known.bootstrap_state.group().is_some()
+            known.from == introductions.from && known.bootstrap_state.group().is_some()
         });
         if !is_late {
-            self.heard.insert(heard.from.name.clone(), heard);
+            self.introductions.insert(introductions.from.name.clone(), introductions);
         }
     }
 
@@ -244,17 +251,17 @@ impl Bootstrap {
     /// What this node must do now.
     #[must_use]
     pub fn step(&self) -> BootstrapStep {
-        let backs = match &self.bootstrap_state {
+        let supports = match &self.bootstrap_state {
             BootstrapState::Joined(group) | BootstrapState::Founded { group, .. } => {
                 return BootstrapStep::Done { group: *group };
             }
-            BootstrapState::NotJoined { backs } => backs,
+            BootstrapState::NotJoined { supports } => supports,
         };
         if let Some(step) = self.join() {
             return step;
         }
-        match backs {
-            Some(claimant) if *claimant == self.me => self.pursue_claim(),
+        match supports {
+            Some(claimant) if *claimant == self.me => self.advance_candidacy(),
             Some(claimant) => self.follow(claimant),
             None => self.choose(),
         }
@@ -265,47 +272,55 @@ impl Bootstrap {
     #[must_use]
     pub fn outdated(&self) -> Option<OutdatedGroup> {
         let ours = self.bootstrap_state.group()?;
-        let (via, theirs) = self.inside().max_by_key(|(_, group)| group.generation)?;
+        let (via, theirs) = self.joined_nodes().max_by_key(|(_, group)| group.generation)?;
         let is_later = theirs.generation > ours.generation;
         is_later.then(|| OutdatedGroup { ours, theirs, via: via.clone() })
     }
 
     /// Other nodes that are in a group.
-    fn inside(&self) -> impl Iterator<Item = (&MemberName, RaftGroup)> {
-        let all = self.heard.values();
-        all.filter_map(|heard| Some((&heard.from.name, heard.bootstrap_state.group()?)))
+    fn joined_nodes(&self) -> impl Iterator<Item = (&MemberName, RaftGroup)> {
+        let all = self.introductions.values();
+        all.filter_map(|introductions| {
+            Some((&introductions.from.name, introductions.bootstrap_state.group()?))
+        })
     }
 
     fn join(&self) -> Option<BootstrapStep> {
         // Ignore nodes of earlier generations; they are not a second cluster.
-        let latest = self.inside().map(|(_, group)| group.generation).max()?;
-        let mut inside = self.inside().filter(|(_, group)| group.generation == latest);
-        let (first, group) = inside.next()?;
-        if inside.any(|(_, other)| other != group) {
+        let latest = self.joined_nodes().map(|(_, group)| group.generation).max()?;
+        let mut joined_nodes = self.joined_nodes().filter(|(_, group)| group.generation == latest);
+        let (first, group) = joined_nodes.next()?;
+        if joined_nodes.any(|(_, other)| other != group) {
             return Some(BootstrapStep::Wait(WaitReason::TwoClusters));
         }
         // Not every node still knows the first voters.
-        let tells = |heard: &&BootstrapMessage| match &heard.bootstrap_state {
+        let tells = |introductions: &&BootstrapMessage| match &introductions.bootstrap_state {
             BootstrapState::Founded { group: theirs, .. } => *theirs == group,
             BootstrapState::Joined(_) | BootstrapState::NotJoined { .. } => false,
         };
-        let (via, bootstrap_state) = match self.heard.values().find(tells) {
-            Some(heard) => (&heard.from.name, heard.bootstrap_state.clone()),
+        let (via, bootstrap_state) = match self.introductions.values().find(tells) {
+            Some(introductions) => {
+                (&introductions.from.name, introductions.bootstrap_state.clone())
+            }
             None => (first, BootstrapState::Joined(group)),
         };
         Some(BootstrapStep::Join { via: via.clone(), bootstrap_state })
     }
 
-    fn pursue_claim(&self) -> BootstrapStep {
+    fn advance_candidacy(&self) -> BootstrapStep {
         let lower = self.claims().find(|claimant| claimant.name < self.me.name);
         if let Some(lower) = lower {
             return BootstrapStep::Persist(BootstrapState::NotJoined {
-                backs: Some(lower.clone()),
+                supports: Some(lower.clone()),
             });
         }
-        let backers = self.heard.values().filter(|heard| backing(heard) == Some(&self.me));
-        let backers: Vec<&FoundingCandidate> =
-            std::iter::once(&self.me).chain(backers.map(|heard| &heard.from)).collect();
+        let backers = self
+            .introductions
+            .values()
+            .filter(|introductions| supported_candidate(introductions) == Some(&self.me));
+        let backers: Vec<&FoundingCandidate> = std::iter::once(&self.me)
+            .chain(backers.map(|introductions| &introductions.from))
+            .collect();
         let (backed, expect) = (backers.len(), self.quorum());
         if backed < expect || self.nodes.is_none() {
             return BootstrapStep::Wait(WaitReason::Votes { backed, expect });
@@ -321,11 +336,14 @@ impl Bootstrap {
 
     /// Only the candidate itself can redirect its supporters.
     fn follow(&self, claimant: &FoundingCandidate) -> BootstrapStep {
-        let itself = self.heard.get(&claimant.name).filter(|heard| heard.from == *claimant);
-        let next = itself.and_then(backing).filter(|next| next.name < claimant.name);
+        let itself = self
+            .introductions
+            .get(&claimant.name)
+            .filter(|introductions| introductions.from == *claimant);
+        let next = itself.and_then(supported_candidate).filter(|next| next.name < claimant.name);
         match next {
             Some(next) => {
-                BootstrapStep::Persist(BootstrapState::NotJoined { backs: Some(next.clone()) })
+                BootstrapStep::Persist(BootstrapState::NotJoined { supports: Some(next.clone()) })
             }
             None => BootstrapStep::Wait(WaitReason::Founder(claimant.clone())),
         }
@@ -334,30 +352,31 @@ impl Bootstrap {
     fn choose(&self) -> BootstrapStep {
         if let Some(lowest) = self.claims().min() {
             return BootstrapStep::Persist(BootstrapState::NotJoined {
-                backs: Some(lowest.clone()),
+                supports: Some(lowest.clone()),
             });
         }
-        let (heard, expect) = (1 + self.heard.len(), self.quorum());
-        if heard < expect || self.nodes.is_none() {
-            return BootstrapStep::Wait(WaitReason::MoreNodes { heard, expect });
+        let (answered, expect) = (1 + self.introductions.len(), self.quorum());
+        if answered < expect || self.nodes.is_none() {
+            return BootstrapStep::Wait(WaitReason::MoreNodes { answered, expect });
         }
-        match self.heard.keys().next().filter(|lowest| **lowest < self.me.name) {
+        match self.introductions.keys().next().filter(|lowest| **lowest < self.me.name) {
             Some(lowest) => BootstrapStep::Wait(WaitReason::LowerName(lowest.clone())),
-            None => {
-                BootstrapStep::Persist(BootstrapState::NotJoined { backs: Some(self.me.clone()) })
-            }
+            None => BootstrapStep::Persist(BootstrapState::NotJoined {
+                supports: Some(self.me.clone()),
+            }),
         }
     }
 
     fn claims(&self) -> impl Iterator<Item = &FoundingCandidate> {
-        let all = self.heard.values();
-        all.filter(|heard| backing(heard) == Some(&heard.from)).map(|heard| &heard.from)
+        let all = self.introductions.values();
+        all.filter(|introductions| supported_candidate(introductions) == Some(&introductions.from))
+            .map(|introductions| &introductions.from)
     }
 }
 
-fn backing(heard: &BootstrapMessage) -> Option<&FoundingCandidate> {
-    match &heard.bootstrap_state {
-        BootstrapState::NotJoined { backs } => backs.as_ref(),
+fn supported_candidate(introductions: &BootstrapMessage) -> Option<&FoundingCandidate> {
+    match &introductions.bootstrap_state {
+        BootstrapState::NotJoined { supports } => supports.as_ref(),
         BootstrapState::Joined(_) | BootstrapState::Founded { .. } => None,
     }
 }

@@ -12,7 +12,7 @@ fn claimant(node: usize, disk: u64) -> FoundingCandidate {
 
 /// One of this many nodes, with resolved seeds.
 fn fresh(node: usize, disk: u64, nodes: usize, expect: usize) -> Bootstrap {
-    let outside = BootstrapState::NotJoined { backs: None };
+    let outside = BootstrapState::NotJoined { supports: None };
     let mut fresh = Bootstrap::new(claimant(node, disk), outside, nodes, expect, 3).unwrap();
     fresh.handle_seeds(nodes);
     fresh
@@ -27,26 +27,26 @@ fn fresh(node: usize, disk: u64, nodes: usize, expect: usize) -> Bootstrap {
 struct TestCluster {
     nodes: Vec<Bootstrap>,
     /// By sender.
-    said: Vec<Vec<BootstrapMessage>>,
+    introductions: Vec<Vec<BootstrapMessage>>,
     founded: Vec<RaftGroup>,
     wipes: u64,
 }
 
 impl TestCluster {
     fn new(nodes: Vec<Bootstrap>, wipes: u64) -> Self {
-        let said = nodes.iter().map(|node| vec![node.introduction()]).collect();
-        Self { nodes, said, founded: Vec::new(), wipes }
+        let introductions = nodes.iter().map(|node| vec![node.introduction()]).collect();
+        Self { nodes, introductions, founded: Vec::new(), wipes }
     }
 
     fn of(nodes: usize, expect: usize, wipes: u64) -> Self {
         Self::new((0..nodes).map(|node| fresh(node, 0, nodes, expect)).collect(), wipes)
     }
 
-    fn say(&mut self, node: usize) {
+    fn send_introduction(&mut self, node: usize) {
         let introduction = self.nodes[node].introduction();
-        if !self.said[node].contains(&introduction) {
-            self.said[node].push(introduction);
-            self.said[node].sort();
+        if !self.introductions[node].contains(&introduction) {
+            self.introductions[node].push(introduction);
+            self.introductions[node].sort();
         }
     }
 
@@ -63,7 +63,7 @@ impl TestCluster {
             BootstrapStep::Wait(_) | BootstrapStep::Done { .. } => return false,
         };
         self.nodes[node].written(bootstrap_state);
-        self.say(node);
+        self.send_introduction(node);
         true
     }
 
@@ -71,15 +71,15 @@ impl TestCluster {
         let (nodes, expect) = (self.nodes.len(), self.nodes[node].expect);
         self.nodes[node] = fresh(node, self.wipes, nodes, expect);
         self.wipes -= 1;
-        self.say(node);
+        self.send_introduction(node);
     }
 
     /// Every selection of messages, at most one from each other node.
     fn selections(&self, node: usize) -> Vec<Vec<&BootstrapMessage>> {
-        let others = self.said.iter().enumerate().filter(|(other, _)| *other != node);
-        others.fold(vec![Vec::new()], |selections, (_, said)| {
+        let others = self.introductions.iter().enumerate().filter(|(other, _)| *other != node);
+        others.fold(vec![Vec::new()], |selections, (_, introductions)| {
             let with = |heard| selections.iter().map(move |all| [&all[..], &[heard]].concat());
-            let further: Vec<_> = said.iter().flat_map(with).collect();
+            let further: Vec<_> = introductions.iter().flat_map(with).collect();
             [selections, further].concat()
         })
     }
@@ -88,15 +88,15 @@ impl TestCluster {
         let mut next = HashSet::new();
         for node in 0..self.nodes.len() {
             for heard in self.selections(node) {
-                let mut world = self.clone();
-                if world.act(node, &heard) {
-                    next.insert(world);
+                let mut cluster = self.clone();
+                if cluster.act(node, &heard) {
+                    next.insert(cluster);
                 }
             }
             if self.wipes > 0 {
-                let mut world = self.clone();
-                world.wipe(node);
-                next.insert(world);
+                let mut cluster = self.clone();
+                cluster.wipe(node);
+                next.insert(cluster);
             }
         }
         next
@@ -108,8 +108,9 @@ impl TestCluster {
         while acted {
             acted = false;
             for node in 0..self.nodes.len() {
-                let said: Vec<_> = self.nodes.iter().map(Bootstrap::introduction).collect();
-                acted |= self.act(node, &said.iter().collect::<Vec<_>>());
+                let introductions: Vec<_> =
+                    self.nodes.iter().map(Bootstrap::introduction).collect();
+                acted |= self.act(node, &introductions.iter().collect::<Vec<_>>());
             }
         }
     }
@@ -119,9 +120,9 @@ impl TestCluster {
 fn explore(start: TestCluster, check: impl Fn(&TestCluster)) -> usize {
     let mut seen = HashSet::from([start.clone()]);
     let mut open = vec![start];
-    while let Some(world) = open.pop() {
-        check(&world);
-        for next in world.successors() {
+    while let Some(cluster) = open.pop() {
+        check(&cluster);
+        for next in cluster.successors() {
             if seen.insert(next.clone()) {
                 open.push(next);
             }
@@ -130,16 +131,16 @@ fn explore(start: TestCluster, check: impl Fn(&TestCluster)) -> usize {
     seen.len()
 }
 
-fn assert_one_cluster(world: &TestCluster) {
-    let mut groups = world.founded.clone();
+fn assert_one_cluster(cluster: &TestCluster) {
+    let mut groups = cluster.founded.clone();
     groups.dedup();
-    assert!(groups.len() <= 1, "{world:#?}");
+    assert!(groups.len() <= 1, "{cluster:#?}");
 }
 
 fn assert_always_one_cluster(start: TestCluster) -> usize {
-    explore(start, |world| {
-        assert_one_cluster(world);
-        let mut calm = world.clone();
+    explore(start, |cluster| {
+        assert_one_cluster(cluster);
+        let mut calm = cluster.clone();
         calm.calm();
         assert_one_cluster(&calm);
         let is_inside = |node: &Bootstrap| node.bootstrap_state.group().is_some();
@@ -160,7 +161,7 @@ fn three_nodes_never_found_two_clusters_and_always_found_one() {
 /// `found` nodes.
 fn behind_a_dns_name(found: usize) -> TestCluster {
     let node = |node| {
-        let outside = BootstrapState::NotJoined { backs: None };
+        let outside = BootstrapState::NotJoined { supports: None };
         let mut node = Bootstrap::new(claimant(node, 0), outside, 2, 2, 3).unwrap();
         node.handle_seeds(found);
         node
@@ -175,8 +176,8 @@ fn half_of_the_nodes_behind_a_dns_name_cannot_found_a_cluster() {
     assert!(states > 200, "{states}");
     // Control: with `expect` alone, the exploration finds two clusters.
     let two = std::cell::Cell::new(false);
-    explore(behind_a_dns_name(2), |world| {
-        let groups: HashSet<_> = world.founded.iter().collect();
+    explore(behind_a_dns_name(2), |cluster| {
+        let groups: HashSet<_> = cluster.founded.iter().collect();
         two.set(two.get() || groups.len() == 2);
     });
     assert!(two.get());
@@ -194,9 +195,9 @@ fn the_quorum_follows_the_largest_number_of_resolved_nodes() {
 /// Before the seeds are resolved, a node cannot know whether it has a majority.
 #[test]
 fn a_node_founds_no_cluster_before_it_has_resolved_its_seeds() {
-    let backs = Some(claimant(0, 0));
+    let supports = Some(claimant(0, 0));
     for bootstrap_state in
-        [BootstrapState::NotJoined { backs: None }, BootstrapState::NotJoined { backs }]
+        [BootstrapState::NotJoined { supports: None }, BootstrapState::NotJoined { supports }]
     {
         let mut node = Bootstrap::new(claimant(0, 0), bootstrap_state.clone(), 2, 2, 3).unwrap();
         node.handle_introduction(BootstrapMessage { from: claimant(1, 0), bootstrap_state });
@@ -207,16 +208,16 @@ fn a_node_founds_no_cluster_before_it_has_resolved_its_seeds() {
 }
 
 /// With `expect` at all nodes, a wiped node cannot go unnoticed: the others have voted or joined
-/// already. Whichever disk is lost, even that of the founder, a majority of the first voters is
+/// already. Whichever disk is lost, even the founder's, a majority of the first voters is
 /// left and can begin.
 #[test]
 fn a_wiped_node_founds_no_second_cluster_and_leaves_a_quorum() {
-    let states = explore(TestCluster::of(3, 3, 1), |world| {
-        let inside = world.nodes.iter().filter_map(|node| node.bootstrap_state.group());
+    let states = explore(TestCluster::of(3, 3, 1), |cluster| {
+        let inside = cluster.nodes.iter().filter_map(|node| node.bootstrap_state.group());
         let inside: HashSet<RaftGroup> = inside.collect();
-        assert!(inside.len() <= 1, "{world:#?}");
+        assert!(inside.len() <= 1, "{cluster:#?}");
         if !inside.is_empty() {
-            let mut calm = world.clone();
+            let mut calm = cluster.clone();
             calm.calm();
             assert!(
                 calm.nodes.iter().filter(|node| is_first_voter(node)).count() >= 2,
@@ -240,14 +241,14 @@ fn is_first_voter(node: &Bootstrap) -> bool {
 #[test]
 fn the_supporters_with_the_lowest_names_become_the_first_voters() {
     for (voters_max, first) in [(5, &[0, 1, 2][..]), (3, &[0, 1, 2]), (2, &[])] {
-        let (me, backs) = (claimant(1, 0), Some(claimant(1, 0)));
-        let bootstrap_state = BootstrapState::NotJoined { backs: backs.clone() };
+        let (me, supports) = (claimant(1, 0), Some(claimant(1, 0)));
+        let bootstrap_state = BootstrapState::NotJoined { supports: supports.clone() };
         let mut founder = Bootstrap::new(me.clone(), bootstrap_state, 4, 4, voters_max).unwrap();
         founder.handle_seeds(4);
         let backer =
             |name: &str, raft_id| FoundingCandidate { name: name.into(), raft_id: RaftId(raft_id) };
         for from in [backer("e", 20), backer("c", 0), backer("d", 30)] {
-            let bootstrap_state = BootstrapState::NotJoined { backs: backs.clone() };
+            let bootstrap_state = BootstrapState::NotJoined { supports: supports.clone() };
             founder.handle_introduction(BootstrapMessage { from, bootstrap_state });
         }
         let group = RaftGroup { generation: 1, founder: me.raft_id };
@@ -275,7 +276,8 @@ fn any_node_can_name_the_first_voters() {
 #[test]
 fn a_node_without_seeds_founds_its_own() {
     let mut alone =
-        Bootstrap::new(claimant(0, 0), BootstrapState::NotJoined { backs: None }, 1, 1, 3).unwrap();
+        Bootstrap::new(claimant(0, 0), BootstrapState::NotJoined { supports: None }, 1, 1, 3)
+            .unwrap();
     alone.handle_seeds(0);
     let mut steps = 0;
     while let BootstrapStep::Persist(bootstrap_state) = alone.step() {
@@ -315,18 +317,20 @@ fn of_two_generations() -> (RaftGroup, RaftGroup, [BootstrapMessage; 2]) {
     let (first, second) = (claimant(0, 0), claimant(1, 0));
     let old = RaftGroup { generation: 1, founder: first.raft_id };
     let new = RaftGroup { generation: 2, founder: second.raft_id };
-    let said = [(first, old), (second, new)].map(|(from, group)| BootstrapMessage {
+    let introductions = [(first, old), (second, new)].map(|(from, group)| BootstrapMessage {
         from,
         bootstrap_state: BootstrapState::Joined(group),
     });
-    (old, new, said)
+    (old, new, introductions)
 }
 
 #[test]
 fn a_new_node_joins_the_latest_generation() {
-    let (_, group, said) = of_two_generations();
+    let (_, group, introductions) = of_two_generations();
     let mut node = fresh(2, 0, 3, 2);
-    for (heard, via, generation) in [(&said[0], "a", 1), (&said[1], "b", 2), (&said[0], "b", 2)] {
+    for (heard, via, generation) in
+        [(&introductions[0], "a", 1), (&introductions[1], "b", 2), (&introductions[0], "b", 2)]
+    {
         node.handle_introduction(heard.clone());
         let BootstrapStep::Join { via: told, bootstrap_state } = node.step() else {
             panic!("{:?}", node.step())
@@ -340,45 +344,47 @@ fn a_new_node_joins_the_latest_generation() {
 
 #[test]
 fn a_node_of_an_earlier_generation_reports_the_remedy() {
-    let (ours, theirs, said) = of_two_generations();
+    let (ours, theirs, introductions) = of_two_generations();
     let inside =
         |group| Bootstrap::new(claimant(2, 0), BootstrapState::Joined(group), 3, 2, 3).unwrap();
     let mut old = inside(ours);
-    old.handle_introduction(said[0].clone());
+    old.handle_introduction(introductions[0].clone());
     assert_eq!(old.outdated(), None);
-    old.handle_introduction(said[1].clone());
+    old.handle_introduction(introductions[1].clone());
     let outdated = OutdatedGroup { ours, theirs, via: "b".into() };
     assert_eq!(old.outdated(), Some(outdated.clone()));
     assert!(outdated.to_string().contains("move the directory away"));
     let mut new = inside(theirs);
-    said.iter().for_each(|said| new.handle_introduction(said.clone()));
+    introductions.iter().for_each(|introductions| new.handle_introduction(introductions.clone()));
     assert_eq!(new.outdated(), None, "only the other node is outdated");
     let mut outside = fresh(2, 0, 3, 2);
-    said.iter().for_each(|said| outside.handle_introduction(said.clone()));
+    introductions
+        .iter()
+        .for_each(|introductions| outside.handle_introduction(introductions.clone()));
     assert_eq!(outside.outdated(), None);
 }
 
 #[test]
 fn a_node_says_what_it_waits_for() {
     let mut node = fresh(1, 0, 3, 3);
-    let outside = |node, backs| BootstrapMessage {
+    let outside = |node, supports| BootstrapMessage {
         from: claimant(node, 0),
-        bootstrap_state: BootstrapState::NotJoined { backs },
+        bootstrap_state: BootstrapState::NotJoined { supports },
     };
-    assert_eq!(node.step(), BootstrapStep::Wait(WaitReason::MoreNodes { heard: 1, expect: 3 }));
+    assert_eq!(node.step(), BootstrapStep::Wait(WaitReason::MoreNodes { answered: 1, expect: 3 }));
     node.handle_introduction(outside(2, None));
     node.handle_introduction(outside(0, None));
     assert_eq!(node.step(), BootstrapStep::Wait(WaitReason::LowerName("a".into())));
     node.handle_introduction(outside(0, Some(claimant(0, 0))));
-    let backs = BootstrapState::NotJoined { backs: Some(claimant(0, 0)) };
-    assert_eq!(node.step(), BootstrapStep::Persist(backs.clone()));
-    node.written(backs);
+    let supports = BootstrapState::NotJoined { supports: Some(claimant(0, 0)) };
+    assert_eq!(node.step(), BootstrapStep::Persist(supports.clone()));
+    node.written(supports);
     assert_eq!(node.step(), BootstrapStep::Wait(WaitReason::Founder(claimant(0, 0))));
 }
 
 #[test]
 fn expect_must_be_a_majority() {
-    let outside = BootstrapState::NotJoined { backs: None };
+    let outside = BootstrapState::NotJoined { supports: None };
     let refused = Bootstrap::new(claimant(0, 0), outside, 4, 2, 3);
     assert_eq!(refused, Err(BootstrapError::ExpectTooSmall { expect: 2, nodes: 4 }));
 }

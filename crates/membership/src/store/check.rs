@@ -47,7 +47,7 @@ pub(super) fn open(
             OpenStoreError::Io { file: file(), source: std::io::Error::other(error) }
         }
     };
-    if !is_begun(&open).map_err(damaged)? {
+    if !is_initialized(&open).map_err(damaged)? {
         behind(0, written).map_err(StoreError::from).map_err(damaged)?;
         let identity = begin(&mut open, cluster, node).map_err(damaged)?;
         return Ok((open, identity));
@@ -113,7 +113,7 @@ fn refused(disk: &dyn Disk, error: DatabaseError) -> OpenStoreError {
 }
 
 /// Returns false if the file is new: the first write creates both tables.
-fn is_begun(open: &OpenDatabase) -> Result<bool, StoreError> {
+fn is_initialized(open: &OpenDatabase) -> Result<bool, StoreError> {
     match open.database.begin_read()?.open_table(RECORDS) {
         Ok(_) => Ok(true),
         Err(TableError::TableDoesNotExist(_)) => Ok(false),
@@ -132,7 +132,7 @@ fn begin(
         cluster: cluster.clone(),
         node: node.clone(),
         raft_id: draw()?,
-        bootstrap_state: BootstrapState::NotJoined { backs: None },
+        bootstrap_state: BootstrapState::NotJoined { supports: None },
     };
     open.write(|tables| {
         tables.put(FORMAT_RECORD, &FORMAT)?;

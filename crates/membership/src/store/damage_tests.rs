@@ -8,7 +8,7 @@ use super::memory_disk::MemoryDisk;
 use super::*;
 
 /// A disk after all actions, closed normally or by a crash, and the stored state.
-fn lived(crash: bool) -> (MemoryDisk, StoredState) {
+fn used_disk(crash: bool) -> (MemoryDisk, StoredState) {
     let disk = MemoryDisk::new(7);
     let store = open(&disk).unwrap();
     LIFE.iter().for_each(|act| act(&store).unwrap());
@@ -43,7 +43,7 @@ fn is_refused(disk: &MemoryDisk, bytes: Vec<u8>, answered: &StoredState, what: &
 #[test]
 fn a_truncated_file_is_refused() {
     for crash in [false, true] {
-        let (disk, answered) = lived(crash);
+        let (disk, answered) = used_disk(crash);
         let bytes = disk.database_bytes();
         let lengths = (0..bytes.len()).step_by(1_777).chain([1, 9, 63, 64, 319, 320, 4095, 4096]);
         for length in lengths {
@@ -57,7 +57,7 @@ fn a_truncated_file_is_refused() {
 #[test]
 fn a_flipped_bit_is_detected_or_harmless() {
     for crash in [false, true] {
-        let (disk, answered) = lived(crash);
+        let (disk, answered) = used_disk(crash);
         let bytes = disk.database_bytes();
         // All bits of the header, then a sample of each page.
         let header = 0..320 * 8;
@@ -94,17 +94,26 @@ fn a_rolled_back_file_is_refused() {
 fn inconsistent_records_are_refused() {
     type Damage = fn(&RaftStore);
     let cases: [(Damage, &str); 6] = [
-        (|store| harm(store, |t| drop(t.entries.remove(4).unwrap())), "before index 5 are missing"),
-        (|store| harm(store, |t| drop(t.entries.remove(3).unwrap())), "before index 4 are missing"),
-        (|store| harm(store, |t| t.entries.retain(|i, _| i < 4).unwrap()), "ends before index 4"),
         (
-            |store| harm(store, |t| t.put(VOTE, &Vote::new(2, RaftId(1))).unwrap()),
+            |store| corrupt(store, |t| drop(t.entries.remove(4).unwrap())),
+            "before index 5 are missing",
+        ),
+        (
+            |store| corrupt(store, |t| drop(t.entries.remove(3).unwrap())),
+            "before index 4 are missing",
+        ),
+        (
+            |store| corrupt(store, |t| t.entries.retain(|i, _| i < 4).unwrap()),
+            "ends before index 4",
+        ),
+        (
+            |store| corrupt(store, |t| t.put(VOTE, &Vote::new(2, RaftId(1))).unwrap()),
             "older than the log",
         ),
-        (|store| harm(store, |t| t.put(PURGED, &log_id(9, 9)).unwrap()), "ends before index 9"),
+        (|store| corrupt(store, |t| t.put(PURGED, &log_id(9, 9)).unwrap()), "ends before index 9"),
         (
             |store| {
-                harm(store, |t| {
+                corrupt(store, |t| {
                     let sealed = seal::seal(&seal::entry_tag(4), &entry(3, 4));
                     t.entries.insert(5, &*sealed).unwrap();
                 });
@@ -113,7 +122,7 @@ fn inconsistent_records_are_refused() {
         ),
     ];
     for (act, message) in cases {
-        let (disk, _) = lived(false);
+        let (disk, _) = used_disk(false);
         let store = open(&disk).unwrap();
         act(&store);
         drop(store);
@@ -123,7 +132,7 @@ fn inconsistent_records_are_refused() {
     }
 }
 
-fn harm(store: &RaftStore, act: impl FnOnce(&mut Tables<'_>)) {
+fn corrupt(store: &RaftStore, act: impl FnOnce(&mut Tables<'_>)) {
     let harmed = store.write(|tables| {
         act(tables);
         Ok(())
@@ -151,8 +160,8 @@ fn a_directory_has_one_process_one_cluster_and_one_node() {
     assert_eq!(again.identity().raft_id, raft_id, "an intact disk is the same voter");
     drop(again);
     std::fs::write(directory.path().join("raft.redb"), "{}").unwrap();
-    let strange = RaftStore::open(directory.path(), "shop", "n1").err().unwrap();
-    assert!(matches!(strange, OpenStoreError::Damaged { .. }), "{strange}");
+    let open_error = RaftStore::open(directory.path(), "shop", "n1").err().unwrap();
+    assert!(matches!(open_error, OpenStoreError::Damaged { .. }), "{open_error}");
     let empty = tempfile::tempdir().unwrap();
     let other = RaftStore::open(empty.path(), "shop", "n1").unwrap();
     assert_ne!(other.identity().raft_id, raft_id, "a wiped disk is another voter");
@@ -162,7 +171,7 @@ fn a_directory_has_one_process_one_cluster_and_one_node() {
 fn a_directory_of_another_release_is_refused() {
     let disk = MemoryDisk::new(1);
     let store = open(&disk).unwrap();
-    harm(&store, |tables| tables.put(FORMAT_RECORD, &(FORMAT + 1)).unwrap());
+    corrupt(&store, |tables| tables.put(FORMAT_RECORD, &(FORMAT + 1)).unwrap());
     drop(store);
     let refused = open(&disk).err().unwrap();
     assert!(

@@ -112,7 +112,7 @@ pub enum Corruption {
 /// Why reading or writing the store failed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum StoreError {
-    /// The disk failed or is full. Free some space; the node retries by itself.
+    /// The disk failed or is full. Free some space; the node retries automatically.
     #[error("{0}")]
     Disk(SmolStr),
     /// A record changed after it was checked: the disk or the memory is broken.

@@ -32,7 +32,7 @@ pub(crate) struct MemoryDisk {
 
 #[derive(Debug)]
 struct State {
-    fate: DiskFault,
+    next_fault: DiskFault,
     /// Duration of each sync.
     sync: Duration,
     /// Number of slowed syncs.
@@ -113,7 +113,7 @@ const NEW: usize = 2;
 impl MemoryDisk {
     pub(crate) fn new(seed: u64) -> Self {
         let state = State {
-            fate: DiskFault::None,
+            next_fault: DiskFault::None,
             sync: Duration::ZERO,
             slow_syncs: 0,
             files: [Image::default(), Image::default(), Image::default()],
@@ -123,8 +123,8 @@ impl MemoryDisk {
         Self { state: Arc::new(Mutex::new(state)) }
     }
 
-    pub(crate) fn set_fault(&self, fate: DiskFault) {
-        self.state.lock().fate = fate;
+    pub(crate) fn set_fault(&self, next_fault: DiskFault) {
+        self.state.lock().next_fault = next_fault;
     }
 
     /// Sets the duration of each sync.
@@ -136,8 +136,8 @@ impl MemoryDisk {
         self.state.lock().slow_syncs
     }
 
-    pub(crate) fn fate(&self) -> DiskFault {
-        self.state.lock().fate
+    pub(crate) fn next_fault(&self) -> DiskFault {
+        self.state.lock().next_fault
     }
 
     pub(crate) fn writes(&self) -> u64 {
@@ -146,8 +146,8 @@ impl MemoryDisk {
 
     /// Simulates a power loss and makes the disk usable again.
     pub(crate) fn crash(&self) {
-        let State { fate, files, chance, .. } = &mut *self.state.lock();
-        *fate = DiskFault::None;
+        let State { next_fault, files, chance, .. } = &mut *self.state.lock();
+        *next_fault = DiskFault::None;
         files.iter_mut().for_each(|file| file.crash(chance));
     }
 
@@ -214,8 +214,8 @@ struct MemoryFile {
 
 impl MemoryFile {
     fn write(&self, act: impl FnOnce(&mut Image)) -> io::Result<()> {
-        let State { fate, files, writes, .. } = &mut *self.disk.state.lock();
-        match fate {
+        let State { next_fault, files, writes, .. } = &mut *self.disk.state.lock();
+        match next_fault {
             DiskFault::None => {}
             DiskFault::Full => return Err(ErrorKind::StorageFull.into()),
             DiskFault::CrashAfter(0) => return Err(io::Error::other("the process has ended")),

@@ -14,9 +14,9 @@ mod disk;
 mod error;
 #[cfg(test)]
 pub(crate) mod memory_disk;
-mod pace;
 mod recover;
 pub(crate) mod seal;
+mod write_timer;
 
 use std::collections::BTreeMap;
 use std::ops::RangeBounds;
@@ -39,8 +39,8 @@ use crate::raft_types::{Entry, LogId, RaftId, RaftNode, SnapshotMeta, Vote};
 pub(crate) use check::WITNESS;
 use disk::{Directory, Disk};
 pub use error::{Corruption, OpenStoreError, StoreError};
-use pace::WriteTimer;
 pub use recover::RecoverError;
+use write_timer::WriteTimer;
 
 /// Format version of the file. A release does not touch a file of another version.
 pub(crate) const FORMAT: u16 = 2;
@@ -91,11 +91,11 @@ struct Shared {
     cluster: SmolStr,
     node: MemberName,
     open: Mutex<Option<OpenDatabase>>,
-    /// Cached, because it is read often. Only `write_bootstrap_state` and `make_over` change it.
+    /// Cached, because it is read often. Only `write_bootstrap_state` and `reassign` change it.
     identity: Mutex<RaftIdentity>,
     /// Number of times the file was reopened.
     openings: AtomicU64,
-    pace: WriteTimer,
+    write_timer: WriteTimer,
 }
 
 struct OpenDatabase {
@@ -123,8 +123,9 @@ impl RaftStore {
         let (cluster, node) = (SmolStr::from(cluster), MemberName::from(node));
         let (open, identity) = check::open(&*disk, &cluster, &node)?;
         let (open, identity) = (Mutex::new(Some(open)), Mutex::new(identity));
-        let (openings, pace) = (0.into(), WriteTimer::default());
-        let shared = Arc::new(Shared { disk, cluster, node, open, identity, openings, pace });
+        let (openings, write_timer) = (0.into(), WriteTimer::default());
+        let shared =
+            Arc::new(Shared { disk, cluster, node, open, identity, openings, write_timer });
         Ok(Self { shared, opening: None })
     }
 
@@ -164,7 +165,7 @@ impl RaftStore {
 
     /// Duration of the last write, or of the current one if that is longer.
     pub(crate) fn write_took(&self, kept: Duration) -> Duration {
-        self.shared.pace.latest(kept)
+        self.shared.write_timer.latest(kept)
     }
 
     /// Identity of this directory.
@@ -318,7 +319,7 @@ impl RaftStore {
     ) -> Result<(), StoreError> {
         let mut open = self.shared.open.lock();
         let found = open.as_mut().filter(|open| self.is_of(open)).ok_or(StoreError::Closed)?;
-        let result = self.shared.pace.timed(|| found.write(change));
+        let result = self.shared.write_timer.timed(|| found.write(change));
         if result.is_err() {
             *open = None;
         }

@@ -42,7 +42,7 @@ pub enum RecoverError {
 }
 
 impl RaftStore {
-    /// Turns this directory into that of a new group with this node as its only voter. The group
+    /// Turns this directory into the directory of a new group with this node as its only voter. The group
     /// continues from the latest known state: the committed log of this directory, or `known`, the
     /// view of the node, if that is later. Only the `survivors` stay members, with their
     /// incarnations and sessions; the generation grows by one. [`crate::Voter::start`] then leads
@@ -77,7 +77,7 @@ impl RaftStore {
             last_membership: StoredMembership::new(Some(last), alone),
             snapshot_id: last.to_string(),
         };
-        self.make_over(group, raft_id, |tables| {
+        self.reassign(group, raft_id, |tables| {
             tables.put(SNAPSHOT, &Snapshot { meta, membership_state })?;
             tables.put(PURGED, &last)?;
             tables.put(COMMITTED, &Some(last))?;
@@ -87,16 +87,16 @@ impl RaftStore {
     }
 
     /// Turns this into the empty directory of a new voter in `group`, for a survivor whose
-    /// directory is of the previous generation. The old voter is gone for good. No voter may run on
+    /// directory is of the previous generation. The old voter is gone permanently. No voter may run on
     /// the directory meanwhile.
     ///
     /// # Errors
     /// The disk failed; the directory is unchanged or already converted.
     pub fn enter(&self, group: RaftGroup) -> Result<(), StoreError> {
-        self.make_over(group, draw()?, |_| Ok(()))
+        self.reassign(group, draw()?, |_| Ok(()))
     }
 
-    fn make_over(
+    fn reassign(
         &self,
         group: RaftGroup,
         raft_id: RaftId,
@@ -220,8 +220,8 @@ mod tests {
         store
     }
 
-    fn incs(incs: &[u64]) -> BTreeSet<Incarnation> {
-        incs.iter().map(|incarnation| Incarnation(*incarnation)).collect()
+    fn incarnations(incarnations: &[u64]) -> BTreeSet<Incarnation> {
+        incarnations.iter().map(|incarnation| Incarnation(*incarnation)).collect()
     }
 
     /// The view in the stored snapshot.
@@ -233,8 +233,12 @@ mod tests {
     fn a_survivor_continues_from_the_committed_state() {
         let store = survivor(&MemoryDisk::new(0));
         let before = store.identity();
-        let group =
-            store.recover(&raft_node(), &View::fixed([], Copies::All), SLOTS, &incs(&[2, 3]));
+        let group = store.recover(
+            &raft_node(),
+            &View::fixed([], Copies::All),
+            SLOTS,
+            &incarnations(&[2, 3]),
+        );
         let group = group.unwrap();
         let identity = store.identity();
         assert_ne!(identity.raft_id, before.raft_id);
@@ -251,9 +255,9 @@ mod tests {
     fn bound_unknown_entries() {
         let store = survivor(&MemoryDisk::new(0));
         let follows = View { epoch: 70, ..view(3) };
-        store.recover(&raft_node(), &follows, SLOTS, &incs(&[2])).unwrap();
+        store.recover(&raft_node(), &follows, SLOTS, &incarnations(&[2])).unwrap();
         assert_eq!(kept(&store).epoch, 70 + UNKNOWN_ENTRIES_MAX);
-        let next = store.recover(&raft_node(), &view(3), SLOTS, &incs(&[2])).unwrap();
+        let next = store.recover(&raft_node(), &view(3), SLOTS, &incarnations(&[2])).unwrap();
         assert_eq!(next.generation, 3, "and again");
         assert_eq!(kept(&store).epoch, 70 + 2 * UNKNOWN_ENTRIES_MAX);
     }
@@ -265,7 +269,7 @@ mod tests {
             (survivor(&MemoryDisk::new(0)), "a voter that lags"),
             (open(&MemoryDisk::new(0)).unwrap(), "a node that never voted"),
         ] {
-            let group = store.recover(&raft_node(), &follows, SLOTS, &incs(&[5])).unwrap();
+            let group = store.recover(&raft_node(), &follows, SLOTS, &incarnations(&[5])).unwrap();
             assert_eq!(group.generation, 2, "{what}");
             assert!(kept(&store).contains(Incarnation(5)), "{what}");
         }
@@ -275,12 +279,12 @@ mod tests {
     fn a_refused_recovery_changes_nothing() {
         let fixed = View::fixed(["n1".into()], Copies::All);
         let store = open(&MemoryDisk::new(0)).unwrap();
-        let nothing = store.recover(&raft_node(), &fixed, SLOTS, &incs(&[1]));
+        let nothing = store.recover(&raft_node(), &fixed, SLOTS, &incarnations(&[1]));
         assert!(matches!(nothing, Err(RecoverError::NoCluster)));
         let store = survivor(&MemoryDisk::new(0));
         let before = (store.identity(), StoredState::of(&store));
         for survivors in [&[][..], &[2, 5], &[99]] {
-            let refused = store.recover(&raft_node(), &fixed, SLOTS, &incs(survivors));
+            let refused = store.recover(&raft_node(), &fixed, SLOTS, &incarnations(survivors));
             assert!(matches!(refused, Err(RecoverError::Refused(_))), "{survivors:?}");
         }
         assert_eq!((store.identity(), StoredState::of(&store)), before);
@@ -305,7 +309,7 @@ mod tests {
     #[test]
     fn a_crash_leaves_the_old_directory_or_the_new_one() {
         let acts: [fn(&RaftStore) -> bool; 2] = [
-            |store| store.recover(&raft_node(), &view(4), SLOTS, &incs(&[2])).is_ok(),
+            |store| store.recover(&raft_node(), &view(4), SLOTS, &incarnations(&[2])).is_ok(),
             |store| store.enter(RaftGroup { generation: 2, founder: RaftId(9) }).is_ok(),
         ];
         for act in acts {
@@ -317,7 +321,7 @@ mod tests {
                     let before = (store.identity(), StoredState::of(&store));
                     disk.set_fault(DiskFault::CrashAfter(survived));
                     let is_done = act(&store);
-                    let spared = disk.fate() != DiskFault::CrashAfter(0);
+                    let spared = disk.next_fault() != DiskFault::CrashAfter(0);
                     drop(store);
                     disk.crash();
                     let store = open(&disk).unwrap_or_else(|error| panic!("{survived}: {error}"));

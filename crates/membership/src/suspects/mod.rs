@@ -2,7 +2,7 @@
 //! answer. Pure. Failure detection itself is in `protocol`, the proposal in `replica`.
 //!
 //! ```text
-//! reports, one a second ──► confirmed ────► for `settle_ms` without a break ──► due ──► removed
+//! reports, two a second ──► confirmed ────► for `settle_ms` without a break ──► due ──► removed
 //!                              │                                                 │
 //!                              └── a majority: held ◄── too many in `window_ms` ─┘
 //! ```
@@ -27,7 +27,7 @@ pub struct RemovalPolicy {
     /// milliseconds. Members that fail together are noticed up to one heartbeat apart; this leaves
     /// time to see all of them before the first removal.
     pub settle_ms: u64,
-    /// How long a report is valid, in milliseconds: one may be late, two may not. Capped at
+    /// How long a report is valid, in milliseconds. Capped at
     /// `settle_ms`, so that no single report causes a removal.
     pub report_ms_max: u64,
     /// After a partition of half of the members, the leader removes nobody for this long, in
@@ -104,13 +104,13 @@ pub struct SuspectTracker {
     /// Only members are in here, as reporters and as suspects.
     reports: BTreeMap<Incarnation, SuspicionReport>,
     term: u64,
-    looked_ms: u64,
+    last_decision_ms: u64,
     /// Since when each member is confirmed failed without interruption. Cleared when a term begins.
     confirmed_failed: BTreeMap<Incarnation, u64>,
     /// When at least half of the members last appeared to have failed.
     split_ms: Option<u64>,
     /// Removals within the window, oldest first; none is empty.
-    steps: VecDeque<RemovalBatch>,
+    recent_removals: VecDeque<RemovalBatch>,
     held: BTreeSet<Incarnation>,
     quarantine: Quarantine,
 }
@@ -126,10 +126,10 @@ impl SuspectTracker {
             members: BTreeMap::new(),
             reports: BTreeMap::new(),
             term: 0,
-            looked_ms: 0,
+            last_decision_ms: 0,
             confirmed_failed: BTreeMap::new(),
             split_ms: None,
-            steps: VecDeque::new(),
+            recent_removals: VecDeque::new(),
             held: BTreeSet::new(),
             quarantine: Quarantine::new(),
         }
@@ -143,21 +143,21 @@ impl SuspectTracker {
         }
         let same = self.seen.is_some_and(|(generation, _)| generation == view.generation);
         let new = same.then_some(now_ms);
-        let seat = |member: &Member| {
+        let record = |member: &Member| {
             let incarnation = member.incarnation?;
-            let since_ms = self.members.get(&incarnation).map_or(new, |seat| seat.since_ms);
+            let since_ms = self.members.get(&incarnation).map_or(new, |record| record.since_ms);
             let (name, zone) = (member.name.clone(), member.zone.clone());
             Some((incarnation, MemberRecord { name, zone, leaving: member.leaving, since_ms }))
         };
         let members: BTreeMap<Incarnation, MemberRecord> =
-            view.members.iter().filter_map(seat).collect();
+            view.members.iter().filter_map(record).collect();
         let before = std::mem::replace(&mut self.members, members);
         self.seen = Some((view.generation, view.epoch));
         if same {
             self.note_departures(&before, now_ms);
         } else {
             // An operator recovered the cluster: earlier removals do not matter any more.
-            self.steps.clear();
+            self.recent_removals.clear();
             self.confirmed_failed.clear();
             self.split_ms = None;
         }
@@ -202,13 +202,13 @@ impl SuspectTracker {
             self.confirmed_failed.clear();
         }
         let report_ms_max = self.policy.report_ms_max.min(self.policy.settle_ms);
-        if now_ms - self.looked_ms >= report_ms_max.max(1) {
+        if now_ms - self.last_decision_ms >= report_ms_max.max(1) {
             // Too long since the last call: the time in between is unknown.
             self.confirmed_failed.clear();
         }
-        self.looked_ms = now_ms;
+        self.last_decision_ms = now_ms;
         self.reports.retain(|_, report| now_ms - report.at_ms < report_ms_max);
-        self.steps.retain(|step| now_ms - step.at_ms < self.policy.window_ms);
+        self.recent_removals.retain(|step| now_ms - step.at_ms < self.policy.window_ms);
         let confirmed_failed = self.find_confirmed_failed(me);
         self.confirmed_failed.retain(|incarnation, _| confirmed_failed.contains(incarnation));
         for incarnation in &confirmed_failed {
@@ -247,19 +247,20 @@ impl SuspectTracker {
     /// Members missing from the new view left, were replaced by a new process of the same name, or
     /// were removed. All removals count, no matter who made them.
     fn note_departures(&mut self, before: &BTreeMap<Incarnation, MemberRecord>, now_ms: u64) {
-        let names: BTreeSet<&MemberName> = self.members.values().map(|seat| &seat.name).collect();
+        let names: BTreeSet<&MemberName> =
+            self.members.values().map(|record| &record.name).collect();
         let mut removed = BTreeSet::new();
-        for (incarnation, seat) in before {
-            if self.members.contains_key(incarnation) || seat.leaving {
+        for (incarnation, record) in before {
+            if self.members.contains_key(incarnation) || record.leaving {
                 continue;
             }
-            let lived_ms = seat.since_ms.map_or(u64::MAX, |since_ms| now_ms - since_ms);
-            let is_followed = names.contains(&seat.name);
+            let lived_ms = record.since_ms.map_or(u64::MAX, |since_ms| now_ms - since_ms);
+            let is_followed = names.contains(&record.name);
             if !is_followed && !self.is_counted(*incarnation) {
                 removed.insert(*incarnation);
             }
             if !is_followed || lived_ms < self.policy.life_ms_min {
-                self.quarantine.note(&seat.name, &self.policy, now_ms);
+                self.quarantine.note(&record.name, &self.policy, now_ms);
             }
         }
         if !removed.is_empty() {
@@ -268,11 +269,11 @@ impl SuspectTracker {
     }
 
     fn is_counted(&self, incarnation: Incarnation) -> bool {
-        self.steps.iter().any(|step| step.gone.contains(&incarnation))
+        self.recent_removals.iter().any(|step| step.gone.contains(&incarnation))
     }
 
     fn count(&mut self, members: usize, gone: BTreeSet<Incarnation>, at_ms: u64) {
-        self.steps.push_back(RemovalBatch { at_ms, members, gone });
+        self.recent_removals.push_back(RemovalBatch { at_ms, members, gone });
     }
 
     /// The members confirmed failed now. Reports of a failed member are ignored: of two members, or
@@ -315,7 +316,7 @@ impl SuspectTracker {
     /// Returns true if the reporters are in several zones, or if there is only one zone.
     fn are_apart(&self, voices: &BTreeSet<Incarnation>, suspect: Incarnation) -> bool {
         let zones = |of: &mut dyn Iterator<Item = (&Incarnation, &MemberRecord)>| {
-            of.map(|(_, seat)| seat.zone.clone()).collect::<BTreeSet<Zone>>().len()
+            of.map(|(_, record)| record.zone.clone()).collect::<BTreeSet<Zone>>().len()
         };
         let voices =
             zones(&mut self.members.iter().filter(|(incarnation, _)| voices.contains(incarnation)));
@@ -334,10 +335,10 @@ impl SuspectTracker {
         // Members returned before come first: their removal may already be proposed.
         let due: Vec<Incarnation> =
             due.collect::<BTreeSet<_>>().into_iter().map(|(.., incarnation)| incarnation).collect();
-        for step in &mut self.steps {
+        for step in &mut self.recent_removals {
             step.gone.retain(|incarnation| !due.contains(incarnation));
         }
-        self.steps.retain(|step| !step.gone.is_empty());
+        self.recent_removals.retain(|step| !step.gone.is_empty());
         // Count all failed members, not only those that are due: in a partition they fall silent
         // one after another.
         let is_split = self.confirmed_failed.len() > minority(self.members.len());
@@ -359,7 +360,7 @@ impl SuspectTracker {
     fn allowance(&self) -> usize {
         let mut gone = 0;
         let mut allowance = usize::MAX;
-        for step in self.steps.iter().rev() {
+        for step in self.recent_removals.iter().rev() {
             gone += step.gone.len();
             allowance = allowance.min(minority(step.members).saturating_sub(gone));
         }

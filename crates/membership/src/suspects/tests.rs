@@ -24,7 +24,7 @@ fn member(incarnation: u64, zone: &str) -> Member {
     Member {
         incarnation: Some(Incarnation(incarnation)),
         zone: zone.into(),
-        ..Member::unheard(name)
+        ..Member::without_process(name)
     }
 }
 
@@ -37,8 +37,8 @@ fn view_of(zones: &[&str]) -> View {
     view(1, (1..).zip(zones).map(|(incarnation, zone)| member(incarnation, zone)).collect())
 }
 
-fn incs(incs: &[u64]) -> BTreeSet<Incarnation> {
-    incs.iter().map(|incarnation| Incarnation(*incarnation)).collect()
+fn incarnations(incarnations: &[u64]) -> BTreeSet<Incarnation> {
+    incarnations.iter().map(|incarnation| Incarnation(*incarnation)).collect()
 }
 
 /// Reporters and the members that they suspect.
@@ -55,7 +55,7 @@ fn run(
     let mut removed = Vec::new();
     for now_ms in (from_ms..=until_ms).step_by(CHECK_INTERVAL_MS as usize) {
         for (reporter, list) in reports {
-            suspects.handle_report(Incarnation(*reporter), incs(list), now_ms);
+            suspects.handle_report(Incarnation(*reporter), incarnations(list), now_ms);
         }
         for incarnation in suspects.decide(view, Incarnation(1), 1, now_ms) {
             if !removed.iter().any(|(_, known)| *known == incarnation.0) {
@@ -150,14 +150,14 @@ fn bound_report_ms() {
     let view = view_of(&["z"; 5]);
     let mut suspects = fresh(&view);
     for reporter in [2, 4] {
-        suspects.handle_report(Incarnation(reporter), incs(&[3]), 0);
+        suspects.handle_report(Incarnation(reporter), incarnations(&[3]), 0);
     }
     assert_eq!(run(&mut suspects, &view, &[], 0, POLICY.settle_ms + 5_000), []);
     // A longer validity would allow that, so it is capped at the settle time.
     let mut suspects = SuspectTracker::new(RemovalPolicy { report_ms_max: 60_000, ..POLICY });
     suspects.handle_view(&view, 0);
     for reporter in [2, 4] {
-        suspects.handle_report(Incarnation(reporter), incs(&[3]), 0);
+        suspects.handle_report(Incarnation(reporter), incarnations(&[3]), 0);
     }
     assert_eq!(run(&mut suspects, &view, &[], 0, 59_000), []);
 }
@@ -167,8 +167,8 @@ fn a_later_report_replaces_the_one_before() {
     let view = view_of(&["z"; 5]);
     let mut suspects = fresh(&view);
     let mut at = |now_ms, two: &[u64]| {
-        suspects.handle_report(Incarnation(2), incs(two), now_ms);
-        suspects.handle_report(Incarnation(4), incs(&[3]), now_ms);
+        suspects.handle_report(Incarnation(2), incarnations(two), now_ms);
+        suspects.handle_report(Incarnation(4), incarnations(&[3]), now_ms);
         suspects.decide(&view, Incarnation(1), 1, now_ms)
     };
     assert_eq!(at(0, &[3]), []);
@@ -183,9 +183,9 @@ fn a_new_term_starts_without_suspicions() {
     let view = view_of(&["z"; 5]);
     let mut suspects = fresh(&view);
     let mut at = |now_ms, term, me: &[u64], others: &[u64]| {
-        suspects.handle_report(Incarnation(1), incs(me), now_ms);
+        suspects.handle_report(Incarnation(1), incarnations(me), now_ms);
         for reporter in others {
-            suspects.handle_report(Incarnation(*reporter), incs(&[3]), now_ms);
+            suspects.handle_report(Incarnation(*reporter), incarnations(&[3]), now_ms);
         }
         suspects.decide(&view, Incarnation(1), term, now_ms)
     };
@@ -207,7 +207,7 @@ fn a_pause_of_the_leader_interrupts_a_suspicion() {
     let view = view_of(&["z"; 5]);
     let mut suspects = fresh(&view);
     let mut at = |now_ms| {
-        suspects.handle_report(Incarnation(1), incs(&[3]), now_ms);
+        suspects.handle_report(Incarnation(1), incarnations(&[3]), now_ms);
         suspects.decide(&view, Incarnation(1), 1, now_ms)
     };
     assert_eq!(at(0), []);
@@ -218,7 +218,7 @@ fn a_pause_of_the_leader_interrupts_a_suspicion() {
 
 /// The next view, without these members.
 fn without(before: &View, gone: &[u64]) -> View {
-    let gone = incs(gone);
+    let gone = incarnations(gone);
     let mut view = before.clone();
     view.epoch += 1;
     view.members.retain(|member| !gone.contains(&member.incarnation.unwrap()));
@@ -246,7 +246,7 @@ fn half_of_the_members_is_not_removed_even_if_they_fail_one_by_one() {
     assert_eq!(run(&mut suspects, &view, &[(1, &[4])], 0, 500), []);
     assert_eq!(run(&mut suspects, &view, &[(1, &[4, 5])], 750, 1_000), []);
     assert_eq!(run(&mut suspects, &view, &[(1, &[4, 5, 6])], 1_250, 90_000), []);
-    assert_eq!(suspects.held(), &incs(&[4, 5, 6]));
+    assert_eq!(suspects.held(), &incarnations(&[4, 5, 6]));
     // One is back: the others are now a minority, but may also come back soon.
     let rest = run(&mut suspects, &view, &[(1, &[5, 6])], 90_250, 96_000);
     assert_eq!(rest, [(96_000, 5), (96_000, 6)]);
@@ -277,7 +277,7 @@ fn removals_of_an_earlier_leader_count() {
     let five = without(&without(&seven, &[5, 6]), &[]);
     let one_more = run(&mut suspects, &five, &[(1, &[3, 4])], 1_250, 9_000);
     assert_eq!(one_more, [(3_250, 3)], "three of seven");
-    assert_eq!(suspects.held(), &incs(&[4]));
+    assert_eq!(suspects.held(), &incarnations(&[4]));
     let mut draining = seven.clone();
     draining.members[5].leaving = true;
     let mut suspects = fresh(&draining);

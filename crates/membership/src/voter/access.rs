@@ -118,7 +118,7 @@ mod tests {
     fn view() -> View {
         let member = |(name, incarnation): (&str, u64)| Member {
             incarnation: Some(Incarnation(incarnation)),
-            ..Member::unheard(MemberName::from(name))
+            ..Member::without_process(MemberName::from(name))
         };
         let members = [("a", 2), ("b", 3)].map(member).into();
         View { members, ..View::fixed([], Copies::All) }
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_normal_for_a_moment_is_logged_only_if_it_lasts() {
+    fn a_transient_denial_is_logged_only_if_it_lasts() {
         let (mut log, begin) = (DenialLog::default(), Instant::now());
         let mut logged = |seconds: &[u64]| {
             let at = |second: &&u64| begin + Duration::from_secs(**second);

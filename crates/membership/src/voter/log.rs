@@ -28,7 +28,7 @@ impl Log {
         subject: ErrorSubject<RaftId>,
         write: impl FnOnce(&RaftStore) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, RaftStorageError> {
-        off_the_runtime(&self.store, subject, ErrorVerb::Write, write).await
+        run_blocking(&self.store, subject, ErrorVerb::Write, write).await
     }
 
     /// Reads also block: they wait for a write in progress.
@@ -37,12 +37,12 @@ impl Log {
         subject: ErrorSubject<RaftId>,
         read: impl FnOnce(&RaftStore) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, RaftStorageError> {
-        off_the_runtime(&self.store, subject, ErrorVerb::Read, read).await
+        run_blocking(&self.store, subject, ErrorVerb::Read, read).await
     }
 }
 
 /// Runs disk access on a blocking thread.
-pub(crate) async fn off_the_runtime<T: Send + 'static>(
+pub(crate) async fn run_blocking<T: Send + 'static>(
     store: &RaftStore,
     subject: ErrorSubject<RaftId>,
     verb: ErrorVerb,

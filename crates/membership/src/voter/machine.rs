@@ -12,7 +12,7 @@ use crate::raft_types::{
     CommandResult, Entry, LogId, Membership, RaftStorageError, SnapshotMeta, TypeConfig,
 };
 use crate::store::{RaftStore, Snapshot, StoreError};
-use crate::voter::log::off_the_runtime;
+use crate::voter::log::run_blocking;
 
 /// The state machine of one voter.
 pub(crate) struct StateMachine {
@@ -133,8 +133,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         &mut self,
     ) -> Result<Option<openraft::Snapshot<TypeConfig>>, RaftStorageError> {
         let subject = ErrorSubject::Snapshot(None);
-        let kept =
-            off_the_runtime(&self.store, subject, ErrorVerb::Read, RaftStore::snapshot).await?;
+        let kept = run_blocking(&self.store, subject, ErrorVerb::Read, RaftStore::snapshot).await?;
         Ok(kept.map(|kept| openraft::Snapshot {
             meta: kept.meta,
             snapshot: Box::new(kept.membership_state),
@@ -162,5 +161,5 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
 
 async fn keep(store: &RaftStore, snapshot: Snapshot) -> Result<(), RaftStorageError> {
     let write = move |store: &RaftStore| store.write_snapshot(&snapshot);
-    off_the_runtime(store, ErrorSubject::Snapshot(None), ErrorVerb::Write, write).await
+    run_blocking(store, ErrorSubject::Snapshot(None), ErrorVerb::Write, write).await
 }

@@ -79,7 +79,7 @@ pub enum ProposeError {
 /// Why a change of the voters failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeVotersError {
-    /// Only the leader changes the voters, and it does so by itself.
+    /// Only the leader changes the voters, and it does so automatically.
     #[error("this voter is not the leader")]
     NotLeader,
     /// Another change is in progress. Try again later.
@@ -210,7 +210,7 @@ impl Voter {
         }
         let cluster_snapshot =
             ClusterSnapshot { group: self.shared.group, view, voters, voters_at };
-        cluster_snapshot.is_sound().then_some(cluster_snapshot)
+        cluster_snapshot.is_well_formed().then_some(cluster_snapshot)
     }
 
     /// Takes a cluster snapshot from any node. It tells this voter whose requests to accept and
@@ -226,7 +226,9 @@ impl Voter {
     pub fn status(&self) -> VoterStatus {
         let mut raft = self.shared.raft().map(|raft| raft_status(&raft));
         // A leader without a quorum may have been replaced without knowing it.
-        if let Some(raft) = raft.as_mut().filter(|raft| raft.is_leader && self.shared.is_mute()) {
+        if let Some(raft) =
+            raft.as_mut().filter(|raft| raft.is_leader && self.shared.has_lost_quorum())
+        {
             (raft.is_leader, raft.leader) = (false, None);
         }
         let is_outdated = raft.as_ref().is_some_and(|raft| {
@@ -291,7 +293,7 @@ impl Voter {
     ) -> Result<(), ChangeVotersError> {
         let raft = self.shared.raft().ok_or(ChangeVotersError::NotLeader)?;
         let status = raft_status(&raft);
-        if !status.is_leader || self.shared.is_mute() {
+        if !status.is_leader || self.shared.has_lost_quorum() {
             return Err(ChangeVotersError::NotLeader);
         }
         let members = match change {
@@ -341,7 +343,7 @@ pub(crate) async fn ask_to_propose(
     let request = RaftRequest::Propose { command: command.clone(), wait_ms };
     match voter_client.ask(&request, time_limit).await {
         Ok(RaftResponse::Proposed(proposed)) => proposed,
-        Err(error) if !error.may_have_been_heard() => ProposalResult::NotLeader,
+        Err(error) if !error.may_have_arrived() => ProposalResult::NotLeader,
         Ok(_) | Err(_) => ProposalResult::Unknown,
     }
 }
@@ -404,7 +406,7 @@ impl VoterShared {
             let mut voters = metrics.membership_config.membership().voter_ids();
             (metrics.state == ServerState::Leader, self.network.is_outdated(&mut voters))
         };
-        if !is_leader || self.is_mute() || is_outdated {
+        if !is_leader || self.has_lost_quorum() || is_outdated {
             return ProposalResult::NotLeader;
         }
         let written = tokio::time::timeout_at(deadline, raft.client_write(command)).await;

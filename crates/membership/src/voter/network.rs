@@ -42,7 +42,7 @@ pub(crate) enum VoterRequestError {
 
 impl VoterRequestError {
     /// Returns false only if the other voter certainly did not act on the request.
-    pub(crate) const fn may_have_been_heard(&self) -> bool {
+    pub(crate) const fn may_have_arrived(&self) -> bool {
         match self {
             Self::Transport(RaftTransportError::ConnectionLost(_))
             | Self::Timeout(..)
@@ -143,11 +143,11 @@ impl VoterClient {
                 Err(VoterRequestError::Rejected(self.name.clone(), refusal))
             }
             Ok(answer) => Ok(answer),
-            Err(_) => Err(self.strange()),
+            Err(_) => Err(self.unexpected_response()),
         }
     }
 
-    fn strange(&self) -> VoterRequestError {
+    fn unexpected_response(&self) -> VoterRequestError {
         VoterRequestError::UnexpectedResponse(self.name.clone())
     }
 }
@@ -166,7 +166,7 @@ impl RaftNetwork<TypeConfig> for VoterClient {
         let count = rpc.entries.len() as u64;
         match self.ask(&RaftRequest::Append(rpc), option.hard_ttl()).await {
             Ok(RaftResponse::Append(response)) => Ok(response),
-            Ok(_) => Err(unreachable(&self.strange())),
+            Ok(_) => Err(unreachable(&self.unexpected_response())),
             Err(VoterRequestError::TooLong(_)) if count > 1 => {
                 Err(RPCError::PayloadTooLarge(PayloadTooLarge::new_entries_hint(count / 2)))
             }
@@ -181,7 +181,7 @@ impl RaftNetwork<TypeConfig> for VoterClient {
     ) -> Result<VoteResponse<RaftId>, RpcError> {
         match self.ask(&RaftRequest::Vote(rpc), option.hard_ttl()).await {
             Ok(RaftResponse::Vote(response)) => Ok(response),
-            Ok(_) => Err(unreachable(&self.strange())),
+            Ok(_) => Err(unreachable(&self.unexpected_response())),
             Err(error) => Err(unreachable(&error)),
         }
     }
@@ -202,7 +202,7 @@ impl RaftNetwork<TypeConfig> for VoterClient {
             closed = cancel => Err(StreamingError::Closed(closed)),
             answer = self.ask(&request, option.hard_ttl()) => match answer {
                 Ok(RaftResponse::Snapshot { vote }) => Ok(SnapshotResponse::new(vote)),
-                Ok(_) => Err(StreamingError::Network(NetworkError::new(&self.strange()))),
+                Ok(_) => Err(StreamingError::Network(NetworkError::new(&self.unexpected_response()))),
                 Err(error) => Err(StreamingError::Unreachable(Unreachable::new(&error))),
             },
         }

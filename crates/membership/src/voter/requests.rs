@@ -80,7 +80,7 @@ impl Voter {
         }
         let raft = self.shared.raft().ok_or(RequestRejection::NotRunning)?;
         self.check_voter(&raft, header.from, sender, &request)?;
-        if is_sound(header.from, &request) {
+        if is_well_formed(header.from, &request) {
             Ok((raft, request))
         } else {
             Err(RequestRejection::Undecodable)
@@ -179,7 +179,7 @@ impl Voter {
 }
 
 /// Checks what openraft assumes about requests, and the size of what every voter would store.
-pub(crate) fn is_sound(from: RaftId, request: &RaftRequest) -> bool {
+pub(crate) fn is_well_formed(from: RaftId, request: &RaftRequest) -> bool {
     let is_own = |vote: &Vote| vote.leader_id().voted_for() == Some(from);
     match request {
         RaftRequest::Append(AppendEntriesRequest { vote, prev_log_id, entries, .. }) => {

@@ -138,34 +138,34 @@ impl TestCluster {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_voter_with_a_slow_disk_does_not_depose_the_leader() {
-    let world = TestCluster::of_three().await;
-    let before = world.leader().await;
+    let cluster = TestCluster::of_three().await;
+    let before = cluster.leader().await;
     let (leader, slow) = (before.0, (before.0 + 1) % 3);
-    world.disks[slow].set_sync(SYNC);
-    world.decide_during(leader, slow, SLOW_SYNCS).await;
-    until("it reports its slow disk", || world.voters[slow].status().problem.is_some()).await;
-    world.disks[slow].set_sync(Duration::ZERO);
-    world.decide(leader, SLOW_SYNCS + 1).await;
+    cluster.disks[slow].set_sync(SYNC);
+    cluster.decide_during(leader, slow, SLOW_SYNCS).await;
+    until("it reports its slow disk", || cluster.voters[slow].status().problem.is_some()).await;
+    cluster.disks[slow].set_sync(Duration::ZERO);
+    cluster.decide(leader, SLOW_SYNCS + 1).await;
     until("it has caught up", || {
-        *world.voters[slow].views().borrow() == *world.voters[leader].views().borrow()
+        *cluster.voters[slow].views().borrow() == *cluster.voters[leader].views().borrow()
     })
     .await;
-    let (leads, term) = world.leader().await;
+    let (leads, term) = cluster.leader().await;
     assert_ne!(leads, slow);
     // A busy machine may cause one election; the slow voter would force one with every other write.
     assert!(term <= before.1 + 2, "from term {} to {term}", before.1);
-    until("it no longer reports a slow disk", || world.voters[slow].status().problem.is_none())
+    until("it no longer reports a slow disk", || cluster.voters[slow].status().problem.is_none())
         .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_voter_with_a_slow_disk_does_not_become_leader_again() {
-    let world = TestCluster::of_three().await;
-    let (slow, term) = world.leader().await;
-    world.disks[slow].set_sync(SYNC);
-    world.decide_during((slow + 1) % 3, slow, SLOW_SYNCS).await;
-    world.disks[slow].set_sync(Duration::ZERO);
-    let (leader, after) = world.leader().await;
+    let cluster = TestCluster::of_three().await;
+    let (slow, term) = cluster.leader().await;
+    cluster.disks[slow].set_sync(SYNC);
+    cluster.decide_during((slow + 1) % 3, slow, SLOW_SYNCS).await;
+    cluster.disks[slow].set_sync(Duration::ZERO);
+    let (leader, after) = cluster.leader().await;
     assert_ne!(leader, slow);
     // The two others may have started elections at the same time, more than once.
     assert!(after <= term + 4, "from term {term} to {after}");
@@ -173,34 +173,34 @@ async fn a_voter_with_a_slow_disk_does_not_become_leader_again() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_with_a_pending_write_does_not_report_that_it_leads() {
-    let world = TestCluster::of_three().await;
-    let (slow, _) = world.leader().await;
-    world.disks[slow].set_sync(6 * SYNC);
-    world.decide((slow + 1) % 3, 1).await;
-    until("the others have another leader", || !world.leads(slow)).await;
-    assert_eq!(world.disks[slow].slow_syncs(), 0, "the first write is still under way");
-    world.disks[slow].set_sync(Duration::ZERO);
-    assert_ne!(world.leader().await.0, slow);
+    let cluster = TestCluster::of_three().await;
+    let (slow, _) = cluster.leader().await;
+    cluster.disks[slow].set_sync(6 * SYNC);
+    cluster.decide((slow + 1) % 3, 1).await;
+    until("the others have another leader", || !cluster.leads(slow)).await;
+    assert_eq!(cluster.disks[slow].slow_syncs(), 0, "the first write is still under way");
+    cluster.disks[slow].set_sync(Duration::ZERO);
+    assert_ne!(cluster.leader().await.0, slow);
 }
 
 /// A slow write must not keep a voter from elections forever: nothing is written without a leader,
 /// and Raft continues to name the dead one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn slow_voters_start_an_election_when_the_leader_is_gone() {
-    let world = TestCluster::of_three().await;
-    let (leader, term) = world.leader().await;
+    let cluster = TestCluster::of_three().await;
+    let (leader, term) = cluster.leader().await;
     let others = [(leader + 1) % 3, (leader + 2) % 3];
     let is_slow = |voter: usize| {
-        let problem = world.voters[voter].status().problem;
+        let problem = cluster.voters[voter].status().problem;
         problem.is_some_and(|problem| problem.contains("slow"))
     };
-    others.iter().for_each(|other| world.disks[*other].set_sync(SYNC));
-    world.decide(leader, 1).await;
+    others.iter().for_each(|other| cluster.disks[*other].set_sync(SYNC));
+    cluster.decide(leader, 1).await;
     until("both report a slow disk", || others.iter().all(|other| is_slow(*other))).await;
-    world.voters[leader].stop().await;
-    world.reached.lock().retain(|_, voter| !Arc::ptr_eq(voter, &world.voters[leader]));
-    others.iter().for_each(|other| world.disks[*other].set_sync(Duration::ZERO));
-    until("one of them leads", || others.iter().any(|other| world.leads(*other))).await;
-    let after = others.iter().filter_map(|other| world.voters[*other].status().raft);
+    cluster.voters[leader].stop().await;
+    cluster.reached.lock().retain(|_, voter| !Arc::ptr_eq(voter, &cluster.voters[leader]));
+    others.iter().for_each(|other| cluster.disks[*other].set_sync(Duration::ZERO));
+    until("one of them leads", || others.iter().any(|other| cluster.leads(*other))).await;
+    let after = others.iter().filter_map(|other| cluster.voters[*other].status().raft);
     assert!(after.map(|raft| raft.term).max() > Some(term));
 }

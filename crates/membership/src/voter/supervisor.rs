@@ -1,4 +1,4 @@
-//! Starts Raft and restarts it after a disk failure. openraft stops for good at the first storage
+//! Starts Raft and restarts it after a disk failure. openraft stops permanently at the first storage
 //! error; with a full disk, the node must stop voting until there is space and then continue.
 
 use std::collections::BTreeMap;
@@ -36,7 +36,7 @@ const SLOW_WRITE_KEPT: u32 = 10;
 /// Why Raft did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum RaftStartError {
-    /// The disk failed. Free some space; a voter that ran before retries by itself.
+    /// The disk failed. Free some space; a voter that ran before retries automatically.
     #[error("Raft cannot read or write its directory: {0}. Check the disk")]
     Store(#[from] StoreError),
     /// openraft rejected its stored state or stopped at once.
@@ -66,11 +66,11 @@ pub(crate) struct VoterShared {
     /// `None` while the disk does not work. Set by `launch`, taken by `run`.
     raft: RwLock<Option<Raft>>,
     /// True while this leader has no quorum.
-    mute: AtomicBool,
+    lost_quorum: AtomicBool,
     /// True if others replaced this voter; it then starts no elections.
     has_stepped_down: AtomicBool,
     /// True while the disk is slow; other voters may start an election first.
-    holds_back: AtomicBool,
+    defers_election: AtomicBool,
     /// The latest voters from a cluster snapshot.
     announced: Mutex<Option<KnownVoters>>,
     /// Recently denied requests.
@@ -105,9 +105,9 @@ impl VoterShared {
             views,
             settings,
             raft: RwLock::new(None),
-            mute: AtomicBool::new(false),
+            lost_quorum: AtomicBool::new(false),
             has_stepped_down: AtomicBool::new(false),
-            holds_back: AtomicBool::new(false),
+            defers_election: AtomicBool::new(false),
             announced: Mutex::new(None),
             denials: Mutex::default(),
             problem: Mutex::new(None),
@@ -118,8 +118,8 @@ impl VoterShared {
         self.raft.read().clone()
     }
 
-    pub(crate) fn is_mute(&self) -> bool {
-        self.mute.load(Ordering::Relaxed)
+    pub(crate) fn has_lost_quorum(&self) -> bool {
+        self.lost_quorum.load(Ordering::Relaxed)
     }
 
     pub(crate) fn has_stepped_down(&self) -> bool {
@@ -144,7 +144,7 @@ impl VoterShared {
 
     pub(crate) fn problem(&self) -> Option<SmolStr> {
         let slow = || {
-            let is_slow = self.holds_back.load(Ordering::Relaxed);
+            let is_slow = self.defers_election.load(Ordering::Relaxed);
             let bound = self.settings.election_ms_max;
             is_slow.then(|| format!("the disk is slow: a write takes more than {bound} ms").into())
         };
@@ -174,9 +174,9 @@ impl VoterShared {
         if is_new && self.group.founder == self.raft_id {
             raft.trigger().elect().await?;
         }
-        self.mute.store(false, Ordering::Relaxed);
+        self.lost_quorum.store(false, Ordering::Relaxed);
         self.has_stepped_down.store(false, Ordering::Relaxed);
-        self.holds_back.store(false, Ordering::Relaxed);
+        self.defers_election.store(false, Ordering::Relaxed);
         *self.raft.write() = Some(raft);
         Ok(())
     }
@@ -224,19 +224,21 @@ impl VoterShared {
     }
 
     fn apply_decision(&self, raft: &Raft, decision: WatchdogDecision) {
-        if self.mute.swap(decision.mute, Ordering::Relaxed) != decision.mute {
-            tracing::warn!(voter = %self.raft_id, silent = decision.mute, "leader lost or regained its quorum");
-            raft.runtime_config().heartbeat(!decision.mute);
+        if self.lost_quorum.swap(decision.lost_quorum, Ordering::Relaxed) != decision.lost_quorum {
+            tracing::warn!(voter = %self.raft_id, silent = decision.lost_quorum, "leader lost or regained its quorum");
+            raft.runtime_config().heartbeat(!decision.lost_quorum);
         }
-        let before = self.has_stepped_down.swap(decision.stand_down, Ordering::Relaxed);
-        if before != decision.stand_down {
-            tracing::info!(voter = %self.raft_id, replaced = decision.stand_down, "replacement as a voter changed");
+        let before = self.has_stepped_down.swap(decision.suspend_elections, Ordering::Relaxed);
+        if before != decision.suspend_elections {
+            tracing::info!(voter = %self.raft_id, replaced = decision.suspend_elections, "replacement as a voter changed");
         }
-        if self.holds_back.swap(decision.hold_back, Ordering::Relaxed) != decision.hold_back {
-            let slow = decision.hold_back;
+        if self.defers_election.swap(decision.defer_election, Ordering::Relaxed)
+            != decision.defer_election
+        {
+            let slow = decision.defer_election;
             tracing::warn!(voter = %self.raft_id, slow, "disk speed of the Raft directory changed");
         }
-        raft.runtime_config().elect(!decision.stand_down && !decision.hold_back);
+        raft.runtime_config().elect(!decision.suspend_elections && !decision.defer_election);
     }
 }
 

@@ -19,7 +19,7 @@ use crate::voter::{Voter, VoterStartError};
 use crate::wire::{self, RaftRequest, RaftResponse, RequestHeader, RequestRejection};
 
 pub(crate) const TIME_LIMIT: Duration = Duration::from_secs(20);
-const IMPATIENCE: Duration = Duration::from_millis(300);
+const SHORT_TIMEOUT: Duration = Duration::from_millis(300);
 
 struct NoPeers;
 
@@ -84,7 +84,7 @@ async fn a_voter_with_a_full_disk_resumes_once_there_is_space() {
     let voter = alone(&disk).await;
     let first = voter.propose(joining("n1", 1), TIME_LIMIT).await.unwrap();
     disk.set_fault(DiskFault::Full);
-    assert!(voter.propose(joining("n1", 2), IMPATIENCE).await.is_err());
+    assert!(voter.propose(joining("n1", 2), SHORT_TIMEOUT).await.is_err());
     until("Raft stops", || voter.status().raft.is_none()).await;
     assert!(voter.status().problem.is_some());
     assert_eq!(voter.views().borrow().epoch, first, "the view stays as it was");
@@ -100,12 +100,13 @@ async fn a_voter_with_a_damaged_disk_does_not_resume() {
     let disk = MemoryDisk::new(4);
     let voter = alone(&disk).await;
     disk.set_fault(DiskFault::Full);
-    assert!(voter.propose(joining("n1", 1), IMPATIENCE).await.is_err());
+    assert!(voter.propose(joining("n1", 1), SHORT_TIMEOUT).await.is_err());
     until("Raft stops", || voter.status().raft.is_none()).await;
     disk.set_database_bytes(vec![7; 9_000]);
     disk.set_fault(DiskFault::None);
-    let told = || voter.status().problem.is_some_and(|what| what.contains("Move its directory"));
-    until("it reports the remedy", told).await;
+    let is_reported =
+        || voter.status().problem.is_some_and(|what| what.contains("Move its directory"));
+    until("it reports the remedy", is_reported).await;
     assert_eq!(voter.status().raft, None);
     voter.stop().await;
 }
@@ -116,9 +117,9 @@ async fn a_voter_stops_when_its_directory_enters_another_group() {
     let store = open(&disk);
     let voter = start(store.clone()).await;
     store.enter(RaftGroup { generation: 2, founder: RaftId(9) }).unwrap();
-    let told = || voter.status().problem.is_some_and(|what| what.contains("another voter"));
-    let _ = voter.propose(joining("n1", 1), IMPATIENCE).await;
-    until("it reports the reason", told).await;
+    let is_reported = || voter.status().problem.is_some_and(|what| what.contains("another voter"));
+    let _ = voter.propose(joining("n1", 1), SHORT_TIMEOUT).await;
+    until("it reports the reason", is_reported).await;
     assert_eq!(voter.status().raft, None);
     voter.stop().await;
 }
@@ -157,7 +158,7 @@ fn append(leader: RaftId, entries: Vec<Entry>) -> RaftRequest {
 }
 
 /// Tells the voter that n9 is also a voter.
-fn tell_of_n9(voter: &Voter) {
+fn announce_n9(voter: &Voter) {
     let mut cluster_snapshot = voter.cluster_snapshot().unwrap();
     cluster_snapshot.voters.insert(RaftId(9), RaftNode { name: "n9".into(), zone: "".into() });
     cluster_snapshot.voters_at += 100;
@@ -168,7 +169,7 @@ fn tell_of_n9(voter: &Voter) {
 async fn misdirected_and_invalid_requests_do_not_reach_raft() {
     let voter = alone(&MemoryDisk::new(6)).await;
     voter.propose(joining("n1", 1), TIME_LIMIT).await.unwrap();
-    tell_of_n9(&voter);
+    announce_n9(&voter);
     let (me, group) = (voter.status().raft_id, voter.group());
     let header = RequestHeader { group, from: RaftId(9), to: me };
     let mine = RequestHeader { from: me, ..header };
@@ -209,7 +210,7 @@ async fn misdirected_and_invalid_requests_do_not_reach_raft() {
 
 /// Tests rule voters-decide (V14): a cluster certificate does not make a node a voter.
 #[tokio::test]
-async fn a_voter_takes_no_part_in_what_a_node_says_that_it_does_not_know_as_a_voter() {
+async fn a_voter_ignores_raft_requests_of_unknown_voters() {
     let voter = alone(&MemoryDisk::new(9)).await;
     voter.propose(joining("n1", 1), TIME_LIMIT).await.unwrap();
     let (me, group) = (voter.status().raft_id, voter.group());
@@ -228,7 +229,7 @@ async fn a_voter_takes_no_part_in_what_a_node_says_that_it_does_not_know_as_a_vo
         assert_eq!(refusal_of(&voter, header, request).await, Some(RequestRejection::UnknownVoter));
     }
     assert_eq!(voter.status().raft.unwrap().term, before);
-    tell_of_n9(&voter);
+    announce_n9(&voter);
     for request in requests() {
         assert_eq!(refusal_of(&voter, header, request).await, None);
     }

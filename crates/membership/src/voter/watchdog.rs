@@ -42,11 +42,11 @@ pub(crate) struct WatchdogDecision {
     /// Start an election now.
     pub(crate) elect: bool,
     /// Stop acting as a leader: no heartbeats, no proposals.
-    pub(crate) mute: bool,
+    pub(crate) lost_quorum: bool,
     /// Start no elections for now, but keep voting for others.
-    pub(crate) stand_down: bool,
+    pub(crate) suspend_elections: bool,
     /// Let others start an election first: this disk is slow.
-    pub(crate) hold_back: bool,
+    pub(crate) defer_election: bool,
 }
 
 /// State between two checks.
@@ -77,10 +77,15 @@ impl Watchdog {
             let unheard_ms = unheard_ms.saturating_add(observation.quiet_ms);
             unheard_ms.min(now_ms.saturating_sub(since))
         });
-        let mute = observation.voters > 1 && silent_ms > 2 * self.wait_ms;
+        let lost_quorum = observation.voters > 1 && silent_ms > 2 * self.wait_ms;
         let elect = self.is_time_to_elect(observation, now_ms, chance);
-        let hold_back = observation.write_ms > self.wait_ms;
-        WatchdogDecision { elect, mute, stand_down: observation.is_replaced, hold_back }
+        let defer_election = observation.write_ms > self.wait_ms;
+        WatchdogDecision {
+            elect,
+            lost_quorum,
+            suspend_elections: observation.is_replaced,
+            defer_election,
+        }
     }
 
     fn is_time_to_elect(
@@ -142,51 +147,52 @@ mod tests {
         let lost = RaftObservation { has_leader: false, ..FOLLOWER };
         let replaced = RaftObservation { is_replaced: true, ..lost };
         let mut check = |observation, now| dog.check(observation, now, |_| 50);
-        assert!(check(replaced, 1_000).stand_down && !check(replaced, 9_000).elect);
+        assert!(check(replaced, 1_000).suspend_elections && !check(replaced, 9_000).elect);
         assert!(
-            !check(lost, 9_001).stand_down && !check(lost, 9_002).elect,
+            !check(lost, 9_001).suspend_elections && !check(lost, 9_002).elect,
             "the wait starts again"
         );
         assert!(check(lost, 9_352).elect);
     }
 
     #[test]
-    fn a_voter_with_a_slow_disk_lets_others_go_first_and_stands_when_nobody_does() {
+    fn a_voter_with_a_slow_disk_defers_its_election() {
         let mut dog = watchdog();
         let lost = RaftObservation { has_leader: false, ..FOLLOWER };
         let mut check =
             |write_ms, now| dog.check(RaftObservation { write_ms, ..lost }, now, |_| 50);
-        assert!(!check(100, 1_000).hold_back);
-        assert!(check(101, 1_001).hold_back && !check(101, 1_350).elect);
+        assert!(!check(100, 1_000).defer_election);
+        assert!(check(101, 1_001).defer_election && !check(101, 1_350).elect);
         let last = check(101, 1_351);
-        assert!(last.hold_back && last.elect && !last.stand_down);
-        assert!(!check(5, 1_352).hold_back);
+        assert!(last.defer_election && last.elect && !last.suspend_elections);
+        assert!(!check(5, 1_352).defer_election);
     }
 
     #[test]
-    fn a_leader_whose_raft_stands_still_does_not_know_that_it_leads() {
+    fn a_leader_with_a_stalled_raft_does_not_report_that_it_leads() {
         let mut dog = watchdog();
         let leader = RaftObservation { is_leader: true, quorum_ack_ms: Some(50), ..FOLLOWER };
-        let mut mute =
-            |quiet_ms, now| dog.check(RaftObservation { quiet_ms, ..leader }, now, |_| 0).mute;
-        assert!(!mute(0, 1_000) && !mute(150, 2_000));
-        assert!(mute(151, 2_001));
-        assert!(!mute(0, 2_100));
+        let mut lost_quorum = |quiet_ms, now| {
+            dog.check(RaftObservation { quiet_ms, ..leader }, now, |_| 0).lost_quorum
+        };
+        assert!(!lost_quorum(0, 1_000) && !lost_quorum(150, 2_000));
+        assert!(lost_quorum(151, 2_001));
+        assert!(!lost_quorum(0, 2_100));
     }
 
     #[test]
     fn a_leader_without_a_majority_is_silent_until_it_has_one() {
         let mut dog = watchdog();
         let leader = |quorum_ack_ms| RaftObservation { is_leader: true, quorum_ack_ms, ..FOLLOWER };
-        let mut mute = |observation, now| dog.check(observation, now, |_| 0).mute;
-        assert!(!mute(leader(None), 1_000), "it has just become leader");
-        assert!(!mute(leader(None), 1_200));
-        assert!(mute(leader(None), 1_201), "no voter ever answered");
-        assert!(!mute(leader(Some(200)), 2_000));
-        assert!(mute(leader(Some(201)), 2_000));
-        assert!(!mute(FOLLOWER, 2_100));
-        assert!(!mute(leader(Some(5_000)), 2_101), "the quorum ack is from an earlier term");
+        let mut lost_quorum = |observation, now| dog.check(observation, now, |_| 0).lost_quorum;
+        assert!(!lost_quorum(leader(None), 1_000), "it has just become leader");
+        assert!(!lost_quorum(leader(None), 1_200));
+        assert!(lost_quorum(leader(None), 1_201), "no voter ever answered");
+        assert!(!lost_quorum(leader(Some(200)), 2_000));
+        assert!(lost_quorum(leader(Some(201)), 2_000));
+        assert!(!lost_quorum(FOLLOWER, 2_100));
+        assert!(!lost_quorum(leader(Some(5_000)), 2_101), "the quorum ack is from an earlier term");
         let alone = RaftObservation { voters: 1, ..leader(None) };
-        assert!(!mute(alone, 9_000), "a single voter is its own quorum");
+        assert!(!lost_quorum(alone, 9_000), "a single voter is its own quorum");
     }
 }

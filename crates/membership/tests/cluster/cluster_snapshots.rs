@@ -10,11 +10,11 @@ use protocol::MemberName;
 pub(crate) type Snapshots = BTreeMap<MemberName, ClusterSnapshot>;
 
 /// Every node receives the snapshots of the nodes that it reaches, keeps the latest one that it
-/// accepts, and passes it to its voter. `deaf` nodes receive nothing.
-pub(crate) fn tell(
+/// accepts, and passes it to its voter. `blocked` nodes receive nothing.
+pub(crate) fn send_snapshot(
     voters: &BTreeMap<MemberName, Arc<Voter>>,
     cluster_snapshots: &mut Snapshots,
-    deaf: &BTreeSet<MemberName>,
+    blocked: &BTreeSet<MemberName>,
     is_cut: impl Fn(&MemberName, &MemberName) -> bool,
 ) {
     cluster_snapshots.retain(|name, _| voters.contains_key(name));
@@ -26,7 +26,7 @@ pub(crate) fn tell(
     let leads = |voter: &Voter| voter.status().raft.is_some_and(|raft| raft.is_leader);
     let leaders = voters.iter().filter(|(_, voter)| leads(voter));
     let leaders: BTreeSet<&MemberName> = leaders.map(|(name, _)| name).collect();
-    for (name, voter) in voters.iter().filter(|(name, _)| !deaf.contains(*name)) {
+    for (name, voter) in voters.iter().filter(|(name, _)| !blocked.contains(*name)) {
         let hears = |other: &MemberName| voters.contains_key(other) && !is_cut(name, other);
         for (sent_by, told) in
             cluster_snapshots.clone().into_iter().filter(|(sent_by, _)| hears(sent_by))

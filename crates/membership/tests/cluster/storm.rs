@@ -10,33 +10,33 @@ use std::time::Duration;
 use membership::{ProposeError, RaftSettings};
 use protocol::View;
 
-use super::world::{SETTINGS, TestCluster, joining};
+use super::harness::{SETTINGS, TestCluster, joining};
 
 /// Shorter than an election, so that some proposals time out.
-const IMPATIENCE: Duration = Duration::from_millis(400);
+const SHORT_TIMEOUT: Duration = Duration::from_millis(400);
 
 /// All views that any node has published, by epoch. Two views of one epoch must be equal.
 #[derive(Clone, Default)]
 struct ObservedViews(Arc<Mutex<BTreeMap<u64, Arc<View>>>>);
 
 impl ObservedViews {
-    fn listen(&self, world: &TestCluster, name: &str) {
-        let (mut views, told) = (world.voter(name).views(), self.clone());
+    fn listen(&self, harness: &TestCluster, name: &str) {
+        let (mut views, observed) = (harness.voter(name).views(), self.clone());
         tokio::spawn(async move {
             while views.changed().await.is_ok() {
-                told.add(&views.borrow_and_update().clone());
+                observed.add(&views.borrow_and_update().clone());
             }
         });
     }
 
     fn add(&self, view: &Arc<View>) {
-        let Self(told) = self;
-        let mut told = told.lock().unwrap();
-        let same = told.entry(view.epoch).or_insert_with(|| Arc::clone(view));
+        let Self(observed) = self;
+        let mut observed = observed.lock().unwrap();
+        let same = observed.entry(view.epoch).or_insert_with(|| Arc::clone(view));
         if same != view {
             // Epoch 0 marks a difference; the test checks it at the end, because this is another
             // task.
-            told.insert(0, Arc::clone(view));
+            observed.insert(0, Arc::clone(view));
         }
     }
 }
@@ -56,22 +56,22 @@ fn seed() -> u64 {
 async fn storm(seed: u64, count: usize) {
     let mut chance = fastrand::Rng::with_seed(seed);
     let settings = RaftSettings { snapshot_entries: 8, kept_entries: 2, ..SETTINGS };
-    let mut world = TestCluster::of(count, count, settings).await;
+    let mut harness = TestCluster::of(count, count, settings).await;
     let names: Vec<String> = ('a'..).take(count).map(String::from).collect();
-    let told = ObservedViews::default();
-    names.iter().for_each(|name| told.listen(&world, name));
+    let observed = ObservedViews::default();
+    names.iter().for_each(|name| observed.listen(&harness, name));
     let (mut stopped, mut proposals) = (BTreeSet::new(), Proposals::default());
     for round in 0..30 {
         let victim = names[chance.usize(..count)].clone();
         match chance.u8(..10) {
-            0..=1 => world.isolate(&victim),
-            2..=3 => world.cut(&victim, &names[chance.usize(..count)]),
-            4..=5 => world.heal(),
-            6 if stopped.insert(victim.clone()) => world.stop(&victim).await,
+            0..=1 => harness.isolate(&victim),
+            2..=3 => harness.cut(&victim, &names[chance.usize(..count)]),
+            4..=5 => harness.heal(),
+            6 if stopped.insert(victim.clone()) => harness.stop(&victim).await,
             7..=8 => {
                 if let Some(name) = stopped.pop_first() {
-                    world.start(&name).await;
-                    told.listen(&world, &name);
+                    harness.start(&name).await;
+                    observed.listen(&harness, &name);
                 }
             }
             _ => {}
@@ -80,7 +80,7 @@ async fn storm(seed: u64, count: usize) {
         let Some(via) = running.get(chance.usize(..running.len().max(1))) else { continue };
         let name = format!("n{round}");
         let command = joining(&name, round);
-        match world.voter(via).propose(command, IMPATIENCE).await {
+        match harness.voter(via).propose(command, SHORT_TIMEOUT).await {
             Ok(index) => drop(proposals.made.insert(name, index)),
             Err(ProposeError::NoLeader) => drop(proposals.refused.insert(name)),
             Err(ProposeError::Unknown) => drop(proposals.unknown.insert(name)),
@@ -89,18 +89,18 @@ async fn storm(seed: u64, count: usize) {
             }
         }
     }
-    world.heal();
+    harness.heal();
     for name in stopped {
-        world.start(&name).await;
-        told.listen(&world, &name);
+        harness.start(&name).await;
+        observed.listen(&harness, &name);
     }
-    let leader = world.until_leader().await;
-    world.join(&leader, "last").await.unwrap();
-    world.until_equal().await;
-    check(seed, &world.view("a"), &proposals, &told);
+    let leader = harness.until_leader().await;
+    harness.join(&leader, "last").await.unwrap();
+    harness.until_equal().await;
+    check(seed, &harness.view("a"), &proposals, &observed);
 }
 
-fn check(seed: u64, view: &View, proposals: &Proposals, told: &ObservedViews) {
+fn check(seed: u64, view: &View, proposals: &Proposals, observed: &ObservedViews) {
     let Proposals { made, refused, unknown } = proposals;
     let incarnation = |name: &str| {
         let member = view.members.iter().find(|member| member.name == name.into());
@@ -112,8 +112,8 @@ fn check(seed: u64, view: &View, proposals: &Proposals, told: &ObservedViews) {
     for name in refused {
         assert_eq!(incarnation(name), None, "seed {seed}: {name} was not proposed");
     }
-    let ObservedViews(told) = told;
-    assert!(!told.lock().unwrap().contains_key(&0), "seed {seed}: two views of one epoch");
+    let ObservedViews(observed) = observed;
+    assert!(!observed.lock().unwrap().contains_key(&0), "seed {seed}: two views of one epoch");
     println!("seed {seed}: {} made, {} not, {} unknown", made.len(), refused.len(), unknown.len());
 }
 

@@ -89,7 +89,7 @@ pub(crate) fn authority(args: &AuthorityArgs) -> Result<String, CertError> {
     let out = args.out.display();
     Ok(format!(
         "The authority of the cluster {}:\n{written}\
-         Keep {CA_KEY} where no node can read it: whoever has it can make nodes.\n\
+         Keep {CA_KEY} where no node can read it: it can issue certificates for new nodes.\n\
          Next, for two nodes on this machine: replica-node cert node --ca {out} --out . \
          --member n1=127.0.0.1:7001 --member n2=127.0.0.1:7002\n",
         args.cluster

@@ -26,7 +26,7 @@ pub(crate) fn renew(args: &RenewArgs) -> Result<String, CertError> {
     replace(&cert, &issued.cert_pem, FileAccess::Public)?;
     Ok(format!(
         "Node {name} has a new certificate, valid for {} days:\n  {}\n  {}  (secret)\n\
-         Next: copy both files over those of the running node. It takes them over by itself.\n\
+         Next: copy both files over those of the running node. It reloads them automatically.\n\
          The old certificate stays valid until it expires. If its key was stolen:\n\
          replica-node cert revoke {serial} --ca {}\n",
         args.days,

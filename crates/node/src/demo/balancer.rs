@@ -49,7 +49,7 @@ impl Balancer {
         let chosen = choice.as_ref().and_then(|choice| choice.to_str().ok());
         for node in self.order(chosen) {
             let name = node.process.name();
-            if let Some(reason) = node.is_out() {
+            if let Some(reason) = node.unavailable_reason() {
                 passed.push(format!("{name} {reason}"));
                 continue;
             }
@@ -83,7 +83,7 @@ impl Balancer {
         let nodes = self.fleet.nodes();
         for _ in nodes {
             let turn = self.turn.fetch_add(1, Ordering::Relaxed) % nodes.len();
-            if nodes[turn].is_out().is_none() {
+            if nodes[turn].unavailable_reason().is_none() {
                 return turn;
             }
         }

@@ -24,7 +24,7 @@ pub(super) struct Fleet {
 /// A node and its latest status.
 pub(super) struct Node {
     pub(super) process: Arc<Process>,
-    heard: Mutex<LastStatus>,
+    last_status: Mutex<LastStatus>,
 }
 
 #[derive(Default)]
@@ -60,7 +60,7 @@ impl Fleet {
         for setup in &setup.nodes {
             let process = Process::new(setup.clone(), Arc::clone(&journal));
             process.start()?;
-            nodes.push(Node { process, heard: Mutex::default() });
+            nodes.push(Node { process, last_status: Mutex::default() });
         }
         Ok(Self { nodes, journal })
     }
@@ -96,28 +96,28 @@ impl Fleet {
 impl Node {
     /// Stores the response to the last status request; `None` if there was none.
     pub(super) fn hear(&self, status: Option<Value>) {
-        let mut heard = self.heard.lock();
+        let mut last_status = self.last_status.lock();
         let answers = status.is_some();
-        heard.answers = answers;
+        last_status.answers = answers;
         if let Some(status) = status {
-            heard.status = Some(status);
+            last_status.status = Some(status);
         }
     }
 
     fn view(&self) -> NodeView {
-        let heard = self.heard.lock();
+        let last_status = self.last_status.lock();
         NodeView {
             name: self.process.name().to_owned(),
             process: self.process.view(),
-            answers: heard.answers,
-            status: heard.status.clone(),
+            answers: last_status.answers,
+            status: last_status.status.clone(),
         }
     }
 
     /// Why the node cannot serve requests; `None` if it can.
-    pub(super) fn is_out(&self) -> Option<&'static str> {
+    pub(super) fn unavailable_reason(&self) -> Option<&'static str> {
         match self.process.view().phase {
-            Phase::Up if self.heard.lock().answers => None,
+            Phase::Up if self.last_status.lock().answers => None,
             Phase::Up => Some("does not answer"),
             Phase::Starting => Some("is starting"),
             Phase::Paused => Some("is paused"),

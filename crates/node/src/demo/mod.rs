@@ -61,8 +61,8 @@ pub(crate) enum DemoError {
     #[error(transparent)]
     Certificates(#[from] CertError),
     /// The arguments do not form a valid configuration.
-    #[error("--mode {spread}: {source}")]
-    Config { spread: String, source: ConfigError },
+    #[error("--mode {replication}: {source}")]
+    Config { replication: String, source: ConfigError },
     #[error("cannot start: {0}")]
     Runtime(io::Error),
 }

@@ -105,7 +105,7 @@ fn make_node(
     };
     cert::node(&args)?;
     let variables = BTreeMap::from([
-        ("REPLICA__REPLICATION__MODE", demo.spread.clone()),
+        ("REPLICA__REPLICATION__MODE", demo.replication.clone()),
         // The page is served without TLS, so the cookie cannot be `Secure`.
         ("REPLICA__SESSION__COOKIE__SECURE", "false".to_owned()),
         ("REPLICA__SESSION__COOKIE__NAME", "demo".to_owned()),
@@ -116,7 +116,7 @@ fn make_node(
     // Check here, so that an error is reported once instead of once per node.
     Config::load_with(&[&config], &variables)
         .and_then(|config| config.check_start(&name))
-        .map_err(|source| DemoError::Config { spread: demo.spread.clone(), source })?;
+        .map_err(|source| DemoError::Config { replication: demo.replication.clone(), source })?;
     Ok(NodeSetup { name, http, config, variables })
 }
 
@@ -132,7 +132,7 @@ mod tests {
     #[test]
     fn nodes_use_the_ports_after_the_one_of_the_page() {
         let ports = |http| {
-            let args = DemoArgs { nodes: 3, spread: String::new(), http: Some(http) };
+            let args = DemoArgs { nodes: 3, replication: String::new(), http: Some(http) };
             let addresses = http_addresses(&args).ok()?;
             Some(addresses.iter().map(SocketAddr::port).collect::<Vec<_>>())
         };

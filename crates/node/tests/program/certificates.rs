@@ -11,7 +11,7 @@ fn permissions(path: &Path) -> u32 {
 }
 
 #[test]
-fn keys_are_for_their_owner_alone_and_the_rest_for_all() {
+fn keys_are_private_and_other_files_are_readable() {
     let cluster = Cluster::new(2);
     for secret in ["ca/ca.key", "ca/token.keys", "n1/node.key", "n1/token.keys"] {
         assert_eq!(permissions(&cluster.path(secret)), 0o600, "{secret}");
@@ -27,8 +27,8 @@ fn keys_are_for_their_owner_alone_and_the_rest_for_all() {
 fn a_node_can_start_with_what_was_written() {
     let cluster = Cluster::new(3);
     for node in ["n1", "n2", "n3"] {
-        let said = done(["check", "--config", cluster.config(node).to_str().unwrap()]);
-        assert!(said.contains(&format!("node {node} of the cluster test")), "{said}");
+        let printed = done(["check", "--config", cluster.config(node).to_str().unwrap()]);
+        assert!(printed.contains(&format!("node {node} of the cluster test")), "{printed}");
     }
 }
 
@@ -36,11 +36,11 @@ fn a_node_can_start_with_what_was_written() {
 fn one_command_prepares_all_nodes_of_a_machine() {
     let folder = tempfile::tempdir().unwrap();
     let out = folder.path().to_str().unwrap();
-    let said = done(["cert", "ca", "--cluster", "test", "--out", &format!("{out}/ca")]);
+    let printed = done(["cert", "ca", "--cluster", "test", "--out", &format!("{out}/ca")]);
     // The printed command, with this folder in the place of the current one.
-    let command = said.lines().find_map(|line| line.split("replica-node ").nth(1)).unwrap();
-    let said = done(command.split(' ').map(|word| if word == "." { out } else { word }));
-    let (_, runs) = said.split_once("Next, each in a terminal of its own:\n").unwrap();
+    let command = printed.lines().find_map(|line| line.split("replica-node ").nth(1)).unwrap();
+    let printed = done(command.split(' ').map(|word| if word == "." { out } else { word }));
+    let (_, runs) = printed.split_once("Next, each in a terminal of its own:\n").unwrap();
     let mut addresses = Vec::new();
     for (name, run) in ["n1", "n2"].into_iter().zip(runs.lines()) {
         let config = format!("{out}/{name}/node.toml");
@@ -75,9 +75,9 @@ fn an_operator_gets_a_certificate_that_no_node_can_use() {
     let cluster = Cluster::new(1);
     let (ca, out) = (cluster.path("ca"), cluster.path("people"));
     let (ca, out_text) = (ca.to_str().unwrap(), out.to_str().unwrap());
-    let said = done(["cert", "operator", "ann", "--ca", ca, "--out", out_text]);
+    let printed = done(["cert", "operator", "ann", "--ca", ca, "--out", out_text]);
     let help = done(["cert", "operator", "--help"]);
-    for (text, part) in [(&said, "replica-node status --node"), (&help, "mode and drain")] {
+    for (text, part) in [(&printed, "replica-node status --node"), (&help, "mode and drain")] {
         assert!(text.contains(part), "{text}");
     }
     assert_eq!(permissions(&out.join("ann.key")), 0o600);
@@ -101,8 +101,8 @@ fn contradictory_arguments_are_reported_before_anything_is_written() {
         (&["--listen", "0.0.0.0:7001"], "add --member n4=HOST:PORT"),
     ];
     for (args, expected) in cases {
-        let said = refused(&mut program(base.iter().chain(args)));
-        assert!(said.contains(expected), "{said}");
+        let printed = refused(&mut program(base.iter().chain(args)));
+        assert!(printed.contains(expected), "{printed}");
         assert!(!out.exists());
     }
 }
@@ -115,8 +115,8 @@ fn a_node_gets_a_new_certificate_and_the_old_one_is_revoked_once() {
     let [ca_text, n1_text, n2_text] = [&ca, &n1, &n2].map(|path| path.to_str().unwrap());
     let read = |name: &str| fs::read_to_string(n1.join(name)).unwrap();
     let before = ["node.pem", "node.key", "node.toml"].map(read);
-    let said = done(["cert", "renew", n1_text, "--ca", ca_text, "--days", "7"]);
-    assert!(said.contains("Node n1 has a new certificate, valid for 7 days"), "{said}");
+    let printed = done(["cert", "renew", n1_text, "--ca", ca_text, "--days", "7"]);
+    assert!(printed.contains("Node n1 has a new certificate, valid for 7 days"), "{printed}");
     let after = ["node.pem", "node.key", "node.toml"].map(read);
     assert!(before[0] != after[0] && before[1] != after[1] && before[2] == after[2]);
     assert_eq!(permissions(&n1.join("node.key")), 0o600);
@@ -124,7 +124,7 @@ fn a_node_gets_a_new_certificate_and_the_old_one_is_revoked_once() {
     assert!(checked.contains("node n1 of the cluster test"), "{checked}");
 
     // The printed command revokes the old certificate by its serial number.
-    let command = said.lines().find_map(|line| line.strip_prefix("replica-node ")).unwrap();
+    let command = printed.lines().find_map(|line| line.strip_prefix("replica-node ")).unwrap();
     let revoked = done(command.split(' '));
     assert!(
         revoked.contains("is revoked.\nRevocation list 1, revoked certificates: 1\n"),
@@ -146,17 +146,17 @@ fn a_node_gets_a_new_certificate_and_the_old_one_is_revoked_once() {
     );
 
     for wrong in ["n9", ca_text] {
-        let said = refused(&mut program(["cert", "revoke", wrong, "--ca", ca_text]));
-        assert!(said.contains("is no certificate of the cluster test"), "{said}");
+        let printed = refused(&mut program(["cert", "revoke", wrong, "--ca", ca_text]));
+        assert!(printed.contains("is no certificate of the cluster test"), "{printed}");
     }
     let check = || program(["check", "--config", cluster.config("n1").to_str().unwrap()]);
     fs::copy(ca.join("revoked.pem"), n1.join("revoked.pem")).unwrap();
     assert!(check().output().unwrap().status.success());
     fs::write(n1.join("revoked.pem"), "nothing").unwrap();
-    let said = refused(&mut check());
-    assert!(said.contains("node.toml: tls.revoked: the revocation list "), "{said}");
+    let printed = refused(&mut check());
+    assert!(printed.contains("node.toml: tls.revoked: the revocation list "), "{printed}");
     // An invalid list is not replaced.
     fs::write(ca.join("revoked.pem"), "nothing").unwrap();
-    let said = refused(&mut program(["cert", "revoke", n1_text, "--ca", ca_text]));
-    assert!(said.contains("revoked.pem: it is not a list of revoked certificates"), "{said}");
+    let printed = refused(&mut program(["cert", "revoke", n1_text, "--ca", ca_text]));
+    assert!(printed.contains("revoked.pem: it is not a list of revoked certificates"), "{printed}");
 }

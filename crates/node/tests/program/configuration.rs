@@ -10,20 +10,20 @@ use transport::issue::{Ca, Validity};
 use super::support::{Cluster, edit, program, refused};
 
 /// The error must contain every part.
-fn says(cluster: &Cluster, parts: &[&str]) {
-    let said = refused(&mut cluster.node("n1"));
+fn assert_error(cluster: &Cluster, parts: &[&str]) {
+    let printed = refused(&mut cluster.node("n1"));
     for part in parts {
-        assert!(said.contains(part), "{part} in {said}");
+        assert!(printed.contains(part), "{part} in {printed}");
     }
 }
 
 /// The error must begin with the file, the key and its value, and contain every part.
-fn says_at(cluster: &Cluster, key: &str, value: &str, parts: &[&str]) {
-    let said = refused(&mut cluster.node("n1"));
+fn assert_error_at(cluster: &Cluster, key: &str, value: &str, parts: &[&str]) {
+    let printed = refused(&mut cluster.node("n1"));
     let beginning = format!("error: {}: {key} = {value:?} ", cluster.config("n1").display());
-    assert!(said.starts_with(&beginning), "{beginning} in {said}");
+    assert!(printed.starts_with(&beginning), "{beginning} in {printed}");
     for part in parts {
-        assert!(said.contains(part), "{part} in {said}");
+        assert!(printed.contains(part), "{part} in {printed}");
     }
 }
 
@@ -39,24 +39,24 @@ const FILES: [(&str, &str); 4] = [
 fn an_unknown_key_is_reported_with_a_suggestion() {
     let cluster = Cluster::new(2);
     edit(&cluster.config("n1"), "ack =", "akc =");
-    says(&cluster, &["node.toml", "replication.akc", "did you mean", "ack"]);
+    assert_error(&cluster, &["node.toml", "replication.akc", "did you mean", "ack"]);
 }
 
 #[test]
 fn an_unknown_key_of_this_program_is_reported() {
     let cluster = Cluster::new(2);
     edit(&cluster.config("n1"), "http =", "htpt =");
-    says(&cluster, &["node.toml", "app.htpt", "http"]);
+    assert_error(&cluster, &["node.toml", "app.htpt", "http"]);
 }
 
 #[test]
 fn a_wrong_type_is_reported_with_the_expected_one() {
     let cluster = Cluster::new(2);
     edit(&cluster.config("n1"), "ack = \"one\"", "ack = 1");
-    says(&cluster, &["node.toml", "replication.ack", "1", "must be"]);
+    assert_error(&cluster, &["node.toml", "replication.ack", "1", "must be"]);
     let cluster = Cluster::new(2);
     edit(&cluster.config("n1"), "http = \"127.0.0.1:0\"", "http = \"localhost\"");
-    says(&cluster, &["node.toml", "app.http", "localhost", "must be", "127.0.0.1:8080"]);
+    assert_error(&cluster, &["node.toml", "app.http", "localhost", "must be", "127.0.0.1:8080"]);
 }
 
 #[test]
@@ -64,18 +64,21 @@ fn an_invalid_environment_variable_is_reported() {
     let cluster = Cluster::new(2);
     let mut node = cluster.node("n1");
     node.env("REPLICA__SESSION__IDLE_TIMEOUT", "soon");
-    let said = refused(&mut node);
-    assert!(said.contains("REPLICA__SESSION__IDLE_TIMEOUT") && said.contains("soon"), "{said}");
+    let printed = refused(&mut node);
+    assert!(
+        printed.contains("REPLICA__SESSION__IDLE_TIMEOUT") && printed.contains("soon"),
+        "{printed}"
+    );
 }
 
 #[test]
 fn a_missing_file_is_reported() {
-    let said = refused(&mut program(["run", "--config", "nowhere/node.toml"]));
-    assert!(said.contains("nowhere/node.toml"), "{said}");
+    let printed = refused(&mut program(["run", "--config", "nowhere/node.toml"]));
+    assert!(printed.contains("nowhere/node.toml"), "{printed}");
     for (key, file) in FILES {
         let cluster = Cluster::new(2);
         fs::remove_file(cluster.path("n1").join(file)).unwrap();
-        says_at(&cluster, key, file, &["cannot", "No such file", "cert"]);
+        assert_error_at(&cluster, key, file, &["cannot", "No such file", "cert"]);
     }
 }
 
@@ -85,10 +88,10 @@ fn an_invalid_file_is_reported() {
         let cluster = Cluster::new(2);
         // Writing keeps the permissions, like an editor.
         fs::write(cluster.path("n1").join(file), "what is this?\n").unwrap();
-        says_at(&cluster, key, file, &[";"]);
+        assert_error_at(&cluster, key, file, &[";"]);
         fs::remove_file(cluster.path("n1").join(file)).unwrap();
         fs::create_dir(cluster.path("n1").join(file)).unwrap();
-        says_at(&cluster, key, file, &["directory", "correct the path"]);
+        assert_error_at(&cluster, key, file, &["directory", "correct the path"]);
     }
 }
 
@@ -98,7 +101,7 @@ fn a_key_that_others_can_read_is_refused() {
         let cluster = Cluster::new(2);
         let secret = cluster.path("n1").join(file);
         fs::set_permissions(&secret, fs::Permissions::from_mode(0o644)).unwrap();
-        says_at(&cluster, key, file, &["0644", &format!("chmod 600 {}", secret.display())]);
+        assert_error_at(&cluster, key, file, &["0644", &format!("chmod 600 {}", secret.display())]);
     }
 }
 
@@ -106,7 +109,7 @@ fn a_key_that_others_can_read_is_refused() {
 fn a_key_that_does_not_fit_is_refused() {
     let cluster = Cluster::new(2);
     fs::copy(cluster.path("n2/node.key"), cluster.path("n1/node.key")).unwrap();
-    says_at(&cluster, "tls.key", "node.key", &["node.pem", "does not belong", "; give"]);
+    assert_error_at(&cluster, "tls.key", "node.key", &["node.pem", "does not belong", "; give"]);
 }
 
 #[test]
@@ -115,7 +118,7 @@ fn a_http_port_in_use_is_reported() {
     let holder = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = holder.local_addr().unwrap().to_string();
     edit(&cluster.config("n1"), "http = \"127.0.0.1:0\"", &format!("http = \"{address}\""));
-    says(&cluster, &["node.toml", "app.http", &address, "in use"]);
+    assert_error(&cluster, &["node.toml", "app.http", &address, "in use"]);
 }
 
 #[test]
@@ -125,7 +128,12 @@ fn a_quic_port_in_use_is_reported() {
     let listen = text.lines().find_map(|line| line.strip_prefix("listen = ")).unwrap();
     let listen = listen.trim_matches('"');
     let _holder = UdpSocket::bind(listen).unwrap();
-    says_at(&cluster, "node.listen", listen, &[&format!("UDP {listen} is in use"), "; stop"]);
+    assert_error_at(
+        &cluster,
+        "node.listen",
+        listen,
+        &[&format!("UDP {listen} is in use"), "; stop"],
+    );
 }
 
 #[test]
@@ -140,7 +148,7 @@ fn a_certificate_outside_its_validity_is_refused() {
         let issued = ca.node(&"n1".parse().unwrap(), validity).unwrap();
         fs::write(cluster.path("n1/node.pem"), issued.cert_pem).unwrap();
         fs::write(cluster.path("n1/node.key"), issued.key_pem).unwrap();
-        says_at(&cluster, "tls.cert", "node.pem", &[reason, "cert node", "clock"]);
+        assert_error_at(&cluster, "tls.cert", "node.pem", &[reason, "cert node", "clock"]);
     }
 }
 
@@ -148,14 +156,14 @@ fn a_certificate_outside_its_validity_is_refused() {
 fn a_certificate_of_another_authority_is_refused() {
     let (cluster, other) = (Cluster::new(2), Cluster::new(1));
     fs::copy(other.path("ca/ca.pem"), cluster.path("n1/ca.pem")).unwrap();
-    says_at(&cluster, "tls.cert", "node.pem", &["ca.pem", "not issued by", "; issue"]);
+    assert_error_at(&cluster, "tls.cert", "node.pem", &["ca.pem", "not issued by", "; issue"]);
 }
 
 #[test]
 fn a_certificate_of_another_cluster_is_refused() {
     let cluster = Cluster::new(2);
     edit(&cluster.config("n1"), "name = \"test\"", "name = \"prod\"");
-    says_at(&cluster, "tls.cert", "node.pem", &["test", "prod", "(`cluster.name`)"]);
+    assert_error_at(&cluster, "tls.cert", "node.pem", &["test", "prod", "(`cluster.name`)"]);
 }
 
 #[test]
@@ -164,16 +172,16 @@ fn a_certificate_of_another_node_is_refused() {
     for file in ["node.pem", "node.key"] {
         fs::copy(cluster.path("n2").join(file), cluster.path("n1").join(file)).unwrap();
     }
-    says(&cluster, &["node.name", "n1", "n2"]);
+    assert_error(&cluster, &["node.name", "n1", "n2"]);
 }
 
 #[test]
-fn copies_on_fewer_nodes_need_members_that_are_agreed_on() {
+fn primary_backup_needs_agreed_membership() {
     let cluster = Cluster::fixed(3);
     let mut node = cluster.node("n1");
     node.env("REPLICA__REPLICATION__MODE", "primary-backup");
-    let said = refused(&mut node);
-    assert!(said.contains("primary-backup") && said.contains("cluster.seeds"), "{said}");
+    let printed = refused(&mut node);
+    assert!(printed.contains("primary-backup") && printed.contains("cluster.seeds"), "{printed}");
 }
 
 #[test]

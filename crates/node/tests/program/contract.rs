@@ -90,7 +90,7 @@ fn ids_from_before_a_login_or_a_logout_are_invalid() {
 
 /// Promise P12.
 #[test]
-fn all_sessions_of_a_user_end_and_nobody_elses() {
+fn a_logout_of_a_user_ends_only_the_sessions_of_that_user() {
     let (_cluster, _node, http) = alone();
     let mut clients: [Client; 4] = Default::default();
     for (client, user) in clients.iter_mut().zip(["ada", "ada", "bob", "adam"]) {

@@ -6,8 +6,8 @@
 mod certificates;
 mod configuration;
 mod contract;
-mod demonstration;
-mod life;
+mod demo;
+mod lifecycle;
 mod operator;
 mod secrecy;
 mod support;

@@ -41,7 +41,7 @@ fn sessions_leave_no_trace_in_logs_metrics_and_errors() {
         texts.push(client.get(address, "/metrics").body);
         texts.push(client.get(address, "/status.json").body);
     }
-    // A refresh token consists of parts, each of which could be logged by itself.
+    // A refresh token consists of parts, each of which could be logged separately.
     secrets = secrets.iter().flat_map(|secret| secret.split('.')).map(str::to_owned).collect();
     secrets.retain(|secret| secret.len() > 8);
     assert!(secrets.len() > 10 && texts.len() > 10, "{} {}", secrets.len(), texts.len());

@@ -1,15 +1,15 @@
 //! The fuzz targets as plain functions. `tests/corpus.rs` calls them with the committed inputs,
 //! without a fuzzer.
 
+mod cluster;
 #[allow(dead_code, unused_imports, reason = "the tests of the protocol use the rest")]
 #[path = "../../tests/support/mod.rs"]
 mod support;
-mod world;
 
 use protocol::wire::{Frame, Hello, WIRE_VERSION};
 use session::{Incarnation, Time};
 
-use world::FuzzedCluster;
+use cluster::FuzzedCluster;
 
 /// Decodes `bytes` as a frame, as an introduction, and as the content of either. Decoded messages
 /// are delivered to a node.
@@ -33,8 +33,8 @@ fn read(bytes: &[u8]) {
     assert_eq!(Frame::decode(&frame.encode(WIRE_VERSION)).as_ref(), Ok(&frame));
     match frame {
         Frame::Envelope(mut envelope) => {
-            let mut world = FuzzedCluster::fixed(&[]);
-            let net = &mut world.net;
+            let mut cluster = FuzzedCluster::fixed(&[]);
+            let net = &mut cluster.net;
             net.is_correct = false;
             (envelope.from, envelope.to) = (net.incarnation(1), net.incarnation(0));
             (envelope.shard, envelope.generation) = (0, 0);
@@ -42,8 +42,8 @@ fn read(bytes: &[u8]) {
                 net.handle(0, envelope.from, envelope.clone());
                 net.check();
             }
-            world.pass(5_000);
-            world.net.check();
+            cluster.pass(5_000);
+            cluster.net.check();
         }
         Frame::Heartbeat(beat) => {
             let mut liveness = protocol::Liveness::new(Incarnation(1));
@@ -80,10 +80,10 @@ pub fn views(bytes: &[u8]) {
     run(FuzzedCluster::agreed(u16::from(first >> 2 & 3), events), !first.is_multiple_of(4));
 }
 
-fn run(mut world: FuzzedCluster<'_>, is_correct: bool) {
-    world.net.is_correct = is_correct;
-    world.run();
+fn run(mut cluster: FuzzedCluster<'_>, is_correct: bool) {
+    cluster.net.is_correct = is_correct;
+    cluster.run();
     if is_correct {
-        world.calm();
+        cluster.calm();
     }
 }

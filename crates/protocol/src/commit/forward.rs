@@ -55,7 +55,7 @@ impl Node {
             && outgoing.probed_at.is_none_or(|at| now.since(at) < HEARD_MS);
         let answers = |owner: Incarnation| {
             let since = outgoing.probed_at.unwrap_or(Time(u64::MAX)).min(now.minus(HEARD_MS));
-            self.heard.get(&owner).is_some_and(|heard| *heard >= since)
+            self.last_received.get(&owner).is_some_and(|at| *at >= since)
         };
         let may_ask = |owner: Incarnation| outgoing.may_ask(owner, now);
         let best = self.coordinator(&outgoing.commit, may_ask);
@@ -120,7 +120,7 @@ impl Node {
     /// clock was ahead, or has already stamped sessions with that clock.
     // Rules creator-sets-core (A5), wrong-clock (H3).
     fn is_creation_refused_everywhere(&self, commit: &Commit, now: Time) -> bool {
-        let Some(header) = commit.life.header() else { return false };
+        let Some(header) = commit.lifecycle.header() else { return false };
         self.clock_state != ClockState::Unknown
             && !may_begin(header, self.clock_state.to_cluster(now))
     }
@@ -212,12 +212,12 @@ impl Node {
         now: Time,
     ) {
         if commit.edits.len() > EDITS_MAX {
-            return self.report_violation(from, Violation::TooMuch);
+            return self.report_violation(from, Violation::LimitExceeded);
         }
         if !self.store.holds(commit.key.slot()) {
             return self.report_violation(from, Violation::WrongShard);
         }
-        if commit.key.is_user() != commit.life.is_for_user() {
+        if commit.key.is_user() != commit.lifecycle.is_for_user() {
             return self.report_violation(from, Violation::MalformedDelta);
         }
         let deadline = self.clock_state.from_cluster(deadline).min(now.plus(REQUEST_MS_MAX));

@@ -88,7 +88,7 @@ pub(crate) struct ForwardedCommits {
     next: u64,
     incoming: BTreeMap<(Incarnation, u64), Incoming>,
     /// Number of `incoming` commits of each peer that has any.
-    incoming_of: BTreeMap<Incarnation, usize>,
+    incoming_per_peer: BTreeMap<Incarnation, usize>,
     /// The greatest number that was forgotten, of each peer.
     forgotten: BTreeMap<Incarnation, u64>,
     /// When each of `incoming` is forgotten.
@@ -170,13 +170,13 @@ impl ForwardedCommits {
         }
         let may_be_forgotten = self.forgotten.get(&from).is_some_and(|latest| number <= *latest);
         // Rule share-per-peer (F2).
-        let own = self.incoming_of.get(&from).copied().unwrap_or(0);
+        let own = self.incoming_per_peer.get(&from).copied().unwrap_or(0);
         let is_full =
             own >= FORWARDED_COMMITS_PER_PEER_MAX || self.incoming.len() >= FORWARDED_COMMITS_MAX;
         if may_be_forgotten || is_full {
             return ForwardState::Dropped;
         }
-        self.incoming_of.insert(from, own + 1);
+        self.incoming_per_peer.insert(from, own + 1);
         self.incoming.insert((from, number), Incoming { answer: None });
         // The sender repeats the request until the deadline on its own clock, which may be behind
         // ours.
@@ -206,9 +206,9 @@ impl ForwardedCommits {
             self.incoming.remove(&(from, number));
             let forgotten = self.forgotten.entry(from).or_default();
             *forgotten = number.max(*forgotten);
-            let left = self.incoming_of.remove(&from).unwrap_or(0).saturating_sub(1);
+            let left = self.incoming_per_peer.remove(&from).unwrap_or(0).saturating_sub(1);
             if left > 0 {
-                self.incoming_of.insert(from, left);
+                self.incoming_per_peer.insert(from, left);
             }
         }
     }
@@ -217,7 +217,7 @@ impl ForwardedCommits {
     pub(crate) fn forget(&mut self, peer: Incarnation) {
         self.incoming.retain(|(from, _), _| *from != peer);
         self.expiries.retain(|(_, from, _)| *from != peer);
-        self.incoming_of.remove(&peer);
+        self.incoming_per_peer.remove(&peer);
         self.forgotten.remove(&peer);
     }
 
@@ -231,11 +231,11 @@ mod tests {
     use super::*;
     use crate::event::Ack;
     use crate::fixtures::{NOW, key};
-    use crate::message::Life;
+    use crate::message::Lifecycle;
 
     fn commit() -> Commit {
         let (at, edits) = (session::VersionVector::new(), Vec::new());
-        Commit { key: key(0, 0), life: Life::Keep, context: at, edits, level: Ack::One }
+        Commit { key: key(0, 0), lifecycle: Lifecycle::Keep, context: at, edits, level: Ack::One }
     }
 
     fn add(forwarded_commits: &mut ForwardedCommits) -> Option<u64> {
@@ -288,7 +288,7 @@ mod tests {
     /// Tests rule execute-once (F1): a refused commit gets a new number, so that the old one stays
     /// refused.
     #[test]
-    fn refused_edits_go_on_under_another_number() {
+    fn refused_edits_are_retried_with_a_new_request_number() {
         let mut forwarded_commits = ForwardedCommits::default();
         let first = add(&mut forwarded_commits).expect("room");
         forwarded_commits.get_mut(first).expect("it waits").note_sent(Incarnation(2), NOW);

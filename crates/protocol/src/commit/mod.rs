@@ -15,7 +15,7 @@ use session::{
 
 use crate::event::{Ack, CommitOutcome, Event, OpenOutcome, Ticket};
 use crate::membership::{Placement, View};
-use crate::message::{Commit, Lane, Life, Message};
+use crate::message::{Commit, Lane, Lifecycle, Message};
 use crate::node::Node;
 use crate::options::Options;
 use crate::read::{PendingRead, Purpose};
@@ -61,13 +61,14 @@ impl Node {
         }
         // Rules login-rotates-id (D2), no-write-after-end (D4): any node that knows that the
         // session has ended may say so.
-        let is_gone = match commit.life {
-            Life::Create(_) | Life::Replace(..) | Life::Keep | Life::End(EndReason::Rotated) => {
-                true
-            }
-            Life::End(_) | Life::EndAll(_) | Life::List => false,
+        let fails_if_ended = match commit.lifecycle {
+            Lifecycle::Create(_)
+            | Lifecycle::Replace(..)
+            | Lifecycle::Keep
+            | Lifecycle::End(EndReason::Rotated) => true,
+            Lifecycle::End(_) | Lifecycle::EndAll(_) | Lifecycle::List => false,
         };
-        if is_gone && matches!(self.store.get(commit.key), Some(StateRef::Ended(_))) {
+        if fails_if_ended && matches!(self.store.get(commit.key), Some(StateRef::Ended(_))) {
             return self.answer(Requester::Local(ticket), CommitOutcome::Gone);
         }
         match self.forwarded_commits.add(ticket, commit, deadline, now) {
@@ -115,15 +116,16 @@ impl Node {
         deadline: Time,
         now: Time,
     ) {
-        match commit.life {
-            Life::EndAll(time) => return self.end_all_sessions(requester, &commit, time, now),
-            Life::List => return self.list_sessions(requester, commit.key, now),
-            Life::Keep | Life::Create(_) | Life::Replace(..) | Life::End(_) => {}
+        match commit.lifecycle {
+            Lifecycle::EndAll(time) => return self.end_all_sessions(requester, &commit, time, now),
+            Lifecycle::List => return self.list_sessions(requester, commit.key, now),
+            Lifecycle::Keep | Lifecycle::Create(_) | Lifecycle::Replace(..) | Lifecycle::End(_) => {
+            }
         }
         let covered = match self.store.get(commit.key) {
             // Rule no-write-after-end (D4): a request that was in flight at logout does not bring
             // the session back.
-            Some(StateRef::Ended(_)) if !matches!(commit.life, Life::End(_)) => {
+            Some(StateRef::Ended(_)) if !matches!(commit.lifecycle, Lifecycle::End(_)) => {
                 #[cfg(feature = "mutants")]
                 if self.options.rules.off(Rule::GoneAfterEnd) {
                     return self.resurrect(requester, &commit, now);
@@ -135,7 +137,7 @@ impl Node {
                 self.covers(session, &commit.context)
                     && !self.may_have_lost_ownership(commit.key.slot())
             }
-            None => commit.life.header().is_some(),
+            None => commit.lifecycle.header().is_some(),
         };
         if covered {
             return self.execute_locally(requester, &commit, now);
@@ -173,8 +175,8 @@ impl Node {
     }
 
     pub(crate) fn execute_locally(&mut self, requester: Requester, commit: &Commit, now: Time) {
-        match (&commit.life, commit.life.header()) {
-            (Life::End(reason), _) => self.end(requester, commit, *reason, now),
+        match (&commit.lifecycle, commit.lifecycle.header()) {
+            (Lifecycle::End(reason), _) => self.end(requester, commit, *reason, now),
             (_, Some(header)) if self.store.get(commit.key).is_none() => {
                 self.create(requester, commit, header.clone(), now);
             }
@@ -359,7 +361,7 @@ impl Node {
         }
         // If no other owner answers, as in one half of a pair, the commit does not wait for a tick.
         let done = {
-            let able = may_still_acknowledge(quorum, &self.outbox, &self.heard, now);
+            let able = may_still_acknowledge(quorum, &self.outbox, &self.last_received, now);
             self.pending_commits.give_up(key, quorum, |pending_commit| !able(key, pending_commit))
         };
         self.answer_all(done);
@@ -400,7 +402,7 @@ impl Node {
     pub(crate) fn tick_pending_commits(&mut self, now: Time) {
         let quorum = quorum(&self.placement, &self.view, &self.options);
         let done = {
-            let able = may_still_acknowledge(quorum, &self.outbox, &self.heard, now);
+            let able = may_still_acknowledge(quorum, &self.outbox, &self.last_received, now);
             self.pending_commits
                 .expire(now, quorum, |key, pending_commit| !able(key, pending_commit))
         };
@@ -425,16 +427,16 @@ pub(crate) const fn quorum<'a>(
 fn may_still_acknowledge<'a>(
     quorum: Quorum<'a>,
     outbox: &'a Outbox,
-    heard: &'a BTreeMap<Incarnation, Time>,
+    last_received: &'a BTreeMap<Incarnation, Time>,
     now: Time,
 ) -> impl Fn(SessionKey, &PendingCommit) -> bool + 'a {
     move |key, pending_commit| {
         let got = pending_commit.acknowledged_by();
         let is_end = matches!(pending_commit.target, Target::End(_));
         let able = |owner: Incarnation| {
-            let heard = heard.get(&owner).copied().unwrap_or_default();
+            let last_received = last_received.get(&owner).copied().unwrap_or_default();
             let peer = outbox.peer(owner).filter(|peer| peer.can_acknowledge(key));
-            peer.is_some_and(|peer| is_end || !peer.is_stalled(heard, now))
+            peer.is_some_and(|peer| is_end || !peer.is_stalled(last_received, now))
         };
         let has = |owner: Incarnation| got.iter().any(|(incarnation, _)| *incarnation == owner);
         got.iter().any(|(_, at)| *at > quorum.epoch)
@@ -446,7 +448,7 @@ fn may_still_acknowledge<'a>(
 /// can follow an end.
 // Rule end-without-copy (D7).
 pub(crate) fn ends_without_copy(commit: &Commit) -> bool {
-    matches!(commit.life, Life::End(_)) && !commit.context.is_empty()
+    matches!(commit.lifecycle, Lifecycle::End(_)) && !commit.context.is_empty()
 }
 
 /// The read that gets a copy new enough for these edits.

@@ -298,7 +298,7 @@ mod tests {
     /// Tests rule no-write-after-end (D4): after an end, waiting writes are gone, and the end waits
     /// for its own acknowledgements.
     #[test]
-    fn an_end_makes_waiting_writes_gone_and_waits_itself() {
+    fn an_end_fails_pending_writes_and_waits_for_its_own_acks() {
         let placement = placement(&[&[1, 2]]);
         let quorum = quorum(&placement);
         let mut pending_commits = PendingCommits::new(Rules::default());
@@ -317,7 +317,7 @@ mod tests {
     /// Tests rule login-rotates-id (D2): the end caused by a login still waits when another node
     /// reports it too, and is gone when the session was logged out elsewhere.
     #[test]
-    fn a_waiting_login_is_gone_at_a_logout() {
+    fn a_logout_fails_a_pending_login() {
         let placement = placement(&[&[1, 2]]);
         let quorum = quorum(&placement);
         let mut pending_commits = PendingCommits::new(Rules::default());
@@ -333,7 +333,7 @@ mod tests {
 
     /// Tests rule ack-level (C1).
     #[test]
-    fn a_commit_leaves_at_its_deadline_or_when_waiting_is_of_no_use() {
+    fn a_pending_commit_ends_at_its_deadline_or_when_no_ack_can_arrive() {
         let placement = placement(&[&[1, 2, 3]]);
         let quorum = quorum(&placement);
         let mut pending_commits = PendingCommits::new(Rules::default());

@@ -54,9 +54,9 @@ impl Quorum<'_> {
         let (mut most_asked, mut least_got) = (0, None);
         let mut newest = (0, 0);
         for age in first..layouts {
-            let mine = placement.is_owner_by(age, slot, self.me);
-            let asked = level.asked(placement.seats(age, slot), mine);
-            let others = placement.owners_by(age, slot).filter(|owner| *owner != self.me).count();
+            let mine = placement.is_owner_in(age, slot, self.me);
+            let asked = level.asked(placement.owner_count(age, slot), mine);
+            let others = placement.owners_in(age, slot).filter(|owner| *owner != self.me).count();
             let has = self.count(age, key, &acks);
             newest = (asked, has.min(asked));
             most_asked = most_asked.max(asked);
@@ -80,7 +80,7 @@ impl Quorum<'_> {
         if self.counts_any_process() {
             return acks.len();
         }
-        let owners = self.placement.owners_by(age, key.slot());
+        let owners = self.placement.owners_in(age, key.slot());
         owners.filter(|owner| *owner != self.me && acks.contains(owner)).count()
     }
 }
@@ -95,11 +95,15 @@ mod tests {
     /// What process 1 reports in epoch 7 for each level, as (asked, got). The processes of each
     /// layout own the slot, `gone` were removed, and `acks` have the write.
     fn reports(layouts: &[&[u64]], gone: &[u64], acks: &[(u64, u64)]) -> [(u16, u16); 4] {
-        bootstrap_states(layouts, gone, acks)
+        progress_by_level(layouts, gone, acks)
             .map(|progress| (progress.report.asked, progress.report.got))
     }
 
-    fn bootstrap_states(layouts: &[&[u64]], gone: &[u64], acks: &[(u64, u64)]) -> [AckProgress; 4] {
+    fn progress_by_level(
+        layouts: &[&[u64]],
+        gone: &[u64],
+        acks: &[(u64, u64)],
+    ) -> [AckProgress; 4] {
         let mut view = agreed(7, layouts);
         view.members.retain(|member| !gone.contains(&member.start));
         let placement = Placement::new(&view, 0, 1);
@@ -164,7 +168,8 @@ mod tests {
         ] {
             let acks: Vec<(u64, u64)> = acks.iter().map(|incarnation| (*incarnation, 7)).collect();
             assert_eq!(reports(layouts, &gone, &acks), expected, "without {gone:?}: {acks:?}");
-            let ends = bootstrap_states(layouts, &gone, &acks).map(|progress| progress.is_complete);
+            let ends =
+                progress_by_level(layouts, &gone, &acks).map(|progress| progress.is_complete);
             assert_eq!(ends, over, "without {gone:?}: {acks:?}");
         }
     }

@@ -161,7 +161,7 @@ impl CatchUp {
             }
             for age in 1..view.layouts.len() {
                 let caught_up = (view.layouts[age].epoch, slot);
-                if !placement.is_owner_by(age, slot, me) || self.caught_up.contains(&caught_up) {
+                if !placement.is_owner_in(age, slot, me) || self.caught_up.contains(&caught_up) {
                     continue;
                 }
                 let (mut sources, epoch) = self.required_sources(view, placement, me, slot, age);
@@ -194,7 +194,7 @@ impl CatchUp {
             Some(since) => (0..view.layouts.len(), seal.max(*since)),
             None => (0..age, seal),
         };
-        let owners = ages.flat_map(move |age| placement.owners_by(age, slot));
+        let owners = ages.flat_map(move |age| placement.owners_in(age, slot));
         (owners.filter(move |owner| *owner != me), epoch)
     }
 
@@ -224,7 +224,7 @@ impl CatchUp {
             if !in_it || self.reported.contains(&layout.epoch) {
                 continue;
             }
-            let mut owned = placement.slots().filter(|slot| placement.is_owner_by(age, *slot, me));
+            let mut owned = placement.slots().filter(|slot| placement.is_owner_in(age, *slot, me));
             if owned.all(|slot| {
                 Self::has_same_owners(placement, slot, age)
                     || self.has_caught_up(slot, layout.epoch)
@@ -240,7 +240,7 @@ impl CatchUp {
     /// True if the slot has the same owners in all layouts up to `age`, so that no data moves.
     fn has_same_owners(placement: &Placement, slot: Slot, age: usize) -> bool {
         (0..age)
-            .all(|earlier| placement.owners_by(earlier, slot).eq(placement.owners_by(age, slot)))
+            .all(|earlier| placement.owners_in(earlier, slot).eq(placement.owners_in(age, slot)))
     }
 
     /// The processes that this node must still compare with for a layout in force.
@@ -267,7 +267,7 @@ impl CatchUp {
                 continue;
             }
             let missing = |slot: &Slot| {
-                placement.is_owner_by(age, *slot, me)
+                placement.is_owner_in(age, *slot, me)
                     && !Self::has_same_owners(placement, *slot, age)
                     && !self.has_caught_up(*slot, layout.epoch)
             };
@@ -299,7 +299,7 @@ mod tests {
 
     /// Tests rule catch-up-on-start (S1).
     #[test]
-    fn a_node_is_synced_after_everybody_who_answers() {
+    fn a_node_is_synced_after_comparing_with_all_reachable_members() {
         let mut catch_up = starting(&["b", "c"]);
         catch_up.compared_with(Some(&"b".into()), Incarnation(2), 1);
         assert!(

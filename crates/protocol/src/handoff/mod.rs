@@ -117,7 +117,7 @@ impl Node {
         for source in sources {
             self.repair.schedule_unless_running(source, now);
         }
-        self.give_up_slots(now);
+        self.drop_unowned_slots(now);
     }
 
     /// Drops the data of slots that this node no longer owns, once no owner is known to lack any of
@@ -125,7 +125,7 @@ impl Node {
     // Rule drop-after-handoff (V9): the layouts in which this node owned them are no longer in
     // force, so all new owners have caught up with it (V7), and they have everything that it
     // stamped since.
-    fn give_up_slots(&mut self, now: Time) {
+    fn drop_unowned_slots(&mut self, now: Time) {
         // A member that is in no layout yet is about to own slots.
         let me = self.options.incarnation;
         let is_waiting = self.view.newcomers().any(|incarnation| incarnation == me)
@@ -137,7 +137,7 @@ impl Node {
         let rules = self.options.rules;
         let early = rules.off(Rule::DropAfterFinish);
         let owned = |slot: Slot| match self.view.layouts.len().checked_sub(1) {
-            Some(newest) if early => self.placement.is_owner_by(newest, slot, me),
+            Some(newest) if early => self.placement.is_owner_in(newest, slot, me),
             Some(_) | None => self.placement.is_owner(slot, me),
         };
         let clean = |slot: Slot| rules.off(Rule::DropWhenClean) || self.outbox.is_clean_of(slot);

@@ -6,7 +6,7 @@ use super::offset::{OFFSET_MS_MAX, Offset};
 
 /// A wrong clock is right again below this difference from cluster time, in milliseconds. The gap
 /// to `OFFSET_MS_MAX` prevents flapping.
-const RIGHT_AGAIN_MS: u64 = OFFSET_MS_MAX * 3 / 4;
+const RECOVERED_OFFSET_MS: u64 = OFFSET_MS_MAX * 3 / 4;
 
 /// A change of the measured difference is reported from here on, in milliseconds.
 const OFFSET_CHANGE_MS_MIN: u64 = OFFSET_MS_MAX / 4;
@@ -77,7 +77,7 @@ pub(super) fn judge(
     clocks.sort_unstable_by_key(|(_, offset)| (offset.proven_ms(), offset.ahead_ms));
     let (_, median) = clocks[clocks.len() / 2];
     let bound = match previous {
-        ClockState::Wrong { .. } => RIGHT_AGAIN_MS,
+        ClockState::Wrong { .. } => RECOVERED_OFFSET_MS,
         ClockState::Unknown | ClockState::Right => OFFSET_MS_MAX,
     };
     if median.proven_ms().unsigned_abs() > bound {
@@ -93,8 +93,8 @@ mod tests {
 
     /// The results of all processes, which started in the order of `clocks`.
     fn verdicts(clocks: &[i64]) -> Vec<ClockState> {
-        let incs = (1..).map(Incarnation);
-        let all: Vec<(Incarnation, i64)> = incs.zip(clocks.iter().copied()).collect();
+        let incarnations = (1..).map(Incarnation);
+        let all: Vec<(Incarnation, i64)> = incarnations.zip(clocks.iter().copied()).collect();
         let verdict = |(own, mine): &(Incarnation, i64)| {
             let others = all.iter().filter(|(incarnation, _)| incarnation != own);
             let offsets =

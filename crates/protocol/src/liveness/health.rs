@@ -23,7 +23,7 @@ pub(super) struct Health {
     /// From [`HEALTH_MIN`] to [`HEALTH_MAX`].
     pub(super) factor: u64,
     /// When the last trouble ended or the factor last changed.
-    well: Time,
+    healthy_since: Time,
     /// Time of the last tick.
     ticked: Option<Time>,
     /// True while too many peers are silent at once. This counts as trouble only once; otherwise an
@@ -33,20 +33,20 @@ pub(super) struct Health {
 
 impl Health {
     pub(super) const fn new() -> Self {
-        Self { factor: HEALTH_MIN, well: Time(0), ticked: None, quiet: false }
+        Self { factor: HEALTH_MIN, healthy_since: Time(0), ticked: None, quiet: false }
     }
 
     pub(super) const fn worsen(&mut self, now: Time) {
         if self.factor < HEALTH_MAX {
             self.factor += 1;
         }
-        self.well = now;
+        self.healthy_since = now;
     }
 
     pub(super) const fn improve(&mut self, now: Time) {
-        if self.factor > HEALTH_MIN && now.since(self.well) >= HEALTHY_MS {
+        if self.factor > HEALTH_MIN && now.since(self.healthy_since) >= HEALTHY_MS {
             self.factor -= 1;
-            self.well = now;
+            self.healthy_since = now;
         }
     }
 

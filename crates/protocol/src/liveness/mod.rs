@@ -200,7 +200,7 @@ impl Liveness {
     }
 
     /// This process starts as one of `members`. It relies on its clock only after it has compared
-    /// it with a majority, counting itself, or has waited for them in vain.
+    /// it with a majority, counting itself, or has timed out waiting for them.
     // Rule wrong-clock (H3).
     pub fn begin_clock_check(&mut self, members: usize, now: Time) {
         if members > 1 {

@@ -11,19 +11,19 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::membership::{Member, MemberName, View};
 
-/// The members with which `own` exchanges heartbeats: the nearest on the ring, `a_side` on either
+/// The members with which `own` exchanges heartbeats: the nearest on the ring, `per_side` on either
 /// side. `None` if these are all members.
 // Rule suspect-silent-peers (D1).
 #[must_use]
-pub fn neighbours(view: &View, own: &MemberName, a_side: usize) -> Option<BTreeSet<MemberName>> {
-    if view.members.len() <= 2 * a_side + 1 {
+pub fn neighbours(view: &View, own: &MemberName, per_side: usize) -> Option<BTreeSet<MemberName>> {
+    if view.members.len() <= 2 * per_side + 1 {
         return None;
     }
     let ring = ring(&view.members);
     let Some(at) = ring.iter().position(|name| *name == own) else {
         return Some(BTreeSet::new());
     };
-    let places = (1..=a_side).flat_map(|step| [at + step, at + ring.len() - step]);
+    let places = (1..=per_side).flat_map(|step| [at + step, at + ring.len() - step]);
     Some(places.map(|place| ring[place % ring.len()].clone()).collect())
 }
 
@@ -64,8 +64,8 @@ mod tests {
         view.members.iter().map(|member| member.name.clone()).collect()
     }
 
-    fn near(view: &View, own: &MemberName, a_side: usize) -> BTreeSet<MemberName> {
-        neighbours(view, own, a_side).unwrap()
+    fn near(view: &View, own: &MemberName, per_side: usize) -> BTreeSet<MemberName> {
+        neighbours(view, own, per_side).unwrap()
     }
 
     #[test]
@@ -78,14 +78,14 @@ mod tests {
 
     #[test]
     fn neighbours_in_a_large_cluster_are_mutual() {
-        for (members, a_side) in [(18, 8), (19, 8), (200, 8), (7, 1), (7, 2)] {
+        for (members, per_side) in [(18, 8), (19, 8), (200, 8), (7, 1), (7, 2)] {
             let view = view(members, |index| index % 3);
             for own in names(&view) {
-                let watched = near(&view, &own, a_side);
-                assert_eq!(watched.len(), 2 * a_side, "{own} of {members}");
+                let watched = near(&view, &own, per_side);
+                assert_eq!(watched.len(), 2 * per_side, "{own} of {members}");
                 assert!(!watched.contains(&own));
                 for other in watched {
-                    assert!(near(&view, &other, a_side).contains(&own), "{own} and {other}");
+                    assert!(near(&view, &other, per_side).contains(&own), "{own} and {other}");
                 }
             }
         }

@@ -37,7 +37,7 @@ fn a_silent_peer_is_suspected_and_a_heartbeat_clears_it() {
 
 /// Tests rule wrong-clock (H3): the same three clocks, as seen from each of three nodes.
 #[test]
-fn of_three_clocks_the_odd_one_out_is_at_fault() {
+fn the_outlier_among_three_clocks_is_wrong() {
     let clocks = [1_000_000i64, 1_000_030, 1_000_400];
     for me in 0..3 {
         let mut liveness = Liveness::new(Incarnation(me as u64));
@@ -351,9 +351,9 @@ fn the_median_of_fresh_offsets_is_used() {
     }
 }
 
-/// Tests rule wrong-clock (H3): of two clocks, that of the later start is wrong.
+/// Tests rule wrong-clock (H3): with two clocks, the younger process is wrong.
 #[test]
-fn of_two_clocks_the_later_start_is_at_fault() {
+fn with_two_clocks_the_younger_process_is_wrong() {
     for (me, peer, fault) in [(1, 2, false), (2, 1, true)] {
         let mut liveness = Liveness::new(Incarnation(me));
         liveness.handle_up(&"p".into(), Incarnation(peer), Time(9_000));

@@ -90,7 +90,7 @@ impl Node {
         }
     }
 
-    /// A peer has a later view. The application is told at once if it has not heard of that view,
+    /// A peer has a later view. The driver is told at once if it has not heard of that view,
     /// and then every second while peers report it. A peer that names a wrong epoch does not
     /// suppress later reports.
     // Rule view-epochs (V1).
@@ -157,9 +157,9 @@ impl Node {
                 }
             }
         }
-        self.heard.retain(|incarnation, _| present.contains(incarnation));
+        self.last_received.retain(|incarnation, _| present.contains(incarnation));
         self.peers = present;
-        self.short_peers.retain(|incarnation, _| self.peers.contains(incarnation));
+        self.peer_pressures.retain(|incarnation, _| self.peers.contains(incarnation));
     }
 
     /// True if this node holds data of the slot, or may write to it.

@@ -85,11 +85,11 @@ impl Placement {
     /// Layouts that have not changed are not computed again.
     #[must_use]
     pub(crate) fn under(&self, before: &View, view: &View) -> Self {
-        let incs = |view: &View| -> Vec<Incarnation> {
+        let incarnations = |view: &View| -> Vec<Incarnation> {
             view.members.iter().filter_map(|m| m.incarnation).collect()
         };
-        let present = incs(view);
-        if before.layouts == view.layouts && incs(before) == present {
+        let present = incarnations(view);
+        if before.layouts == view.layouts && incarnations(before) == present {
             return self.clone();
         }
         let known = |layout: &Layout| before.layouts.iter().position(|known| known == layout);
@@ -124,14 +124,14 @@ impl Placement {
     }
 
     /// The present owners in the layout `age`; 0 is the oldest.
-    pub fn owners_by(&self, age: usize, slot: Slot) -> impl Iterator<Item = Incarnation> + '_ {
+    pub fn owners_in(&self, age: usize, slot: Slot) -> impl Iterator<Item = Incarnation> + '_ {
         let owners = self.at(slot).layouts.get(age).into_iter().flatten();
         owners.filter(|owner| owner.present).filter_map(|owner| owner.incarnation)
     }
 
     /// The present owners in the newest layout.
     pub(crate) fn newest_owners(&self, slot: Slot) -> impl Iterator<Item = Incarnation> + '_ {
-        self.owners_by(self.layouts(slot).saturating_sub(1), slot)
+        self.owners_in(self.layouts(slot).saturating_sub(1), slot)
     }
 
     /// True if `incarnation` owns `slot` in the newest layout.
@@ -165,20 +165,20 @@ impl Placement {
     }
 
     /// Number of owners of `slot` in the layout `age`, including absent ones.
-    pub(crate) fn seats(&self, age: usize, slot: Slot) -> usize {
+    pub(crate) fn owner_count(&self, age: usize, slot: Slot) -> usize {
         self.at(slot).layouts.get(age).map_or(0, Vec::len)
     }
 
     /// True if `incarnation` owns `slot` in the layout `age`.
-    pub(crate) fn is_owner_by(&self, age: usize, slot: Slot, incarnation: Incarnation) -> bool {
-        self.owners_by(age, slot).any(|owner| owner == incarnation)
+    pub(crate) fn is_owner_in(&self, age: usize, slot: Slot, incarnation: Incarnation) -> bool {
+        self.owners_in(age, slot).any(|owner| owner == incarnation)
     }
 
-    /// An epoch since which `incarnation` has owned `slot` without a break: that of the oldest
+    /// An epoch since which `incarnation` has owned `slot` without a break: the epoch of the oldest
     /// layout in force in which it is an owner. It may have owned the slot even longer.
     pub(crate) fn owned_since(&self, slot: Slot, incarnation: Incarnation) -> Option<u64> {
         let ages = self.epochs.iter().enumerate();
-        ages.filter(|(age, _)| self.is_owner_by(*age, slot, incarnation))
+        ages.filter(|(age, _)| self.is_owner_in(*age, slot, incarnation))
             .map(|(_, epoch)| *epoch)
             .next()
     }
@@ -189,11 +189,11 @@ impl Placement {
     // Rule drop-after-handoff (V9).
     pub(crate) fn has_kept(&self, before: &Self, slot: Slot, incarnation: Incarnation) -> bool {
         let then = |age: usize, epoch: u64| {
-            before.epochs.get(age) == Some(&epoch) && before.is_owner_by(age, slot, incarnation)
+            before.epochs.get(age) == Some(&epoch) && before.is_owner_in(age, slot, incarnation)
         };
         let mut now = self.epochs.iter().enumerate();
         now.any(|(age, epoch)| {
-            self.is_owner_by(age, slot, incarnation)
+            self.is_owner_in(age, slot, incarnation)
                 && (0..before.epochs.len()).any(|age| then(age, *epoch))
         })
     }
@@ -311,9 +311,9 @@ mod tests {
     }
 
     /// One layout of these processes, assigned to `zones` zones in turn.
-    fn view(incs: impl IntoIterator<Item = u64>, zones: u64, copies: u16) -> View {
-        let incs: Vec<u64> = incs.into_iter().collect();
-        let mut view = agreed(1, &[&incs]);
+    fn view(incarnations: impl IntoIterator<Item = u64>, zones: u64, copies: u16) -> View {
+        let incarnations: Vec<u64> = incarnations.into_iter().collect();
+        let mut view = agreed(1, &[&incarnations]);
         for member in view.members.iter_mut().chain(&mut view.layouts[0].members) {
             member.zone = Zone::from(format!("z{}", member.start % zones).as_str());
         }
@@ -487,10 +487,10 @@ mod tests {
             "{all:?}"
         );
         assert_eq!(all.len(), 4, "each once");
-        assert!(all[2..].iter().all(|incarnation| placement.is_owner_by(1, slot, *incarnation)));
+        assert!(all[2..].iter().all(|incarnation| placement.is_owner_in(1, slot, *incarnation)));
         assert!(
-            !placement.is_owner_by(1, slot, Incarnation(1))
-                && placement.is_owner_by(1, slot, Incarnation(2))
+            !placement.is_owner_in(1, slot, Incarnation(1))
+                && placement.is_owner_in(1, slot, Incarnation(2))
         );
 
         view.members.retain(|member| member.incarnation != Some(Incarnation(1)));
@@ -502,7 +502,7 @@ mod tests {
                 .collect::<Vec<_>>(),
             [2]
         );
-        assert_eq!((placement.seats(0, slot), placement.owners_by(0, slot).count()), (2, 1));
+        assert_eq!((placement.owner_count(0, slot), placement.owners_in(0, slot).count()), (2, 1));
         assert!(!placement.is_owner(slot, Incarnation(1)), "removed");
     }
 

@@ -188,9 +188,9 @@ impl MembershipState {
     /// Members that have not reported that they are synced in the next layout.
     pub fn unsynced(&self) -> impl Iterator<Item = Incarnation> + '_ {
         let next = self.view.next_layout().into_iter();
-        let seats =
+        let owner_count =
             next.flat_map(|layout| layout.members.iter().map(|m| (layout.epoch, m.incarnation)));
-        seats
+        owner_count
             .filter_map(|(epoch, incarnation)| Some((epoch, incarnation?)))
             .filter(|(epoch, incarnation)| {
                 self.view.contains(*incarnation) && !self.synced.contains(&(*epoch, *incarnation))
@@ -416,14 +416,14 @@ impl MembershipState {
         let layouts = self.view.layouts.iter().enumerate().skip(1);
         let synced: BTreeSet<Incarnation> = layouts
             .flat_map(|(age, layout)| {
-                let owners = placement.owners_by(age, slot);
+                let owners = placement.owners_in(age, slot);
                 owners.filter(|owner| self.synced.contains(&(layout.epoch, *owner)))
             })
             .collect();
-        let left = |age: &usize| placement.owners_by(*age, slot).next().is_some();
+        let left = |age: &usize| placement.owners_in(*age, slot).next().is_some();
         let oldest = if synced.is_empty() { (0..self.view.layouts.len()).find(left) } else { None };
         placement.owners(slot).filter(move |owner| {
-            placement.is_owner_by(oldest.unwrap_or(0), slot, *owner) || synced.contains(owner)
+            placement.is_owner_in(oldest.unwrap_or(0), slot, *owner) || synced.contains(owner)
         })
     }
 
@@ -450,7 +450,7 @@ impl MembershipState {
             return;
         }
         if self.view.layouts.len() >= LAYOUTS_MAX {
-            self.give_up_middle(index);
+            self.drop_middle_layout(index);
         }
         self.view.layouts.push(Layout { epoch: index, copies: self.wanted, members });
         let in_force: BTreeSet<u64> = self.view.layouts.iter().map(|l| l.epoch).collect();
@@ -459,7 +459,7 @@ impl MembershipState {
 
     /// Drops the layouts between the oldest and the next one. Members that are synced only in these
     /// are no longer authoritative for their slots.
-    fn give_up_middle(&mut self, index: u64) {
+    fn drop_middle_layout(&mut self, index: u64) {
         let authoritative_members = |membership_state: &Self| {
             let placement = Placement::new(&membership_state.view, 0, membership_state.slots);
             let has_one = |slot: &Slot| {

@@ -75,7 +75,7 @@ pub struct Member {
 impl Member {
     /// A member that has not been heard of, without a zone.
     #[must_use]
-    pub fn unheard(name: MemberName) -> Self {
+    pub fn without_process(name: MemberName) -> Self {
         let (address, zone) = (SmolStr::default(), Zone::default());
         Self {
             name,
@@ -106,7 +106,7 @@ pub struct Layout {
 // Rule wait-for-absent (V13).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct AbsentMember {
-    /// Its name. If another process takes the name, this one is gone for good.
+    /// Its name. If another process takes the name, this one is gone permanently.
     pub name: MemberName,
     /// Its incarnation as a member.
     pub incarnation: Incarnation,
@@ -144,7 +144,7 @@ impl View {
     /// heard of yet.
     #[must_use]
     pub fn fixed(names: impl IntoIterator<Item = MemberName>, copies: Copies) -> Self {
-        let mut members: Vec<Member> = names.into_iter().map(Member::unheard).collect();
+        let mut members: Vec<Member> = names.into_iter().map(Member::without_process).collect();
         members.sort_by(|a, b| a.name.cmp(&b.name));
         members.dedup_by(|a, b| a.name == b.name);
         let layouts = vec![Layout { epoch: 1, copies, members: members.clone() }];
@@ -167,8 +167,8 @@ impl View {
         let is_new = member.incarnation.is_none_or(|held| held < incarnation);
         if is_new {
             member.incarnation = Some(incarnation);
-            let seats = self.layouts.iter_mut().flat_map(|layout| &mut layout.members);
-            seats
+            let owner_count = self.layouts.iter_mut().flat_map(|layout| &mut layout.members);
+            owner_count
                 .filter(|seat| seat.name == *name)
                 .for_each(|seat| seat.incarnation = Some(incarnation));
         }

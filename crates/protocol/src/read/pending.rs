@@ -263,7 +263,7 @@ mod tests {
     use super::*;
     use crate::event::Ack;
     use crate::fixtures::{NOW, key};
-    use crate::message::Life;
+    use crate::message::Lifecycle;
 
     fn read() -> PendingRead {
         let purpose = Purpose::Open(Ticket(1));
@@ -290,7 +290,7 @@ mod tests {
     /// Tests rule confirm-absence (N1): only a synced owner can confirm that a session does not
     /// exist.
     #[test]
-    fn an_answer_counts_from_whom_was_asked() {
+    fn only_an_answer_of_a_queried_node_counts() {
         let mut pending_reads = PendingReads::default();
         let number = pending_reads.add(read()).expect("room");
         assert!(!pending_reads.answer(number, Incarnation(2), true, NOW), "not asked");
@@ -346,7 +346,7 @@ mod tests {
         let on_behalf = |pending_reads: &mut PendingReads, peer: u64, number: u64| {
             let commit = Commit {
                 key: key(0, 0),
-                life: Life::Keep,
+                lifecycle: Lifecycle::Keep,
                 context: VersionVector::new(),
                 edits: Vec::new(),
                 level: Ack::One,

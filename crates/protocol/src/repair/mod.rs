@@ -1,4 +1,4 @@
-//! Both sides of a comparison: the one that catches up, and the one that answers.
+//! Both sides of a comparison: one node catches up, the other answers.
 
 mod budget;
 mod rounds;
@@ -52,7 +52,7 @@ impl Node {
     ) {
         let ours = theirs.iter().all(|(slot, _)| self.store.holds(*slot));
         if !ours || !theirs.is_sorted_by(|(a, _), (b, _)| a < b) {
-            return self.report_violation(from, Violation::TooMuch);
+            return self.report_violation(from, Violation::LimitExceeded);
         }
         // Ignore slots that this node does not own, whatever the peer's view says.
         let me = self.options.incarnation;
@@ -60,7 +60,7 @@ impl Node {
             self.store.digest(*slot) != *digest && self.placement.is_owner(*slot, me)
         };
         let mut differing: Vec<_> = theirs.iter().filter(is_wanted).copied().collect();
-        self.repair.arrange(from, &mut differing);
+        self.repair.order_slots(from, &mut differing);
         let adopted = self.view.epoch;
         if let Some(round) = self.repair.round_mut(from, round) {
             // Rule sealed-comparison (V6). The epoch of this node counts too, because it ignores
@@ -83,7 +83,7 @@ impl Node {
         let outside = entries.iter().any(|(key, _)| key.slot() != slot || Some(*key) <= after)
             || !entries.is_sorted_by(|(a, _), (b, _)| a < b);
         if entries.len() > LIST_KEYS_MAX || outside {
-            return self.report_violation(from, Violation::TooMuch);
+            return self.report_violation(from, Violation::LimitExceeded);
         }
         let awaited = self.repair.round_mut(from, round).is_some_and(|r| r.awaits(slot, after));
         if !awaited {
@@ -152,7 +152,7 @@ impl Node {
     ) {
         let Supply { deltas, absent, deferred } = &supply;
         if deltas.len() + absent.len() + deferred.len() > NEED_KEYS_MAX {
-            return self.report_violation(from, Violation::TooMuch);
+            return self.report_violation(from, Violation::LimitExceeded);
         }
         if self.repair.round_needing(from, request).is_none() {
             return;
@@ -225,7 +225,7 @@ impl Node {
         if let Some(outbox) = self.outbox.peer_mut(from) {
             match epoch >= self.view.epoch {
                 true => outbox.begin_comparison(round, now),
-                false => outbox.pass_over_comparison(round),
+                false => outbox.skip_comparison(round),
             }
         }
         let offered: Vec<Slot> = self.offered_to(from).collect();
@@ -276,7 +276,7 @@ impl Node {
         now: Time,
     ) {
         if wants.len() > NEED_KEYS_MAX {
-            return self.report_violation(from, Violation::TooMuch);
+            return self.report_violation(from, Violation::LimitExceeded);
         }
         let mut supply = Supply::default();
         let mut bytes = 0;

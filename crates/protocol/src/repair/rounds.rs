@@ -337,7 +337,7 @@ impl Repair {
     /// peer begins with, then the others from their ends. So a node that lacks everything gets each
     /// slot from one peer, and the faster peers send more.
     // Rule pull-repair (P3).
-    pub(crate) fn arrange<T>(&self, peer: Incarnation, slots: &mut [T]) {
+    pub(crate) fn order_slots<T>(&self, peer: Incarnation, slots: &mut [T]) {
         let position = self.peers.keys().take_while(|other| **other < peer).count();
         let start_of = |part: usize| part * slots.len() / self.peers.len().max(1);
         let (start, end) = (start_of(position), start_of(position + 1).min(slots.len()));

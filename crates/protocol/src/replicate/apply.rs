@@ -20,7 +20,7 @@ impl Node {
     }
 
     /// Applies a delta, and if its session ends or has ended, the ends that follow from it. Every owner
-    /// applies these ends by itself. `is_own` is true if this node has written the delta.
+    /// applies these ends locally. `is_own` is true if this node has written the delta.
     pub(crate) fn apply_with_linked_ends(
         &mut self,
         delta: Delta,

@@ -15,7 +15,7 @@ use crate::violation::Violation;
 pub(crate) use outbox::Outbox;
 
 impl Node {
-    /// Marks a write onto `before` as missing at every other owner.
+    /// Marks the session as dirty for every other owner. `before` is its version before the write.
     // Rules writer-replicates (B2), write-to-each-layout (V5): only the coordinator marks. A node
     // that merges a delta does not pass it on.
     pub(crate) fn mark_owners(&mut self, key: SessionKey, before: &VersionVector) {
@@ -36,7 +36,7 @@ impl Node {
 
     pub(crate) fn handle_deltas(&mut self, from: Incarnation, batch: Batch, now: Time) {
         if batch.deltas.len() > BATCH_DELTAS_MAX {
-            return self.report_violation(from, Violation::TooMuch);
+            return self.report_violation(from, Violation::LimitExceeded);
         }
         if !batch.deltas.iter().all(|delta| self.accepts_delta(from, delta, now)) {
             return;
@@ -77,7 +77,7 @@ impl Node {
         now: Time,
     ) {
         if refused.len() > BATCH_DELTAS_MAX {
-            return self.report_violation(from, Violation::TooMuch);
+            return self.report_violation(from, Violation::LimitExceeded);
         }
         let mut tombstones = refused.iter().filter_map(|(key, refusal)| refusal.end_delta(*key));
         if !tombstones.all(|delta| self.accepts_delta(from, &delta, now)) {

@@ -26,7 +26,7 @@ use crate::store::Store;
 /// Outdated keys that a queue may hold, however short it is.
 const QUEUE_SLACK: usize = 64;
 
-/// A session of which a peer lacks changes.
+/// A session with changes that a peer lacks.
 #[derive(Clone, Hash)]
 struct Dirty {
     /// What the peer has: the last version that it acknowledged, else ours before the write (rule
@@ -70,7 +70,7 @@ pub(crate) struct PeerOutbox {
     in_flight: BTreeMap<u64, InFlight>,
     next_batch: u64,
     retransmit_ms: u64,
-    /// Slots of which the peer may lack any session (rule L1).
+    /// Slots in which the peer may lack any session (rule L1).
     slots: BTreeSet<Slot>,
     /// The comparison that the peer is running.
     comparing: Option<Comparing>,
@@ -446,11 +446,11 @@ impl PeerOutbox {
     }
 
     /// True if the peer has stopped answering: it was sent a batch a while ago, and nothing has
-    /// arrived since. `heard` is when its last message arrived.
+    /// arrived since. `last_received` is when its last message arrived.
     // Rule ack-level (C1).
-    pub(crate) fn is_stalled(&self, heard: Time, now: Time) -> bool {
+    pub(crate) fn is_stalled(&self, last_received: Time, now: Time) -> bool {
         let unanswered = self.in_flight.values().map(|batch| batch.sent).min();
-        unanswered.is_some_and(|sent| heard < sent && now.since(sent) >= STALLED_MS)
+        unanswered.is_some_and(|sent| last_received < sent && now.since(sent) >= STALLED_MS)
     }
 
     /// The version of the session that is on its way to the peer.
@@ -465,12 +465,12 @@ impl PeerOutbox {
         self.unreachable_since.map_or(0, |since| now.since(since))
     }
 
-    /// Number of sessions of which the peer lacks changes.
+    /// Number of sessions with changes that the peer lacks.
     pub(crate) fn dirty_count(&self) -> usize {
         self.dirty.len()
     }
 
-    /// Number of slots of which the peer may lack any session, including those being compared.
+    /// Number of slots in which the peer may lack any session, including those being compared.
     pub(crate) fn slot_count(&self) -> usize {
         self.slots.len() + self.comparing.as_ref().map_or(0, |comparing| comparing.slots.len())
     }

@@ -12,16 +12,16 @@ impl Store {
     /// The live sessions of the user with this key, in key order.
     // Rule keys-by-user (D3).
     pub fn sessions_of(&self, user: SessionKey) -> impl Iterator<Item = (SessionKey, &Session)> {
-        self.sessions_beside(user).filter(move |(_, session)| session.user_key() == Some(user))
+        self.sessions_with_prefix(user).filter(move |(_, session)| session.user_key() == Some(user))
     }
 
     /// The live sessions whose keys begin like `key`.
-    pub(crate) fn sessions_beside(
+    pub(crate) fn sessions_with_prefix(
         &self,
         key: SessionKey,
     ) -> impl Iterator<Item = (SessionKey, &Session)> {
         let slot = self.index(key.slot()).map(|index| &self.slots[index]);
-        let beside = slot.into_iter().flat_map(move |s| s.sessions.range(key.sessions_beside()));
+        let beside = slot.into_iter().flat_map(move |s| s.sessions.range(key.prefix_range()));
         beside.map(|entry| (entry.key, &*entry.session))
     }
 

@@ -16,7 +16,7 @@ fn end(deadline: Time) -> DeltaBody {
 /// Tests rules merge-needs-base (R3) and fragments-create-nothing (U): a delta is merged only onto
 /// its base, and otherwise changes nothing.
 #[test]
-fn a_delta_is_merged_only_onto_what_it_builds_on() {
+fn a_delta_is_merged_only_onto_its_base() {
     let (old, new) = (session(1, NOW), written(session(1, NOW), 1, NOW, 5));
     let newer = written(new.clone(), 2, NOW, 5);
     let (fragment, gap) =
@@ -105,7 +105,7 @@ fn a_clock_that_ran_ahead_brings_no_session_back() {
 
 /// Tests rule forget-idle (E2): a session that was used meanwhile stays.
 #[test]
-fn a_sweep_goes_by_the_last_access() {
+fn a_sweep_uses_the_last_access() {
     let mut store = store();
     let living = session(1, NOW);
     store.apply(whole(&living, key(0, 0)), NOW);

@@ -13,7 +13,7 @@ use session::{
 use crate::commit::{Requester, Target};
 use crate::event::{CommitOutcome, UserSession};
 use crate::limits::{LABEL_BYTES_MAX, SURPLUS_MS, USER_SESSIONS_LISTED_MAX};
-use crate::message::{Commit, Life};
+use crate::message::{Commit, Lifecycle};
 use crate::node::Node;
 use crate::rules::Rule;
 use crate::store::{ApplyOutcome, StateRef};
@@ -94,7 +94,7 @@ impl Node {
         self.write(requester, commit, delta, &VersionVector::new(), target, now);
     }
 
-    /// Ends the sessions of a user whose tombstone has arrived. Every owner does this by itself.
+    /// Ends the sessions of a user whose tombstone has arrived. Every owner does this locally.
     // Rule sign-out-everywhere (D8).
     pub(crate) fn end_sessions_of(&mut self, user: SessionKey, is_own: bool, now: Time) {
         let Some(StateRef::Ended(all)) = self.store.get(user) else { return };
@@ -117,7 +117,7 @@ impl Node {
         let missing = missing.map(|(token, header)| (*token, latest_token_deadline(header), false));
         for (key, deadline, is_over) in held.chain(missing).collect::<Vec<_>>() {
             let body = DeltaBody::End(Tombstone { deadline, reason: EndReason::Forced });
-            // Rule one-owner-reports (D11): each owner ends the session by itself.
+            // Rule one-owner-reports (D11): each owner ends the session locally.
             self.apply_one(Delta { key, body }, true, now);
             // Other owners may lack the session that makes this one end.
             if is_own && !is_over {
@@ -170,7 +170,7 @@ impl Node {
         let end = Delta { key: delta.key, body: DeltaBody::End(tombstone) };
         let linked_ends =
             self.ends_with(delta.key, tombstone.reason, Some((header, &change.attributes)));
-        // No other node may have noticed that it ends, so the event counts as that of this node.
+        // No other node may have noticed that it ends, so the event counts as caused by this node.
         self.apply_with_linked_ends(end, &linked_ends, true, now);
         Some(ApplyOutcome::Ended(tombstone))
     }
@@ -183,7 +183,7 @@ impl Node {
     pub(crate) fn is_conditional(&self, commit: &Commit) -> bool {
         commit.edits.iter().any(session::Edit::is_conditional)
             || (self.options.user_limit.is_some()
-                && commit.life.header().is_some_and(|header| header.user.is_some())
+                && commit.lifecycle.header().is_some_and(|header| header.user.is_some())
                 && !self.options.rules.off(Rule::OneOwnerCounts))
     }
 
@@ -227,9 +227,13 @@ impl Node {
             return Ok(None);
         };
         let own = started_by(&session.attributes).unwrap_or(commit.key);
-        let replaced = match commit.life {
-            Life::Replace(_, replaced) => self.device_of(replaced),
-            Life::Keep | Life::Create(_) | Life::End(_) | Life::EndAll(_) | Life::List => own,
+        let replaced = match commit.lifecycle {
+            Lifecycle::Replace(_, replaced) => self.device_of(replaced),
+            Lifecycle::Keep
+            | Lifecycle::Create(_)
+            | Lifecycle::End(_)
+            | Lifecycle::EndAll(_)
+            | Lifecycle::List => own,
         };
         let mut others = self.devices_of(user, now);
         others.retain(|(_, key)| {
@@ -257,36 +261,41 @@ impl Node {
             return;
         };
         if self.store.sessions_of(user).count() > limit.sessions_max {
-            self.crowded.entry(user).or_insert(now);
+            self.users_over_limit.entry(user).or_insert(now);
         }
     }
 
     /// Ends the oldest sessions of users who have too many. Every owner comes to the same result.
     // Rule session-limit (D9).
-    pub(crate) fn tick_crowded(&mut self, now: Time) {
-        let Some(limit) = self.options.user_limit.filter(|_| !self.crowded.is_empty()) else {
+    pub(crate) fn tick_user_limits(&mut self, now: Time) {
+        let Some(limit) = self.options.user_limit.filter(|_| !self.users_over_limit.is_empty())
+        else {
             return;
         };
         // A session that was replaced ends once the new one is acknowledged.
         let wait_ms = self.options.ack_timeout_ms + SURPLUS_MS;
         let is_due = |since: &Time| now.since(*since) >= wait_ms;
-        let due: Vec<SessionKey> =
-            self.crowded.iter().filter(|(_, since)| is_due(since)).map(|(key, _)| *key).collect();
+        let due: Vec<SessionKey> = self
+            .users_over_limit
+            .iter()
+            .filter(|(_, since)| is_due(since))
+            .map(|(key, _)| *key)
+            .collect();
         for user in due {
             if !self.can_coordinate(user) {
                 // It may be an owner again later, with the same sessions.
                 if self.store.sessions_of(user).next().is_none() {
-                    self.crowded.remove(&user);
+                    self.users_over_limit.remove(&user);
                 }
                 continue;
             }
-            self.crowded.remove(&user);
+            self.users_over_limit.remove(&user);
             let devices = self.devices_of(user, now);
             if devices.len() <= limit.sessions_max || self.options.rules.off(Rule::SurplusEnds) {
                 continue;
             }
             // A recent session may be about to replace one of the others: look again later.
-            self.crowded.insert(user, now);
+            self.users_over_limit.insert(user, now);
             let recent = self.clock_state.to_cluster(now).minus(wait_ms);
             let settled = devices.partition_point(|(created, _)| created.hlc.time() < recent);
             for (_, key) in devices.into_iter().take(settled.saturating_sub(limit.sessions_max)) {

@@ -88,7 +88,7 @@ impl Node {
             let body = DeltaBody::End(Tombstone { deadline, reason });
             Delta { key, body }
         };
-        let beside = self.store.sessions_beside(key);
+        let beside = self.store.sessions_with_prefix(key);
         let started = beside.filter(|(_, other)| started_by(&other.attributes) == Some(token));
         let started = started.map(|(key, other)| end(key, other.header.hard_deadline));
         let mut ends: Vec<Delta> = started.filter(|delta| delta.key != key).collect();

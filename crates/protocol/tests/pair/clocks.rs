@@ -47,10 +47,10 @@ fn users_log_in_and_work_on_nodes_whose_clocks_are_wrong() {
 /// Tests rule wrong-clock (H3): a process whose clock is ahead by more than the idle timeout never
 /// denies or ends a session, and serves sessions as soon as it has them.
 #[test]
-fn by_a_wrong_clock_no_session_is_over() {
+fn a_wrong_clock_expires_no_session() {
     let mut net = Net::with_session(3);
     let seen = net.write(0, key(1), "still there").version;
-    net.run_until_calm();
+    net.run_until_converged();
     net.crash(2);
     net.set_ahead(2, IDLE_MS + MINUTE_MS);
     net.start(2);
@@ -70,7 +70,7 @@ fn by_a_wrong_clock_no_session_is_over() {
 /// Tests rule wrong-clock (H3): a process forgets nothing while its clock is wrong or not yet
 /// compared.
 #[test]
-fn by_a_wrong_clock_no_session_is_forgotten() {
+fn a_wrong_clock_purges_no_session() {
     let mut net = Net::with_session(2);
     let late = net.now.plus(LIFE_MS + MINUTE_MS);
     let node = net.node_mut(1);

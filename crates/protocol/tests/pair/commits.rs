@@ -65,7 +65,7 @@ fn conditional_edits_are_stamped_by_the_primary() {
         let done =
             outcomes.iter().filter(|outcome| matches!(outcome, CommitOutcome::Done(_))).count();
         assert_eq!(done, 1, "{outcomes:?}");
-        net.run_until_calm();
+        net.run_until_converged();
         assert!(net.version(0, key(1)).get(net.incarnation(primary)).is_some());
     }
 }
@@ -183,7 +183,7 @@ fn edits_past_their_deadline_are_dropped() {
 /// Tests rule creator-sets-core (A5): the header comes from its maker, whose clock may be ahead of
 /// the executor's.
 #[test]
-fn a_session_created_through_another_node_keeps_the_core_of_its_maker() {
+fn a_forwarded_creation_keeps_its_header() {
     let mut net = unsynced_c();
     net.set_ahead(2, 190);
     let (c, number) = (net.incarnation(2), 9);
@@ -200,7 +200,7 @@ fn a_session_created_through_another_node_keeps_the_core_of_its_maker() {
 
 /// Tests rule read-covers-token (K2): edits are applied to a copy with all that their author saw.
 #[test]
-fn edits_wait_for_what_their_author_saw() {
+fn edits_wait_for_their_causal_context() {
     let mut net = Net::with_session(2);
     let a = net.incarnation(0);
     net.lose(move |e| e.from == a && is_deltas(e));
@@ -211,7 +211,7 @@ fn edits_wait_for_what_their_author_saw() {
     let withdraw = net.edits(0, key(1), vec![tags(Edit::RemoveElement)]);
     net.commit(1, withdraw);
     net.lose_nothing();
-    net.run_until_calm();
+    net.run_until_converged();
     let session = net.session(0, key(1)).expect("it lives");
     let AttributeValue::Set(tags) = session.content(&name("tags")) else {
         panic!("a set");
@@ -222,13 +222,13 @@ fn edits_wait_for_what_their_author_saw() {
 /// Tests rule remove-only-seen (A3): an edit does not remove what its author had not seen, even if
 /// the executor has it.
 #[test]
-fn edits_remove_only_what_their_author_saw() {
+fn edits_remove_only_elements_in_their_causal_context() {
     let mut net = Net::with_session(2);
     let withdraw = net.edits(0, key(1), vec![Edit::RemoveElement(name("tags"), "x".into())]);
     net.save(1, key(1), Ack::Local, vec![Edit::Insert(name("tags"), "x".into())]);
-    net.run_until_calm();
+    net.run_until_converged();
     net.commit(0, withdraw);
-    net.run_until_calm();
+    net.run_until_converged();
     let session = net.session(1, key(1)).expect("it lives");
     assert!(
         matches!(session.content(&name("tags")), AttributeValue::Set(tags) if tags.iter().len() == 1)
@@ -285,7 +285,7 @@ fn a_write_to_an_ended_session_is_gone() {
 
 /// Tests rule login-rotates-id (D2): an end reports how many owners acknowledged it.
 #[test]
-fn an_end_counts_its_copies_honestly() {
+fn an_end_reports_its_actual_acks() {
     let mut net = Net::with_session(3);
     net.cut(0, 2);
     assert_eq!(net.log_out(0, key(1), Ack::All).report, AckReport { asked: 2, got: 1 });
@@ -359,7 +359,7 @@ fn bound_bytes_max() {
     assert_eq!(full, CommitOutcome::Full);
     assert!((4..=6).contains(&created));
     assert!(net.node(0).store().bytes() <= 5_000);
-    net.run_until_calm();
+    net.run_until_converged();
     net.write(0, key(0), "still here");
     assert_eq!(net.log_out(1, key(1), Ack::All).report, AckReport { asked: 1, got: 1 });
     net.log_out(1, key(2), Ack::All);

@@ -10,10 +10,10 @@ use crate::support::{Net, is_deltas, is_repair, key, set};
 fn a_delta_holds_only_what_the_peer_lacks() {
     let mut net = Net::synced(2);
     net.create_with(0, key(1), vec![set("large", &"x".repeat(9_000))]);
-    net.run_until_calm();
+    net.run_until_converged();
     net.log.clear();
     net.write(0, key(1), "1");
-    net.run_until_calm();
+    net.run_until_converged();
     let batches: Vec<_> = net.log.iter().filter(|e| is_deltas(e)).collect();
     assert_eq!(batches.len(), 1);
     let Message::Deltas(batch) = &batches[0].message else {
@@ -82,7 +82,7 @@ fn the_edits_of_one_commit_arrive_together() {
             }
         }
     }
-    net.run_until_calm();
+    net.run_until_converged();
     assert_eq!(net.register(2, key(1), "left"), "19");
 }
 
@@ -99,7 +99,7 @@ fn an_ack_confirms_no_batch_but_its_own() {
     net.run_ms(100);
     let lag = net.node(0).lags().next().expect("a peer");
     assert_eq!(lag.sessions, 1, "the first is still dirty");
-    net.run_until_calm();
+    net.run_until_converged();
     assert_eq!(net.register(1, key(1), "register"), "lost");
 }
 
@@ -110,7 +110,7 @@ fn a_merged_delta_is_not_passed_on() {
     net.log.clear();
     for _ in 0..10 {
         net.write(0, key(1), "x");
-        net.run_until_calm();
+        net.run_until_converged();
     }
     let a = net.incarnation(0);
     assert_eq!(net.count(|e| is_deltas(e) && e.from != a), 0);

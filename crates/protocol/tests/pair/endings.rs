@@ -1,6 +1,6 @@
 //! How sessions end, and that they do not come back.
 
-use protocol::{Ack, AckReport, Commit, CommitOutcome, Envelope, Life, Message, OpenOutcome};
+use protocol::{Ack, AckReport, Commit, CommitOutcome, Envelope, Lifecycle, Message, OpenOutcome};
 use session::{ABSOLUTE_TIMEOUT_MS_MAX, DeltaBody, EndReason, SKEW_MS_MAX, SessionKey};
 
 use crate::support::{LIFE_MS, Net, is_deltas, is_repair, key, set};
@@ -11,7 +11,7 @@ fn a_session_that_would_live_too_long_is_not_created() {
     let mut net = Net::synced(2);
     for (ms, created) in [(ABSOLUTE_TIMEOUT_MS_MAX, true), (ABSOLUTE_TIMEOUT_MS_MAX + 1, false)] {
         let mut creation = net.creation(0, key(1), Vec::new());
-        let Life::Create(header) = &mut creation.life else {
+        let Lifecycle::Create(header) = &mut creation.lifecycle else {
             unreachable!("it creates");
         };
         header.hard_deadline = header.created.hlc.time().plus(ms);
@@ -20,18 +20,18 @@ fn a_session_that_would_live_too_long_is_not_created() {
         let outcome = net.outcome(0, ticket);
         assert_eq!(matches!(outcome, CommitOutcome::Done(_)), created, "{outcome:?}");
     }
-    net.run_until_calm();
+    net.run_until_converged();
     assert!(net.nodes().all(|node| node.store().sessions() == 1));
 }
 
 /// Tests rule dead-on-arrival (T2): a session past its deadline on the receiver's clock is not
 /// merged.
 #[test]
-fn what_arrives_after_its_deadline_is_dead() {
+fn a_delta_that_arrives_after_its_deadline_is_dropped() {
     let mut net = Net::synced(2);
     net.set_ahead(1, 190);
     let mut creation = net.creation(0, key(1), Vec::new());
-    if let Life::Create(header) = &mut creation.life {
+    if let Lifecycle::Create(header) = &mut creation.lifecycle {
         header.hard_deadline = net.now.plus(100);
     }
     net.commit(0, creation);
@@ -45,7 +45,7 @@ fn what_arrives_after_its_deadline_is_dead() {
 /// is refused with the tombstone. If its node then ends the session too, it need not wait: the
 /// other node already has the end.
 #[test]
-fn a_refusal_that_tells_of_the_end_acknowledges_an_end() {
+fn a_refusal_with_a_tombstone_acknowledges_an_end() {
     let mut net = Net::with_session(2);
     let b = net.incarnation(1);
     let ends = |envelope: &Envelope| match &envelope.message {
@@ -63,7 +63,7 @@ fn a_refusal_that_tells_of_the_end_acknowledges_an_end() {
 
 /// Tests rule tombstones-in-digests (T4): a node has not caught up before it knows the tombstones.
 #[test]
-fn a_node_that_starts_learns_of_what_has_ended() {
+fn a_starting_node_receives_tombstones() {
     let mut net = Net::synced(2);
     for number in 0..40 {
         net.create_everywhere(0, key(number));
@@ -110,7 +110,7 @@ fn a_peer_that_lists_an_ended_session_gets_the_tombstone() {
 
 /// The commit with which a login ends the session that its request opened at `host`.
 fn rotation(net: &Net, host: usize, key: SessionKey) -> Commit {
-    Commit { life: Life::End(EndReason::Rotated), ..net.end(host, key, Ack::All) }
+    Commit { lifecycle: Lifecycle::End(EndReason::Rotated), ..net.end(host, key, Ack::All) }
 }
 
 /// Tests rule login-rotates-id (D2): the login has copied the session, and the new one would
@@ -120,13 +120,13 @@ fn a_login_from_an_ended_session_is_refused() {
     for reason in [EndReason::Logout, EndReason::Forced, EndReason::Rotated] {
         let mut net = Net::with_session(3);
         let late = rotation(&net, 1, key(1));
-        let first = Commit { life: Life::End(reason), ..net.end(0, key(1), Ack::All) };
+        let first = Commit { lifecycle: Lifecycle::End(reason), ..net.end(0, key(1), Ack::All) };
         assert_eq!(net.commit(0, first).report, AckReport { asked: 2, got: 2 });
         for host in 0..3 {
             let ticket = net.ask(host, late.clone());
             assert_eq!(net.outcome(host, ticket), CommitOutcome::Gone, "after {reason:?}");
             for again in [EndReason::Logout, EndReason::Forced] {
-                let end = Commit { life: Life::End(again), ..late.clone() };
+                let end = Commit { lifecycle: Lifecycle::End(again), ..late.clone() };
                 assert_eq!(net.commit(host, end).report, AckReport { asked: 2, got: 2 });
             }
         }
@@ -152,7 +152,7 @@ fn a_forwarded_login_from_an_ended_session_is_refused() {
 /// Tests rules login-rotates-id (D2), no-write-after-end (D4): a node that knows of the end answers
 /// by itself, even if it may not stamp.
 #[test]
-fn a_node_that_knows_of_an_end_says_so_by_itself() {
+fn a_node_with_a_tombstone_answers_locally() {
     let mut net = Net::with_session(3);
     let (login, edits) = (rotation(&net, 0, key(1)), net.edits(0, key(1), Vec::new()));
     net.log_out(0, key(1), Ack::Local);
@@ -175,7 +175,7 @@ fn a_node_that_knows_of_an_end_says_so_by_itself() {
 /// Tests rules login-rotates-id (D2), execute-once (F1): if a login repeats its request for lack of
 /// an answer, it is not told that the session has ended, because it has ended the session itself.
 #[test]
-fn a_rotation_that_is_asked_for_twice_is_done() {
+fn a_repeated_rotation_succeeds() {
     let mut net = Net::with_session(3);
     let rotation = rotation(&net, 0, key(1));
     net.restart(2);
@@ -196,7 +196,7 @@ fn a_rotation_that_is_asked_for_twice_is_done() {
 /// Tests rule refuse-future (H4): no clock is moved forward, nothing is lost, and other sessions
 /// are not delayed.
 #[test]
-fn what_comes_from_the_future_waits_until_it_is_believed() {
+fn a_delta_from_the_future_is_retried_until_it_is_accepted() {
     let mut net = Net::with_session(3);
     net.set_ahead(0, 1_500);
     let early = net.write(0, key(1), "early").version.newest().time();
@@ -210,7 +210,7 @@ fn what_comes_from_the_future_waits_until_it_is_believed() {
         (0..3).all(|host| net.session(host, key(2)).is_some())
     });
     assert!(net.now.plus(SKEW_MS_MAX) < early, "while the first still waits");
-    net.run_until_calm();
+    net.run_until_converged();
     assert_eq!(net.register(1, key(1), "register"), "early", "it is the later of the two");
 }
 
@@ -228,9 +228,9 @@ fn a_session_that_ended_does_not_come_back_after_a_partition() {
         net.run_ms(1_000);
     }
     net.run_ms(LIFE_MS / 60);
-    net.mend(2, 0);
-    net.mend(2, 1);
-    net.run_until_calm();
+    net.reconnect(2, 0);
+    net.reconnect(2, 1);
+    net.run_until_converged();
     assert!((0..3).all(|host| net.has_ended(host, key(1))));
     assert!(matches!(net.open(2, key(1), None), OpenOutcome::Ended(_)));
 }
@@ -243,7 +243,7 @@ fn bound_evict() {
     let user = session::UserName::new("ann").expect("a short name");
     for number in 0..40 {
         let mut creation = net.creation(0, key(number), vec![set("register", &"x".repeat(500))]);
-        if let Life::Create(header) = &mut creation.life {
+        if let Lifecycle::Create(header) = &mut creation.lifecycle {
             header.user = Some(user.clone()).filter(|_| number % 2 == 0);
         }
         net.commit(0, creation);
@@ -257,7 +257,7 @@ fn bound_evict() {
         number += 1;
         assert!(number < 90, "it makes no room");
     }
-    net.run_until_calm();
+    net.run_until_converged();
     assert!((0..40).step_by(2).all(|n| net.session(1, key(n)).is_some()), "ann stays signed in");
     assert!((0..number).any(|n| net.has_ended(0, key(n)) && net.has_ended(1, key(n))));
     assert!(net.node(0).store().bytes() < 60_000);

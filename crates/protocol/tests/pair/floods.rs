@@ -1,7 +1,7 @@
 //! Floods of messages: what a node remembers and does for one peer is limited.
 
 use protocol::limits::ANSWERS_MAX;
-use protocol::{Ack, Batch, Commit, CommitOutcome, Envelope, Life, Message, OpenOutcome};
+use protocol::{Ack, Batch, Commit, CommitOutcome, Envelope, Lifecycle, Message, OpenOutcome};
 use session::{HybridTime, Incarnation, Timestamp, VersionVector};
 
 use crate::support::{FIXED, Net, START, envelope, is_deltas, is_repair, key, set};
@@ -54,7 +54,7 @@ fn flood_with_forwarded_commits(net: &mut Net) {
     flood(net, |request| {
         let commit = Commit {
             key: key(1),
-            life: Life::Keep,
+            lifecycle: Lifecycle::Keep,
             context: at.clone(),
             edits: vec![set("register", "x")],
             level: Ack::All,

@@ -4,8 +4,8 @@ use protocol::limits::{
     BATCH_DELTAS_MAX, EDITS_MAX, FRAME_BYTES_MAX, LIST_KEYS_MAX, NEED_KEYS_MAX, SUPPLY_BYTES_MAX,
 };
 use protocol::{
-    Ack, AckReport, Batch, Commit, CommitOutcome, DeltaRefusal, Digest, Envelope, Life, Message,
-    Supply, Ticket, Violation,
+    Ack, AckReport, Batch, Commit, CommitOutcome, DeltaRefusal, Digest, Envelope, Lifecycle,
+    Message, Supply, Ticket, Violation,
 };
 use session::{
     ABSOLUTE_TIMEOUT_MS_MAX, Delta, DeltaBody, EndReason, HybridTime, Incarnation, SKEW_MS_MAX,
@@ -109,7 +109,7 @@ fn keys_of_another_shard_are_a_violation() {
     violates(&mut net, Message::Ack { batch: 1, refused }, Violation::WrongShard);
     let commit = Commit {
         key: foreign(),
-        life: Life::Keep,
+        lifecycle: Lifecycle::Keep,
         context: VersionVector::new(),
         edits: vec![],
         level: Ack::One,
@@ -120,7 +120,7 @@ fn keys_of_another_shard_are_a_violation() {
 
 /// Tests rule peer-violation (V10): a question about another shard gets an empty answer.
 #[test]
-fn questions_about_another_shard_find_nothing() {
+fn requests_for_another_shard_find_nothing() {
     let mut net = pair();
     let (key, slot) = (foreign(), foreign().slot());
     is_ignored(&mut net, Message::Fetch { request: 7, key, have: VersionVector::new() });
@@ -178,7 +178,7 @@ fn deltas_that_contradict_themselves_are_a_violation() {
 /// Tests rule peer-violation (V10): no part of such a message takes effect, not even the correct
 /// ones.
 #[test]
-fn a_violation_spoils_the_whole_message() {
+fn a_violation_rejects_the_whole_message() {
     let mut net = pair();
     let wrong = end_delta(key(9), Time(u64::MAX));
     let good = end_delta(key(1), net.now.plus(1_000));
@@ -193,7 +193,7 @@ fn a_violation_spoils_the_whole_message() {
 
 /// Tests rule refuse-future (H4): not even an absurd time moves the clock forward.
 #[test]
-fn what_lies_in_the_far_future_is_refused_and_forgotten() {
+fn deltas_from_the_far_future_are_refused_and_forgotten() {
     let mut net = pair();
     let good = whole(&net, key(9));
     let never = Timestamp { hlc: HybridTime(u64::MAX), incarnation: net.incarnation(1) };
@@ -216,7 +216,7 @@ fn what_lies_in_the_far_future_is_refused_and_forgotten() {
 
 /// Tests rule creator-sets-core (A5): headers that no correct node makes.
 #[test]
-fn absurd_cores_create_nothing() {
+fn invalid_headers_create_nothing() {
     let mut net = pair();
     let now = net.now;
     let stamp = |hlc| Timestamp { hlc, incarnation: Incarnation(5) };
@@ -237,10 +237,10 @@ fn absurd_cores_create_nothing() {
         SessionHeader { created: stamp(HybridTime(0)), ..good.clone() },
     ];
     for (header, request) in absurd.into_iter().zip(1..) {
-        let life = Life::Create(header);
+        let lifecycle = Lifecycle::Create(header);
         let commit = Commit {
             key: key(9),
-            life,
+            lifecycle,
             context: VersionVector::new(),
             edits: vec![],
             level: Ack::All,
@@ -261,21 +261,21 @@ fn messages_beyond_their_bounds_are_a_violation() {
     let (now, slot) = (net.now, key(1).slot());
     let end = end_delta(key(9), now.plus(1_000));
     let many = vec![end.clone(); BATCH_DELTAS_MAX + 1];
-    violates(&mut net, batch(many), Violation::TooMuch);
+    violates(&mut net, batch(many), Violation::LimitExceeded);
     let refused = vec![(key(1), DeltaRefusal::Expired); BATCH_DELTAS_MAX + 1];
-    violates(&mut net, Message::Ack { batch: 1, refused }, Violation::TooMuch);
+    violates(&mut net, Message::Ack { batch: 1, refused }, Violation::LimitExceeded);
     let wants = vec![(key(1), VersionVector::new()); NEED_KEYS_MAX + 1];
-    violates(&mut net, Message::Need { request: 1, wants }, Violation::TooMuch);
+    violates(&mut net, Message::Need { request: 1, wants }, Violation::LimitExceeded);
     let edits = vec![set("register", "x"); EDITS_MAX + 1];
     let commit = Commit { edits, ..net.edits(0, key(1), vec![]) };
     let message = Message::Forward { request: 1, deadline: now.plus(1_000), commit };
-    violates(&mut net, message, Violation::TooMuch);
+    violates(&mut net, message, Violation::LimitExceeded);
     let entries = vec![(key(1), 0); LIST_KEYS_MAX + 1];
     let message = Message::List { round: 1, slot, after: None, entries, more: false };
-    violates(&mut net, message, Violation::TooMuch);
+    violates(&mut net, message, Violation::LimitExceeded);
     let entries = vec![(key(1), 0), (key(2), 0)];
     let message = Message::List { round: 1, slot, after: None, entries, more: false };
-    violates(&mut net, message, Violation::TooMuch);
+    violates(&mut net, message, Violation::LimitExceeded);
     let digest = |number| (Slot::new(number).expect("a slot"), Digest::default());
     for (label, numbers) in [
         ("a slot twice", vec![3, 3]),
@@ -285,7 +285,7 @@ fn messages_beyond_their_bounds_are_a_violation() {
     ] {
         println!("{label}");
         let slots = numbers.into_iter().map(digest).collect();
-        violates(&mut net, Message::Digests { round: 1, slots }, Violation::TooMuch);
+        violates(&mut net, Message::Digests { round: 1, slots }, Violation::LimitExceeded);
     }
 }
 
@@ -311,7 +311,7 @@ fn acks_of_batches_that_were_never_sent_confirm_nothing() {
 /// Tests rules read-covers-token (K2) and pull-repair (P3): an answer counts only if there was a
 /// request.
 #[test]
-fn answers_that_nobody_asked_for_are_ignored() {
+fn unsolicited_answers_are_ignored() {
     let mut net = pair();
     let (slot, round) = (key(1).slot(), 99);
     let delta = change(key(9), whole(&net, key(9)));
@@ -335,7 +335,7 @@ fn answers_that_nobody_asked_for_are_ignored() {
 
 /// Tests rule peer-violation (V10): the sender and the receiver in a message must be correct.
 #[test]
-fn an_envelope_with_another_address_is_not_opened() {
+fn a_misaddressed_envelope_is_ignored() {
     let mut net = pair();
     let (a, b, now, before) = (net.incarnation(0), net.incarnation(1), net.now, state(&net));
     let end = batch(vec![end_delta(key(1), now.plus(1_000))]);
@@ -376,7 +376,7 @@ fn a_supply_defers_only_what_was_asked_for() {
     violates(
         &mut net,
         Message::Supplied { request, supply: supply(keys(much)) },
-        Violation::TooMuch,
+        Violation::LimitExceeded,
     );
     net.inject(1, 0, Message::Supplied { request, supply: supply(keys(much - 1)) });
     net.run_ms(1_000);
@@ -418,7 +418,7 @@ fn bound_supply_bytes_max() {
         let edits = vec![session::Edit::Set(name("large"), bytes(10_000))];
         net.create_with(0, key(number), edits);
     }
-    net.run_until_calm();
+    net.run_until_converged();
     net.log.clear();
     let wants = (0..40).map(|number| (key(number), VersionVector::new())).collect();
     net.inject(1, 0, Message::Need { request: 1, wants });

@@ -2,7 +2,7 @@
 //! change no copy.
 
 use protocol::{
-    Ack, AckReport, Batch, Commit, DeltaRefusal, Digest, Envelope, Life, Message, Supply,
+    Ack, AckReport, Batch, Commit, DeltaRefusal, Digest, Envelope, Lifecycle, Message, Supply,
 };
 use protocol::{Violation, limits};
 use session::{Delta, DeltaBody, SessionKey, Slot, VersionVector};
@@ -25,7 +25,7 @@ fn three() -> (Net, SessionKey, SessionKey) {
 }
 
 /// A message from `b` in a view of this generation and epoch.
-fn said(net: &Net, view: (u64, u64), message: Message) -> Envelope {
+fn addressed(net: &Net, view: (u64, u64), message: Message) -> Envelope {
     envelope(view, net.incarnation(1), net.incarnation(0), message)
 }
 
@@ -41,7 +41,7 @@ fn messages_of_another_generation_change_nothing() {
     let (mut net, key, _) = three();
     let (before, b, epoch) = (state(&net), net.incarnation(1), net.view().epoch);
     for generation in [0, 2, u64::MAX] {
-        let envelope = said(&net, (generation, epoch), ending(&net, key));
+        let envelope = addressed(&net, (generation, epoch), ending(&net, key));
         net.handle(0, b, envelope);
         assert_eq!(state(&net), before, "generation {generation}");
     }
@@ -56,7 +56,7 @@ fn bound_behind_ms() {
     let (mut net, _, _) = three();
     let (b, epoch) = (net.incarnation(1), net.view().epoch);
     let hear = |net: &mut Net, epoch| {
-        let envelope = said(net, (1, epoch), Message::Pull);
+        let envelope = addressed(net, (1, epoch), Message::Pull);
         net.handle(0, b, envelope);
         std::mem::take(&mut net.hosts[0].behind)
     };
@@ -75,7 +75,7 @@ fn another_epoch_under_a_fixed_view_is_a_violation() {
     let mut net = Net::with_session(2);
     let (before, b) = (state(&net), net.incarnation(1));
     for epoch in [0, 2, u64::MAX] {
-        let envelope = said(&net, (0, epoch), ending(&net, key(1)));
+        let envelope = addressed(&net, (0, epoch), ending(&net, key(1)));
         net.handle(0, b, envelope);
         assert_eq!(std::mem::take(&mut net.hosts[0].violations), [(b, Violation::WrongEpoch)]);
         assert_eq!(state(&net), before, "epoch {epoch}");
@@ -91,7 +91,7 @@ fn an_epoch_that_goes_back_confirms_nothing_that_was_not_sent() {
     let (before, b, epoch) = (state(&net), net.incarnation(1), net.view().epoch);
     for epoch in [epoch, 1, 0, epoch] {
         let ack = Message::Ack { batch: 99, refused: Vec::new() };
-        let envelope = said(&net, (1, epoch), ack);
+        let envelope = addressed(&net, (1, epoch), ack);
         net.handle(0, b, envelope);
     }
     assert_eq!(state(&net), before);
@@ -128,7 +128,7 @@ fn pages_out_of_order_are_a_violation() {
     ] {
         let entries = order.into_iter().map(entry).collect();
         let message = Message::List { round: 1, slot, after, entries, more: true };
-        violates(&mut net, message, Violation::TooMuch);
+        violates(&mut net, message, Violation::LimitExceeded);
     }
     let entries = vec![entry(keys[0])];
     is_ignored(&mut net, Message::List { round: 1, slot, after: None, entries, more: true });
@@ -157,7 +157,7 @@ fn digests_of_slots_that_a_node_does_not_own_are_ignored() {
     assert_eq!(net.count(|e| e.from == a && matches!(e.message, Message::Compared { .. })), 1);
     let beyond = Slot::new(Slot::COUNT / 2).expect("a slot");
     let message = Message::Digests { round, slots: vec![(beyond, Digest::default())] };
-    violates(&mut net, message, Violation::TooMuch);
+    violates(&mut net, message, Violation::LimitExceeded);
 }
 
 /// Tests rule ack-after-adopting (V2): deltas for a slot that the receiver does not own are refused
@@ -208,11 +208,12 @@ fn edits_for_a_slot_that_a_node_does_not_own_are_refused() {
     let (mut net, _, foreign) = three();
     let deadline = net.now.plus(1_000);
     let header = net.header(1);
-    let lives = [Life::Keep, Life::Create(header), Life::End(session::EndReason::Logout)];
-    for (life, request) in lives.into_iter().zip(1..) {
+    let lives =
+        [Lifecycle::Keep, Lifecycle::Create(header), Lifecycle::End(session::EndReason::Logout)];
+    for (lifecycle, request) in lives.into_iter().zip(1..) {
         let at = net.version(1, foreign);
         let edits = vec![set("register", "x")];
-        let commit = Commit { key: foreign, life, context: at, edits, level: Ack::Local };
+        let commit = Commit { key: foreign, lifecycle, context: at, edits, level: Ack::Local };
         net.inject(1, 0, Message::Forward { request, deadline, commit });
         let answer = net.log.last().map(|envelope| envelope.message.clone());
         assert_eq!(answer, Some(Message::Forwarded { request, outcome: None }));

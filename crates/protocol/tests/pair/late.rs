@@ -13,8 +13,8 @@ fn is_fetched(envelope: &Envelope) -> bool {
     matches!(envelope.message, Message::Fetched { .. })
 }
 
-fn hand(net: &mut Net, hosts: &[usize]) {
-    hosts.iter().for_each(|host| net.hand(*host));
+fn deliver_view(net: &mut Net, hosts: &[usize]) {
+    hosts.iter().for_each(|host| net.deliver_view(*host));
 }
 
 /// The next layout becomes the only one. No node knows that yet.
@@ -24,7 +24,7 @@ fn finish(net: &mut Net) {
 }
 
 /// Opens a session at `b`, which must not answer yet.
-fn open_in_vain(net: &mut Net, key: SessionKey, seen: Option<&VersionVector>, why: &str) -> Ticket {
+fn open_pending(net: &mut Net, key: SessionKey, seen: Option<&VersionVector>, why: &str) -> Ticket {
     let may_expire = net.now.plus(LIFE_MS);
     let token = seen.map(|version| VersionToken { version: version.clone(), may_expire });
     let ticket = net.ask_open(1, key, token);
@@ -53,11 +53,11 @@ fn a_comparison_that_began_before_a_slot_was_given_up_and_gained_does_not_count(
         begun(net, a).is_some() && begun(net, b).is_some()
     });
     let roots = [(0, begun(&net, a)), (1, begun(&net, b))];
-    hand(&mut net, &[0, 1, 2]);
+    deliver_view(&mut net, &[0, 1, 2]);
     net.run_ms(100);
     assert!(!net.holds(2, key) && net.holds(0, key), "c does not own it any more");
     net.resize(3);
-    hand(&mut net, &[0, 1, 2]);
+    deliver_view(&mut net, &[0, 1, 2]);
     for (host, root) in roots {
         net.handle(host, c, root.expect("it began"));
     }
@@ -82,15 +82,15 @@ fn an_ack_does_not_outlast_the_ownership_that_it_was_given_in() {
     let ticket = net.ask_save(0, key, Ack::All, vec![set("register", "x")]);
     net.run_ms(50);
     net.resize(1);
-    hand(&mut net, &[0, 1, 2]);
+    deliver_view(&mut net, &[0, 1, 2]);
     finish(&mut net);
-    hand(&mut net, &[1, 2]);
+    deliver_view(&mut net, &[1, 2]);
     net.run_ms(100);
     assert!(!net.holds(1, key), "b has acknowledged it, and gave it up");
     assert!(!net.hosts[0].committed.contains_key(&ticket));
     net.resize(2);
     net.lose(move |e| e.to == b && (is_deltas(e) || is_repair(e)));
-    hand(&mut net, &[0, 1, 2]);
+    deliver_view(&mut net, &[0, 1, 2]);
     net.run_ms(100);
     assert!(!net.holds(1, key) && net.node(1).owns(key));
     assert!(!net.hosts[0].committed.contains_key(&ticket), "nobody else has it");
@@ -116,14 +116,14 @@ fn a_late_ack_of_an_ownership_that_is_over_does_not_count() {
     net.run_ms(50);
     let late = sent(&net, c, |message| matches!(message, Message::Ack { .. })).expect("c has it");
     net.resize(2);
-    hand(&mut net, &[0, 1, 2]);
+    deliver_view(&mut net, &[0, 1, 2]);
     finish(&mut net);
-    hand(&mut net, &[0, 1, 2]);
+    deliver_view(&mut net, &[0, 1, 2]);
     net.run_ms(100);
     assert!(!net.holds(2, key), "c gave it up");
     net.resize(3);
     net.lose(move |e| e.to == c && (is_deltas(e) || is_repair(e)));
-    hand(&mut net, &[0, 1, 2]);
+    deliver_view(&mut net, &[0, 1, 2]);
     net.handle(0, c, late);
     net.run_until("b has it", |net| {
         net.log
@@ -149,15 +149,15 @@ fn an_old_denial_of_a_new_owner_does_not_count() {
     let key = net.key_owned_by(&[0, 2]);
     net.hold_views();
     net.resize(1);
-    hand(&mut net, &[0, 1, 2]);
+    deliver_view(&mut net, &[0, 1, 2]);
     finish(&mut net);
     net.resize(2);
-    hand(&mut net, &[0, 1]);
+    deliver_view(&mut net, &[0, 1]);
     let (a, c) = (net.incarnation(0), net.incarnation(2));
     net.lose(move |e| e.to == c && (is_deltas(e) || is_repair(e)) || e.from == a && is_fetched(e));
     net.create(0, key);
     assert!(net.node(2).is_authoritative_for(key) && !net.holds(2, key), "c knows of nothing");
-    let ticket = open_in_vain(&mut net, key, None, "a has it");
+    let ticket = open_pending(&mut net, key, None, "a has it");
     net.lose_nothing();
     assert!(matches!(net.opened(1, ticket), OpenOutcome::Session { .. }));
     net.calm();
@@ -173,13 +173,13 @@ fn a_session_is_not_denied_without_the_writer_that_the_token_names() {
     net.lose(move |e| e.to == a && is_deltas(e) || e.from == c && is_fetched(e));
     let seen = net.create(2, key).version;
     assert!(seen.get(c).is_some() && net.owners(1, key) == [0], "b asks a, which has nothing");
-    let ticket = open_in_vain(&mut net, key, Some(&seen), "c has it");
+    let ticket = open_pending(&mut net, key, Some(&seen), "c has it");
     net.lose(move |e| e.to == a && is_deltas(e));
     assert!(matches!(net.opened(1, ticket), OpenOutcome::Session { .. }));
     net.cut(1, 2);
     net.run_ms(3_000);
     assert_eq!(net.open(1, key, Some(seen)), OpenOutcome::Unavailable, "c is silent");
-    net.mend(1, 2);
+    net.reconnect(1, 2);
     net.calm();
 }
 
@@ -193,7 +193,7 @@ fn a_session_is_not_denied_without_the_executor_of_its_creation() {
     net.settle();
     net.hold_views();
     net.drain_member(0);
-    hand(&mut net, &[0, 2, 3]);
+    deliver_view(&mut net, &[0, 2, 3]);
     net.run_until("c has caught up", |net| net.node(2).is_authoritative_for(key));
     net.cut(0, 3);
     net.run_ms(3_000);
@@ -204,10 +204,10 @@ fn a_session_is_not_denied_without_the_executor_of_its_creation() {
     let seen = net.create(3, key).version;
     assert!(net.holds(2, key) && !net.holds(0, key) && net.owners(1, key) == [0]);
     assert!(seen.get(d).is_some() && seen.get(c).is_some(), "who made it, who has it: {seen:?}");
-    let ticket = open_in_vain(&mut net, key, Some(&seen), "c has it");
+    let ticket = open_pending(&mut net, key, Some(&seen), "c has it");
     net.lose_nothing();
     assert!(matches!(net.opened(1, ticket), OpenOutcome::Session { .. }));
-    net.mend(0, 3);
+    net.reconnect(0, 3);
     net.calm();
 }
 
@@ -218,7 +218,7 @@ fn a_session_is_not_denied_for_a_writer_that_joined_later() {
     let mut net = Net::agreed(2, 1, 1);
     net.hold_views();
     net.join(2);
-    net.hand(0);
+    net.deliver_view(0);
     let key = net.key_owned_by(&[0, 2]);
     net.run_until("c has caught up", |net| net.node(2).is_authoritative_for(key));
     let a = net.incarnation(0);
@@ -227,8 +227,8 @@ fn a_session_is_not_denied_for_a_writer_that_joined_later() {
     assert!(
         net.owners(1, key) == [0] && net.node(0).is_authoritative_for(key) && !net.holds(0, key)
     );
-    let ticket = open_in_vain(&mut net, key, Some(&seen), "b has not heard of c");
-    net.hand(1);
+    let ticket = open_pending(&mut net, key, Some(&seen), "b has not heard of c");
+    net.deliver_view(1);
     assert!(matches!(net.opened(1, ticket), OpenOutcome::Session { .. }));
     net.calm();
 }
@@ -254,7 +254,7 @@ fn a_writer_unknown_for_long_is_not_waited_for() {
     assert_eq!(lost, long_ago);
     net.hold_views();
     net.resize(1);
-    net.hand(0);
+    net.deliver_view(0);
     net.run_ms(600);
     assert_eq!(
         net.open(1, key(2), Some(long_ago)),
@@ -274,7 +274,7 @@ fn a_comparison_does_not_count_from_its_repeated_beginning() {
     let (a, b) = (net.incarnation(0), net.incarnation(1));
     net.hold_views();
     net.resize(2);
-    net.hand(0);
+    net.deliver_view(0);
     net.lose(move |e| e.from == a && !matches!(e.message, Message::Pull));
     net.log.clear();
     net.inject(0, 1, Message::Pull);
@@ -286,7 +286,7 @@ fn a_comparison_does_not_count_from_its_repeated_beginning() {
     (0..4).for_each(|number| drop(net.create(0, key_in(7, number))));
     let lag = net.node(0).lags().next().expect("b");
     assert!(lag.slots == 1 && !net.holds(1, key(7)), "a has noted the slot: {lag:?}");
-    net.hand(1);
+    net.deliver_view(1);
     net.run_until("b begins again", |net| net.count(begun) == 2);
     net.run_ms(20);
     net.handle(1, a, answer);
@@ -305,7 +305,7 @@ fn an_end_that_arrives_while_a_request_asks_others_holds() {
     let (mut net, key) = Net::owned_by(3, 2, &[0, 1]);
     net.hold_views();
     net.drain_member(0);
-    hand(&mut net, &[0, 1, 2]);
+    deliver_view(&mut net, &[0, 1, 2]);
     net.run_until("the others have caught up", |net| {
         [1, 2].iter().all(|host| !net.hosts[*host].synced.is_empty())
     });
@@ -314,7 +314,7 @@ fn an_end_that_arrives_while_a_request_asks_others_holds() {
     net.write(0, key, "late");
     net.report(1);
     net.report(2);
-    hand(&mut net, &[0, 1, 2]);
+    deliver_view(&mut net, &[0, 1, 2]);
     let is_apart = move |e: &Envelope| {
         let untold = e.from == b && e.to == c && (is_deltas(e) || is_repair(e));
         untold || (e.from == b && e.to == a && is_fetched(e))
@@ -336,7 +336,7 @@ fn an_end_that_arrives_while_a_request_asks_others_holds() {
 /// layouts, and then they do not tell this node which sessions have ended. So it confirms with a
 /// newer owner before it serves.
 #[test]
-fn an_owner_by_a_layout_that_may_be_over_serves_nothing_that_has_ended() {
+fn an_owner_in_an_old_layout_serves_no_ended_session() {
     let (mut net, key) = late_owner();
     assert_eq!(net.log_out(0, key, Ack::All).report, AckReport { asked: 1, got: 1 });
     assert!(net.holds(2, key) && !net.has_ended(2, key), "c does not know of it");
@@ -346,7 +346,7 @@ fn an_owner_by_a_layout_that_may_be_over_serves_nothing_that_has_ended() {
 
 /// Tests rule confirm-with-next-owner (N4): the same for edits.
 #[test]
-fn an_owner_by_a_layout_that_may_be_over_edits_nothing_that_has_ended() {
+fn an_owner_in_an_old_layout_edits_no_ended_session() {
     let (mut net, key) = late_owner();
     let edits = net.edits(2, key, vec![set("register", "too late")]);
     net.log_out(0, key, Ack::All);
@@ -357,7 +357,7 @@ fn an_owner_by_a_layout_that_may_be_over_edits_nothing_that_has_ended() {
 /// Tests rule confirm-with-next-owner (N4): if no newer owner is reachable, the node serves its own
 /// copy.
 #[test]
-fn an_owner_by_an_older_layout_serves_while_no_newer_one_answers() {
+fn an_owner_in_an_old_layout_serves_while_no_newer_owner_answers() {
     let (mut net, key) = late_owner();
     net.cut(2, 0);
     net.cut(2, 1);
@@ -370,7 +370,7 @@ fn owned_by_two() -> (Net, SessionKey) {
     let (mut net, key) = Net::owned_by(3, 3, &[0, 1, 2]);
     net.hold_views();
     net.resize(2);
-    hand(&mut net, &[0, 1, 2]);
+    deliver_view(&mut net, &[0, 1, 2]);
     finish(&mut net);
     (net, key)
 }
@@ -379,7 +379,7 @@ fn owned_by_two() -> (Net, SessionKey) {
 /// session, does not.
 fn late_owner() -> (Net, SessionKey) {
     let (mut net, key) = owned_by_two();
-    hand(&mut net, &[0, 1]);
+    deliver_view(&mut net, &[0, 1]);
     assert!(net.node(2).is_authoritative_for(key), "by the layout that is over");
     assert_eq!(net.owners(0, key), [0, 1]);
     (net, key)

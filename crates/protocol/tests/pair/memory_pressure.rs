@@ -1,7 +1,7 @@
 //! Owners with different memory limits.
 
 use protocol::limits::{EVICTED_KEPT_MS, MEMORY_PRESSURE_VALID_MS};
-use protocol::{Ack, AckReport, Commit, CommitOutcome, Life, Options};
+use protocol::{Ack, AckReport, Commit, CommitOutcome, Lifecycle, Options};
 use session::UserName;
 
 use crate::support::{IDLE_MS, Net, key, key_in, set};
@@ -15,7 +15,7 @@ fn small(options: &mut Options, bytes_max: usize) {
 
 fn creation(net: &mut Net, host: usize, number: u16, is_signed_in: bool) -> Commit {
     let mut creation = net.creation(host, key(number), vec![set("register", &"x".repeat(500))]);
-    if let Life::Create(header) = &mut creation.life {
+    if let Lifecycle::Create(header) = &mut creation.lifecycle {
         header.user = is_signed_in.then(|| UserName::new("ann").expect("a short name"));
     }
     creation
@@ -28,7 +28,7 @@ fn fill(net: &mut Net, host: usize) -> u16 {
         let creation = creation(net, host, number, true);
         let ticket = net.ask(host, creation);
         match net.outcome(host, ticket) {
-            CommitOutcome::Done(_) => net.run_until_calm(),
+            CommitOutcome::Done(_) => net.run_until_converged(),
             full => {
                 assert_eq!(full, CommitOutcome::Full);
                 return number;
@@ -55,13 +55,13 @@ fn no_session_begins_that_exceeds_an_owners_limit() {
     }
     // The next message from the other node reports free memory.
     net.write(0, key(2), "still here");
-    net.run_until_calm();
+    net.run_until_converged();
     net.create(0, key(created + 1));
 }
 
 /// Tests rule memory-pressure (M1): the reported memory pressure of a silent node expires.
 #[test]
-fn bound_room_known_ms() {
+fn bound_memory_pressure_valid_ms() {
     let mut net = Net::synced_with(2, |options| small(options, 5_000));
     let created = fill(&mut net, 0);
     net.crash(1);
@@ -148,7 +148,7 @@ fn fill_with_tombstones(net: &mut Net) {
         net.create(1, key(number));
         net.log_out(1, key(number), Ack::All);
     }
-    net.run_until_calm();
+    net.run_until_converged();
 }
 
 /// Tests rule keep-tombstones (T3): a session that ended while memory was short does not come back,
@@ -162,8 +162,8 @@ fn a_short_tombstone_outlasts_copies_that_nobody_uses() {
         net.cut(0, 1);
         net.log_out(1, key(0), Ack::Local);
         net.run_ms(cut_ms);
-        net.mend(0, 1);
-        net.run_until_calm();
+        net.reconnect(0, 1);
+        net.run_until_converged();
         assert_eq!((net.session(0, key(0)), net.session(1, key(0))), (None, None), "{cut_ms}");
         assert_eq!(net.has_ended(0, key(0)), cut_ms < IDLE_MS, "{cut_ms}");
     }
@@ -188,10 +188,10 @@ fn an_evicted_session_may_return() {
     assert!(net.has_ended(1, key(0)));
     net.run_ms(EVICTED_KEPT_MS + 2_000);
     assert!(!net.has_ended(1, key(0)));
-    net.mend(0, 1);
+    net.reconnect(0, 1);
     net.run_until("it is back", |net| net.session(1, key(0)).is_some());
     net.write(1, key(0), "new");
-    net.run_until_calm();
+    net.run_until_converged();
     assert_eq!(net.register(0, key(0), "register"), "new");
 }
 
@@ -216,7 +216,7 @@ fn sessions_do_not_grow_beyond_the_limit() {
     // The other owner has room. This one merges what the other accepts, until it reports that its
     // memory is reserved.
     let mut grows_elsewhere = |number: &u16| {
-        net.run_until_calm();
+        net.run_until_converged();
         grown(&mut net, 0, *number) != CommitOutcome::Full
     };
     let accepted = (refused..20).take_while(|number| grows_elsewhere(number)).count();
@@ -232,7 +232,7 @@ fn sessions_do_not_grow_beyond_the_limit() {
     net.cut(0, 1);
     net.run_ms(MEMORY_PRESSURE_VALID_MS);
     assert!(matches!(grown(&mut net, 0, 19), CommitOutcome::Done(_)), "it does not know better");
-    net.mend(0, 1);
-    net.run_until_calm();
+    net.reconnect(0, 1);
+    net.run_until_converged();
     assert_eq!(net.register(1, key(19), "theme"), "dark");
 }

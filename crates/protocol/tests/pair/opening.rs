@@ -53,7 +53,7 @@ fn a_copy_that_covers_the_token_is_served_at_once() {
 
 /// Tests rule read-covers-token (K2): if the writer does not answer, every other owner is asked.
 #[test]
-fn what_any_owner_has_is_found() {
+fn a_session_on_any_owner_is_found() {
     let mut net = Net::with_session(4);
     let (a, d) = (net.incarnation(0), net.incarnation(3));
     net.lose(move |e| e.from == a && e.to != d && is_deltas(e));
@@ -101,7 +101,7 @@ fn a_write_that_died_with_its_writer_is_reported_as_lost() {
 /// Tests rule confirm-absence (N1): a node that has not caught up does not know whether a session
 /// exists. It asks a synced owner.
 #[test]
-fn an_unsynced_node_denies_no_session_by_itself() {
+fn an_unsynced_node_asks_others_before_it_denies_a_session() {
     let mut net = Net::with_session(2);
     net.restart(1);
     let b = net.incarnation(1);
@@ -152,11 +152,11 @@ fn an_expired_token_causes_no_search() {
 fn idling() -> Net {
     let mut net = Net::synced(2);
     let mut creation = net.creation(0, key(1), Vec::new());
-    if let protocol::Life::Create(header) = &mut creation.life {
+    if let protocol::Lifecycle::Create(header) = &mut creation.lifecycle {
         header.idle_ms = 10_000;
     }
     net.commit(0, creation);
-    net.run_until_calm();
+    net.run_until_converged();
     let a = net.incarnation(0);
     net.lose(move |e| e.from == a && (is_deltas(e) || is_repair(e)));
     net.log.clear();
@@ -165,7 +165,7 @@ fn idling() -> Net {
 
 /// Tests rule confirm-idle (E1): a copy that looks idle may only have missed the last access.
 #[test]
-fn before_a_session_is_called_idle_the_others_are_asked() {
+fn an_idle_timeout_is_confirmed_with_the_other_owners() {
     let mut net = idling();
     net.run_ms(9_000);
     net.save(0, key(1), Ack::Local, Vec::new());
@@ -179,12 +179,12 @@ fn before_a_session_is_called_idle_the_others_are_asked() {
 /// Tests rule confirm-idle (E1): if no owner knows of a later access, the session is gone. It gets
 /// no tombstone, which would also end it on unreachable nodes where it is in use.
 #[test]
-fn a_session_that_all_call_idle_is_not_found() {
+fn a_session_that_is_idle_on_all_owners_is_not_found() {
     let mut net = idling();
     net.lose_nothing();
     net.run_ms(15_100);
     assert_eq!(net.open(1, key(1), None), OpenOutcome::NotFound);
-    net.run_until_calm();
+    net.run_until_converged();
     assert!((0..2).all(|host| !net.has_ended(host, key(1))));
 }
 
@@ -236,11 +236,11 @@ fn a_use_that_one_owner_missed_is_repaired() {
 fn a_session_past_its_deadline_is_not_served() {
     let mut net = Net::synced(2);
     let mut creation = net.creation(0, key(1), vec![set("register", "x")]);
-    if let protocol::Life::Create(header) = &mut creation.life {
+    if let protocol::Lifecycle::Create(header) = &mut creation.lifecycle {
         header.hard_deadline = net.now.plus(REQUEST_MS);
     }
     net.commit(0, creation);
-    net.run_until_calm();
+    net.run_until_converged();
     let deadline = net.session(0, key(1)).expect("it lives").header.hard_deadline;
     net.run_until("the deadline", |net| net.now > deadline);
     assert_eq!(net.open(0, key(1), None), OpenOutcome::NotFound);
@@ -260,7 +260,7 @@ fn bound_hedge_after_ms_min() {
     let likely = asked(&net);
     assert!((1..=2).contains(&likely), "the primary and the writer");
     net.run_ms(HEDGE_AFTER_MS_MIN + TICK_MS);
-    assert_eq!(asked(&net), 3, "everybody once");
+    assert_eq!(asked(&net), 3, "each node once");
     net.run_ms(FETCH_RETRY_MS);
     assert!((4..=6).contains(&asked(&net)), "and again, for fetches are harmless");
     let repeated = net.node(1).counters().fetches_repeated;

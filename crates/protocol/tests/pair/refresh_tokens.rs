@@ -1,6 +1,6 @@
 //! Refresh tokens end together with the sessions that they started.
 
-use protocol::{Ack, Commit, CommitOutcome, Life, REFRESH_TOKEN, STARTED_BY};
+use protocol::{Ack, Commit, CommitOutcome, Lifecycle, REFRESH_TOKEN, STARTED_BY};
 use session::{
     AttributeName, Edit, EndReason, SessionId, SessionKey, Time, UserName, VersionVector,
 };
@@ -32,7 +32,7 @@ fn creation_of(net: &mut Net, host: usize, user: &UserName, number: u8) -> Commi
     };
     let edit = Edit::Set(AttributeName::new(name).expect("a short name"), value);
     let mut creation = net.creation(host, key_of(user, number), vec![edit]);
-    if let Life::Create(header) = &mut creation.life {
+    if let Lifecycle::Create(header) = &mut creation.lifecycle {
         header.user = Some(user.clone());
     }
     creation
@@ -44,10 +44,10 @@ fn create(net: &mut Net, host: usize, number: u8) {
 }
 
 fn sign_out_everywhere(net: &mut Net, host: usize) {
-    let (life, context) = (Life::EndAll(Time(u64::MAX)), VersionVector::new());
+    let (lifecycle, context) = (Lifecycle::EndAll(Time(u64::MAX)), VersionVector::new());
     net.commit(
         host,
-        Commit { key: ada().key(), life, context, edits: Vec::new(), level: Ack::Local },
+        Commit { key: ada().key(), lifecycle, context, edits: Vec::new(), level: Ack::Local },
     );
 }
 
@@ -58,7 +58,7 @@ fn ended(net: &Net, host: usize) -> [bool; 3] {
 
 /// Tests rule refresh-token-ends (D10).
 #[test]
-fn all_end_with_one_unless_it_is_replaced() {
+fn a_token_and_its_sessions_end_together_except_at_a_rotation() {
     for (ends, reason, expected) in [
         (1, EndReason::Logout, [true; 3]),
         (0, EndReason::Forced, [true; 3]),
@@ -66,10 +66,10 @@ fn all_end_with_one_unless_it_is_replaced() {
     ] {
         let mut net = Net::synced(3);
         (0..3).for_each(|number| create(&mut net, 0, number));
-        net.run_until_calm();
-        let end = Commit { life: Life::End(reason), ..net.end(1, key(ends), Ack::All) };
+        net.run_until_converged();
+        let end = Commit { lifecycle: Lifecycle::End(reason), ..net.end(1, key(ends), Ack::All) };
         net.commit(1, end);
-        net.run_until_calm();
+        net.run_until_converged();
         for host in 0..3 {
             assert_eq!(ended(&net, host), expected, "{ends} ends with {reason:?}");
         }
@@ -85,8 +85,8 @@ fn the_token_ends_where_its_session_never_arrived() {
     create(&mut net, 0, 0);
     create(&mut net, 1, 1);
     net.log_out(1, key(1), Ack::Local);
-    net.mend(0, 1);
-    net.run_until_calm();
+    net.reconnect(0, 1);
+    net.run_until_converged();
     for host in 0..2 {
         assert_eq!(ended(&net, host), [true, true, false]);
     }
@@ -103,12 +103,12 @@ fn the_token_ends_where_its_session_never_arrived() {
 fn a_session_that_arrives_after_the_end_of_its_token_ends() {
     let mut net = Net::synced(2);
     create(&mut net, 0, 0);
-    net.run_until_calm();
+    net.run_until_converged();
     net.cut(0, 1);
     create(&mut net, 0, 1);
     net.log_out(1, key(0), Ack::Local);
-    net.mend(0, 1);
-    net.run_until_calm();
+    net.reconnect(0, 1);
+    net.run_until_converged();
     for host in 0..2 {
         assert_eq!(ended(&net, host), [true, true, false]);
     }
@@ -125,8 +125,8 @@ fn a_token_from_before_a_sign_out_everywhere_takes_later_sessions_with_it() {
     sign_out_everywhere(&mut net, 1);
     net.run_ms(20);
     create(&mut net, 0, 1);
-    net.mend(0, 1);
-    net.run_until_calm();
+    net.reconnect(0, 1);
+    net.run_until_converged();
     for host in 0..2 {
         assert_eq!(ended(&net, host), [true, true, false]);
     }
@@ -148,8 +148,8 @@ fn a_sign_out_everywhere_ends_the_younger_token_of_a_session() {
         let token = creation(&mut net, 0, 0);
         let ticket = net.ask(0, token);
         assert_eq!(net.outcome(0, ticket) == CommitOutcome::Gone, !is_cut);
-        net.mend(0, 1);
-        net.run_until_calm();
+        net.reconnect(0, 1);
+        net.run_until_converged();
         for host in 0..2 {
             assert_eq!(ended(&net, host), [true, true, false], "cut: {is_cut}");
         }
@@ -191,9 +191,9 @@ fn a_token_ends_after_a_logout_without_a_copy() {
         let end = net.end(0, key_of(user, 1), Ack::One);
         net.commit(0, Commit { context: seen, ..end });
     }
-    net.mend(0, 2);
-    net.mend(1, 2);
-    net.mend(3, 2);
+    net.reconnect(0, 2);
+    net.reconnect(1, 2);
+    net.reconnect(3, 2);
     net.rejoin(2);
     net.settle();
     assert!(users.iter().any(|user| net.owners(0, key_of(user, 0)) == [3]));

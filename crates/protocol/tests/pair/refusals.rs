@@ -1,7 +1,7 @@
 //! Edits that this node may not stamp, and sessions that a node may have forgotten.
 
 use protocol::limits::RECONNECT_GRACE_MS;
-use protocol::{CommitOutcome, Life};
+use protocol::{CommitOutcome, Lifecycle};
 use session::{Edit, SessionKey, VersionVector};
 
 use crate::support::{Net, key, key_in, name};
@@ -29,14 +29,14 @@ fn a_session_that_may_have_been_forgotten_is_written_to_under_another_edition() 
     net.create(1, key(1));
     let younger = key_in(key(1).slot().number(), 3_000);
     let mut creation = net.creation(0, younger, Vec::new());
-    if let Life::Create(header) = &mut creation.life {
+    if let Lifecycle::Create(header) = &mut creation.lifecycle {
         header.idle_ms = 1_000;
     }
     net.commit(0, creation);
     net.run_until("it is forgotten", |net| net.session(0, younger).is_none());
-    net.mend(0, 1);
+    net.reconnect(0, 1);
     net.run_until("both have the older one", |net| net.session(0, key(1)).is_some());
-    net.run_until_calm();
+    net.run_until_converged();
     let (a, at) = (net.incarnation(0), net.version(0, key(1)));
     let (outcome, took) = outcome_of_add(&mut net, 0, key(1), at);
     let CommitOutcome::Done(acked) = outcome else { panic!("{outcome:?} after {took} ms") };
@@ -47,7 +47,7 @@ fn a_session_that_may_have_been_forgotten_is_written_to_under_another_edition() 
 /// Tests rule owners-write (N2): if a node may not stamp and reaches no other owner, the commit
 /// fails after a moment.
 #[test]
-fn a_node_whose_clock_is_wrong_and_that_hears_nobody_is_soon_unavailable() {
+fn an_isolated_node_with_a_wrong_clock_is_soon_unavailable() {
     let mut net = Net::with_session(3);
     net.set_ahead(1, 300);
     net.run_ms(3_000);

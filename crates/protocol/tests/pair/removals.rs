@@ -7,7 +7,7 @@ use crate::support::{Net, is_repair, key, set};
 
 /// Tests rule explicit-loss (V8): all members learn of a loss.
 #[test]
-fn the_removal_of_the_last_owner_is_told() {
+fn the_removal_of_the_last_owner_is_reported() {
     let (mut net, key) = Net::owned_by(3, 1, &[0]);
     let seen = net.version(0, key);
     let a = net.incarnation(0);
@@ -30,7 +30,7 @@ fn the_removal_of_the_last_owner_is_told() {
     net.join(0);
     net.settle();
     assert_eq!(net.open(1, key, Some(seen)), OpenOutcome::NotFound, "it has crashed");
-    assert_eq!(net.hosts[0].lost.len(), joined, "whoever comes later has lost nothing");
+    assert_eq!(net.hosts[0].lost.len(), joined, "a node that joins later has lost nothing");
 }
 
 /// Tests rule report-lost-writes (K3): a write that only the removed member had is reported.
@@ -70,7 +70,7 @@ fn a_removed_process_is_ignored() {
     assert_eq!(net.open(2, key(2), None), OpenOutcome::Unavailable);
     assert_eq!((net.version(0, key(1)), net.version(2, key(1))), (before.clone(), before));
     let later = net.view().clone();
-    net.hand_view(2, View { epoch: later.epoch + 1, ..later });
+    net.deliver_given_view(2, View { epoch: later.epoch + 1, ..later });
     assert!(keys().all(|key| !net.node(2).is_authoritative_for(key)), "only another process can");
     net.join(2);
     net.settle();
@@ -102,7 +102,7 @@ fn edits_are_forwarded_to_an_owner_that_stays() {
     net.hold_views();
     net.lose(is_repair);
     net.drain_member(0);
-    (0..3).for_each(|host| net.hand(host));
+    (0..3).for_each(|host| net.deliver_view(host));
     assert!(!net.node(2).is_authoritative_for(key) && net.owners(2, key)[0] == 0);
     net.log.clear();
     let edits = net.edits(1, key, vec![set("register", "x")]);

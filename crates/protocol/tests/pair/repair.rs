@@ -22,8 +22,8 @@ fn the_outbox_counts_sessions_and_not_writes() {
         net.write(0, key(1), &number.to_string());
     }
     assert_eq!((lag(&net, 0, 1).sessions, lag(&net, 0, 1).slots), (1, 0));
-    net.mend(0, 1);
-    net.run_until_calm();
+    net.reconnect(0, 1);
+    net.run_until_converged();
     assert_eq!(net.register(1, key(1), "register"), "49");
 }
 
@@ -38,13 +38,13 @@ fn an_overflow_towards_a_slow_peer_is_repaired_without_waiting_for_the_interval(
     }
     net.lose_nothing();
     let before = net.now;
-    net.run_until_calm();
+    net.run_until_converged();
     assert!(net.now.since(before) < REPAIR_INTERVAL_MS / 2);
     assert!(net.count(|e| matches!(e.message, Message::Pull)) >= 1);
 }
 
 /// Tests rule outbox-overflow (L1): writes to a slot that waits for a comparison are not
-/// acknowledged by themselves, so commits do not wait for that.
+/// acknowledged separately, so commits do not wait for that.
 #[test]
 fn a_commit_does_not_wait_for_a_peer_that_must_compare_first() {
     let mut net = Net::synced_with(2, |options| options.outbox_sessions_max = 2);
@@ -107,7 +107,7 @@ fn repair_keeps_to_its_rate_and_delays_no_delta() {
     for number in 0..20 {
         net.create_with(0, key(number), vec![large(number)]);
     }
-    net.run_until_calm();
+    net.run_until_converged();
     net.crash(1);
     net.run_ms(3_000);
     net.start(1);
@@ -118,7 +118,7 @@ fn repair_keeps_to_its_rate_and_delays_no_delta() {
     let waited = net.now.since(started);
     assert!(waited < 400, "a commit waited {waited} ms");
     assert_eq!(acked.report.asked, 1);
-    net.run_until_calm();
+    net.run_until_converged();
     let took = net.now.since(started);
     assert!((7_000..20_000).contains(&took), "200 kB at 20 kB/s, one second saved: {took} ms");
     assert_eq!(net.node(1).store().sessions(), 21);
@@ -154,7 +154,7 @@ fn a_started_node_waits_for_a_member_that_answers_no_comparison_and_serves_meanw
 
 /// Tests rule catch-up-on-start (S1): once such a member is stopped, the others continue.
 #[test]
-fn a_member_that_answers_no_comparison_is_passed_over_when_it_is_stopped() {
+fn a_member_that_answers_no_comparison_is_skipped_once_it_stops() {
     let mut net = Net::synced(3);
     let b = net.incarnation(1);
     net.lose(move |e| e.from == b && is_repair(e));
@@ -190,7 +190,7 @@ fn nodes_that_start_together_serve_at_once() {
 }
 
 /// Tests rules outbox-overflow (L1) and delta-base (B3): both sides of a partition write, and
-/// converge by themselves.
+/// converge automatically.
 #[test]
 fn after_a_partition_all_copies_become_equal() {
     let mut net = Net::synced_with(4, |options| options.outbox_sessions_max = 8);
@@ -209,10 +209,10 @@ fn after_a_partition_all_copies_become_equal() {
     }
     net.run_ms(UNREACHABLE_MS + 1_000);
     for (a, b) in [(0, 2), (0, 3), (1, 2), (1, 3)] {
-        net.mend(a, b);
+        net.reconnect(a, b);
     }
     let healed = net.now;
-    net.run_until_calm();
+    net.run_until_converged();
     assert!(net.now.since(healed) < 25_000, "{} ms", net.now.since(healed));
     for number in 0..30 {
         assert_eq!(net.counter(3, key(number), "sum"), 4);

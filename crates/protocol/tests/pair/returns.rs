@@ -20,7 +20,7 @@ fn remove(net: &mut Net) {
     net.hold_views();
     net.remove(gone);
     for _ in 0..2 {
-        [0, 1].into_iter().for_each(|host| net.hand(host));
+        [0, 1].into_iter().for_each(|host| net.deliver_view(host));
         net.run_ms(500);
         [0, 1].into_iter().for_each(|host| net.report(host));
     }
@@ -28,8 +28,8 @@ fn remove(net: &mut Net) {
 
 /// Host 2 learns that it was removed, and joins again.
 fn heal(net: &mut Net) {
-    net.mend(0, 2);
-    net.mend(1, 2);
+    net.reconnect(0, 2);
+    net.reconnect(1, 2);
     net.release_views();
     assert!(net.hosts[2].removed, "it learns that it was removed");
     net.rejoin(2);
@@ -107,8 +107,8 @@ fn a_restart_ends_the_wait_for_the_process_before() {
     remove(&mut net);
     assert_eq!(net.open(0, key, Some(seen.clone())), OpenOutcome::Unavailable);
     net.crash(2);
-    net.mend(0, 2);
-    net.mend(1, 2);
+    net.reconnect(0, 2);
+    net.reconnect(1, 2);
     net.release_views();
     net.join(2);
     net.settle();
@@ -193,7 +193,7 @@ fn the_only_member_gives_up_nothing() {
     view.members.retain(|member| member.incarnation == Some(net.incarnation(2)));
     view.members[0].leaving = true;
     view.layouts[0].members.retain(|member| member.incarnation != Some(net.incarnation(2)));
-    net.hand_view(2, view);
+    net.deliver_given_view(2, view);
     net.run_ms(2_000);
     assert!(net.holds(2, kept));
 }

@@ -45,7 +45,7 @@ fn assert_moment(took: u64) {
 
 /// Tests rule read-covers-token (K2): a request that arrives during a reconnection does not fail.
 #[test]
-fn an_owner_serves_when_the_link_that_it_needs_comes_back_in_a_moment() {
+fn an_owner_serves_if_a_needed_link_reconnects_within_the_grace_period() {
     let (mut net, seen) = with_unreachable_owner(2);
     let (open, edit) = (ask_open(&mut net, 1, key(1), &seen), ask_edit(&mut net, 1, &seen));
     net.run_ms(LINK_MS);
@@ -60,7 +60,7 @@ fn an_owner_serves_when_the_link_that_it_needs_comes_back_in_a_moment() {
 /// Tests rules read-covers-token (K2) and report-lost-writes (K3): a request does not wait until
 /// its deadline for a node that stays away.
 #[test]
-fn bound_hopeless_ms() {
+fn bound_reconnect_grace_ms() {
     let (mut net, seen) = with_unreachable_owner(2);
     let (open, edit) = (ask_open(&mut net, 1, key(1), &seen), ask_edit(&mut net, 1, &seen));
     let took = wait(&mut net, "both are answered", |net| {
@@ -75,7 +75,7 @@ fn bound_hopeless_ms() {
 
 /// Tests rule read-covers-token (K2): the grace period never exceeds the deadline of the request.
 #[test]
-fn a_request_with_less_time_than_that_moment_is_answered_in_time() {
+fn a_deadline_within_the_grace_period_is_kept() {
     let (mut net, seen) = with_unreachable_owner(2);
     let token = VersionToken { version: seen, may_expire: net.now.plus(LIFE_MS) };
     let ticket = net.ask_open_within(1, key(1), Some(token), 200);
@@ -87,7 +87,7 @@ fn a_request_with_less_time_than_that_moment_is_answered_in_time() {
 /// Tests rules confirm-idle (E1) and read-covers-token (K2): the same for the question whether a
 /// session is idle.
 #[test]
-fn what_looks_idle_is_not_refused_while_a_link_is_being_made() {
+fn an_idle_copy_is_not_refused_during_a_reconnect() {
     let mut net = Net::with_session(2);
     let a = net.incarnation(0);
     net.lose(move |e| e.from == a && (is_deltas(e) || is_repair(e)));
@@ -105,7 +105,7 @@ fn what_looks_idle_is_not_refused_while_a_link_is_being_made() {
 /// Tests rules report-lost-writes (K3) and confirm-absence (N1): the same for a writer that alone
 /// has the session, and is an owner only in a later view.
 #[test]
-fn a_writer_that_is_no_owner_yet_is_given_a_moment_as_well() {
+fn a_writer_that_is_not_yet_an_owner_gets_the_grace_period_too() {
     let (mut net, key) = Net::owned_later();
     let a = net.incarnation(0);
     net.lose(move |e| e.to == a && (is_deltas(e) || is_repair(e)));

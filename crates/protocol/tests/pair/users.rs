@@ -1,6 +1,6 @@
 //! All sessions of one user: listed, ended and limited.
 
-use protocol::{Ack, Batch, Commit, CommitOutcome, Life, Message, UserLimit, Violation};
+use protocol::{Ack, Batch, Commit, CommitOutcome, Lifecycle, Message, UserLimit, Violation};
 use session::{
     Delta, DeltaBody, EndReason, SKEW_MS_MAX, SessionId, SessionKey, Time, Tombstone, UserName,
     VersionVector,
@@ -21,21 +21,21 @@ fn key(user: &UserName, number: u8) -> SessionKey {
 /// The commit with which a user signs in.
 fn sign_in(net: &mut Net, host: usize, user: &UserName, number: u8) -> Commit {
     let mut creation = net.creation(host, key(user, number), Vec::new());
-    if let Life::Create(header) = &mut creation.life {
+    if let Lifecycle::Create(header) = &mut creation.lifecycle {
         header.user = Some(user.clone());
     }
     creation
 }
 
-fn ask_for(net: &mut Net, host: usize, user: &UserName, life: Life) -> CommitOutcome {
+fn ask_for(net: &mut Net, host: usize, user: &UserName, lifecycle: Lifecycle) -> CommitOutcome {
     let (context, edits, level) = (VersionVector::new(), Vec::new(), Ack::Local);
-    let ticket = net.ask(host, Commit { key: user.key(), life, context, edits, level });
+    let ticket = net.ask(host, Commit { key: user.key(), lifecycle, context, edits, level });
     net.outcome(host, ticket)
 }
 
 /// The keys in the user's list, in order.
 fn listed(net: &mut Net, host: usize, user: &UserName) -> Vec<SessionKey> {
-    match ask_for(net, host, user, Life::List) {
+    match ask_for(net, host, user, Lifecycle::List) {
         CommitOutcome::Sessions(sessions) => sessions.into_iter().map(|s| s.key).collect(),
         other => panic!("no list but {other:?}"),
     }
@@ -53,50 +53,50 @@ fn one_write_ends_the_sessions_of_one_user() {
         }
         net.run_ms(2);
     }
-    net.run_until_calm();
+    net.run_until_converged();
     let latest_first = [2, 1, 0].map(|number| key(&ada, number));
     for host in 0..3 {
         assert_eq!(listed(&mut net, host, &ada), latest_first);
     }
     assert!(matches!(
-        ask_for(&mut net, 1, &ada, Life::EndAll(Time(u64::MAX))),
+        ask_for(&mut net, 1, &ada, Lifecycle::EndAll(Time(u64::MAX))),
         CommitOutcome::Done(_)
     ));
-    net.run_until_calm();
+    net.run_until_converged();
     for host in 0..3 {
         assert!((0..3).all(|number| net.has_ended(host, key(&ada, number))));
         assert_eq!((listed(&mut net, host, &ada), listed(&mut net, host, &bob).len()), (vec![], 3));
     }
     let again = sign_in(&mut net, 2, &ada, 9);
     net.commit(2, again);
-    net.run_until_calm();
+    net.run_until_converged();
     assert_eq!(listed(&mut net, 0, &ada), [key(&ada, 9)]);
 }
 
 /// Tests rule sign-out-everywhere (D8): the session had not reached the node that ended all.
 #[test]
-fn a_session_that_arrives_after_the_end_of_all_ends_too() {
+fn a_session_that_arrives_after_a_sign_out_everywhere_ends_too() {
     let mut net = Net::synced(2);
     let ada = user("ada");
     net.lose(|e| is_deltas(e) || is_repair(e));
     let creation = sign_in(&mut net, 0, &ada, 1);
     net.commit(0, creation);
     net.run_ms(50);
-    ask_for(&mut net, 1, &ada, Life::EndAll(Time(u64::MAX)));
+    ask_for(&mut net, 1, &ada, Lifecycle::EndAll(Time(u64::MAX)));
     assert!(net.session(0, key(&ada, 1)).is_some() && !net.has_ended(1, key(&ada, 1)));
     net.lose_nothing();
-    net.run_until_calm();
+    net.run_until_converged();
     assert!((0..2).all(|host| net.has_ended(host, key(&ada, 1))));
 }
 
 /// Tests rule sign-out-everywhere (D8): the clock of the creating node is behind.
 #[test]
-fn a_session_stamped_before_the_end_of_all_is_not_created() {
+fn a_session_stamped_before_a_sign_out_everywhere_is_not_created() {
     let mut net = Net::synced(2);
     let ada = user("ada");
     let early = sign_in(&mut net, 0, &ada, 1);
     net.run_ms(5);
-    ask_for(&mut net, 0, &ada, Life::EndAll(Time(u64::MAX)));
+    ask_for(&mut net, 0, &ada, Lifecycle::EndAll(Time(u64::MAX)));
     let ticket = net.ask(0, early);
     assert_eq!(net.outcome(0, ticket), CommitOutcome::Gone);
     let later = sign_in(&mut net, 0, &ada, 1);
@@ -106,11 +106,11 @@ fn a_session_stamped_before_the_end_of_all_is_not_created() {
 /// Tests rule sign-out-everywhere (D8): with such a time, a wrong clock or a hostile member would
 /// keep the user out.
 #[test]
-fn the_end_of_all_does_not_reach_into_the_future() {
+fn a_sign_out_everywhere_does_not_reach_into_the_future() {
     let mut net = Net::synced(2);
     let ada = user("ada");
     net.set_ahead(0, SKEW_MS_MAX + 100);
-    ask_for(&mut net, 0, &ada, Life::EndAll(Time(u64::MAX)));
+    ask_for(&mut net, 0, &ada, Lifecycle::EndAll(Time(u64::MAX)));
     net.run_ms(20);
     assert_eq!(net.node(1).store().tombstones(), 0);
     let creation = sign_in(&mut net, 1, &ada, 1);
@@ -120,20 +120,21 @@ fn the_end_of_all_does_not_reach_into_the_future() {
 /// Tests rule sign-out-everywhere (D8): a tombstone with another reason would win against all later
 /// ones, so nobody could sign the user out any more.
 #[test]
-fn only_the_end_of_all_is_stored_under_the_key_of_a_user() {
+fn the_key_of_a_user_stores_only_a_sign_out_everywhere() {
     let mut net = Net::synced(2);
     let (ada, deadline) = (user("ada"), net.now.plus(1_000));
     let end = DeltaBody::End(Tombstone { deadline, reason: EndReason::Logout });
     let deltas = vec![Delta { key: ada.key(), body: end }];
     violates(&mut net, Message::Deltas(Batch { number: 1, deltas }), Violation::MalformedDelta);
     let (context, edits, level) = (VersionVector::new(), Vec::new(), Ack::Local);
-    for (key, life) in [
-        (ada.key(), Life::End(EndReason::Logout)),
-        (ada.key(), Life::Keep),
-        (key(&ada, 1), Life::EndAll(Time(u64::MAX))),
-        (key(&ada, 1), Life::List),
+    for (key, lifecycle) in [
+        (ada.key(), Lifecycle::End(EndReason::Logout)),
+        (ada.key(), Lifecycle::Keep),
+        (key(&ada, 1), Lifecycle::EndAll(Time(u64::MAX))),
+        (key(&ada, 1), Lifecycle::List),
     ] {
-        let commit = Commit { key, life, context: context.clone(), edits: edits.clone(), level };
+        let commit =
+            Commit { key, lifecycle, context: context.clone(), edits: edits.clone(), level };
         let message = Message::Forward { request: 1, deadline, commit };
         violates(&mut net, message, Violation::MalformedDelta);
     }
@@ -157,7 +158,7 @@ fn one_more_sign_in_ends_the_oldest_session() {
             net.commit(1, creation);
             net.run_ms(2);
         }
-        net.run_until_calm();
+        net.run_until_converged();
         let third = sign_in(&mut net, 1, &ada, 2);
         let ticket = net.ask(1, third.clone());
         let outcome = net.outcome(1, ticket);
@@ -167,11 +168,12 @@ fn one_more_sign_in_ends_the_oldest_session() {
         // A session that replaces another one of the same user is no further one.
         let old = left[0];
         let mut renewal = sign_in(&mut net, 1, &ada, 7);
-        if let Life::Create(header) = renewal.life {
-            renewal.life = Life::Replace(header, old);
+        if let Lifecycle::Create(header) = renewal.lifecycle {
+            renewal.lifecycle = Lifecycle::Replace(header, old);
         }
         net.commit(1, renewal);
-        let end = Commit { life: Life::End(EndReason::Rotated), ..net.end(1, old, Ack::All) };
+        let end =
+            Commit { lifecycle: Lifecycle::End(EndReason::Rotated), ..net.end(1, old, Ack::All) };
         net.commit(1, end);
         net.run_ms(8_000);
         assert_eq!(listed(&mut net, 0, &ada), [key(&ada, 7), left[1]]);
@@ -222,7 +224,7 @@ fn after_a_partition_the_oldest_sessions_end() {
         net.commit(host, creation);
         net.run_ms(20);
     }
-    net.mend(0, 1);
+    net.reconnect(0, 1);
     net.run_ms(15_000);
     for host in 0..2 {
         assert_eq!(listed(&mut net, host, &ada), [key(&ada, 3), key(&ada, 2)]);

@@ -35,10 +35,10 @@ pub(super) fn is_authoritative_for_all(node: &Node) -> bool {
     keys().all(|key| node.is_authoritative_for(key))
 }
 
-fn hand_all(net: &mut Net) {
+fn deliver_view_to_all(net: &mut Net) {
     for host in 0..net.hosts.len() {
         if net.runs(host) {
-            net.hand(host);
+            net.deliver_view(host);
         }
     }
 }
@@ -51,7 +51,7 @@ fn a_joining_node_is_not_authoritative_before_it_has_everything() {
     net.hold_views();
     net.lose(is_repair);
     net.join(2);
-    hand_all(&mut net);
+    deliver_view_to_all(&mut net);
     net.run_ms(500);
     assert!(
         keys().all(|key| !net.node(2).is_authoritative_for(key)),
@@ -72,14 +72,14 @@ fn a_joining_node_is_not_authoritative_before_it_has_everything() {
 /// Tests rule write-to-each-layout (V5): two owners have the write, but neither need be an owner
 /// after the transition. The report shows whether the write reaches the next layout.
 #[test]
-fn what_only_leaving_owners_have_is_not_reported() {
+fn copies_on_leaving_owners_are_not_reported() {
     for is_reached in [true, false] {
         let (mut net, key) = Net::owned_by(3, 2, &[0, 1]);
         net.hold_views();
         let c = net.incarnation(2);
         net.lose(move |e| e.to == c && (is_deltas(e) || is_repair(e)));
         net.drain_member(0);
-        hand_all(&mut net);
+        deliver_view_to_all(&mut net);
         let ticket = net.ask_save(1, key, Ack::One, vec![set("register", "x")]);
         net.run_ms(500);
         assert_eq!(net.register(0, key, "register"), "x", "the one that leaves has it");
@@ -104,7 +104,7 @@ fn a_commit_that_waits_reaches_owners_that_come_meanwhile() {
     let ticket = net.ask_save(0, key, Ack::All, vec![set("register", "x")]);
     net.run_ms(50);
     net.resize(3);
-    hand_all(&mut net);
+    deliver_view_to_all(&mut net);
     net.run_ms(50);
     assert_eq!(net.register(2, key, "register"), "x", "the new owner is told");
     assert!(!net.hosts[0].committed.contains_key(&ticket), "the old one has not answered");
@@ -122,7 +122,7 @@ fn an_ack_of_a_later_epoch_counts_when_that_is_adopted() {
     net.settle();
     net.hold_views();
     net.drain_member(2);
-    net.hand(1);
+    net.deliver_view(1);
     let c = net.incarnation(2);
     net.lose(move |e| e.to == c && is_deltas(e));
     let ticket = net.ask_save(0, key(1), Ack::One, vec![set("register", "x")]);
@@ -132,7 +132,7 @@ fn an_ack_of_a_later_epoch_counts_when_that_is_adopted() {
     assert!(net.node(0).counters().fenced > 0);
     let epoch = net.view().epoch;
     assert_eq!(net.hosts[0].behind, [epoch], "a is told once to ask for the view");
-    net.hand(0);
+    net.deliver_view(0);
     assert!(net.hosts[0].committed.contains_key(&ticket));
     assert_eq!(net.done(0, ticket).report, AckReport { asked: 1, got: 1 });
 }
@@ -146,13 +146,13 @@ fn a_source_that_has_not_adopted_the_layout_does_not_count() {
     net.hold_views();
     net.resize(2);
     net.join(3);
-    hand_all(&mut net);
+    deliver_view_to_all(&mut net);
     net.report_first(3);
     assert_eq!(net.view().layouts.last().map(|layout| layout.members.len()), Some(4));
-    [1, 2, 3].into_iter().for_each(|host| net.hand(host));
+    [1, 2, 3].into_iter().for_each(|host| net.deliver_view(host));
     net.run_ms(5_000);
     assert!(net.hosts[3].synced.is_empty(), "a knows d as a member, and not as an owner");
-    net.hand(0);
+    net.deliver_view(0);
     net.run_until("d has caught up", |net| !net.hosts[3].synced.is_empty());
     let owned = |net: &Net, key| net.node(3).owns(key);
     assert!(keys().all(|key| !owned(&net, key) || net.session(3, key).is_some()));
@@ -189,11 +189,11 @@ fn new_owners_ask_each_other_when_no_earlier_one_is_left() {
     net.drain_member(0);
     net.drain_member(1);
     net.resize(2);
-    hand_all(&mut net);
+    deliver_view_to_all(&mut net);
     net.report_first(4);
     let (a, b, d) = (net.incarnation(0), net.incarnation(1), net.incarnation(3));
     net.lose(move |e| e.from == d && matches!(e.message, Message::Root { .. }));
-    hand_all(&mut net);
+    deliver_view_to_all(&mut net);
     net.run_until("c has caught up", |net| !net.hosts[2].synced.is_empty());
     net.report(2);
     for incarnation in [a, b] {
@@ -202,8 +202,8 @@ fn new_owners_ask_each_other_when_no_earlier_one_is_left() {
         net.decide(MembershipCommand::Remove { incarnation, accept_loss: false })
             .expect("c has everything");
     }
-    net.hand(2);
-    net.hand(3);
+    net.deliver_view(2);
+    net.deliver_view(3);
     net.run_ms(1_000);
     let denies = |key: &SessionKey| net.node(3).is_authoritative_for(*key) && !net.holds(3, *key);
     assert_eq!(keys().find(denies), None, "d must not speak for what only c has");
@@ -252,7 +252,7 @@ fn only_authoritative_owners_deny_a_session() {
     net.hold_views();
     net.lose(is_repair);
     net.join(2);
-    hand_all(&mut net);
+    deliver_view_to_all(&mut net);
     net.run_ms(100);
     net.cut(2, 0);
     net.cut(2, 1);
@@ -268,7 +268,7 @@ fn only_authoritative_owners_deny_a_session() {
 
 /// Tests rule ack-after-adopting (V2): a node that still uses an old layout lacks later sessions.
 #[test]
-fn the_denial_of_an_owner_by_a_layout_that_is_over_does_not_count() {
+fn a_denial_from_a_finished_layout_does_not_count() {
     let mut net = Net::agreed(3, 1, 0);
     let key = net.key_owned_by(&[0]);
     net.resize(2);
@@ -286,11 +286,11 @@ fn the_denial_of_an_owner_by_a_layout_that_is_over_does_not_count() {
     let request = asked.expect("it asks");
     let View { generation, layouts, .. } = net.view().clone();
     let message = Message::Fetched { request, synced: true, delta: None };
-    let mut said = envelope((generation, layouts[0].epoch - 1), a, b, message);
-    net.handle(1, a, said.clone());
+    let mut addressed = envelope((generation, layouts[0].epoch - 1), a, b, message);
+    net.handle(1, a, addressed.clone());
     assert!(!net.hosts[1].opened.contains_key(&ticket), "it may be one of long ago");
-    said.epoch = layouts[0].epoch;
-    net.handle(1, a, said);
+    addressed.epoch = layouts[0].epoch;
+    net.handle(1, a, addressed);
     assert_eq!(net.hosts[1].opened[&ticket], OpenOutcome::NotFound);
 }
 
@@ -301,7 +301,7 @@ fn a_former_owner_drops_its_data_after_its_writes_have_arrived() {
     let (mut net, key) = Net::owned_by(3, 2, &[0, 1]);
     net.hold_views();
     net.drain_member(0);
-    hand_all(&mut net);
+    deliver_view_to_all(&mut net);
     net.run_until("the others have caught up", |net| {
         [1, 2].iter().all(|host| !net.hosts[*host].synced.is_empty())
     });
@@ -313,7 +313,7 @@ fn a_former_owner_drops_its_data_after_its_writes_have_arrived() {
     net.report(1);
     net.report(2);
     assert_eq!(net.view().layouts.len(), 1);
-    hand_all(&mut net);
+    deliver_view_to_all(&mut net);
     let edits = net.edits(0, key, vec![set("other", "x")]);
     let before = net.version(0, key).get(a);
     let ticket = net.ask(0, Commit { context: net.version(1, key), ..edits });
@@ -384,7 +384,7 @@ fn conditional_edits_meet_at_one_owner_during_a_transition() {
     let (mut net, key) = Net::owned_by(4, 2, &[0, 1]);
     net.hold_views();
     net.drain_member(0);
-    hand_all(&mut net);
+    deliver_view_to_all(&mut net);
     let at = net.version(0, key);
     let edit = Edit::CompareAndSet { name: name("once"), value: "x".into(), expected: None };
     let tickets = [0, 1, 2, 3].map(|host| {
@@ -398,7 +398,7 @@ fn conditional_edits_meet_at_one_owner_during_a_transition() {
 
 /// Tests rule confirm-absence (N1): no node is left that could know.
 #[test]
-fn a_session_that_nobody_owns_is_unavailable() {
+fn a_session_without_an_owner_is_unavailable() {
     let mut net = Net::agreed(2, 0, 0);
     net.hold_views();
     let (a, b) = (net.incarnation(0), net.incarnation(1));
@@ -406,7 +406,7 @@ fn a_session_that_nobody_owns_is_unavailable() {
     view.epoch += 1;
     view.members.retain(|member| member.incarnation == Some(b));
     view.layouts[0].members.retain(|member| member.incarnation == Some(a));
-    net.hand_view(1, view);
+    net.deliver_given_view(1, view);
     assert_eq!(net.open(1, key(1), None), OpenOutcome::Unavailable);
     let ticket = net.ask_save(1, key(1), Ack::Local, vec![set("register", "x")]);
     assert_eq!(net.outcome(1, ticket), CommitOutcome::Unavailable);
@@ -425,7 +425,7 @@ fn views_may_arrive_in_any_order() {
     let newest = views.len() - 1;
     for host in 0..4 {
         for index in [newest - 1, newest - 2, 0, newest, newest - 1, newest] {
-            net.hand_view(host, views[index].clone());
+            net.deliver_given_view(host, views[index].clone());
         }
         assert_eq!(net.node(host).view(), net.view());
     }

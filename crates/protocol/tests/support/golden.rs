@@ -25,7 +25,7 @@ pub(crate) fn bytes_of(golden: &str, label: &str) -> Vec<u8> {
 }
 
 /// Checks that the bytes are those of the file. With `REPLICA_BLESS` it writes them instead.
-#[allow(clippy::disallowed_methods, reason = "asked for by whoever records the bytes")]
+#[allow(clippy::disallowed_methods, reason = "a variable turns recording on")]
 pub(crate) fn check(file: &str, golden: &str, recorded: &str) {
     if std::env::var_os("REPLICA_BLESS").is_some() {
         std::fs::write(file, recorded).expect("the file of golden bytes can be written");

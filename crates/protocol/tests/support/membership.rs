@@ -210,19 +210,19 @@ impl Net {
         net.settle();
         net.hold_views();
         net.drain_member(0);
-        [0, 2].into_iter().for_each(|host| net.hand(host));
+        [0, 2].into_iter().for_each(|host| net.deliver_view(host));
         net.run_until("c has caught up", |net| net.node(2).is_authoritative_for(key));
         (net, key)
     }
 
     /// `host` gets the latest view.
-    pub(crate) fn hand(&mut self, host: usize) {
+    pub(crate) fn deliver_view(&mut self, host: usize) {
         let view = self.view().clone();
-        self.hand_view(host, view);
+        self.deliver_given_view(host, view);
     }
 
     /// `host` gets this view.
-    pub(crate) fn hand_view(&mut self, host: usize, view: View) {
+    pub(crate) fn deliver_given_view(&mut self, host: usize, view: View) {
         let now = self.time(host);
         self.hosts[host].node.as_mut().expect("it runs").handle_view(view, now);
         self.drain(host);
@@ -232,10 +232,10 @@ impl Net {
     pub(crate) fn report(&mut self, host: usize) {
         let incarnation = self.incarnation(host);
         for epoch in std::mem::take(&mut self.hosts[host].synced) {
-            let told = self.decide(MembershipCommand::Synced { incarnation, epoch });
+            let decision = self.decide(MembershipCommand::Synced { incarnation, epoch });
             assert!(
-                matches!(told, Ok(()) | Err(CommandError::NoChange | CommandError::NotAMember)),
-                "{told:?}"
+                matches!(decision, Ok(()) | Err(CommandError::NoChange | CommandError::NotAMember)),
+                "{decision:?}"
             );
         }
     }
@@ -243,8 +243,8 @@ impl Net {
     /// Unless the test holds views back: nodes report where they are synced, and get all views.
     pub(super) fn follow(&mut self) {
         while self.membership.as_ref().is_some_and(|membership| membership.follows) {
-            let said = |host: &Host| host.node.is_some() && !host.synced.is_empty();
-            if let Some(host) = self.hosts.iter().position(said) {
+            let has_report = |host: &Host| host.node.is_some() && !host.synced.is_empty();
+            if let Some(host) = self.hosts.iter().position(has_report) {
                 self.report(host);
                 continue;
             }
@@ -254,7 +254,7 @@ impl Net {
                 !host.removed && host.node.as_ref().is_some_and(|node| behind(node.view()))
             };
             match self.hosts.iter().position(late) {
-                Some(host) => self.hand(host),
+                Some(host) => self.deliver_view(host),
                 None => return,
             }
         }

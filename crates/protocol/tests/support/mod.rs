@@ -6,7 +6,7 @@
 //! checks the invariants at every tick.
 
 mod checks;
-mod looks;
+mod inspect;
 pub(crate) mod membership;
 mod requests;
 
@@ -26,7 +26,7 @@ use session::{
     VersionVector,
 };
 
-pub(crate) use looks::{is_deltas, is_repair};
+pub(crate) use inspect::{is_deltas, is_repair};
 use membership::Membership;
 
 /// When the first node starts.
@@ -137,7 +137,7 @@ impl Net {
 
     pub(crate) fn synced_with(count: usize, options: fn(&mut Options)) -> Self {
         let mut net = Self::with(count, options);
-        net.run_until("all serve", |net| net.nodes().all(Node::is_synced) && net.is_calm());
+        net.run_until("all serve", |net| net.nodes().all(Node::is_synced) && net.has_converged());
         net.run_ms(100);
         net.log.clear();
         net
@@ -192,7 +192,7 @@ impl Net {
         self.cut.extend([(a, b), (b, a)]);
     }
 
-    pub(crate) fn mend(&mut self, a: usize, b: usize) {
+    pub(crate) fn reconnect(&mut self, a: usize, b: usize) {
         self.cut.remove(&(a, b));
         self.cut.remove(&(b, a));
     }
@@ -333,14 +333,14 @@ impl Net {
     pub(crate) fn run_until(&mut self, what: &str, mut holds: impl FnMut(&Self) -> bool) {
         let end = self.now.plus(TIME_LIMIT_MS);
         while !holds(self) {
-            assert!(self.now < end, "waited in vain until {what}");
+            assert!(self.now < end, "timed out waiting until {what}");
             self.step();
         }
     }
 
     /// Continues until all nodes are equal and all outboxes are empty.
-    pub(crate) fn run_until_calm(&mut self) {
-        self.run_until("all copies are equal", Self::is_calm);
+    pub(crate) fn run_until_converged(&mut self) {
+        self.run_until("all copies are equal", Self::has_converged);
     }
 
     fn tick(&mut self, host: usize) {
@@ -454,8 +454,8 @@ impl Net {
     pub(crate) fn inject(&mut self, from: usize, to: usize, message: Message) {
         let (sender, receiver) = (self.incarnation(from), self.incarnation(to));
         let view = self.node(from).view();
-        let said = envelope((view.generation, view.epoch), sender, receiver, message);
-        self.handle(to, sender, said);
+        let addressed = envelope((view.generation, view.epoch), sender, receiver, message);
+        self.handle(to, sender, addressed);
     }
 
     /// An envelope arrives at `to`, on the connection with the process `from`.

@@ -1,6 +1,6 @@
 //! Requests by the applications of the nodes, and waiting for their answers.
 
-use protocol::{Ack, Commit, CommitOutcome, CommitReceipt, Life, OpenOutcome, Ticket};
+use protocol::{Ack, Commit, CommitOutcome, CommitReceipt, Lifecycle, OpenOutcome, Ticket};
 use session::{Edit, EndReason, SessionHeader, SessionKey, VersionToken, VersionVector};
 
 use super::{IDLE_MS, LIFE_MS, Net, REQUEST_MS, key, set};
@@ -88,14 +88,14 @@ impl Net {
 
     /// The commit that creates a session with some edits.
     pub(crate) fn creation(&mut self, host: usize, key: SessionKey, edits: Vec<Edit>) -> Commit {
-        let life = Life::Create(self.header(host));
-        Commit { key, life, context: VersionVector::new(), edits, level: Ack::Local }
+        let lifecycle = Lifecycle::Create(self.header(host));
+        Commit { key, lifecycle, context: VersionVector::new(), edits, level: Ack::Local }
     }
 
     /// The commit with these edits, by a request that has just opened the session at `host`.
     pub(crate) fn edits(&self, host: usize, key: SessionKey, edits: Vec<Edit>) -> Commit {
         let at = self.version(host, key);
-        Commit { key, life: Life::Keep, context: at, edits, level: Ack::Local }
+        Commit { key, lifecycle: Lifecycle::Keep, context: at, edits, level: Ack::Local }
     }
 
     /// Creates a session at `host`.
@@ -117,7 +117,7 @@ impl Net {
     /// Creates a session at `host` and waits until all nodes are equal.
     pub(crate) fn create_everywhere(&mut self, host: usize, key: SessionKey) {
         self.create(host, key);
-        self.run_until_calm();
+        self.run_until_converged();
     }
 
     /// Writes a register at `host`.
@@ -127,8 +127,8 @@ impl Net {
 
     /// The commit that ends a session.
     pub(crate) fn end(&self, host: usize, key: SessionKey, level: Ack) -> Commit {
-        let life = Life::End(EndReason::Logout);
-        Commit { key, life, context: self.version(host, key), edits: Vec::new(), level }
+        let lifecycle = Lifecycle::End(EndReason::Logout);
+        Commit { key, lifecycle, context: self.version(host, key), edits: Vec::new(), level }
     }
 
     /// Ends a session.

@@ -5,7 +5,7 @@ use std::num::NonZeroU16;
 use protocol::wire::{Frame, Hello, WIRE_VERSION_MIN};
 use protocol::{
     Ack, AckReport, Batch, Commit, CommitOutcome, CommitReceipt, Copies, DeltaRefusal, Digest,
-    Envelope, Heartbeat, Life, MemoryPressure, Message, Supply, UserSession,
+    Envelope, Heartbeat, Lifecycle, MemoryPressure, Message, Supply, UserSession,
 };
 use session::{
     AttributeKind, AttributeName, Delta, DeltaBody, Edit, EditError, EncodedValue, EndReason,
@@ -153,8 +153,8 @@ fn outcomes() -> Vec<(&'static str, CommitOutcome)> {
     ]
 }
 
-fn commit(life: Life, level: Ack) -> Commit {
-    Commit { key: KEY, life, context: version(&[(1, 0), (2, 3)]), edits: edits(), level }
+fn commit(lifecycle: Lifecycle, level: Ack) -> Commit {
+    Commit { key: KEY, lifecycle, context: version(&[(1, 0), (2, 3)]), edits: edits(), level }
 }
 
 fn digest(key: u8) -> Digest {
@@ -176,16 +176,16 @@ fn live_messages() -> Vec<(String, Message)> {
         ("fetched-none".into(), Message::Fetched { request: 300, synced: false, delta: None }),
         ("forwarded-none".into(), Message::Forwarded { request: 9, outcome: None }),
     ];
-    for (label, life, level) in [
-        ("keep", Life::Keep, Ack::Local),
-        ("create", Life::Create(header()), Ack::One),
-        ("end", Life::End(EndReason::Rotated), Ack::All),
-        ("replace", Life::Replace(header(), KEY), Ack::One),
-        ("end-all", Life::EndAll(NOW), Ack::All),
-        ("list", Life::List, Ack::Local),
-        ("quorum", Life::Keep, Ack::Quorum),
+    for (label, lifecycle, level) in [
+        ("keep", Lifecycle::Keep, Ack::Local),
+        ("create", Lifecycle::Create(header()), Ack::One),
+        ("end", Lifecycle::End(EndReason::Rotated), Ack::All),
+        ("replace", Lifecycle::Replace(header(), KEY), Ack::One),
+        ("end-all", Lifecycle::EndAll(NOW), Ack::All),
+        ("list", Lifecycle::List, Ack::Local),
+        ("quorum", Lifecycle::Keep, Ack::Quorum),
     ] {
-        let commit = commit(life, level);
+        let commit = commit(lifecycle, level);
         let message = Message::Forward { request: 9, deadline: NOW.plus(1_000), commit };
         messages.push((format!("forward-{label}"), message));
     }

@@ -41,7 +41,7 @@ pub(crate) enum PeerClocks {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ClockAdjustment {
     /// The clock is slewed towards the wall clock.
-    Drawn,
+    Slewing,
     /// The clock was behind and was stepped forward.
     Set,
     /// The wall clock is far off and is ignored.
@@ -102,7 +102,7 @@ impl SlewedClock {
         };
         let rate_ppm = if leads_away { 0 } else { slew };
         *self = Self { monotonic: reading.monotonic, time, rate_ppm };
-        if leads_away { ClockAdjustment::Refused } else { ClockAdjustment::Drawn }
+        if leads_away { ClockAdjustment::Refused } else { ClockAdjustment::Slewing }
     }
 }
 
@@ -216,7 +216,7 @@ mod tests {
 
     /// Tests rule monotonic-time (H2).
     #[test]
-    fn a_small_error_is_worked_off_at_half_a_percent_at_most() {
+    fn a_small_error_is_slewed_at_half_a_percent_at_most() {
         for offset in [150_000, -150_000, -3_600 * SECOND as i64] {
             let mut slewed = started();
             let (least, greatest) = run(&mut slewed, 0, 60, offset);
@@ -302,7 +302,7 @@ mod tests {
             assert_ne!(slewed.adjust(ahead, others), ClockAdjustment::Set, "{others:?}");
         }
         let right = Reading { monotonic: SECOND, wall: START + SECOND };
-        assert_eq!(slewed.adjust(right, PeerClocks::Ahead(3_600_000)), ClockAdjustment::Drawn);
+        assert_eq!(slewed.adjust(right, PeerClocks::Ahead(3_600_000)), ClockAdjustment::Slewing);
         assert_eq!(slewed.at(SECOND), START + SECOND);
     }
 }

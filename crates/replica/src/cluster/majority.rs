@@ -94,12 +94,12 @@ impl Driver {
             let mut answering: BTreeSet<Incarnation> = cluster.liveness.answering().collect();
             answering.insert(own);
             let members = cluster.view.members.len();
-            let incs: BTreeSet<Incarnation> =
+            let incarnations: BTreeSet<Incarnation> =
                 cluster.view.members.iter().filter_map(|m| m.incarnation).collect();
-            let reached = incs.intersection(&answering).count();
+            let reached = incarnations.intersection(&answering).count();
             if reached < members {
                 // In a large cluster, distant members send no heartbeats, so probe them.
-                cluster.liveness.ask(&incs, self.clock.now());
+                cluster.liveness.ask(&incarnations, self.clock.now());
             }
             Reachability { members, reached }
         };
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_groups_at_most_one_goes_on() {
+    fn at_most_one_side_of_a_partition_has_the_majority() {
         for members in 1..=9 {
             for reached in 1..members {
                 let both = [reached, members - reached].map(|it| reach(it, members).is_majority());

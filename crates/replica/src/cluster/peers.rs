@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
 use parking_lot::{Mutex, MutexGuard};
-use protocol::limits::NEIGHBOURS_A_SIDE;
+use protocol::limits::NEIGHBOURS_PER_SIDE;
 use protocol::wire::{Hello, WIRE_VERSION, WIRE_VERSION_MIN, WireError, range, versions};
 use protocol::{Copies, Liveness, MemberName, Message, View, neighbours};
 use session::{Incarnation, Time};
@@ -145,7 +145,7 @@ impl PeerDirectory {
 
     fn new(own: &NodeName, hello: Hello, view: View, is_fixed: bool) -> Self {
         let mut liveness = Liveness::new(hello.incarnation);
-        let near = neighbours(&view, &member_name(own), NEIGHBOURS_A_SIDE);
+        let near = neighbours(&view, &member_name(own), NEIGHBOURS_PER_SIDE);
         liveness.handle_neighbours(near, Time(0));
         let (connections, replaced) = Default::default();
         let cluster = Mutex::new(ClusterState { view, liveness, connections, replaced });

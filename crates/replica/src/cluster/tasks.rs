@@ -11,7 +11,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use transport::{DownReason, Event, Events, NodeName};
 
-use crate::cluster::driver::{Driver, HUNG};
+use crate::cluster::driver::{Driver, PAUSE_MIN};
 use crate::cluster::peers::Mismatch;
 use crate::cluster::uptime::UptimeInstant;
 use crate::config::TokenKeyFile;
@@ -174,7 +174,7 @@ async fn tick(driver: Arc<Driver>) {
         ticks.tick().await;
         let now = UptimeInstant::now();
         // A sleep of the machine counts as a pause: peers see no difference.
-        if now.since(last) > HUNG {
+        if now.since(last) > PAUSE_MIN {
             driver.handle_resumed(Instant::now());
         }
         last = now;
@@ -207,7 +207,7 @@ async fn reload(keys: Arc<ReadMostly<TokenKeys>>, mut file: TokenKeyFile, every:
             }
             Err(error) if !is_wrong => {
                 is_wrong = true;
-                tracing::warn!("changed token keys are not taken over, the old ones hold: {error}");
+                tracing::warn!("cannot reload the token keys; the old keys stay in use: {error}");
             }
             Err(_) => {}
         }

@@ -76,21 +76,21 @@ impl<'a> Checker<'a> {
 
     /// Like `refuse`, for a value that may be the default.
     pub(super) fn refuse_in_use(&mut self, key: &str, default: impl Display, fault: Fault) {
-        let value = self.said(key, default);
+        let value = self.given_text(key, default);
         self.refuse_value(key, Some(value), fault);
     }
 
     fn refuse_value(&mut self, key: &str, value: Option<String>, fault: Fault) {
         let value_source = match self.layers.value_source(key) {
             // The key is not set, so the remedy is to set it in a file.
-            ValueSource::Default => self.layers.files_place(),
-            said @ (ValueSource::File(_) | ValueSource::Variable(_)) => said,
+            ValueSource::Default => self.layers.file_source(),
+            given_text @ (ValueSource::File(_) | ValueSource::Variable(_)) => given_text,
         };
         self.problems.push(Problem { value_source, key: key.to_owned(), value, fault });
     }
 
     /// The value as written, or the default.
-    fn said(&self, key: &str, default: impl Display) -> String {
+    fn given_text(&self, key: &str, default: impl Display) -> String {
         self.layers.shown(key).unwrap_or_else(|| format!("{default} (the default)"))
     }
 
@@ -106,8 +106,8 @@ impl<'a> Checker<'a> {
         if swap {
             return self.contradict((other, other_value, inverse), (key, value, relation), remedy);
         }
-        let value = self.said(key, value);
-        let other = format!("{other} = {}", self.said(other, other_value));
+        let value = self.given_text(key, value);
+        let other = format!("{other} = {}", self.given_text(other, other_value));
         self.refuse_value(key, Some(value), Fault::Contradiction { relation, other, remedy });
     }
 

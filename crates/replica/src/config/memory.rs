@@ -193,14 +193,14 @@ mod tests {
     }
 
     #[test]
-    fn lines_of_other_hierarchies_and_nonsense_are_passed_over() {
+    fn other_hierarchies_and_invalid_lines_are_skipped() {
         for line in ["", "1", "4:cpu:/a", "1:name=systemd:/a", "x:y"] {
             assert_eq!(Hierarchy::of(line), None, "{line:?}");
         }
     }
 
     #[test]
-    fn this_machine_grants_something() {
+    fn the_memory_limit_of_this_machine_is_found() {
         assert!(Memory::Auto.bytes() > 0);
         assert_eq!(Memory::Bytes(7).bytes(), 7);
     }

@@ -308,7 +308,7 @@ fn problem_at(layers: &Layers, key: String, fault: Fault) -> Problem {
     let value = if is_unknown { None } else { layers.shown(&key) };
     let value_source = match layers.find(&key) {
         Some(value) => layers.source_of(&key, value),
-        None => layers.files_place(),
+        None => layers.file_source(),
     };
     Problem { value_source, key, value, fault }
 }

@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_slip_is_recognised_and_nonsense_is_not() {
+    fn only_a_typo_gets_a_suggestion() {
         let known = ["node.listen", "session.idle_timeout", "replication.ack"];
         let of = |word| nearest(word, known.into_iter());
         assert_eq!(of("session.idle_timout"), Some("session.idle_timeout"));

@@ -163,7 +163,7 @@ impl Layers {
             .separator(SEPARATOR)
             .source(Some(variables.into_iter().collect()));
         match environment.collect() {
-            Ok(said) => merge_variables(&mut root, said),
+            Ok(overrides) => merge_variables(&mut root, overrides),
             Err(error) => {
                 let fault = Fault::App(one_line(&error.to_string()));
                 problems.push(about_file(ENVIRONMENT.to_owned(), fault));
@@ -215,12 +215,12 @@ impl Layers {
         match value.origin() {
             Some(ENVIRONMENT) => ValueSource::Variable(variable(key)),
             Some(label) => ValueSource::File(label.to_owned()),
-            None => self.files_place(),
+            None => self.file_source(),
         }
     }
 
     /// The files that could contain a missing key.
-    pub(super) fn files_place(&self) -> ValueSource {
+    pub(super) fn file_source(&self) -> ValueSource {
         if self.files.is_empty() {
             return ValueSource::File(ENVIRONMENT.to_owned());
         }
@@ -247,8 +247,8 @@ impl Layers {
 
 /// Merges the variables into `root`. Does not use the `config` crate for this: it would read
 /// `LIST[7]` as an expression that creates a list of eight elements.
-fn merge_variables(root: &mut Value, said: Map<String, Value>) {
-    for (key, value) in said {
+fn merge_variables(root: &mut Value, overrides: Map<String, Value>) {
+    for (key, value) in overrides {
         let (path, last) =
             key.rsplit_once('.').map_or((None, &*key), |(path, last)| (Some(path), last));
         let leaf = Map::from([(last.to_owned(), value)]);

@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn comments_and_empty_lines_are_passed_over() {
+    fn comments_and_empty_lines_are_skipped() {
         let key = generate_token_key();
         let text = format!("# made today\n\n  {key} # the new one\r\n{}\n", "ab".repeat(16));
         assert_eq!(format!("{:?}", parse(&text, &cluster()).unwrap()), "TokenKeys(2 keys)");

@@ -72,7 +72,7 @@ pub(crate) struct Changes {
     pub(crate) edits: Vec<Edit>,
     /// The user of the new session.
     pub(crate) user: Option<UserName>,
-    /// True if the new session has the same user as the one that it replaces.
+    /// True if the new session has the same user as the session that it replaces.
     pub(crate) keeps_user: bool,
     /// The user whose other sessions end too.
     pub(crate) others_of: Option<UserName>,

@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use protocol::limits::EDITS_MAX;
-use protocol::{Ack, AckReport, Commit, CommitOutcome, CommitReceipt, Life, OpenOutcome, RENEWED};
+use protocol::{
+    Ack, AckReport, Commit, CommitOutcome, CommitReceipt, Lifecycle, OpenOutcome, RENEWED,
+};
 use session::{
     AttributeName, Edit, EditError, EndReason, SessionHeader, SessionId, SessionKey, VersionVector,
 };
@@ -25,7 +27,7 @@ const RENEWED_BYTES: usize = 64;
 
 impl Session {
     /// Commits the edits made so far and loads the current state of the session. The layer commits
-    /// by itself at the end of a request.
+    /// automatically at the end of a request.
     ///
     /// A commit that gives the client another id, such as a sign-in, completes even if the caller
     /// drops this future.
@@ -107,28 +109,28 @@ impl Session {
         &self,
         keep: Keep,
     ) -> std::result::Result<Option<AckReport>, CommitError> {
-        let turn = self.0.turn.clone().lock_owned().await;
+        let commit_lock = self.0.commit_lock.clone().lock_owned().await;
         let (is_dirty, keeps_id) = {
             let mut working = self.0.working.lock();
             working.keep(keep);
             (working.is_dirty(), working.id.is_some() && working.state == State::Open)
         };
         if keeps_id || !is_dirty {
-            return self.commit_in_turn().await;
+            return self.commit_locked().await;
         }
         // If the caller is dropped, for example by a timeout, a sign-in must not leave two sessions, or
         // a client without its new id.
         let session = self.clone();
         FinishOnDrop::new(async move {
-            let _turn = turn;
-            session.catch_up().await?;
-            session.commit_in_turn().await
+            let _lock = commit_lock;
+            session.rebase_before_renewal().await?;
+            session.commit_locked().await
         })
         .await
     }
 
-    /// The caller holds the lock `turn`.
-    async fn commit_in_turn(&self) -> std::result::Result<Option<AckReport>, CommitError> {
+    /// The caller holds the lock `commit_lock`.
+    async fn commit_locked(&self) -> std::result::Result<Option<AckReport>, CommitError> {
         let changes = {
             let mut working = self.0.working.lock();
             if working.state == State::SignedOut {
@@ -147,7 +149,7 @@ impl Session {
 
     /// If the next commit continues the session under another id, takes over what others have written
     /// meanwhile. Otherwise a role that was just revoked would be back.
-    async fn catch_up(&self) -> std::result::Result<(), CommitError> {
+    async fn rebase_before_renewal(&self) -> std::result::Result<(), CommitError> {
         let (key, token) = {
             let working = self.0.working.lock();
             let is_renewing = working.state == State::Renewing && !working.is_unavailable;
@@ -237,17 +239,22 @@ impl Session {
     fn touch(&self) {
         let driver = &self.0.replica.shared.driver;
         let now = driver.clock.cluster_time();
-        let (key, at) = {
+        let (key, context) = {
             let working = self.0.working.lock();
-            let is_use = working.is_use && !working.is_unavailable;
-            let needs_touch = is_use && working.data.needs_touch(now);
+            let prolongs = working.prolongs && !working.is_unavailable;
+            let needs_touch = prolongs && working.data.needs_touch(now);
             let Some(id) = working.id.as_ref().filter(|_| needs_touch) else {
                 return;
             };
             (id.key(), working.context.clone())
         };
-        let commit =
-            Commit { key, life: Life::Keep, context: at, edits: Vec::new(), level: Ack::Local };
+        let commit = Commit {
+            key,
+            lifecycle: Lifecycle::Keep,
+            context,
+            edits: Vec::new(),
+            level: Ack::Local,
+        };
         if driver.commit_detached(commit) {
             self.0.working.lock().data.last_access = now;
         }
@@ -266,8 +273,8 @@ impl Session {
         let driver = &self.0.replica.shared.driver;
         let now = driver.clock.cluster_time();
         let level = self.ack_level();
-        let (at, edits) = (changes.context.clone(), std::mem::take(&mut changes.edits));
-        let commit = Commit { key, life: Life::Keep, context: at, edits, level };
+        let (context, edits) = (changes.context.clone(), std::mem::take(&mut changes.edits));
+        let commit = Commit { key, lifecycle: Lifecycle::Keep, context, edits, level };
         let acked = done(driver.commit(commit).await)?;
         self.0.working.lock().note_write(&acked, now);
         Ok(acked.report)
@@ -360,8 +367,8 @@ impl Session {
         })?;
         while !rest.is_empty() {
             let next = rest.split_off(rest.len().min(EDITS_MAX));
-            let (edits, at) = (std::mem::replace(&mut rest, next), acked.version.clone());
-            let commit = Commit { key, life: Life::Keep, context: at, edits, level };
+            let (edits, context) = (std::mem::replace(&mut rest, next), acked.version.clone());
+            let commit = Commit { key, lifecycle: Lifecycle::Keep, context, edits, level };
             let further = done(replica.driver.commit(commit).await);
             let further = further.inspect_err(|_| self.abandon(key, acked.version.clone()))?;
             let report = worse(acked.report, further.report);
@@ -372,8 +379,8 @@ impl Session {
 
     /// Ends the remains of a failed creation, whose id no client learns. Best effort: if a session
     /// stays, it is never used and expires.
-    fn abandon(&self, key: SessionKey, at: VersionVector) {
-        drop(self.end_at(key, at, EndReason::Rotated));
+    fn abandon(&self, key: SessionKey, context: VersionVector) {
+        drop(self.end_at(key, context, EndReason::Rotated));
     }
 
     async fn end(
@@ -396,11 +403,11 @@ impl Session {
     pub(super) fn end_at(
         &self,
         key: SessionKey,
-        at: VersionVector,
+        context: VersionVector,
         reason: EndReason,
     ) -> impl Future<Output = CommitOutcome> + use<> {
-        let life = Life::End(reason);
-        let commit = Commit { key, life, context: at, edits: Vec::new(), level: Ack::All };
+        let lifecycle = Lifecycle::End(reason);
+        let commit = Commit { key, lifecycle, context, edits: Vec::new(), level: Ack::All };
         self.0.replica.shared.driver.commit(commit)
     }
 }

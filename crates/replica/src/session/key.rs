@@ -264,7 +264,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_known_late_are_checked_late() {
+    fn dynamic_names_are_checked_at_run_time() {
         assert!(Register::<u8>::named("").is_err());
         assert!(Counter::named("x".repeat(129)).is_err());
         let (late, early) = (Set::<u8>::named("cart").unwrap(), Set::<u8>::new("cart"));

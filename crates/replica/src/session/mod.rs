@@ -50,7 +50,7 @@ pub(crate) struct Inner {
     pub(crate) replica: Replica,
     pub(crate) working: Mutex<WorkingCopy>,
     /// Held during a commit, so that commits run one after another.
-    pub(crate) turn: Arc<tokio::sync::Mutex<()>>,
+    pub(crate) commit_lock: Arc<tokio::sync::Mutex<()>>,
     /// How long a session that is created here can be used at least, even if the configured
     /// timeouts are shorter.
     pub(crate) lifetime_ms: u64,
@@ -62,8 +62,8 @@ impl Session {
     }
 
     fn with_lifetime(replica: Replica, working: WorkingCopy, lifetime_ms: u64) -> Self {
-        let (working, turn) = (Mutex::new(working), Arc::default());
-        Self(Arc::new(Inner { replica, working, turn, lifetime_ms }))
+        let (working, commit_lock) = (Mutex::new(working), Arc::default());
+        Self(Arc::new(Inner { replica, working, commit_lock, lifetime_ms }))
     }
 
     // --- reads ---
@@ -328,11 +328,11 @@ impl Session {
         self.0.working.lock().sign_out();
     }
 
-    /// This request does not keep the session alive. For pages that ask for news by themselves:
+    /// This request does not keep the session alive. For pages that poll for news:
     /// otherwise an open page would keep its visitor signed in for ever. Edits count as a use anyway.
     /// Call this before the handler waits for anything: after a second the request has counted.
     pub fn do_not_prolong(&self) {
-        self.0.working.lock().is_use = false;
+        self.0.working.lock().prolongs = false;
     }
 
     /// Discards all uncommitted changes of this request, including a sign-in or sign-out. Reads

@@ -11,7 +11,7 @@ impl Shared {
         random_id().with_prefix(self.draw_prefix(user))
     }
 
-    /// The beginning of a new id: that of the user's other sessions; or, without a user, one in a slot
+    /// The prefix of a new id: the prefix of the user's other sessions; or, without a user, one in a slot
     /// that this node owns, so that it can serve the visitor without asking other nodes.
     // Rule keys-by-user (D3).
     pub(crate) fn draw_prefix(&self, user: Option<&UserName>) -> IdPrefix {

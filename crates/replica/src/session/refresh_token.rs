@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use protocol::{Ack, Commit, CommitOutcome, LABEL, Life, OpenOutcome, REFRESH_TOKEN};
+use protocol::{Ack, Commit, CommitOutcome, LABEL, Lifecycle, OpenOutcome, REFRESH_TOKEN};
 use session::{
     AttributeName, Edit, EditError, EncodedValue, EndReason, RefreshSecret, RefreshVerdict,
     Session as Data, SessionId, SessionKey, StoredRefreshToken, Time, UserName, VersionToken,
@@ -17,7 +17,7 @@ use thiserror::Error;
 
 use crate::cluster::driver::{Creation, millis};
 use crate::error::{CommitError, Error, OpenError, Result};
-use crate::limits::{REFRESH_AGAIN, REFRESH_TRIES_MAX};
+use crate::limits::{REFRESH_GRACE, REFRESH_TRIES_MAX};
 use crate::replica::Replica;
 use crate::session::commit::done;
 use crate::session::key::{Codec as _, Json};
@@ -246,8 +246,8 @@ impl Replica {
             let (Some(stored), Some(user)) = (stored, data.header.user.clone()) else {
                 return Err(RefreshError::Ended.into());
             };
-            let (now, again_ms) = (driver.clock.cluster_time(), millis(REFRESH_AGAIN));
-            let (secret, version) = match stored.judge(&token.secret, now, again_ms) {
+            let (now, grace_ms) = (driver.clock.cluster_time(), millis(REFRESH_GRACE));
+            let (secret, version) = match stored.judge(&token.secret, now, grace_ms) {
                 RefreshVerdict::Again(secret) => (secret, data.version.clone()),
                 RefreshVerdict::Exchange(next, secret) => {
                     match self.store_successor(key, &data, &next).await {
@@ -291,7 +291,7 @@ impl Replica {
         let expected = data.attributes.get(&name()).and_then(|attribute| attribute.since);
         let edit = Edit::CompareAndSet { name: name(), value: next.encode().into(), expected };
         let (context, level) = (data.version.clone(), self.shared.config.replication().ack);
-        let commit = Commit { key, life: Life::Keep, context, edits: vec![edit], level };
+        let commit = Commit { key, lifecycle: Lifecycle::Keep, context, edits: vec![edit], level };
         Ok(done(self.shared.driver.commit(commit).await)?.version)
     }
 
@@ -315,7 +315,7 @@ impl Replica {
         let seen = self.shared.keys.read().verify(token.key, &token.seen).unwrap_or_default();
         self.shared.driver.commit(Commit {
             key: token.key,
-            life: Life::End(EndReason::Logout),
+            lifecycle: Lifecycle::End(EndReason::Logout),
             context: seen.version,
             edits: Vec::new(),
             level: Ack::All,
@@ -368,7 +368,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nonsense_is_no_token() {
+    fn an_invalid_token_is_refused() {
         for text in ["", ".", "..", "a.b.c", &"x".repeat(10_000)] {
             assert_eq!(text.parse::<RefreshToken>(), Err(RefreshError::Ended), "{text}");
         }

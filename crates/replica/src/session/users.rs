@@ -7,7 +7,7 @@ use std::time::SystemTime;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use protocol::limits::LABEL_BYTES_MAX;
-use protocol::{Ack, AckReport, Commit, CommitOutcome, LABEL, Life, OpenOutcome, UserSession};
+use protocol::{Ack, AckReport, Commit, CommitOutcome, LABEL, Lifecycle, OpenOutcome, UserSession};
 use session::{EndReason, SessionKey, Time, UserName, VersionVector};
 
 use crate::error::{CommitError, OpenError, Result};
@@ -195,7 +195,7 @@ impl Replica {
         &self,
         user: &UserName,
     ) -> std::result::Result<Vec<UserSession>, CommitError> {
-        let outcome = self.ask_owner(user.key(), Life::List).await;
+        let outcome = self.ask_owner(user.key(), Lifecycle::List).await;
         if let CommitOutcome::Sessions(sessions) = outcome {
             return Ok(sessions);
         }
@@ -207,7 +207,7 @@ impl Replica {
         user: &UserName,
         time: Time,
     ) -> std::result::Result<AckReport, CommitError> {
-        Ok(done(self.ask_owner(user.key(), Life::EndAll(time)).await)?.report)
+        Ok(done(self.ask_owner(user.key(), Lifecycle::EndAll(time)).await)?.report)
     }
 
     /// Ends a session; `None` if it has already ended.
@@ -215,16 +215,16 @@ impl Replica {
         &self,
         key: SessionKey,
     ) -> std::result::Result<Option<AckReport>, CommitError> {
-        match done(self.ask_owner(key, Life::End(EndReason::Forced)).await) {
+        match done(self.ask_owner(key, Lifecycle::End(EndReason::Forced)).await) {
             Ok(acked) => Ok(Some(acked.report)),
             Err(CommitError::Gone(_)) => Ok(None),
             Err(error) => Err(error),
         }
     }
 
-    async fn ask_owner(&self, key: SessionKey, life: Life) -> CommitOutcome {
+    async fn ask_owner(&self, key: SessionKey, lifecycle: Lifecycle) -> CommitOutcome {
         let (context, edits, level) = (VersionVector::new(), Vec::new(), Ack::All);
-        self.shared.driver.commit(Commit { key, life, context, edits, level }).await
+        self.shared.driver.commit(Commit { key, lifecycle, context, edits, level }).await
     }
 }
 

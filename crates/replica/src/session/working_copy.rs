@@ -47,7 +47,7 @@ pub(crate) struct WorkingCopy {
     /// The timeouts of the next session that this request creates.
     pub(super) lifetime: Lifetime,
     /// False if this request does not count as a use of the session.
-    pub(crate) is_use: bool,
+    pub(crate) prolongs: bool,
     pub(crate) browser_token: BrowserToken,
     /// The user whose other sessions the next commit ends, until that has succeeded.
     pub(crate) others_of: Option<UserName>,
@@ -123,7 +123,7 @@ impl WorkingCopy {
             edits: Vec::new(),
             before: BTreeMap::new(),
             lifetime: Lifetime::default(),
-            is_use: true,
+            prolongs: true,
             browser_token: BrowserToken::default(),
             others_of: None,
             has_new_id: false,
@@ -251,7 +251,7 @@ impl WorkingCopy {
         }
         self.lifetime = options.lifetime;
         // Rule keys-by-user (D3).
-        self.promised_id = self.promised_id.take().filter(|id| id.suits(&user));
+        self.promised_id = self.promised_id.take().filter(|id| id.has_prefix_of(&user));
         self.state = State::SigningIn { user, signs_out: self.signs_out() };
         self.has_new_id = true;
     }

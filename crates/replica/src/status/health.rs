@@ -146,7 +146,7 @@ pub(crate) fn wrong_clock(cluster_ahead_ms: i64, members: usize) -> String {
         // Within a process, time never goes back (rule H2).
         ("ahead of", "set it right (run NTP or chrony), then restart this node")
     } else {
-        ("behind", "set it right (run NTP or chrony); this node then goes on by itself")
+        ("behind", "set it right (run NTP or chrony); this node then resumes automatically")
     };
     // With two members, either clock may be the wrong one.
     let doubt = if members == 2 { "; if it is right, set the other one" } else { "" };
@@ -174,7 +174,7 @@ pub(crate) fn stuck_membership(
     let node = if can_recover { "this node" } else { "a node that has a node.data_dir" };
     Some(format!(
         "{what}, so no member can join, leave or be removed: start {them} again; only if {it} lost \
-         for good, run `replica-node members recover --yes` on {node}"
+         permanently, run `replica-node members recover --yes` on {node}"
     ))
 }
 
@@ -195,16 +195,16 @@ mod tests {
             rtt: None,
             queue_bytes: [0; 3],
         };
-        let said = |refusing: usize, of: usize| {
+        let warning = |refusing: usize, of: usize| {
             let peers: Vec<_> = (0..of).map(|at| peer(&format!("n{at}"), at < refusing)).collect();
             name_in_use(&peers)
         };
         for (refusing, of) in [(0, 0), (0, 1), (1, 2), (1, 3), (2, 4)] {
-            assert_eq!(said(refusing, of), None, "{refusing} of {of}");
+            assert_eq!(warning(refusing, of), None, "{refusing} of {of}");
         }
         for (refusing, of) in [(1, 1), (2, 2), (2, 3)] {
-            let said = said(refusing, of).unwrap();
-            assert!(said.contains("n0: another process runs as n1"), "{said}");
+            let warning = warning(refusing, of).unwrap();
+            assert!(warning.contains("n0: another process runs as n1"), "{warning}");
         }
     }
 
@@ -222,13 +222,13 @@ mod tests {
                 250,
                 5,
                 "this machine's clock is 0.2 s behind most members' clocks: set it right (run NTP \
-                 or chrony); this node then goes on by itself",
+                 or chrony); this node then resumes automatically",
             ),
             (
                 3_600_000,
                 2,
                 "this machine's clock is 3600.0 s behind the other member's: set it right (run NTP \
-                 or chrony); this node then goes on by itself; if it is right, set the other one",
+                 or chrony); this node then resumes automatically; if it is right, set the other one",
             ),
         ] {
             assert_eq!(wrong_clock(ahead_ms, members), expected);
@@ -247,7 +247,7 @@ mod tests {
         assert_eq!(
             stuck(1, 1).unwrap(),
             "n1, the only voter, does not answer, so no member can join, leave or be removed: \
-             start it again; only if it is lost for good, run `replica-node members recover --yes` \
+             start it again; only if it is lost permanently, run `replica-node members recover --yes` \
              on this node"
         );
         assert!(stuck(2, 1).unwrap().starts_with("n1, one of 2 voters, does not answer"));

@@ -225,7 +225,7 @@ const METRICS: &[Metric] = &[
     ),
 ];
 
-/// A value for each other node of which it is known.
+/// A value for each other node, if known.
 fn each_peer(status: &Status, read: fn(&PeerStatus) -> Option<f64>) -> Vec<(&str, f64)> {
     status.peers.iter().filter_map(|peer| Some((peer.name.as_str(), read(peer)?))).collect()
 }

@@ -62,7 +62,7 @@ pub struct Status {
     /// The Raft leader, if known.
     pub leader: Option<String>,
     /// Why the Raft of this node does not run, although it should.
-    pub raft_trouble: Option<String>,
+    pub raft_problem: Option<String>,
     /// The other members, and nodes that are connected or should be.
     pub peers: Vec<PeerStatus>,
     /// Live sessions on this node.
@@ -176,7 +176,7 @@ impl Replica {
             group: progress.group,
             voters: progress.voters.iter().map(ToString::to_string).collect(),
             leader: progress.leader.map(|leader| leader.to_string()),
-            raft_trouble: progress.problem,
+            raft_problem: progress.problem,
             name: self.shared.name.to_string(),
             cluster: self.shared.config.cluster().name.to_string(),
             incarnation: driver.own_incarnation().map_or(0, |incarnation| incarnation.0),

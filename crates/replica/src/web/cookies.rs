@@ -113,7 +113,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_cookie_of_others_hides_ours(before in foreign(), after in foreign()) {
+        fn foreign_cookies_do_not_hide_ours(before in foreign(), after in foreign()) {
             let header = [&before[..], b"id=1", &after[..]].join(&b"; "[..]);
             prop_assert_eq!(values(&[&header]), [b"1".to_vec()]);
         }

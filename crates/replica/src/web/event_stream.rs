@@ -1,5 +1,5 @@
 //! Event streams (`text/event-stream`) that end when the server shuts down, or when their session
-//! ends. They never end by themselves, and browsers reconnect.
+//! ends. They have no end of their own, and browsers reconnect.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};

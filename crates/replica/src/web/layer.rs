@@ -109,7 +109,7 @@ impl SessionLayer {
     /// A response has the header whenever its value changes. The client sends the latest value with
     /// each request, until it gets an empty one. The value is a secret, like a password.
     ///
-    /// **CSRF:** browsers do not add this header by themselves, and cookies are ignored. So other
+    /// **CSRF:** browsers do not add this header automatically, and cookies are ignored. So other
     /// web sites cannot use the session, and handlers need no [`Csrf`](crate::Csrf). For the pages
     /// of your application, use another layer with cookies: scripts cannot read those.
     ///

@@ -83,7 +83,7 @@ impl RequestSession {
             }
             id
         });
-        let mut without: Option<Session> = None;
+        let mut fallback: Option<Session> = None;
         for id in parsed.take(COOKIES_OF_A_NAME_MAX) {
             let token = self.token_of(&id);
             // Unlike `open`, this also returns an unavailable session. The extractor decides whether that
@@ -94,11 +94,11 @@ impl RequestSession {
             }
             // If a sign-in has just replaced one of the ids, remember it: this request must not
             // overwrite the browser's new cookie.
-            if without.is_none() || session.ended() == Some(EndReason::Rotated) {
-                without = Some(session);
+            if fallback.is_none() || session.ended() == Some(EndReason::Rotated) {
+                fallback = Some(session);
             }
         }
-        without.unwrap_or_else(|| replica.new_session())
+        fallback.unwrap_or_else(|| replica.new_session())
     }
 
     /// The token for this session, among several token cookies.
@@ -122,14 +122,14 @@ impl RequestSession {
         let Some(session) = self.0.opened.get() else {
             return self.render(response);
         };
-        let keep = kept(response.status(), session.0.working.lock().has_new_id);
+        let keep = changes_to_keep(response.status(), session.0.working.lock().has_new_id);
         let committed = session.commit(keep).await;
         session.0.working.lock().is_answered = true;
         if let Err(error) = &committed {
             session.discard();
             response = Error::from(error.clone()).into_response();
         }
-        // Only now, because the status has decided what to commit.
+        // Render after the commit: `on_error` may change the status.
         response = self.render(response);
         self.set_headers(session, committed.err().as_ref(), response.headers_mut());
         if keep != Keep::All {
@@ -237,7 +237,7 @@ impl RequestSession {
 
 /// Which changes to commit, by the status of the response. `has_new_id` is true if the handler
 /// called `sign_in` or `renew`.
-fn kept(status: StatusCode, has_new_id: bool) -> Keep {
+fn changes_to_keep(status: StatusCode, has_new_id: bool) -> Keep {
     if status.is_server_error() || status == StatusCode::REQUEST_TIMEOUT {
         // The handler may have stopped at any point.
         Keep::Nothing
@@ -301,7 +301,10 @@ mod tests {
         ] {
             for status in statuses {
                 let status = StatusCode::from_u16(*status).unwrap();
-                assert_eq!((kept(status, false), kept(status, true)), (plain, with_new_id));
+                assert_eq!(
+                    (changes_to_keep(status, false), changes_to_keep(status, true)),
+                    (plain, with_new_id)
+                );
             }
         }
     }

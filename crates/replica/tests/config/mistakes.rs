@@ -202,14 +202,14 @@ const TABLE: &[(&str, &str)] = &[
 ];
 
 #[test]
-fn each_is_one_line_with_key_value_and_remedy() {
+fn each_error_is_one_line_with_key_value_and_remedy() {
     for (text, expected) in TABLE {
         assert_eq!(message(text), format!("configuration: {expected}"), "for {text}");
     }
 }
 
 #[test]
-fn the_members_must_make_sense() {
+fn invalid_members_are_reported() {
     let members = |members: &str| {
         let text = format!("[cluster]\nname = \"shop\"\nmembers = {{ {members} }}\n");
         let error = read(&text).unwrap_err().to_string();
@@ -285,7 +285,7 @@ fn members_are_fixed_or_found_by_seeds() {
 }
 
 #[test]
-fn all_are_found_at_once_and_always_in_the_same_order() {
+fn all_errors_are_reported_at_once_in_a_stable_order() {
     let wrong_form = "[tls]\nca = 1\ncert = 2\n[limits]\nhandshakes_max = 0.5\n[limit]\na = 1\n";
     let expected = "configuration: limit is not a known key; did you mean limits?\n\
          configuration: tls.ca = 1 must be a text in quotes\n\
@@ -379,7 +379,7 @@ fn variables_that_contradict_each_other_are_refused_whatever_their_order() {
 
 #[cfg(unix)]
 #[test]
-fn a_variable_that_is_no_text_is_named() {
+fn a_variable_that_is_not_utf8_is_named() {
     use std::ffi::OsString;
     use std::os::unix::ffi::OsStringExt as _;
     let bytes = OsString::from_vec(vec![0xff]);
@@ -427,7 +427,7 @@ fn files_that_cannot_be_read_are_named() {
 }
 
 #[test]
-fn text_that_is_no_toml_is_shown_by_its_line() {
+fn a_syntax_error_names_its_line() {
     let syntax = |text: &str| read(text).unwrap_err().to_string();
     let error = syntax("[cluster]\nname = \n");
     assert!(error.starts_with("configuration is not TOML: line 2, column 8: "), "{error}");
@@ -440,7 +440,7 @@ fn text_that_is_no_toml_is_shown_by_its_line() {
 }
 
 #[test]
-fn a_dotted_key_in_quotes_is_no_way_into_a_section() {
+fn a_quoted_dotted_key_does_not_address_a_section() {
     assert_eq!(
         read(&format!("\"node.listen\" = 1\n\"a[99999999999]\" = 1\n{CLUSTER}"))
             .unwrap_err()
@@ -465,7 +465,7 @@ fn the_value_of_an_unknown_key_is_not_shown() {
 }
 
 #[test]
-fn no_depth_of_nesting_ends_the_program() {
+fn deep_nesting_does_not_overflow_the_stack() {
     let depth = 200_000;
     let dotted = vec!["a"; depth].join(".");
     let header = format!("[app.{dotted}]\n");

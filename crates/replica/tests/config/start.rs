@@ -11,7 +11,7 @@ fn start(text: &str, certificate: &str) -> Result<(), String> {
 }
 
 #[test]
-fn the_certificate_must_be_that_of_a_member() {
+fn the_certificate_must_belong_to_a_member() {
     assert_eq!(start("", "n2"), Ok(()));
     assert_eq!(start("[node]\nname = \"n2\"\n", "n2"), Ok(()));
     assert_eq!(
@@ -72,7 +72,7 @@ fn members_that_are_fixed_hold_every_session() {
 
 /// What a node needs so that others can find it, and so that it can found a cluster.
 #[test]
-fn members_that_are_agreed_on_need_an_address_and_some_of_them_a_disk() {
+fn agreed_members_need_an_address_and_voters_need_a_disk() {
     let start = |text: &str| {
         let config = Config::from_toml(text, "").unwrap();
         config.check_start(&"n1".parse().unwrap()).map_err(|error| error.to_string())

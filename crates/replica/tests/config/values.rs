@@ -60,7 +60,7 @@ fn cookies_carry_the_host_prefix_where_it_applies() {
 }
 
 #[test]
-fn paths_start_from_the_folder_of_the_file_that_says_them() {
+fn paths_are_relative_to_their_file() {
     let folder = TempDir::new().unwrap();
     let base = file(&folder, "base/base.toml", CLUSTER);
     let own = file(&folder, "own/own.toml", "[tls]\ncert = \"n1.pem\"\nkey = \"/abs/n1.key\"\n");
@@ -73,7 +73,7 @@ fn paths_start_from_the_folder_of_the_file_that_says_them() {
 }
 
 #[test]
-fn later_files_go_over_earlier_ones_and_the_environment_over_all() {
+fn later_files_override_earlier_ones_and_variables_override_all() {
     let folder = TempDir::new().unwrap();
     let idle = |minutes: u32| format!("[session]\nidle_timeout = \"{minutes}m\"\n");
     let one = file(&folder, "1.toml", &format!("{CLUSTER}{}attributes_max = 9\n", idle(1)));

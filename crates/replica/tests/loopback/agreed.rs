@@ -269,7 +269,11 @@ async fn without_the_only_voter_the_other_node_names_the_remedy() {
     until("it says who is missing", || health().starts_with(&expected)).await;
     let answer = Browser::default().get(cluster.app(left), "/health").await;
     assert_eq!(answer.status, 200, "it is the only one that serves");
-    assert!(answer.body.contains("start it again; only if it is lost for good"), "{}", answer.body);
+    assert!(
+        answer.body.contains("start it again; only if it is lost permanently"),
+        "{}",
+        answer.body
+    );
     assert!(answer.body.contains("`replica-node members recover --yes`"), "{}", answer.body);
     assert_eq!(visitor.ok(cluster.app(left), "/incr").await, "1");
     let is_free = || UdpSocket::bind(cluster.address(voter)).is_ok();

@@ -56,7 +56,7 @@ async fn a_page_of_a_session_is_for_its_browser_only() {
 
 /// A page that depends on whether a session can be opened also depends on the cookies.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_page_that_says_that_there_is_no_session_now_is_not_cached() {
+async fn a_response_without_a_session_is_not_cached() {
     let cluster = Cluster::start().await;
     let mut browser = Browser::default();
     browser.ok(&cluster.apps[0], "/incr").await;

@@ -76,7 +76,7 @@ async fn a_cookie_that_is_not_secure_is_not_warned_of() {
 
 /// Promise P9, rule K4: invalid cookies are treated as absent, and counted.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn garbage_in_cookies_is_taken_for_none_and_counted() {
+async fn garbage_in_cookies_is_ignored_and_counted() {
     let cluster = Cluster::start().await;
     let app = &cluster.apps[0];
     let mut browser = Browser::default();
@@ -145,7 +145,7 @@ async fn cookies_of_others_do_not_matter() {
 /// Browsers send the cookie of the closest path first. An old cookie of another path or domain must
 /// not hide the live session.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_several_cookies_of_one_name_the_first_that_is_alive_counts() {
+async fn the_first_live_session_among_duplicate_cookies_is_used() {
     let cluster = Cluster::start().await;
     let (mut ada, mut bob, mut left) = (Browser::default(), Browser::default(), Browser::default());
     ada.ok(&cluster.apps[0], "/login?user=ada").await;
@@ -176,7 +176,7 @@ async fn of_several_cookies_of_one_name_the_first_that_is_alive_counts() {
 /// The first session may still be alive. Its browser must not get the second one, which may belong
 /// to another user.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_session_that_is_unavailable_is_not_passed_over() {
+async fn an_unavailable_session_is_not_skipped() {
     let (cluster, ada) = Cluster::with_unavailable_session().await;
     let app = cluster.apps[0].clone();
     let mut bob = Browser::default();

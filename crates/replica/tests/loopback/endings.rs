@@ -27,16 +27,16 @@ async fn a_logout_holds_on_every_node() {
     }
 }
 
-/// A handler that edits, signals `edited`, and waits for `go_on`.
+/// A handler that edits, signals `edited`, and waits for `resume`.
 struct Slow {
     app: Router,
     edited: Arc<Notify>,
-    go_on: Arc<Notify>,
+    resume: Arc<Notify>,
 }
 
 fn slow(cluster: &Cluster, index: usize, edit: fn(&Session)) -> Slow {
-    let (edited, go_on) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
-    let (said, wait) = (edited.clone(), go_on.clone());
+    let (edited, resume) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
+    let (said, wait) = (edited.clone(), resume.clone());
     let handler = async move |session: Session| {
         edit(&session);
         said.notify_one();
@@ -44,7 +44,7 @@ fn slow(cluster: &Cluster, index: usize, edit: fn(&Session)) -> Slow {
     };
     let app =
         Router::new().route("/slow", get(handler)).layer(SessionLayer::new(&cluster.nodes[index]));
-    Slow { app, edited, go_on }
+    Slow { app, edited, resume }
 }
 
 fn add_hundred(session: &Session) {
@@ -56,7 +56,7 @@ fn add_hundred(session: &Session) {
 async fn a_slow_request_does_not_bring_a_session_back() {
     let cluster = Cluster::start().await;
     for index in 0..3 {
-        let Slow { app, edited, go_on } = slow(&cluster, index, add_hundred);
+        let Slow { app, edited, resume } = slow(&cluster, index, add_hundred);
         let mut browser = Browser::default();
         browser.ok(&cluster.apps[0], "/login?user=ada").await;
         let stolen = browser.clone();
@@ -64,7 +64,7 @@ async fn a_slow_request_does_not_bring_a_session_back() {
         edited.notified().await;
         let stolen = browser.clone();
         browser.ok(&cluster.apps[1], "/logout").await;
-        go_on.notify_one();
+        resume.notify_one();
         let answer = request.await.unwrap();
         assert_eq!(answer.status, StatusCode::GONE, "{}", answer.body);
         assert_eq!(answer.set_cookies(), 0);
@@ -80,14 +80,14 @@ async fn a_slow_login_after_a_logout_signs_nobody_in() {
     let cluster = Cluster::start().await;
     let sign_in: fn(&Session) = |session| session.sign_in("ada").unwrap();
     for (edit, index) in [(sign_in, 0), (sign_in, 2), (Session::renew, 0), (Session::renew, 2)] {
-        let Slow { app, edited, go_on } = slow(&cluster, index, edit);
+        let Slow { app, edited, resume } = slow(&cluster, index, edit);
         let mut browser = Browser::default();
         browser.ok(&cluster.apps[0], "/login?user=ada").await;
         let slow = browser.clone();
         let request = tokio::spawn(async move { slow.ask(&app, "/slow").await });
         edited.notified().await;
         browser.ok(&cluster.apps[1], "/logout").await;
-        go_on.notify_one();
+        resume.notify_one();
         let answer = request.await.unwrap();
         assert_eq!(answer.status, StatusCode::GONE, "{}", answer.body);
         browser.take(&answer);

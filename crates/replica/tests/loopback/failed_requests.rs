@@ -85,7 +85,7 @@ async fn a_request_that_fails_signs_nobody_in() {
 
 /// For example, a counter of failed attempts must be kept.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn plain_edits_stand_in_a_request_that_is_refused_but_not_in_one_that_fails() {
+async fn plain_edits_are_kept_at_4xx_and_dropped_at_5xx() {
     let cluster = Cluster::start().await;
     let add: fn(&Session) = |session| {
         session.add(COUNT, 10).unwrap();
@@ -101,7 +101,7 @@ async fn plain_edits_stand_in_a_request_that_is_refused_but_not_in_one_that_fail
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_sign_out_stands_in_a_request_that_is_refused_but_not_in_one_that_fails() {
+async fn a_sign_out_is_kept_at_4xx_and_dropped_at_5xx() {
     let cluster = Cluster::start().await;
     let sign_out: fn(&Session) = Session::sign_out;
     let then_sign_in: fn(&Session) = |session| {

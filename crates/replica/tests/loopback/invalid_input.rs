@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use protocol::wire::{Frame, Hello, WIRE_VERSION};
-use protocol::{Envelope, Life, MemoryPressure, Message};
+use protocol::{Envelope, Lifecycle, MemoryPressure, Message};
 use replica::{CommitError, Counter, Error};
 use session::{Incarnation, SessionKey, VersionVector};
 use transport::{
@@ -61,12 +61,12 @@ impl Impostor {
     }
 
     /// Waits for a request to create a session. Answers probes.
-    async fn hear_of_a_creation(&mut self) -> SessionKey {
+    async fn receive_creation(&mut self) -> SessionKey {
         while let Some(event) = self.events.next().await {
             let Event::Frame { frame, .. } = event else { continue };
             let Ok(Frame::Envelope(envelope)) = Frame::decode(&frame) else { continue };
             if let Message::Forward { commit, .. } = &envelope.message
-                && matches!(commit.life, Life::Create(_))
+                && matches!(commit.lifecycle, Lifecycle::Create(_))
             {
                 return commit.key;
             }
@@ -82,7 +82,7 @@ impl Impostor {
     }
 
     /// Sends a frame on a lane, and waits until the victim closes the connection.
-    async fn says(&mut self, lane: Lane, frame: Vec<u8>) {
+    async fn send_frame(&mut self, lane: Lane, frame: Vec<u8>) {
         self.hear(|event| matches!(event, Event::Up { .. })).await;
         self.endpoint.try_send(&self.victim, lane, frame.into()).unwrap();
         self.hear(|event| matches!(event, Event::Down { reason: DownReason::PeerClosed(_), .. }))
@@ -139,19 +139,19 @@ fn config(cluster: &Cluster, hello: Bytes) -> EndpointConfig {
 
 /// Promise P9.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_speaks_nonsense_is_shut_out() {
+async fn a_member_that_sends_garbage_is_disconnected() {
     let mut impostor = Impostor::new().await;
     let own = impostor.hello.incarnation;
-    impostor.says(Lane::Live, b"garbage".to_vec()).await;
-    impostor.says(Lane::Live, Vec::new()).await;
-    impostor.says(Lane::Control, impostor.envelope(own, 0, Message::Pull)).await;
-    impostor.says(Lane::Live, impostor.envelope(own, 16, Message::Pull)).await;
+    impostor.send_frame(Lane::Live, b"garbage".to_vec()).await;
+    impostor.send_frame(Lane::Live, Vec::new()).await;
+    impostor.send_frame(Lane::Control, impostor.envelope(own, 0, Message::Pull)).await;
+    impostor.send_frame(Lane::Live, impostor.envelope(own, 16, Message::Pull)).await;
     let meters = |impostor: &Impostor| impostor.cluster.nodes[0].status().meters;
     assert_eq!((meters(&impostor).frames_undecodable, meters(&impostor).violations), (4, 0));
-    impostor.says(Lane::Live, impostor.envelope(Incarnation(7), 0, Message::Pull)).await;
+    impostor.send_frame(Lane::Live, impostor.envelope(Incarnation(7), 0, Message::Pull)).await;
     let wants = vec![(SessionKey([0; 16]), VersionVector::new()); 10_000];
     let flood = Message::Need { request: 1, wants };
-    impostor.says(Lane::Bulk, impostor.envelope(own, 0, flood)).await;
+    impostor.send_frame(Lane::Bulk, impostor.envelope(own, 0, flood)).await;
     assert_eq!(meters(&impostor).violations, 2);
     let mut browser = Browser::default();
     browser.ok(&impostor.cluster.apps[0], "/incr").await;
@@ -161,7 +161,7 @@ async fn a_member_that_speaks_nonsense_is_shut_out() {
 /// Any node with a certificate can close a connection with any reason text. No process must stop or
 /// consider itself a duplicate because of it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_words_of_one_peer_end_a_process() {
+async fn no_message_of_a_peer_ends_a_process() {
     let mut impostor = Impostor::new().await;
     let words = "a later start of this node is known";
     let closes: [fn(&Endpoint, &NodeName, &str); 2] = [Endpoint::disconnect, Endpoint::displace];
@@ -169,7 +169,7 @@ async fn no_words_of_one_peer_end_a_process() {
         impostor.hear(|event| matches!(event, Event::Up { .. })).await;
         close(&impostor.endpoint, &impostor.victim, words);
         // Frames of the next connection are processed after the end of this one.
-        impostor.says(Lane::Live, b"garbage".to_vec()).await;
+        impostor.send_frame(Lane::Live, b"garbage".to_vec()).await;
     }
     let victim = &impostor.cluster.nodes[0];
     assert_eq!(victim.health(), replica::Health::Ready);
@@ -198,7 +198,7 @@ async fn an_uncertain_session_is_not_begun_again_under_its_id() {
             let session = session.clone();
             async move { session.save().await }
         });
-        keys.push(impostor.hear_of_a_creation().await);
+        keys.push(impostor.receive_creation().await);
         impostor.start_again(node.local_addr()).await;
         let error = saving.await.unwrap().unwrap_err();
         assert!(matches!(error, Error::Commit(CommitError::Unknown)), "{error}");

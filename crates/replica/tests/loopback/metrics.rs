@@ -109,7 +109,7 @@ async fn a_node_that_is_down_shows_as_unreachable() {
     assert_eq!(value(node, "replica_health{state=\"draining\"}"), 1.0);
 }
 
-/// Everybody who may read metrics may know everything in them.
+/// Any reader of metrics may know everything in them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn metrics_say_nothing_about_single_visitors() {
     let cluster = Cluster::start().await;

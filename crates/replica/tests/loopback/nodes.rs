@@ -29,7 +29,7 @@ async fn a_node_that_crashes_and_starts_again_keeps_its_sessions() {
 
 /// Promise P7: with `ack = "local"`, a clean stop still loses nothing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stop_takes_along_a_thousand_writes_that_nobody_else_had() {
+async fn a_stop_flushes_a_thousand_unreplicated_writes() {
     const SESSIONS: usize = 1_000;
     let cluster = Cluster::start_with("replication = { ack = \"local\" }").await;
     let session = cluster.nodes[0].new_session();
@@ -67,7 +67,7 @@ async fn a_draining_node_says_so_and_goes_on_serving() {
 
 /// With `cluster.without_majority = "refuse"`, a node without a majority accepts no writes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_a_majority_a_node_refuses_writes_if_it_is_to() {
+async fn without_a_majority_a_node_refuses_writes_if_configured() {
     let mut cluster = Cluster::start_with("cluster.without_majority = \"refuse\"").await;
     let mut browser = Browser::default();
     browser.ok(&cluster.apps[0], "/login?user=ada").await;

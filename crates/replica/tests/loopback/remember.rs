@@ -156,7 +156,7 @@ async fn a_refresh_token_has_one_successor_on_any_node() {
     assert_eq!((one.user.as_str(), one.label.as_deref()), ("ada", Some("phone")));
     let secret = |text: &str| text.split('.').nth(1).unwrap().to_owned();
     assert_eq!(secret(&one.token.secret()), secret(&two.token.secret()));
-    // Its first part is in pages. It must not be a session id, and whoever knows it can end nothing.
+    // Its first part is in pages. It must not be a session id, and knowing it is not enough to end a session.
     let (handle, rest) = first.split_once('.').unwrap();
     assert!(handle.parse::<SessionId>().is_err());
     let (secret, signed) = rest.split_once('.').unwrap();

@@ -168,7 +168,7 @@ async fn a_further_sign_in_ends_the_oldest_session_or_is_refused() {
     }
 }
 
-/// A stream of the session ends on another node than that of the logout.
+/// A stream of the session ends after a logout on another node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_logout_ends_open_streams_everywhere() {
     let cluster = Cluster::start().await;

@@ -40,7 +40,7 @@ fn main() -> ExitCode {
         if arguments.nodes.is_some_and(|only| usize::from(only) != nodes) {
             continue;
         }
-        for plan in Plan::all(nodes).into_iter().chain(Plan::far(nodes)) {
+        for plan in Plan::all(nodes).into_iter().chain(Plan::deep(nodes)) {
             if arguments.only.as_ref().is_some_and(|only| *only != plan.name) {
                 continue;
             }
@@ -67,7 +67,7 @@ fn show(plan: &Plan, arguments: &Arguments) -> bool {
     );
     println!(
         "         {}; {:?}; {} with too many messages, {} checked for convergence",
-        plan.about, plan.allowance, explored.crowded, explored.rested
+        plan.about, plan.allowance, explored.users_over_limit, explored.convergence_checks
     );
     let Some(found) = &explored.found else { return true };
     println!("{}: {}", found.violation.rule, found.violation.detail);

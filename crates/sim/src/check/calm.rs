@@ -5,7 +5,7 @@ use protocol::limits::{REPAIR_INTERVAL_MS, SURPLUS_MS};
 use session::SessionKey;
 
 use crate::fault::FaultKind;
-use crate::world::{Simulation, Violation};
+use crate::simulation::{Simulation, Violation};
 
 /// Time limit until every host is a member again and one layout is in force, in microseconds.
 const FINAL_US: u64 = 14_000_000;
@@ -90,17 +90,17 @@ impl Simulation {
         // L-QUIET: an idle cluster sends only heartbeats and the first messages of comparisons.
         let surplus_ms = self.settings.user_limit.map_or(0, |_| 2 * (SURPLUS_MS + 1_000));
         self.run_until(self.now_us + 2_000_000 + surplus_ms * 1_000)?;
-        self.oracle.loud = 0;
-        self.oracle.listening = true;
+        self.oracle.idle_messages = 0;
+        self.oracle.expects_idle = true;
         self.run_until(self.now_us + 12_000_000)?;
         // Copies that are about to expire differ for a moment, because each host expires them by
         // its own clock. Memory pressure is reported with the next comparison.
-        let mut excused = [FaultKind::ShortLives, FaultKind::SmallMemory].iter();
+        let mut excused = [FaultKind::ShortLifetimes, FaultKind::SmallMemory].iter();
         let is_excused = excused.any(|kind| self.kinds.contains(kind));
-        if self.oracle.loud > 0 && !is_excused {
+        if self.oracle.idle_messages > 0 && !is_excused {
             let detail = format!(
                 "{} messages in twelve idle seconds, {}",
-                self.oracle.loud, self.oracle.last_loud
+                self.oracle.idle_messages, self.oracle.last_idle_message
             );
             return Err(self.violation("L-QUIET", detail));
         }
@@ -172,7 +172,7 @@ impl Simulation {
             }
             let Some(record) = self.oracle.records.get(&key) else { continue };
             let owner = (0..self.hosts.len()).find(|host| self.counts(*host, key)).unwrap_or(0);
-            let copy = self.living(owner, key);
+            let copy = self.live_copy(owner, key);
             if let (Some((got, crashed)), Some(_)) = (record.end_acked, copy)
                 && crashed <= got
             {

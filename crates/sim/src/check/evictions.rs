@@ -7,7 +7,7 @@ use protocol::limits::{EVICT_ABOVE_PERCENT, EVICT_SAMPLE_MAX};
 use session::{Incarnation, SessionKey, Time};
 
 use crate::host::Process;
-use crate::world::{Simulation, Violation};
+use crate::simulation::{Simulation, Violation};
 
 /// How much a store may grow in the step that evicts, in bytes: waiting creations are executed in
 /// the same step.

@@ -10,7 +10,7 @@ use protocol::{Envelope, MemoryPressure, Message, View};
 use session::{Incarnation, SessionKey, Slot, Time};
 
 use crate::host::Process;
-use crate::world::{Simulation, Violation};
+use crate::simulation::{Simulation, Violation};
 
 /// During a comparison, the node that started it sends a request at least this often, in
 /// milliseconds: it repeats a request after one second without an answer.
@@ -73,7 +73,7 @@ impl Exchanges {
         peer.owed = None;
     }
 
-    fn said(&mut self, envelope: &Envelope, now: Time) {
+    fn note_envelope(&mut self, envelope: &Envelope, now: Time) {
         let peer = self.peers.entry(envelope.to).or_default();
         match &envelope.message {
             Message::Root { .. }
@@ -135,7 +135,7 @@ impl Simulation {
     pub(crate) fn note_sent_message(&mut self, host: usize, envelope: &Envelope) {
         let now = self.hosts[host].now(self.now_us);
         if let Some(process) = &mut self.hosts[host].process {
-            process.exchanges.said(envelope, now);
+            process.exchanges.note_envelope(envelope, now);
         }
     }
 

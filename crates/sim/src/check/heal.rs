@@ -7,7 +7,7 @@ use protocol::StateRef;
 use session::{SessionKey, Time, VersionVector};
 
 use crate::fault::FaultKind;
-use crate::world::{Simulation, Violation};
+use crate::simulation::{Simulation, Violation};
 
 /// What the living processes hold of one session, taken together.
 #[derive(Clone, Default)]
@@ -74,7 +74,9 @@ impl Simulation {
                     (!copy.version.covers_all(&together.version)).then_some("a write")
                 }
                 // Touches are not acknowledged, so a short idle time may be over on some hosts.
-                None if together.has_ended || self.kinds.contains(&FaultKind::ShortLives) => None,
+                None if together.has_ended || self.kinds.contains(&FaultKind::ShortLifetimes) => {
+                    None
+                }
                 None => (now < together.purge_after).then_some("the session"),
             };
             if let Some(lost) = lost {

@@ -4,8 +4,8 @@ use protocol::StateRef;
 use session::{Incarnation, SessionKey, VersionVector};
 
 use crate::client::Request;
-use crate::world::log::CommittedView;
-use crate::world::{Simulation, Violation};
+use crate::simulation::log::CommittedView;
+use crate::simulation::{Simulation, Violation};
 
 /// What a process held when it adopted a view with a transition.
 pub(crate) struct Sealed {
@@ -45,8 +45,8 @@ impl Simulation {
         }
         let has = |owner: Incarnation| {
             // The owner may have been removed since, and joined again with a new incarnation.
-            let mut seats = agreed.view.layouts.iter().flat_map(|layout| &layout.members);
-            let seat = seats.find(|member| member.incarnation == Some(owner));
+            let mut owner_count = agreed.view.layouts.iter().flat_map(|layout| &layout.members);
+            let seat = owner_count.find(|member| member.incarnation == Some(owner));
             let other = self.hosts.iter().position(|h| seat.is_some_and(|seat| h.runs(seat)));
             other.is_some_and(|other| match self.held(other, key) {
                 Some(StateRef::Ended(_)) => true,
@@ -56,11 +56,11 @@ impl Simulation {
         };
         for age in 0..agreed.view.layouts.len() {
             let others =
-                || agreed.placement.owners_by(age, key.slot()).filter(|o| *o != incarnation);
-            let seats = others().count();
+                || agreed.placement.owners_in(age, key.slot()).filter(|o| *o != incarnation);
+            let owner_count = others().count();
             let mine =
-                agreed.placement.owners_by(age, key.slot()).any(|owner| owner == incarnation);
-            let asked = request.level.asked(seats + usize::from(mine), mine);
+                agreed.placement.owners_in(age, key.slot()).any(|owner| owner == incarnation);
+            let asked = request.level.asked(owner_count + usize::from(mine), mine);
             let due = got.min(asked);
             let have = others().filter(|owner| has(*owner)).count();
             if have < due {
@@ -120,7 +120,7 @@ impl Simulation {
         for other in (0..self.hosts.len()).filter(|other| *other != host) {
             let Some(peer) = &self.hosts[other].process else { continue };
             let owned_before = |slot: session::Slot| {
-                let by = |age: usize| agreed.placement.owners_by(age, slot);
+                let by = |age: usize| agreed.placement.owners_in(age, slot);
                 let moves = (0..age).any(|earlier| !by(earlier).eq(by(age)));
                 moves
                     && by(age).any(|owner| owner == incarnation)

@@ -7,8 +7,8 @@ use session::{SESSION_BYTES_MAX, SessionKey, Slot};
 
 use crate::client::Request;
 use crate::fault::FaultKind;
-use crate::world::log::CommittedView;
-use crate::world::{Simulation, Violation};
+use crate::simulation::log::CommittedView;
+use crate::simulation::{Simulation, Violation};
 
 impl Simulation {
     // --- ownership according to the log ---
@@ -20,7 +20,7 @@ impl Simulation {
     }
 
     /// True if the host has adopted the newest view.
-    pub(super) fn goes_by_newest(&self, host: usize) -> bool {
+    pub(super) fn has_newest_view(&self, host: usize) -> bool {
         self.adopted(host).is_some_and(|agreed| Rc::ptr_eq(agreed, &self.log.newest))
     }
 
@@ -76,7 +76,7 @@ impl Simulation {
     }
 
     /// True if `incarnation` owns the slot in the view of that host.
-    pub(crate) fn is_owner_by(
+    pub(crate) fn is_owner_in(
         &self,
         host: usize,
         key: SessionKey,
@@ -128,8 +128,8 @@ impl Simulation {
         let moved = request.crashes != self.oracle.crashes
             || request.given_up != self.oracle.given_up
             || request.decided != self.log.index;
-        let impatient = self.kinds.contains(&FaultKind::Impatient);
-        if !self.scenario.is_agreed() || moved || impatient || self.may_be_over(key) {
+        let has_short_window = self.kinds.contains(&FaultKind::ShortReturnWindow);
+        if !self.scenario.is_agreed() || moved || has_short_window || self.may_be_over(key) {
             return Ok(());
         }
         let is_authoritative = |h: &usize| {
@@ -244,7 +244,7 @@ impl Simulation {
 
     /// True if the request began long enough after the last fault.
     pub(crate) fn is_after_faults(&self, request: &Request) -> bool {
-        self.phase != crate::world::Phase::Storm
+        self.phase != crate::simulation::Phase::Storm
             && request.began_us > self.calm_since_us + 10_000_000
     }
 }

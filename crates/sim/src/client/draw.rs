@@ -7,7 +7,7 @@ use session::{
 
 use super::{COUNTER, Purpose};
 use crate::fault::FaultKind;
-use crate::world::Simulation;
+use crate::simulation::Simulation;
 
 /// How long a draining host still accepts requests, in microseconds.
 const DRAIN_GRACE_US: u64 = 1_000_000;
@@ -98,8 +98,8 @@ impl Simulation {
         key
     }
 
-    pub(super) fn draw_lives(&mut self) -> (u64, u64) {
-        if self.kinds.contains(&FaultKind::ShortLives) {
+    pub(super) fn draw_timeouts(&mut self) -> (u64, u64) {
+        if self.kinds.contains(&FaultKind::ShortLifetimes) {
             (self.rng.u64(3_000..30_000), self.rng.u64(1_000..15_000))
         } else {
             (3_600_000, 600_000)

@@ -1,6 +1,6 @@
 //! Logins: a new session, and the end of the old one.
 
-use protocol::{Ack, Commit, Life, StateRef, Ticket};
+use protocol::{Ack, Commit, Lifecycle, StateRef, Ticket};
 use session::{
     EndReason, SKEW_MS_MAX, SessionHeader, VersionToken, VersionVector, touch_granularity_ms,
 };
@@ -8,14 +8,14 @@ use session::{
 use super::draw::copy_edits;
 use super::{BrowserToken, DEADLINE_MS, Request, Stage};
 use crate::fault::FaultKind;
-use crate::world::Simulation;
+use crate::simulation::Simulation;
 
 impl Simulation {
     /// Rule login-rotates-id (D2): a login copies the attributes to a new session, then ends the
     /// old one.
     pub(super) fn login(&mut self, host: usize, id: u64, request: &Request) {
         let now = self.hosts[host].now(self.now_us);
-        let (absolute_ms, idle_ms) = self.draw_lives();
+        let (absolute_ms, idle_ms) = self.draw_timeouts();
         let edits = request.opened.as_deref().map(copy_edits).unwrap_or_default();
         // If memory is short, most sessions are anonymous, so that there is a choice of what to
         // evict.
@@ -31,9 +31,9 @@ impl Simulation {
         let created = process.node.next_timestamp(now);
         let hard_deadline = created.hlc.time().plus(absolute_ms);
         let header = SessionHeader { created, hard_deadline, idle_ms, user };
-        let life = self.beginning(id, header);
+        let lifecycle = self.beginning(id, header);
         let commit =
-            Commit { key, life, context: VersionVector::new(), edits, level: request.level };
+            Commit { key, lifecycle, context: VersionVector::new(), edits, level: request.level };
         self.oracle.attempted(&commit);
         self.trace(|_| format!("request {id} creates {key:?}"));
         let expire =
@@ -62,8 +62,8 @@ impl Simulation {
         match &request.opened {
             None => self.logged_in(id, &request),
             Some(session) => {
-                let life = Life::End(EndReason::Rotated);
-                self.commit(host, id, session, life, Vec::new(), Ack::All);
+                let lifecycle = Lifecycle::End(EndReason::Rotated);
+                self.commit(host, id, session, lifecycle, Vec::new(), Ack::All);
             }
         }
     }
@@ -75,8 +75,8 @@ impl Simulation {
         request.stage = Stage::Undoing;
         request.cookie = request.fresh.take();
         let Some((key, token)) = request.cookie.clone() else { return self.done(id) };
-        let (life, edits) = (Life::End(EndReason::Rotated), Vec::new());
-        let commit = Commit { key, life, context: token.version, edits, level: Ack::All };
+        let (lifecycle, edits) = (Lifecycle::End(EndReason::Rotated), Vec::new());
+        let commit = Commit { key, lifecycle, context: token.version, edits, level: Ack::All };
         self.oracle.attempted(&commit);
         self.trace(|_| format!("request {id} ends {key:?} again"));
         let Some(process) = &mut self.hosts[host].process else { return self.done(id) };

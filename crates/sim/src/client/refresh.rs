@@ -1,6 +1,6 @@
 //! Browsers exchange their refresh tokens, lose responses with new ones, and are robbed of old ones.
 
-use protocol::{Ack, Life, REFRESH_TOKEN, Rule};
+use protocol::{Ack, Lifecycle, REFRESH_TOKEN, Rule};
 use session::{
     Edit, EndReason, RefreshSecret, RefreshVerdict, Session, SessionKey, StoredRefreshToken,
     VersionToken, VersionVector,
@@ -8,11 +8,11 @@ use session::{
 
 use super::{Purpose, Request, name};
 use crate::fault::FaultKind;
-use crate::world::{Simulation, Violation};
+use crate::simulation::{Simulation, Violation};
 
 /// For so long an exchanged secret gives the same successor again, in milliseconds. The library has
 /// 30 s, which is longer than a run is calm.
-const AGAIN_MS: u64 = 4_000;
+const GRACE_MS: u64 = 4_000;
 
 /// Clocks and messages may make that shorter or longer.
 const TOLERANCE_MS: u64 = 1_500;
@@ -75,7 +75,7 @@ impl Simulation {
             self.done(id);
             return Ok(());
         };
-        let mut verdict = stored.judge(&token.secret, clock.to_cluster(now), AGAIN_MS);
+        let mut verdict = stored.judge(&token.secret, clock.to_cluster(now), GRACE_MS);
         if verdict == RefreshVerdict::Reused && self.scenario.rules.off(Rule::OneSuccessor) {
             verdict = RefreshVerdict::Again(token.secret);
         }
@@ -94,13 +94,20 @@ impl Simulation {
                 if let Some(request) = self.requests.get_mut(&id) {
                     request.successor = Some(next);
                 }
-                self.commit(host, id, session, Life::Keep, vec![edit], request.level);
+                self.commit(host, id, session, Lifecycle::Keep, vec![edit], request.level);
             }
             RefreshVerdict::Reused => {
                 if let Some(request) = self.requests.get_mut(&id) {
                     request.purpose = Purpose::Logout;
                 }
-                self.commit(host, id, session, Life::End(EndReason::Forced), Vec::new(), Ack::All);
+                self.commit(
+                    host,
+                    id,
+                    session,
+                    Lifecycle::End(EndReason::Forced),
+                    Vec::new(),
+                    Ack::All,
+                );
             }
         }
         Ok(())
@@ -143,7 +150,7 @@ impl Simulation {
         token: &BrowserToken,
         verdict: &RefreshVerdict,
     ) -> Result<(), Violation> {
-        if !self.must_serve_since(request) || self.kinds.contains(&FaultKind::ShortLives) {
+        if !self.must_serve_since(request) || self.kinds.contains(&FaultKind::ShortLifetimes) {
             return Ok(());
         }
         let exchanged = self.oracle.exchanged.get(&token.secret);
@@ -154,14 +161,14 @@ impl Simulation {
         let what = match verdict {
             RefreshVerdict::Reused => {
                 let is_valid = exchanged.is_none_or(|exchanged| {
-                    ms_since(exchanged.attempted_us) + TOLERANCE_MS < AGAIN_MS
+                    ms_since(exchanged.attempted_us) + TOLERANCE_MS < GRACE_MS
                 });
                 (is_valid && lasts(token.since)).then_some("refuses a valid")
             }
             RefreshVerdict::Exchange(..) | RefreshVerdict::Again(_) => exchanged
                 .and_then(|exchanged| exchanged.done)
                 .filter(|done| lasts(*done))
-                .filter(|(at_us, _)| ms_since(*at_us) > AGAIN_MS + TOLERANCE_MS)
+                .filter(|(at_us, _)| ms_since(*at_us) > GRACE_MS + TOLERANCE_MS)
                 .map(|_| "accepts an old"),
         };
         what.map_or(Ok(()), |what| {

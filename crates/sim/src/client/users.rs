@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use protocol::{
-    Ack, Commit, CommitOutcome, Life, STARTED_BY, StateRef, Store, UserLimit, UserSession,
+    Ack, Commit, CommitOutcome, Lifecycle, STARTED_BY, StateRef, Store, UserLimit, UserSession,
 };
 use session::{
     Edit, EndReason, SKEW_MS_MAX, Session, SessionHeader, SessionKey, Time, Timestamp, UserName,
@@ -14,7 +14,7 @@ use super::visitors::PROPAGATION_US;
 use super::{DEADLINE_MS, Purpose, Request, Stage, name};
 use crate::fault::FaultKind;
 use crate::host::BEGIN_MS;
-use crate::world::{Simulation, Violation};
+use crate::simulation::{Simulation, Violation};
 
 /// Clients that sign in as the same user.
 const CLIENTS_PER_USER: usize = 3;
@@ -63,12 +63,12 @@ impl Simulation {
     }
 
     /// How the new session of a login begins.
-    pub(super) fn beginning(&self, id: u64, header: SessionHeader) -> Life {
+    pub(super) fn beginning(&self, id: u64, header: SessionHeader) -> Lifecycle {
         let same = |old: &Session| header.user.is_some() && old.header.user == header.user;
-        let Some(request) = self.requests.get(&id) else { return Life::Create(header) };
+        let Some(request) = self.requests.get(&id) else { return Lifecycle::Create(header) };
         match (&request.opened, &request.cookie) {
-            (Some(old), Some((key, _))) if same(old) => Life::Replace(header, *key),
-            _ => Life::Create(header),
+            (Some(old), Some((key, _))) if same(old) => Lifecycle::Replace(header, *key),
+            _ => Lifecycle::Create(header),
         }
     }
 
@@ -123,9 +123,9 @@ impl Simulation {
         let now = self.hosts[host].now(self.now_us);
         let Some(key) = session.user_key() else { return self.done(id) };
         let ends_all = *purpose == Purpose::LogoutAll;
-        let life = if ends_all { Life::EndAll(Time(u64::MAX)) } else { Life::List };
+        let lifecycle = if ends_all { Lifecycle::EndAll(Time(u64::MAX)) } else { Lifecycle::List };
         let (context, edits, level) = (VersionVector::new(), Vec::new(), Ack::All);
-        let commit = Commit { key, life, context, edits, level };
+        let commit = Commit { key, lifecycle, context, edits, level };
         self.oracle.attempted(&commit);
         self.trace(|_| format!("request {id} asks for a user: {commit:?}"));
         let Some(process) = &mut self.hosts[host].process else { return self.done(id) };
@@ -161,7 +161,7 @@ impl Simulation {
                     store.map(|store| devices(store, user.key(), Time(0))).unwrap_or_default();
                 // If further sessions are refused, one that began in calm is never too much. But another
                 // one may have counted as idle for a moment, and a slow owner may be suspected.
-                let excused = [FaultKind::ShortLives, FaultKind::Slow];
+                let excused = [FaultKind::ShortLifetimes, FaultKind::Slow];
                 let is_excused = excused.iter().any(|kind| self.kinds.contains(kind));
                 let calm = Time(BEGIN_MS + (self.calm_since_us + self.settle_us()) / 1_000);
                 let began_in_calm = |created: &Timestamp| created.hlc.time() > calm;
@@ -222,7 +222,7 @@ impl Simulation {
         user: SessionKey,
         listed: &[UserSession],
     ) -> Result<(), Violation> {
-        let excused = [FaultKind::ShortLives, FaultKind::SmallMemory, FaultKind::SmallOutbox];
+        let excused = [FaultKind::ShortLifetimes, FaultKind::SmallMemory, FaultKind::SmallOutbox];
         if !self.must_serve_since(request) || excused.iter().any(|kind| self.kinds.contains(kind)) {
             return Ok(());
         }

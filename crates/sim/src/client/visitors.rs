@@ -3,7 +3,7 @@
 
 use session::{SessionKey, VersionToken};
 
-use crate::world::{Simulation, Violation};
+use crate::simulation::{Simulation, Violation};
 
 use super::Request;
 

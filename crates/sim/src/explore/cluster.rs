@@ -9,9 +9,9 @@ use protocol::{
 };
 use session::{Incarnation, SessionKey, SessionLimits, Slot, Time};
 
+use super::fingerprint::StateHasher;
 use super::ledger::Ledger;
 use super::plan::{EventBudget, Plan, Resolve, SLOTS, names};
-use super::print::StateHasher;
 
 /// The only session.
 pub(super) const KEY: SessionKey = SessionKey([0; SessionKey::BYTES]);
@@ -46,7 +46,7 @@ pub(super) struct Process {
     pub(super) incarnation: Incarnation,
     pub(super) node: Rc<Node>,
     /// Hash of the node's state.
-    print: u128,
+    fingerprint: u128,
     /// Number of views of the log that it has adopted.
     pub(super) adopted: usize,
 }
@@ -59,7 +59,7 @@ pub(super) struct Host {
 
 /// A message in flight.
 pub(super) struct InFlight {
-    print: u128,
+    fingerprint: u128,
     pub(super) envelope: Envelope,
 }
 
@@ -131,7 +131,7 @@ impl Cluster {
     }
 
     /// A hash of everything that influences the future.
-    pub(super) fn print(&self) -> u128 {
+    pub(super) fn fingerprint(&self) -> u128 {
         let hosts: Vec<_> = self
             .hosts
             .iter()
@@ -139,12 +139,13 @@ impl Cluster {
                 let process = host.process.as_ref();
                 (
                     host.starts,
-                    process.map(|process| (process.incarnation, process.print, process.adopted)),
+                    process
+                        .map(|process| (process.incarnation, process.fingerprint, process.adopted)),
                 )
             })
             .collect();
         let in_flight: Vec<u128> =
-            self.in_flight.iter().map(|sent_message| sent_message.print).collect();
+            self.in_flight.iter().map(|sent_message| sent_message.fingerprint).collect();
         let log =
             (&self.log.membership_state, self.log.views.len(), self.log.decided, self.log.index);
         StateHasher::of(&(self.now, hosts, in_flight, log, &self.ledger, self.left))
@@ -208,9 +209,9 @@ impl Cluster {
         let view = self.log.view().clone();
         let node = Node::new(options(plan, incarnation, name), view.clone(), self.now);
         let adopted = self.log.views.len();
-        let print = 0;
+        let fingerprint = 0;
         self.hosts[host].process =
-            Some(Process { incarnation, node: Rc::new(node), print, adopted });
+            Some(Process { incarnation, node: Rc::new(node), fingerprint, adopted });
         self.drive(host, |_, _| {})?;
         for peer in (0..self.hosts.len()).filter(|peer| *peer != host) {
             let Some(other) = self.process(peer).map(|process| process.incarnation) else {
@@ -301,7 +302,7 @@ impl Cluster {
         act(node, now);
         let events: Vec<Event> = std::iter::from_fn(|| node.poll_event()).collect();
         let sent: Vec<_> = std::iter::from_fn(|| node.poll_transmit(now)).collect();
-        process.print = StateHasher::of(node);
+        process.fingerprint = StateHasher::of(node);
         for transmit in sent {
             if self.host_of(transmit.to).is_some() {
                 self.put_in_flight(transmit.envelope);
@@ -315,9 +316,10 @@ impl Cluster {
     }
 
     fn put_in_flight(&mut self, envelope: Envelope) {
-        let print = StateHasher::of(&envelope);
-        let place = self.in_flight.partition_point(|sent_message| sent_message.print < print);
-        self.in_flight.insert(place, Rc::new(InFlight { print, envelope }));
+        let fingerprint = StateHasher::of(&envelope);
+        let place =
+            self.in_flight.partition_point(|sent_message| sent_message.fingerprint < fingerprint);
+        self.in_flight.insert(place, Rc::new(InFlight { fingerprint, envelope }));
     }
 
     /// Duplicates the message with that index.
@@ -328,7 +330,7 @@ impl Cluster {
 
     /// True if the message equals the one before it.
     pub(super) fn is_repeated(&self, number: usize) -> bool {
-        number > 0 && self.in_flight[number].print == self.in_flight[number - 1].print
+        number > 0 && self.in_flight[number].fingerprint == self.in_flight[number - 1].fingerprint
     }
 
     fn heard(&mut self, host: usize, event: Event) -> Result<(), InvariantViolation> {

@@ -8,8 +8,8 @@ use session::{
 };
 
 use super::cluster::{Cluster, FOUNDING, InvariantViolation, KEY, Process, READING, slot};
+use super::fingerprint::StateHasher;
 use super::plan::SLOTS;
-use super::print::StateHasher;
 
 /// A write, or the end of the session.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -55,9 +55,9 @@ impl Ledger {
     /// The layouts have changed: with fewer copies, writes survive fewer failures.
     pub(super) fn note_layouts(&mut self, view: &View) {
         let others = |layout: &Layout| layout.owners_per_slot().saturating_sub(1);
-        let mut seats = view.layouts.iter().map(others);
-        let newest = seats.clone().next_back().unwrap_or(0);
-        self.others = seats.by_ref().min().unwrap_or(0);
+        let mut owner_count = view.layouts.iter().map(others);
+        let newest = owner_count.clone().next_back().unwrap_or(0);
+        self.others = owner_count.by_ref().min().unwrap_or(0);
         for write in &mut self.writes {
             write.survives = write.survives.map(|count| count.min(newest));
         }
@@ -139,7 +139,7 @@ impl Cluster {
         match (held, node.store().get(KEY)) {
             (_, None) => self.check_absence(host, node)?,
             (Some(StateRef::Ended(_)), Some(StateRef::Alive(_))) => {
-                return Err(told("I-TERM", host, "has the session again after its end"));
+                return Err(violated("I-TERM", host, "has the session again after its end"));
             }
             (_, Some(StateRef::Ended(_))) => {
                 self.ledger.ended.insert(incarnation);
@@ -148,13 +148,17 @@ impl Cluster {
             }
             (held, Some(StateRef::Alive(copy))) => {
                 if self.ledger.ended.contains(&incarnation) {
-                    return Err(told("I-TERM", host, "has the session again after an earlier end"));
+                    return Err(violated(
+                        "I-TERM",
+                        host,
+                        "has the session again after an earlier end",
+                    ));
                 }
                 if let Some(StateRef::Alive(old)) = held
                     && (!copy.version.covers_all(&old.version)
                         || copy.last_access < old.last_access)
                 {
-                    return Err(told("I-MONO", host, "has an older copy than before"));
+                    return Err(violated("I-MONO", host, "has an older copy than before"));
                 }
                 self.observe_stamp(host, node, copy)?;
                 self.check_content(host, copy)?;
@@ -178,11 +182,11 @@ impl Cluster {
                 continue;
             }
             let Some(hlc) = copy.version.get(incarnation) else {
-                return Err(told("I-COV", host, "has a write without a stamp"));
+                return Err(violated("I-COV", host, "has a write without a stamp"));
             };
             write.stamp = Some(Timestamp { hlc, incarnation });
             if !node.owns(KEY) {
-                return Err(told("I-OWN", host, "writes to a slot that it does not own"));
+                return Err(violated("I-OWN", host, "writes to a slot that it does not own"));
             }
         }
         Ok(())
@@ -196,21 +200,25 @@ impl Cluster {
         let due: i64 = writes.map(|(number, _)| 1_i64 << number).sum();
         if counter(copy) != due {
             let detail = format!("has the sum {}, but its version covers {due}", counter(copy));
-            return Err(told("I-COV", host, &detail));
+            return Err(violated("I-COV", host, &detail));
         }
         let has = |number: usize| {
             register(number as u64).is_ok_and(|name| copy.attributes.contains_key(&name))
         };
         let mut writes = self.ledger.writes.iter().enumerate();
         if let Some((number, _)) = writes.find(|(number, write)| covered(write) != has(*number)) {
-            return Err(told("I-COV", host, &format!("has only one of w{number} and its stamp")));
+            return Err(violated(
+                "I-COV",
+                host,
+                &format!("has only one of w{number} and its stamp"),
+            ));
         }
         let (version, content) = (
             StateHasher::of(&copy.version) as u64,
             StateHasher::of(&(&copy.header, &copy.attributes)) as u64,
         );
         if *self.ledger.contents.entry(version).or_insert(content) != content {
-            return Err(told("I-DET", host, "differs from a copy with the same version"));
+            return Err(violated("I-DET", host, "differs from a copy with the same version"));
         }
         Ok(())
     }
@@ -223,14 +231,14 @@ impl Cluster {
         let denies = std::iter::from_fn(|| asked.poll_event())
             .any(|event| event == protocol::Event::Opened(READING, OpenOutcome::NotFound));
         if denies && !node.is_authoritative_for(KEY) {
-            return Err(told("I-NF", host, "denies the session and is not authoritative"));
+            return Err(violated("I-NF", host, "denies the session and is not authoritative"));
         }
         let holds =
             |p: &&Process| self.is_member(p.incarnation) && p.node.store().session(KEY).is_some();
         match self.processes().find(holds) {
             Some(holder) if denies && self.ledger.is_founded() && !self.is_loss_accepted() => {
                 let detail = format!("denies the session, which {:?} has", holder.incarnation);
-                Err(told("I-NF", host, &detail))
+                Err(violated("I-NF", host, &detail))
             }
             Some(_) | None => Ok(()),
         }
@@ -261,7 +269,7 @@ impl Cluster {
                 "reports {got} acknowledgements, but only {} members have it",
                 holders.len()
             );
-            return Err(told("I-ACK", host, &detail));
+            return Err(violated("I-ACK", host, &detail));
         }
         let incarnation =
             nodes.iter().find(|p| self.host_of(p.incarnation) == Some(host)).map(|p| p.incarnation);
@@ -287,13 +295,13 @@ impl Cluster {
         let placement = Placement::new(view, 0, SLOTS);
         for age in 0..view.layouts.len() {
             let mut others = placement
-                .owners_by(age, slot())
+                .owners_in(age, slot())
                 .filter(|owner| *owner != process.incarnation)
                 .peekable();
             if others.peek().is_some() && !others.any(|owner| holders.contains(&owner)) {
                 let epoch = view.layouts[age].epoch;
                 let detail = format!("no other owner in the layout of epoch {epoch} has the write");
-                return Err(told("V5", host, &detail));
+                return Err(violated("V5", host, &detail));
             }
         }
         Ok(())
@@ -320,14 +328,14 @@ impl Cluster {
                 if let Some(holder) = still(&read.holders, &|n| n.store().session(KEY).is_some()) {
                     let detail =
                         format!("does not find the session, which {holder:?} had all the time");
-                    return Err(told("I-NF", host, &detail));
+                    return Err(violated("I-NF", host, &detail));
                 }
             }
             OpenOutcome::Session { session, lost } => {
                 let mut has = session.version.clone();
                 has.join(lost);
                 if !has.covers_all(&read.token) {
-                    return Err(told("I-RYW", host, "serves an older version than the token"));
+                    return Err(violated("I-RYW", host, "serves an older version than the token"));
                 }
                 for (write, since) in self.ledger.writes.iter().zip(&read.holders_of) {
                     // Of each writer, the writes after the served ones are lost.
@@ -335,7 +343,7 @@ impl Cluster {
                     let Some(stamp) = write.stamp.filter(is_lost) else { continue };
                     if let Some(holder) = still(since, &|node| write.is_held_by(node)) {
                         let detail = format!("reports {stamp:?} as lost, but {holder:?} has it");
-                        return Err(told("K3", host, &detail));
+                        return Err(violated("K3", host, &detail));
                     }
                 }
             }
@@ -422,7 +430,7 @@ impl Cluster {
     }
 }
 
-pub(super) fn told(rule: &'static str, host: usize, what: &str) -> InvariantViolation {
+pub(super) fn violated(rule: &'static str, host: usize, what: &str) -> InvariantViolation {
     InvariantViolation::new(rule, format!("n{} {what}", host + 1))
 }
 

@@ -15,14 +15,14 @@
 //! only makes room for another message.
 
 mod cluster;
+mod fingerprint;
 mod ledger;
 mod plan;
-mod print;
 mod rest;
 mod search;
 mod step;
 
 pub use cluster::InvariantViolation;
+pub(crate) use fingerprint::StateHasher;
 pub use plan::{EventBudget, Plan, Resolve};
-pub(crate) use print::StateHasher;
 pub use search::{Bounds, Counterexample, Explored, explore};

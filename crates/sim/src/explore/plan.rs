@@ -188,8 +188,8 @@ impl Plan {
 
     /// The same plans with few other events and a larger depth: they follow a whole transition.
     #[must_use]
-    pub fn far(nodes: usize) -> Vec<Self> {
-        let far = |name, plan: Self| Self {
+    pub fn deep(nodes: usize) -> Vec<Self> {
+        let deep = |name, plan: Self| Self {
             name,
             allowance: EventBudget { writes: 1, crashes: 1, ..NOTHING },
             depth: if nodes > 2 { 8 } else { 11 },
@@ -203,12 +203,12 @@ impl Plan {
             ("resize-far", "resize"),
             ("remove-far", "remove"),
         ];
-        pairs.into_iter().filter_map(|(name, base)| Some(far(name, of(base)?))).collect()
+        pairs.into_iter().filter_map(|(name, base)| Some(deep(name, of(base)?))).collect()
     }
 
     /// Plans that detect a disabled rule: few events and a large depth.
     #[must_use]
-    pub fn hunts() -> Vec<Self> {
+    pub fn targeted() -> Vec<Self> {
         let writes = |writes| EventBudget { writes, ..NOTHING };
         let hunt = |nodes, base, allowance, depth| {
             let plan = Self::all(nodes).into_iter().find(|plan| plan.name == base)?;
@@ -234,7 +234,7 @@ impl Plan {
     /// Finds a plan by name.
     #[must_use]
     pub fn named(name: &str, nodes: usize) -> Option<Self> {
-        let plans = Self::all(nodes).into_iter().chain(Self::far(nodes));
+        let plans = Self::all(nodes).into_iter().chain(Self::deep(nodes));
         plans.into_iter().find(|plan| plan.name == name)
     }
 }

@@ -1,7 +1,7 @@
 //! The cluster must converge if nothing more happens.
 
 use super::cluster::{Cluster, InvariantViolation, KEY, Process};
-use super::ledger::told;
+use super::ledger::violated;
 use super::plan::Plan;
 use protocol::StateRef;
 
@@ -35,15 +35,15 @@ impl Cluster {
             let (node, state) = (&process.node, process.node.store().get(KEY));
             if !node.owns(KEY) {
                 if state.is_some() {
-                    return Err(told("V9", number, "still has a session that it does not own"));
+                    return Err(violated("V9", number, "still has a session that it does not own"));
                 }
                 continue;
             }
             if !node.is_authoritative_for(KEY) {
-                return Err(told("V7", number, "never becomes authoritative for its slot"));
+                return Err(violated("V7", number, "never becomes authoritative for its slot"));
             }
             if node.waiting() != (0, 0, 0) || !node.is_drained() {
-                return Err(told(
+                return Err(violated(
                     "L-DRAIN",
                     number,
                     "still has pending requests or a non-empty outbox",
@@ -53,7 +53,7 @@ impl Cluster {
                 (None, Some(state)) if number == 0 || first.is_none() => first = Some(state),
                 (Some(one), Some(other)) if one == other => {}
                 (None, None) => {}
-                _ => return Err(told("L-CONV", number, "differs from the other owners")),
+                _ => return Err(violated("L-CONV", number, "differs from the other owners")),
             }
         }
         Ok(())

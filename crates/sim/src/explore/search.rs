@@ -13,12 +13,12 @@ pub struct Bounds {
     /// Maximum number of events.
     pub depth: usize,
     /// Checks convergence for one in this many states of the last level; 0 disables the check.
-    pub rest_of: u128,
+    pub convergence_sample: u128,
 }
 
 impl Default for Bounds {
     fn default() -> Self {
-        Self { depth: 6, rest_of: 1_000 }
+        Self { depth: 6, convergence_sample: 1_000 }
     }
 }
 
@@ -37,9 +37,9 @@ pub struct Explored {
     /// Number of new states by number of events.
     pub levels: Vec<usize>,
     /// Events that were skipped because too many messages would be in flight.
-    pub crowded: usize,
+    pub users_over_limit: usize,
     /// States checked for convergence.
-    pub rested: usize,
+    pub convergence_checks: usize,
     /// True if all levels were completed.
     pub complete: bool,
     /// The violation, if any.
@@ -67,7 +67,7 @@ struct Search<'a> {
     seen: BTreeSet<u128>,
     /// The states along the last replayed path. The search stores only paths and replays them;
     /// neighbouring paths share all but their last events.
-    along: Vec<(Rc<Trace>, Cluster)>,
+    cached_path: Vec<(Rc<Trace>, Cluster)>,
     explored: Explored,
 }
 
@@ -86,8 +86,8 @@ pub fn explore(plan: &Plan, bounds: Bounds, go_on: &mut dyn FnMut(usize) -> bool
         }
     };
     let explored = Explored { levels: vec![1], ..Explored::default() };
-    let seen = BTreeSet::from([begin.print()]);
-    Search { plan, bounds, begin, seen, along: Vec::new(), explored }.run(go_on)
+    let seen = BTreeSet::from([begin.fingerprint()]);
+    Search { plan, bounds, begin, seen, cached_path: Vec::new(), explored }.run(go_on)
 }
 
 impl Search<'_> {
@@ -115,35 +115,37 @@ impl Search<'_> {
     /// Tries every event in one state.
     fn expand(
         &mut self,
-        way: Option<&Rc<Trace>>,
+        path: Option<&Rc<Trace>>,
         depth: usize,
         next: &mut Vec<Option<Rc<Trace>>>,
     ) -> Result<(), Counterexample> {
-        let state = self.go(way);
+        let state = self.go(path);
         let is_last = depth == self.bounds.depth;
         for step in state.steps(self.plan) {
-            let found = |violation, rests| Counterexample {
+            let found = |violation, checks_convergence| Counterexample {
                 violation,
-                trace: trace(self.plan, &self.begin, way, step, rests),
+                trace: trace(self.plan, &self.begin, path, step, checks_convergence),
             };
             let after =
                 state.after(self.plan, step).map_err(|violation| found(violation, false))?;
             if after.in_flight.len() > self.plan.in_flight_max {
-                self.explored.crowded += 1;
+                self.explored.users_over_limit += 1;
                 continue;
             }
-            let print = after.print();
-            if !self.seen.insert(print) {
+            let fingerprint = after.fingerprint();
+            if !self.seen.insert(fingerprint) {
                 continue;
             }
             self.explored.levels[depth] += 1;
             if !is_last {
-                next.push(Some(Rc::new(Trace { step, before: way.cloned() })));
-            } else if self.bounds.rest_of > 0 && (print >> 64).is_multiple_of(self.bounds.rest_of) {
-                self.explored.rested += 1;
+                next.push(Some(Rc::new(Trace { step, before: path.cloned() })));
+            } else if self.bounds.convergence_sample > 0
+                && (fingerprint >> 64).is_multiple_of(self.bounds.convergence_sample)
+            {
+                self.explored.convergence_checks += 1;
                 let mut at_rest = after;
                 at_rest
-                    .rest(self.plan, print & 1 == 1)
+                    .rest(self.plan, fingerprint & 1 == 1)
                     .map_err(|violation| found(violation, true))?;
             }
         }
@@ -151,49 +153,53 @@ impl Search<'_> {
     }
 
     /// Replays a path and returns its last state.
-    fn go(&mut self, way: Option<&Rc<Trace>>) -> Cluster {
-        let ways = ways(way);
-        let shared =
-            self.along.iter().zip(&ways).take_while(|((a, _), b)| Rc::ptr_eq(a, b)).count();
-        self.along.truncate(shared);
-        for way in ways.into_iter().skip(shared) {
-            let state = self.along.last().map_or(&self.begin, |(_, state)| state);
+    fn go(&mut self, path: Option<&Rc<Trace>>) -> Cluster {
+        let steps_of = steps_of(path);
+        let shared = self
+            .cached_path
+            .iter()
+            .zip(&steps_of)
+            .take_while(|((a, _), b)| Rc::ptr_eq(a, b))
+            .count();
+        self.cached_path.truncate(shared);
+        for path in steps_of.into_iter().skip(shared) {
+            let state = self.cached_path.last().map_or(&self.begin, |(_, state)| state);
             // The path was checked before, so this cannot fail.
-            let Ok(state) = state.after(self.plan, way.step) else { break };
-            self.along.push((way, state));
+            let Ok(state) = state.after(self.plan, path.step) else { break };
+            self.cached_path.push((path, state));
         }
-        self.along.last().map_or_else(|| self.begin.clone(), |(_, state)| state.clone())
+        self.cached_path.last().map_or_else(|| self.begin.clone(), |(_, state)| state.clone())
     }
 }
 
 /// The steps of a path, first one first.
-fn ways(way: Option<&Rc<Trace>>) -> Vec<Rc<Trace>> {
-    let mut ways = Vec::new();
-    let mut rest = way;
-    while let Some(way) = rest {
-        ways.push(Rc::clone(way));
-        rest = way.before.as_ref();
+fn steps_of(path: Option<&Rc<Trace>>) -> Vec<Rc<Trace>> {
+    let mut steps_of = Vec::new();
+    let mut rest = path;
+    while let Some(path) = rest {
+        steps_of.push(Rc::clone(path));
+        rest = path.before.as_ref();
     }
-    ways.reverse();
-    ways
+    steps_of.reverse();
+    steps_of
 }
 
 fn trace(
     plan: &Plan,
     begin: &Cluster,
-    way: Option<&Rc<Trace>>,
+    path: Option<&Rc<Trace>>,
     last: Step,
-    rests: bool,
+    checks_convergence: bool,
 ) -> Vec<String> {
     let mut lines = vec![format!("      {}", begin.status())];
     let mut state = begin.clone();
-    for step in ways(way).iter().map(|way| way.step).chain([last]) {
-        lines.push(format!("{:>3}.  {}", lines.len() / 2 + 1, state.tell(plan, step)));
+    for step in steps_of(path).iter().map(|path| path.step).chain([last]) {
+        lines.push(format!("{:>3}.  {}", lines.len() / 2 + 1, state.describe(plan, step)));
         let Ok(next) = state.after(plan, step) else { break };
         state = next;
         lines.push(format!("      {}", state.status()));
     }
-    if rests {
+    if checks_convergence {
         lines.push("  then everything comes to rest".to_owned());
     }
     lines

@@ -1,6 +1,6 @@
 //! The events: which are possible, and what they do.
 
-use protocol::{Commit, Life, Message, Node, StateRef};
+use protocol::{Commit, Lifecycle, Message, Node, StateRef};
 use session::{AttributeName, Edit, EncodedValue, EndReason, SessionHeader, Time, VersionVector};
 
 use super::cluster::{Cluster, FOUNDING, InvariantViolation, KEY, READING};
@@ -140,9 +140,10 @@ impl Cluster {
         let edits = vec![Edit::Add(sum, 1 << number), Edit::Set(own, EncodedValue::from(""))];
         let level = plan.level;
         self.drive(host, |node, now| {
-            let life = if first { Life::Create(header(node, now)) } else { Life::Keep };
+            let lifecycle =
+                if first { Lifecycle::Create(header(node, now)) } else { Lifecycle::Keep };
             let at = node.store().version(KEY);
-            let commit = Commit { key: KEY, life, context: at, edits, level };
+            let commit = Commit { key: KEY, lifecycle, context: at, edits, level };
             node.commit(ticket, commit, now.plus(TIME_LIMIT_MS), now);
         })
     }
@@ -152,8 +153,8 @@ impl Cluster {
         let level = plan.level;
         self.drive(host, |node, now| {
             let at = node.store().version(KEY);
-            let life = Life::End(EndReason::Logout);
-            let commit = Commit { key: KEY, life, context: at, edits: Vec::new(), level };
+            let lifecycle = Lifecycle::End(EndReason::Logout);
+            let commit = Commit { key: KEY, lifecycle, context: at, edits: Vec::new(), level };
             node.commit(ticket, commit, now.plus(TIME_LIMIT_MS), now);
         })
     }
@@ -172,9 +173,9 @@ impl Cluster {
             };
             let host = plan.members.iter().copied().find(is_authoritative).unwrap_or(0);
             cluster.drive(host, |node, now| {
-                let life = Life::Create(header(node, now));
+                let lifecycle = Lifecycle::Create(header(node, now));
                 let (at, level) = (VersionVector::new(), protocol::Ack::All);
-                let commit = Commit { key: KEY, life, context: at, edits: Vec::new(), level };
+                let commit = Commit { key: KEY, lifecycle, context: at, edits: Vec::new(), level };
                 node.commit(FOUNDING, commit, now.plus(TIME_LIMIT_MS), now);
             })?;
             cluster.settle(240)?;
@@ -208,7 +209,7 @@ impl Cluster {
     // --- output ---
 
     /// Describes an event in the state before it.
-    pub(super) fn tell(&self, plan: &Plan, step: Step) -> String {
+    pub(super) fn describe(&self, plan: &Plan, step: Step) -> String {
         let node = |host: u8| format!("n{}", host + 1);
         match step {
             Step::Write(host) => {
@@ -216,9 +217,9 @@ impl Cluster {
             }
             Step::End(host) => format!("{} is asked to end the session", node(host)),
             Step::Read(host) => format!("{} is asked to read the session", node(host)),
-            Step::Deliver(message) => format!("arrives: {}", self.tell_message(message)),
-            Step::Drop(message) => format!("is lost: {}", self.tell_message(message)),
-            Step::Duplicate(message) => format!("is doubled: {}", self.tell_message(message)),
+            Step::Deliver(message) => format!("arrives: {}", self.describe_message(message)),
+            Step::Drop(message) => format!("is lost: {}", self.describe_message(message)),
+            Step::Duplicate(message) => format!("is doubled: {}", self.describe_message(message)),
             Step::Crash(host) => format!("{} crashes", node(host)),
             Step::Start(host) => format!("{} starts anew", node(host)),
             Step::Decide => format!("decided: {:?}", plan.commands.get(self.log.decided)),
@@ -230,13 +231,13 @@ impl Cluster {
         }
     }
 
-    fn tell_message(&self, message: u8) -> String {
+    fn describe_message(&self, message: u8) -> String {
         let envelope = &self.in_flight[usize::from(message)].envelope;
         let name = |incarnation| {
             self.host_of(incarnation)
                 .map_or_else(|| format!("{incarnation:?}"), |h| format!("n{}", h + 1))
         };
-        let said = if let Message::Deltas(batch) = &envelope.message {
+        let content = if let Message::Deltas(batch) = &envelope.message {
             format!("batch {}", batch.number)
         } else if let Message::Ack { batch, refused } = &envelope.message
             && refused.is_empty()
@@ -246,7 +247,7 @@ impl Cluster {
             format!("{:?}", envelope.message)
         };
         let (from, to) = (name(envelope.from), name(envelope.to));
-        format!("{from} → {to} (epoch {}) {said}", envelope.epoch)
+        format!("{from} → {to} (epoch {}) {content}", envelope.epoch)
     }
 
     /// The state of every node in one line.

@@ -3,7 +3,7 @@
 use fastrand::Rng;
 
 use super::FaultKind;
-use super::strikes::Strike;
+use super::injection::FaultEvent;
 
 /// Draws faults and their times, in milliseconds from the start.
 pub(crate) fn schedule(
@@ -11,7 +11,7 @@ pub(crate) fn schedule(
     kinds: &[FaultKind],
     nodes: usize,
     storm_ms: u64,
-) -> Vec<(u64, Strike)> {
+) -> Vec<(u64, FaultEvent)> {
     let striking: Vec<FaultKind> = kinds
         .iter()
         .copied()
@@ -20,22 +20,22 @@ pub(crate) fn schedule(
             matches!(kind, OneWay | Partition | Pause | Crash)
         })
         .collect();
-    let mut strikes = Vec::new();
+    let mut fault_events = Vec::new();
     if striking.is_empty() || nodes < 2 {
-        return strikes;
+        return fault_events;
     }
     let mut at = rng.u64(1_000..8_000);
     while at + 1_000 < storm_ms {
         let length = length_ms(rng).min(storm_ms - at);
         let kind = striking[rng.usize(0..striking.len())];
-        let (begin, end) = strike(rng, kind, nodes);
-        strikes.push((at, begin));
-        strikes.push((at + length, end));
+        let (begin, end) = draw_fault(rng, kind, nodes);
+        fault_events.push((at, begin));
+        fault_events.push((at + length, end));
         at += if rng.u8(0..4) == 0 { rng.u64(1..length.max(2)) } else { length }
             + rng.u64(500..12_000);
     }
-    strikes.sort_by_key(|(at, _)| *at);
-    strikes
+    fault_events.sort_by_key(|(at, _)| *at);
+    fault_events
 }
 
 /// Short, medium or long: a moment, several heartbeats, several repair intervals.
@@ -47,21 +47,21 @@ fn length_ms(rng: &mut Rng) -> u64 {
     }
 }
 
-fn strike(rng: &mut Rng, kind: FaultKind, nodes: usize) -> (Strike, Strike) {
+fn draw_fault(rng: &mut Rng, kind: FaultKind, nodes: usize) -> (FaultEvent, FaultEvent) {
     let host = rng.usize(0..nodes);
     if kind == FaultKind::Crash {
-        return (Strike::Crash(host, rng.bool()), Strike::Start(host));
+        return (FaultEvent::Crash(host, rng.bool()), FaultEvent::Start(host));
     }
     if kind == FaultKind::Pause {
-        return (Strike::Pause(host), Strike::Resume(host));
+        return (FaultEvent::Pause(host), FaultEvent::Resume(host));
     }
     let cut: Vec<(usize, usize)> = if kind == FaultKind::OneWay {
         vec![(host, (host + rng.usize(1..nodes)) % nodes)]
     } else {
         let side = rng.usize(1..nodes);
         let inside = |h: usize| (h + nodes - host) % nodes < side;
-        let ways = (0..nodes).flat_map(|a| (0..nodes).map(move |b| (a, b)));
-        ways.filter(|(a, b)| inside(*a) != inside(*b)).collect()
+        let steps_of = (0..nodes).flat_map(|a| (0..nodes).map(move |b| (a, b)));
+        steps_of.filter(|(a, b)| inside(*a) != inside(*b)).collect()
     };
-    (Strike::Cut(cut.clone()), Strike::Heal(cut))
+    (FaultEvent::Cut(cut.clone()), FaultEvent::Heal(cut))
 }

@@ -5,7 +5,7 @@ use std::iter;
 
 use fastrand::Rng;
 use protocol::limits::{
-    NEIGHBOURS_A_SIDE, OUTBOX_SESSIONS_MAX, REPAIR_BYTES_PER_SECOND, RETURN_WITHIN_MS, TICK_MS,
+    NEIGHBOURS_PER_SIDE, OUTBOX_SESSIONS_MAX, REPAIR_BYTES_PER_SECOND, RETURN_WITHIN_MS, TICK_MS,
 };
 use protocol::wire::Frame;
 use protocol::{
@@ -58,7 +58,7 @@ pub(super) struct Cluster {
     network: Network,
     /// Ordered by name.
     machines: Vec<Machine>,
-    places: BTreeMap<Incarnation, usize>,
+    indexes: BTreeMap<Incarnation, usize>,
     pub(super) traffic: Traffic,
     pub(super) visitors: Visitors,
 }
@@ -74,7 +74,7 @@ impl Cluster {
                 Some(machine(&view, member.name.clone(), member.incarnation?, seed))
             })
             .collect();
-        let places = machines.iter().map(|machine| machine.incarnation).zip(0..).collect();
+        let indexes = machines.iter().map(|machine| machine.incarnation).zip(0..).collect();
         let mut cluster = Self {
             rng,
             now_us: 0,
@@ -82,7 +82,7 @@ impl Cluster {
             queue: BTreeMap::new(),
             network,
             machines,
-            places,
+            indexes,
             traffic: Traffic::default(),
             visitors: Visitors::new(plan),
         };
@@ -145,7 +145,7 @@ impl Cluster {
         self.queue.insert((self.now_us + in_us, self.sequence), sim_event);
     }
 
-    pub(super) fn schedule_founding(&mut self, in_us: u64, visitor: usize) {
+    pub(super) fn schedule_creation(&mut self, in_us: u64, visitor: usize) {
         self.schedule(in_us, SimEvent::Create(visitor));
     }
 
@@ -158,7 +158,7 @@ impl Cluster {
         match sim_event {
             SimEvent::Message(to, envelope) => {
                 let shard = usize::from(envelope.shard);
-                if let Some(from) = self.places.get(&envelope.from) {
+                if let Some(from) = self.indexes.get(&envelope.from) {
                     let name = self.machines[*from].name.clone();
                     self.machines[to].liveness.handle_received(&name, now);
                 }
@@ -244,7 +244,7 @@ impl Cluster {
         let events: Vec<Event> = iter::from_fn(|| node.poll_event()).collect();
         let sent: Vec<Transmit> = iter::from_fn(|| node.poll_transmit(now)).collect();
         for Transmit { to, lane, envelope } in sent {
-            let Some(to) = self.places.get(&to).copied() else { continue };
+            let Some(to) = self.indexes.get(&to).copied() else { continue };
             if envelope.message.wants_answer() {
                 let name = self.machines[to].name.clone();
                 self.machines[machine].liveness.handle_request_sent(&name, now);
@@ -256,7 +256,7 @@ impl Cluster {
             }
         }
         for event in events {
-            self.heard(event);
+            self.handle_node_event(event);
         }
     }
 
@@ -278,7 +278,7 @@ fn machine(view: &View, name: MemberName, incarnation: Incarnation, seed: u64) -
         return_within_ms: RETURN_WITHIN_MS,
         bytes_max: usize::MAX,
         rules: Rules::default(),
-        neighbours_a_side: NEIGHBOURS_A_SIDE,
+        neighbours_per_side: NEIGHBOURS_PER_SIDE,
     };
     let options = host::options(&settings, incarnation, name.clone(), seed);
     let own = view.members.iter().filter(|member| member.name == name).cloned().collect();
@@ -297,7 +297,7 @@ fn machine(view: &View, name: MemberName, incarnation: Incarnation, seed: u64) -
         node
     };
     let mut liveness = Liveness::new(incarnation);
-    liveness.handle_neighbours(neighbours(view, &name, NEIGHBOURS_A_SIDE), now);
+    liveness.handle_neighbours(neighbours(view, &name, NEIGHBOURS_PER_SIDE), now);
     Machine { name, incarnation, liveness, shards: (0..SHARDS).map(node).collect() }
 }
 

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use protocol::{Ack, Commit, CommitOutcome, Event, Life, OpenOutcome, Ticket};
+use protocol::{Ack, Commit, CommitOutcome, Event, Lifecycle, OpenOutcome, Ticket};
 use session::{
     Edit, EncodedValue, SessionHeader, SessionId, SessionKey, VersionToken, VersionVector,
 };
 
 use super::cluster::Cluster;
-use super::{FOUNDING_MS, Plan};
+use super::{CREATION_MS, Plan};
 use crate::client::name;
 
 /// Deadline of a request at its node, in milliseconds.
@@ -22,11 +22,11 @@ const REGISTERS: [&str; 3] = ["a", "b", "c"];
 
 /// The node that requests go to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Visits {
+pub(super) enum Routing {
     /// The node that created the session, which is an owner.
-    Stay,
+    Sticky,
     /// A random node.
-    Roam,
+    AnyNode,
 }
 
 /// A visitor and the session.
@@ -51,7 +51,7 @@ pub(super) struct Visitors {
     requests: BTreeMap<u64, Request>,
     next_request: u64,
     /// `None` while there is no load.
-    visits: Option<Visits>,
+    routing: Option<Routing>,
     /// Writes to existing sessions that reached their consistency level.
     pub(super) writes: u64,
     /// Requests with any other result.
@@ -67,7 +67,7 @@ impl Visitors {
             list,
             requests: BTreeMap::new(),
             next_request: 1,
-            visits: None,
+            routing: None,
             writes: 0,
             refused: 0,
         }
@@ -103,22 +103,22 @@ impl Visitors {
 
 impl Cluster {
     /// Schedules the creation of all sessions.
-    pub(super) fn found(&mut self) {
+    pub(super) fn create_sessions(&mut self) {
         for visitor in 0..self.visitors.list.len() {
-            let in_us = self.rng.u64(0..FOUNDING_MS * 1_000);
-            self.schedule_founding(in_us, visitor);
+            let in_us = self.rng.u64(0..CREATION_MS * 1_000);
+            self.schedule_creation(in_us, visitor);
         }
     }
 
-    pub(super) fn begin_load(&mut self, visits: Visits) {
-        self.visitors.visits = Some(visits);
+    pub(super) fn begin_load(&mut self, routing: Routing) {
+        self.visitors.routing = Some(routing);
         for home in 0..self.machines() {
             self.schedule_next_write(home);
         }
     }
 
     pub(super) fn end_load(&mut self) {
-        self.visitors.visits = None;
+        self.visitors.routing = None;
     }
 
     fn schedule_next_write(&mut self, home: usize) {
@@ -145,21 +145,21 @@ impl Cluster {
         self.drive_at(machine, key, |node, now| {
             let (created, hard_deadline) = (node.next_timestamp(now), now.plus(LIFE_MS));
             let header = SessionHeader { created, hard_deadline, idle_ms: LIFE_MS, user: None };
-            let (life, edits) = (Life::Create(header), edits.to_vec());
-            let commit = Commit { key, life, context: at, edits, level: Ack::One };
+            let (lifecycle, edits) = (Lifecycle::Create(header), edits.to_vec());
+            let commit = Commit { key, lifecycle, context: at, edits, level: Ack::One };
             node.commit(ticket, commit, now.plus(DEADLINE_MS), now);
         });
     }
 
     /// A visitor of that process opens the session in order to write to it.
     pub(super) fn write(&mut self, home: usize) {
-        let Some(visits) = self.visitors.visits else { return };
+        let Some(routing) = self.visitors.routing else { return };
         self.schedule_next_write(home);
         let sessions = self.visitors.plan.sessions;
         let visitor = home * sessions + self.rng.usize(0..sessions);
-        let machine = match visits {
-            Visits::Stay => home,
-            Visits::Roam => self.rng.usize(0..self.machines()),
+        let machine = match routing {
+            Routing::Sticky => home,
+            Routing::AnyNode => self.rng.usize(0..self.machines()),
         };
         let Visitor { cookie: Some((key, token)), waiting: false } = &self.visitors.list[visitor]
         else {
@@ -173,7 +173,7 @@ impl Cluster {
     }
 
     /// Handles the answer of a node.
-    pub(super) fn heard(&mut self, event: Event) {
+    pub(super) fn handle_node_event(&mut self, event: Event) {
         match event {
             Event::Opened(ticket, OpenOutcome::Session { session, lost }) if lost.is_empty() => {
                 self.commit(ticket, session.version);
@@ -197,7 +197,8 @@ impl Cluster {
         let Some((key, _)) = self.visitors.list[visitor].cookie else { return };
         let register = REGISTERS[self.rng.usize(0..REGISTERS.len())];
         let edits = vec![Edit::Set(name(register), self.draw_value())];
-        let commit = Commit { key, life: Life::Keep, context: at, edits, level: Ack::One };
+        let commit =
+            Commit { key, lifecycle: Lifecycle::Keep, context: at, edits, level: Ack::One };
         self.drive_at(machine, key, |node, now| {
             node.commit(ticket, commit, now.plus(DEADLINE_MS), now);
         });

@@ -19,17 +19,17 @@ use protocol::Copies;
 use protocol::limits::REPAIR_INTERVAL_MS;
 
 use cluster::Cluster;
-use load::Visits;
+use load::Routing;
 use traffic::Flow;
 
 /// Time for the first comparisons, in milliseconds.
 const FIRST_MS: u64 = 1_000;
 
 /// Time in which all sessions are created, in milliseconds.
-pub(crate) const FOUNDING_MS: u64 = 1_000;
+pub(crate) const CREATION_MS: u64 = 1_000;
 
 /// Time for pending messages to arrive, in milliseconds.
-const REST_MS: u64 = 1_000;
+const SETTLE_MS: u64 = 1_000;
 
 /// The parameters of a measurement.
 #[derive(Clone, Copy, Debug)]
@@ -85,9 +85,9 @@ pub struct Figures {
     pub refused: u64,
     /// Frames per write if each visitor stays at a node that owns the session: deltas, acks,
     /// fetches and forwarded edits.
-    pub staying: Rate,
+    pub sticky: Rate,
     /// Frames per write if each request goes to a random node.
-    pub roaming: Rate,
+    pub any_node: Rate,
     /// The memory used per node.
     pub held: Held,
     /// Heartbeats per second of an idle node.
@@ -125,36 +125,36 @@ pub struct Held {
 pub fn measure(plan: &Plan, seed: u64) -> Figures {
     let mut cluster = Cluster::new(plan, seed);
     cluster.run_for(plan.start_ms + FIRST_MS);
-    cluster.found();
-    cluster.run_for(FOUNDING_MS + REST_MS);
-    let (staying, first) = load(&mut cluster, plan, Visits::Stay);
-    let (roaming, second) = load(&mut cluster, plan, Visits::Roam);
+    cluster.create_sessions();
+    cluster.run_for(CREATION_MS + SETTLE_MS);
+    let (sticky, first) = load(&mut cluster, plan, Routing::Sticky);
+    let (any_node, second) = load(&mut cluster, plan, Routing::AnyNode);
     let held = held(&cluster);
     let before = cluster.traffic;
     cluster.run_for(plan.idle_ms);
     let after = cluster.traffic;
-    let a_second = plan.members as f64 * plan.idle_ms as f64 / 1_000.0;
+    let node_seconds = plan.members as f64 * plan.idle_ms as f64 / 1_000.0;
     Figures {
         members: plan.members,
         writes: first + second,
         refused: cluster.visitors.refused,
-        staying: staying.per(first as f64),
-        roaming: roaming.per(second as f64),
+        sticky: sticky.per(first as f64),
+        any_node: any_node.per(second as f64),
         held,
-        idle_heartbeats: (after.heartbeats - before.heartbeats).per(a_second),
-        idle_repair: (after.repair - before.repair).per(a_second),
-        idle_live: (after.live - before.live).per(a_second),
+        idle_heartbeats: (after.heartbeats - before.heartbeats).per(node_seconds),
+        idle_repair: (after.repair - before.repair).per(node_seconds),
+        idle_live: (after.live - before.live).per(node_seconds),
     }
 }
 
 /// Returns the traffic that a load causes until all messages have arrived, and the number of
 /// acknowledged writes.
-fn load(cluster: &mut Cluster, plan: &Plan, visits: Visits) -> (Flow, u64) {
+fn load(cluster: &mut Cluster, plan: &Plan, routing: Routing) -> (Flow, u64) {
     let (before, writes) = (cluster.traffic.live, cluster.visitors.writes);
-    cluster.begin_load(visits);
+    cluster.begin_load(routing);
     cluster.run_for(plan.load_ms);
     cluster.end_load();
-    cluster.run_for(REST_MS);
+    cluster.run_for(SETTLE_MS);
     (cluster.traffic.live - before, cluster.visitors.writes - writes)
 }
 
@@ -173,7 +173,7 @@ fn held(cluster: &Cluster) -> Held {
 mod tests {
     use std::num::NonZeroU16;
 
-    use protocol::limits::NEIGHBOURS_A_SIDE;
+    use protocol::limits::NEIGHBOURS_PER_SIDE;
 
     use super::*;
 
@@ -193,12 +193,12 @@ mod tests {
             let [few, many] = sizes.map(|members| measure(&small(members, held_by), 1));
             let expected = f64::from(2 * backups);
             for figures in [few, many] {
-                assert!(near(figures.staying.messages, expected), "{figures:?}");
+                assert!(near(figures.sticky.messages, expected), "{figures:?}");
                 assert!(near(figures.held.sessions_mean, f64::from(20 * (backups + 1))));
-                assert!(figures.roaming.messages <= expected + 5.0, "{figures:?}");
+                assert!(figures.any_node.messages <= expected + 5.0, "{figures:?}");
                 assert_eq!((figures.refused, figures.idle_live.messages), (0, 0.0));
             }
-            assert!(near(few.staying.bytes, many.staying.bytes), "{few:?} {many:?}");
+            assert!(near(few.sticky.bytes, many.sticky.bytes), "{few:?} {many:?}");
             assert!(near(few.held.bytes_mean, many.held.bytes_mean), "{few:?} {many:?}");
         }
     }
@@ -208,7 +208,7 @@ mod tests {
         for members in [3, 9] {
             let figures = measure(&small(members, Copies::All), 1);
             let others = (members - 1) as f64;
-            assert!(near(figures.staying.messages, 2.0 * others), "{figures:?}");
+            assert!(near(figures.sticky.messages, 2.0 * others), "{figures:?}");
             assert!(near(figures.held.sessions_mean, 20.0 * members as f64), "{figures:?}");
         }
     }
@@ -220,7 +220,7 @@ mod tests {
         for members in [2, 8, 17, 30] {
             let plan = Plan { sessions: 5, ..small(members, two) };
             let figures = measure(&plan, 1);
-            let neighbours = (members - 1).min(2 * NEIGHBOURS_A_SIDE) as f64;
+            let neighbours = (members - 1).min(2 * NEIGHBOURS_PER_SIDE) as f64;
             assert!(near(figures.idle_heartbeats.messages, 2.0 * neighbours), "{figures:?}");
         }
     }

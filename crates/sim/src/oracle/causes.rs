@@ -3,14 +3,14 @@
 
 use std::collections::BTreeSet;
 
-use protocol::{Commit, Life, StateRef};
+use protocol::{Commit, Lifecycle, StateRef};
 use session::{EndReason, SKEW_MS_MAX, Session, SessionKey, Time, Tombstone, touch_granularity_ms};
 
 use super::LastObserved;
 use crate::client::Request;
 use crate::fault::FaultKind;
 use crate::host::BEGIN_MS;
-use crate::world::{Simulation, Violation};
+use crate::simulation::{Simulation, Violation};
 
 /// Maximum error of a wrong clock, in milliseconds.
 const WRONG_MS: u64 = 2_500;
@@ -49,10 +49,12 @@ impl Causes {
 
     /// A request is about to commit this.
     pub(super) fn attempted(&mut self, commit: &Commit) {
-        match commit.life {
-            Life::End(reason) => self.wanted.insert(reason),
-            Life::EndAll(_) => self.wanted.insert(EndReason::Forced),
-            Life::Keep | Life::Create(_) | Life::Replace(..) | Life::List => false,
+        match commit.lifecycle {
+            Lifecycle::End(reason) => self.wanted.insert(reason),
+            Lifecycle::EndAll(_) => self.wanted.insert(EndReason::Forced),
+            Lifecycle::Keep | Lifecycle::Create(_) | Lifecycle::Replace(..) | Lifecycle::List => {
+                false
+            }
         };
     }
 }
@@ -136,7 +138,7 @@ impl Simulation {
         record.causes.ended_us = Some(now_us);
         let is_wanted = record.causes.wanted.contains(&tombstone.reason)
             || self.is_wanted_for_user(host, key, tombstone.reason)
-            || self.is_wanted_for_relative(host, key, tombstone.reason);
+            || self.follows_linked_end(host, key, tombstone.reason);
         match tombstone.reason {
             EndReason::Evicted => {
                 if let Some(seen) = before {
@@ -182,8 +184,8 @@ impl Simulation {
             matches!(self.held(host, other), Some(StateRef::Alive(session)) if past(session))
         };
         let is_cause = |other| self.has_ended(host, other) || is_over(other);
-        if header.is_some_and(knows) || self.relatives(key).any(is_cause) {
-            // Every owner ends the sessions of the user by itself.
+        if header.is_some_and(knows) || self.linked_sessions(key).any(is_cause) {
+            // Every owner ends the sessions of the user locally.
             return Ok(());
         }
         let untold = process.others(key).into_iter().find(|o| !process.node.may_lack(*o, key));
@@ -218,8 +220,8 @@ impl Simulation {
         }
         let moved =
             request.crashes != self.oracle.crashes || request.given_up != self.oracle.given_up;
-        let impatient = self.kinds.contains(&FaultKind::Impatient);
-        if has_ended || moved || impatient || !self.is_present(host) {
+        let has_short_window = self.kinds.contains(&FaultKind::ShortReturnWindow);
+        if has_ended || moved || has_short_window || !self.is_present(host) {
             return Ok(());
         }
         match self.used_lately(key) {
@@ -234,7 +236,8 @@ impl Simulation {
     /// True if touches spread too slowly for the idle timeouts of this run: an outbox that holds slots
     /// instead of sessions waits for the next comparison.
     pub(crate) fn forgets_before_touches_arrive(&self) -> bool {
-        self.kinds.contains(&FaultKind::SmallOutbox) && self.kinds.contains(&FaultKind::ShortLives)
+        self.kinds.contains(&FaultKind::SmallOutbox)
+            && self.kinds.contains(&FaultKind::ShortLifetimes)
     }
 
     /// Milliseconds since the last use, if that is within the idle time by every clock, and nothing

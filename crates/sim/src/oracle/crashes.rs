@@ -3,8 +3,8 @@
 use session::{Incarnation, SessionKey, Time};
 
 use super::{AckedWrite, CrashedHolder, LastObserved};
-use crate::world::log::CommittedView;
-use crate::world::{Simulation, Violation};
+use crate::simulation::log::CommittedView;
+use crate::simulation::{Simulation, Violation};
 
 impl Simulation {
     /// A process is about to crash. Data that only this process held is lost; this must be within
@@ -111,7 +111,7 @@ impl Simulation {
         if newest == 0 || !self.scenario.is_agreed() {
             return false;
         }
-        let owners: Vec<Incarnation> = agreed.placement.owners_by(newest, key.slot()).collect();
+        let owners: Vec<Incarnation> = agreed.placement.owners_in(newest, key.slot()).collect();
         let lasts = |h: usize| {
             self.hosts[h].process.as_ref().is_some_and(|p| owners.contains(&p.incarnation))
         };
@@ -181,18 +181,18 @@ impl Simulation {
         };
         let at = format!("{key:?} is given up by n{}", host + 1);
         if self.is_lost_unheard(host, key) {
-            let living = || (0..self.hosts.len()).filter(|h| *h != host && self.keeps(*h));
+            let surviving_hosts = || (0..self.hosts.len()).filter(|h| *h != host && self.keeps(*h));
             let kept = |write: &AckedWrite| {
                 !seen.version.covers_all(&write.version)
-                    || living().any(|h| has(h, &|s| s.version.covers_all(&write.version)))
+                    || surviving_hosts().any(|h| has(h, &|s| s.version.covers_all(&write.version)))
             };
             let kept: Vec<bool> = record.acked.iter().map(kept).collect();
-            let told = living().any(|h| has(h, &|_| false));
+            let is_held = surviving_hosts().any(|h| has(h, &|_| false));
             if let Some(record) = self.oracle.records.get_mut(&key) {
                 let mut kept = kept.into_iter();
                 record.acked.retain(|_| kept.next().unwrap_or(true));
                 record.lost = true;
-                record.end_acked = record.end_acked.filter(|_| told);
+                record.end_acked = record.end_acked.filter(|_| is_held);
             }
             return Ok(());
         }
@@ -205,8 +205,8 @@ impl Simulation {
             others.any(|h| has(h, covers) && must_send(h))
         };
         if ended {
-            let told = others().any(|h| has(h, &|_| false)) || version_in_flight(&|_| false);
-            if !told && record.end_acked.is_some_and(|(got, crashed)| crashed <= got) {
+            let is_held = others().any(|h| has(h, &|_| false)) || version_in_flight(&|_| false);
+            if !is_held && record.end_acked.is_some_and(|(got, crashed)| crashed <= got) {
                 return Err(self.violation("V9", format!("{at}, and no owner has its tombstone")));
             }
             return Ok(());
@@ -240,5 +240,5 @@ impl Simulation {
 }
 
 fn spare_copies(agreed: &CommittedView, age: usize, key: SessionKey) -> usize {
-    agreed.placement.owners_by(age, key.slot()).count().saturating_sub(1)
+    agreed.placement.owners_in(age, key.slot()).count().saturating_sub(1)
 }

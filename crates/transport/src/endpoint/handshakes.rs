@@ -45,8 +45,8 @@ impl Handshakes {
         limits: &Limits,
     ) -> Admission {
         let from = network(from);
-        let mut places = self.0.lock();
-        let (all, here) = (places.values().sum::<usize>(), places.get(&from).copied());
+        let mut slots = self.0.lock();
+        let (all, here) = (slots.values().sum::<usize>(), slots.get(&from).copied());
         let here = here.unwrap_or(0);
         // Otherwise an attacker could forge a member's address and take that member's slots.
         let must_prove = all >= limits.handshakes_before_retry || here >= UNPROVED_HANDSHAKES_MAX;
@@ -58,18 +58,18 @@ impl Handshakes {
         if must_prove && !is_proved {
             return Admission::Prove;
         }
-        places.insert(from, here + 1);
+        slots.insert(from, here + 1);
         Admission::Slot(HandshakeSlot { handshakes: self.clone(), from })
     }
 }
 
 impl Drop for HandshakeSlot {
     fn drop(&mut self) {
-        let mut places = self.handshakes.0.lock();
-        if let Some(here) = places.get_mut(&self.from) {
+        let mut slots = self.handshakes.0.lock();
+        if let Some(here) = slots.get_mut(&self.from) {
             *here -= 1;
             if *here == 0 {
-                places.remove(&self.from);
+                slots.remove(&self.from);
             }
         }
     }
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn one_address_gets_a_part_and_members_get_a_place_when_all_are_taken() {
+    fn handshakes_are_limited_per_address_and_reserved_for_members() {
         let (handshakes, max) = (Handshakes::default(), Limits::default().handshakes_max);
         let first = take(&handshakes, address(1), false);
         assert_eq!(first.len(), max / ADDRESS_HANDSHAKES_PART);
@@ -119,11 +119,11 @@ mod tests {
     }
 
     #[test]
-    fn without_a_proof_an_address_takes_less_than_is_kept_for_a_member() {
+    fn unvalidated_addresses_cannot_use_the_reserve_of_members() {
         let (handshakes, limits) = (Handshakes::default(), Limits::default());
         let unproved = || handshakes.admit(address(1), false, || true, &limits);
-        let places: Vec<_> = (0..UNPROVED_HANDSHAKES_MAX).map(|_| unproved()).collect();
-        assert!(places.iter().all(|handshake_slot| matches!(handshake_slot, Admission::Slot(_))));
+        let slots: Vec<_> = (0..UNPROVED_HANDSHAKES_MAX).map(|_| unproved()).collect();
+        assert!(slots.iter().all(|handshake_slot| matches!(handshake_slot, Admission::Slot(_))));
         assert!(matches!(unproved(), Admission::Prove));
         assert!(!take(&handshakes, address(1), true).is_empty());
     }

@@ -47,7 +47,7 @@ pub enum IdentifyError {
     #[error(
         "UDP {address} refuses this node: {reason_text}; try again later, or correct the address"
     )]
-    RefusedThere {
+    RefusedByPeer {
         /// The address.
         address: SocketAddr,
         /// Its reason.
@@ -125,10 +125,10 @@ impl IdentifyError {
             None => match error {
                 AttemptError::Dial(source) => Self::Dial { address, source: DialError(source) },
                 AttemptError::Connection(ConnectionError::ApplicationClosed(close)) => {
-                    Self::RefusedThere { address, reason_text: reason_text(&close.reason) }
+                    Self::RefusedByPeer { address, reason_text: reason_text(&close.reason) }
                 }
                 AttemptError::Connection(ConnectionError::ConnectionClosed(close)) => {
-                    Self::RefusedThere { address, reason_text: close_reason_text(&close) }
+                    Self::RefusedByPeer { address, reason_text: close_reason_text(&close) }
                 }
                 AttemptError::NoAnswer(_)
                 | AttemptError::Connection(_)

@@ -25,7 +25,7 @@ use crate::endpoint::peers::Peers;
 use crate::endpoint::socket::CountingSocket;
 use crate::error::{SendError, StartError, TlsError};
 use crate::event::{Close, DownReason, Event};
-use crate::limits::{GOODBYE_WAIT_MAX, HELLO_BYTES_MAX, Limits};
+use crate::limits::{CLOSE_WAIT_MAX, HELLO_BYTES_MAX, Limits};
 use crate::link::inbox::Inbox;
 use crate::link::lane::Lane;
 use crate::link::pair::Peer;
@@ -292,7 +292,7 @@ impl Endpoint {
         // Wait until operators have received the answers to their requests.
         let _ = timeout_at(flush_until.into(), self.shared.operator_queue.left()).await;
         self.shared.close();
-        let until = until.min(Instant::now() + GOODBYE_WAIT_MAX);
+        let until = until.min(Instant::now() + CLOSE_WAIT_MAX);
         let _ = timeout_at(until.into(), self.shared.endpoint.wait_idle()).await;
     }
 }
@@ -364,7 +364,7 @@ fn peer_status(peer: &Peer) -> PeerStatus {
 
 impl Shared {
     /// True if this node chooses the link with this peer. Exactly one of the two nodes does.
-    pub(crate) fn chooses(&self, peer: &NodeName) -> bool {
+    pub(crate) fn is_link_chooser(&self, peer: &NodeName) -> bool {
         self.name < *peer
     }
 

@@ -270,7 +270,7 @@ impl HostileServer {
 
     fn listen(
         credentials: &CertAndKey,
-        says: Option<ServerMessages>,
+        messages: Option<ServerMessages>,
     ) -> Result<Self, HostileError> {
         let (cert, key) = parse(credentials)?;
         let mut tls = rustls::ServerConfig::builder_with_provider(provider())
@@ -287,7 +287,7 @@ impl HostileServer {
         let accepting = endpoint.clone();
         tokio::spawn(async move {
             while let Some(incoming) = accepting.accept().await {
-                tokio::spawn(serve_connection(incoming, says.clone()));
+                tokio::spawn(serve_connection(incoming, messages.clone()));
             }
         });
         Ok(Self(endpoint))
@@ -311,10 +311,10 @@ impl Drop for HostileServer {
 /// Sends the configured messages, and holds the connection until the other side closes it.
 async fn serve_connection(
     incoming: Incoming,
-    says: Option<ServerMessages>,
+    messages: Option<ServerMessages>,
 ) -> Result<(), AttemptError> {
     let connection = incoming.await?;
-    if let Some(ServerMessages { welcome, answer }) = says {
+    if let Some(ServerMessages { welcome, answer }) = messages {
         connection.set_max_concurrent_bi_streams(VarInt::from_u32(8));
         let mut stream = connection.open_uni().await?;
         stream.write_all(&welcome).await?;

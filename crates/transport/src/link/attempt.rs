@@ -81,8 +81,8 @@ pub(crate) struct Attempt {
 
 impl Attempt {
     /// True if this node chooses among the attempts of both nodes.
-    fn chooses(&self) -> bool {
-        self.shared.chooses(&self.peer)
+    fn is_link_chooser(&self) -> bool {
+        self.shared.is_link_chooser(&self.peer)
     }
 
     fn stream_header(&self, link: u64, lane: Lane) -> StreamHeader {
@@ -187,7 +187,7 @@ impl Attempt {
     }
 
     async fn finish(&self, mut candidate: Candidate) -> Result<Candidate, AttemptError> {
-        if !self.chooses() {
+        if !self.is_link_chooser() {
             stream_header::receive_chosen(&mut candidate.control.receive).await?;
         }
         Ok(candidate)

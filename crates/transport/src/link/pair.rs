@@ -48,7 +48,7 @@ impl Peer {
         self.phase.borrow().address.clone()
     }
 
-    /// True if the node connected by itself and is not in the list of peers.
+    /// True if the node dialled this one and is not in the list of peers.
     pub(crate) fn is_stranger(&self) -> bool {
         self.phase.borrow().address.is_none()
     }
@@ -245,7 +245,7 @@ impl LinkTask {
         let stream_header = &candidate.control.stream_header;
         let restarted = stream_header.instance != current.instance;
         let lost = stream_header.lost == current.id;
-        !self.shared.chooses(&self.peer.name) || ended || restarted || lost
+        !self.shared.is_link_chooser(&self.peer.name) || ended || restarted || lost
     }
 
     fn handle_failure(&mut self, error: &AttemptError, dialed: bool) {
@@ -265,7 +265,7 @@ impl LinkTask {
                 state.last_error.replace(reason_text.clone())
             };
             // The attempts are repeated, so log each reason only once.
-            if (error.is_refused_there() || name_in_use) && last.as_ref() != Some(&reason_text) {
+            if (error.is_refused_by_peer() || name_in_use) && last.as_ref() != Some(&reason_text) {
                 tracing::warn!("{reason_text}");
             } else {
                 tracing::debug!("{reason_text}");
@@ -275,9 +275,9 @@ impl LinkTask {
 
     /// Makes a candidate the link. It replaces the current link.
     async fn establish(&mut self, mut candidate: Candidate) {
-        if self.shared.chooses(&self.peer.name) {
-            let told = stream_header::send_chosen(&mut candidate.control.send).await;
-            if let Err(error) = told {
+        if self.shared.is_link_chooser(&self.peer.name) {
+            let announced = stream_header::send_chosen(&mut candidate.control.send).await;
+            if let Err(error) = announced {
                 return self.handle_failure(&error, true);
             }
         }

@@ -15,7 +15,7 @@ use crate::endpoint::identify::{answered, dial};
 use crate::error::{AttemptError, TlsError, close_reason_text, refusal_of_alert};
 use crate::event::{Close, DownReason, reason_text};
 use crate::limits::{
-    GOODBYE_WAIT_MAX, Limits, OPERATOR_ADDRESSES_MAX, OPERATOR_ANSWER_BYTES_MAX,
+    CLOSE_WAIT_MAX, Limits, OPERATOR_ADDRESSES_MAX, OPERATOR_ANSWER_BYTES_MAX,
     OPERATOR_REQUEST_BYTES_MAX,
 };
 use crate::link::joined;
@@ -128,7 +128,7 @@ pub struct Operator {
     address: SocketAddr,
     node: NodeName,
     /// Timeout for an answer.
-    patience: Duration,
+    answer_timeout: Duration,
 }
 
 impl Operator {
@@ -191,8 +191,8 @@ impl Operator {
         let attempt = answered(limits.connect_timeout, address, attempt).await;
         let (connection, node) = attempt.map_err(|error| OperatorError::of(address, error))?;
         // The node reports a missed deadline before this timeout.
-        let patience = limits.operator_deadline + limits.operator_deadline / 4;
-        Ok(Self { endpoint, connection, address, node, patience })
+        let answer_timeout = limits.operator_deadline + limits.operator_deadline / 4;
+        Ok(Self { endpoint, connection, address, node, answer_timeout })
     }
 
     /// Name of the connected node, from its certificate.
@@ -216,7 +216,7 @@ impl Operator {
         if bytes.len() > OPERATOR_REQUEST_BYTES_MAX {
             return Err(OperatorError::TooLong { bytes: bytes.len() });
         }
-        timeout(self.patience, self.exchange(bytes)).await.unwrap_or_else(|_| {
+        timeout(self.answer_timeout, self.exchange(bytes)).await.unwrap_or_else(|_| {
             Err(OperatorError::Unanswered { node: self.node.clone(), why: RequestRejection::Late })
         })
     }
@@ -237,7 +237,7 @@ impl Operator {
     /// Closes the connection cleanly, so that the node notices at once.
     pub async fn close(self) {
         self.connection.close(Close::Abandoned.code(), b"done");
-        let _ = timeout(GOODBYE_WAIT_MAX, self.endpoint.wait_idle()).await;
+        let _ = timeout(CLOSE_WAIT_MAX, self.endpoint.wait_idle()).await;
     }
 
     fn broken(&self, broken: ExchangeError) -> OperatorError {

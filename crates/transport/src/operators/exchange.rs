@@ -17,7 +17,7 @@ use crate::limits::{OPERATOR_ANSWER_BYTES_MAX, OPERATOR_REQUEST_BYTES_MAX, READ_
 pub enum RequestRejection {
     /// The embedding program does not accept requests.
     #[error("its program accepts no requests of operators; let it call `Endpoint::operators`")]
-    Nobody,
+    NoHandler,
     /// The embedding program dropped the request.
     #[error("its program has refused the request; look into the log of the node")]
     Dropped,
@@ -46,7 +46,7 @@ pub enum RequestRejection {
 
 impl RequestRejection {
     const ALL: [Self; 9] = [
-        Self::Nobody,
+        Self::NoHandler,
         Self::Dropped,
         Self::Busy,
         Self::TooLong,

@@ -75,7 +75,7 @@ pub(crate) struct OperatorQueue {
     requests: mpsc::Sender<OperatorRequest>,
     /// The receiver, until the embedding program takes it.
     untaken: Mutex<Option<mpsc::Receiver<OperatorRequest>>>,
-    places: Arc<Semaphore>,
+    slots: Arc<Semaphore>,
 }
 
 impl OperatorQueue {
@@ -83,8 +83,8 @@ impl OperatorQueue {
         // Requests that their operator gave up may still be in the queue, so it can be full even
         // for allowed requests.
         let (requests, untaken) = mpsc::channel(OPERATORS_MAX * OPERATOR_REQUESTS_MAX);
-        let places = Arc::new(Semaphore::new(OPERATORS_MAX));
-        Self { requests, untaken: Mutex::new(Some(untaken)), places }
+        let slots = Arc::new(Semaphore::new(OPERATORS_MAX));
+        Self { requests, untaken: Mutex::new(Some(untaken)), slots }
     }
 
     pub(crate) fn operators(&self, stopping: watch::Receiver<bool>) -> Option<Operators> {
@@ -94,25 +94,25 @@ impl OperatorQueue {
 
     fn put(&self, request: OperatorRequest) -> Result<(), RequestRejection> {
         if self.untaken.lock().is_some() {
-            return Err(RequestRejection::Nobody);
+            return Err(RequestRejection::NoHandler);
         }
         self.requests.try_send(request).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => RequestRejection::Busy,
-            mpsc::error::TrySendError::Closed(_) => RequestRejection::Nobody,
+            mpsc::error::TrySendError::Closed(_) => RequestRejection::NoHandler,
         })
     }
 
     /// Waits until all operators have disconnected.
     pub(crate) async fn left(&self) {
         // Fails only if the semaphore is closed, which never happens.
-        let _ = self.places.acquire_many(OPERATORS_MAX as u32).await;
+        let _ = self.slots.acquire_many(OPERATORS_MAX as u32).await;
     }
 }
 
 /// Serves an authenticated operator until it disconnects.
 pub(crate) async fn serve(shared: Arc<Shared>, connection: Connection, operator: String) {
     let from = connection.remote_address();
-    let Ok(_place) = shared.operator_queue.places.clone().try_acquire_owned() else {
+    let Ok(_slot) = shared.operator_queue.slots.clone().try_acquire_owned() else {
         shared.meters.refuse(Refusal::Busy, from);
         let reason_text = format!("{} serves {OPERATORS_MAX} operators already", shared.name);
         return connection.close(Close::Busy.code(), reason_text.as_bytes());

@@ -69,7 +69,7 @@ mod tests {
     const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
     #[test]
-    fn an_operator_is_warned_in_time_for_long_and_for_short_lives() {
+    fn the_expiry_warning_scales_with_the_lifetime() {
         let from = SystemTime::UNIX_EPOCH + 20_000 * DAY;
         let warnings = |days: u32| {
             let validity = Validity { from, until: from + days * DAY };

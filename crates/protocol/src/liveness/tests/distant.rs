@@ -29,12 +29,12 @@ fn run(liveness: &mut Liveness, ms: std::ops::Range<u64>) -> Vec<(u64, &'static 
             liveness.handle_heartbeat(&"b".into(), send_heartbeat, Time(ms));
         }
         liveness.handle_tick(Time(ms));
-        happened.extend(of_the_distant(liveness).into_iter().map(|what| (ms, what)));
+        happened.extend(distant_events(liveness).into_iter().map(|what| (ms, what)));
     }
     happened
 }
 
-fn of_the_distant(liveness: &mut Liveness) -> Vec<&'static str> {
+fn distant_events(liveness: &mut Liveness) -> Vec<&'static str> {
     let d: MemberName = "d".into();
     let words = drain(liveness).into_iter().filter_map(|event| match event {
         LivenessEvent::Send(name, send_heartbeat) if name == d => {
@@ -74,7 +74,7 @@ fn a_distant_peer_that_does_not_answer_is_probed_and_suspected() {
     assert_eq!((long(1_000), long(1_001)), (1, 0), "its link may have to be made anew");
     let answer = Heartbeat { sent: Time(23_060), echo: Some((Time(23_000), 10)) };
     liveness.handle_heartbeat(&"d".into(), answer, Time(23_060));
-    assert_eq!(of_the_distant(&mut liveness), ["reachable"], "an answer is not answered");
+    assert_eq!(distant_events(&mut liveness), ["reachable"], "an answer is not answered");
     assert_eq!(run(&mut liveness, 23_100..60_000), []);
 }
 
@@ -92,7 +92,7 @@ fn any_message_shows_that_a_distant_peer_is_alive() {
     liveness.handle_request_sent(&"d".into(), Time(40_000));
     run(&mut liveness, 40_000..43_000);
     liveness.handle_received(&"d".into(), Time(43_000));
-    assert_eq!(of_the_distant(&mut liveness), ["reachable"]);
+    assert_eq!(distant_events(&mut liveness), ["reachable"]);
     for ms in (43_000..50_000).step_by(50) {
         liveness.handle_received(&"b".into(), Time(ms));
         liveness.handle_tick(Time(ms));
@@ -111,7 +111,7 @@ fn a_question_of_a_distant_peer_is_answered() {
     for (echo, words) in [(None, &["answered"][..]), (Some((Time(0), 5)), &[])] {
         let send_heartbeat = Heartbeat { sent: Time(20_000), echo };
         liveness.handle_heartbeat(&"d".into(), send_heartbeat, Time(20_000));
-        assert_eq!(of_the_distant(&mut liveness), words);
+        assert_eq!(distant_events(&mut liveness), words);
     }
 }
 
@@ -180,9 +180,9 @@ fn distant_peers_get_the_timeout_of_most_neighbours() {
 fn a_suspended_process_probes_all_members() {
     let mut liveness = in_a_large_cluster();
     liveness.handle_tick(Time(30_000));
-    assert_eq!(of_the_distant(&mut liveness), ["asked"]);
+    assert_eq!(distant_events(&mut liveness), ["asked"]);
     liveness.handle_tick(Time(30_050));
-    assert_eq!(of_the_distant(&mut liveness), [] as [&str; 0], "but does not suspect them at once");
+    assert_eq!(distant_events(&mut liveness), [] as [&str; 0], "but does not suspect them at once");
 }
 
 /// Tests rule suspect-silent-peers (D1): a suspected peer stays suspected when a view changes its
@@ -203,7 +203,7 @@ fn a_view_makes_neighbours_distant_and_the_other_way_round() {
     // The new neighbour gets the full timeout.
     let suspected = (24_000..27_000).step_by(TICK_MS as usize).find(|ms| {
         liveness.handle_tick(Time(*ms));
-        of_the_distant(&mut liveness).contains(&"suspected")
+        distant_events(&mut liveness).contains(&"suspected")
     });
     assert_eq!(suspected, Some(24_000 + SUSPECT_MS + TICK_MS));
     liveness.handle_neighbours(None, Time(27_000));

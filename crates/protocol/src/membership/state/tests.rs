@@ -437,7 +437,7 @@ fn a_removed_process_is_absent_until_its_name_joins() {
     }
     let leave = MembershipCommand::Leave { incarnation: log.incarnation("b") };
     log.ok(leave);
-    assert_eq!(absent(&log), [""; 0], "whoever has handed over everything is not waited for");
+    assert_eq!(absent(&log), [""; 0], "a node that has handed over everything is not waited for");
 }
 
 /// Tests rule wait-for-absent (V13).

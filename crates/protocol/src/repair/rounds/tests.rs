@@ -40,7 +40,7 @@ fn differing(count: usize) -> (Repair, u64, Vec<Step>) {
     (repair, number, asked)
 }
 
-/// Answers a list every so many milliseconds, until a lost question is repeated. Returns what is
+/// Answers a list at this interval in milliseconds, until a lost question is repeated. Returns what is
 /// repeated.
 fn answer_lists(
     repair: &mut Repair,
@@ -126,7 +126,7 @@ fn a_node_that_lacks_everything_gets_a_part_from_each_peer() {
     peers.iter().for_each(|peer| repair.schedule_now(*peer, NOW));
     let arranged = |peer| {
         let mut slots = [0, 1, 2, 3, 4, 5, 6];
-        repair.arrange(peer, &mut slots);
+        repair.order_slots(peer, &mut slots);
         slots
     };
     let expected = [[0, 1, 6, 5, 4, 3, 2], [2, 3, 1, 0, 6, 5, 4], [4, 5, 6, 3, 2, 1, 0]];

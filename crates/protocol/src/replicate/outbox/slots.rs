@@ -69,7 +69,7 @@ impl PeerOutbox {
     /// The peer starts comparison `round`, which must not make any slot clean. Neither must a
     /// repeated start: the peer may use the answer to the first one, and that does not cover slots
     /// noted since.
-    pub(crate) fn pass_over_comparison(&mut self, round: u64) {
+    pub(crate) fn skip_comparison(&mut self, round: u64) {
         self.last_round = self.last_round.max(round);
     }
 

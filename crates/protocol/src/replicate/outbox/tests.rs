@@ -194,12 +194,12 @@ fn a_slot_is_clean_when_its_comparison_is_complete() {
 /// Tests rule outbox-overflow (L1): if a comparison must not make slots clean, neither may a
 /// repetition of its start, because the peer may use the answer to the first.
 #[test]
-fn a_comparison_that_was_passed_over_does_not_begin_later() {
+fn a_skipped_comparison_does_not_begin_later() {
     let mut bench = bench(1_000);
-    bench.peer().pass_over_comparison(4);
+    bench.peer().skip_comparison(4);
     bench.peer().slots.insert(key(3, 0).slot());
     bench.peer().begin_comparison(4, NOW);
-    bench.peer().pass_over_comparison(3);
+    bench.peer().skip_comparison(3);
     bench.peer().begin_comparison(4, NOW);
     assert_eq!((bench.peer().end_comparison(4), bench.peer().slot_count()), (0, 1));
     bench.peer().begin_comparison(5, NOW);
@@ -224,7 +224,7 @@ fn a_comparison_that_a_cut_ends_leaves_its_slots_dirty() {
 /// Tests rule delta-base (B3): of a session that was written while its batch was in flight, only
 /// the rest is sent after the acknowledgement.
 #[test]
-fn an_ack_moves_lo_to_what_was_in_the_batch() {
+fn an_ack_advances_the_base_to_the_version_of_its_batch() {
     let mut bench = bench(1_000);
     bench.create(0, 0..1, 10);
     let batch = bench.batch(NOW).expect("a batch");
@@ -334,10 +334,10 @@ fn a_slot_that_is_being_compared_is_not_clean() {
 }
 
 /// Tests rules ack-level (C1) and outbox-overflow (L1): a write to a slot that waits for a
-/// comparison is also sent by itself, so that it can be acknowledged, unless the peer is
+/// comparison is also sent separately, so that it can be acknowledged, unless the peer is
 /// unreachable or the outbox is full.
 #[test]
-fn a_write_in_a_slot_that_waits_for_a_comparison_is_sent_by_itself() {
+fn a_write_is_sent_while_its_slot_waits_for_a_comparison() {
     let mut bench = bench(3);
     bench.outbox.gained(PEER, key(3, 0).slot());
     bench.create(3, 0..3, 10);
@@ -351,5 +351,5 @@ fn a_write_in_a_slot_that_waits_for_a_comparison_is_sent_by_itself() {
     assert_eq!((bench.peer().dirty_count(), bench.peer().slot_count()), (0, 1));
     bench.peer().set_reachable(false, NOW);
     bench.create(3, 4..5, 10);
-    assert_eq!(bench.peer().dirty_count(), 0, "nobody waits for who is silent");
+    assert_eq!(bench.peer().dirty_count(), 0, "no commit waits for a silent peer");
 }

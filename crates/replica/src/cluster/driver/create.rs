@@ -2,12 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use protocol::{Ack, Commit, CommitOutcome, Life};
+use protocol::{Ack, Commit, CommitOutcome, Lifecycle};
 use session::{Edit, SKEW_MS_MAX, SessionHeader, SessionKey, Time, UserName, VersionVector};
 
 use super::pending::Pending;
 use super::{Driver, millis};
-use crate::limits::{COMMIT_TIMEOUT, SIGN_IN_AGAIN};
+use crate::limits::{COMMIT_TIMEOUT, SIGN_IN_RETRY_INTERVAL};
 
 /// The properties of a new session.
 pub(crate) struct Creation {
@@ -40,15 +40,15 @@ impl Driver {
                 let (idle_ms, user) = (creation.idle_ms, creation.user.clone());
                 let header = SessionHeader { created, hard_deadline, idle_ms, user };
                 made = Some(header.clone());
-                let at = VersionVector::new();
-                let life = match creation.replaces {
-                    Some(old) => Life::Replace(header, old),
-                    None => Life::Create(header),
+                let context = VersionVector::new();
+                let lifecycle = match creation.replaces {
+                    Some(old) => Lifecycle::Replace(header, old),
+                    None => Lifecycle::Create(header),
                 };
-                let commit = Commit { key, life, context: at, edits, level };
+                let commit = Commit { key, lifecycle, context, edits, level };
                 node.commit(ticket, commit, now.plus(millis(COMMIT_TIMEOUT)), now);
             });
-            if matches!(pending, Pending::NoMember) && self.is_member_again().await {
+            if matches!(pending, Pending::NoMember) && self.wait_for_rejoin().await {
                 continue;
             }
             let outcome = pending.outcome().await;
@@ -57,7 +57,7 @@ impl Driver {
             if outcome != CommitOutcome::Gone || Instant::now() >= until {
                 return (made, outcome);
             }
-            tokio::time::sleep(SIGN_IN_AGAIN).await;
+            tokio::time::sleep(SIGN_IN_RETRY_INTERVAL).await;
         }
     }
 }

@@ -4,17 +4,17 @@
 use std::collections::BTreeSet;
 
 use membership::MembershipMessage;
-use protocol::limits::NEIGHBOURS_A_SIDE;
+use protocol::limits::NEIGHBOURS_PER_SIDE;
 use protocol::wire::Frame;
 use protocol::{Member, MemberName, View, neighbours};
 use session::{Incarnation, Time};
 use tokio::time::Instant;
 use transport::NodeName;
 
-use super::hang::HUNG;
+use super::pause_recovery::PAUSE_MIN;
 use super::{Driver, MembershipEvent};
 use crate::cluster::peers::{ClusterState, Connection, Mismatch, PeerHello, member_name, process};
-use crate::limits::{MEMBER_AGAIN, SHARDS};
+use crate::limits::{REJOIN_TIMEOUT, SHARDS};
 
 impl Driver {
     /// A peer has connected, and its handshake was accepted.
@@ -70,7 +70,7 @@ impl Driver {
             }
             match after {
                 Some(incarnation) if before != after => {
-                    self.keep_snapshots(view);
+                    self.stop_shards(view);
                     tracing::info!(
                         "this node is a member of view {}, as {}",
                         view.epoch,
@@ -90,7 +90,7 @@ impl Driver {
                             view.epoch
                         );
                     }
-                    self.keep_snapshots(view);
+                    self.stop_shards(view);
                 }
             }
             self.match_connections(cluster, now);
@@ -101,7 +101,7 @@ impl Driver {
     /// Ends the shards, because this process is no longer the member that they belong to. Keeps
     /// their sessions until it is a member again.
     // Rule return-with-data (V11).
-    fn keep_snapshots(&self, view: &View) {
+    fn stop_shards(&self, view: &View) {
         if !self.is_member() {
             return;
         }
@@ -127,7 +127,7 @@ impl Driver {
             }
         }
         let ClusterState { view, liveness, connections, .. } = cluster;
-        let near = neighbours(view, &self.peers.own_name(), NEIGHBOURS_A_SIDE);
+        let near = neighbours(view, &self.peers.own_name(), NEIGHBOURS_PER_SIDE);
         liveness.handle_neighbours(near, now);
         for (name, connection) in connections {
             let incarnation = process(view, name, connection.announced);
@@ -220,8 +220,8 @@ impl Driver {
 
     /// Records that this process runs again after a pause.
     pub(crate) fn handle_resumed(&self, now: Instant) {
-        tracing::warn!("this process was paused for more than {HUNG:?}");
-        self.hang.lock().ends(now);
+        tracing::warn!("this process was paused for more than {PAUSE_MIN:?}");
+        self.pause_recovery.lock().ends(now);
     }
 
     /// True if this process is or was a member.
@@ -230,16 +230,18 @@ impl Driver {
     }
 
     /// Waits until this process is a member again. Returns false on a timeout or if it is closed.
-    pub(super) async fn is_member_again(&self) -> bool {
+    pub(super) async fn wait_for_rejoin(&self) -> bool {
         let mut starts = self.starts.subscribe();
-        let is_member_again =
-            tokio::time::timeout(MEMBER_AGAIN, starts.wait_for(|_| self.is_member())).await;
-        matches!(is_member_again, Ok(Ok(_))) && !self.is_closed()
+        let wait_for_rejoin =
+            tokio::time::timeout(REJOIN_TIMEOUT, starts.wait_for(|_| self.is_member())).await;
+        matches!(wait_for_rejoin, Ok(Ok(_))) && !self.is_closed()
     }
 
     /// True after a pause of this process, until the other members answer it again.
     pub(crate) fn is_recovering(&self) -> bool {
-        self.hang.lock().matters(Instant::now(), || self.unreachable_members().is_empty())
+        self.pause_recovery
+            .lock()
+            .is_active(Instant::now(), || self.unreachable_members().is_empty())
     }
 
     pub(super) fn update_synced(&self) {

@@ -5,8 +5,8 @@
 //! answering happen after the lock is released, and nothing is awaited under a lock.
 
 mod create;
-mod hang;
 mod members;
+mod pause_recovery;
 mod pending;
 mod session_events;
 mod shard;
@@ -28,8 +28,8 @@ use tokio::sync::{broadcast, mpsc, watch};
 use transport::{Endpoint, NodeName, SendError};
 
 pub(crate) use self::create::Creation;
-pub(crate) use self::hang::HUNG;
-use self::hang::PauseRecovery;
+pub(crate) use self::pause_recovery::PAUSE_MIN;
+use self::pause_recovery::PauseRecovery;
 use self::pending::{Pending, ShardResult};
 use self::shard::{Output, Shard};
 use crate::cluster::clock::Clock;
@@ -60,7 +60,7 @@ pub(crate) struct Driver {
     synced: watch::Sender<bool>,
     /// How many shards have caught up with the layout of each epoch.
     synced_in: Mutex<BTreeMap<u64, u16>>,
-    hang: Mutex<PauseRecovery>,
+    pause_recovery: Mutex<PauseRecovery>,
     /// To the membership task; `None` if the configuration fixes the members.
     membership_events: Option<mpsc::Sender<MembershipEvent>>,
     /// True once this process accepts no more commands, so that it can flush its writes and stop.
@@ -110,7 +110,7 @@ impl Driver {
             starts: watch::Sender::new(0),
             synced: watch::Sender::new(false),
             synced_in: Mutex::default(),
-            hang: Mutex::default(),
+            pause_recovery: Mutex::default(),
             membership_events,
             is_closed: AtomicBool::new(false),
             refuses_wall_clock: AtomicBool::new(false),
@@ -166,7 +166,7 @@ impl Driver {
             if let Some(opened) = pending.opened(&self.meters).await {
                 return opened;
             }
-            if !self.is_member_again().await {
+            if !self.wait_for_rejoin().await {
                 self.meters.opens_unavailable.count();
                 return OpenOutcome::Unavailable;
             }
@@ -185,7 +185,7 @@ impl Driver {
             loop {
                 let outcome = pending.outcome().await;
                 let was_removed = outcome == CommitOutcome::Unavailable && !driver.is_member();
-                if !was_removed || !driver.is_member_again().await {
+                if !was_removed || !driver.wait_for_rejoin().await {
                     return outcome;
                 }
                 pending = driver.start_commit(commit.clone());

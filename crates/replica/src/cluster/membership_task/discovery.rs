@@ -285,7 +285,7 @@ mod tests {
     fn view(names: &[&str]) -> View {
         let member = |name: &&str| Member {
             address: format!("{name}:1").into(),
-            ..Member::unheard(MemberName::from(*name))
+            ..Member::without_process(MemberName::from(*name))
         };
         View { members: names.iter().map(member).collect(), ..View::fixed([], Copies::All) }
     }

@@ -50,7 +50,7 @@ impl KnownCluster {
     fn replace(&mut self, new: ClusterSnapshot, own_group: Option<RaftGroup>) -> bool {
         let is_foreign =
             |group: RaftGroup| group != new.group && group.generation >= new.group.generation;
-        if !new.is_sound()
+        if !new.is_well_formed()
             || self.version() >= Some(new.seen())
             || own_group.is_some_and(is_foreign)
             || self.group().is_some_and(is_foreign)
@@ -164,12 +164,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cluster_is_founded_when_as_many_have_joined_as_vote() {
+    fn a_cluster_is_founded_once_its_members_are_as_many_as_its_voters() {
         let raft_node = |name: &str| RaftNode { name: name.into(), zone: "".into() };
         let voters: BTreeMap<_, _> =
             (1..).map(RaftId).zip(["n1", "n2", "n3"].map(raft_node)).collect();
         let is_founded = |members: &[&str], voters_at| {
-            let members = members.iter().map(|name| Member::unheard((*name).into())).collect();
+            let members =
+                members.iter().map(|name| Member::without_process((*name).into())).collect();
             let view = View { members, ..View::fixed([], Copies::All) };
             let group = RaftGroup { generation: 1, founder: RaftId(1) };
             is_founded(&ClusterSnapshot { group, view, voters: voters.clone(), voters_at })

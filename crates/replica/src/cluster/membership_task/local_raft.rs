@@ -289,7 +289,7 @@ impl LocalRaft {
         }
     }
 
-    /// Stops the voter for good: the directory must not be used any more.
+    /// Stops the voter permanently: the directory must not be used any more.
     pub(super) async fn retire(&mut self) {
         self.stop().await;
         self.directory = None;

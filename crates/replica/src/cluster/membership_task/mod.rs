@@ -145,7 +145,7 @@ impl MembershipHandle {
     }
 
     /// Founds a new Raft group with the members that this node reaches, after the majority of the
-    /// voters is lost for good. Returns the names of these members.
+    /// voters is lost permanently. Returns the names of these members.
     pub(crate) async fn recover(&self) -> Result<Vec<String>, String> {
         let (done, is_done) = oneshot::channel();
         let stopping = || "this node is stopping".to_owned();

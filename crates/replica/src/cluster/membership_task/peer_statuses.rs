@@ -11,7 +11,7 @@ use transport::NodeName;
 use crate::cluster::peers::member_name;
 
 /// A node that has sent no status for this long is silent. Nodes send theirs twice a second to
-/// voters, and the leader sends it to everybody; only voters may rely on silence of the others.
+/// voters, and the leader sends it to all nodes; only voters may rely on silence of the others.
 const SILENT_AFTER: Duration = Duration::from_secs(3);
 
 /// A connection without heartbeats is given up after this many ticks without a status: 5 s, ten

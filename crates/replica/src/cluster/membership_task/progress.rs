@@ -117,8 +117,8 @@ impl MembershipTask {
             ));
         }
         Some(match self.raft.bootstrap_step() {
-            Some(BootstrapStep::Wait(WaitReason::MoreNodes { heard, expect })) => {
-                format!("waiting for nodes: {heard} of {expect} are there ({})", missing())
+            Some(BootstrapStep::Wait(WaitReason::MoreNodes { answered, expect })) => {
+                format!("waiting for nodes: {answered} of {expect} are there ({})", missing())
             }
             Some(BootstrapStep::Wait(WaitReason::LowerName(name))) => {
                 format!("waiting for {name}, which has the lowest name, to found the cluster")

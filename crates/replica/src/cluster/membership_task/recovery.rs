@@ -1,4 +1,4 @@
-//! After a majority of the voters is lost for good: an operator founds a new Raft group with the
+//! After a majority of the voters is lost permanently: an operator founds a new Raft group with the
 //! members that are left, and the directories of the old group are moved to it or retired.
 //! Decision 018.
 

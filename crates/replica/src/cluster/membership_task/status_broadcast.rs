@@ -11,10 +11,10 @@ use tokio::time::Instant;
 use super::MembershipTask;
 use crate::cluster::peers::member_name;
 
-/// An unchanged status is repeated at this interval, to those that rely on hearing it.
+/// An unchanged status is repeated at this interval, to voters and neighbours.
 const REPEAT_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Every so many repetitions the other peers get it as well, in case a message was lost.
+/// Once per this many repetitions, the other peers get it as well, in case a message was lost.
 const REPEATS_PER_FULL_BROADCAST: u32 = 60;
 
 #[derive(Default)]

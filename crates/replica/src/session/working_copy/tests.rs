@@ -177,7 +177,7 @@ proptest! {
     }
 }
 
-/// Edits that failed for good are dropped; edits made during the commit are kept.
+/// Edits that failed permanently are dropped; edits made during the commit are kept.
 #[test]
 fn a_refused_commit_drops_only_its_own_edits() {
     let errors = [

@@ -282,11 +282,11 @@ impl Revocations {
     pub(crate) async fn exchange(&self, connection: &Connection) -> ReadEnd {
         tokio::select! {
             end = self.receive(connection) => end,
-            end = self.tell(connection) => end,
+            end = self.send_lists(connection) => end,
         }
     }
 
-    async fn tell(&self, connection: &Connection) -> ReadEnd {
+    async fn send_lists(&self, connection: &Connection) -> ReadEnd {
         let mut newest = self.newest.subscribe();
         let mut sent_lists = NewestLists::default();
         loop {

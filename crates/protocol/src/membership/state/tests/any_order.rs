@@ -22,7 +22,7 @@ fn held(
         let mut have: BTreeSet<Incarnation> = had.intersection(&owners).copied().collect();
         if let Some((incarnation, epoch)) = reported {
             let age = view.layouts.iter().position(|layout| layout.epoch == epoch);
-            if age.is_some_and(|age| placement.is_owner_by(age, slot, incarnation)) {
+            if age.is_some_and(|age| placement.is_owner_in(age, slot, incarnation)) {
                 have.insert(incarnation);
             }
         }
@@ -66,9 +66,9 @@ fn moves() -> impl Strategy<Value = Vec<Move>> {
 fn command(log: &Log, step: &Move) -> Option<MembershipCommand> {
     let view = log.view();
     let pick = |number: &u8| {
-        let incs: Vec<Incarnation> =
+        let incarnations: Vec<Incarnation> =
             view.members.iter().filter_map(|member| member.incarnation).collect();
-        incs.get(usize::from(*number).checked_rem(incs.len())?).copied()
+        incarnations.get(usize::from(*number).checked_rem(incarnations.len())?).copied()
     };
     Some(match step {
         Move::Join(name, again) => {
@@ -86,9 +86,10 @@ fn command(log: &Log, step: &Move) -> Option<MembershipCommand> {
         }
         Move::Resize(number) => MembershipCommand::Resize { copies: copies(*number) },
         Move::Recover(mask) => {
-            let incs = view.members.iter().filter_map(|member| member.incarnation).zip(0..);
-            let survivors =
-                incs.filter(|(_, bit)| mask >> bit & 1 == 1).map(|(incarnation, _)| incarnation);
+            let incarnations = view.members.iter().filter_map(|member| member.incarnation).zip(0..);
+            let survivors = incarnations
+                .filter(|(_, bit)| mask >> bit & 1 == 1)
+                .map(|(incarnation, _)| incarnation);
             let generation = view.generation + u64::from(mask >> 6);
             MembershipCommand::Recover { generation, survivors: survivors.collect() }
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use protocol::limits::TICK_MS;
 use protocol::{
-    Ack, Batch, ClockState, Commit, DeltaRefusal, Digest, Envelope, Life, MembershipCommand,
+    Ack, Batch, ClockState, Commit, DeltaRefusal, Digest, Envelope, Lifecycle, MembershipCommand,
     Message, Node, Options, Supply,
 };
 use session::{Edit, EndReason, Incarnation, SessionKey, VersionToken, VersionVector};
@@ -37,16 +37,16 @@ pub struct FuzzedCluster<'a> {
 impl<'a> FuzzedCluster<'a> {
     /// Two nodes under a fixed view that have just started.
     pub fn fixed(input: &'a [u8]) -> Self {
-        let mut world = Self {
+        let mut cluster = Self {
             net: Net::down(2, small),
             is_agreed: false,
             input,
             sessions: 128,
             created: BTreeSet::new(),
         };
-        world.cut(true);
-        (0..2).for_each(|host| world.join(host, false));
-        world
+        cluster.cut(true);
+        (0..2).for_each(|host| cluster.join(host, false));
+        cluster
     }
 
     /// Two synced members with `count` copies of each session (0: all), and a host that may join.
@@ -58,14 +58,14 @@ impl<'a> FuzzedCluster<'a> {
         net.settle();
         net.hold_views();
         net.log.clear();
-        let mut world = Self { net, is_agreed: true, input, sessions: 2, created: keys.into() };
-        world.cut(true);
-        world
+        let mut cluster = Self { net, is_agreed: true, input, sessions: 2, created: keys.into() };
+        cluster.cut(true);
+        cluster
     }
 
     fn cut(&mut self, is_cut: bool) {
         for (a, b) in [(0, 1), (0, 2), (1, 2)] {
-            if is_cut { self.net.cut(a, b) } else { self.net.mend(a, b) }
+            if is_cut { self.net.cut(a, b) } else { self.net.reconnect(a, b) }
         }
     }
 
@@ -137,7 +137,7 @@ impl<'a> FuzzedCluster<'a> {
             if what >= 0xa0 && self.is_agreed {
                 self.change_members(what);
             } else {
-                self.happen(what);
+                self.apply_event(what);
             }
             let surplus = self.net.log.len().saturating_sub(IN_FLIGHT_MAX);
             self.net.log.drain(..surplus);
@@ -145,7 +145,7 @@ impl<'a> FuzzedCluster<'a> {
         }
     }
 
-    fn happen(&mut self, what: u8) {
+    fn apply_event(&mut self, what: u8) {
         let at = self.host();
         match what % 16 {
             0 | 1 => {
@@ -202,7 +202,7 @@ impl<'a> FuzzedCluster<'a> {
                 let (gone, is_noticed) = (self.incarnation(at), self.byte() & 1 == 0);
                 self.net.crash(at);
                 for host in (0..3).filter(|_| is_noticed) {
-                    gone.into_iter().for_each(|gone| self.tell(host, gone, false));
+                    gone.into_iter().for_each(|gone| self.set_reachable(host, gone, false));
                 }
             }
             2 => self.decide_about(at, |incarnation| MembershipCommand::Drain { incarnation }),
@@ -220,13 +220,13 @@ impl<'a> FuzzedCluster<'a> {
             5 => {
                 let (back, views) = (usize::from(self.byte()), &self.net.membership().views);
                 let view = views[views.len() - 1 - back % views.len()].clone();
-                self.hand(at, Some(view));
+                self.deliver_view(at, Some(view));
             }
             6 | 7 if self.net.runs(at) => {
                 let known = self.net.node(at).view().epoch;
                 let mut views = self.net.membership().views.iter();
                 let next = views.find(|view| view.epoch > known).cloned();
-                self.hand(at, next);
+                self.deliver_view(at, next);
             }
             8 | 9 if self.net.runs(at) => self.net.report(at),
             6..=9 => {}
@@ -290,18 +290,18 @@ impl<'a> FuzzedCluster<'a> {
         if !self.net.runs(at) {
             return;
         }
-        let life = match kind % 4 {
-            0 => Life::End([EndReason::Logout, EndReason::Forced][usize::from(kind >> 7)]),
+        let lifecycle = match kind % 4 {
+            0 => Lifecycle::End([EndReason::Logout, EndReason::Forced][usize::from(kind >> 7)]),
             1 if self.created.insert(key) => {
                 let mut header = self.net.header(at);
                 header.hard_deadline = self.net.now.plus(life_ms);
                 header.idle_ms = u64::from(kind >> 2) * 1_000;
-                Life::Create(header)
+                Lifecycle::Create(header)
             }
-            _ => Life::Keep,
+            _ => Lifecycle::Keep,
         };
         let context = if has_seen { self.net.version(at, key) } else { VersionVector::new() };
-        self.net.ask(at, Commit { key, life, context, edits, level });
+        self.net.ask(at, Commit { key, lifecycle, context, edits, level });
     }
 
     /// A request opens a session, perhaps with the version last seen at another node.
@@ -333,17 +333,17 @@ impl<'a> FuzzedCluster<'a> {
 
     fn reach(&mut self, host: usize, peer: usize, is_reachable: bool) {
         let peer = self.incarnation(peer);
-        peer.into_iter().for_each(|peer| self.tell(host, peer, is_reachable));
+        peer.into_iter().for_each(|peer| self.set_reachable(host, peer, is_reachable));
     }
 
-    fn tell(&mut self, host: usize, peer: Incarnation, is_reachable: bool) {
+    fn set_reachable(&mut self, host: usize, peer: Incarnation, is_reachable: bool) {
         let now = self.net.now;
         self.drive(host, |node| node.handle_reachable(peer, is_reachable, now));
     }
 
-    fn hand(&mut self, host: usize, view: Option<protocol::View>) {
+    fn deliver_view(&mut self, host: usize, view: Option<protocol::View>) {
         if let Some(view) = view.filter(|_| self.net.runs(host)) {
-            self.net.hand_view(host, view);
+            self.net.deliver_given_view(host, view);
         }
     }
 
@@ -383,7 +383,7 @@ impl<'a> FuzzedCluster<'a> {
             self.net.settle();
         } else {
             self.net.run_until("the nodes are equal", |net| {
-                net.is_calm() && net.nodes().all(Node::is_synced)
+                net.has_converged() && net.nodes().all(Node::is_synced)
             });
         }
     }

@@ -6,7 +6,7 @@ use protocol::{REFRESH_TOKEN, SessionChange, SessionEvent, StateRef};
 use session::{EndReason, Incarnation, SessionKey};
 
 use crate::oracle::Record;
-use crate::world::{Simulation, Violation};
+use crate::simulation::{Simulation, Violation};
 
 /// An application may take this long to handle an event, in microseconds. If its process crashes
 /// before, the event is lost.
@@ -65,7 +65,7 @@ impl Reports {
 impl Simulation {
     /// The refresh token that started this session, and all others that it started; or those that this
     /// refresh token started.
-    pub(crate) fn relatives(&self, key: SessionKey) -> impl Iterator<Item = SessionKey> + '_ {
+    pub(crate) fn linked_sessions(&self, key: SessionKey) -> impl Iterator<Item = SessionKey> + '_ {
         let tokens = &self.oracle.tokens;
         let token = tokens.get(&key).copied().unwrap_or(key);
         let started = tokens.iter().filter(move |(_, by)| **by == token).map(|(key, _)| *key);
@@ -79,8 +79,8 @@ impl Simulation {
             || matches!(self.held(host, key), Some(StateRef::Ended(_)))
     }
 
-    /// True if the end of a session follows from that of a relative.
-    pub(crate) fn is_wanted_for_relative(
+    /// True if the end of a session follows from the end of a linked session.
+    pub(crate) fn follows_linked_end(
         &self,
         host: usize,
         key: SessionKey,
@@ -92,7 +92,7 @@ impl Simulation {
                 || self.is_wanted_for_user(host, relative, reason)
                 || matches!(self.held(host, relative), Some(StateRef::Ended(t)) if t.reason <= reason)
         };
-        self.relatives(key).any(is_wanted)
+        self.linked_sessions(key).any(is_wanted)
     }
 
     /// D10: a refresh token and its sessions have ended together.

@@ -11,14 +11,14 @@ use super::{Phase, SimEvent, Simulation, Violation};
 const CHECK_INTERVAL_US: u64 = 500_000;
 
 /// Within this time, at most a minority of the members is removed while running, in microseconds.
-const CAUTION_US: u64 = 30_000_000;
+const REMOVAL_WINDOW_US: u64 = 30_000_000;
 
 /// The state of the failure detector.
 pub(crate) struct Detector {
     /// How long a member may be silent before it is removed, in microseconds.
     wait_us: u64,
     /// How long it may be silent before it is removed even if data is lost, in microseconds.
-    despair_us: u64,
+    accept_loss_us: u64,
     silent_since: BTreeMap<Incarnation, u64>,
     /// When running processes were removed.
     removals: Vec<u64>,
@@ -27,8 +27,8 @@ pub(crate) struct Detector {
 impl Detector {
     pub(crate) fn new(rng: &mut fastrand::Rng) -> Self {
         let wait_us = rng.u64(2_500_000..6_000_000);
-        let despair_us = wait_us + rng.u64(1_000_000..6_000_000);
-        Self { wait_us, despair_us, silent_since: BTreeMap::new(), removals: Vec::new() }
+        let accept_loss_us = wait_us + rng.u64(1_000_000..6_000_000);
+        Self { wait_us, accept_loss_us, silent_since: BTreeMap::new(), removals: Vec::new() }
     }
 }
 
@@ -58,7 +58,7 @@ impl Simulation {
             }
             let silent = now_us - *self.detector.silent_since.entry(incarnation).or_insert(now_us);
             if silent >= self.detector.wait_us && (dead || self.may_remove()) {
-                let accept_loss = silent >= self.detector.despair_us;
+                let accept_loss = silent >= self.detector.accept_loss_us;
                 let removed =
                     self.decide(&MembershipCommand::Remove { incarnation, accept_loss })?;
                 if removed && !dead {
@@ -87,7 +87,7 @@ impl Simulation {
 
     /// True if one more running process may be removed: at most a minority in a short time.
     pub(super) fn may_remove(&mut self) -> bool {
-        let since = self.now_us.saturating_sub(CAUTION_US);
+        let since = self.now_us.saturating_sub(REMOVAL_WINDOW_US);
         self.detector.removals.retain(|at| *at >= since);
         (self.detector.removals.len() + 1) * 2 < self.log.newest.view.members.len()
     }

@@ -263,6 +263,6 @@ fn no_node_outlives_a_demonstration_that_was_killed() {
 
 #[test]
 fn an_unknown_mode_is_reported_in_one_line() {
-    let said = refused(&mut program(["demo", "--mode", "primary"]));
-    assert!(said.contains("--mode primary") && said.contains("all-to-all"), "{said}");
+    let printed = refused(&mut program(["demo", "--mode", "primary"]));
+    assert!(printed.contains("--mode primary") && printed.contains("all-to-all"), "{printed}");
 }

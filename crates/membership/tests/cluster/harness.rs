@@ -25,7 +25,7 @@ use crate::cluster_snapshots;
 const BOUND: Duration = Duration::from_secs(40);
 
 /// Interval at which nodes exchange cluster snapshots.
-const TALK: Duration = Duration::from_millis(30);
+const GOSSIP_INTERVAL: Duration = Duration::from_millis(30);
 
 /// Timeout of a proposal.
 pub(crate) const TIME_LIMIT: Duration = Duration::from_secs(20);
@@ -73,19 +73,22 @@ struct Network {
     /// The latest cluster snapshot of each running node.
     cluster_snapshots: Mutex<BTreeMap<MemberName, ClusterSnapshot>>,
     /// Nodes that receive no cluster snapshots.
-    deaf: Mutex<BTreeSet<MemberName>>,
+    blocked: Mutex<BTreeSet<MemberName>>,
     /// Number of denied requests.
     denied: AtomicU64,
 }
 
 impl Network {
-    fn tell_cluster_snapshots(&self) {
+    fn gossip_snapshots(&self) {
         let voters = self.voters.lock().unwrap().clone();
-        let deaf = self.deaf.lock().unwrap().clone();
+        let blocked = self.blocked.lock().unwrap().clone();
         let mut cluster_snapshots = self.cluster_snapshots.lock().unwrap();
-        cluster_snapshots::tell(&voters, &mut cluster_snapshots, &deaf, |one, other| {
-            self.is_cut(one, other)
-        });
+        cluster_snapshots::send_snapshot(
+            &voters,
+            &mut cluster_snapshots,
+            &blocked,
+            |one, other| self.is_cut(one, other),
+        );
     }
 
     fn is_cut(&self, one: &MemberName, other: &MemberName) -> bool {
@@ -150,22 +153,22 @@ pub(crate) struct TestCluster {
     settings: RaftSettings,
     policy: VoterPolicy,
     starts: u64,
-    talk: AbortHandle,
+    gossip: AbortHandle,
 }
 
 impl Drop for TestCluster {
     fn drop(&mut self) {
-        self.talk.abort();
+        self.gossip.abort();
     }
 }
 
 impl TestCluster {
     /// Founds a cluster of the nodes a, b, …; all are members, with the wanted number of voters.
     pub(crate) async fn of(count: usize, voters_max: usize, settings: RaftSettings) -> Self {
-        let world = Self::founded(count, voters_max, settings).await;
-        world.settle_voters().await;
-        world.until_equal().await;
-        world
+        let harness = Self::founded(count, voters_max, settings).await;
+        harness.settle_voters().await;
+        harness.until_equal().await;
+        harness
     }
 
     /// Founds a cluster of the nodes a, b, …; all are members. The voters are those of the
@@ -173,16 +176,16 @@ impl TestCluster {
     pub(crate) async fn founded(count: usize, voters_max: usize, settings: RaftSettings) -> Self {
         let network: Arc<Network> = Arc::default();
         let talking = Arc::clone(&network);
-        let talk = tokio::spawn(async move {
-            let mut rounds = tokio::time::interval(TALK);
+        let gossip = tokio::spawn(async move {
+            let mut rounds = tokio::time::interval(GOSSIP_INTERVAL);
             loop {
                 rounds.tick().await;
-                talking.tell_cluster_snapshots();
+                talking.gossip_snapshots();
             }
         });
-        let mut world = Self {
+        let mut harness = Self {
             network,
-            talk: talk.abort_handle(),
+            gossip: gossip.abort_handle(),
             nodes: BTreeMap::new(),
             home: tempfile::tempdir().unwrap(),
             settings,
@@ -190,18 +193,18 @@ impl TestCluster {
             starts: 0,
         };
         let names: Vec<String> = ('a'..).take(count).map(String::from).collect();
-        names.iter().for_each(|name| world.open(name));
-        world.bootstrap();
+        names.iter().for_each(|name| harness.open(name));
+        harness.bootstrap();
         for name in &names {
-            world.start(name).await;
+            harness.start(name).await;
         }
         let begin =
             MembershipCommand::Begin { generation: 1, copies: Copies::All, protocol: WIRE_VERSION };
-        world.voter("a").propose(begin, TIME_LIMIT).await.unwrap();
+        harness.voter("a").propose(begin, TIME_LIMIT).await.unwrap();
         for name in &names {
-            world.join("a", name).await.unwrap();
+            harness.join("a", name).await.unwrap();
         }
-        world
+        harness
     }
 
     /// Opens the directory of a node, and creates it if necessary.
@@ -247,10 +250,13 @@ impl TestCluster {
             })
             .collect();
         for _ in 0..count * 4 {
-            let mut said: Vec<_> = machines.values().map(Bootstrap::introduction).collect();
-            said.extend(inside.iter().cloned());
+            let mut introductions: Vec<_> =
+                machines.values().map(Bootstrap::introduction).collect();
+            introductions.extend(inside.iter().cloned());
             for (name, machine) in &mut machines {
-                said.iter().for_each(|said| machine.handle_introduction(said.clone()));
+                introductions
+                    .iter()
+                    .for_each(|introductions| machine.handle_introduction(introductions.clone()));
                 let store = self.nodes[name].store.as_ref().unwrap();
                 match machine.step() {
                     BootstrapStep::Persist(bootstrap_state)
@@ -358,8 +364,8 @@ impl TestCluster {
     }
 
     /// Stops sending cluster snapshots to a node; its own Raft messages still arrive.
-    pub(crate) fn deafen(&self, name: &str) {
-        self.network.deaf.lock().unwrap().insert(name.into());
+    pub(crate) fn block_snapshots(&self, name: &str) {
+        self.network.blocked.lock().unwrap().insert(name.into());
     }
 
     /// The latest cluster snapshot that a node has.
@@ -379,7 +385,7 @@ impl TestCluster {
     }
 
     /// A client that does not vote, with this name and start number.
-    pub(crate) fn outsider(&self, name: &str, process: u64) -> ProposalClient {
+    pub(crate) fn proposal_client(&self, name: &str, process: u64) -> ProposalClient {
         let link = MemoryLink { network: Arc::clone(&self.network), me: name.into(), process };
         let (_, voter) = self.running().next().unwrap();
         ProposalClient::new(Arc::new(link), voter.group())

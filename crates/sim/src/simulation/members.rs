@@ -18,14 +18,14 @@ const POLL_US: u64 = 700_000;
 
 impl Simulation {
     /// True if the host and the log reach each other: the host is connected with the majority of
-    /// those that are not cut off for good.
+    /// those that are not cut off permanently.
     pub(super) fn reaches_log(&self, host: usize) -> bool {
         if self.phase != Phase::Storm {
             return true;
         }
-        let voters = || (0..self.hosts.len()).filter(|h| !self.hosts[*h].exiled);
+        let voters = || (0..self.hosts.len()).filter(|h| !self.hosts[*h].is_presumed_lost);
         let reached = voters().filter(|h| *h == host || !self.network.is_cut(host, *h)).count();
-        !self.hosts[host].exiled && reached * 2 > voters().count()
+        !self.hosts[host].is_presumed_lost && reached * 2 > voters().count()
     }
 
     /// True if this host receives views late.
@@ -156,7 +156,7 @@ impl Simulation {
                 Ok(false)
             }
             Ok(agreed) => {
-                self.trace(|_| format!("{command:?} makes {}", told(&agreed)));
+                self.trace(|_| format!("{command:?} makes {}", describe_view(&agreed)));
                 if let MembershipCommand::Remove { accept_loss: true, .. } = command
                     && agreed.view.losses != before.view.losses
                 {
@@ -165,7 +165,7 @@ impl Simulation {
                 if let MembershipCommand::Join { .. } = command
                     && agreed.view.losses != before.view.losses
                 {
-                    self.coverage.hit(Point::LastSpeakerCrashed);
+                    self.coverage.hit(Point::LastAuthoritativeCrashed);
                 }
                 if let Some(slot) = self.log.unnoticed_loss() {
                     let detail = format!(
@@ -285,12 +285,14 @@ impl Simulation {
         incarnation: Incarnation,
         agreed: &CommittedView,
     ) -> Result<(), Violation> {
-        if !self.oracle.incs.insert(incarnation) {
+        if !self.oracle.incarnations.insert(incarnation) {
             return Err(self.violation("I-INC", format!("{incarnation:?} is used twice")));
         }
         let (settings, seed, now) = (self.settings, self.seed, self.now_us);
         self.hosts[host].join(incarnation, agreed.view.clone(), &settings, seed, now);
-        self.trace(|_| format!("n{} runs as {incarnation:?} by {}", host + 1, told(agreed)));
+        self.trace(|_| {
+            format!("n{} runs as {incarnation:?} by {}", host + 1, describe_view(agreed))
+        });
         let newest = &self.log.newest.view;
         let removed = !newest.contains(incarnation);
         if let Some(process) = &mut self.hosts[host].process {
@@ -329,7 +331,7 @@ impl Simulation {
     }
 }
 
-fn told(agreed: &CommittedView) -> String {
+fn describe_view(agreed: &CommittedView) -> String {
     let view = &agreed.view;
     let members: Vec<String> = view
         .members
@@ -340,8 +342,9 @@ fn told(agreed: &CommittedView) -> String {
         .layouts
         .iter()
         .map(|l| {
-            let seats: Vec<String> = l.members.iter().map(|m| format!("{}", number(m))).collect();
-            format!("@{} of {}", l.epoch, seats.join(","))
+            let owner_count: Vec<String> =
+                l.members.iter().map(|m| format!("{}", number(m))).collect();
+            format!("@{} of {}", l.epoch, owner_count.join(","))
         })
         .collect();
     format!(

@@ -1,4 +1,4 @@
-//! Faults that strike hosts, and the connections between hosts.
+//! Faults of hosts, and the connections between hosts.
 
 use std::collections::BTreeSet;
 
@@ -9,48 +9,50 @@ use session::Incarnation;
 use super::{Arrival, Phase, SimEvent, Simulation, Violation};
 use crate::client::Stage;
 use crate::coverage::Point;
-use crate::fault::strikes::Strike;
+use crate::fault::injection::FaultEvent;
 use crate::host::Host;
 
 impl Simulation {
     // --- faults ---
 
-    pub(super) fn strike(&mut self, strike: &Strike) -> Result<(), Violation> {
+    pub(super) fn inject(&mut self, fault_event: &FaultEvent) -> Result<(), Violation> {
         if self.phase != Phase::Storm {
             return Ok(());
         }
         self.calm_since_us = self.now_us;
-        self.trace(|_| format!("strike {strike:?}"));
-        match strike {
-            Strike::Cut(ways) => {
-                for &(a, b) in ways {
+        self.trace(|_| format!("fault {fault_event:?}"));
+        match fault_event {
+            FaultEvent::Cut(steps_of) => {
+                for &(a, b) in steps_of {
                     self.network.cut(a, b);
                     self.schedule(self.now_us + 5_000_000, SimEvent::Idle(a, b));
                 }
             }
-            Strike::Heal(ways) => {
-                for &(a, b) in ways {
+            FaultEvent::Heal(steps_of) => {
+                for &(a, b) in steps_of {
                     self.network.heal(a, b);
                 }
                 self.connect_all();
             }
-            Strike::Pause(host) => self.hosts[*host].paused = self.hosts[*host].process.is_some(),
-            Strike::Resume(host) => self.resume(*host),
-            Strike::Crash(host, noticed) => self.crash(*host, *noticed)?,
-            Strike::Start(host) => self.start(*host),
-            Strike::StartAll => (0..self.hosts.len()).for_each(|host| self.start_again(host)),
-            Strike::LoseAll => {
+            FaultEvent::Pause(host) => {
+                self.hosts[*host].paused = self.hosts[*host].process.is_some();
+            }
+            FaultEvent::Resume(host) => self.resume(*host),
+            FaultEvent::Crash(host, noticed) => self.crash(*host, *noticed)?,
+            FaultEvent::Start(host) => self.start(*host),
+            FaultEvent::StartAll => (0..self.hosts.len()).for_each(|host| self.start_again(host)),
+            FaultEvent::LoseAll => {
                 for host in 0..self.hosts.len() {
                     self.crash(host, false)?;
                 }
             }
-            Strike::Drain(host) => self.drain(*host),
-            Strike::Resize(copies) => self.resize(*copies),
-            Strike::NoLeader => self.log.leaderless += 1,
-            Strike::Leader => self.log.leaderless = self.log.leaderless.saturating_sub(1),
-            Strike::Remove(host) => self.remove_wrongly(*host)?,
-            Strike::Doom(hosts, alive) => self.doom(hosts, *alive)?,
-            Strike::Return(hosts) => self.come_back(hosts),
+            FaultEvent::Drain(host) => self.drain(*host),
+            FaultEvent::Resize(copies) => self.resize(*copies),
+            FaultEvent::NoLeader => self.log.leaderless += 1,
+            FaultEvent::Leader => self.log.leaderless = self.log.leaderless.saturating_sub(1),
+            FaultEvent::Remove(host) => self.remove_wrongly(*host)?,
+            FaultEvent::LoseMajority(hosts, alive) => self.lose_majority(hosts, *alive)?,
+            FaultEvent::Return(hosts) => self.return_hosts(hosts),
         }
         Ok(())
     }
@@ -89,11 +91,11 @@ impl Simulation {
         }
     }
 
-    /// Most hosts seem lost for good: they crash, or keep running without the others.
-    fn doom(&mut self, hosts: &[usize], alive: bool) -> Result<(), Violation> {
+    /// Most hosts seem lost permanently: they crash, or keep running without the others.
+    fn lose_majority(&mut self, hosts: &[usize], alive: bool) -> Result<(), Violation> {
         self.log.leaderless += 1;
         for &host in hosts {
-            self.hosts[host].exiled = true;
+            self.hosts[host].is_presumed_lost = true;
             if !alive {
                 self.crash(host, false)?;
                 continue;
@@ -119,7 +121,7 @@ impl Simulation {
         let at_most = if self.rng.u8(0..3) == 0 { 1 } else { usize::MAX };
         let view = &self.log.newest.view;
         let survivors: BTreeSet<Incarnation> = (0..self.hosts.len())
-            .filter(|host| !doomed.contains(host) && !self.hosts[*host].exiled)
+            .filter(|host| !doomed.contains(host) && !self.hosts[*host].is_presumed_lost)
             .filter_map(|host| self.hosts[host].process.as_ref())
             .filter(|process| view.contains(process.incarnation))
             .map(|process| process.incarnation)
@@ -137,9 +139,9 @@ impl Simulation {
         Ok(())
     }
 
-    fn come_back(&mut self, hosts: &[usize]) {
+    fn return_hosts(&mut self, hosts: &[usize]) {
         for &host in hosts {
-            self.hosts[host].exiled = false;
+            self.hosts[host].is_presumed_lost = false;
             for other in (0..self.hosts.len()).filter(|other| !hosts.contains(other)) {
                 self.network.heal(host, other);
                 self.network.heal(other, host);
@@ -203,7 +205,7 @@ impl Simulation {
             self.starts += 1;
             self.hosts[host].starts += 1;
             self.hosts[host].joining = Some(self.starts);
-            self.trace(|world| format!("start {} at n{}", world.starts, host + 1));
+            self.trace(|simulation| format!("start {} at n{}", simulation.starts, host + 1));
             return self.propose_wanted_commands(host);
         }
         let (settings, seed, now) = (self.settings, self.seed, self.now_us);

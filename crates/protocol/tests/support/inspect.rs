@@ -62,7 +62,7 @@ impl Net {
     }
 
     /// True if all nodes hold the same, and no outbox has anything left.
-    pub(crate) fn is_calm(&self) -> bool {
+    pub(crate) fn has_converged(&self) -> bool {
         let mut roots = self.nodes().map(|node| node.store().root());
         let first = roots.next();
         roots.all(|root| Some(root) == first) && self.nodes().all(Node::is_drained)

@@ -13,7 +13,7 @@ use std::rc::Rc;
 
 use fastrand::Rng;
 use protocol::limits::{
-    NEIGHBOURS_A_SIDE, OUTBOX_SESSIONS_MAX, REPAIR_BYTES_PER_SECOND, RETURN_WITHIN_MS,
+    NEIGHBOURS_PER_SIDE, OUTBOX_SESSIONS_MAX, REPAIR_BYTES_PER_SECOND, RETURN_WITHIN_MS,
 };
 use protocol::{Copies, Envelope, Heartbeat, MembershipCommand, Zone};
 use session::{Incarnation, SessionKey, Slot, UserName, VersionToken};
@@ -21,8 +21,8 @@ use session::{Incarnation, SessionKey, Slot, UserName, VersionToken};
 use crate::check::heal::Healed;
 use crate::client::{Browser, BrowserToken, Request, users};
 use crate::coverage::Coverage;
-use crate::fault::strikes::Strike;
-use crate::fault::{FaultKind, schedule, strikes};
+use crate::fault::injection::FaultEvent;
+use crate::fault::{FaultKind, injection, schedule};
 use crate::host::{Host, Settings};
 use crate::network::Network;
 use crate::oracle::Oracle;
@@ -84,7 +84,7 @@ pub(crate) enum Arrival {
 #[derive(Clone, Debug)]
 enum SimEvent {
     Arrive(usize, Arrival),
-    Strike(Strike),
+    FaultEvent(FaultEvent),
     /// Two hosts connect, if they can reach each other.
     Connect(usize, usize),
     /// The connection between two hosts times out, if it is still cut.
@@ -180,10 +180,11 @@ impl Simulation {
         let nodes = scenario.draw_nodes(&mut rng);
         let shards: u16 = if agreed { 128 } else { 16 };
         let budget = REPAIR_BYTES_PER_SECOND / u64::from(shards);
+        let is_short = has(FaultKind::ShortReturnWindow);
         let settings = Settings {
             nodes,
             shards,
-            return_within_ms: if has(FaultKind::Impatient) { 5_000 } else { RETURN_WITHIN_MS },
+            return_within_ms: if is_short { 5_000 } else { RETURN_WITHIN_MS },
             repair_bytes_per_second: if has(FaultKind::SmallBudget) { 10_000 } else { budget },
             outbox_sessions_max: if has(FaultKind::SmallOutbox) { 3 } else { OUTBOX_SESSIONS_MAX },
             bytes_max: match (has(FaultKind::SmallMemory), agreed) {
@@ -195,7 +196,7 @@ impl Simulation {
             rules: scenario.rules,
             // In every fourth run, most members are distant from each other, as in a cluster of
             // hundreds.
-            neighbours_a_side: if seed % 4 == 3 { 1 } else { NEIGHBOURS_A_SIDE },
+            neighbours_per_side: if seed % 4 == 3 { 1 } else { NEIGHBOURS_PER_SIDE },
         };
         let network = Network::new(&mut rng, &kinds, nodes);
         let hosts = hosts(&mut rng, &kinds, nodes);
@@ -203,7 +204,7 @@ impl Simulation {
         let browsers = (0..clients + Self::visitors_of(clients)).map(|_| Browser::default());
         let encode_messages = rng.u8(0..8) == 0;
         let detector = Detector::new(&mut rng);
-        let mut world = Self {
+        let mut simulation = Self {
             rng,
             now_us: 0,
             sequence: 0,
@@ -241,28 +242,28 @@ impl Simulation {
             healed: Healed::default(),
             ended_before: Vec::new(),
         };
-        world.begin();
-        world
+        simulation.begin();
+        simulation
     }
 
     fn begin(&mut self) {
-        self.trace(|world| format!("faults {:?}", world.kinds));
+        self.trace(|simulation| format!("faults {:?}", simulation.kinds));
         let (kinds, nodes) = (self.kinds.clone(), self.settings.nodes);
-        let strikes = if self.scenario.is_agreed() {
+        let fault_events = if self.scenario.is_agreed() {
             let begin = match kinds.contains(&FaultKind::Join) {
                 true => self.rng.usize(1..nodes),
                 false => nodes,
             };
             self.begin_log(begin);
-            strikes::schedule(&mut self.rng, &kinds, nodes, begin, self.scenario.storm_ms)
+            injection::schedule(&mut self.rng, &kinds, nodes, begin, self.scenario.storm_ms)
         } else {
             for host in 0..nodes {
                 self.start(host);
             }
             schedule::schedule(&mut self.rng, &kinds, nodes, self.scenario.storm_ms)
         };
-        for (at, strike) in strikes {
-            self.schedule(at * 1_000, SimEvent::Strike(strike));
+        for (at, fault_event) in fault_events {
+            self.schedule(at * 1_000, SimEvent::FaultEvent(fault_event));
         }
         self.schedule(100_000, SimEvent::Request);
         self.schedule(1_000_000, SimEvent::Inspect);
@@ -332,7 +333,7 @@ impl Simulation {
         self.log.leaderless = 0;
         for host in 0..self.hosts.len() {
             self.hosts[host].set_clock_right();
-            self.hosts[host].exiled = false;
+            self.hosts[host].is_presumed_lost = false;
             self.start(host);
             self.resume(host);
         }
@@ -376,8 +377,8 @@ impl Simulation {
     fn handle_event(&mut self, sim_event: SimEvent) -> Result<(), Violation> {
         match sim_event {
             SimEvent::Arrive(host, arrival) => self.arrive(host, arrival),
-            SimEvent::Strike(strike) => {
-                self.strike(&strike)?;
+            SimEvent::FaultEvent(fault_event) => {
+                self.inject(&fault_event)?;
                 Ok(())
             }
             SimEvent::Connect(a, b) => self.connect(a, b),
@@ -446,8 +447,8 @@ fn hosts(rng: &mut Rng, kinds: &[FaultKind], nodes: usize) -> Vec<Host> {
     (0..nodes)
         .map(|index| {
             let skew = if index == wrong {
-                let far = rng.i64(600..2_500);
-                if rng.bool() { far } else { -far }
+                let deep = rng.i64(600..2_500);
+                if rng.bool() { deep } else { -deep }
             } else {
                 rng.i64(-skew_ms..=skew_ms)
             };

@@ -43,21 +43,21 @@ mod tests {
 
     #[test]
     fn a_slow_write_is_reported_during_and_shortly_after_it() {
-        let (pace, hour) = (WriteTimer::default(), Duration::from_secs(3_600));
-        assert_eq!(pace.latest(hour), Duration::ZERO);
+        let (write_timer, hour) = (WriteTimer::default(), Duration::from_secs(3_600));
+        assert_eq!(write_timer.latest(hour), Duration::ZERO);
         let slow = Duration::from_millis(2);
-        pace.timed(|| {
+        write_timer.timed(|| {
             let begin = Instant::now();
             while begin.elapsed() < slow {
                 std::hint::spin_loop();
             }
-            assert!(pace.latest(Duration::ZERO) >= slow, "it is still running");
+            assert!(write_timer.latest(Duration::ZERO) >= slow, "it is still running");
         });
-        assert!(pace.latest(hour) >= slow);
+        assert!(write_timer.latest(hour) >= slow);
         let end = Instant::now();
         while end.elapsed().is_zero() {
             std::hint::spin_loop();
         }
-        assert_eq!(pace.latest(Duration::ZERO), Duration::ZERO);
+        assert_eq!(write_timer.latest(Duration::ZERO), Duration::ZERO);
     }
 }

@@ -27,13 +27,13 @@ pub(crate) struct ViewLog {
     /// The owners that reported to be synced, by layout; independent of the membership state.
     synced: BTreeSet<(u64, Incarnation)>,
     /// The last epoch in which each slot had an authoritative owner.
-    spoken: Vec<u64>,
+    last_authoritative: Vec<u64>,
     /// True once the first member has joined.
     begun: bool,
     /// All members in the order in which they joined.
-    pub(crate) incs: BTreeSet<Incarnation>,
+    pub(crate) incarnations: BTreeSet<Incarnation>,
     /// The highest number of layouts in force at the same time.
-    pub(crate) layouts_most: usize,
+    pub(crate) layouts_max: usize,
 }
 
 impl ViewLog {
@@ -51,10 +51,10 @@ impl ViewLog {
             newest,
             leaderless: 0,
             synced: BTreeSet::new(),
-            spoken: vec![0; usize::from(slots)],
+            last_authoritative: vec![0; usize::from(slots)],
             begun: false,
-            incs: BTreeSet::new(),
-            layouts_most: 0,
+            incarnations: BTreeSet::new(),
+            layouts_max: 0,
         }
     }
 
@@ -70,10 +70,10 @@ impl ViewLog {
             self.synced.insert((*epoch, *incarnation));
         }
         if let MembershipCommand::Join { .. } = command {
-            self.incs.insert(Incarnation(self.index));
+            self.incarnations.insert(Incarnation(self.index));
         }
         let view = self.membership_state.view().clone();
-        self.layouts_most = self.layouts_most.max(view.layouts.len());
+        self.layouts_max = self.layouts_max.max(view.layouts.len());
         // Most commands do not change the owners, so the placement stays the same.
         let same = self.newest.view.layouts == view.layouts
             && self
@@ -120,14 +120,14 @@ impl ViewLog {
         self.begun |= !view.members.is_empty();
         let mut unnoticed = None;
         for slot in (0..self.slots).filter_map(Slot::new) {
-            let by = |age: usize| agreed.placement.owners_by(age, slot);
+            let by = |age: usize| agreed.placement.owners_in(age, slot);
             let later = view.layouts.iter().enumerate().skip(1);
-            let spoken = by(0).next().is_some()
+            let last_authoritative = by(0).next().is_some()
                 || later.into_iter().any(|(age, layout)| {
                     by(age).any(|owner| self.synced.contains(&(layout.epoch, owner)))
                 });
-            let last = &mut self.spoken[usize::from(slot.number())];
-            if spoken {
+            let last = &mut self.last_authoritative[usize::from(slot.number())];
+            if last_authoritative {
                 *last = view.epoch;
             } else if view.losses.get(&slot).is_none_or(|at| *at <= *last) {
                 unnoticed = Some(slot);

@@ -8,7 +8,7 @@ use rustix::process::Signal;
 use super::support::{Client, Cluster, Running, done, field, program, wait_until};
 
 #[test]
-fn the_version_names_the_wire() {
+fn the_version_includes_the_wire_version() {
     let version = done(["--version"]);
     assert!(version.starts_with("replica-node ") && version.contains("(wire "), "{version}");
 }
@@ -64,7 +64,7 @@ fn a_draining_node_serves_until_a_second_signal_ends_it() {
 
 /// The first thing that a new user does.
 #[test]
-fn one_node_of_two_says_whom_it_waits_for_and_ends_at_the_first_signal() {
+fn a_waiting_node_names_its_missing_peer_and_stops_at_the_first_signal() {
     let cluster = Cluster::new(2);
     let mut command = cluster.node("n1");
     command.env("REPLICA__NODE__DRAIN_GRACE", "5m");

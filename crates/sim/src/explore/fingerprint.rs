@@ -11,10 +11,12 @@ pub(crate) struct StateHasher {
 impl StateHasher {
     /// Hashes one value.
     pub(crate) fn of(value: &(impl Hash + ?Sized)) -> u128 {
-        let mut print = Self { low: 0x243f_6a88_85a3_08d3, high: 0x1319_8a2e_0370_7344 };
-        value.hash(&mut print);
-        let (low, high) =
-            (fold(print.low, print.high ^ FIRST), fold(print.high, print.low ^ SECOND));
+        let mut fingerprint = Self { low: 0x243f_6a88_85a3_08d3, high: 0x1319_8a2e_0370_7344 };
+        value.hash(&mut fingerprint);
+        let (low, high) = (
+            fold(fingerprint.low, fingerprint.high ^ FIRST),
+            fold(fingerprint.high, fingerprint.low ^ SECOND),
+        );
         (u128::from(high) << 64) | u128::from(low)
     }
 

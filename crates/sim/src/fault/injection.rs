@@ -9,7 +9,7 @@ use super::FaultKind;
 
 /// The beginning or the end of a fault.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Strike {
+pub(crate) enum FaultEvent {
     /// Cuts these directions.
     Cut(Vec<(usize, usize)>),
     /// Reconnects these directions.
@@ -36,15 +36,15 @@ pub(crate) enum Strike {
     Leader,
     /// The process is removed although it runs.
     Remove(usize),
-    /// These hosts seem lost for good: their processes crash or, with `true`, keep running in
+    /// These hosts seem lost permanently: their processes crash or, with `true`, keep running in
     /// isolation. The cluster is recovered from the survivors.
-    Doom(Vec<usize>, bool),
+    LoseMajority(Vec<usize>, bool),
     /// The lost hosts come back.
     Return(Vec<usize>),
 }
 
 /// Faults with a beginning and an end. The others last for the whole run.
-const STRIKING: [FaultKind; 16] = [
+const TRANSIENT: [FaultKind; 16] = [
     FaultKind::OneWay,
     FaultKind::Partition,
     FaultKind::Pause,
@@ -71,26 +71,26 @@ pub(crate) fn schedule(
     nodes: usize,
     begin: usize,
     storm_ms: u64,
-) -> Vec<(u64, Strike)> {
-    let mut strikes = Vec::new();
+) -> Vec<(u64, FaultEvent)> {
+    let mut fault_events = Vec::new();
     for host in begin..nodes {
-        strikes.push((rng.u64(3_000..storm_ms), Strike::Start(host)));
+        fault_events.push((rng.u64(3_000..storm_ms), FaultEvent::Start(host)));
     }
     let striking: Vec<FaultKind> =
-        kinds.iter().copied().filter(|kind| STRIKING.contains(kind)).collect();
+        kinds.iter().copied().filter(|kind| TRANSIENT.contains(kind)).collect();
     if striking.is_empty() {
-        return strikes;
+        return fault_events;
     }
     let mut at = rng.u64(1_500..5_000);
     while at + 1_000 < storm_ms {
         let length = length_ms(rng).min(storm_ms - at);
         let kind = striking[rng.usize(0..striking.len())];
-        strike(rng, kind, nodes, (at, length), &mut strikes);
+        schedule_fault(rng, kind, nodes, (at, length), &mut fault_events);
         at += if rng.u8(0..2) == 0 { rng.u64(1..length.max(2)) } else { length };
         at += rng.u64(100..4_000);
     }
-    strikes.sort_by_key(|(at, _)| *at);
-    strikes
+    fault_events.sort_by_key(|(at, _)| *at);
+    fault_events
 }
 
 /// A moment, several heartbeats, or long enough to be removed.
@@ -102,45 +102,45 @@ fn length_ms(rng: &mut Rng) -> u64 {
     }
 }
 
-fn strike(
+fn schedule_fault(
     rng: &mut Rng,
     kind: FaultKind,
     nodes: usize,
     (at, length): (u64, u64),
-    strikes: &mut Vec<(u64, Strike)>,
+    fault_events: &mut Vec<(u64, FaultEvent)>,
 ) {
     let host = rng.usize(0..nodes);
     let end = at + length;
     match kind {
         FaultKind::Crash => {
-            strikes.push((at, Strike::Crash(host, rng.bool())));
-            strikes.push((end, Strike::Start(host)));
+            fault_events.push((at, FaultEvent::Crash(host, rng.bool())));
+            fault_events.push((end, FaultEvent::Start(host)));
         }
-        FaultKind::Flap => flap(rng, host, at, strikes),
+        FaultKind::Flap => flap(rng, host, at, fault_events),
         FaultKind::Pause => {
-            strikes.push((at, Strike::Pause(host)));
-            strikes.push((end, Strike::Resume(host)));
+            fault_events.push((at, FaultEvent::Pause(host)));
+            fault_events.push((end, FaultEvent::Resume(host)));
         }
         FaultKind::Drain => {
-            strikes.push((at, Strike::Drain(host)));
+            fault_events.push((at, FaultEvent::Drain(host)));
             if rng.u8(0..3) == 0 {
-                strikes.push((at + rng.u64(0..800), Strike::Drain((host + 1) % nodes)));
+                fault_events.push((at + rng.u64(0..800), FaultEvent::Drain((host + 1) % nodes)));
             }
         }
-        FaultKind::Resize => resize(rng, at, strikes),
+        FaultKind::Resize => resize(rng, at, fault_events),
         FaultKind::TotalLoss => {
-            strikes.push((at, Strike::LoseAll));
-            strikes.push((at + length.min(3_000), Strike::StartAll));
+            fault_events.push((at, FaultEvent::LoseAll));
+            fault_events.push((at + length.min(3_000), FaultEvent::StartAll));
         }
         FaultKind::NoLeader => {
-            strikes.push((at, Strike::NoLeader));
-            strikes.push((end, Strike::Leader));
+            fault_events.push((at, FaultEvent::NoLeader));
+            fault_events.push((end, FaultEvent::Leader));
         }
-        FaultKind::WrongRemoval => strikes.push((at, Strike::Remove(host))),
+        FaultKind::WrongRemoval => fault_events.push((at, FaultEvent::Remove(host))),
         FaultKind::Recover => {
             let doomed: Vec<usize> = (0..=nodes / 2).map(|i| (host + i) % nodes).collect();
-            strikes.push((at, Strike::Doom(doomed.clone(), rng.bool())));
-            strikes.push((at + length.max(2_000), Strike::Return(doomed)));
+            fault_events.push((at, FaultEvent::LoseMajority(doomed.clone(), rng.bool())));
+            fault_events.push((at + length.max(2_000), FaultEvent::Return(doomed)));
         }
         FaultKind::OneWay
         | FaultKind::Partition
@@ -150,8 +150,8 @@ fn strike(
         | FaultKind::Bridge
         | FaultKind::Ring => {
             let cut = cut(rng, kind, nodes, host);
-            strikes.push((at, Strike::Cut(cut.clone())));
-            strikes.push((end, Strike::Heal(cut)));
+            fault_events.push((at, FaultEvent::Cut(cut.clone())));
+            fault_events.push((end, FaultEvent::Heal(cut)));
         }
         // These last for the whole run.
         FaultKind::Loss
@@ -165,33 +165,33 @@ fn strike(
         | FaultKind::SmallOutbox
         | FaultKind::SmallMemory
         | FaultKind::Hot
-        | FaultKind::ShortLives
+        | FaultKind::ShortLifetimes
         | FaultKind::LargeValues
         | FaultKind::EdgeClocks
-        | FaultKind::ThinLines
+        | FaultKind::LowBandwidth
         | FaultKind::Join
         | FaultKind::LateViews
         | FaultKind::LostDecisions
         | FaultKind::Zones
         | FaultKind::SmallBudget
-        | FaultKind::Impatient => {}
+        | FaultKind::ShortReturnWindow => {}
     }
 }
 
 /// A process that crashes soon after each start.
-fn flap(rng: &mut Rng, host: usize, mut at: u64, strikes: &mut Vec<(u64, Strike)>) {
+fn flap(rng: &mut Rng, host: usize, mut at: u64, fault_events: &mut Vec<(u64, FaultEvent)>) {
     for _ in 0..rng.u8(2..6) {
-        strikes.push((at, Strike::Crash(host, rng.bool())));
+        fault_events.push((at, FaultEvent::Crash(host, rng.bool())));
         at += rng.u64(20..600);
-        strikes.push((at, Strike::Start(host)));
+        fault_events.push((at, FaultEvent::Start(host)));
         at += rng.u64(20..1_500);
     }
 }
 
 /// One change of the number of copies, or several in a row.
-fn resize(rng: &mut Rng, mut at: u64, strikes: &mut Vec<(u64, Strike)>) {
+fn resize(rng: &mut Rng, mut at: u64, fault_events: &mut Vec<(u64, FaultEvent)>) {
     for _ in 0..rng.u8(1..4) {
-        strikes.push((at, Strike::Resize(draw_copies(rng))));
+        fault_events.push((at, FaultEvent::Resize(draw_copies(rng))));
         at += rng.u64(50..3_000);
     }
 }
@@ -210,7 +210,7 @@ fn cut(rng: &mut Rng, kind: FaultKind, nodes: usize, host: usize) -> Vec<(usize,
     let other = (host + rng.usize(1..nodes)) % nodes;
     let side = rng.usize(1..nodes);
     let half = nodes / 2;
-    let between = |a: usize, b: usize, far: usize| (place(a) < far) != (place(b) < far);
+    let between = |a: usize, b: usize, deep: usize| (place(a) < deep) != (place(b) < deep);
     let apart = |a: usize, b: usize| {
         let apart = place(a).abs_diff(place(b));
         apart.min(nodes - apart)
@@ -235,6 +235,6 @@ fn cut(rng: &mut Rng, kind: FaultKind, nodes: usize, host: usize) -> Vec<(usize,
             between(a, b, side)
         }
     };
-    let ways = (0..nodes).flat_map(|a| (0..nodes).map(move |b| (a, b)));
-    ways.filter(|(a, b)| a != b && is_cut(*a, *b)).collect()
+    let steps_of = (0..nodes).flat_map(|a| (0..nodes).map(move |b| (a, b)));
+    steps_of.filter(|(a, b)| a != b && is_cut(*a, *b)).collect()
 }

@@ -206,7 +206,7 @@ impl Simulation {
 
     fn count(&mut self, envelope: &Envelope) {
         self.report.messages += 1;
-        self.oracle.noise(&envelope.message);
+        self.oracle.count_idle_message(&envelope.message);
         let deferred = matches!(&envelope.message, protocol::Message::Supplied { supply, .. } if !supply.deferred.is_empty());
         if deferred {
             self.coverage.hit(Point::BudgetSpent);
@@ -214,7 +214,7 @@ impl Simulation {
     }
 
     fn transmit(&mut self, from: usize, to: usize, arrival: &Arrival) {
-        let bytes = if self.network.is_thin() { bytes_of(arrival) } else { 0 };
+        let bytes = if self.network.has_low_bandwidth() { bytes_of(arrival) } else { 0 };
         let sent = self.network.sent_by(from, to, self.now_us, bytes);
         let arrivals = self.network.arrivals(&mut self.rng, from, to, sent);
         for at in arrivals.into_iter().flatten() {

@@ -1,0 +1,81 @@
+//! Detects the end of a pause of this process. After a pause, the process is not ready until it
+//! knows which peers still answer.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// A process that did nothing for this time was paused: its peers have missed its heartbeats.
+pub(crate) const PAUSE_MIN: Duration = Duration::from_secs(1);
+
+/// After a pause the process is not ready for at least this time. It then has noticed broken
+/// connections, and peers have told it of newer views.
+const RECOVERY_MIN: Duration = Duration::from_secs(1);
+
+/// After this time the process is ready even if some peers do not answer.
+const RECOVERY_MAX: Duration = Duration::from_secs(5);
+
+/// The end of the last pause, until all peers answer again.
+#[derive(Debug, Default)]
+pub(super) struct PauseRecovery(Option<Instant>);
+
+impl PauseRecovery {
+    /// Records the end of a pause.
+    pub(super) const fn ends(&mut self, now: Instant) {
+        self.0 = Some(now);
+    }
+
+    /// True until all peers answer again, or the time is up.
+    pub(super) fn is_active(&mut self, now: Instant, all_answer: impl FnOnce() -> bool) -> bool {
+        let Some(at) = self.0 else { return false };
+        let since = now.duration_since(at);
+        let is_over = since >= RECOVERY_MAX || (since >= RECOVERY_MIN && all_answer());
+        if is_over {
+            self.0 = None;
+        }
+        !is_over
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MOMENT: Duration = Duration::from_millis(1);
+
+    #[test]
+    fn a_process_that_never_paused_does_not_wait() {
+        assert!(!PauseRecovery::default().is_active(Instant::now(), || false));
+    }
+
+    #[test]
+    fn bound_recovery_min() {
+        let (mut pause_recovery, at) = (PauseRecovery::default(), Instant::now());
+        pause_recovery.ends(at);
+        assert!(
+            pause_recovery.is_active(at + RECOVERY_MIN - MOMENT, || true),
+            "links seem to stand"
+        );
+        assert!(!pause_recovery.is_active(at + RECOVERY_MIN, || true));
+        assert!(
+            !pause_recovery.is_active(at + RECOVERY_MIN, || false),
+            "it is over once and for all"
+        );
+    }
+
+    #[test]
+    fn bound_recovery_max() {
+        let (mut pause_recovery, at) = (PauseRecovery::default(), Instant::now());
+        pause_recovery.ends(at);
+        assert!(pause_recovery.is_active(at + RECOVERY_MAX - MOMENT, || false));
+        assert!(!pause_recovery.is_active(at + RECOVERY_MAX, || false));
+    }
+
+    #[test]
+    fn another_pause_restarts_the_wait() {
+        let (mut pause_recovery, at) = (PauseRecovery::default(), Instant::now());
+        pause_recovery.ends(at);
+        pause_recovery.ends(at + RECOVERY_MIN);
+        assert!(pause_recovery.is_active(at + RECOVERY_MIN, || true));
+    }
+}
