@@ -128,7 +128,7 @@ impl Node {
     fn drop_unowned_slots(&mut self, now: Time) {
         // A member that is in no layout yet is about to own slots.
         let me = self.options.incarnation;
-        let is_waiting = self.view.newcomers().any(|incarnation| incarnation == me)
+        let is_waiting = self.placement.newcomers().contains(&me)
             && !self.view.is_leaving(me)
             && self.placement.slots().all(|slot| !self.placement.is_owner(slot, me));
         if self.view.is_fixed() || self.removed || is_waiting {

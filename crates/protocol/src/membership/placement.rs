@@ -61,6 +61,8 @@ pub struct Placement {
     /// The epochs of the layouts in force, the oldest first.
     epochs: Vec<u64>,
     slots: Arc<[SlotOwners]>,
+    /// See [`View::newcomers`], which is too slow for each read and tick.
+    newcomers: Vec<Incarnation>,
 }
 
 impl Placement {
@@ -78,7 +80,7 @@ impl Placement {
             })
             .collect();
         let epochs = view.layouts.iter().map(|layout| layout.epoch).collect();
-        Self { first_slot, epochs, slots }
+        Self { first_slot, epochs, slots, newcomers: view.newcomers() }
     }
 
     /// The placement of the same slots under `view`, where `self` is the placement under `before`.
@@ -108,13 +110,18 @@ impl Placement {
         };
         let slots = self.slots().zip(self.slots.iter()).map(owners_of).collect();
         let epochs = view.layouts.iter().map(|layout| layout.epoch).collect();
-        Self { first_slot: self.first_slot, epochs, slots }
+        Self { first_slot: self.first_slot, epochs, slots, newcomers: view.newcomers() }
     }
 
     /// Processes that own `slot` in any layout in force, those in the oldest layout first. Every
     /// write goes to all of them (rule V5). Members that have not been heard of are left out.
     pub fn owners(&self, slot: Slot) -> impl Iterator<Item = Incarnation> + '_ {
         self.at(slot).writers.iter().copied()
+    }
+
+    /// Members that are not in the oldest layout.
+    pub(crate) fn newcomers(&self) -> &[Incarnation] {
+        &self.newcomers
     }
 
     /// The owners in the oldest layout. They had all data when the current transition began.
@@ -266,10 +273,14 @@ impl<'a> Ranking<'a> {
         order.into_iter().map(owner).collect()
     }
 
-    /// Indexes of all members, most preferred for `slot` first.
+    /// Indexes of the members that may own `slot`, most preferred first.
     fn ranked(&self, slot: u16) -> Vec<usize> {
         let hash = |member: &Member| xxh3_64_with_seed(member.name.0.as_bytes(), u64::from(slot));
         let mut order: Vec<(u64, usize)> = self.members.iter().map(hash).zip(0..).collect();
+        if self.zones.is_empty() && self.copies < order.len() {
+            order.select_nth_unstable_by(self.copies, |a, b| b.cmp(a));
+            order.truncate(self.copies);
+        }
         order.sort_unstable_by(|a, b| b.cmp(a));
         order.into_iter().map(|(_, index)| index).collect()
     }

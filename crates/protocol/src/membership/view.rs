@@ -1,6 +1,6 @@
 //! The view: the members, and the layouts that assign slots to them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::num::NonZeroU16;
 
@@ -211,14 +211,13 @@ impl View {
 
     /// Members that own nothing in the oldest layout, because they have just joined. Some may have
     /// returned with data that no other member has (rule V13).
-    pub(crate) fn newcomers(&self) -> impl Iterator<Item = Incarnation> + '_ {
-        let settled = self.layouts.first().filter(|_| !self.is_fixed());
-        let is_new = move |incarnation: &Incarnation| {
-            settled.is_some_and(|layout| {
-                layout.members.iter().all(|m| m.incarnation != Some(*incarnation))
-            })
+    pub(crate) fn newcomers(&self) -> Vec<Incarnation> {
+        let Some(oldest) = self.layouts.first().filter(|_| !self.is_fixed()) else {
+            return Vec::new();
         };
-        self.members.iter().filter_map(|member| member.incarnation).filter(is_new)
+        let settled: BTreeSet<_> = oldest.members.iter().map(|member| member.incarnation).collect();
+        let new = self.members.iter().filter(|member| !settled.contains(&member.incarnation));
+        new.filter_map(|member| member.incarnation).collect()
     }
 
     /// The next layout, if a transition is under way.

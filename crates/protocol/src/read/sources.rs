@@ -39,7 +39,7 @@ impl Node {
     pub(crate) fn possible_holders(&self, slot: Slot) -> impl Iterator<Item = Incarnation> + '_ {
         let is_other =
             move |incarnation: &Incarnation| !self.placement.is_owner(slot, *incarnation);
-        let newcomers = self.view.newcomers().filter(is_other);
+        let newcomers = self.placement.newcomers().iter().copied().filter(is_other);
         let asked = !self.options.rules.off(Rule::NewcomersAsked);
         self.placement.owners(slot).chain(newcomers.filter(move |_| asked))
     }
