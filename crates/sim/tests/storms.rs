@@ -36,13 +36,6 @@ fn no_promise_breaks_in_500_storms_that_begin_with_a_copy_at_some_members() {
     storm(&Scenario::of(Views::AgreedBackups), 0..500);
 }
 
-/// Tests rule one-owner-reports (D11). In this storm, the end of a refresh token reaches the only owner
-/// that has its session, while all others catch up.
-#[test]
-fn an_event_reports_a_session_that_ends_with_its_refresh_token() {
-    storm(&Scenario::of(Views::AgreedAll), 9_073_516..9_073_517);
-}
-
 #[test]
 fn the_same_seed_gives_an_identical_run() {
     let views = [Views::Fixed, Views::AgreedAll, Views::AgreedBackups];

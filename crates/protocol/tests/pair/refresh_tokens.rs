@@ -1,11 +1,11 @@
 //! Refresh tokens end together with the sessions that they started.
 
-use protocol::{Ack, Commit, CommitOutcome, Lifecycle, REFRESH_TOKEN, STARTED_BY};
+use protocol::{Ack, Commit, CommitOutcome, Lifecycle, REFRESH_TOKEN, STARTED_BY, SessionChange};
 use session::{
     AttributeName, Edit, EndReason, SessionId, SessionKey, Time, UserName, VersionVector,
 };
 
-use crate::support::Net;
+use crate::support::{Net, is_deltas, is_repair};
 
 fn ada() -> UserName {
     UserName::new("ada").expect("a short name")
@@ -200,5 +200,25 @@ fn a_token_ends_after_a_logout_without_a_copy() {
     for user in &users {
         let owner = net.owners(0, key_of(user, 0))[0];
         assert_eq!([0, 1].map(|number| net.has_ended(owner, key_of(user, number))), [true; 2]);
+    }
+}
+
+/// Tests rule one-owner-reports (D11): only one owner has the session, and the end of its token arrives
+/// during a transition. That owner reports the end, whether or not it is the first owner.
+#[test]
+fn an_event_reports_a_session_that_ends_with_its_refresh_token() {
+    for (holder, other) in [(0, 1), (1, 0)] {
+        let mut net = Net::agreed(2, 0, 1);
+        create(&mut net, other, 0);
+        net.run_until_converged();
+        let sender = net.incarnation(holder);
+        net.lose(move |e| is_repair(e) || (is_deltas(e) && e.from == sender));
+        net.join(2);
+        let session = Commit { level: Ack::Local, ..creation(&mut net, holder, 1) };
+        net.commit(holder, session);
+        net.log_out(other, key(0), Ack::Local);
+        net.run_until("the session ends", |net| net.has_ended(holder, key(1)));
+        let mut events = net.hosts[holder].session_events.iter();
+        assert!(events.any(|e| e.key == key(1) && matches!(e.change, SessionChange::Ended(_))));
     }
 }

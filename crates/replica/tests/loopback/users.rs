@@ -10,6 +10,7 @@ use axum::http::StatusCode;
 use axum::http::header::SET_COOKIE;
 use axum::response::sse::{Event, Sse};
 use axum::routing::get;
+use futures_util::FutureExt as _;
 use futures_util::stream::{self, StreamExt as _};
 use replica::{
     CommitError, EndReason, Error, Register, Replica, Session, SessionEventKind, SessionLayer,
@@ -369,4 +370,19 @@ async fn a_new_timeout_replaces_the_session() {
     session.save().await.unwrap();
     replica.advance_clock(2 * HOUR);
     assert!(!open(session.id().unwrap()).await.exists(), "a plain renewal keeps the deadline");
+}
+
+/// On the two nodes without a copy, the save is dropped while it fetches the latest one.
+#[tokio::test]
+async fn a_cancelled_renewal_leaves_one_session() {
+    let cluster = agreed::Cluster::of(4, MODES[1]).await;
+    for number in 1..=4 {
+        let session = signed_in(&cluster, number, "ada").await;
+        let old = session.handle();
+        session.renew();
+        assert!(session.save().now_or_never().is_none());
+        until("the renewal completes", || session.handle().is_some_and(|new| Some(new) != old))
+            .await;
+        until_user_has(cluster.node(number), "ada", number).await;
+    }
 }
