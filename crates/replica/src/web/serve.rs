@@ -24,7 +24,9 @@ impl Replica {
     /// requests, and [stops](Self::stop) the node.
     ///
     /// If the handler of a WebSocket has asked for the session or its user, the connection is closed
-    /// when that session ends, on whichever node.
+    /// when that session ends, on whichever node, and at the shutdown. A sign-in or `renew` ends a
+    /// session too. Messages do not prolong it; [`Session::save`](crate::Session::save) does. This
+    /// needs HTTP/1.1, and a session that exists at the upgrade.
     ///
     /// A second signal ends the process at once, and the last writes may be lost; see
     /// [`shutdown_signal`].
@@ -52,7 +54,7 @@ impl Replica {
         let connect = service_fn(move |incoming: IncomingStream<'_, ConnectionListener>| {
             let (socket, mut closed) = (incoming.io().0.clone(), for_streams.clone());
             ready(Ok(MapResponse::new(app.clone(), move |mut response: Response| {
-                socket.close_with_session(&mut response);
+                socket.close_with_session(&mut response, &closed);
                 event_stream::end_with(response, || async move {
                     let _ = closed.wait_for(|closed| *closed).await;
                 })
@@ -82,7 +84,8 @@ async fn overdue(mut closed: watch::Receiver<bool>) {
     tracing::warn!("closing requests that are still open after {REQUESTS_TIMEOUT:?}");
 }
 
-#[cfg(all(test, feature = "testing"))]
+#[cfg(feature = "testing")]
+#[cfg(test)]
 mod tests {
     use std::net::SocketAddr;
     use std::pin::Pin;
@@ -180,7 +183,9 @@ mod tests {
         let app = Router::new().route("/", get(echo)).layer(SessionLayer::new(&here));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        tokio::spawn(async move { here.serve_until(std::future::pending(), listener, app).await });
+        let (stop, stopped) = oneshot::channel::<()>();
+        let stopped = async { stopped.await.unwrap() };
+        tokio::spawn(async move { here.serve_until(stopped, listener, app).await });
         let visit = async {
             let (session, mut closed) = upgraded(&there, address).await;
             let (_, mut open) = upgraded(&there, address).await;
@@ -190,6 +195,9 @@ mod tests {
             open.write_u8(2).await.unwrap();
             assert_eq!(open.read_u8().await.unwrap(), 2);
             assert!(open.read_u8().await.is_err(), "a handler can still close its connection");
+            let (_, mut last) = upgraded(&there, address).await;
+            stop.send(()).unwrap();
+            assert!(last.read_u8().await.is_err(), "the shutdown closes the others");
         };
         tokio::time::timeout(REQUESTS_TIMEOUT, visit).await.unwrap();
     }
