@@ -40,6 +40,9 @@ pub(crate) struct Settings {
     /// Concurrent clients
     #[arg(long, default_value_t = 64)]
     clients: usize,
+    /// Concurrent clients that create sessions
+    #[arg(long, default_value_t = 32)]
+    login_clients: usize,
     /// Keep each client on one node, which Tomcat requires. Otherwise each request goes to a random
     /// node
     #[arg(long)]
@@ -136,7 +139,7 @@ fn measure(contender: &Contender, settings: &Settings) -> Result<Round> {
     let stores_sessions = contender.kind.copies_per_session() > 0;
     let propagation = stores_sessions.then(|| Propagation::measure(servers)).transpose()?;
     let memory = servers.memory_bytes()?;
-    let logins = load::log_in(servers, load)?;
+    let logins = load::log_in(servers, Load { clients: settings.login_clients, ..load })?;
     run_for(REPLICATION_TIME);
     let memory = servers.memory_bytes()?.saturating_sub(memory);
     let bytes_per_session = memory as f64 / logins.requests as f64;

@@ -83,6 +83,7 @@ pub(super) fn write(settings: &Settings, contenders: &[Contender]) -> Result<()>
         rounds.map(|(title, rounds)| json!({ "title": title, "rounds": rounds })).collect();
     let json = json!({
         "clients": settings.clients,
+        "login_clients": settings.login_clients,
         "seconds": settings.seconds,
         "results": rows,
         "rounds": rounds,
@@ -107,10 +108,11 @@ fn svg(rows: &[Row]) -> Result<String> {
 }
 
 fn markdown(settings: &Settings, rows: &[Row]) -> String {
-    let Settings { clients, rounds, seconds, sticky, .. } = settings;
+    let Settings { clients, login_clients, rounds, seconds, sticky, .. } = settings;
     let nodes = if *sticky { "each client on one of them" } else { "a random one each time" };
     let mut text = format!(
-        "{clients} clients, {NODES} nodes ({nodes}), medians of {rounds} rounds of {seconds} s.\n\n\
+        "{clients} clients ({login_clients} for logins), {NODES} nodes ({nodes}), \
+         medians of {rounds} rounds of {seconds} s.\n\n\
          | | requests/s | per processor second | p50 | p99 | logins/s | per processor second |\n\
          |---|---|---|---|---|---|---|\n"
     );
