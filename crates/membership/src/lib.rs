@@ -5,20 +5,20 @@
 //! does not know sessions; `replica` implements [`RaftTransport`] for it.
 //!
 //! ```text
-//! bootstrap      founds a cluster exactly once (pure)
-//! voters         chooses the voters (pure)
-//! suspects       decides which failed members to remove (pure)
-//! message        membership messages between nodes
-//! outsider       proposals from nodes that do not vote
-//! voter          proposals, views and status of a voter
-//!   supervisor   keeps Raft running
-//!   watchdog     checks that openraft leaves to its user (pure)
-//!   requests     handles requests from other nodes
-//!   access       which node may propose which change (pure)
-//!   log, machine log storage and state machine for openraft
-//!   network      sends requests to other voters
-//! store          the Raft directory: vote, log and snapshot on disk
-//! wire, link     encoding and transport of requests
+//! bootstrap        founds a cluster exactly once (pure)
+//! voters           chooses the voters (pure)
+//! suspects         decides which failed members to remove (pure)
+//! message          membership messages between nodes
+//! proposal_client  proposals from nodes that do not vote
+//! voter            proposals, views and status of a voter
+//!   supervisor     keeps Raft running
+//!   watchdog       checks that openraft leaves to its user (pure)
+//!   requests       handles requests from other nodes
+//!   access         which node may propose which change (pure)
+//!   log, machine   log storage and state machine for openraft
+//!   network        sends requests to other voters
+//! store            the Raft directory: vote, log and snapshot on disk
+//! wire, link       encoding and transport of requests
 //! ```
 
 pub mod bootstrap;
@@ -28,7 +28,7 @@ mod golden_tests;
 pub mod hostile;
 mod link;
 mod message;
-mod outsider;
+mod proposal_client;
 mod raft_types;
 mod settings;
 mod store;
@@ -41,7 +41,7 @@ pub use link::{RaftTransport, RaftTransportError, ResponseFuture};
 pub use message::{
     ClusterSnapshot, MembershipMessage, NodeStatus, SnapshotVersion, VoterReachability,
 };
-pub use outsider::ProposalClient;
+pub use proposal_client::ProposalClient;
 pub use raft_types::{CommandResult, RaftGroup, RaftId, RaftNode};
 pub use settings::RaftSettings;
 pub use store::{Corruption, OpenStoreError, RaftIdentity, RaftStore, RecoverError, StoreError};
@@ -49,3 +49,7 @@ pub use voter::access::{AccessDenied, RequestSender};
 pub use voter::requests::VoterResponse;
 pub use voter::supervisor::RaftStartError;
 pub use voter::{ChangeVotersError, ProposeError, RaftStatus, Voter, VoterStartError, VoterStatus};
+
+/// The result of this crate's large asynchronous functions. An `async fn` is compiled in the crate that
+/// awaits it, with all the generic code of openraft that it reaches. A boxed future is compiled here.
+pub type BoxFuture<'a, T> = std::pin::Pin<Box<dyn Future<Output = T> + Send + 'a>>;

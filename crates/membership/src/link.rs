@@ -1,13 +1,12 @@
 //! Transport for requests between voters: bytes to a node, and its response. `replica` implements
 //! it over QUIC, tests in memory.
 
-use std::pin::Pin;
-
 use protocol::MemberName;
 
+use crate::BoxFuture;
+
 /// A pending response.
-pub type ResponseFuture<'a> =
-    Pin<Box<dyn Future<Output = Result<Vec<u8>, RaftTransportError>> + Send + 'a>>;
+pub type ResponseFuture<'a> = BoxFuture<'a, Result<Vec<u8>, RaftTransportError>>;
 
 /// Carries requests to other nodes. The receiving node passes them to
 /// [`crate::Voter::handle_request`] with the authenticated sender.

@@ -30,6 +30,9 @@
 //! - Both sides authenticate with certificates over TLS 1.3. The DNS name
 //!   `NODE.CLUSTER.replica.internal` in the certificate identifies a node.
 
+#[cfg(not(any(feature = "aws-lc-rs", feature = "ring")))]
+compile_error!("no cryptography provider: enable the feature `aws-lc-rs` or `ring`");
+
 mod counters;
 mod endpoint;
 mod error;

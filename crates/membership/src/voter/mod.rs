@@ -28,6 +28,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
+use crate::BoxFuture;
 use crate::link::RaftTransport;
 use crate::message::ClusterSnapshot;
 use crate::raft_types::{CommandResult, RaftGroup, RaftId, RaftNode, TypeConfig};
@@ -148,25 +149,27 @@ impl Voter {
     ///
     /// # Errors
     /// [`VoterStartError`]: not bootstrapped, or the disk fails at once.
-    pub async fn start(
+    pub fn start(
         store: RaftStore,
         me: RaftNode,
         link: Arc<dyn RaftTransport>,
         settings: RaftSettings,
-    ) -> Result<Self, VoterStartError> {
-        let identity = store.identity();
-        let group = identity.bootstrap_state.group().ok_or(VoterStartError::Outside)?;
-        let raft_id = identity.raft_id;
-        let pause = Duration::from_millis(settings.heartbeat_ms);
-        let network = VoterClients::new(link, group, raft_id, pause);
-        let nothing = View { generation: 0, ..View::fixed([], Copies::All) };
-        let views = Arc::new(watch::Sender::new(Arc::new(nothing)));
-        let shared =
-            Arc::new(VoterShared::new(store, me, raft_id, group, network, views, settings));
-        shared.launch().await?;
-        let (stop, stopped) = watch::channel(false);
-        let supervisor = tokio::spawn(supervisor::run(Arc::clone(&shared), stopped));
-        Ok(Self { shared, stop, supervisor: Mutex::new(Some(supervisor)) })
+    ) -> BoxFuture<'static, Result<Self, VoterStartError>> {
+        Box::pin(async move {
+            let identity = store.identity();
+            let group = identity.bootstrap_state.group().ok_or(VoterStartError::Outside)?;
+            let raft_id = identity.raft_id;
+            let pause = Duration::from_millis(settings.heartbeat_ms);
+            let network = VoterClients::new(link, group, raft_id, pause);
+            let nothing = View { generation: 0, ..View::fixed([], Copies::All) };
+            let views = Arc::new(watch::Sender::new(Arc::new(nothing)));
+            let shared =
+                Arc::new(VoterShared::new(store, me, raft_id, group, network, views, settings));
+            shared.launch().await?;
+            let (stop, stopped) = watch::channel(false);
+            let supervisor = tokio::spawn(supervisor::run(Arc::clone(&shared), stopped));
+            Ok(Self { shared, stop, supervisor: Mutex::new(Some(supervisor)) })
+        })
     }
 
     /// Stops the voter and releases its directory.
@@ -248,18 +251,20 @@ impl Voter {
     ///
     /// # Errors
     /// [`ProposeError`] says what is known after `time_limit`.
-    pub async fn propose(
+    pub fn propose(
         &self,
         command: MembershipCommand,
         time_limit: Duration,
-    ) -> Result<u64, ProposeError> {
-        let deadline = Instant::now() + time_limit;
-        let mut proposed = self.propose_once(&command, deadline).await;
-        while proposed == ProposalResult::NotLeader && Instant::now() < deadline {
-            self.pause(deadline).await;
-            proposed = self.propose_once(&command, deadline).await;
-        }
-        result_of(proposed)
+    ) -> BoxFuture<'_, Result<u64, ProposeError>> {
+        Box::pin(async move {
+            let deadline = Instant::now() + time_limit;
+            let mut proposed = self.propose_once(&command, deadline).await;
+            while proposed == ProposalResult::NotLeader && Instant::now() < deadline {
+                self.pause(deadline).await;
+                proposed = self.propose_once(&command, deadline).await;
+            }
+            result_of(proposed)
+        })
     }
 
     async fn propose_once(&self, command: &MembershipCommand, deadline: Instant) -> ProposalResult {
@@ -286,49 +291,51 @@ impl Voter {
     ///
     /// # Errors
     /// [`ChangeVotersError`].
-    pub async fn change_voters(
+    pub fn change_voters(
         &self,
         change: VoterChange,
         time_limit: Duration,
-    ) -> Result<(), ChangeVotersError> {
-        let raft = self.shared.raft().ok_or(ChangeVotersError::NotLeader)?;
-        let status = raft_status(&raft);
-        if !status.is_leader || self.shared.has_lost_quorum() {
-            return Err(ChangeVotersError::NotLeader);
-        }
-        let members = match change {
-            VoterChange::AddLearner { id, raft_node } => {
-                ChangeMembers::AddNodes(BTreeMap::from([(id, raft_node)]))
+    ) -> BoxFuture<'_, Result<(), ChangeVotersError>> {
+        Box::pin(async move {
+            let raft = self.shared.raft().ok_or(ChangeVotersError::NotLeader)?;
+            let status = raft_status(&raft);
+            if !status.is_leader || self.shared.has_lost_quorum() {
+                return Err(ChangeVotersError::NotLeader);
             }
-            VoterChange::Promote { add, instead_of } => {
-                let voters = status.voters.into_keys().filter(|id| Some(*id) != instead_of);
-                ChangeMembers::ReplaceAllVoters(voters.chain([add]).collect())
+            let members = match change {
+                VoterChange::AddLearner { id, raft_node } => {
+                    ChangeMembers::AddNodes(BTreeMap::from([(id, raft_node)]))
+                }
+                VoterChange::Promote { add, instead_of } => {
+                    let voters = status.voters.into_keys().filter(|id| Some(*id) != instead_of);
+                    ChangeMembers::ReplaceAllVoters(voters.chain([add]).collect())
+                }
+                VoterChange::PromoteTwo(pair) => {
+                    let voters = status.voters.into_keys().chain(pair);
+                    ChangeMembers::ReplaceAllVoters(voters.collect())
+                }
+                VoterChange::LeaveJointConfig(voters) => ChangeMembers::ReplaceAllVoters(voters),
+                VoterChange::RemoveVoter(id) => ChangeMembers::RemoveVoters([id].into()),
+                VoterChange::RemoveLearner(id) => ChangeMembers::RemoveNodes([id].into()),
+            };
+            let changed =
+                tokio::time::timeout(time_limit, raft.change_membership(members, false)).await;
+            match changed {
+                Ok(Ok(_)) => Ok(()),
+                Ok(Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(error)))) => {
+                    Err(match error {
+                        ChangeMembershipError::InProgress(_) => ChangeVotersError::InProgress,
+                        ChangeMembershipError::EmptyMembership(_)
+                        | ChangeMembershipError::LearnerNotFound(_) => ChangeVotersError::Unfit,
+                    })
+                }
+                // This voter led, so the entry may still be committed.
+                Ok(Err(
+                    RaftError::APIError(ClientWriteError::ForwardToLeader(_)) | RaftError::Fatal(_),
+                ))
+                | Err(_) => Err(ChangeVotersError::Unknown),
             }
-            VoterChange::PromoteTwo(pair) => {
-                let voters = status.voters.into_keys().chain(pair);
-                ChangeMembers::ReplaceAllVoters(voters.collect())
-            }
-            VoterChange::LeaveJointConfig(voters) => ChangeMembers::ReplaceAllVoters(voters),
-            VoterChange::RemoveVoter(id) => ChangeMembers::RemoveVoters([id].into()),
-            VoterChange::RemoveLearner(id) => ChangeMembers::RemoveNodes([id].into()),
-        };
-        let changed =
-            tokio::time::timeout(time_limit, raft.change_membership(members, false)).await;
-        match changed {
-            Ok(Ok(_)) => Ok(()),
-            Ok(Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(error)))) => {
-                Err(match error {
-                    ChangeMembershipError::InProgress(_) => ChangeVotersError::InProgress,
-                    ChangeMembershipError::EmptyMembership(_)
-                    | ChangeMembershipError::LearnerNotFound(_) => ChangeVotersError::Unfit,
-                })
-            }
-            // This voter led, so the entry may still be committed.
-            Ok(Err(
-                RaftError::APIError(ClientWriteError::ForwardToLeader(_)) | RaftError::Fatal(_),
-            ))
-            | Err(_) => Err(ChangeVotersError::Unknown),
-        }
+        })
     }
 }
 

@@ -7,6 +7,7 @@ use openraft::{ServerState, Snapshot};
 use protocol::MembershipCommand;
 use tokio::time::Instant;
 
+use crate::BoxFuture;
 use crate::raft_types::{RaftId, Vote};
 use crate::voter::Voter;
 use crate::voter::access::{self, AccessDenied, RequestSender};
@@ -46,18 +47,24 @@ pub struct VoterResponse {
 
 impl Voter {
     /// Handles a request from another node. Any bytes get a response.
-    pub async fn handle_request(&self, sender: &RequestSender, request: &[u8]) -> VoterResponse {
-        let answer = match self.admit(sender, request) {
-            Ok((raft, request)) => self.serve(&raft, sender, request).await,
-            Err(refusal) => RaftResponse::Rejected(refusal),
-        };
-        let is_denied = matches!(
-            answer,
-            RaftResponse::Rejected(
-                RequestRejection::UnknownVoter | RequestRejection::SenderMismatch
-            ) | RaftResponse::Proposed(ProposalResult::Denied(AccessDenied::NotAVoter))
-        );
-        VoterResponse { answer: wire::encode(wire::version_of(request), &answer), is_denied }
+    pub fn handle_request<'a>(
+        &'a self,
+        sender: &'a RequestSender,
+        request: &'a [u8],
+    ) -> BoxFuture<'a, VoterResponse> {
+        Box::pin(async move {
+            let answer = match self.admit(sender, request) {
+                Ok((raft, request)) => self.serve(&raft, sender, request).await,
+                Err(refusal) => RaftResponse::Rejected(refusal),
+            };
+            let is_denied = matches!(
+                answer,
+                RaftResponse::Rejected(
+                    RequestRejection::UnknownVoter | RequestRejection::SenderMismatch
+                ) | RaftResponse::Proposed(ProposalResult::Denied(AccessDenied::NotAVoter))
+            );
+            VoterResponse { answer: wire::encode(wire::version_of(request), &answer), is_denied }
+        })
     }
 
     fn admit(

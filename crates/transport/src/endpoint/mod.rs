@@ -35,6 +35,7 @@ use crate::tls::Settings;
 use crate::tls::identity::Identity;
 use crate::tls::revocation::Revocations;
 use crate::tls::revocation::files::{self, Files, RevocationPaths};
+use crate::tls::secret::Secret;
 use crate::tls::{reload, subject};
 use crate::{frame, random, tls};
 
@@ -333,10 +334,7 @@ fn listen(
         let [a, b, c, d, e, f, g, h, ..] = identity.derive("connection ids");
         u64::from_be_bytes([a, b, c, d, e, f, g, h])
     };
-    let reset_key = aws_lc_rs::hmac::Key::new(
-        aws_lc_rs::hmac::HMAC_SHA256,
-        &identity.derive("stateless reset"),
-    );
+    let reset_key = Secret::new(&identity.derive("stateless reset"));
     let mut quic = quinn::EndpointConfig::new(Arc::new(reset_key));
     quic.cid_generator(move || Box::new(socket::connection_ids(id_key)));
     let runtime = Arc::new(TokioRuntime);

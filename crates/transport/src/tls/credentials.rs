@@ -6,11 +6,15 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use aws_lc_rs::{digest, hmac};
 use rustls::crypto::CryptoProvider;
+#[cfg(feature = "aws-lc-rs")]
+use rustls::crypto::aws_lc_rs::default_provider;
+#[cfg(not(feature = "aws-lc-rs"))]
+use rustls::crypto::ring::default_provider;
 use rustls::sign::CertifiedKey;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, TrustAnchor, UnixTime};
+use sha2::{Digest as _, Sha256};
 use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
 
 use crate::name::{ClusterName, NodeName};
@@ -18,6 +22,7 @@ use crate::tls::expiry::Lifetime;
 use crate::tls::identity::{
     Holder, IdentityError, MissingHolderName, PEM_BYTES_MAX, TlsFile, TlsPaths,
 };
+use crate::tls::secret::Secret;
 use crate::tls::subject::Subject;
 
 /// Proves the identity of a node or operator, and verifies others.
@@ -25,7 +30,7 @@ pub(crate) struct Credentials {
     pub(crate) authorities: Vec<CertificateDer<'static>>,
     pub(crate) certified: Arc<CertifiedKey>,
     /// Derives keys that must be the same after a restart.
-    pub(crate) secret: hmac::Key,
+    pub(crate) secret: Secret,
     pub(crate) fingerprint: Fingerprint,
     /// `None` only if the certificate has no readable validity.
     pub(crate) lifetime: Option<Lifetime>,
@@ -97,7 +102,7 @@ impl Credentials {
         let name = name(&chain[0])?;
         check_issued(paths, holder, &authorities, &chain)?;
         let lifetime = EndEntityCert::try_from(&chain[0]).ok().as_ref().and_then(Lifetime::of);
-        let secret = hmac::Key::new(hmac::HMAC_SHA256, key.secret_der());
+        let secret = Secret::new(key.secret_der());
         let certified = certify(paths, holder, chain, key)?;
         let fingerprint = files.fingerprint();
         Ok((name, Self { authorities, certified, secret, fingerprint, lifetime }))
@@ -107,7 +112,7 @@ impl Credentials {
 /// The only cryptography provider of this crate. It is passed explicitly, so another provider in
 /// the application has no effect here.
 pub(crate) fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::aws_lc_rs::default_provider())
+    Arc::new(default_provider())
 }
 
 struct Files {
@@ -128,7 +133,7 @@ impl Files {
     fn fingerprint(&self) -> Fingerprint {
         let mut all = Vec::new();
         for file in [&self.ca, &self.cert, &self.key] {
-            all.extend_from_slice(digest::digest(&digest::SHA256, file).as_ref());
+            all.extend_from_slice(&Sha256::digest(file));
         }
         Fingerprint(all)
     }

@@ -6,7 +6,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use aws_lc_rs::hmac;
 use thiserror::Error;
 
 use crate::name::{ClusterName, NodeName};
@@ -327,9 +326,7 @@ impl Identity {
     /// Derives 32 secret bytes from the private key. They are the same after every restart. Each
     /// use needs its own `label`.
     pub(crate) fn derive(&self, label: &str) -> [u8; 32] {
-        let mut out = [0; 32];
-        out.copy_from_slice(hmac::sign(&self.0.credentials.secret, label.as_bytes()).as_ref());
-        out
+        self.0.credentials.secret.mac(label.as_bytes())
     }
 }
 

@@ -8,6 +8,7 @@ pub(crate) mod identity;
 pub mod issue;
 pub(crate) mod reload;
 pub(crate) mod revocation;
+pub(crate) mod secret;
 pub(crate) mod subject;
 
 use std::sync::Arc;

@@ -86,5 +86,5 @@ fn take_over(shared: &Shared, loaded: Result<Identity, IdentityError>) -> Option
 
 fn keep(shared: &Shared, why: &dyn std::fmt::Display) {
     count(&shared.meters.reloads_failed);
-    tracing::warn!("changed certificate files are not taken over, the old ones hold: {why}");
+    tracing::warn!("cannot reload the certificate files; the old ones stay in use: {why}");
 }

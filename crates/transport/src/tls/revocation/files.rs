@@ -43,7 +43,7 @@ pub enum RevocationFileError {
         source: io::Error,
     },
     /// The file has other content, or an invalid list.
-    #[error("the revocation list {path} is not taken over: {source}")]
+    #[error("cannot use the revocation list {path}: {source}")]
     Wrong {
         /// The file.
         path: PathBuf,

@@ -8,6 +8,7 @@ use std::time::Duration;
 use protocol::MembershipCommand;
 use tokio::time::Instant;
 
+use crate::BoxFuture;
 use crate::link::RaftTransport;
 use crate::raft_types::{RaftGroup, RaftId, RaftNode};
 use crate::voter::network::VoterClients;
@@ -37,29 +38,31 @@ impl ProposalClient {
     ///
     /// # Errors
     /// [`ProposeError`] says what is known after `time_limit`.
-    pub async fn propose(
-        &self,
-        voters: &BTreeMap<RaftId, RaftNode>,
-        command: &MembershipCommand,
+    pub fn propose<'a>(
+        &'a self,
+        voters: &'a BTreeMap<RaftId, RaftNode>,
+        command: &'a MembershipCommand,
         time_limit: Duration,
-    ) -> Result<u64, ProposeError> {
-        let deadline = Instant::now() + time_limit;
-        loop {
-            for (id, raft_node) in voters {
-                let voter_client = self.network.client_for(*id, raft_node.name.clone());
-                match ask_to_propose(&voter_client, command, deadline).await {
-                    ProposalResult::NotLeader => {}
-                    known @ (ProposalResult::Applied(_)
-                    | ProposalResult::Unknown
-                    | ProposalResult::Denied(_)) => {
-                        return result_of(known);
+    ) -> BoxFuture<'a, Result<u64, ProposeError>> {
+        Box::pin(async move {
+            let deadline = Instant::now() + time_limit;
+            loop {
+                for (id, raft_node) in voters {
+                    let voter_client = self.network.client_for(*id, raft_node.name.clone());
+                    match ask_to_propose(&voter_client, command, deadline).await {
+                        ProposalResult::NotLeader => {}
+                        known @ (ProposalResult::Applied(_)
+                        | ProposalResult::Unknown
+                        | ProposalResult::Denied(_)) => {
+                            return result_of(known);
+                        }
                     }
                 }
+                if Instant::now() + PAUSE >= deadline {
+                    return Err(ProposeError::NoLeader);
+                }
+                tokio::time::sleep(PAUSE).await;
             }
-            if Instant::now() + PAUSE >= deadline {
-                return Err(ProposeError::NoLeader);
-            }
-            tokio::time::sleep(PAUSE).await;
-        }
+        })
     }
 }
