@@ -154,7 +154,10 @@ fn a_node_gets_a_new_certificate_and_the_old_one_is_revoked_once() {
     assert!(check().output().unwrap().status.success());
     fs::write(n1.join("revoked.pem"), "nothing").unwrap();
     let printed = refused(&mut check());
-    assert!(printed.contains("node.toml: tls.revoked: the revocation list "), "{printed}");
+    assert!(
+        printed.contains("node.toml: tls.revoked: cannot use the revocation list "),
+        "{printed}"
+    );
     // An invalid list is not replaced.
     fs::write(ca.join("revoked.pem"), "nothing").unwrap();
     let printed = refused(&mut program(["cert", "revoke", n1_text, "--ca", ca_text]));

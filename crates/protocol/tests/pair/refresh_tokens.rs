@@ -208,7 +208,7 @@ fn a_token_ends_after_a_logout_without_a_copy() {
 #[test]
 fn an_event_reports_a_session_that_ends_with_its_refresh_token() {
     for (holder, other) in [(0, 1), (1, 0)] {
-        let mut net = Net::agreed(2, 0, 1);
+        let mut net = Net::agreed_with(2, 0, 1, |_| {});
         create(&mut net, other, 0);
         net.run_until_converged();
         let sender = net.incarnation(holder);
