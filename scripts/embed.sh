@@ -87,7 +87,7 @@ grep -q 'fn main' src/main.rs || fail "README.md has no program"
 cargo build --quiet --manifest-path "$repo/Cargo.toml" --workspace --bin replica-node --example counter
 # A separate target folder, because the profiles of the workspace do not apply to this project. It is
 # inside the workspace's folder, so that the next run can reuse it.
-CARGO_TARGET_DIR="$repo/target/embed" cargo build --quiet
+CARGO_PROFILE_DEV_DEBUG=0 CARGO_TARGET_DIR="$repo/target/embed" cargo build --quiet
 target="${CARGO_TARGET_DIR:-$repo/target}"
 
 echo "== certificates"

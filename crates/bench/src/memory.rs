@@ -19,7 +19,7 @@ const KINDS: [(&str, Option<&str>); 2] =
 /// Memory of sessions of one kind.
 pub(crate) struct Memory {
     pub(crate) kind: &'static str,
-    /// Allocated for each copy on a node. Allocators round up: mimalloc takes a tenth more.
+    /// Allocated for each copy on a node. Allocators round up, and take a little more.
     pub(crate) bytes: usize,
     /// How much of it a node counts towards its limit.
     counted: usize,

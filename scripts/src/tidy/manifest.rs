@@ -21,7 +21,7 @@ const EDGES: [(&str, &[&str]); 14] = [
     ("node", &["replica", "sim", "transport"]),
     ("cluster-tests", &["session", "protocol", "membership", "replica", "node", "transport"]),
     ("bench", &["session", "protocol", "sim"]),
-    ("processes", &["bench", "cluster-tests", "replica"]),
+    ("processes", &["bench", "cluster-tests", "node", "replica"]),
     ("scripts", &[]),
 ];
 

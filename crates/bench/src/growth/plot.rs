@@ -93,6 +93,7 @@ fn draw(area: &DrawingArea<SVGBackend<'_>, Shift>, title: &str, lines: &[Line]) 
     let mut chart = ChartBuilder::on(area)
         .caption(title, ("sans-serif", 14).into_font().color(&GREY))
         .margin(8)
+        .margin_right(20)
         .x_label_area_size(34)
         .y_label_area_size(54)
         .build_cartesian_2d(members.log_scale(), values.log_scale())?;
@@ -113,7 +114,7 @@ fn draw(area: &DrawingArea<SVGBackend<'_>, Shift>, title: &str, lines: &[Line]) 
         let key = move |(x, y)| PathElement::new([(x, y), (x + 16, y)], style);
         chart.draw_series(series)?.label(&line.name).legend(key);
     }
-    let position = SeriesLabelPosition::UpperLeft;
+    let position = SeriesLabelPosition::UpperRight;
     chart.configure_series_labels().position(position).label_font(text).draw()?;
     Ok(())
 }

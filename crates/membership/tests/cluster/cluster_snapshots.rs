@@ -11,7 +11,7 @@ pub(crate) type Snapshots = BTreeMap<MemberName, ClusterSnapshot>;
 
 /// Every node receives the snapshots of the nodes that it reaches, keeps the latest one that it
 /// accepts, and passes it to its voter. `blocked` nodes receive nothing.
-pub(crate) fn send_snapshot(
+pub(crate) fn gossip(
     voters: &BTreeMap<MemberName, Arc<Voter>>,
     cluster_snapshots: &mut Snapshots,
     blocked: &BTreeSet<MemberName>,

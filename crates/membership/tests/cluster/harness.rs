@@ -83,12 +83,9 @@ impl Network {
         let voters = self.voters.lock().unwrap().clone();
         let blocked = self.blocked.lock().unwrap().clone();
         let mut cluster_snapshots = self.cluster_snapshots.lock().unwrap();
-        cluster_snapshots::send_snapshot(
-            &voters,
-            &mut cluster_snapshots,
-            &blocked,
-            |one, other| self.is_cut(one, other),
-        );
+        cluster_snapshots::gossip(&voters, &mut cluster_snapshots, &blocked, |one, other| {
+            self.is_cut(one, other)
+        });
     }
 
     fn is_cut(&self, one: &MemberName, other: &MemberName) -> bool {
@@ -175,12 +172,12 @@ impl TestCluster {
     /// founding.
     pub(crate) async fn founded(count: usize, voters_max: usize, settings: RaftSettings) -> Self {
         let network: Arc<Network> = Arc::default();
-        let talking = Arc::clone(&network);
+        let shared = Arc::clone(&network);
         let gossip = tokio::spawn(async move {
             let mut rounds = tokio::time::interval(GOSSIP_INTERVAL);
             loop {
                 rounds.tick().await;
-                talking.gossip_snapshots();
+                shared.gossip_snapshots();
             }
         });
         let mut harness = Self {
@@ -250,13 +247,10 @@ impl TestCluster {
             })
             .collect();
         for _ in 0..count * 4 {
-            let mut introductions: Vec<_> =
-                machines.values().map(Bootstrap::introduction).collect();
-            introductions.extend(inside.iter().cloned());
+            let mut sent: Vec<_> = machines.values().map(Bootstrap::introduction).collect();
+            sent.extend(inside.iter().cloned());
             for (name, machine) in &mut machines {
-                introductions
-                    .iter()
-                    .for_each(|introductions| machine.handle_introduction(introductions.clone()));
+                sent.iter().for_each(|sent| machine.handle_introduction(sent.clone()));
                 let store = self.nodes[name].store.as_ref().unwrap();
                 match machine.step() {
                     BootstrapStep::Persist(bootstrap_state)

@@ -118,7 +118,7 @@ impl Node {
 
     /// True if every owner would refuse the header: this process made it before it knew that its
     /// clock was ahead, or has already stamped sessions with that clock.
-    // Rules creator-sets-core (A5), wrong-clock (H3).
+    // Rules creator-sets-header (A5), wrong-clock (H3).
     fn is_creation_refused_everywhere(&self, commit: &Commit, now: Time) -> bool {
         let Some(header) = commit.lifecycle.header() else { return false };
         self.clock_state != ClockState::Unknown

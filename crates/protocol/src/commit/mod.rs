@@ -184,7 +184,7 @@ impl Node {
         }
     }
 
-    // Rule creator-sets-core (A5): the node that generated the id made the header. The creation
+    // Rule creator-sets-header (A5): the node that generated the id made the header. The creation
     // counts as its write, the edits as a write of this node. A session without edits gets a stamp
     // of this node too, because the token must name a node that has the session.
     fn create(&mut self, requester: Requester, commit: &Commit, header: SessionHeader, now: Time) {

@@ -24,7 +24,7 @@ fn with_clocks(ahead_ms: &[u64]) -> Net {
     net
 }
 
-/// Tests rules wrong-clock (H3) and creator-sets-core (A5): clocks that are a minute ahead, right,
+/// Tests rules wrong-clock (H3) and creator-sets-header (A5): clocks that are a minute ahead, right,
 /// and a minute behind.
 #[test]
 fn users_log_in_and_work_on_nodes_whose_clocks_are_wrong() {
@@ -82,7 +82,7 @@ fn a_wrong_clock_purges_no_session() {
     }
 }
 
-/// Tests rules creator-sets-core (A5) and wrong-clock (H3): a process that has stamped sessions
+/// Tests rules creator-sets-header (A5) and wrong-clock (H3): a process that has stamped sessions
 /// with a clock that is ahead cannot make a header that others accept. The login fails at once.
 #[test]
 fn a_login_that_every_owner_would_refuse_fails_at_once() {

@@ -180,7 +180,7 @@ fn edits_past_their_deadline_are_dropped() {
     assert_eq!(net.node(0).waiting().2, 0, "nor remembered");
 }
 
-/// Tests rule creator-sets-core (A5): the header comes from its maker, whose clock may be ahead of
+/// Tests rule creator-sets-header (A5): the header comes from its maker, whose clock may be ahead of
 /// the executor's.
 #[test]
 fn a_forwarded_creation_keeps_its_header() {
@@ -343,7 +343,7 @@ fn bound_request_ms_max() {
     assert_eq!(net.counter(0, key(1), "counter"), 10);
 }
 
-/// Tests rule creator-sets-core (A5): a full node creates no sessions but serves existing ones.
+/// Tests rule creator-sets-header (A5): a full node creates no sessions but serves existing ones.
 #[test]
 fn bound_bytes_max() {
     let mut net = Net::synced_with(2, |options| options.bytes_max = 5_000);

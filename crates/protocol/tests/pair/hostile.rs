@@ -214,7 +214,7 @@ fn deltas_from_the_far_future_are_refused_and_forgotten() {
     assert!(version.newest().time() <= net.now);
 }
 
-/// Tests rule creator-sets-core (A5): headers that no correct node makes.
+/// Tests rule creator-sets-header (A5): headers that no correct node makes.
 #[test]
 fn invalid_headers_create_nothing() {
     let mut net = pair();

@@ -183,7 +183,7 @@ fn a_session_is_not_denied_without_the_writer_that_the_token_names() {
     net.calm();
 }
 
-/// Tests rules creator-sets-core (A5) and confirm-absence (N1): for a session without edits, the
+/// Tests rules creator-sets-header (A5) and confirm-absence (N1): for a session without edits, the
 /// token names the node that executed the creation, because only that node may have it.
 #[test]
 fn a_session_is_not_denied_without_the_executor_of_its_creation() {

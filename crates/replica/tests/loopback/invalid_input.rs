@@ -177,7 +177,7 @@ async fn no_message_of_a_peer_ends_a_process() {
     assert!(failed.is_err(), "{failed:?}");
 }
 
-/// Rule creator-sets-core (A5): if a node goes away after it was asked to create a session, the
+/// Rule creator-sets-header (A5): if a node goes away after it was asked to create a session, the
 /// outcome is unknown. The same id must not be used again, or counters would count twice.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_uncertain_session_is_not_begun_again_under_its_id() {

@@ -113,7 +113,7 @@ fn edits_without_effect_are_dropped() {
     assert!(!working.is_dirty());
 }
 
-/// Tests rule creator-sets-core (A5): the condition refers to the write that the request has seen,
+/// Tests rule creator-sets-header (A5): the condition refers to the write that the request has seen,
 /// not to its own.
 #[test]
 fn a_conditional_edit_expects_the_opened_value() {
