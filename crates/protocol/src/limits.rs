@@ -169,7 +169,7 @@ pub const USER_SESSIONS_LISTED_MAX: usize = 1_000;
 
 /// How long a user may have more sessions than allowed, beyond the time that a commit waits for
 /// acknowledgements, in milliseconds. The end of a replaced session may arrive that much later.
-pub const SURPLUS_MS: u64 = 5_000;
+pub const USER_LIMIT_GRACE_MS: u64 = 5_000;
 
 /// Sessions and tombstones that the sweep examines in one tick.
 pub const SWEEP_PER_TICK_MAX: usize = 512;

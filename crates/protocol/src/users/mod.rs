@@ -12,7 +12,7 @@ use session::{
 
 use crate::commit::{Requester, Target};
 use crate::event::{CommitOutcome, UserSession};
-use crate::limits::{LABEL_BYTES_MAX, SURPLUS_MS, USER_SESSIONS_LISTED_MAX};
+use crate::limits::{LABEL_BYTES_MAX, USER_LIMIT_GRACE_MS, USER_SESSIONS_LISTED_MAX};
 use crate::message::{Commit, Lifecycle};
 use crate::node::Node;
 use crate::rules::Rule;
@@ -273,7 +273,7 @@ impl Node {
             return;
         };
         // A session that was replaced ends once the new one is acknowledged.
-        let wait_ms = self.options.ack_timeout_ms + SURPLUS_MS;
+        let wait_ms = self.options.ack_timeout_ms + USER_LIMIT_GRACE_MS;
         let is_due = |since: &Time| now.since(*since) >= wait_ms;
         let due: Vec<SessionKey> = self
             .users_over_limit

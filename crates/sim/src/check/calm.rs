@@ -1,7 +1,7 @@
 //! What must hold in calm: under load, after the load, and at the end.
 
 use protocol::StateRef;
-use protocol::limits::{REPAIR_INTERVAL_MS, SURPLUS_MS};
+use protocol::limits::{REPAIR_INTERVAL_MS, USER_LIMIT_GRACE_MS};
 use session::SessionKey;
 
 use crate::fault::FaultKind;
@@ -88,7 +88,7 @@ impl Simulation {
             }
         }
         // L-QUIET: an idle cluster sends only heartbeats and the first messages of comparisons.
-        let surplus_ms = self.settings.user_limit.map_or(0, |_| 2 * (SURPLUS_MS + 1_000));
+        let surplus_ms = self.settings.user_limit.map_or(0, |_| 2 * (USER_LIMIT_GRACE_MS + 1_000));
         self.run_until(self.now_us + 2_000_000 + surplus_ms * 1_000)?;
         self.oracle.idle_messages = 0;
         self.oracle.expects_idle = true;
