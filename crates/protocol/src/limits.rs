@@ -216,7 +216,7 @@ pub const RETURN_WITHIN_MS: u64 = 120_000;
 pub const ABSENT_MAX: usize = 64;
 
 /// Minimum interval between two reports that a peer has a later view, in milliseconds.
-pub const BEHIND_MS: u64 = 1_000;
+pub const NEWER_VIEW_REPORT_MS: u64 = 1_000;
 
 /// For this many milliseconds after its stamp, an unknown writer may be a process that has just
 /// joined, even if no peer has reported a later view. Views reach connected members faster. The

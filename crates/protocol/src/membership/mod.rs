@@ -10,7 +10,7 @@ use session::{Incarnation, Slot, Time, VersionVector};
 
 use crate::commit::{Requester, quorum};
 use crate::event::{CommitOutcome, Event};
-use crate::limits::BEHIND_MS;
+use crate::limits::NEWER_VIEW_REPORT_MS;
 use crate::node::Node;
 use crate::read::{PendingRead, Purpose};
 pub use placement::Placement;
@@ -99,8 +99,9 @@ impl Node {
         if self.view.is_fixed() || seen <= mine {
             return;
         }
-        let known =
-            self.behind.is_some_and(|(reported, at)| seen <= reported && now.since(at) < BEHIND_MS);
+        let known = self
+            .behind
+            .is_some_and(|(reported, at)| seen <= reported && now.since(at) < NEWER_VIEW_REPORT_MS);
         if !known {
             self.behind = Some((seen, now));
             self.events.push_back(Event::Behind(generation, epoch));

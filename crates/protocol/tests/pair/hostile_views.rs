@@ -63,7 +63,7 @@ fn bound_behind_ms() {
     assert_eq!(hear(&mut net, u64::MAX), [u64::MAX]);
     assert_eq!(hear(&mut net, u64::MAX), []);
     assert_eq!(hear(&mut net, epoch + 1), [], "a moment ago it was told to ask");
-    net.now = net.now.plus(limits::BEHIND_MS - 1);
+    net.now = net.now.plus(limits::NEWER_VIEW_REPORT_MS - 1);
     assert_eq!(hear(&mut net, epoch + 1), []);
     net.now = net.now.plus(1);
     assert_eq!(hear(&mut net, epoch + 1), [epoch + 1]);
