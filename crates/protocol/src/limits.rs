@@ -135,7 +135,7 @@ pub const FORWARDED_COMMITS_PER_PEER_MAX: usize = FORWARDED_COMMITS_MAX / 4;
 
 /// Edits are forwarded at once to an owner that sent a message within this many milliseconds. Other
 /// owners are probed first, because the outcome of edits sent to a crashed node is unknown.
-pub const HEARD_MS: u64 = 50;
+pub const FORWARD_WITHOUT_PROBE_MS: u64 = 50;
 
 /// The retry interval doubles up to this many milliseconds (rule B6).
 pub const RETRY_MS_MAX: u64 = 5_000;
@@ -243,7 +243,7 @@ const _: () = assert!(
     PENDING_READS_FOR_PEERS_MAX < PENDING_READS_MAX
         && FORWARDED_COMMITS_PER_PEER_MAX < FORWARDED_COMMITS_MAX
 );
-const _: () = assert!(HEARD_MS < STALLED_MS && STALLED_MS < RETRANSMIT_MS_MIN);
+const _: () = assert!(FORWARD_WITHOUT_PROBE_MS < STALLED_MS && STALLED_MS < RETRANSMIT_MS_MIN);
 const _: () = assert!(2 * HEDGE_AFTER_MS_MIN < FETCH_RETRY_MS && FETCH_RETRY_MS < SUSPECT_MS);
 const _: () = assert!(RECONNECT_GRACE_MS > HEARTBEAT_MS && RECONNECT_GRACE_MS < SUSPECT_MS);
 const _: () = assert!(ROUND_STALL_MS < REPAIR_INTERVAL_MS);

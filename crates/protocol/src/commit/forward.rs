@@ -4,7 +4,9 @@ use session::{Incarnation, SessionKey, Time};
 
 use crate::commit::{ForwardState, Requester, ends_without_copy, may_begin};
 use crate::event::CommitOutcome;
-use crate::limits::{EDITS_MAX, FORWARD_RETRY_MS, HEARD_MS, RECONNECT_GRACE_MS, REQUEST_MS_MAX};
+use crate::limits::{
+    EDITS_MAX, FORWARD_RETRY_MS, FORWARD_WITHOUT_PROBE_MS, RECONNECT_GRACE_MS, REQUEST_MS_MAX,
+};
 use crate::liveness::ClockState;
 use crate::message::{Commit, Lane, Message};
 use crate::node::Node;
@@ -52,9 +54,12 @@ impl Node {
         // another session, only until it had time to answer a probe.
         let waits_for_first = self.waits_for_first_owner(&outgoing.commit);
         let probes_first = self.is_conditional(&outgoing.commit)
-            && outgoing.probed_at.is_none_or(|at| now.since(at) < HEARD_MS);
+            && outgoing.probed_at.is_none_or(|at| now.since(at) < FORWARD_WITHOUT_PROBE_MS);
         let answers = |owner: Incarnation| {
-            let since = outgoing.probed_at.unwrap_or(Time(u64::MAX)).min(now.minus(HEARD_MS));
+            let since = outgoing
+                .probed_at
+                .unwrap_or(Time(u64::MAX))
+                .min(now.minus(FORWARD_WITHOUT_PROBE_MS));
             self.last_received.get(&owner).is_some_and(|at| *at >= since)
         };
         let may_ask = |owner: Incarnation| outgoing.may_ask(owner, now);
