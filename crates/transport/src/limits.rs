@@ -68,7 +68,7 @@ pub(crate) const CLOSE_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// Time in which a connected process must answer a probe before another process of its name
 /// replaces it, as a part of `connect_timeout`. The new process waits for the result.
-pub(crate) const PROBE_PART: f64 = 1.0 / 3.0;
+pub(crate) const PROBE_TIMEOUT_FRACTION: f64 = 1.0 / 3.0;
 
 /// How often the result of a probe is checked.
 pub(crate) const PROBE_INTERVAL: Duration = Duration::from_millis(5);

@@ -12,7 +12,7 @@ use crate::endpoint::Shared;
 use crate::endpoint::identify::answered;
 use crate::error::AttemptError;
 use crate::event::Close;
-use crate::limits::PROBE_PART;
+use crate::limits::PROBE_TIMEOUT_FRACTION;
 use crate::link::Link;
 use crate::link::lane::Lane;
 use crate::link::pair::Peer;
@@ -178,7 +178,7 @@ impl Attempt {
     async fn check_name(&self, offer: &Offer) -> Result<(), AttemptError> {
         let is_other = |link: &&Arc<Link>| link.instance != offer.stream_header.instance;
         let Some(link) = self.established.as_ref().filter(is_other) else { return Ok(()) };
-        let limit = self.shared.limits.connect_timeout.mul_f64(PROBE_PART);
+        let limit = self.shared.limits.connect_timeout.mul_f64(PROBE_TIMEOUT_FRACTION);
         if !link.probe(limit).await {
             return Ok(());
         }
