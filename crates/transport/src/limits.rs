@@ -37,7 +37,7 @@ pub(crate) const ATTEMPTS_MAX: usize = 4;
 
 /// One address may use at most this part of `handshakes_max` (1/n), so that it cannot block all
 /// others.
-pub(crate) const ADDRESS_HANDSHAKES_PART: usize = 2;
+pub(crate) const HANDSHAKES_PER_ADDRESS_DIVISOR: usize = 2;
 
 /// Concurrent handshakes that are always allowed from a member's address. A link needs two, and a
 /// process that was just restarted may have left two behind.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use crate::limits::{
-    ADDRESS_HANDSHAKES_PART, Limits, MEMBER_HANDSHAKES_MIN, UNPROVED_HANDSHAKES_MAX,
+    HANDSHAKES_PER_ADDRESS_DIVISOR, Limits, MEMBER_HANDSHAKES_MIN, UNPROVED_HANDSHAKES_MAX,
 };
 
 /// Handshakes in progress, by address.
@@ -51,7 +51,7 @@ impl Handshakes {
         // Otherwise an attacker could forge a member's address and take that member's slots.
         let must_prove = all >= limits.handshakes_before_retry || here >= UNPROVED_HANDSHAKES_MAX;
         let is_free = all < limits.handshakes_max
-            && here < limits.handshakes_max.div_ceil(ADDRESS_HANDSHAKES_PART);
+            && here < limits.handshakes_max.div_ceil(HANDSHAKES_PER_ADDRESS_DIVISOR);
         if !is_free && (here >= MEMBER_HANDSHAKES_MIN || !is_member()) {
             return Admission::Busy;
         }
@@ -108,7 +108,7 @@ mod tests {
     fn handshakes_are_limited_per_address_and_reserved_for_members() {
         let (handshakes, max) = (Handshakes::default(), Limits::default().handshakes_max);
         let first = take(&handshakes, address(1), false);
-        assert_eq!(first.len(), max / ADDRESS_HANDSHAKES_PART);
+        assert_eq!(first.len(), max / HANDSHAKES_PER_ADDRESS_DIVISOR);
         let rest: Vec<_> = (2..99).map(|nth| take(&handshakes, address(nth), false)).collect();
         assert_eq!(first.len() + rest.iter().map(Vec::len).sum::<usize>(), max);
         let member = address(100);
