@@ -45,9 +45,9 @@ pub(crate) const MEMBER_HANDSHAKES_MIN: usize = 4;
 
 /// From this number of concurrent handshakes on, an address must be proved. Packets with a forged
 /// sender cannot prove it, so they can take only this many slots of a member.
-pub(crate) const UNPROVED_HANDSHAKES_MAX: usize = 2;
+pub(crate) const UNVALIDATED_HANDSHAKES_MAX: usize = 2;
 
-const _: () = assert!(UNPROVED_HANDSHAKES_MAX < MEMBER_HANDSHAKES_MIN);
+const _: () = assert!(UNVALIDATED_HANDSHAKES_MAX < MEMBER_HANDSHAKES_MIN);
 
 /// Incoming connections that wait to be processed; more are refused.
 pub(crate) const INCOMING_MAX: usize = 256;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use crate::limits::{
-    HANDSHAKES_PER_ADDRESS_DIVISOR, Limits, MEMBER_HANDSHAKES_MIN, UNPROVED_HANDSHAKES_MAX,
+    HANDSHAKES_PER_ADDRESS_DIVISOR, Limits, MEMBER_HANDSHAKES_MIN, UNVALIDATED_HANDSHAKES_MAX,
 };
 
 /// Handshakes in progress, by address.
@@ -49,7 +49,8 @@ impl Handshakes {
         let (all, here) = (slots.values().sum::<usize>(), slots.get(&from).copied());
         let here = here.unwrap_or(0);
         // Otherwise an attacker could forge a member's address and take that member's slots.
-        let must_prove = all >= limits.handshakes_before_retry || here >= UNPROVED_HANDSHAKES_MAX;
+        let must_prove =
+            all >= limits.handshakes_before_retry || here >= UNVALIDATED_HANDSHAKES_MAX;
         let is_free = all < limits.handshakes_max
             && here < limits.handshakes_max.div_ceil(HANDSHAKES_PER_ADDRESS_DIVISOR);
         if !is_free && (here >= MEMBER_HANDSHAKES_MIN || !is_member()) {
@@ -122,7 +123,7 @@ mod tests {
     fn unvalidated_addresses_cannot_use_the_reserve_of_members() {
         let (handshakes, limits) = (Handshakes::default(), Limits::default());
         let unproved = || handshakes.admit(address(1), false, || true, &limits);
-        let slots: Vec<_> = (0..UNPROVED_HANDSHAKES_MAX).map(|_| unproved()).collect();
+        let slots: Vec<_> = (0..UNVALIDATED_HANDSHAKES_MAX).map(|_| unproved()).collect();
         assert!(slots.iter().all(|handshake_slot| matches!(handshake_slot, Admission::Slot(_))));
         assert!(matches!(unproved(), Admission::Prove));
         assert!(!take(&handshakes, address(1), true).is_empty());
