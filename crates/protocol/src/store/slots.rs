@@ -135,7 +135,7 @@ mod tests {
 
     use super::*;
     use crate::fixtures::{NOW, key, session, store, whole, written};
-    use crate::store::sweep::Swept;
+    use crate::store::sweep::SweepResult;
 
     fn filled() -> Store {
         let mut store = store();
@@ -169,7 +169,7 @@ mod tests {
         assert_eq!(store.drop_slots(&slots(&[0, 2]), NOW), 0);
         let swept = store.sweep(NOW.plus(4_000_000), 100);
         assert_eq!((swept.expired.len(), swept.tombstones), (4, 1));
-        assert_eq!(store.sweep(NOW.plus(4_000_000), 100), Swept::default());
+        assert_eq!(store.sweep(NOW.plus(4_000_000), 100), SweepResult::default());
     }
 
     #[test]

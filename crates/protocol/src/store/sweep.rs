@@ -7,7 +7,7 @@ use crate::rules::Rule;
 
 /// Result of a sweep.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Swept {
+pub struct SweepResult {
     /// Sessions that were idle for too long or past their hard deadline.
     pub expired: Vec<(SessionKey, Box<Session>)>,
     /// Number of expired tombstones.
@@ -18,10 +18,10 @@ impl Store {
     /// Removes sessions that are idle for too long by their own data, and tombstones past their
     /// deadline. Examines at most `max` of each.
     // Rules keep-tombstones (T3), forget-idle (E2).
-    pub fn sweep(&mut self, now: Time, max: usize) -> Swept {
+    pub fn sweep(&mut self, now: Time, max: usize) -> SweepResult {
         let expired = self.sweep_sessions(now, max);
         let tombstones = self.sweep_tombstones(now, max);
-        Swept { expired, tombstones }
+        SweepResult { expired, tombstones }
     }
 
     fn sweep_sessions(&mut self, now: Time, max: usize) -> Vec<(SessionKey, Box<Session>)> {

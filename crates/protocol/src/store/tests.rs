@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 use session::{EndReason, HybridClock, Incarnation, SKEW_MS_MAX, SessionState};
 
-use super::sweep::Swept;
+use super::sweep::SweepResult;
 
 use super::*;
 use crate::fixtures::{NOW, key, session, store, whole, written};
@@ -79,7 +79,7 @@ fn a_tombstone_outlives_its_session_by_twice_the_skew() {
     let mut store = store();
     store.apply(Delta { key: key(0, 0), body: end(NOW.plus(100)) }, NOW);
     let last = NOW.plus(100 + 2 * SKEW_MS_MAX);
-    assert_eq!(store.sweep(last, 10), Swept::default());
+    assert_eq!(store.sweep(last, 10), SweepResult::default());
     assert_eq!(store.sweep(last.plus(1), 10).tombstones, 1);
     assert_eq!((store.bytes(), store.root()), (0, Digest::default()));
 }
@@ -112,12 +112,12 @@ fn a_sweep_uses_the_last_access() {
     store.apply(whole(&living, key(0, 1)), NOW);
     store.apply(living.touch(key(0, 1), NOW.plus(60_000)), NOW.plus(60_000));
     let idle = living.purge_after();
-    assert_eq!(store.sweep(idle, 10), Swept::default());
+    assert_eq!(store.sweep(idle, 10), SweepResult::default());
     assert_eq!(
         store.sweep(idle.plus(1), 10).expired.into_iter().map(|(key, _)| key).collect::<Vec<_>>(),
         [key(0, 0)]
     );
-    assert_eq!(store.sweep(idle.plus(60_000), 10), Swept::default());
+    assert_eq!(store.sweep(idle.plus(60_000), 10), SweepResult::default());
     assert_eq!(
         store
             .sweep(idle.plus(60_001), 10)
@@ -155,7 +155,7 @@ fn a_repeated_end_is_stored_once() {
     }
     assert_eq!((store.tombstones(), store.due.len()), (1, 0));
     let last = NOW.plus(9_999 + 2 * SKEW_MS_MAX);
-    assert_eq!(store.sweep(last, 10), Swept::default());
+    assert_eq!(store.sweep(last, 10), SweepResult::default());
     assert_eq!(store.sweep(last.plus(1), 10).tombstones, 1);
 }
 
