@@ -155,7 +155,7 @@ fn flood(visits: u64, per_second: u64, bytes_max: usize) {
         let key = flooded.begin(None);
         if visit % LOGIN_PART == 0 {
             let signed_in = flooded.begin(Some("somebody"));
-            flooded.end(key, EndReason::Rotated);
+            flooded.end(key, EndReason::RotatedIds);
             flooded.end(signed_in, EndReason::Logout);
         }
         if visit % per_tick == 0 {

@@ -133,7 +133,7 @@ fn reason_of(reason: Option<&EndReason>) -> &'static str {
     match reason {
         Some(EndReason::Logout) => ": it was signed out",
         Some(EndReason::Forced) => ": it was ended by force",
-        Some(EndReason::Rotated) => ": it was replaced by another at sign-in",
+        Some(EndReason::RotatedIds) => ": it was replaced by another at sign-in",
         Some(EndReason::MaxSessions) => ": its user has too many",
         Some(EndReason::Evicted) => " to make room",
         Some(EndReason::Expired) => ": it was not used for too long",

@@ -168,7 +168,7 @@ impl Replica {
                 }
                 WorkingCopy::opened(id, *session, seen, token)
             }
-            OpenOutcome::Ended(Tombstone { reason: EndReason::Rotated, .. })
+            OpenOutcome::Ended(Tombstone { reason: EndReason::RotatedIds, .. })
                 if !application.rotated.lock().is_recent(key, shared.driver.clock.now()) =>
             {
                 self.without_session(None)

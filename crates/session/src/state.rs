@@ -34,7 +34,7 @@ pub enum EndReason {
     /// The application ended all sessions of the user.
     Forced,
     /// Replaced by a session with a fresh id at login.
-    Rotated,
+    RotatedIds,
     /// The user has too many sessions.
     MaxSessions,
     /// Ended to free memory.

@@ -65,7 +65,7 @@ impl Node {
             Lifecycle::Create(_)
             | Lifecycle::Replace(..)
             | Lifecycle::Keep
-            | Lifecycle::End(EndReason::Rotated) => true,
+            | Lifecycle::End(EndReason::RotatedIds) => true,
             Lifecycle::End(_) | Lifecycle::EndAll(_) | Lifecycle::List => false,
         };
         if fails_if_ended && matches!(self.store.get(commit.key), Some(StateRef::Ended(_))) {
@@ -305,7 +305,7 @@ impl Node {
                 (session.version.clone(), self.tombstone_of(session, reason, now))
             }
             Some(StateRef::Ended(_))
-                if reason == EndReason::Rotated
+                if reason == EndReason::RotatedIds
                     && !self.options.rules.off(Rule::RotatedWhileAlive) =>
             {
                 return self.answer(requester, CommitOutcome::Gone);

@@ -134,7 +134,7 @@ impl PendingCommits {
     ) -> Vec<(Requester, CommitOutcome)> {
         let gone = self.resolve(key, quorum, |pending_commit| match pending_commit.target {
             Target::Write(_) => true,
-            Target::End(EndReason::Rotated) => reason != EndReason::Rotated,
+            Target::End(EndReason::RotatedIds) => reason != EndReason::RotatedIds,
             Target::End(_) => false,
         });
         gone.into_iter().map(|(requester, _)| (requester, CommitOutcome::Gone)).collect()
@@ -323,10 +323,10 @@ mod tests {
         let mut pending_commits = PendingCommits::new(Rules::default());
         pending_commits.add(
             key(0, 0),
-            pending_commit(1, Target::End(EndReason::Rotated), Ack::One),
+            pending_commit(1, Target::End(EndReason::RotatedIds), Ack::One),
             quorum,
         );
-        assert_eq!(pending_commits.end(key(0, 0), EndReason::Rotated, quorum), []);
+        assert_eq!(pending_commits.end(key(0, 0), EndReason::RotatedIds, quorum), []);
         let gone = pending_commits.end(key(0, 0), EndReason::Logout, quorum);
         assert_eq!(gone, [(Requester::Local(Ticket(1)), CommitOutcome::Gone)]);
     }

@@ -33,7 +33,9 @@ pub(crate) fn is_refresh_token(attributes: &AttributeMap) -> bool {
 pub(crate) const fn ends_refresh_token(reason: EndReason) -> bool {
     match reason {
         EndReason::Logout | EndReason::Forced | EndReason::MaxSessions => true,
-        EndReason::Rotated | EndReason::Evicted | EndReason::Expired | EndReason::Conflict => false,
+        EndReason::RotatedIds | EndReason::Evicted | EndReason::Expired | EndReason::Conflict => {
+            false
+        }
     }
 }
 

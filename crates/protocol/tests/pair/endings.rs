@@ -110,14 +110,14 @@ fn a_peer_that_lists_an_ended_session_gets_the_tombstone() {
 
 /// The commit with which a login ends the session that its request opened at `host`.
 fn rotation(net: &Net, host: usize, key: SessionKey) -> Commit {
-    Commit { lifecycle: Lifecycle::End(EndReason::Rotated), ..net.end(host, key, Ack::All) }
+    Commit { lifecycle: Lifecycle::End(EndReason::RotatedIds), ..net.end(host, key, Ack::All) }
 }
 
 /// Tests rule login-rotates-id (D2): the login has copied the session, and the new one would
 /// outlive the logout.
 #[test]
 fn a_login_from_an_ended_session_is_refused() {
-    for reason in [EndReason::Logout, EndReason::Forced, EndReason::Rotated] {
+    for reason in [EndReason::Logout, EndReason::Forced, EndReason::RotatedIds] {
         let mut net = Net::with_session(3);
         let late = rotation(&net, 1, key(1));
         let first = Commit { lifecycle: Lifecycle::End(reason), ..net.end(0, key(1), Ack::All) };

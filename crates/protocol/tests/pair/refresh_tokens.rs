@@ -62,7 +62,7 @@ fn a_token_and_its_sessions_end_together_except_at_a_rotation() {
     for (ends, reason, expected) in [
         (1, EndReason::Logout, [true; 3]),
         (0, EndReason::Forced, [true; 3]),
-        (1, EndReason::Rotated, [false, true, false]),
+        (1, EndReason::RotatedIds, [false, true, false]),
     ] {
         let mut net = Net::synced(3);
         (0..3).for_each(|number| create(&mut net, 0, number));

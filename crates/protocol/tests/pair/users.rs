@@ -172,8 +172,10 @@ fn one_more_sign_in_ends_the_oldest_session() {
             renewal.lifecycle = Lifecycle::Replace(header, old);
         }
         net.commit(1, renewal);
-        let end =
-            Commit { lifecycle: Lifecycle::End(EndReason::Rotated), ..net.end(1, old, Ack::All) };
+        let end = Commit {
+            lifecycle: Lifecycle::End(EndReason::RotatedIds),
+            ..net.end(1, old, Ack::All)
+        };
         net.commit(1, end);
         net.run_ms(8_000);
         assert_eq!(listed(&mut net, 0, &ada), [key(&ada, 7), left[1]]);

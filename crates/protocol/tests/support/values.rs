@@ -104,7 +104,7 @@ fn refusals() -> Vec<DeltaRefusal> {
     let reasons = [
         EndReason::Logout,
         EndReason::Forced,
-        EndReason::Rotated,
+        EndReason::RotatedIds,
         EndReason::MaxSessions,
         EndReason::Evicted,
         EndReason::Expired,
@@ -179,7 +179,7 @@ fn live_messages() -> Vec<(String, Message)> {
     for (label, lifecycle, level) in [
         ("keep", Lifecycle::Keep, Ack::Local),
         ("create", Lifecycle::Create(header()), Ack::One),
-        ("end", Lifecycle::End(EndReason::Rotated), Ack::All),
+        ("end", Lifecycle::End(EndReason::RotatedIds), Ack::All),
         ("replace", Lifecycle::Replace(header(), KEY), Ack::One),
         ("end-all", Lifecycle::EndAll(NOW), Ack::All),
         ("list", Lifecycle::List, Ack::Local),

@@ -287,7 +287,7 @@ impl Session {
         let working = &self.0.working;
         // A concurrent sign-in gives the browser another id. An id from this request would
         // overwrite it.
-        let rotated = Some(EndReason::Rotated);
+        let rotated = Some(EndReason::RotatedIds);
         if changes.state == State::Open && working.lock().ended == rotated {
             return Err(CommitError::Gone(rotated));
         }
@@ -296,7 +296,8 @@ impl Session {
         let (header, acked) = self.create(&id, changes).await?;
         let mut report = acked.report;
         if let Some(old) = &changes.id {
-            match done(self.end_at(old.key(), changes.context.clone(), EndReason::Rotated).await) {
+            match done(self.end_at(old.key(), changes.context.clone(), EndReason::RotatedIds).await)
+            {
                 Ok(ended) => report = worse(report, ended.report),
                 // The new session is no copy of the old one, so it may outlive it.
                 Err(CommitError::Gone(_)) if working.lock().is_unavailable => {}
@@ -304,7 +305,7 @@ impl Session {
                     // No client learns the id of the new session, so end it. The client keeps its
                     // old session, unless that was ended elsewhere, perhaps by a logout: a copy of
                     // it must not outlive the logout.
-                    let _ = self.end_at(id.key(), acked.version, EndReason::Rotated).await;
+                    let _ = self.end_at(id.key(), acked.version, EndReason::RotatedIds).await;
                     return Err(error);
                 }
             }
@@ -380,7 +381,7 @@ impl Session {
     /// Ends the remains of a failed creation, whose id no client learns. Best effort: if a session
     /// stays, it is never used and expires.
     fn abandon(&self, key: SessionKey, context: VersionVector) {
-        drop(self.end_at(key, context, EndReason::Rotated));
+        drop(self.end_at(key, context, EndReason::RotatedIds));
     }
 
     async fn end(

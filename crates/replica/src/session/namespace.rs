@@ -12,7 +12,7 @@ use session::{AttributeMap, AttributeName, Edit, NameError, SessionKey, UserName
 
 use crate::config::CookieSection;
 use crate::replica::Replica;
-use crate::session::rotated_ids::Rotated;
+use crate::session::rotated_ids::RotatedIds;
 
 /// Length of a namespace's name in bytes.
 const NAME_BYTES_MAX: usize = 32;
@@ -25,7 +25,7 @@ pub(crate) struct Application {
     pub(crate) namespace: Namespace,
     pub(crate) cookie: CookieSection,
     /// Recently replaced session ids that requests still send.
-    pub(crate) rotated: Mutex<Rotated>,
+    pub(crate) rotated: Mutex<RotatedIds>,
     /// Lost sessions that were reported.
     pub(crate) lost: Mutex<BTreeSet<SessionKey>>,
 }

@@ -156,7 +156,7 @@ impl Session {
             let mut working = self.0.working.lock();
             working.browser_token.present = Some(token.clone());
             // A parallel request has just given the browser new cookies.
-            if working.is_unavailable || working.ended == Some(EndReason::Rotated) {
+            if working.is_unavailable || working.ended == Some(EndReason::RotatedIds) {
                 return;
             }
             let user = working.user().map(|user| user.key().prefix());
@@ -215,7 +215,7 @@ impl Session {
             }
         }
         if let Some(earlier) = earlier {
-            drop(self.end_at(earlier.key(), VersionVector::new(), EndReason::Rotated));
+            drop(self.end_at(earlier.key(), VersionVector::new(), EndReason::RotatedIds));
         }
         Ok(())
     }

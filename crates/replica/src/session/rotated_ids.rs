@@ -11,12 +11,12 @@ use crate::limits::{ROTATED_IDS_MAX, ROTATION_MS};
 ///
 /// Invariant: both fields hold the same keys, at most [`ROTATED_IDS_MAX`].
 #[derive(Debug, Default)]
-pub(crate) struct Rotated {
+pub(crate) struct RotatedIds {
     first: HashMap<SessionKey, Time>,
     order: VecDeque<SessionKey>,
 }
 
-impl Rotated {
+impl RotatedIds {
     /// True if a request with this replaced id may have started before its browser received the new
     /// one.
     pub(crate) fn is_recent(&mut self, key: SessionKey, now: Time) -> bool {
@@ -40,7 +40,7 @@ mod tests {
 
     #[test]
     fn an_id_is_recent_for_a_while_after_it_was_seen_first() {
-        let mut rotated = Rotated::default();
+        let mut rotated = RotatedIds::default();
         let key = SessionKey([7; 16]);
         assert!(rotated.is_recent(key, Time(1_000)));
         assert!(rotated.is_recent(key, Time(999 + ROTATION_MS)));
@@ -50,7 +50,7 @@ mod tests {
 
     #[test]
     fn the_oldest_are_forgotten_first() {
-        let mut rotated = Rotated::default();
+        let mut rotated = RotatedIds::default();
         for number in 0..ROTATED_IDS_MAX + 1 {
             let mut key = [0; 16];
             key[..8].copy_from_slice(&(number as u64).to_be_bytes());

@@ -94,7 +94,7 @@ impl RequestSession {
             }
             // If a sign-in has just replaced one of the ids, remember it: this request must not
             // overwrite the browser's new cookie.
-            if fallback.is_none() || session.ended() == Some(EndReason::Rotated) {
+            if fallback.is_none() || session.ended() == Some(EndReason::RotatedIds) {
                 fallback = Some(session);
             }
         }

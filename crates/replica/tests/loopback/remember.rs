@@ -235,7 +235,7 @@ async fn each_event_is_reported_on_one_node() {
         session.sign_out();
         session.save().await.unwrap();
         let changes = [
-            (first, SessionEventKind::SignedIn, EndReason::Rotated),
+            (first, SessionEventKind::SignedIn, EndReason::RotatedIds),
             (second, SessionEventKind::Renewed, EndReason::Logout),
         ];
         for (handle, began, ended) in changes {

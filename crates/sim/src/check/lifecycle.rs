@@ -105,7 +105,7 @@ impl Simulation {
             };
             let ends = |tombstone: session::Tombstone| match tombstone.reason {
                 EndReason::Logout | EndReason::Forced | EndReason::MaxSessions => true,
-                EndReason::Rotated
+                EndReason::RotatedIds
                 | EndReason::Evicted
                 | EndReason::Expired
                 | EndReason::Conflict => false,
@@ -118,7 +118,7 @@ impl Simulation {
                     // After a login has replaced it, its end has no effect on others.
                     let record = self.oracle.records.get(session);
                     let is_replaced =
-                        record.is_some_and(|record| record.causes.wants(EndReason::Rotated));
+                        record.is_some_and(|record| record.causes.wants(EndReason::RotatedIds));
                     // All nodes that had both ends may have crashed (promise P3).
                     let is_lost = record.is_some_and(|record| match record.end_acked {
                         Some((got, crashed)) => crashed > got,

@@ -62,7 +62,7 @@ impl Simulation {
         match &request.opened {
             None => self.logged_in(id, &request),
             Some(session) => {
-                let lifecycle = Lifecycle::End(EndReason::Rotated);
+                let lifecycle = Lifecycle::End(EndReason::RotatedIds);
                 self.commit(host, id, session, lifecycle, Vec::new(), Ack::All);
             }
         }
@@ -75,7 +75,7 @@ impl Simulation {
         request.stage = Stage::Undoing;
         request.cookie = request.fresh.take();
         let Some((key, token)) = request.cookie.clone() else { return self.done(id) };
-        let (lifecycle, edits) = (Lifecycle::End(EndReason::Rotated), Vec::new());
+        let (lifecycle, edits) = (Lifecycle::End(EndReason::RotatedIds), Vec::new());
         let commit = Commit { key, lifecycle, context: token.version, edits, level: Ack::All };
         self.oracle.attempted(&commit);
         self.trace(|_| format!("request {id} ends {key:?} again"));

@@ -156,7 +156,7 @@ impl Simulation {
             EndReason::Conflict if self.oracle.crashes + self.oracle.given_up > 0 => return Ok(()),
             EndReason::Logout
             | EndReason::Forced
-            | EndReason::Rotated
+            | EndReason::RotatedIds
             | EndReason::MaxSessions
             | EndReason::Conflict => {
                 if !is_wanted {
