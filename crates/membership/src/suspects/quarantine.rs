@@ -12,7 +12,7 @@ const NAMES_MAX: usize = Incarnation::MEMBERS_MAX as usize;
 
 /// Removals of one node.
 #[derive(Clone, Copy, Debug)]
-struct Flaps {
+struct RemovalHistory {
     /// How often its process disappeared without leaving.
     count: u32,
     /// It may not join before this time, in milliseconds.
@@ -24,7 +24,7 @@ struct Flaps {
 /// Nodes whose processes recently disappeared without leaving.
 #[derive(Clone, Debug)]
 pub(super) struct Quarantine {
-    flaps: BTreeMap<MemberName, Flaps>,
+    flaps: BTreeMap<MemberName, RemovalHistory>,
 }
 
 impl Quarantine {
@@ -48,7 +48,7 @@ impl Quarantine {
         let wait_ms = doubled.map_or(0, |times| policy.quarantine_ms_min.saturating_mul(times));
         let until_ms = now_ms.saturating_add(wait_ms.min(policy.quarantine_ms_max));
         let forgotten_ms = until_ms.saturating_add(policy.forget_ms);
-        self.flaps.insert(name.clone(), Flaps { count, until_ms, forgotten_ms });
+        self.flaps.insert(name.clone(), RemovalHistory { count, until_ms, forgotten_ms });
     }
 
     pub(super) fn wait_ms(&self, name: &MemberName, now_ms: u64) -> Option<u64> {
