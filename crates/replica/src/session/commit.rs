@@ -209,7 +209,7 @@ impl Session {
             Err(error) => {
                 let fresh_id = changes.promised_id.as_ref();
                 let fresh_id =
-                    fresh_id.map(|_| self.0.replica.shared.draw_id(changes.user.as_ref()));
+                    fresh_id.map(|_| self.0.replica.shared.generate_id(changes.user.as_ref()));
                 let limits = &self.0.replica.shared.config.session().limits;
                 self.0.working.lock().note_failure(changes, &error, fresh_id, limits);
                 Err(error)
@@ -291,7 +291,7 @@ impl Session {
         if changes.state == State::Open && working.lock().ended == rotated {
             return Err(CommitError::Gone(rotated));
         }
-        let draw = || self.0.replica.shared.draw_id(changes.user.as_ref());
+        let draw = || self.0.replica.shared.generate_id(changes.user.as_ref());
         let id = changes.promised_id.clone().unwrap_or_else(draw);
         let (header, acked) = self.create(&id, changes).await?;
         let mut report = acked.report;

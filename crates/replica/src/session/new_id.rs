@@ -7,7 +7,7 @@ use crate::replica::Shared;
 
 impl Shared {
     /// Draws the id of a new session.
-    pub(crate) fn draw_id(&self, user: Option<&UserName>) -> SessionId {
+    pub(crate) fn generate_id(&self, user: Option<&UserName>) -> SessionId {
         random_id().with_prefix(self.draw_prefix(user))
     }
 

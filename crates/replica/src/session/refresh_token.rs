@@ -169,7 +169,7 @@ impl Replica {
         label: &str,
     ) -> Result<RefreshToken> {
         let user = self.application.namespace.user(user)?;
-        let key = self.shared.draw_id(Some(&user)).key();
+        let key = self.shared.generate_id(Some(&user)).key();
         let label = Json::encode(&label.to_owned()).expect("a text is valid JSON");
         let planned = NewToken::new(key, bounded(lifetime), Lifetime::default());
         self.store_refresh_token(planned, &user, Some(label.into())).await

@@ -56,7 +56,7 @@ impl Session {
     pub(crate) fn plan_refresh_token(&self, user: &UserName, options: SignIn) {
         let limits = &self.0.replica.shared.config.session().limits;
         let planned = options.remember_ms.map(|valid_ms| {
-            let key = self.0.replica.shared.draw_id(Some(user)).key();
+            let key = self.0.replica.shared.generate_id(Some(user)).key();
             NewToken::new(key, valid_ms, options.lifetime)
         });
         let edit = match &planned {
@@ -93,7 +93,7 @@ impl Session {
         let driver = &self.0.replica.shared.driver;
         if let OpenOutcome::Session { session, .. } = self.0.replica.load(key, None).await {
             let valid_ms = session.header.hard_deadline.since(driver.clock.cluster_time());
-            let key = self.0.replica.shared.draw_id(Some(user)).key();
+            let key = self.0.replica.shared.generate_id(Some(user)).key();
             changes.edits.push(names(key));
             let planned = NewToken::new(key, valid_ms, lifetime_of(&session));
             changes.promised_id.get_or_insert_with(|| planned.session_id(user));

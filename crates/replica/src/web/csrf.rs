@@ -22,7 +22,7 @@ impl Session {
     /// form instead of rendering it: the token would not be valid.
     #[must_use]
     pub fn csrf_token(&self) -> String {
-        let id = self.0.working.lock().next_id(|user| self.0.replica.shared.draw_id(user));
+        let id = self.0.working.lock().next_id(|user| self.0.replica.shared.generate_id(user));
         self.0.replica.shared.keys.read().sign(derived(&id.to_cookie()), &VersionToken::default())
     }
 
