@@ -31,7 +31,7 @@ impl Replica {
         if let Some(user) = user {
             working.sign_in(self.application.namespace.user(user)?, SignIn::new());
         }
-        working.next_id(|user| draw(self.shared.draw_prefix(user)));
+        working.next_id(|user| draw(self.shared.choose_prefix(user)));
         let lifetime_ms = millis(lifetime).min(ABSOLUTE_TIMEOUT_MS_MAX);
         Ok(Session::with_lifetime(self.clone(), working, lifetime_ms))
     }

@@ -8,13 +8,13 @@ use crate::replica::Shared;
 impl Shared {
     /// Draws the id of a new session.
     pub(crate) fn generate_id(&self, user: Option<&UserName>) -> SessionId {
-        random_id().with_prefix(self.draw_prefix(user))
+        random_id().with_prefix(self.choose_prefix(user))
     }
 
     /// The prefix of a new id: the prefix of the user's other sessions; or, without a user, one in a slot
     /// that this node owns, so that it can serve the visitor without asking other nodes.
     // Rule keys-by-user (D3).
-    pub(crate) fn draw_prefix(&self, user: Option<&UserName>) -> IdPrefix {
+    pub(crate) fn choose_prefix(&self, user: Option<&UserName>) -> IdPrefix {
         if let Some(user) = user {
             return user.key().prefix();
         }
