@@ -116,7 +116,7 @@ impl Host {
     }
 
     /// Corrects the clock for the calm. The clock stops rather than going back.
-    pub(crate) fn set_clock_right(&mut self) {
+    pub(crate) fn correct_clock(&mut self) {
         self.skew_ms = 0;
         self.drift_ppm = 0;
     }

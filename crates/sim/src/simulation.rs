@@ -332,7 +332,7 @@ impl Simulation {
         self.network.calm();
         self.log.leaderless = 0;
         for host in 0..self.hosts.len() {
-            self.hosts[host].set_clock_right();
+            self.hosts[host].correct_clock();
             self.hosts[host].is_presumed_lost = false;
             self.start(host);
             self.resume(host);
