@@ -47,7 +47,7 @@ fn admit(
     handshakes: &Handshakes,
 ) -> Option<(Incoming, HandshakeSlot)> {
     let (limits, from) = (&shared.limits, incoming.remote_address());
-    let is_member = || shared.peers.are_at(from.ip());
+    let is_member = || shared.peers.has_node_at(from.ip());
     let admission = if shared.endpoint.open_connections() >= limits.connections_max {
         Admission::Busy
     } else {

@@ -47,7 +47,7 @@ impl Peers {
     }
 
     /// True if a known node was last seen at this address.
-    pub(crate) fn are_at(&self, host: IpAddr) -> bool {
+    pub(crate) fn has_node_at(&self, host: IpAddr) -> bool {
         let host = Some(network(host));
         self.known.read().values().any(|peer| peer.hosts.lock().contains(&host))
     }
