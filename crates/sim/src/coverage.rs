@@ -7,11 +7,11 @@ macro_rules! points {
     ($($point:ident $text:literal,)*) => {
         /// A rare situation.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        pub enum Point {
+        pub enum CoveragePoint {
             $(#[doc = $text] $point,)*
         }
 
-        impl Point {
+        impl CoveragePoint {
             /// All points.
             pub const ALL: &'static [Self] = &[$(Self::$point,)*];
 
@@ -64,7 +64,7 @@ points! {
     DistantSilent "a distant member does not answer",
 }
 
-impl Point {
+impl CoveragePoint {
     /// True if it cannot happen with a fixed view of three nodes.
     #[must_use]
     pub const fn needs_agreed_views(self) -> bool {
@@ -96,11 +96,11 @@ impl Point {
 pub struct Coverage(u64);
 
 impl Coverage {
-    pub(crate) fn hit(&mut self, point: Point) {
+    pub(crate) fn hit(&mut self, point: CoveragePoint) {
         self.0 |= 1 << point as u64;
     }
 
-    fn note(&mut self, count: u64, point: Point) {
+    fn note(&mut self, count: u64, point: CoveragePoint) {
         if count > 0 {
             self.hit(point);
         }
@@ -108,33 +108,33 @@ impl Coverage {
 
     /// True if the run has reached this situation.
     #[must_use]
-    pub const fn has(self, point: Point) -> bool {
+    pub const fn has(self, point: CoveragePoint) -> bool {
         self.0 & (1 << point as u64) != 0
     }
 
     /// Adds the counters of a process.
     pub(crate) fn take(&mut self, counters: &Counters) {
-        self.note(counters.gaps, Point::NeedSent);
-        self.note(counters.slots_degraded, Point::SlotDegraded);
-        self.note(counters.slots_recovered, Point::SlotRecovered);
-        self.note(counters.tombstones_sent_back, Point::TombstoneSentBack);
-        self.note(counters.dead_on_arrival, Point::DeadOnArrival);
-        self.note(counters.writes_lost, Point::LostWrite);
-        self.note(counters.skew_refused, Point::SkewRefused);
-        self.note(counters.batches_resent, Point::BatchResent);
-        self.note(counters.rounds_failed, Point::RoundFailed);
-        self.note(counters.evicted, Point::Evicted);
-        self.note(counters.expired, Point::Expired);
-        self.note(counters.losses_accepted, Point::LossNoticed);
-        self.note(counters.fenced, Point::Fenced);
-        self.note(counters.unsealed, Point::Unsealed);
-        self.note(counters.not_owned, Point::NotOwner);
-        self.note(counters.handed_over, Point::GivenUp);
-        self.note(counters.forwarded, Point::Forwarded);
-        self.note(counters.forwards_refused, Point::ForwardRefused);
-        self.note(counters.forwards_repeated, Point::ForwardRepeated);
-        self.note(counters.strangers, Point::Stranger);
+        self.note(counters.gaps, CoveragePoint::NeedSent);
+        self.note(counters.slots_degraded, CoveragePoint::SlotDegraded);
+        self.note(counters.slots_recovered, CoveragePoint::SlotRecovered);
+        self.note(counters.tombstones_sent_back, CoveragePoint::TombstoneSentBack);
+        self.note(counters.dead_on_arrival, CoveragePoint::DeadOnArrival);
+        self.note(counters.writes_lost, CoveragePoint::LostWrite);
+        self.note(counters.skew_refused, CoveragePoint::SkewRefused);
+        self.note(counters.batches_resent, CoveragePoint::BatchResent);
+        self.note(counters.rounds_failed, CoveragePoint::RoundFailed);
+        self.note(counters.evicted, CoveragePoint::Evicted);
+        self.note(counters.expired, CoveragePoint::Expired);
+        self.note(counters.losses_accepted, CoveragePoint::LossNoticed);
+        self.note(counters.fenced, CoveragePoint::Fenced);
+        self.note(counters.unsealed, CoveragePoint::Unsealed);
+        self.note(counters.not_owned, CoveragePoint::NotOwner);
+        self.note(counters.handed_over, CoveragePoint::GivenUp);
+        self.note(counters.forwarded, CoveragePoint::Forwarded);
+        self.note(counters.forwards_refused, CoveragePoint::ForwardRefused);
+        self.note(counters.forwards_repeated, CoveragePoint::ForwardRepeated);
+        self.note(counters.strangers, CoveragePoint::Stranger);
     }
 }
 
-const _: () = assert!(Point::ALL.len() <= 64);
+const _: () = assert!(CoveragePoint::ALL.len() <= 64);

@@ -32,7 +32,7 @@ mod oracle;
 mod scenario;
 mod simulation;
 
-pub use coverage::{Coverage, Point};
+pub use coverage::{Coverage, CoveragePoint};
 pub use fault::FaultKind;
 pub use scenario::{Scenario, Views, name_of};
 pub use simulation::{Report, Simulation, Violation};

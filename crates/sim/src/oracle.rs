@@ -14,7 +14,7 @@ use session::{
 
 use crate::check::lifecycle::Reports;
 use crate::client::{COUNTER, Exchanged, name};
-use crate::coverage::Point;
+use crate::coverage::CoveragePoint;
 use crate::explore::StateHasher;
 use crate::simulation::{Simulation, Violation};
 
@@ -383,7 +383,7 @@ impl Simulation {
         let node = self.hosts[host].process.as_ref().map(|process| &process.node);
         let began = session.header.created.hlc;
         if node.is_some_and(|node| node.store().edition(key, began) > 0) {
-            self.coverage.hit(Point::Retired);
+            self.coverage.hit(CoveragePoint::Retired);
         }
         self.observe_write(host, incarnation, key, session, before)?;
         let seen = LastObserved {

@@ -1,6 +1,6 @@
 //! Storms: thousands of runs with random faults; no promise may break.
 
-use sim::{FaultKind, Point, Scenario, Views};
+use sim::{CoveragePoint, FaultKind, Scenario, Views};
 
 fn storm(scenario: &Scenario, seeds: std::ops::Range<u64>) {
     for seed in seeds {
@@ -69,13 +69,13 @@ fn every_kind_of_fault_is_injected() {
 #[test]
 fn membership_faults_cause_their_situations() {
     let pairs = [
-        (FaultKind::Drain, Point::Drained),
-        (FaultKind::Resize, Point::Resized),
-        (FaultKind::WrongRemoval, Point::RunningRemoved),
-        (FaultKind::Recover, Point::GenerationChange),
-        (FaultKind::Recover, Point::SurvivorsTogether),
-        (FaultKind::TotalLoss, Point::LossNoticed),
-        (FaultKind::SmallBudget, Point::BudgetSpent),
+        (FaultKind::Drain, CoveragePoint::Drained),
+        (FaultKind::Resize, CoveragePoint::Resized),
+        (FaultKind::WrongRemoval, CoveragePoint::RunningRemoved),
+        (FaultKind::Recover, CoveragePoint::GenerationChange),
+        (FaultKind::Recover, CoveragePoint::SurvivorsTogether),
+        (FaultKind::TotalLoss, CoveragePoint::LossNoticed),
+        (FaultKind::SmallBudget, CoveragePoint::BudgetSpent),
     ];
     for (kind, point) in pairs {
         let faults = vec![kind, FaultKind::Crash];

@@ -159,7 +159,7 @@ impl Simulation {
 
     /// I-GEN: a message from another generation changes nothing.
     pub(crate) fn check_nothing_taken(&mut self, host: usize) -> Result<(), Violation> {
-        self.coverage.hit(crate::coverage::Point::OtherGeneration);
+        self.coverage.hit(crate::coverage::CoveragePoint::OtherGeneration);
         let Some(process) = &mut self.hosts[host].process else { return Ok(()) };
         if process.node.store_mut().drain_journal().is_empty() {
             return Ok(());

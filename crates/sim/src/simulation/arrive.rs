@@ -7,7 +7,7 @@ use session::{Delta, Edit};
 
 use super::{Arrival, SimEvent, Simulation, Violation};
 use crate::check::exchanges;
-use crate::coverage::Point;
+use crate::coverage::CoveragePoint;
 use crate::host::Host;
 
 /// Size of the frame header, addresses and QUIC overhead, in bytes.
@@ -28,7 +28,7 @@ impl Simulation {
                 if let protocol::Message::Forward { request, .. } = &envelope.message
                     && !self.oracle.forwards.insert((from, *request))
                 {
-                    self.coverage.hit(Point::ForwardTwice);
+                    self.coverage.hit(CoveragePoint::ForwardTwice);
                 }
                 let foreign = process.node.view().generation != envelope.generation;
                 let view = process.node.view();
@@ -98,7 +98,7 @@ impl Simulation {
                 }
                 LivenessEvent::Suspected(name, incarnation) => {
                     if !process.liveness.is_neighbour(&name) {
-                        self.coverage.hit(Point::DistantSilent);
+                        self.coverage.hit(CoveragePoint::DistantSilent);
                     }
                     process.note_connection(incarnation, false, now);
                     suspected = Some(incarnation);
@@ -209,7 +209,7 @@ impl Simulation {
         self.oracle.count_idle_message(&envelope.message);
         let deferred = matches!(&envelope.message, protocol::Message::Supplied { supply, .. } if !supply.deferred.is_empty());
         if deferred {
-            self.coverage.hit(Point::BudgetSpent);
+            self.coverage.hit(CoveragePoint::BudgetSpent);
         }
     }
 

@@ -8,7 +8,7 @@ use session::Incarnation;
 
 use super::{Arrival, Phase, SimEvent, Simulation, Violation};
 use crate::client::Stage;
-use crate::coverage::Point;
+use crate::coverage::CoveragePoint;
 use crate::fault::injection::FaultEvent;
 use crate::host::Host;
 
@@ -86,7 +86,7 @@ impl Simulation {
     /// An operator changes the number of copies, at a host that reaches the log.
     fn resize(&mut self, copies: Copies) {
         if let Some(host) = (0..self.hosts.len()).find(|host| self.reaches_log(*host)) {
-            self.coverage.hit(Point::Resized);
+            self.coverage.hit(CoveragePoint::Resized);
             self.propose(host, &MembershipCommand::Resize { copies });
         }
     }
@@ -134,7 +134,7 @@ impl Simulation {
         if self.decide(&MembershipCommand::Recover { generation, survivors })?
             && self.log.newest.view.members.len() > 1
         {
-            self.coverage.hit(Point::SurvivorsTogether);
+            self.coverage.hit(CoveragePoint::SurvivorsTogether);
         }
         Ok(())
     }
@@ -225,10 +225,10 @@ impl Simulation {
         let stages: Vec<Stage> =
             self.requests.values().filter(|r| r.host == host).map(|r| r.stage).collect();
         for (met, point) in [
-            (joiner, Point::JoinerCrashed),
-            (drained, Point::Drained),
-            (stages.contains(&Stage::Creating), Point::RotateCrashCreating),
-            (stages.contains(&Stage::Ending), Point::RotateCrashEnding),
+            (joiner, CoveragePoint::JoinerCrashed),
+            (drained, CoveragePoint::Drained),
+            (stages.contains(&Stage::Creating), CoveragePoint::RotateCrashCreating),
+            (stages.contains(&Stage::Ending), CoveragePoint::RotateCrashEnding),
         ] {
             if met {
                 self.coverage.hit(point);

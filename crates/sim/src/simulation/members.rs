@@ -8,7 +8,7 @@ use session::Incarnation;
 
 use super::log::CommittedView;
 use super::{Arrival, Phase, SimEvent, Simulation, Violation};
-use crate::coverage::Point;
+use crate::coverage::CoveragePoint;
 use crate::fault::FaultKind;
 use crate::host::Host;
 
@@ -160,12 +160,12 @@ impl Simulation {
                 if let MembershipCommand::Remove { accept_loss: true, .. } = command
                     && agreed.view.losses != before.view.losses
                 {
-                    self.coverage.hit(Point::RemovedWithLoss);
+                    self.coverage.hit(CoveragePoint::RemovedWithLoss);
                 }
                 if let MembershipCommand::Join { .. } = command
                     && agreed.view.losses != before.view.losses
                 {
-                    self.coverage.hit(Point::LastAuthoritativeCrashed);
+                    self.coverage.hit(CoveragePoint::LastAuthoritativeCrashed);
                 }
                 if let Some(slot) = self.log.unnoticed_loss() {
                     let detail = format!(
@@ -187,10 +187,10 @@ impl Simulation {
         agreed: &CommittedView,
     ) -> Result<(), Violation> {
         if agreed.view.layouts.len() > 2 {
-            self.coverage.hit(Point::ThreeLayouts);
+            self.coverage.hit(CoveragePoint::ThreeLayouts);
         }
         if agreed.view.generation > before.view.generation && before.view.generation > 0 {
-            self.coverage.hit(Point::GenerationChange);
+            self.coverage.hit(CoveragePoint::GenerationChange);
         }
         let gone = before.view.members.iter().filter_map(|member| member.incarnation);
         let gone: Vec<Incarnation> =
@@ -206,7 +206,7 @@ impl Simulation {
                 if let Some(process) = &mut self.hosts[host].process {
                     process.removed = true;
                     if process.draining.is_none() {
-                        self.coverage.hit(Point::RunningRemoved);
+                        self.coverage.hit(CoveragePoint::RunningRemoved);
                     }
                 }
             }
@@ -258,7 +258,7 @@ impl Simulation {
             return Ok(());
         }
         if process.node.waiting().1 > 0 {
-            self.coverage.hit(Point::SealDuringWrite);
+            self.coverage.hit(CoveragePoint::SealDuringWrite);
         }
         self.note_sealed(host, agreed);
         let Some(process) = &mut self.hosts[host].process else { return Ok(()) };

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use sim::{Point, Scenario, Views};
+use sim::{CoveragePoint, Scenario, Views};
 
 /// With this many seeds, every situation must occur.
 const ENOUGH: u64 = 10_000;
@@ -11,12 +11,12 @@ const ENOUGH: u64 = 10_000;
 /// there were enough seeds.
 pub(crate) fn run(scenario: &Scenario, seeds: std::ops::Range<u64>) -> ExitCode {
     let count = seeds.end - seeds.start;
-    let mut hits = vec![0_u64; Point::ALL.len()];
+    let mut hits = vec![0_u64; CoveragePoint::ALL.len()];
     let mut violations = 0_u64;
     for seed in seeds {
         match sim::run(scenario, seed) {
             Ok(report) => {
-                for (hits, point) in hits.iter_mut().zip(Point::ALL) {
+                for (hits, point) in hits.iter_mut().zip(CoveragePoint::ALL) {
                     *hits += u64::from(report.coverage.has(*point));
                 }
             }
@@ -27,7 +27,7 @@ pub(crate) fn run(scenario: &Scenario, seeds: std::ops::Range<u64>) -> ExitCode 
         }
     }
     let mut missed = 0;
-    for (hits, point) in hits.iter().zip(Point::ALL) {
+    for (hits, point) in hits.iter().zip(CoveragePoint::ALL) {
         let due = scenario.views != Views::Fixed || !point.needs_agreed_views();
         let note = if *hits == 0 && due { "  NEVER" } else { "" };
         missed += u64::from(*hits == 0 && due);
