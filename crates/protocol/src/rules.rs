@@ -37,7 +37,7 @@ pub enum Rule {
     /// A1: the first addition does not set `since`.
     FirstAddition,
     /// A3: an edit carries the version that its request has seen.
-    EditsCarryAt,
+    EditsCarryContext,
     /// K2: every owner is asked before writes named by a token are reported as lost.
     AskAll,
     /// E3: digests cover the last access.
@@ -134,7 +134,7 @@ mod switched {
             Self::RotatedWhileAlive,
             Self::AckNamesBatch,
             Self::FirstAddition,
-            Self::EditsCarryAt,
+            Self::EditsCarryContext,
             Self::AskAll,
             Self::DigestLastAccess,
             Self::NeedAtOnce,

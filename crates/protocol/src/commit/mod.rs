@@ -236,7 +236,7 @@ impl Node {
         }
         let before = session.version.clone();
         let (touch, created) = (session.needs_touch(now), session.header.created.hlc);
-        let at = if rules.off(Rule::EditsCarryAt) { &before } else { &commit.context };
+        let at = if rules.off(Rule::EditsCarryContext) { &before } else { &commit.context };
         let stamp = self.next_stamp(key, created, now);
         let Some(session) = self.store.session(key) else {
             return;
