@@ -29,7 +29,7 @@ impl NodeAddresses {
     }
 }
 
-/// A random loopback address, so that ports rarely collide with those of other programs.
+/// A random loopback address, so that ports rarely collide with other programs.
 pub(crate) fn random_loopback_ip() -> IpAddr {
     let byte = || fastrand::u8(1..=254);
     Ipv4Addr::new(127, byte(), byte(), byte()).into()

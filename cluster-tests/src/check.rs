@@ -44,7 +44,7 @@ pub enum ViolationKind {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
     pub kind: ViolationKind,
-    /// The number of increments concerned, otherwise 1.
+    /// The number of increments affected, otherwise 1.
     pub amount: u64,
     pub client: usize,
     pub call: Call,

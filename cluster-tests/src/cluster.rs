@@ -24,7 +24,7 @@ pub use nodes::{Nodes, members, voters};
 #[derive(Debug)]
 pub struct Cluster {
     folder: TempDir,
-    /// Creates certificates, and runs the commands of operators.
+    /// Creates certificates, and runs operator commands.
     program: NodeProgram,
     variables: Vec<(String, String)>,
     nodes: Vec<Node>,
@@ -203,7 +203,7 @@ impl Cluster {
         process.with_context(|| format!("{} is not running", node_name(node)))
     }
 
-    /// Waits until a node ends that was asked to.
+    /// Waits for a node to exit after it was asked to stop.
     pub(crate) fn wait_for_exit(&mut self, node: usize, timeout: Duration) -> Result<ExitStatus> {
         self.detach(node)?.wait_for_exit(timeout)
     }

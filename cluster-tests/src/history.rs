@@ -8,7 +8,7 @@ use std::time::Duration;
 /// Registers in each session.
 pub const REGISTERS: usize = 4;
 
-/// So long after a crash, all nodes know that the node is down and forward nothing to it.
+/// This long after a crash, all nodes know that the node is down and forward nothing to it.
 pub(crate) const CRASH_DETECTED_WITHIN: Duration = Duration::from_secs(6);
 
 /// Number of calls in the explanation of a violation.
@@ -17,7 +17,7 @@ const RELATED_CALLS_MAX: usize = 10;
 /// An operation on the session of a client. Every value is written only once in a history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Op {
-    /// Starts a session, or gives the present one a new id. Writes `value` to register 0.
+    /// Starts a session, or gives the current one a new id. Writes `value` to register 0.
     Login {
         value: u64,
     },

@@ -29,7 +29,7 @@ const FORWARD_UNANSWERED: &str = "it is not known whether";
 #[derive(Debug, Clone, Copy)]
 pub struct LoadSettings {
     pub clients: usize,
-    /// Decides the requests.
+    /// Determines the requests.
     pub seed: u64,
     /// Pause of each client between two requests.
     pub think_time: Duration,
@@ -175,7 +175,7 @@ impl LoadClient {
         }
     }
 
-    /// Draws the next request; without a session, a login.
+    /// Picks the next request; without a session, a login.
     fn next_op(&mut self) -> Op {
         let key = self.random.usize(..REGISTERS);
         // No other request writes this value.

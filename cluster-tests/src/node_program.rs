@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 /// Makes a program of this package run as a node.
 const RUN_AS_NODE: &str = "CLUSTER_TESTS_RUN_AS_NODE";
 
-/// Prefix of configuration variables. Nodes do not inherit those of the caller.
+/// Prefix of configuration variables. Nodes do not inherit them from the caller.
 const CONFIG_PREFIX: &str = "REPLICA__";
 
 /// A program with the commands of `replica-node`.
@@ -30,7 +30,7 @@ impl NodeProgram {
         Ok(Self { path, is_this_program: true })
     }
 
-    /// Builds the trial of a next release, which also supports a later wire version.
+    /// Builds a simulated next release, which also supports a later wire version.
     pub(crate) fn next_release() -> Result<Self> {
         const PROGRAM: &str = "replica-node-next";
         let path = Self::this()?.path.with_file_name(PROGRAM);

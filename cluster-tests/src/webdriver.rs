@@ -1,4 +1,4 @@
-//! A browser, controlled through the system's chromedriver with a few commands of WebDriver.
+//! A browser, controlled through the system's chromedriver with a few WebDriver commands.
 
 use std::io::Write as _;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -112,8 +112,8 @@ impl Browser {
         Ok(text.as_str().unwrap_or_default().to_owned())
     }
 
-    /// Scrolls to an element and clicks it. The driver alone would scroll it below a part of the page
-    /// that stays in place.
+    /// Scrolls to an element and clicks it. The driver alone would scroll it under a sticky
+    /// element.
     pub fn click(&self, selector: &str) -> Result<()> {
         let script = "scrollIntoView({ block: 'center' })";
         self.run(&format!("document.querySelector({selector:?}).{script}"))?;
@@ -135,7 +135,7 @@ impl Browser {
     /// are not included, because the page shows them itself.
     pub fn script_errors(&self) -> Result<Vec<String>> {
         let entries = self.post("se/log", &json!({ "type": "browser" }))?;
-        let entries = entries.as_array().context("the log is no list")?.iter();
+        let entries = entries.as_array().context("the log is not a list")?.iter();
         let errors =
             entries.filter(|entry| entry["level"] == "SEVERE" && entry["source"] != "network");
         Ok(errors.map(|entry| entry["message"].to_string()).collect())

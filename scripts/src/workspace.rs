@@ -17,9 +17,8 @@ impl Workspace {
     pub(crate) fn locate() -> Result<Self> {
         let manifest = env::var_os("CARGO_MANIFEST_DIR")
             .context("CARGO_MANIFEST_DIR is not set: start this program with `cargo x`")?;
-        let root = Path::new(&manifest)
-            .parent()
-            .context("the scripts package lies at the top of the file system")?;
+        let root =
+            Path::new(&manifest).parent().context("the scripts package has no parent folder")?;
         Ok(Self { root: root.to_owned() })
     }
 

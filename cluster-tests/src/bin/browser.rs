@@ -182,7 +182,7 @@ impl Visitor {
             wait_until(button, || self.is_shown(button))?;
             self.browser.click(button)?;
             let is_visible = self.browser.run(IS_PICTURE_VISIBLE)?;
-            ensure!(is_visible == true, "the picture is out of sight at {button}");
+            ensure!(is_visible == true, "the picture is off screen after clicking {button}");
         }
         for node in NODES {
             self.wait_for_state(node, "up")?;
@@ -236,7 +236,7 @@ impl Visitor {
             self.browser.click(&format!("#node-{node} .kill"))?;
             self.wait_for_state(node, "dead")?;
         }
-        self.wait_for_text("#banner strong", "No node can serve now: start one again.")?;
+        self.wait_for_text("#banner strong", "No node is available: restart one.")?;
         self.browser.click("#start")?;
         wait_until("a node answers", || self.banner().is_ok_and(|text| text.contains("Now on")))?;
         let banner = self.banner()?;

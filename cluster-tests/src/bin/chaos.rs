@@ -19,13 +19,13 @@ use serde_json::json;
 #[derive(Parser)]
 #[command(bin_name = "cargo x chaos")]
 struct Arguments {
-    /// Length of the time with faults, in minutes
+    /// How long to inject faults, in minutes
     #[arg(long, default_value_t = 2.0)]
     minutes: f64,
     /// Run only in this mode
     #[arg(long)]
     mode: Option<Mode>,
-    /// Seed of faults and requests; random by default
+    /// Seed for faults and requests; random by default
     #[arg(long)]
     seed: Option<u64>,
     /// Concurrent clients
@@ -37,7 +37,7 @@ struct Arguments {
     /// Cut off up to two nodes until they are removed, with clients on both sides
     #[arg(long)]
     long_partitions: bool,
-    /// Folder of the reports
+    /// Folder for the reports
     #[arg(long, value_name = "FOLDER", default_value = "target/chaos")]
     out: PathBuf,
 }

@@ -17,14 +17,14 @@ use cluster_tests::scenario::{
 };
 use tokio::signal::unix::{SignalKind, signal};
 
-/// The project of the containers that continue after this program.
+/// Compose project for containers that outlive this program.
 const PROJECT: &str = "replica";
 
 /// Exit status after SIGINT, as in shells.
 const INTERRUPTED: i32 = 130;
 
 /// Runs nodes as containers with cluster-tests/compose.yaml. Needs a container engine and Compose,
-/// and no registry: the image is made of this source.
+/// and no registry: the image is built from this source.
 #[derive(Parser)]
 #[command(bin_name = "cargo x compose")]
 struct Arguments {
@@ -39,7 +39,7 @@ enum Task {
     /// Run scenarios on containers. The exit status is 1 if anything is lost or stale, or a request
     /// fails that must not fail
     Test(TestArgs),
-    /// Remove everything that `up` and `test` have made, including volumes
+    /// Remove everything that `up` and `test` created, including volumes
     Down,
 }
 

@@ -1,4 +1,4 @@
-//! Draws random faults from a seed.
+//! Generates random faults from a seed.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -105,7 +105,7 @@ pub(super) struct NodeFault {
 pub(super) struct LinkFault {
     pub(super) name: &'static str,
     pub(super) links: Vec<Link>,
-    /// Set if only the links of this node are concerned.
+    /// Set if only the links of this node are affected.
     pub(super) node: Option<usize>,
     pub(super) conditions: Conditions,
     pub(super) length: Duration,
@@ -186,10 +186,10 @@ impl FaultGenerator {
         let conditions = draw(&mut self.random);
         let node = self.random.bool().then(|| self.random.usize(..self.nodes));
         let all = (0..self.nodes).flat_map(|from| (0..self.nodes).map(move |to| (from, to)));
-        let is_concerned =
+        let is_affected =
             |(from, to): &Link| from != to && node.is_none_or(|node| [*from, *to].contains(&node));
         let length = ms(self.random.u64(LINK_FAULT_MS));
-        LinkFault { name, links: all.filter(is_concerned).collect(), node, conditions, length }
+        LinkFault { name, links: all.filter(is_affected).collect(), node, conditions, length }
     }
 }
 
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_concerns_no_more_nodes_than_may_crash() {
+    fn a_fault_affects_no_more_nodes_than_may_crash() {
         for crashes_max in [1, 2] {
             let mut generator = FaultGenerator::new(4, 5, crashes_max, PartitionLength::Short);
             let faults = (0..500).map(|_| generator.next_node_fault());

@@ -143,7 +143,7 @@ impl NodeFaultInjector<'_> {
         Ok(())
     }
 
-    /// This is no downtime, because no request may fail.
+    /// This does not count as downtime, because no request may fail.
     fn restart(&mut self, kind: NodeFaultKind, nodes: &[usize], length: Duration) -> Result<()> {
         for node in nodes {
             if kind == NodeFaultKind::Drain {
@@ -177,7 +177,7 @@ impl NodeFaultInjector<'_> {
         super::wait_for_recovery(self.cluster, || self.cluster.has_full_copies())?;
         let now = self.now();
         for disruption in &mut self.log.lock().disruptions {
-            // Those by link faults have an end already.
+            // Disruptions from link faults already have an end.
             if disruption.until == Duration::MAX {
                 disruption.until = now;
             }
@@ -196,7 +196,7 @@ impl NodeFaultInjector<'_> {
 
 /// The links that a fault cuts, or whose ports it changes.
 fn links_of(kind: NodeFaultKind, nodes: &[usize]) -> Vec<Link> {
-    let is_concerned = |(from, to): &Link| {
+    let is_affected = |(from, to): &Link| {
         let (from_is_faulty, to_is_faulty) = (nodes.contains(from), nodes.contains(to));
         match kind {
             NodeFaultKind::Partition | NodeFaultKind::Flapping => from_is_faulty != to_is_faulty,
@@ -210,7 +210,7 @@ fn links_of(kind: NodeFaultKind, nodes: &[usize]) -> Vec<Link> {
         }
     };
     let all = (0..NODES).flat_map(|from| (0..NODES).map(move |to| (from, to)));
-    all.filter(is_concerned).collect()
+    all.filter(is_affected).collect()
 }
 
 #[cfg(test)]
@@ -218,7 +218,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_kind_of_fault_concerns_its_own_links() {
+    fn each_kind_of_fault_affects_the_expected_links() {
         let links = links_of(NodeFaultKind::Partition, &[1, 3]);
         assert_eq!(links.len(), 2 * 2 * 3);
         assert!(!links.contains(&(1, 3)) && !links.contains(&(0, 2)) && links.contains(&(3, 0)));

@@ -8,7 +8,7 @@
 //!  check         every response                             (summary, report, plot)
 //! ```
 //!
-//! A node fault begins only when all nodes are members with full copies, and concerns no more nodes
+//! A node fault begins only when all nodes are members with full copies, and affects no more nodes
 //! than may crash at the acknowledgement level. So no acknowledged write may be lost.
 
 mod faults;
@@ -50,7 +50,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// With more loss, a request can fail several times in a row, and sessions are unavailable.
 const TOLERATED_LOSS_PERCENT: f64 = 10.0;
 
-/// The longest wait of a node that was removed repeatedly, and one minute.
+/// The longest wait of a node that was removed repeatedly, plus one minute.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(660);
 
 #[derive(Debug, Clone, Copy)]
@@ -58,7 +58,7 @@ pub struct ChaosSettings {
     pub mode: Mode,
     /// How long faults are injected.
     pub length: Duration,
-    /// Decides the faults and the requests.
+    /// Determines the faults and the requests.
     pub seed: u64,
     pub clients: usize,
     /// Pause of each client between two requests.
@@ -86,12 +86,12 @@ impl ChaosSettings {
 pub struct InjectedFault {
     is_link_fault: bool,
     name: &'static str,
-    /// Empty if all links were concerned.
+    /// Empty if all links were affected.
     nodes: Vec<usize>,
     /// Times since the start of the load.
     from: Duration,
     until: Duration,
-    /// Datagrams on the links that were concerned.
+    /// Datagrams on the affected links.
     datagrams: DatagramCounts,
 }
 
@@ -139,7 +139,7 @@ pub fn run(
                 NodeFaultInjector { settings, cluster, proxy, balancer, progress, log, status };
             let injected = injector.run();
             is_over.store(true, Ordering::Relaxed);
-            let link_faults = link_faults.join().map_err(|_| anyhow!("the link faults panicked"));
+            let link_faults = link_faults.join().map_err(|_| anyhow!("link fault thread panicked"));
             injected.and(link_faults)
         })
     })?;

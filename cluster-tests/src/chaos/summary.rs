@@ -22,7 +22,7 @@ type Check = (&'static str, u64, &'static str);
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct Summary {
-    /// Without those that verify earlier requests.
+    /// Excludes verification requests.
     pub(super) requests: u64,
     /// Reads that were answered.
     pub(super) reads: u64,

@@ -245,7 +245,7 @@ fn long_history() -> Vec<Step> {
 }
 
 #[test]
-fn a_violation_is_found_at_any_place_of_a_long_history() {
+fn a_violation_is_found_anywhere_in_a_long_history() {
     let steps = long_history();
     assert_eq!(found(&steps), []);
     let less = |outcome: &Outcome| {
@@ -266,14 +266,15 @@ fn a_violation_is_found_at_any_place_of_a_long_history() {
         (UnexpectedError, GET, |_| unknown()),
     ];
     for (kind, op, falsify) in violations {
-        let places: Vec<usize> = (0..steps.len()).filter(|place| steps[*place].0 == op).collect();
-        assert!(!places.is_empty(), "{kind:?}");
-        for place in places {
+        let positions: Vec<usize> =
+            (0..steps.len()).filter(|position| steps[*position].0 == op).collect();
+        assert!(!positions.is_empty(), "{kind:?}");
+        for position in positions {
             let mut falsified = steps.clone();
-            falsified[place].1 = falsify(&steps[place].1);
-            let is_changed = falsified[place] != steps[place];
+            falsified[position].1 = falsify(&steps[position].1);
+            let is_changed = falsified[position] != steps[position];
             let is_found = found(&falsified).iter().any(|(found, _)| *found == kind);
-            assert_eq!(is_found, is_changed, "{kind:?} {place}");
+            assert_eq!(is_found, is_changed, "{kind:?} {position}");
         }
     }
 }

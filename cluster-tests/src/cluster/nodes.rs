@@ -37,7 +37,7 @@ pub trait Nodes {
     /// Starts a node and waits until it serves.
     fn start_node(&mut self, node: usize) -> Result<()>;
 
-    /// Runs a command of an operator against a node and returns its output.
+    /// Runs an operator command against a node and returns its output.
     fn operate(&self, node: usize, command: &[&str]) -> Result<String>;
 
     /// The last log lines of each node.
@@ -135,7 +135,7 @@ pub trait Nodes {
                     .map(|key| &status[key]);
             format!(
                 "{}: {health} epoch={epoch} transition={transition} members={:?} voters={voters} \
-                 leader={leader} trouble={problem} peers: {}",
+                 leader={leader} raft_problem={problem} peers: {}",
                 node_name(node),
                 members(&status),
                 peers.collect::<Vec<_>>().join("; ")

@@ -87,7 +87,7 @@ impl<'e> Containers<'e> {
             args.extend(members.iter().map(String::as_str));
             program.run(args)?;
             program.run(["cert", "operator", "ann", "--ca", &ca, "--out", &operator])?;
-            give_to_container_user(Path::new(&out))?;
+            chown_to_container_user(Path::new(&out))?;
         }
         Ok(())
     }
@@ -142,7 +142,7 @@ impl<'e> Containers<'e> {
         let args = ["ps", "-aq", "--no-trunc", "--filter", &project, "--filter", &service_label];
         let ids = self.engine.docker(&args)?;
         let first = ids.split_whitespace().next();
-        first.map(str::to_owned).with_context(|| format!("there is no container of {service}"))
+        first.map(str::to_owned).with_context(|| format!("{service} has no container"))
     }
 
     /// Runs a command of the engine whose last argument is the container of a node.
@@ -229,11 +229,11 @@ fn quic_address(node: usize) -> String {
 }
 
 /// Keys are readable only for their owner, so the user of the containers must own them.
-fn give_to_container_user(path: &Path) -> Result<()> {
+fn chown_to_container_user(path: &Path) -> Result<()> {
     if path.is_dir() {
-        std::fs::read_dir(path)?.try_for_each(|file| give_to_container_user(&file?.path()))?;
+        std::fs::read_dir(path)?.try_for_each(|file| chown_to_container_user(&file?.path()))?;
     }
     let user = container_user();
     std::os::unix::fs::chown(path, Some(user), Some(user))
-        .with_context(|| format!("cannot give {} to user {user}", path.display()))
+        .with_context(|| format!("cannot change the owner of {} to user {user}", path.display()))
 }

@@ -50,12 +50,12 @@ impl Engine {
         Ok(Self { compose, versions })
     }
 
-    /// Runs a command of `docker` and returns its output.
+    /// Runs a `docker` command and returns its output.
     pub(super) fn docker(&self, args: &[&str]) -> Result<String> {
         run(&[&["docker"], args].concat(), &[])
     }
 
-    /// Runs a command of Compose, with variables for `compose.yaml`.
+    /// Runs a Compose command, with variables for `compose.yaml`.
     pub(super) fn compose(&self, args: &[&str], variables: &[(&str, String)]) -> Result<String> {
         run(&[self.compose, args].concat(), variables)
     }

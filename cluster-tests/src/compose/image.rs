@@ -48,7 +48,7 @@ impl BuildFolders {
     }
 }
 
-/// The user of the nodes: the present user, who owns the keys, but never root.
+/// The user of the nodes: the current user, who owns the keys, but never root.
 pub(super) fn container_user() -> u32 {
     let user = rustix::process::getuid();
     if user.is_root() { USER_INSTEAD_OF_ROOT } else { user.as_raw() }

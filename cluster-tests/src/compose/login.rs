@@ -1,4 +1,4 @@
-//! The shortest scenario: one session on all nodes, while the node of its login is killed.
+//! The shortest scenario: one session on all nodes, while the node that served its login is killed.
 
 use std::net::SocketAddr;
 use std::time::Instant;
@@ -28,7 +28,7 @@ pub(super) fn login(
         let health = containers.execute(node, &["health"])?;
         ensure!(health.trim() == "ok", "the health check returned {health}");
     }
-    run.status.step("killing the node of the login");
+    run.status.step("killing the node that served the login");
     let since = Instant::now();
     containers.kill(0)?;
     for node in 1..FOUNDERS {

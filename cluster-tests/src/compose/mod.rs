@@ -30,7 +30,8 @@ const FOUNDERS: usize = 3;
 /// The comments are the help of `cargo x compose`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum ContainerScenario {
-    /// A client logs in on one node and uses its session on all; the node is killed, and the session survives
+    /// A client logs in on one node and uses its session on all; the node is killed, and the
+    /// session survives
     Login,
     /// The leader is killed, then another node; each is removed, and returns
     Kill,

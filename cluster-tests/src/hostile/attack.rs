@@ -57,7 +57,7 @@ pub(crate) enum Attack {
     FalseSnapshots,
     /// Membership commands that only voters may request.
     ForbiddenCommands,
-    /// Raft requests of a node that is no voter, partly in the name of a voter.
+    /// Raft requests from a non-voter, partly in the name of a voter.
     RaftRequests,
     /// Connections closed with a reason that once ended the process that read it.
     CloseReasons,
@@ -112,7 +112,7 @@ impl Attack {
 
 /// What the attacker knows: its target, its own identity, and what it has received.
 #[derive(Debug, Clone)]
-pub(super) struct Knowledge {
+pub(super) struct AttackContext {
     pub(super) victim: Incarnation,
     pub(super) own: Incarnation,
     pub(super) other_member: Incarnation,
@@ -123,7 +123,7 @@ pub(super) struct Knowledge {
     pub(super) snapshot: Option<ClusterSnapshot>,
 }
 
-impl Knowledge {
+impl AttackContext {
     /// Encodes a message from the attacker to the victim.
     pub(super) fn encode(&self, shard: u16, message: Message) -> Vec<u8> {
         self.encode_from(self.own, shard, message)
@@ -392,7 +392,7 @@ mod tests {
     /// Otherwise nodes would refuse the frames for their encoding, not for their content.
     #[test]
     fn frames_with_invalid_content_can_be_decoded() {
-        let knowledge = Knowledge {
+        let context = AttackContext {
             victim: Incarnation(1),
             own: Incarnation(4),
             other_member: Incarnation(2),
@@ -405,7 +405,7 @@ mod tests {
         let mut random = fastrand::Rng::with_seed(1);
         for attack in Attack::value_variants() {
             let decoded = (0..300).filter(|number| {
-                let (_, bytes) = knowledge.next(*attack, *number, &mut random);
+                let (_, bytes) = context.next(*attack, *number, &mut random);
                 Frame::decode(bytes.get(4..).unwrap_or_default()).is_ok()
             });
             let decoded = decoded.count();

@@ -52,7 +52,7 @@ pub(super) fn false_snapshot(
     let state = BootstrapState::Joined(snapshot.group);
     frame(&MembershipMessage::NodeStatus(NodeStatus {
         directory: Some((RaftId(FORGED_VOTER.0 + number), state)),
-        seen: Some(snapshot.seen()),
+        seen: Some(snapshot.version()),
         leads: true,
         ..NodeStatus::default()
     }))
@@ -90,7 +90,7 @@ pub(super) fn forbidden_command(
     frame(&MembershipMessage::Request { number, request })
 }
 
-/// Forges a Raft request with a very late term, half of the time in the name of a real voter. A
+/// Forges a Raft request with a very high term, half of the time in the name of a real voter. A
 /// node that accepts it deposes its leader.
 pub(super) fn raft_request(
     victim: Incarnation,
@@ -156,7 +156,7 @@ fn snapshot_without_others(
         snapshot.group.generation += 1;
         snapshot.group.founder = FORGED_VOTER;
     }
-    snapshot.voters_at = snapshot.view.epoch;
+    snapshot.voters_index = snapshot.view.epoch;
     snapshot
 }
 
@@ -183,7 +183,7 @@ pub(super) fn snapshot() -> ClusterSnapshot {
         group: RaftGroup { generation: 1, founder: RaftId(7) },
         view: state.view().clone(),
         voters: BTreeMap::from([(RaftId(7), node)]),
-        voters_at: 1,
+        voters_index: 1,
     }
 }
 
@@ -197,7 +197,7 @@ mod tests {
         let known = snapshot();
         for is_recovery in [false, true] {
             let forged = snapshot_without_others(Incarnation(4), &known, is_recovery);
-            assert!(forged.is_well_formed() && forged.seen() > known.seen());
+            assert!(forged.is_well_formed() && forged.version() > known.version());
             assert_eq!(forged.view.members.len(), 1);
             assert_eq!(forged.group == known.group, !is_recovery);
         }
@@ -219,7 +219,7 @@ mod tests {
                 else {
                     panic!("no request")
                 };
-                assert!(membership::hostile::read_request(&request).is_some(), "{number}");
+                assert!(membership::hostile::decode_request(&request).is_some(), "{number}");
             }
         }
     }

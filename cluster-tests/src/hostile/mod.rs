@@ -26,7 +26,7 @@ const INITIAL_BYTES: usize = 1200;
 
 const BURST_INTERVAL: Duration = Duration::from_millis(5);
 
-/// A datagram that is no valid QUIC. `number` selects one of several kinds.
+/// A datagram that is not valid QUIC. `number` selects one of several kinds.
 fn invalid_datagram(number: u64, random: &mut fastrand::Rng) -> Vec<u8> {
     let length = if number % 8 <= 2 { INITIAL_BYTES } else { random.usize(1..1400) };
     let mut bytes: Vec<u8> = std::iter::repeat_with(|| random.u8(..)).take(length).collect();

@@ -22,7 +22,7 @@ use transport::{
     Endpoint, EndpointConfig, Event, Identity, Limits, PeerAddress, RevocationPaths, TlsPaths,
 };
 
-use super::attack::{Attack, Knowledge};
+use super::attack::{Attack, AttackContext};
 use crate::cluster::{Cluster, Nodes as _, node_name};
 
 const BURST_INTERVAL: Duration = Duration::from_millis(5);
@@ -161,7 +161,7 @@ impl StolenIdentity {
         let mut running = RunningAttack { counters: Vec::new(), tasks: Vec::new() };
         for &(victim, address) in victims {
             let other = victims.iter().map(|(other, _)| *other).find(|other| *other != victim);
-            let knowledge = Knowledge {
+            let context = AttackContext {
                 victim: Incarnation(cluster.counter(victim, "incarnation")?),
                 own: self.own,
                 other_member: Incarnation(
@@ -176,7 +176,7 @@ impl StolenIdentity {
             let counters = Arc::new(AttackCounters::default());
             running.counters.push(Arc::clone(&counters));
             let (random, number) = (fastrand::Rng::new(), 0);
-            let attacker = Attacker { attack, knowledge, counters, number, random, until };
+            let attacker = Attacker { attack, context, counters, number, random, until };
             running.tasks.push(tokio::spawn(attacker.run(Arc::clone(self), address)));
         }
         Ok(running)
@@ -186,7 +186,7 @@ impl StolenIdentity {
 /// The attack on one node, over all of its links.
 struct Attacker {
     attack: Option<Attack>,
-    knowledge: Knowledge,
+    context: AttackContext,
     counters: Arc<AttackCounters>,
     /// Messages sent so far.
     number: u64,
@@ -213,34 +213,35 @@ impl Attacker {
     /// Attacks over one link. Returns true if the node closed it.
     async fn use_link(&mut self, mut link: HostileLink) -> bool {
         let reads_responses = self.attack != Some(Attack::UnreadResponses);
-        let mut received = if reads_responses { link.hear() } else { None };
+        let mut received = if reads_responses { link.receive_frames() } else { None };
         let HostileLink { control, data, lanes, .. } = link;
         let lanes = lanes.map(|lane| LaneWriter::start(lane, Arc::clone(&self.counters)));
         let start = Instant::now() + ATTACK_DELAY;
         let (mut heartbeat, mut burst) =
             (interval(HEARTBEAT_INTERVAL), interval_at(start, BURST_INTERVAL));
         burst.set_missed_tick_behavior(MissedTickBehavior::Skip);
-        let beside_lanes = attack_beside_lanes(self.attack, &control, &data, start, &self.counters);
-        let mut beside_lanes = std::pin::pin!(beside_lanes);
-        let on_lanes = self.attack.filter(|attack| !is_beside_lanes(*attack));
+        let outside_lanes =
+            attack_outside_lanes(self.attack, &control, &data, start, &self.counters);
+        let mut outside_lanes = std::pin::pin!(outside_lanes);
+        let on_lanes = self.attack.filter(|attack| !bypasses_lanes(*attack));
         loop {
             tokio::select! {
                 _ = control.closed() => return true,
                 () = sleep_until(self.until) => return false,
-                is_closed_by_node = &mut beside_lanes => return is_closed_by_node,
+                is_closed_by_node = &mut outside_lanes => return is_closed_by_node,
                 _ = heartbeat.tick() => {
                     // If the queue is full, it already contains heartbeats.
-                    let _ = lanes[0].valid.try_send(self.knowledge.heartbeat());
+                    let _ = lanes[0].valid.try_send(self.context.heartbeat());
                 }
                 Some((lane, frame)) = receive(&mut received) => {
                     increment(&self.counters.received);
-                    respond(&mut self.knowledge, &lanes[lane], &frame);
+                    respond(&mut self.context, &lanes[lane], &frame);
                 }
                 _ = burst.tick(), if on_lanes.is_some() => {
                     let Some(attack) = on_lanes else { continue };
                     for _ in 0..attack.profile().burst {
                         let (lane, bytes) =
-                            self.knowledge.next(attack, self.number, &mut self.random);
+                            self.context.next(attack, self.number, &mut self.random);
                         self.number += u64::from(lanes[lane].invalid.try_send(bytes).is_ok());
                     }
                 }
@@ -249,19 +250,19 @@ impl Attacker {
     }
 }
 
-const fn is_beside_lanes(attack: Attack) -> bool {
+const fn bypasses_lanes(attack: Attack) -> bool {
     matches!(attack, Attack::UnexpectedStreams | Attack::CloseReasons)
 }
 
 /// The attacks that do not use lanes. Returns true if the node closed the link.
-async fn attack_beside_lanes(
+async fn attack_outside_lanes(
     attack: Option<Attack>,
     control: &HostileConnection,
     data: &HostileConnection,
     start: Instant,
     counters: &AttackCounters,
 ) -> bool {
-    if !attack.is_some_and(is_beside_lanes) {
+    if !attack.is_some_and(bypasses_lanes) {
         return std::future::pending().await;
     }
     sleep_until(start).await;
@@ -319,27 +320,27 @@ async fn receive(frames: &mut Option<mpsc::Receiver<(usize, Bytes)>>) -> Option<
 }
 
 /// Responds like a correct member, and remembers what the node revealed.
-fn respond(knowledge: &mut Knowledge, lane: &LaneWriter, frame: &[u8]) {
+fn respond(context: &mut AttackContext, lane: &LaneWriter, frame: &[u8]) {
     let envelope = match Frame::decode(frame) {
         Ok(Frame::Envelope(envelope)) => envelope,
         Ok(Frame::MembershipMessage(message)) => {
             if let Some(MembershipMessage::ClusterSnapshot(snapshot)) =
                 MembershipMessage::from_bytes(&message)
             {
-                knowledge.snapshot = Some(*snapshot);
+                context.snapshot = Some(*snapshot);
             }
             return;
         }
         Ok(Frame::Heartbeat(_)) | Err(_) => return,
     };
-    (knowledge.generation, knowledge.epoch) = (envelope.generation, envelope.epoch);
+    (context.generation, context.epoch) = (envelope.generation, envelope.epoch);
     if let Message::Deltas(batch) = &envelope.message {
-        let room = SESSIONS_MAX.saturating_sub(knowledge.sessions.len());
-        knowledge.sessions.extend(batch.deltas.iter().map(|delta| delta.key).take(room));
+        let room = SESSIONS_MAX.saturating_sub(context.sessions.len());
+        context.sessions.extend(batch.deltas.iter().map(|delta| delta.key).take(room));
     }
-    if let Some(response) = knowledge.response(envelope.message) {
+    if let Some(response) = context.response(envelope.message) {
         // If the queue is full, the node asks again.
-        let _ = lane.valid.try_send(super::frame(&knowledge.encode(envelope.shard, response)));
+        let _ = lane.valid.try_send(super::frame(&context.encode(envelope.shard, response)));
     }
 }
 

@@ -14,10 +14,10 @@ use transport::issue::{Ca, CertAndKey, Validity};
 
 use crate::cluster::{Cluster, node_name};
 
-/// Concurrent clients that the node refuses at once: enough that it demands address proofs.
+/// Concurrent clients that the node refuses at once: enough that it requires address validation.
 const REFUSED_CLIENTS: usize = 24;
 
-/// Concurrent clients that keep their connections: more than a node has room for handshakes.
+/// Concurrent clients that keep their connections: more than a node's handshake limit.
 const WAITING_CLIENTS: usize = 160;
 
 /// Pause between two groups of half-open handshakes.

@@ -118,7 +118,7 @@ pub(super) struct LinkState {
     pub(super) is_cut_off: bool,
     pub(super) counts: DatagramCounts,
     random: fastrand::Rng,
-    /// Datagrams that are still to be lost in the present burst.
+    /// Datagrams that are still to be lost in the current burst.
     burst_left: u32,
     /// When a slow link has sent everything that it has accepted.
     busy_until: Option<Instant>,

@@ -1,9 +1,10 @@
 //! A UDP proxy between all nodes, without privileges: packet loss, delay, jitter, limited
 //! bandwidth, duplication, reordering, partitions and changed ports, separately for each direction.
 //!
-//! Nodes reach a node at its public address, a socket of the proxy. A node sends everything from
+//! Nodes reach a node at its public address, a proxy socket. A node sends everything from
 //! the socket on which it listens, so the source address identifies the sender. The proxy forwards
-//! the datagram from a relay socket that belongs to this pair of nodes. Replies take the way back.
+//! the datagram from a relay socket that belongs to this pair of nodes. Replies take the reverse
+//! path.
 //!
 //! ```text
 //!  n1 ──► public address of n2 ──► relay n1-n2 ──► n2      n1 has opened the connection
@@ -292,7 +293,7 @@ impl Shared {
 }
 
 fn bind(ip: IpAddr) -> Result<Arc<UdpSocket>> {
-    UdpSocket::bind((ip, 0)).map(Arc::new).context("cannot bind a socket of the proxy")
+    UdpSocket::bind((ip, 0)).map(Arc::new).context("cannot bind a proxy socket")
 }
 
 /// Wakes the thread that receives on this socket.

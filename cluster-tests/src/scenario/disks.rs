@@ -19,7 +19,7 @@ const SYNC_DELAY: Duration = Duration::from_secs(2);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Changes of the leader while a disk is slow: one because of it, one because others are slow.
+/// Leader changes while a disk is slow: one because of it, one because others are slow.
 const LEADER_CHANGES_MAX: usize = 2;
 
 fn start(run: &ScenarioRun<'_>) -> Result<(Cluster, Vec<SystemFaults>)> {
@@ -52,7 +52,7 @@ pub(super) fn full_disk(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
         test.wait_for_requests()?;
         ensure!(raft_problem(test.cluster, node).is_some(), "{name} votes without a disk");
         use_session(test, node)?;
-        test.step(&format!("the disk of {name} has room again"));
+        test.step(&format!("the disk of {name} has space again"));
         test.cluster.process(node)?.limit_file_size(None)?;
         wait_for_recovery(test, node)?;
         test.wait_for_full_copies(Instant::now())
@@ -104,7 +104,7 @@ pub(super) fn slow_disk(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
     })
 }
 
-/// The leaders during `act`, as another voter than `slow` sees them.
+/// The leaders during `act`, as seen by a voter other than `slow`.
 fn leaders_during(
     test: &mut LoadTest<'_>,
     slow: usize,
@@ -145,7 +145,7 @@ fn replace_member(test: &mut LoadTest<'_>, slow: usize, other: usize) -> Result<
 
 fn check_leaders(role: Role, slow: &str, leaders: &[String]) -> Result<()> {
     let all = leaders.join(", ");
-    ensure!(leaders.len() <= LEADER_CHANGES_MAX + 1, "too many changes of the leader: {all}");
+    ensure!(leaders.len() <= LEADER_CHANGES_MAX + 1, "too many leader changes: {all}");
     let was_elected = leaders.iter().skip(1).any(|leader| leader == slow);
     ensure!(!was_elected, "{slow} was elected although its disk is slow: {all}");
     let still_leads = leaders.last().is_some_and(|leader| leader == slow);

@@ -1,4 +1,4 @@
-//! Two processes with one name, because somebody has copied the files of a node.
+//! Two processes with one name, because a node's files were copied.
 
 use std::time::Instant;
 

@@ -1,5 +1,5 @@
 //! Many visitors who never return, and many users who log in and out. Nodes must stay within their
-//! memory limit and refuse nobody.
+//! memory limit and refuse no request.
 
 use anyhow::{Context as _, Result, ensure};
 

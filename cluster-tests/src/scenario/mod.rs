@@ -56,7 +56,8 @@ use crate::node_program::NodeProgram;
 pub enum Scenario {
     /// Each node is stopped with SIGTERM and started again, one after another
     RollingRestart,
-    /// The nodes are upgraded to the next release, downgraded, and upgraded permanently; then the old release is refused
+    /// The nodes are upgraded to the next release, downgraded, and upgraded permanently; then the
+    /// old release is refused
     Upgrade,
     /// Nodes are killed, removed, and started again: the leader, a voter, another node
     Crash,
@@ -68,11 +69,12 @@ pub enum Scenario {
     Pause,
     /// Two more nodes join while there are many sessions
     Join,
-    /// Twenty nodes join three at once
+    /// Twenty nodes join a cluster of three at the same time
     JoinMany,
     /// An operator drains nodes
     Drain,
-    /// Clusters are formed: in any order, with a node that is late, one that loses its disk, one that crashes
+    /// Clusters are formed: in any order, with a node that is late, one that loses its disk, one
+    /// that crashes
     Bootstrap,
     /// All nodes are stopped and started, then killed and started
     AllDown,
@@ -91,13 +93,13 @@ pub enum Scenario {
     Jitter,
     /// The network between two nodes carries 1 Mbit/s
     SlowLine,
-    /// The network repeats 30 % of the packets
+    /// The network duplicates 30 % of the packets
     Duplication,
     /// The network reorders 30 % of the packets
     Reordering,
     /// A node can only receive, then another one can only send
     OneWay,
-    /// Two nodes cannot reach each other, but all others
+    /// Two nodes cannot reach each other, but reach all others
     PairCut,
     /// Two groups share one node and cannot reach each other
     Bridge,
@@ -107,7 +109,8 @@ pub enum Scenario {
     Minority,
     /// Two of five nodes hang until they are removed, and continue
     MinorityHangs,
-    /// Two of five nodes are cut off and return; one of them crashes while it sends its data to the others
+    /// Two of five nodes are cut off and return; one of them crashes while it sends its data to the
+    /// others
     MinorityCrash,
     /// One of three nodes is cut off, receives 300 MB of new sessions, and returns
     MinorityLarge,
@@ -145,7 +148,8 @@ pub enum Scenario {
     HotSession,
     /// Users stay signed in on two devices, and sign out elsewhere, while a node is down or cut off
     Users,
-    /// An attacker with the certificate of a member sends every kind of invalid message; others connect without one
+    /// An attacker with the certificate of a member sends every kind of invalid message; others
+    /// connect without one
     Hostile,
 }
 

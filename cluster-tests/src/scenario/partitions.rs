@@ -14,7 +14,7 @@ const NODES: usize = 5;
 /// The links of a flapping node are cut for this long, and then work for this long.
 const FLAP_PERIOD: Duration = Duration::from_millis(500);
 
-/// Shortest time between two changes of the members while links are flapping.
+/// Shortest time between two membership changes while links are flapping.
 const MEMBER_CHANGE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Time between two changes of ports: longer than nodes need to remove a member.
@@ -75,7 +75,7 @@ pub(super) fn one_way(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
     })
 }
 
-/// Two nodes cannot reach each other, but all others.
+/// Two nodes cannot reach each other, but reach all others.
 pub(super) fn pair_cut(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
     run.behind_proxy(NODES, &[], |test| {
         cut(test, "n2 and n4 are disconnected", &links_between(&[1], &[3]), run.settings.fault)
@@ -128,11 +128,11 @@ pub(super) fn flapping(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
             members = now;
         }
         let counts = test.cluster.proxy()?.total(&links).since(before);
-        test.step(&format!("{changes} changes of the members; {counts}"));
+        test.step(&format!("{changes} membership changes; {counts}"));
         ensure!(counts.cut_off > 0, "nothing was cut off");
         // The first change may come at once.
         let changes_max = 1 + length.as_secs() / MEMBER_CHANGE_INTERVAL.as_secs();
-        ensure!(changes <= changes_max, "{changes} changes of the members, at most {changes_max}");
+        ensure!(changes <= changes_max, "{changes} membership changes, at most {changes_max}");
         test.wait_for_full_copies(Instant::now())?;
         test.end_disruption();
         test.wait_for_requests()

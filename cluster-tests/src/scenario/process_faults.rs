@@ -29,7 +29,7 @@ pub(super) fn drain(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
             let (name, since) = (node_name(node), Instant::now());
             test.step(&format!("draining {name}"));
             let output = test.cluster.operate(node, &["drain"])?;
-            ensure!(output.contains(&format!("{name} is gone")), "unexpected output: {output}");
+            ensure!(output.contains(&format!("{name} has stopped")), "unexpected output: {output}");
             let status = test.cluster.wait_for_exit(node, TIMEOUT)?;
             ensure!(status.success(), "{name} ended with {status}");
             test.wait_for_full_copies(since)

@@ -46,7 +46,7 @@ fn crash(test: &mut LoadTest<'_>, node: usize, role: Role) -> Result<()> {
     let after = count(test.cluster)?;
     let [edits, edits_repeated, fetches, fetches_repeated] =
         std::array::from_fn(|index| after[index] - before[index]);
-    ensure!(edits_repeated > 0, "no edit was repeated that {} may have had", node_name(node));
+    ensure!(edits_repeated > 0, "no edit forwarded to {} was retried", node_name(node));
     let (all, repeated) = (edits + fetches, edits_repeated + fetches_repeated);
     let percent = repeated as f64 * 100.0 / all as f64;
     test.note(format!(

@@ -62,7 +62,8 @@ fn restart(test: &mut LoadTest<'_>, nodes: &[usize]) -> Result<()> {
     wait_for_voters(test.cluster, VOTERS)
 }
 
-/// Kills all owners of some sessions together, without load, whose sessions could be lost too.
+/// Kills all owners of some sessions together. Runs without load, because the clients' sessions
+/// could be lost too.
 fn crash_all_owners(
     run: &ScenarioRun<'_>,
     cluster: &mut Cluster,

@@ -31,7 +31,7 @@ enum Finding {
 }
 
 impl UntouchedSessions {
-    /// Creates sessions on all nodes, each for another user.
+    /// Creates sessions on all nodes, each for a different user.
     pub(super) fn create(cluster: &Cluster, count: usize, status: &StatusLine) -> Result<Self> {
         Self::create_for(cluster, count, status, |number| format!("c{number}"))
     }

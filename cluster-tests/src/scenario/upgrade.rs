@@ -1,4 +1,4 @@
-//! Two releases in one cluster: this one and the trial of a next one, which has an additional
+//! Two releases in one cluster: this one and a simulated next one, which has an additional
 //! message and an additional field.
 
 use std::time::Instant;

@@ -1,5 +1,6 @@
-//! Users stay signed in on two devices, and sign out on one or on all of them, while a node is down or
-//! cut off. Afterwards no device may be signed out without a cause, and none may sign itself in again.
+//! Users stay signed in on two devices, and sign out on one or on all of them, while a node is down
+//! or cut off. Afterwards no device may be signed out without a cause, and none may sign itself in
+//! again.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -120,7 +121,7 @@ fn act(nodes: &[SocketAddr], devices: &[[CookieJar; 2]]) -> Result<Vec<[CookieJa
             }
             Action::SignOut => {
                 request(&mut first, nodes, user, "/logout")?;
-                // Somebody has copied the cookies before.
+                // Simulate cookies that were stolen before the logout.
                 first.jar = devices[user][0].clone();
             }
             Action::SignOutEverywhere => {
@@ -133,8 +134,8 @@ fn act(nodes: &[SocketAddr], devices: &[[CookieJar; 2]]) -> Result<Vec<[CookieJa
     acted.into_iter().collect()
 }
 
-/// Sends a request to the node with this number, modulo the number of nodes. While a node cannot serve
-/// it, the next one is asked, as behind a balancer.
+/// Sends a request to the node with this number, modulo the number of nodes. While a node cannot
+/// serve it, the next one is asked, as behind a balancer.
 fn request(client: &mut Client, nodes: &[SocketAddr], first: usize, path: &str) -> Result<()> {
     let since = Instant::now();
     for node in first.. {
@@ -146,7 +147,7 @@ fn request(client: &mut Client, nodes: &[SocketAddr], first: usize, path: &str) 
         }
         std::thread::sleep(PAUSE);
     }
-    unreachable!("the numbers never end")
+    unreachable!("the range is unbounded")
 }
 
 /// Asks every node for every device, with all cookies and as after a restart of the browser.
@@ -161,7 +162,7 @@ fn check(cluster: &Cluster, devices: &[[CookieJar; 2]], fault: Fault, report: &m
                 .flat_map(|is_closed| (0..NODES).map(move |node| (is_closed, node)))
             {
                 if !is_signed_in {
-                    // With the cookies that a thief has copied before.
+                    // Replay the stolen cookies.
                     client.jar = jar.clone();
                 }
                 if is_closed {

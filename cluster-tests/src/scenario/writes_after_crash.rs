@@ -23,7 +23,7 @@ const CORRECT_WITHIN: Duration = Duration::from_secs(25);
 
 const SESSIONS: SessionCounts = SessionCounts { incremented_by_test: 90, ..SessionCounts::NONE };
 
-/// Kills each node once. Each time with a new cluster, because two crashes shortly after another
+/// Kills each node once. Each time with a new cluster, because two crashes in quick succession
 /// can take away the majority of the voters.
 pub(super) fn writes(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
     let mut report = run.new_report();

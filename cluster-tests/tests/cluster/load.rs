@@ -11,7 +11,7 @@ use cluster_tests::load::{self, LoadProgress, LoadSettings};
 
 use super::program;
 
-/// Requests between two ends of nodes, and while a node is down.
+/// Requests between two node shutdowns, and while a node is down.
 const REQUESTS: u64 = 2_000;
 const REQUESTS_WHILE_DOWN: u64 = 200;
 

@@ -1,4 +1,4 @@
-//! Commands of operators on a running cluster.
+//! Operator commands on a running cluster.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -48,8 +48,8 @@ fn the_number_of_copies_of_a_running_cluster_is_changed_and_nothing_is_lost() {
     assert!(status.contains("n3") && status.contains("voters") && status.contains("30 sessions"));
 }
 
-/// Tests rule voters-decide (V14): of four nodes three vote, and the fourth must not speak for the
-/// cluster.
+/// Tests rule voters-decide (V14): three of four nodes vote, and the fourth must not propose
+/// cluster changes itself.
 #[test]
 fn a_node_that_does_not_vote_accepts_commands_too() {
     let cluster = Cluster::start(&program(), 4).unwrap();
@@ -59,8 +59,8 @@ fn a_node_that_does_not_vote_accepts_commands_too() {
     assert!(output.contains("primary-backup, backups: 1"), "{output}");
 }
 
-/// A node that hung or was cut off for a few seconds is removed, and returns automatically. In between
-/// it has no shards for a fraction of a second.
+/// A node that hung or was cut off for a few seconds is removed, and returns automatically. In
+/// between it has no shards for a fraction of a second.
 #[test]
 fn a_node_that_is_removed_while_it_runs_serves_until_it_returns() {
     let cluster = Cluster::start(&program(), 3).unwrap();
@@ -92,7 +92,7 @@ fn an_operator_can_drain_a_node() {
     let cluster = Cluster::start(&program(), 3).unwrap();
     let mut clients = log_in(&cluster, 10);
     let output = cluster.operate(0, &["drain"]).unwrap();
-    assert!(output.contains("n1 is gone"), "{output}");
+    assert!(output.contains("n1 has stopped"), "{output}");
     // n1 may have been the leader. Then n2 learns of its end from the next leader.
     wait_until("n1 is not a member at n2", || {
         let members = cluster.operate(1, &["members"]).unwrap();

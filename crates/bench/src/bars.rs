@@ -1,5 +1,5 @@
-//! Draws the results (SVG): a panel of bars for each figure. The colours are legible on white and on
-//! black.
+//! Draws the results (SVG): a panel of bars for each figure. The colours are legible on white and
+//! on black.
 
 use anyhow::Result;
 use plotters::coord::Shift;

@@ -1,5 +1,5 @@
-//! Runs this program under callgrind, which counts instructions. Unlike times, they do not depend on
-//! the load of the machine.
+//! Runs this program under callgrind, which counts instructions. Unlike times, they do not depend
+//! on the load of the machine.
 
 use std::fs;
 use std::path::Path;
@@ -39,8 +39,8 @@ pub(crate) fn count() -> Result<Vec<(String, u64)>> {
 /// The instructions per call in the dump of this number.
 fn instructions(output: &Path, number: usize) -> Result<u64> {
     let path = format!("{}.{number}", output.display());
-    let text = fs::read_to_string(&path).with_context(|| format!("callgrind wrote no {path}"))?;
+    let text = fs::read_to_string(&path).with_context(|| format!("cannot read {path}"))?;
     let total = text.lines().find_map(|line| line.strip_prefix("totals: ")?.parse::<u64>().ok());
     let total = total.filter(|total| *total > 0);
-    Ok(total.with_context(|| format!("{path} counts nothing"))? / ROUNDS)
+    Ok(total.with_context(|| format!("{path} has no instruction count"))? / ROUNDS)
 }

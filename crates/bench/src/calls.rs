@@ -17,7 +17,7 @@ const WARM_UP_ROUNDS: u64 = 20;
 /// Sessions in an encoded batch.
 const BATCH_SESSIONS: u32 = 10;
 
-type Case = (&'static str, fn(&mut Stage));
+type Case = (&'static str, fn(&mut Fixture));
 
 const CASES: [Case; 6] = [
     ("open", open),
@@ -33,24 +33,24 @@ type Size = (&'static str, fn() -> Vec<Edit>);
 const SIZES: [Size; 2] = [("typical", typical), ("large", large)];
 
 /// Two nodes with some sessions of one size.
-struct Stage {
+struct Fixture {
     pair: Pair,
     key: SessionKey,
     /// Writes one attribute.
     edit: Edit,
 }
 
-/// The names of all measurements, in the order of [`make_all`].
+/// The names of all measurements, in the order of [`run_all`].
 pub(crate) fn names() -> impl Iterator<Item = String> {
     let of_size = |size: &'static str| CASES.iter().map(move |(call, _)| format!("{size}: {call}"));
     SIZES.iter().flat_map(move |(size, _)| of_size(size))
 }
 
-/// Makes all calls. After those of each measurement, [`finished`] is called.
-pub(crate) fn make_all() {
+/// Runs all measurements, and calls [`finished`] after each.
+pub(crate) fn run_all() {
     for (_, edits) in SIZES {
         for (_, case) in CASES {
-            case(&mut Stage::new(&edits()));
+            case(&mut Fixture::new(&edits()));
             finished();
         }
     }
@@ -70,7 +70,7 @@ pub(crate) fn finished() {
     black_box(());
 }
 
-impl Stage {
+impl Fixture {
     fn new(edits: &[Edit]) -> Self {
         let mut pair = Pair::new();
         for number in 0..1_000 {
@@ -121,10 +121,10 @@ impl Stage {
 }
 
 /// A request reads the session, and drops its copy.
-fn open(stage: &mut Stage) {
-    let key = stage.key;
-    stage.measure(
-        |stage| stage.pair.ticket(),
+fn open(fixture: &mut Fixture) {
+    let key = fixture.key;
+    fixture.measure(
+        |fixture| fixture.pair.ticket(),
         |pair, ticket| {
             pair.nodes[0].open(ticket, key, None, pair.now.plus(1_000), pair.now);
             drop(black_box(pair.nodes[0].poll_event()));
@@ -134,10 +134,12 @@ fn open(stage: &mut Stage) {
 }
 
 /// A request writes one attribute, and the node makes the batch for its peer.
-fn commit(stage: &mut Stage) {
-    let (key, edit) = (stage.key, stage.edit.clone());
-    stage.measure(
-        |stage| (stage.pair.ticket(), stage.pair.commit(key, Lifecycle::Keep, vec![edit.clone()])),
+fn commit(fixture: &mut Fixture) {
+    let (key, edit) = (fixture.key, fixture.edit.clone());
+    fixture.measure(
+        |fixture| {
+            (fixture.pair.ticket(), fixture.pair.commit(key, Lifecycle::Keep, vec![edit.clone()]))
+        },
         |pair, (ticket, commit)| {
             pair.nodes[0].commit(ticket, commit, pair.now.plus(1_000), pair.now);
             drop(black_box(pair.nodes[0].poll_event()));
@@ -148,13 +150,13 @@ fn commit(stage: &mut Stage) {
 }
 
 /// The peer merges the delta of such a write, and acknowledges it.
-fn apply(stage: &mut Stage) {
-    let (key, edit) = (stage.key, stage.edit.clone());
-    stage.measure(
-        |stage| {
-            let commit = stage.pair.commit(key, Lifecycle::Keep, vec![edit.clone()]);
-            let (ticket, now) = (stage.pair.ticket(), stage.pair.now);
-            let node = &mut stage.pair.nodes[0];
+fn apply(fixture: &mut Fixture) {
+    let (key, edit) = (fixture.key, fixture.edit.clone());
+    fixture.measure(
+        |fixture| {
+            let commit = fixture.pair.commit(key, Lifecycle::Keep, vec![edit.clone()]);
+            let (ticket, now) = (fixture.pair.ticket(), fixture.pair.now);
+            let node = &mut fixture.pair.nodes[0];
             node.commit(ticket, commit, now.plus(1_000), now);
             node.poll_event();
             let sent = node.poll_transmit(now).expect("a batch for the peer");
@@ -168,32 +170,32 @@ fn apply(stage: &mut Stage) {
     );
 }
 
-/// Passes a message on, and all that follows.
-fn deliver(stage: &mut Stage, sent: Option<Transmit>) {
+/// Delivers a message, and all messages that it causes.
+fn deliver(fixture: &mut Fixture, sent: Option<Transmit>) {
     let Transmit { to, envelope, .. } = sent.expect("a message");
     let is_receiver = |node: &&mut Node| node.incarnation() == to;
-    if let Some(node) = stage.pair.nodes.iter_mut().find(is_receiver) {
-        node.handle_message(envelope.from, envelope, stage.pair.now);
+    if let Some(node) = fixture.pair.nodes.iter_mut().find(is_receiver) {
+        node.handle_message(envelope.from, envelope, fixture.pair.now);
     }
-    stage.pair.exchange();
+    fixture.pair.exchange();
 }
 
 /// A peer that lacks the session has asked for it.
-fn extract(stage: &mut Stage) {
-    let (key, nothing) = (stage.key, VersionVector::new());
-    stage.measure(
+fn extract(fixture: &mut Fixture) {
+    let (key, nothing) = (fixture.key, VersionVector::new());
+    fixture.measure(
         |_| {},
         |pair, ()| drop(black_box(pair.nodes[0].store().extract(key, &nothing))),
         |_, ()| {},
     );
 }
 
-fn encode(stage: &mut Stage) {
-    let frame = stage.batch();
-    stage.measure(|_| {}, |_, ()| drop(black_box(frame.encode(WIRE_VERSION))), |_, ()| {});
+fn encode(fixture: &mut Fixture) {
+    let frame = fixture.batch();
+    fixture.measure(|_| {}, |_, ()| drop(black_box(frame.encode(WIRE_VERSION))), |_, ()| {});
 }
 
-fn decode(stage: &mut Stage) {
-    let bytes = stage.batch().encode(WIRE_VERSION);
-    stage.measure(|_| {}, |_, ()| drop(black_box(Frame::decode(&bytes))), |_, ()| {});
+fn decode(fixture: &mut Fixture) {
+    let bytes = fixture.batch().encode(WIRE_VERSION);
+    fixture.measure(|_| {}, |_, ()| drop(black_box(Frame::decode(&bytes))), |_, ()| {});
 }

@@ -1,5 +1,5 @@
-//! `cargo x bench`: how many instructions the core needs per call, how much memory per session, and
-//! how fast a service is beside others. `docs/performance.md` explains the figures.
+//! `cargo x bench`: instructions per call, memory per session, and comparisons with other session
+//! stores. `docs/performance.md` explains the figures.
 
 mod callgrind;
 mod calls;
@@ -21,7 +21,7 @@ use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
 #[global_allocator]
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
-/// Measures the speed and memory of the core.
+/// Measures speed and memory use.
 #[derive(Parser)]
 #[command(bin_name = "cargo x bench")]
 struct Arguments {
@@ -53,14 +53,14 @@ enum Command {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<OsString>,
     },
-    /// Measures clusters of the service: writes until all nodes have them, joins, and crashes
+    /// Measures clusters of the service: replicated writes, joins, and crashes
     #[command(disable_help_flag = true)]
     Cluster {
         /// See `cargo x bench cluster --help`
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<OsString>,
     },
-    /// Measures whether a single node writes more with more threads
+    /// Measures how the write throughput of a single node scales with threads
     #[command(disable_help_flag = true)]
     Scale {
         /// See `cargo x bench scale --help`
@@ -86,7 +86,7 @@ fn main() -> Result<ExitCode> {
         Command::Cluster { arguments } => processes::run("cluster", &arguments),
         Command::Scale { arguments } => processes::run("scale", &arguments),
         Command::Calls => {
-            calls::make_all();
+            calls::run_all();
             Ok(ExitCode::SUCCESS)
         }
     }

@@ -40,7 +40,7 @@ pub(crate) fn measure(sessions: u32) -> Vec<Memory> {
         for number in 0..sessions {
             pair.create(key(number), user, typical());
             if number % PER_TICK == 0 {
-                pair.pass(TICK_MS);
+                pair.advance(TICK_MS);
             }
         }
         let change = region.change();

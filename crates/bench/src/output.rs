@@ -21,7 +21,7 @@ pub struct Results {
 #[derive(Debug, Args)]
 #[command(about = None, long_about = None)]
 pub struct Output {
-    /// Folder of the results
+    /// Output folder
     #[arg(long, value_name = "FOLDER", default_value = "target/bench")]
     out: PathBuf,
     /// Also write the results to docs/performance.md
@@ -33,7 +33,7 @@ impl Output {
     /// Prints and writes the results of `cargo x bench COMMAND`.
     ///
     /// # Errors
-    /// A file cannot be written, or the document has no place for the command.
+    /// A file cannot be written, or the document has no marker for the command.
     pub fn write(&self, command: &str, results: &Results) -> Result<()> {
         let Results { markdown, json, svg } = results;
         println!("{markdown}");
@@ -49,7 +49,7 @@ impl Output {
     }
 }
 
-/// Replaces the chart of a command, and its tables, which stand between two comments.
+/// Replaces the chart of a command, and its tables, which are between two marker comments.
 fn record(command: &str, results: &Results) -> Result<()> {
     let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs");
     let page = docs.join("performance.md");

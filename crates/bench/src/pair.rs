@@ -38,13 +38,13 @@ impl Pair {
         });
         let mut pair = Self { nodes, now: START, tickets: 0 };
         while !pair.nodes.iter().all(Node::is_synced) {
-            pair.pass(TICK_MS);
+            pair.advance(TICK_MS);
         }
         pair
     }
 
     /// Advances the time, and exchanges all messages. No request is waiting for an event.
-    pub(crate) fn pass(&mut self, ms: u64) {
+    pub(crate) fn advance(&mut self, ms: u64) {
         self.now = self.now.plus(ms);
         for node in &mut self.nodes {
             node.handle_tick(self.now);

@@ -1,4 +1,4 @@
-//! Starts the benchmarks of real processes. They are a program of their own, outside of the
+//! Starts the benchmarks of real processes. They are a separate program, outside of the
 //! workspace, because only they need Redis clients.
 
 use std::ffi::OsString;
@@ -12,7 +12,7 @@ pub(crate) fn run(command: &str, arguments: &[OsString]) -> Result<ExitCode> {
     let folder = std::env::var_os("CARGO_MANIFEST_DIR")
         .context("CARGO_MANIFEST_DIR is not set: start this program with `cargo x bench`")?;
     let manifest = Path::new(&folder).join("processes/Cargo.toml");
-    // The folder of the workspace, where most dependencies are built already.
+    // The workspace's target folder, where most dependencies are built already.
     let this = std::env::current_exe().context("cannot find this program")?;
     let target = this.ancestors().nth(2).context("cannot find the target folder")?;
     let status = Command::new("cargo")

@@ -1,8 +1,8 @@
-//! Shows how far a benchmark is.
+//! Shows the progress of a benchmark.
 
 use indicatif::{ProgressBar, ProgressStyle};
 
-/// A progress bar, or lines if the output is no terminal.
+/// A progress bar, or lines if the output is not a terminal.
 pub struct Progress {
     bar: ProgressBar,
 }

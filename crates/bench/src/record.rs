@@ -56,7 +56,7 @@ pub(crate) fn write() -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Writes the present figures as a table, JSON and a chart.
+/// Writes the current figures as a table, JSON and a chart.
 pub(crate) fn report(output: &Output) -> Result<()> {
     let Record { compiler, figures } = Record::measure()?;
     let mut markdown = "| | instructions or bytes |\n|---|---|\n".to_owned();
@@ -77,7 +77,7 @@ pub(crate) fn report(output: &Output) -> Result<()> {
     output.write("micro", &Results { markdown, json, svg })
 }
 
-/// Beside the manifest of this package, whose folder `cargo run` tells.
+/// The record is next to this package's manifest.
 fn path() -> Result<PathBuf> {
     let folder = std::env::var_os("CARGO_MANIFEST_DIR")
         .context("CARGO_MANIFEST_DIR is not set: start this program with `cargo x bench`")?;
@@ -135,10 +135,13 @@ impl Record {
 fn compiler() -> Result<String> {
     let output = Command::new("rustc").arg("-vV").output().context("cannot start rustc")?;
     ensure!(output.status.success(), "rustc failed: {}", output.status);
-    let text = String::from_utf8(output.stdout).context("rustc prints its version")?;
+    let text = String::from_utf8(output.stdout).context("rustc's output is not UTF-8")?;
     let host = text.lines().find_map(|line| line.strip_prefix("host: "));
     let version = text.lines().next();
-    version.zip(host).map(|(version, host)| format!("{version}, {host}")).context("no version")
+    version
+        .zip(host)
+        .map(|(version, host)| format!("{version}, {host}"))
+        .context("cannot parse `rustc -vV`")
 }
 
 #[cfg(test)]
@@ -164,6 +167,6 @@ mod tests {
         let (table, grown) = before.compare(&record(&[("a", 1_050), ("b", 1_051), ("c", 1)]));
         assert_eq!(grown, 1);
         assert!(table.contains("1051  b  GROWN\n") && table.contains("1050  a\n"), "{table}");
-        assert_eq!(before.compare(&record(&[("new", 1)])).1, 1, "nothing is recorded for it");
+        assert_eq!(before.compare(&record(&[("new", 1)])).1, 1, "a new figure counts as grown");
     }
 }

@@ -2,10 +2,10 @@
 //! oldest supported wire version.
 //!
 //! The previous release reads these messages, and this release reads its disk. The bytes change
-//! with a field of ours or of openraft. A change on the wire needs a new `WIRE_VERSION` in
-//! `protocol/src/wire.rs`, a change on the disk a new `FORMAT` in `store/mod.rs`; the previous form
-//! must stay readable. Record again only when support for it ends: `REPLICA_BLESS=1 cargo test -p
-//! replica-membership`.
+//! whenever a field changes, here or in openraft. A change on the wire needs a new `WIRE_VERSION`
+//! in `protocol/src/wire.rs`, a change on the disk a new `FORMAT` in `store/mod.rs`; the previous
+//! form must stay readable. Record again only when support for it ends: `REPLICA_BLESS=1 cargo test
+//! -p replica-membership`.
 
 #[path = "../../protocol/tests/support/golden.rs"]
 mod golden;
@@ -38,32 +38,36 @@ const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/golden.txt");
 const GROUP: RaftGroup = RaftGroup { generation: 2, founder: RaftId(0x0123_4567_89ab_cdef) };
 const HEADER: RequestHeader = RequestHeader { group: GROUP, from: RaftId(1), to: RaftId(u64::MAX) };
 
-type IsRead = Box<dyn Fn(&[u8]) -> bool>;
+type RoundTripCheck = Box<dyn Fn(&[u8]) -> bool>;
 
 /// A recorded value, and whether its bytes decode to the same value.
 struct GoldenSample {
     label: String,
     bytes: Vec<u8>,
-    is_read: IsRead,
+    round_trips: RoundTripCheck,
 }
 
 fn message_sample<T: Serialize + DeserializeOwned>(label: &str, message: &T) -> GoldenSample {
-    let is_read = |bytes: &[u8]| {
+    let round_trips = |bytes: &[u8]| {
         wire::decode::<T>(bytes).is_ok_and(|read| wire::encode(WIRE_VERSION_MIN, &read) == bytes)
     };
     let bytes = wire::encode(WIRE_VERSION_MIN, message);
-    GoldenSample { label: label.to_owned(), bytes, is_read: Box::new(is_read) }
+    GoldenSample { label: label.to_owned(), bytes, round_trips: Box::new(round_trips) }
 }
 
 /// A record as it is on the disk.
-fn written<T: Serialize + DeserializeOwned>(name: &str, label: &str, record: &T) -> GoldenSample {
+fn record_sample<T: Serialize + DeserializeOwned>(
+    name: &str,
+    label: &str,
+    record: &T,
+) -> GoldenSample {
     let bytes = seal::seal(name, record);
     let label = format!("disk: {name}{label}");
     let name = name.to_owned();
-    let is_read = move |bytes: &[u8]| {
+    let round_trips = move |bytes: &[u8]| {
         seal::unseal::<T>(&name, bytes).is_ok_and(|read| seal::seal(&name, &read) == bytes)
     };
-    GoldenSample { label, bytes, is_read: Box::new(is_read) }
+    GoldenSample { label, bytes, round_trips: Box::new(round_trips) }
 }
 
 fn commands() -> Vec<MembershipCommand> {
@@ -148,10 +152,10 @@ fn vote() -> Vote {
 
 fn bootstrap_states() -> Vec<(&'static str, BootstrapState)> {
     let voters = BTreeMap::from([(RaftId(1), "n1".into()), (RaftId(2), "n2".into())]);
-    let claimant = FoundingCandidate { name: "n1".into(), raft_id: RaftId(1) };
+    let candidate = FoundingCandidate { name: "n1".into(), raft_id: RaftId(1) };
     vec![
         ("outside", BootstrapState::NotJoined { supports: None }),
-        ("outside, backing", BootstrapState::NotJoined { supports: Some(claimant) }),
+        ("outside, backing", BootstrapState::NotJoined { supports: Some(candidate) }),
         ("inside", BootstrapState::Joined(GROUP)),
         ("founded", BootstrapState::Founded { group: GROUP, voters }),
     ]
@@ -162,7 +166,7 @@ fn messages() -> Vec<GoldenSample> {
         group: GROUP,
         view: membership_state().view().clone(),
         voters: BTreeMap::from([(RaftId(1), raft_node())]),
-        voters_at: 7,
+        voters_index: 7,
     };
     let mut messages = vec![
         message_sample("message: no status", &MembershipMessage::NodeStatus(NodeStatus::default())),
@@ -171,7 +175,7 @@ fn messages() -> Vec<GoldenSample> {
     for (label, bootstrap_state) in bootstrap_states() {
         let node_status = NodeStatus {
             directory: Some((RaftId(1), bootstrap_state)),
-            seen: Some(cluster_snapshot.seen()),
+            seen: Some(cluster_snapshot.version()),
             suspects: [Incarnation(2), Incarnation(9)].into(),
             leads: true,
         };
@@ -218,7 +222,7 @@ fn requests() -> Vec<GoldenSample> {
         .collect()
 }
 
-fn answers() -> Vec<GoldenSample> {
+fn responses() -> Vec<GoldenSample> {
     let refused = [
         CommandError::WrongPhase,
         CommandError::Stale,
@@ -231,7 +235,7 @@ fn answers() -> Vec<GoldenSample> {
     ];
     let outcomes = refused.map(|refused| CommandResult { index: 300, refused: Some(refused) });
     let applied = outcomes.into_iter().chain([CommandResult { index: 301, refused: None }]);
-    let refusals = [
+    let rejections = [
         RequestRejection::UnsupportedVersion,
         RequestRejection::Undecodable,
         RequestRejection::OtherGroup,
@@ -242,7 +246,7 @@ fn answers() -> Vec<GoldenSample> {
         RequestRejection::UnknownVoter,
     ];
     let denied = [AccessDenied::NotAVoter, AccessDenied::Quarantined];
-    let answers = [
+    let responses = [
         RaftResponse::Append(AppendEntriesResponse::Success),
         RaftResponse::Append(AppendEntriesResponse::PartialSuccess(Some(log_id()))),
         RaftResponse::Append(AppendEntriesResponse::Conflict),
@@ -253,29 +257,29 @@ fn answers() -> Vec<GoldenSample> {
         RaftResponse::Proposed(ProposalResult::Unknown),
     ];
     let applied = applied.map(|outcome| RaftResponse::Proposed(ProposalResult::Applied(outcome)));
-    let answers = answers.into_iter().chain(applied);
-    let answers = answers.chain(refusals.map(RaftResponse::Rejected));
-    let answers =
-        answers.chain(denied.map(|why| RaftResponse::Proposed(ProposalResult::Denied(why))));
-    answers.map(|answer| message_sample("answer", &answer)).collect()
+    let responses = responses.into_iter().chain(applied);
+    let responses = responses.chain(rejections.map(RaftResponse::Rejected));
+    let responses =
+        responses.chain(denied.map(|why| RaftResponse::Proposed(ProposalResult::Denied(why))));
+    responses.map(|answer| message_sample("answer", &answer)).collect()
 }
 
 fn records() -> Vec<GoldenSample> {
     let tag = seal::entry_tag(log_id().index);
-    let entries = entries().into_iter().map(|entry| written(&tag, "", &entry));
+    let entries = entries().into_iter().map(|entry| record_sample(&tag, "", &entry));
     let identities = bootstrap_states().into_iter().map(|(label, bootstrap_state)| {
         let (cluster, node) = ("shop".into(), "n1".into());
         let identity = RaftIdentity { cluster, node, raft_id: RaftId(7), bootstrap_state };
-        written(store::IDENTITY, &format!(", {label}"), &identity)
+        record_sample(store::IDENTITY, &format!(", {label}"), &identity)
     });
     let records = [
-        written(store::FORMAT_RECORD, "", &store::FORMAT),
-        written(store::COUNT, "", &300_u64),
-        written(store::WITNESS, "", &300_u64.to_le_bytes()),
-        written(store::VOTE, "", &vote()),
-        written(store::COMMITTED, "", &Some(log_id())),
-        written(store::PURGED, "", &log_id()),
-        written(
+        record_sample(store::FORMAT_RECORD, "", &store::FORMAT),
+        record_sample(store::COUNT, "", &300_u64),
+        record_sample(store::WITNESS, "", &300_u64.to_le_bytes()),
+        record_sample(store::VOTE, "", &vote()),
+        record_sample(store::COMMITTED, "", &Some(log_id())),
+        record_sample(store::PURGED, "", &log_id()),
+        record_sample(
             store::SNAPSHOT,
             "",
             &Snapshot { meta: meta(), membership_state: membership_state() },
@@ -286,7 +290,7 @@ fn records() -> Vec<GoldenSample> {
 
 /// All samples, with numbered labels.
 fn samples() -> Vec<GoldenSample> {
-    let mut samples = [messages(), requests(), answers(), records()].into_iter().flatten();
+    let mut samples = [messages(), requests(), responses(), records()].into_iter().flatten();
     let mut numbers: BTreeMap<String, u32> = BTreeMap::new();
     let numbered = std::iter::from_fn(|| {
         let sample = samples.next()?;
@@ -309,6 +313,6 @@ fn the_encoding_changes_only_with_its_version() {
 #[test]
 fn the_recorded_bytes_decode_to_the_same_values() {
     for sample in samples() {
-        assert!((sample.is_read)(&golden::bytes_of(GOLDEN, &sample.label)), "{}", sample.label);
+        assert!((sample.round_trips)(&golden::bytes_of(GOLDEN, &sample.label)), "{}", sample.label);
     }
 }

@@ -11,7 +11,7 @@ use crate::voter::requests;
 use crate::wire::{self, RaftRequest, RaftResponse, RequestHeader};
 
 /// A term that no honest voter reaches, with room for later terms.
-const LATE_TERM: u64 = 1 << 32;
+const HIGH_TERM: u64 = 1 << 32;
 
 /// A request that only voters may send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,7 +32,7 @@ impl ForgedRequest {
     /// leader.
     #[must_use]
     pub fn to_bytes(self, group: RaftGroup, from: RaftId, to: RaftId) -> Vec<u8> {
-        let vote = Vote::new_committed(LATE_TERM, from);
+        let vote = Vote::new_committed(HIGH_TERM, from);
         let request = match self {
             Self::Append => RaftRequest::Append(AppendEntriesRequest {
                 vote,
@@ -40,7 +40,7 @@ impl ForgedRequest {
                 entries: Vec::new(),
                 leader_commit: None,
             }),
-            Self::Vote => RaftRequest::Vote(VoteRequest::new(Vote::new(LATE_TERM, from), None)),
+            Self::Vote => RaftRequest::Vote(VoteRequest::new(Vote::new(HIGH_TERM, from), None)),
             Self::Snapshot => RaftRequest::Snapshot {
                 vote,
                 meta: SnapshotMeta::default(),
@@ -53,7 +53,7 @@ impl ForgedRequest {
 
 /// The content of a request that a voter would apply.
 #[derive(Debug, Default)]
-pub struct Carried {
+pub struct RequestPayload {
     /// A state that replaces the current one.
     pub state: Option<Box<MembershipState>>,
     /// Commands with their log indexes; 0 for a proposal.
@@ -65,29 +65,32 @@ pub struct Carried {
 /// # Panics
 /// If the request changes when it is encoded and decoded again.
 #[must_use]
-pub fn read_request(bytes: &[u8]) -> Option<Carried> {
+pub fn decode_request(bytes: &[u8]) -> Option<RequestPayload> {
     let (header, request) = wire::decode::<(RequestHeader, RaftRequest)>(bytes).ok()?;
-    let written = wire::encode(WIRE_VERSION, &(header, &request));
+    let encoded = wire::encode(WIRE_VERSION, &(header, &request));
     let again =
-        wire::decode::<(RequestHeader, RaftRequest)>(&written).expect("it was written here");
-    assert_eq!(wire::encode(WIRE_VERSION, &again), written);
+        wire::decode::<(RequestHeader, RaftRequest)>(&encoded).expect("an encoded message decodes");
+    assert_eq!(wire::encode(WIRE_VERSION, &again), encoded);
     if !requests::is_well_formed(header.from, &request) {
         return None;
     }
     Some(match request {
-        RaftRequest::Vote(_) => Carried::default(),
+        RaftRequest::Vote(_) => RequestPayload::default(),
         RaftRequest::Snapshot { membership_state, .. } => {
-            Carried { state: Some(membership_state), commands: Vec::new() }
+            RequestPayload { state: Some(membership_state), commands: Vec::new() }
         }
         RaftRequest::Propose { command, .. } => {
-            Carried { state: None, commands: vec![(0, command)] }
+            RequestPayload { state: None, commands: vec![(0, command)] }
         }
         RaftRequest::Append(AppendEntriesRequest { entries, .. }) => {
             let command = |entry: crate::raft_types::Entry| match entry.payload {
                 EntryPayload::Normal(command) => Some((entry.log_id.index, command)),
                 EntryPayload::Blank | EntryPayload::Membership(_) => None,
             };
-            Carried { state: None, commands: entries.into_iter().filter_map(command).collect() }
+            RequestPayload {
+                state: None,
+                commands: entries.into_iter().filter_map(command).collect(),
+            }
         }
     })
 }
@@ -97,10 +100,10 @@ pub fn read_request(bytes: &[u8]) -> Option<Carried> {
 /// # Panics
 /// If the response changes when it is encoded and decoded again.
 #[must_use]
-pub fn read_answer(bytes: &[u8]) -> bool {
-    let Ok(answer) = wire::decode::<RaftResponse>(bytes) else { return false };
-    let written = wire::encode(WIRE_VERSION, &answer);
-    let again = wire::decode::<RaftResponse>(&written).expect("it was written here");
-    assert_eq!(wire::encode(WIRE_VERSION, &again), written);
+pub fn decode_response(bytes: &[u8]) -> bool {
+    let Ok(response) = wire::decode::<RaftResponse>(bytes) else { return false };
+    let encoded = wire::encode(WIRE_VERSION, &response);
+    let again = wire::decode::<RaftResponse>(&encoded).expect("an encoded message decodes");
+    assert_eq!(wire::encode(WIRE_VERSION, &again), encoded);
     true
 }

@@ -50,6 +50,7 @@ pub use voter::requests::VoterResponse;
 pub use voter::supervisor::RaftStartError;
 pub use voter::{ChangeVotersError, ProposeError, RaftStatus, Voter, VoterStartError, VoterStatus};
 
-/// The result of this crate's large asynchronous functions. An `async fn` is compiled in the crate that
-/// awaits it, with all the generic code of openraft that it reaches. A boxed future is compiled here.
+/// The result of this crate's large asynchronous functions. An `async fn` is compiled in the crate
+/// that awaits it, with all the generic code of openraft that it reaches. A boxed future is
+/// compiled here.
 pub type BoxFuture<'a, T> = std::pin::Pin<Box<dyn Future<Output = T> + Send + 'a>>;

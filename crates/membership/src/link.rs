@@ -16,8 +16,8 @@ pub trait RaftTransport: Send + Sync + 'static {
     /// drops the future.
     fn request<'a>(&'a self, to: &'a MemberName, request: Vec<u8>) -> ResponseFuture<'a>;
 
-    /// Wire version to use with this node now: at most the version that the members agreed on, and one
-    /// that both ends support.
+    /// Wire version to use with this node now: at most the version that the members agreed on, and
+    /// one that both ends support.
     // Rule version-overlap (W2).
     fn wire_version_for(&self, to: &MemberName) -> u8;
 }

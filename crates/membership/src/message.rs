@@ -61,7 +61,7 @@ impl NodeStatus {
     }
 }
 
-/// Version of a cluster snapshot. The greater is the later one.
+/// Version of a cluster snapshot. Later snapshots compare greater.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct SnapshotVersion {
     /// Raft group. A later generation replaces an earlier one.
@@ -69,7 +69,7 @@ pub struct SnapshotVersion {
     /// Epoch of its view.
     pub epoch: u64,
     /// Index of the log entry that set the voters.
-    pub voters_at: u64,
+    pub voters_index: u64,
 }
 
 /// The members and voters of a cluster, as every node has to know them.
@@ -82,7 +82,7 @@ pub struct ClusterSnapshot {
     /// The voters.
     pub voters: BTreeMap<RaftId, RaftNode>,
     /// Index of the log entry that set these voters.
-    pub voters_at: u64,
+    pub voters_index: u64,
 }
 
 /// Which of the voters in its cluster snapshot a node can reach.
@@ -100,14 +100,18 @@ pub enum VoterReachability {
 impl ClusterSnapshot {
     /// Version of this snapshot.
     #[must_use]
-    pub const fn seen(&self) -> SnapshotVersion {
-        SnapshotVersion { group: self.group, epoch: self.view.epoch, voters_at: self.voters_at }
+    pub const fn version(&self) -> SnapshotVersion {
+        SnapshotVersion {
+            group: self.group,
+            epoch: self.view.epoch,
+            voters_index: self.voters_index,
+        }
     }
 
     /// Which of these voters the node can reach, given for each whether it leads this group and
     /// whether it answers.
     #[must_use]
-    pub fn contact(
+    pub fn reachability(
         &self,
         leads: impl Fn(&MemberName) -> bool,
         answers: impl Fn(&MemberName) -> bool,
@@ -131,9 +135,9 @@ impl ClusterSnapshot {
         &self,
         sent_by: &MemberName,
         group: RaftGroup,
-        contact: VoterReachability,
+        reachability: VoterReachability,
     ) -> bool {
-        match contact {
+        match reachability {
             VoterReachability::Leader => group == self.group && self.is_voter(sent_by),
             VoterReachability::Quorum => self.knows(sent_by),
             VoterReachability::NoQuorum => true,
@@ -226,7 +230,7 @@ mod tests {
             group: GROUP,
             view: membership_state.view().clone(),
             voters,
-            voters_at: 1,
+            voters_index: 1,
         }
     }
 
@@ -234,7 +238,7 @@ mod tests {
     fn messages_decode_unless_truncated_or_extended() {
         let node_status = NodeStatus {
             directory: Some((RaftId(u64::MAX), BootstrapState::Joined(GROUP))),
-            seen: Some(cluster_snapshot().seen()),
+            seen: Some(cluster_snapshot().version()),
             suspects: [Incarnation(3)].into(),
             leads: true,
         };
@@ -258,11 +262,11 @@ mod tests {
     #[test]
     fn a_node_accepts_fewer_senders_the_more_voters_it_reaches() {
         let later = RaftGroup { generation: 2, ..GROUP };
-        let accepted = |contact| {
+        let accepted = |reachability| {
             let senders = ["a", "b", "x"].map(MemberName::from);
             let pairs = senders.iter().flat_map(|sent_by| [(sent_by, GROUP), (sent_by, later)]);
             let accepted = pairs.filter(|(sent_by, group)| {
-                cluster_snapshot().accepts_snapshot(sent_by, *group, contact)
+                cluster_snapshot().accepts_snapshot(sent_by, *group, reachability)
             });
             accepted
                 .map(|(sent_by, group)| format!("{sent_by}{}", group.generation))
@@ -300,13 +304,15 @@ mod tests {
                 .voters
                 .insert(RaftId(id), RaftNode { name: name.into(), zone: "z".into() });
         }
-        let contact = |leader: &str, answering: &[&str]| {
-            cluster_snapshot
-                .contact(|name| *name.0 == *leader, |name| answering.contains(&name.0.as_str()))
+        let reachability = |leader: &str, answering: &[&str]| {
+            cluster_snapshot.reachability(
+                |name| *name.0 == *leader,
+                |name| answering.contains(&name.0.as_str()),
+            )
         };
-        assert_eq!(contact("c", &["c"]), VoterReachability::Leader);
-        assert_eq!(contact("x", &["a", "b", "x"]), VoterReachability::Quorum);
-        assert_eq!(contact("x", &["a", "x"]), VoterReachability::NoQuorum);
+        assert_eq!(reachability("c", &["c"]), VoterReachability::Leader);
+        assert_eq!(reachability("x", &["a", "b", "x"]), VoterReachability::Quorum);
+        assert_eq!(reachability("x", &["a", "x"]), VoterReachability::NoQuorum);
     }
 
     #[test]
@@ -324,20 +330,20 @@ mod tests {
             |cluster_snapshot| cluster_snapshot.view.layouts[0].epoch = 4,
             |cluster_snapshot| cluster_snapshot.voters.clear(),
         ];
-        for (number, spoil) in corruptions.iter().enumerate() {
+        for (number, corrupt) in corruptions.iter().enumerate() {
             let mut cluster_snapshot = cluster_snapshot();
             assert_eq!(cluster_snapshot.view.layouts.len(), 2);
-            spoil(&mut cluster_snapshot);
+            corrupt(&mut cluster_snapshot);
             assert!(!cluster_snapshot.is_well_formed(), "{number}");
         }
     }
 
     #[test]
-    fn the_later_cluster_snapshot_is_the_greater() {
-        let seen = cluster_snapshot().seen();
-        assert!(SnapshotVersion { epoch: 4, voters_at: 0, ..seen } > seen);
-        assert!(SnapshotVersion { voters_at: 2, ..seen } > seen);
+    fn a_later_snapshot_has_a_greater_version() {
+        let seen = cluster_snapshot().version();
+        assert!(SnapshotVersion { epoch: 4, voters_index: 0, ..seen } > seen);
+        assert!(SnapshotVersion { voters_index: 2, ..seen } > seen);
         let recovered = RaftGroup { generation: 2, founder: RaftId(1) };
-        assert!(SnapshotVersion { group: recovered, epoch: 0, voters_at: 0 } > seen);
+        assert!(SnapshotVersion { group: recovered, epoch: 0, voters_index: 0 } > seen);
     }
 }

@@ -12,7 +12,7 @@ use crate::BoxFuture;
 use crate::link::RaftTransport;
 use crate::raft_types::{RaftGroup, RaftId, RaftNode};
 use crate::voter::network::VoterClients;
-use crate::voter::{ProposeError, ask_to_propose, result_of};
+use crate::voter::{ProposeError, forward_proposal, result_of};
 use crate::wire::ProposalResult;
 
 /// Sender id of a node that does not vote. Raft ids are random, so none is 0.
@@ -49,7 +49,7 @@ impl ProposalClient {
             loop {
                 for (id, raft_node) in voters {
                     let voter_client = self.network.client_for(*id, raft_node.name.clone());
-                    match ask_to_propose(&voter_client, command, deadline).await {
+                    match forward_proposal(&voter_client, command, deadline).await {
                         ProposalResult::NotLeader => {}
                         known @ (ProposalResult::Applied(_)
                         | ProposalResult::Unknown

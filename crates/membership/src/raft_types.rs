@@ -6,7 +6,7 @@ use protocol::{CommandError, MemberName, MembershipCommand, MembershipState, Zon
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
-/// Id of one Raft directory, drawn at random when the directory is created. A node with a wiped
+/// Id of one Raft directory, generated at random when the directory is created. A node with a wiped
 /// disk is a new voter.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct RaftId(pub u64);
@@ -47,7 +47,7 @@ impl Default for RaftNode {
 }
 
 /// A Raft group. Messages of other groups are rejected, so neither another cluster of the same name
-/// nor a remainder of an earlier generation can interfere.
+/// nor a remnant of an earlier generation can interfere.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct RaftGroup {
     /// Cluster generation in which it was founded.

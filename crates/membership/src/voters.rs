@@ -31,7 +31,7 @@ impl Default for VoterPolicy {
 /// Whether a node answers, and since when.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Liveness {
-    /// It answers since this time, in milliseconds.
+    /// It has been answering since this time, in milliseconds.
     AliveSince(u64),
     /// It has not answered since this time, in milliseconds.
     SilentSince(u64),
@@ -111,16 +111,17 @@ pub(crate) const fn voters_among(nodes: usize, voters_max: usize) -> usize {
 
 /// Returns the next change, or `None` if nothing can be improved now.
 #[must_use]
-pub fn next_change(situation: &VoterSelectionInput, policy: &VoterPolicy) -> Option<VoterChange> {
-    let choice = VoterSelection { situation, policy };
-    let wanted = choice.wanted();
-    let voters = &situation.voters;
-    if situation.is_joint {
+pub fn next_change(input: &VoterSelectionInput, policy: &VoterPolicy) -> Option<VoterChange> {
+    let selection = VoterSelection { input, policy };
+    let wanted = selection.wanted();
+    let voters = &input.voters;
+    if input.is_joint {
         let mut remaining: BTreeSet<RaftId> = wanted.intersection(voters).copied().collect();
-        // Fill up with other current voters, fit ones first, until the wanted ones have caught up.
+        // Fill up with other current voters, eligible ones first, until the wanted ones have caught
+        // up.
         let missing = wanted.len() - remaining.len();
         let mut others: Vec<RaftId> = voters.difference(&wanted).copied().collect();
-        others.sort_by_key(|id| !choice.is_fit(*id));
+        others.sort_by_key(|id| !selection.is_eligible(*id));
         remaining.extend(others.into_iter().take(missing));
         return Some(VoterChange::LeaveJointConfig(remaining));
     }
@@ -128,7 +129,7 @@ pub fn next_change(situation: &VoterSelectionInput, policy: &VoterPolicy) -> Opt
     // number of voters grows by two.
     let newcomers: Vec<RaftId> = wanted.difference(voters).copied().collect();
     if let Some(add) = newcomers.first().copied() {
-        if let Some(learner) = choice.useless_learner(&wanted) {
+        if let Some(learner) = selection.unwanted_learner(&wanted) {
             return Some(VoterChange::RemoveLearner(learner));
         }
         let pair = match newcomers[..] {
@@ -136,8 +137,8 @@ pub fn next_change(situation: &VoterSelectionInput, policy: &VoterPolicy) -> Opt
             _ => None,
         };
         for id in pair.unwrap_or([add; 2]) {
-            let candidate = situation.candidates.get(&id)?;
-            if !situation.learners.contains(&id) {
+            let candidate = input.candidates.get(&id)?;
+            if !input.learners.contains(&id) {
                 let (name, zone) = (candidate.name.clone(), candidate.zone.clone());
                 return Some(VoterChange::AddLearner { id, raft_node: RaftNode { name, zone } });
             }
@@ -148,27 +149,27 @@ pub fn next_change(situation: &VoterSelectionInput, policy: &VoterPolicy) -> Opt
         if let Some(pair) = pair {
             return Some(VoterChange::PromoteTwo(pair));
         }
-        let instead_of = choice.dispensable(&wanted).filter(|_| voters.len() >= wanted.len());
+        let instead_of = selection.unwanted_voter(&wanted).filter(|_| voters.len() >= wanted.len());
         return Some(VoterChange::Promote { add, instead_of });
     }
-    if let Some(voter) = choice.dispensable(&wanted) {
+    if let Some(voter) = selection.unwanted_voter(&wanted) {
         return Some(VoterChange::RemoveVoter(voter));
     }
-    choice.useless_learner(&wanted).map(VoterChange::RemoveLearner)
+    selection.unwanted_learner(&wanted).map(VoterChange::RemoveLearner)
 }
 
 struct VoterSelection<'a> {
-    situation: &'a VoterSelectionInput,
+    input: &'a VoterSelectionInput,
     policy: &'a VoterPolicy,
 }
 
 impl VoterSelection<'_> {
     /// The voters to end up with.
     fn wanted(&self) -> BTreeSet<RaftId> {
-        let situation = self.situation;
-        let fit: BTreeSet<RaftId> =
-            situation.voters.iter().copied().filter(|id| self.is_fit(*id)).collect();
-        let mut wanted = fit;
+        let input = self.input;
+        let eligible: BTreeSet<RaftId> =
+            input.voters.iter().copied().filter(|id| self.is_eligible(*id)).collect();
+        let mut wanted = eligible;
         let count = self.count();
         while wanted.len() > count {
             let Some(least) = self.least_useful(&wanted) else { break };
@@ -181,7 +182,7 @@ impl VoterSelection<'_> {
         self.spread(&mut wanted);
         // No replacement for these voters; they still count for the quorum.
         let missing = count.saturating_sub(wanted.len());
-        let others = situation.voters.difference(&wanted).copied().take(missing);
+        let others = input.voters.difference(&wanted).copied().take(missing);
         let others: Vec<RaftId> = others.collect();
         wanted.extend(others);
         wanted
@@ -189,48 +190,48 @@ impl VoterSelection<'_> {
 
     /// Wanted number of voters.
     fn count(&self) -> usize {
-        let fit = self.situation.candidates.keys().filter(|id| self.is_fit(**id)).count();
-        voters_among(fit, self.policy.voters_max)
+        let eligible = self.input.candidates.keys().filter(|id| self.is_eligible(**id)).count();
+        voters_among(eligible, self.policy.voters_max)
     }
 
     /// Whether this is a member that stays, has its disk, and is not silent for long.
-    fn is_fit(&self, id: RaftId) -> bool {
-        let Some(candidate) = self.situation.candidates.get(&id) else { return false };
-        let is_heard = match candidate.liveness {
+    fn is_eligible(&self, id: RaftId) -> bool {
+        let Some(candidate) = self.input.candidates.get(&id) else { return false };
+        let is_responsive = match candidate.liveness {
             Liveness::AliveSince(_) => true,
             Liveness::SilentSince(since) => {
-                self.situation.now_ms.saturating_sub(since) < self.policy.replace_after_ms
+                self.input.now_ms.saturating_sub(since) < self.policy.replace_after_ms
             }
         };
-        is_heard && !candidate.leaving
+        is_responsive && !candidate.leaving
     }
 
     fn alive_since(&self, id: RaftId) -> Option<u64> {
-        match self.situation.candidates.get(&id)?.liveness {
+        match self.input.candidates.get(&id)?.liveness {
             Liveness::AliveSince(since) => Some(since),
             Liveness::SilentSince(_) => None,
         }
     }
 
     fn zone(&self, id: RaftId) -> Option<&Zone> {
-        Some(&self.situation.candidates.get(&id)?.zone)
+        Some(&self.input.candidates.get(&id)?.zone)
     }
 
     /// Number of others in the same zone.
-    fn neighbours(&self, id: RaftId, among: &BTreeSet<RaftId>) -> usize {
+    fn same_zone_count(&self, id: RaftId, among: &BTreeSet<RaftId>) -> usize {
         let zone = self.zone(id);
         among.iter().filter(|other| **other != id && self.zone(**other) == zone).count()
     }
 
     /// Best new voter: fewest others in its zone, then alive for longest.
     fn best_newcomer(&self, wanted: &BTreeSet<RaftId>) -> Option<RaftId> {
-        let ids = self.situation.candidates.iter();
-        let fit = ids.filter(|(id, _)| self.is_fit(**id) && !wanted.contains(id));
-        let alive = fit.filter_map(|(id, candidate)| {
+        let ids = self.input.candidates.iter();
+        let eligible = ids.filter(|(id, _)| self.is_eligible(**id) && !wanted.contains(id));
+        let alive = eligible.filter_map(|(id, candidate)| {
             let since = self.alive_since(*id)?;
             // Prefer current learners among equals.
-            let is_new = !self.situation.learners.contains(id);
-            let rank = (self.neighbours(*id, wanted), is_new, since, &candidate.name);
+            let is_new = !self.input.learners.contains(id);
+            let rank = (self.same_zone_count(*id, wanted), is_new, since, &candidate.name);
             Some((rank, *id))
         });
         alive.min().map(|(_, id)| id)
@@ -240,23 +241,21 @@ impl VoterSelection<'_> {
     fn least_useful(&self, wanted: &BTreeSet<RaftId>) -> Option<RaftId> {
         wanted.iter().copied().max_by_key(|id| {
             let since = self.alive_since(*id);
-            let is_other = *id != self.situation.leader;
-            (since.is_none(), self.neighbours(*id, wanted), is_other, since, *id)
+            let is_other = *id != self.input.leader;
+            (since.is_none(), self.same_zone_count(*id, wanted), is_other, since, *id)
         })
     }
 
     /// Swaps voters while that spreads them more evenly over zones.
     fn spread(&self, wanted: &mut BTreeSet<RaftId>) {
         loop {
-            let Some(out) = wanted
-                .iter()
-                .copied()
-                .max_by_key(|id| (self.neighbours(*id, wanted), *id != self.situation.leader, *id))
-            else {
+            let Some(out) = wanted.iter().copied().max_by_key(|id| {
+                (self.same_zone_count(*id, wanted), *id != self.input.leader, *id)
+            }) else {
                 return;
             };
             let Some(best) = self.best_newcomer(wanted) else { return };
-            if self.neighbours(best, wanted) >= self.neighbours(out, wanted) {
+            if self.same_zone_count(best, wanted) >= self.same_zone_count(out, wanted) {
                 return;
             }
             wanted.remove(&out);
@@ -264,18 +263,18 @@ impl VoterSelection<'_> {
         }
     }
 
-    /// A voter that is not wanted: silent ones first, then unfit ones, the leader last. Two voters
-    /// of which one is silent could never change again.
-    fn dispensable(&self, wanted: &BTreeSet<RaftId>) -> Option<RaftId> {
-        let out = self.situation.voters.difference(wanted).copied();
+    /// A voter that is not wanted: silent ones first, then ineligible ones, the leader last. Two
+    /// voters of which one is silent could never change again.
+    fn unwanted_voter(&self, wanted: &BTreeSet<RaftId>) -> Option<RaftId> {
+        let out = self.input.voters.difference(wanted).copied();
         out.min_by_key(|id| {
             let is_alive = self.alive_since(*id).is_some();
-            (*id == self.situation.leader, is_alive, self.is_fit(*id), *id)
+            (*id == self.input.leader, is_alive, self.is_eligible(*id), *id)
         })
     }
 
-    fn useless_learner(&self, wanted: &BTreeSet<RaftId>) -> Option<RaftId> {
-        self.situation.learners.difference(wanted).next().copied()
+    fn unwanted_learner(&self, wanted: &BTreeSet<RaftId>) -> Option<RaftId> {
+        self.input.learners.difference(wanted).next().copied()
     }
 }
 
@@ -298,7 +297,7 @@ mod tests {
     }
 
     /// Nodes 1, 2, … in these zones; the first ones vote.
-    fn situation(zones: &[&str], voters: u64) -> VoterSelectionInput {
+    fn input(zones: &[&str], voters: u64) -> VoterSelectionInput {
         let ids = 1..=zones.len() as u64;
         let candidates =
             ids.zip(zones).map(|(id, zone)| (RaftId(id), candidate(&id.to_string(), zone)));
@@ -317,41 +316,41 @@ mod tests {
     }
 
     /// Applies changes until there is none; returns their number.
-    fn settle(situation: &mut VoterSelectionInput, policy: &VoterPolicy) -> usize {
+    fn settle(input: &mut VoterSelectionInput, policy: &VoterPolicy) -> usize {
         for count in 0..100 {
-            let Some(change) = next_change(situation, policy) else { return count };
-            carry_out(situation, &change);
+            let Some(change) = next_change(input, policy) else { return count };
+            apply(input, &change);
         }
-        panic!("no end of changes: {situation:?}");
+        panic!("the changes do not terminate: {input:?}");
     }
 
-    fn carry_out(situation: &mut VoterSelectionInput, change: &VoterChange) {
+    fn apply(input: &mut VoterSelectionInput, change: &VoterChange) {
         match change {
             VoterChange::AddLearner { id, .. } => {
-                assert!(!situation.voters.contains(id) && situation.learners.insert(*id));
-                // It learns.
-                situation.candidates.get_mut(id).unwrap().caught_up = true;
+                assert!(!input.voters.contains(id) && input.learners.insert(*id));
+                // The learner catches up at once.
+                input.candidates.get_mut(id).unwrap().caught_up = true;
             }
             VoterChange::Promote { add, instead_of } => {
-                assert!(situation.candidates[add].caught_up, "first a learner that has all");
-                assert!(situation.learners.remove(add) && situation.voters.insert(*add));
-                assert!(instead_of.is_none_or(|gone| situation.voters.remove(&gone)));
+                assert!(input.candidates[add].caught_up, "promoted before catching up");
+                assert!(input.learners.remove(add) && input.voters.insert(*add));
+                assert!(instead_of.is_none_or(|gone| input.voters.remove(&gone)));
             }
             VoterChange::PromoteTwo(pair) => {
                 for add in pair {
-                    assert!(situation.candidates[add].caught_up, "first a learner that has all");
-                    assert!(situation.learners.remove(add) && situation.voters.insert(*add));
+                    assert!(input.candidates[add].caught_up, "promoted before catching up");
+                    assert!(input.learners.remove(add) && input.voters.insert(*add));
                 }
             }
-            VoterChange::RemoveVoter(id) => assert!(situation.voters.remove(id)),
-            VoterChange::RemoveLearner(id) => assert!(situation.learners.remove(id)),
+            VoterChange::RemoveVoter(id) => assert!(input.voters.remove(id)),
+            VoterChange::RemoveLearner(id) => assert!(input.learners.remove(id)),
             VoterChange::LeaveJointConfig(voters) => {
-                assert!(situation.is_joint && voters.is_subset(&situation.voters));
-                situation.voters.clone_from(voters);
-                situation.is_joint = false;
+                assert!(input.is_joint && voters.is_subset(&input.voters));
+                input.voters.clone_from(voters);
+                input.is_joint = false;
             }
         }
-        assert!(!situation.voters.is_empty());
+        assert!(!input.voters.is_empty());
     }
 
     fn ids(voters: &BTreeSet<RaftId>) -> Vec<u64> {
@@ -372,179 +371,182 @@ mod tests {
             (5, three(), 3),
             (9, three(), 3),
         ] {
-            let mut situation = situation(&vec!["z"; nodes], 1);
-            settle(&mut situation, &policy);
-            assert_eq!(situation.voters.len(), voters, "{nodes} nodes");
-            assert!(situation.learners.is_empty());
+            let mut input = input(&vec!["z"; nodes], 1);
+            settle(&mut input, &policy);
+            assert_eq!(input.voters.len(), voters, "{nodes} nodes");
+            assert!(input.learners.is_empty());
         }
     }
 
     #[test]
     fn voters_are_spread_over_zones() {
-        let mut apart = situation(&["x", "x", "x", "y", "z"], 1);
+        let mut apart = input(&["x", "x", "x", "y", "z"], 1);
         settle(&mut apart, &three());
         assert_eq!(ids(&apart.voters), [1, 4, 5]);
-        let mut together = situation(&["x", "x", "x", "y"], 3);
+        let mut together = input(&["x", "x", "x", "y"], 3);
         let changes = settle(&mut together, &VoterPolicy::default());
         assert_eq!(ids(&together.voters), [1, 2, 4], "the leader stays");
-        assert_eq!(changes, 2, "a learner, and the exchange");
+        assert_eq!(changes, 2, "add a learner, then promote it");
     }
 
     #[test]
     fn a_silent_voter_is_replaced_after_the_timeout() {
-        let mut situation = situation(&["z"; 4], 3);
+        let mut input = input(&["z"; 4], 3);
         let silent = |since| Liveness::SilentSince(since);
-        situation.candidates.get_mut(&RaftId(2)).unwrap().liveness = silent(NOW - 59_999);
-        assert_eq!(next_change(&situation, &VoterPolicy::default()), None);
-        situation.candidates.get_mut(&RaftId(2)).unwrap().liveness = silent(NOW - 60_000);
+        input.candidates.get_mut(&RaftId(2)).unwrap().liveness = silent(NOW - 59_999);
+        assert_eq!(next_change(&input, &VoterPolicy::default()), None);
+        input.candidates.get_mut(&RaftId(2)).unwrap().liveness = silent(NOW - 60_000);
         let next = |s: &mut VoterSelectionInput| {
             let change = next_change(s, &VoterPolicy::default()).unwrap();
-            carry_out(s, &change);
+            apply(s, &change);
             change
         };
         let raft_node = RaftNode { name: "4".into(), zone: "z".into() };
-        assert_eq!(next(&mut situation), VoterChange::AddLearner { id: RaftId(4), raft_node });
+        assert_eq!(next(&mut input), VoterChange::AddLearner { id: RaftId(4), raft_node });
         let promote = VoterChange::Promote { add: RaftId(4), instead_of: Some(RaftId(2)) };
-        assert_eq!(next(&mut situation), promote);
-        assert_eq!(next_change(&situation, &VoterPolicy::default()), None);
+        assert_eq!(next(&mut input), promote);
+        assert_eq!(next_change(&input, &VoterPolicy::default()), None);
     }
 
     #[test]
     fn a_learner_is_promoted_once_it_has_caught_up() {
-        let mut situation = situation(&["z"; 3], 2);
-        situation.learners.insert(RaftId(3));
-        assert_eq!(next_change(&situation, &VoterPolicy::default()), None);
-        situation.candidates.get_mut(&RaftId(3)).unwrap().caught_up = true;
+        let mut input = input(&["z"; 3], 2);
+        input.learners.insert(RaftId(3));
+        assert_eq!(next_change(&input, &VoterPolicy::default()), None);
+        input.candidates.get_mut(&RaftId(3)).unwrap().caught_up = true;
         let promote = VoterChange::Promote { add: RaftId(3), instead_of: None };
-        assert_eq!(next_change(&situation, &VoterPolicy::default()), Some(promote));
+        assert_eq!(next_change(&input, &VoterPolicy::default()), Some(promote));
     }
 
     #[test]
     fn one_voter_becomes_three_and_never_two() {
-        let mut situation = situation(&["z"; 3], 1);
+        let mut input = input(&["z"; 3], 1);
         for expected in [1, 1, 3] {
-            let change = next_change(&situation, &VoterPolicy::default()).unwrap();
-            carry_out(&mut situation, &change);
-            assert_eq!(situation.voters.len(), expected, "{change:?}");
+            let change = next_change(&input, &VoterPolicy::default()).unwrap();
+            apply(&mut input, &change);
+            assert_eq!(input.voters.len(), expected, "{change:?}");
         }
-        assert_eq!(next_change(&situation, &VoterPolicy::default()), None);
+        assert_eq!(next_change(&input, &VoterPolicy::default()), None);
     }
 
     #[test]
     fn a_node_that_lost_its_disk_replaces_its_old_voter() {
-        let mut situation = situation(&["z"; 3], 3);
-        let wiped = situation.candidates.remove(&RaftId(3)).unwrap();
-        situation.candidates.insert(RaftId(33), wiped);
-        settle(&mut situation, &VoterPolicy::default());
-        assert_eq!(ids(&situation.voters), [1, 2, 33]);
+        let mut input = input(&["z"; 3], 3);
+        let wiped = input.candidates.remove(&RaftId(3)).unwrap();
+        input.candidates.insert(RaftId(33), wiped);
+        settle(&mut input, &VoterPolicy::default());
+        assert_eq!(ids(&input.voters), [1, 2, 33]);
     }
 
     #[test]
     fn a_leaving_node_hands_over_its_vote() {
-        let mut situation = situation(&["z"; 4], 3);
-        situation.candidates.get_mut(&RaftId(1)).unwrap().leaving = true;
-        settle(&mut situation, &VoterPolicy::default());
-        assert_eq!(ids(&situation.voters), [2, 3, 4]);
+        let mut input = input(&["z"; 4], 3);
+        input.candidates.get_mut(&RaftId(1)).unwrap().leaving = true;
+        settle(&mut input, &VoterPolicy::default());
+        assert_eq!(ids(&input.voters), [2, 3, 4]);
     }
 
     #[test]
     fn two_remaining_nodes_have_one_voter() {
-        let mut situation = situation(&["z"; 2], 2);
-        situation.voters.insert(RaftId(9));
-        let first = next_change(&situation, &VoterPolicy::default());
-        assert_eq!(first, Some(VoterChange::RemoveVoter(RaftId(9))), "who is gone goes first");
-        settle(&mut situation, &VoterPolicy::default());
-        assert_eq!(ids(&situation.voters), [1], "the leader");
+        let mut input = input(&["z"; 2], 2);
+        input.voters.insert(RaftId(9));
+        let first = next_change(&input, &VoterPolicy::default());
+        assert_eq!(first, Some(VoterChange::RemoveVoter(RaftId(9))), "non-members go first");
+        settle(&mut input, &VoterPolicy::default());
+        assert_eq!(ids(&input.voters), [1], "the leader stays");
     }
 
     #[test]
-    fn a_crashed_voter_goes_before_one_that_leaves() {
+    fn a_crashed_voter_is_removed_before_a_leaving_one() {
         for leader in [2, 3].map(RaftId) {
-            let mut situation = VoterSelectionInput { leader, ..situation(&["z"; 3], 3) };
-            situation.candidates.get_mut(&RaftId(1)).unwrap().liveness =
+            let mut input = VoterSelectionInput { leader, ..input(&["z"; 3], 3) };
+            input.candidates.get_mut(&RaftId(1)).unwrap().liveness =
                 Liveness::SilentSince(NOW - 2_000);
-            situation.candidates.get_mut(&RaftId(3)).unwrap().leaving = true;
-            let first = next_change(&situation, &VoterPolicy::default());
+            input.candidates.get_mut(&RaftId(3)).unwrap().leaving = true;
+            let first = next_change(&input, &VoterPolicy::default());
             assert_eq!(first, Some(VoterChange::RemoveVoter(RaftId(1))), "leader {leader:?}");
-            settle(&mut situation, &VoterPolicy::default());
-            assert_eq!(ids(&situation.voters), [2]);
+            settle(&mut input, &VoterPolicy::default());
+            assert_eq!(ids(&input.voters), [2]);
         }
     }
 
     #[test]
     fn an_interrupted_change_is_completed() {
-        let mut begun = situation(&["z"; 4], 4);
-        begun.is_joint = true;
-        begun.candidates.get_mut(&RaftId(2)).unwrap().liveness = Liveness::SilentSince(0);
-        let change = next_change(&begun, &VoterPolicy::default()).unwrap();
+        let mut interrupted = input(&["z"; 4], 4);
+        interrupted.is_joint = true;
+        interrupted.candidates.get_mut(&RaftId(2)).unwrap().liveness = Liveness::SilentSince(0);
+        let change = next_change(&interrupted, &VoterPolicy::default()).unwrap();
         assert_eq!(change, VoterChange::LeaveJointConfig([1, 3, 4].map(RaftId).into()));
-        carry_out(&mut begun, &change);
-        assert_eq!(next_change(&begun, &VoterPolicy::default()), None);
+        apply(&mut interrupted, &change);
+        assert_eq!(next_change(&interrupted, &VoterPolicy::default()), None);
     }
 
-    fn any_situation() -> impl Strategy<Value = VoterSelectionInput> {
+    fn any_input() -> impl Strategy<Value = VoterSelectionInput> {
         let one =
             (0_u8..3, any::<bool>(), 0..120_000_u64, prop::bool::weighted(0.1), any::<bool>());
         let nodes = prop::collection::vec(one, 1..10);
         let bits = (any::<u16>(), any::<u16>(), any::<bool>());
-        (nodes, bits, 0_u64..3).prop_map(|(nodes, (votes, learns, is_joint), strangers)| {
-            let mut situation = situation(&vec!["z"; nodes.len()], 0);
+        (nodes, bits, 0_u64..3).prop_map(|(nodes, (votes, learns, is_joint), non_members)| {
+            let mut input = input(&vec!["z"; nodes.len()], 0);
             for (index, (zone, alive, since, leaving, caught_up)) in nodes.into_iter().enumerate() {
                 let id = RaftId(index as u64 + 1);
-                let candidate = situation.candidates.get_mut(&id).unwrap();
+                let candidate = input.candidates.get_mut(&id).unwrap();
                 candidate.zone = format!("{zone}").as_str().into();
                 let since = NOW - since;
                 candidate.liveness =
                     if alive { Liveness::AliveSince(since) } else { Liveness::SilentSince(since) };
                 (candidate.leaving, candidate.caught_up) = (leaving, caught_up);
                 if votes >> index & 1 == 1 {
-                    situation.voters.insert(id);
+                    input.voters.insert(id);
                 } else if learns >> index & 1 == 1 {
-                    situation.learners.insert(id);
+                    input.learners.insert(id);
                 }
             }
-            situation.voters.extend((0..strangers).map(|number| RaftId(100 + number)));
-            if situation.voters.is_empty() {
-                situation.voters.insert(RaftId(1));
-                situation.learners.remove(&RaftId(1));
+            input.voters.extend((0..non_members).map(|number| RaftId(100 + number)));
+            if input.voters.is_empty() {
+                input.voters.insert(RaftId(1));
+                input.learners.remove(&RaftId(1));
             }
-            situation.is_joint = is_joint;
-            situation.leader = *situation.voters.first().unwrap();
-            situation
+            input.is_joint = is_joint;
+            input.leader = *input.voters.first().unwrap();
+            input
         })
     }
 
     proptest! {
         #![proptest_config(ProptestConfig { cases: 2_000, failure_persistence: None, ..ProptestConfig::default() })]
 
-        /// From any start, the changes end with the right number of voters, all of them fit if
-        /// enough nodes are alive. No step leaves fewer fit voters than before, or than are wanted
-        /// in the end.
+        /// From any start, the changes end with the right number of voters, all of them eligible if
+        /// enough nodes are alive. No step leaves fewer eligible voters than before, or than are
+        /// wanted in the end.
         #[test]
-        fn changes_terminate_and_never_reduce_fault_tolerance(start in any_situation(), many in any::<bool>()) {
+        fn changes_terminate_and_never_reduce_fault_tolerance(
+            start in any_input(),
+            many in any::<bool>(),
+        ) {
             let policy = if many { VoterPolicy::default() } else { three() };
             let mut now = start;
             let mut steps = 0;
             loop {
-                let fit = |s: &VoterSelectionInput| {
-                    let choice = VoterSelection { situation: s, policy: &policy };
-                    s.voters.iter().filter(|id| choice.is_fit(**id)).count()
+                let eligible = |s: &VoterSelectionInput| {
+                    let selection = VoterSelection { input: s, policy: &policy };
+                    s.voters.iter().filter(|id| selection.is_eligible(**id)).count()
                 };
-                let count = VoterSelection { situation: &now, policy: &policy }.count();
-                let before = fit(&now);
+                let count = VoterSelection { input: &now, policy: &policy }.count();
+                let before = eligible(&now);
                 let Some(change) = next_change(&now, &policy) else { break };
-                carry_out(&mut now, &change);
-                prop_assert!(fit(&now) >= before.min(count), "{:?}", change);
+                apply(&mut now, &change);
+                prop_assert!(eligible(&now) >= before.min(count), "{:?}", change);
                 steps += 1;
-                prop_assert!(steps < 60, "no end: {:?}", now);
+                prop_assert!(steps < 60, "the changes do not terminate: {:?}", now);
             }
-            let choice = VoterSelection { situation: &now, policy: &policy };
-            let alive = now.candidates.keys().filter(|id| choice.is_fit(**id) && choice.alive_since(**id).is_some());
-            let alive = alive.count();
+            let selection = VoterSelection { input: &now, policy: &policy };
+            let eligible = now.candidates.keys().filter(|id| selection.is_eligible(**id));
+            let alive = eligible.filter(|id| selection.alive_since(**id).is_some()).count();
             let waits = now.learners.iter().any(|id| !now.candidates[id].caught_up);
-            if alive >= choice.count() && !waits {
-                prop_assert_eq!(now.voters.len(), choice.count(), "{:?}", now);
-                prop_assert!(now.voters.iter().all(|id| choice.is_fit(*id)), "{:?}", now);
+            if alive >= selection.count() && !waits {
+                prop_assert_eq!(now.voters.len(), selection.count(), "{:?}", now);
+                prop_assert!(now.voters.iter().all(|id| selection.is_eligible(*id)), "{:?}", now);
             }
         }
     }

@@ -71,9 +71,9 @@ pub(crate) enum RequestRejection {
     Undecodable,
     #[error("it belongs to another Raft group")]
     OtherGroup,
-    #[error("it is another voter now: its disk was wiped")]
+    #[error("it has a new Raft id: its disk was wiped")]
     OtherVoter,
-    #[error("the voter that sent it belongs to another node")]
+    #[error("the sender's Raft id belongs to another node")]
     SenderMismatch,
     #[error("Raft is not running there; the disk may be full")]
     NotRunning,
@@ -84,8 +84,8 @@ pub(crate) enum RequestRejection {
 }
 
 /// Encodes a message in this wire version:
-/// [`RaftTransport::wire_version_for`](crate::RaftTransport::wire_version_for) for a request, the version
-/// of the request for a response. The `next` feature appends a field to every message.
+/// [`RaftTransport::wire_version_for`](crate::RaftTransport::wire_version_for) for a request, the
+/// version of the request for a response. The `next` feature appends a field to every message.
 // Rule version-overlap (W2).
 pub(crate) fn encode(version: u8, message: &impl Serialize) -> Vec<u8> {
     let mut bytes = vec![version];
@@ -210,7 +210,7 @@ mod tests {
         for request in requests() {
             let encoded = |version| encode(version, &(header(), &request));
             let (before, after) = (encoded(WIRE_VERSION_MIN), encoded(WIRE_VERSION));
-            assert_eq!(after.len(), before.len() + 1, "a field more");
+            assert_eq!(after.len(), before.len() + 1, "one extra field");
             for bytes in [before, after] {
                 assert!(decode::<(RequestHeader, RaftRequest)>(&bytes).is_ok());
                 assert_eq!(encode(version_of(&bytes), &(header(), &request)), bytes);

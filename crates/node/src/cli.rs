@@ -52,7 +52,7 @@ enum Command {
     /// Change how many nodes keep each session, on the running cluster
     #[command(name = "mode")]
     Mode(ModeArgs),
-    /// Let a node hand over its data, leave the cluster and end
+    /// Make a node hand over its data, leave the cluster and exit
     Drain(OperateArgs),
     /// Enable the features of a new release once all nodes run it. The old release can then no
     /// longer join
@@ -112,7 +112,7 @@ pub(crate) enum MembersCommand {
 #[derive(Debug, Args)]
 pub(crate) struct ModeArgs {
     /// "all-to-all": every node keeps every session; "primary-backup": one node and its backups
-    #[arg(value_name = "WORD")]
+    #[arg(value_name = "MODE")]
     pub(crate) word: String,
     /// Number of backups per session, for "primary-backup"
     #[arg(long, value_name = "N", default_value_t = 1)]
@@ -132,7 +132,7 @@ pub(crate) struct DemoArgs {
           value_parser = clap::value_parser!(u8).range(1..=i64::from(demo::NODES_MAX)))]
     pub(crate) nodes: u8,
     /// "all-to-all": every node keeps every session; "primary-backup": two nodes keep each one
-    #[arg(long = "mode", value_name = "WORD", default_value = "all-to-all")]
+    #[arg(long = "mode", value_name = "MODE", default_value = "all-to-all")]
     pub(crate) replication: String,
     /// Port of the page; the nodes use the following ports. Default: 8080 if it is free, and any
     /// free ports for the nodes
@@ -148,7 +148,7 @@ pub(crate) struct RunArgs {
     /// Format of log lines; the variable RUST_LOG selects which are written
     #[arg(long, value_enum, default_value_t = LogFormat::Text)]
     pub(crate) log: LogFormat,
-    /// End when standard input is closed, so that no node outlives the program that started it
+    /// Exit when standard input is closed, so that no node outlives the program that started it
     #[arg(long)]
     pub(crate) end_with_stdin: bool,
 }

@@ -42,13 +42,13 @@ pub(crate) fn routes(replica: &Replica) -> Router {
         .route("/add", get(add))
         .route("/items", get(items))
         .route("/logout", get(logout))
-        .layer((MapResponseLayer::new(gone_is_none), SessionLayer::new(replica)));
+        .layer((MapResponseLayer::new(gone_to_unauthorized), SessionLayer::new(replica)));
     let users = Router::new().route("/logout-user", get(logout_user)).with_state(replica.clone());
     sessions.merge(users).route("/mem", get(memory::mem))
 }
 
 /// A session that ended during the request is reported like one that had ended before.
-fn gone_is_none(mut response: Response) -> Response {
+fn gone_to_unauthorized(mut response: Response) -> Response {
     if response.status() == StatusCode::GONE {
         *response.status_mut() = StatusCode::UNAUTHORIZED;
     }
@@ -176,7 +176,7 @@ async fn logout(LoginSession(session): LoginSession) -> Result<&'static str, Err
 }
 
 #[derive(Deserialize)]
-struct OfUser {
+struct UserQuery {
     user: String,
 }
 
@@ -184,7 +184,7 @@ struct OfUser {
 /// them.
 async fn logout_user(
     State(replica): State<Replica>,
-    Query(OfUser { user }): Query<OfUser>,
+    Query(UserQuery { user }): Query<UserQuery>,
 ) -> Result<Response, Error> {
     let EndedAll { ended, report, .. } = replica.end_all(&user).await?;
     let mut response = ended.to_string().into_response();

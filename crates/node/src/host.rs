@@ -33,7 +33,7 @@ impl<S: Service<Request, Response = Response>> Service<Request> for OnlyLoopback
         if names_loopback(request.headers()) {
             return Either::Left(self.0.call(request));
         }
-        let refusal = "this address answers to Host: localhost, 127.0.0.1 and [::1] only\n";
+        let refusal = "the Host header must be localhost, 127.0.0.1 or [::1]\n";
         Either::Right(ready(Ok((StatusCode::MISDIRECTED_REQUEST, refusal).into_response())))
     }
 }
@@ -63,7 +63,7 @@ fn is_loopback(host: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn is_taken(hosts: &[&'static str]) -> bool {
+    fn is_accepted(hosts: &[&'static str]) -> bool {
         let mut headers = HeaderMap::new();
         for host in hosts {
             headers.append(header::HOST, axum::http::HeaderValue::from_static(host));
@@ -74,7 +74,7 @@ mod tests {
     #[test]
     fn only_loopback_hosts_are_accepted() {
         for host in ["localhost", "LOCALHOST:80", "127.0.0.1:8080", "127.1.2.3", "[::1]:8080"] {
-            assert!(is_taken(&[host]), "{host}");
+            assert!(is_accepted(&[host]), "{host}");
         }
         for host in [
             "evil.example:8080",
@@ -84,9 +84,9 @@ mod tests {
             "",
             "a b",
         ] {
-            assert!(!is_taken(&[host]), "{host}");
+            assert!(!is_accepted(&[host]), "{host}");
         }
-        assert!(is_taken(&[]));
-        assert!(!is_taken(&["localhost", "evil.example"]));
+        assert!(is_accepted(&[]));
+        assert!(!is_accepted(&["localhost", "evil.example"]));
     }
 }

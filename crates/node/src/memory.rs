@@ -1,8 +1,8 @@
 //! The allocator of the service, and `/mem`.
 //!
 //! The resident set includes freed pages, and a counter around the allocator is shared by all
-//! threads. So `/mem` uses the statistics of mimalloc. Sizes are rounded up to their size class. What
-//! the cryptography library allocates in C is not included.
+//! threads. So `/mem` uses the statistics of mimalloc. Sizes are rounded up to their size class.
+//! What the cryptography library allocates in C is not included.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,8 +15,8 @@ use tokio::task::JoinSet;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// How long the workers wait for each other. After that, the figure may be off by about a megabyte for
-/// each worker that was busy.
+/// How long the workers wait for each other. After that, the figure may be off by about a megabyte
+/// for each worker that was busy.
 const WORKERS_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The handler of `/mem`: bytes that are allocated and not freed, in decimal. It pauses the workers

@@ -33,7 +33,8 @@ pub(crate) enum OperateError {
     #[error(transparent)]
     Config(#[from] ConfigError),
     #[error(
-        "--as {}: there is no operator certificate; create one: replica-node cert operator NAME --ca DIR --out {}",
+        "--as {}: there is no operator certificate; create one: replica-node cert operator NAME \
+         --ca DIR --out {}",
         .0.display(), .0.display()
     )]
     NoCertificate(PathBuf),
@@ -42,11 +43,11 @@ pub(crate) enum OperateError {
 }
 
 /// A connection to one node.
-struct Session {
+struct Connection {
     operator: Operator,
 }
 
-impl Session {
+impl Connection {
     async fn open(args: &OperateArgs) -> Result<Self, OperateError> {
         Self::open_at(args, &args.node).await
     }
@@ -60,9 +61,9 @@ impl Session {
 
     /// Connects to a voter, because only voters change the cluster: the given node, or a voter that
     /// it knows.
-    async fn open_to_change(args: &OperateArgs) -> Result<Self, OperateError> {
+    async fn open_voter(args: &OperateArgs) -> Result<Self, OperateError> {
         let named = Self::open(args).await?;
-        for address in voters_instead(&named.ask(&Request::Status).await?) {
+        for address in voters_to_try(&named.ask(&Request::Status).await?) {
             if let Ok(voter) = Self::open_at(args, &address).await {
                 named.operator.close().await;
                 return Ok(voter);
@@ -79,7 +80,7 @@ impl Session {
 }
 
 /// Addresses of the voters; empty if the node with this status is one.
-fn voters_instead(status: &Value) -> Vec<String> {
+fn voters_to_try(status: &Value) -> Vec<String> {
     let voters: Vec<&Value> = status["voters"].as_array().into_iter().flatten().collect();
     if voters.contains(&&status["name"]) {
         return Vec::new();
@@ -112,29 +113,29 @@ fn certificate(
     Ok((paths, cluster))
 }
 
-/// Opens a session and runs a command on it. Closes the session afterwards, because a node serves
-/// few operators at once, and would notice the end of this process only after a timeout.
+/// Opens a connection and runs a command on it. Closes the connection afterwards, because a node
+/// serves few operators at once, and would notice the end of this process only after a timeout.
 fn run(
-    open: impl Future<Output = Result<Session, OperateError>>,
-    command: impl AsyncFnOnce(&Session) -> Result<ExitCode, OperateError>,
+    open: impl Future<Output = Result<Connection, OperateError>>,
+    command: impl AsyncFnOnce(&Connection) -> Result<ExitCode, OperateError>,
 ) -> Result<ExitCode, OperateError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.map_err(OperateError::Runtime)?.block_on(async {
-        let session = open.await?;
-        let done = command(&session).await;
-        session.operator.close().await;
+        let connection = open.await?;
+        let done = command(&connection).await;
+        connection.operator.close().await;
         done
     })
 }
 
 /// `status`
 pub(crate) fn status(args: &OperateArgs) -> Result<ExitCode, OperateError> {
-    run(Session::open(args), async |session| {
-        let status = session.ask(&Request::Status).await?;
+    run(Connection::open(args), async |connection| {
+        let status = connection.ask(&Request::Status).await?;
         if args.json {
             print_line(&status.to_string());
         } else {
-            print_line(&shown(&status));
+            print_line(&status_text(&status));
         }
         Ok(ExitCode::SUCCESS)
     })
@@ -147,16 +148,16 @@ pub(crate) fn members(
 ) -> Result<ExitCode, OperateError> {
     let open = async {
         match command {
-            Some(MembersCommand::Remove { .. }) => Session::open_to_change(args).await,
-            Some(MembersCommand::Recover { .. }) | None => Session::open(args).await,
+            Some(MembersCommand::Remove { .. }) => Connection::open_voter(args).await,
+            Some(MembersCommand::Recover { .. }) | None => Connection::open(args).await,
         }
     };
-    run(open, async |session| {
+    run(open, async |connection| {
         match command {
             None => {}
             Some(MembersCommand::Remove { name, accept_loss }) => {
                 let (name, accept_loss) = (name.to_string(), *accept_loss);
-                session.ask(&Request::Remove { name: name.clone(), accept_loss }).await?;
+                connection.ask(&Request::Remove { name: name.clone(), accept_loss }).await?;
                 print_line(&format!("{name} was removed"));
             }
             Some(MembersCommand::Recover { yes: false }) => {
@@ -169,14 +170,14 @@ pub(crate) fn members(
                 return Ok(ExitCode::FAILURE);
             }
             Some(MembersCommand::Recover { yes: true }) => {
-                let kept = session.ask(&Request::Recover).await?;
+                let kept = connection.ask(&Request::Recover).await?;
                 print_line(&format!(
                     "the cluster was recovered; members now: {}",
-                    words(&kept["members"])
+                    comma_list(&kept["members"])
                 ));
             }
         }
-        let status = session.ask(&Request::Status).await?;
+        let status = connection.ask(&Request::Status).await?;
         if args.json {
             print_line(&status["members"].to_string());
         } else {
@@ -190,17 +191,17 @@ pub(crate) fn members(
 pub(crate) fn set_mode(args: &ModeArgs) -> Result<ExitCode, OperateError> {
     let copies = copies(&args.word, args.backups)?;
     let backups = serde_json::json!((args.word == "primary-backup").then_some(args.backups));
-    run(Session::open_to_change(&args.operate), async |session| {
-        session.ask(&Request::Resize { copies }).await?;
+    run(Connection::open_voter(&args.operate), async |connection| {
+        connection.ask(&Request::Resize { copies }).await?;
         let began = Instant::now();
         let status = loop {
-            let status = session.ask(&Request::Status).await?;
+            let status = connection.ask(&Request::Status).await?;
             // The node may not have heard of the change yet.
             if status["backups"] == backups && status["is_in_transition"] == false {
                 break status;
             }
             if began.elapsed() > Duration::from_secs(args.wait) {
-                print_line("agreed; members are still moving sessions (see `replica-node status`)");
+                print_line("accepted; sessions are still moving (see `replica-node status`)");
                 return Ok(ExitCode::SUCCESS);
             }
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -215,54 +216,54 @@ pub(crate) fn set_mode(args: &ModeArgs) -> Result<ExitCode, OperateError> {
 
 /// `drain`
 pub(crate) fn drain(args: &OperateArgs) -> Result<ExitCode, OperateError> {
-    run(Session::open(args), async |session| {
-        session.ask(&Request::Drain).await?;
-        let node = session.operator.node().clone();
+    run(Connection::open(args), async |connection| {
+        connection.ask(&Request::Drain).await?;
+        let node = connection.operator.node().clone();
         print_line(&format!(
-            "{node} is draining: it hands over its data, leaves the cluster and ends"
+            "{node} is draining: it hands over its data, leaves the cluster and exits"
         ));
         // The node answers until it closes its connections.
-        while session.ask(&Request::Status).await.is_ok() {
+        while connection.ask(&Request::Status).await.is_ok() {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        print_line(&format!("{node} is gone"));
+        print_line(&format!("{node} has stopped"));
         Ok(ExitCode::SUCCESS)
     })
 }
 
 /// `upgrade`
 pub(crate) fn upgrade(args: &OperateArgs) -> Result<ExitCode, OperateError> {
-    run(Session::open_to_change(args), async |session| {
-        let done = session.ask(&Request::Upgrade).await?;
+    run(Connection::open_voter(args), async |connection| {
+        let done = connection.ask(&Request::Upgrade).await?;
         if args.json {
             print_line(&done.to_string());
         } else {
-            print_line(&upgraded(&done));
+            print_line(&upgrade_text(&done));
         }
-        let is_held_back = done["protocol"] == done["was"] && !words(&done["behind"]).is_empty();
+        let is_held_back =
+            done["protocol"] == done["was"] && !comma_list(&done["behind"]).is_empty();
         Ok(if is_held_back { ExitCode::FAILURE } else { ExitCode::SUCCESS })
     })
 }
 
-fn upgraded(done: &Value) -> String {
-    let (protocol, behind) = (text(&done["protocol"]), words(&done["behind"]));
-    let spoken = if done["protocol"] == done["was"] {
-        format!("all members speak wire version {protocol} already")
+fn upgrade_text(done: &Value) -> String {
+    let (protocol, behind) = (text(&done["protocol"]), comma_list(&done["behind"]));
+    let summary = if done["protocol"] == done["was"] {
+        format!("all members already use wire version {protocol}")
     } else {
         format!(
-            "all members speak wire version {protocol} from now on; a release that does not cannot \
-             come back"
+            "all members now use wire version {protocol}; releases without it can no longer join"
         )
     };
     match behind.as_str() {
-        "" => spoken,
+        "" => summary,
         behind => {
-            format!("{spoken}; {behind} could not speak a later one: upgrade it, then ask again")
+            format!("{summary}; {behind} cannot use a newer one: upgrade it, then try again")
         }
     }
 }
 
-fn words(list: &Value) -> String {
+fn comma_list(list: &Value) -> String {
     let items = list.as_array().into_iter().flatten();
     items.filter_map(Value::as_str).collect::<Vec<_>>().join(", ")
 }
@@ -275,7 +276,7 @@ fn text(value: &Value) -> String {
     }
 }
 
-fn shown(status: &Value) -> String {
+fn status_text(status: &Value) -> String {
     let transition = if status["is_in_transition"] == true { ", in transition" } else { "" };
     let mut lines = vec![
         format!(
@@ -286,10 +287,10 @@ fn shown(status: &Value) -> String {
         ),
         format!("view      {}.{}{transition}", text(&status["generation"]), text(&status["epoch"])),
         format!("mode      {}", replication(status)),
-        format!("wire      {}{}", text(&status["protocol"]), later(status)),
-        format!("voters    {} (leader {})", words(&status["voters"]), text(&status["leader"])),
+        format!("wire      {}{}", text(&status["protocol"]), upgrade_hint(status)),
+        format!("voters    {} (leader {})", comma_list(&status["voters"]), text(&status["leader"])),
         format!(
-            "holds     {} sessions, {} ended ones, {} bytes",
+            "holds     {} sessions, {} tombstones, {} bytes",
             text(&status["sessions"]),
             text(&status["tombstones"]),
             text(&status["bytes"])
@@ -322,7 +323,7 @@ fn replication(status: &Value) -> String {
 }
 
 /// A hint if a later wire version is possible.
-fn later(status: &Value) -> String {
+fn upgrade_hint(status: &Value) -> String {
     let possible = &status["protocol_possible"];
     if *possible == status["protocol"] || status["members"] == serde_json::json!([]) {
         return String::new();
@@ -332,25 +333,25 @@ fn later(status: &Value) -> String {
 
 fn members_table(status: &Value) -> String {
     let mut table =
-        format!("{:<12} {:<24} {:<10} {:<9} {}\n", "MEMBER", "ADDRESS", "ZONE", "ANSWERS", "LACKS");
+        format!("{:<12} {:<24} {:<10} {:<9} {}\n", "MEMBER", "ADDRESS", "ZONE", "REACHABLE", "LAG");
     let peers = status["peers"].as_array().into_iter().flatten();
     let peers: Vec<&Value> = peers.collect();
     for member in status["members"].as_array().into_iter().flatten() {
         let peer = peers.iter().find(|peer| peer["name"] == member["name"]);
         let is_own = member["name"] == status["name"];
-        let answers = match peer {
-            _ if is_own => "itself",
+        let reachable = match peer {
+            _ if is_own => "self",
             Some(peer) if peer["reachable"] == true => "yes",
             Some(_) | None => "no",
         };
-        let lacks = peer.map_or_else(String::new, |peer| {
+        let lag = peer.map_or_else(String::new, |peer| {
             let number = |key: &str| peer[key].as_u64().unwrap_or(0);
             format!("{} sessions, {} slots", number("lag_sessions"), number("lag_slots"))
         });
         let leaving = if member["leaving"] == true { " (leaving)" } else { "" };
         let (name, address) = (text(&member["name"]), text(&member["address"]));
         let line = format!(
-            "{name:<12} {address:<24} {:<10} {answers:<9} {lacks}{leaving}",
+            "{name:<12} {address:<24} {:<10} {reachable:<9} {lag}{leaving}",
             text(&member["zone"])
         );
         table += line.trim_end();
@@ -366,14 +367,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_without_a_vote_leads_to_the_voters() {
+    fn a_non_voter_redirects_to_the_voters() {
         let member = |name: &str| json!({ "name": name, "address": format!("{name}:7001") });
         let status = |name: &str| {
             let members = ["n1", "n2", "n3"].map(member);
             json!({ "name": name, "voters": ["n1", "n3"], "members": members })
         };
-        assert_eq!(voters_instead(&status("n2")), ["n1:7001", "n3:7001"]);
-        assert!(voters_instead(&status("n1")).is_empty());
-        assert!(voters_instead(&json!({ "name": "n1" })).is_empty());
+        assert_eq!(voters_to_try(&status("n2")), ["n1:7001", "n3:7001"]);
+        assert!(voters_to_try(&status("n1")).is_empty());
+        assert!(voters_to_try(&json!({ "name": "n1" })).is_empty());
     }
 }

@@ -1,4 +1,4 @@
-//! Events for the application: answers to its requests, and news about the cluster.
+//! Events for the application: answers to its requests, and changes in the cluster.
 
 use serde::{Deserialize, Serialize};
 use session::{
@@ -28,15 +28,15 @@ pub enum Ack {
 }
 
 impl Ack {
-    /// The number of *other* owners to wait for. `owners` counts all owners; `mine` is true if the
-    /// coordinator is one of them.
+    /// The number of *other* owners to wait for. `owners` counts all owners; `is_owner` is true if
+    /// the coordinator is one of them.
     #[must_use]
-    pub fn asked(self, owners: usize, mine: bool) -> usize {
-        let others = owners.saturating_sub(usize::from(mine));
+    pub fn asked(self, owners: usize, is_owner: bool) -> usize {
+        let others = owners.saturating_sub(usize::from(is_owner));
         match self {
             Self::Local => 0,
             Self::One => others.min(1),
-            Self::Quorum => (owners / 2 + usize::from(!mine)).min(others),
+            Self::Quorum => (owners / 2 + usize::from(!is_owner)).min(others),
             Self::All => others,
         }
     }

@@ -56,8 +56,8 @@ pub const NEIGHBOURS_PER_SIDE: usize = 8;
 /// Interval of heartbeats, in milliseconds.
 pub const HEARTBEAT_MS: u64 = 500;
 
-/// How long an owner keeps an event that another one should have reported, in milliseconds. A failure
-/// is noticed within 2 s, or 16 s under bad conditions.
+/// How long an owner keeps an event that another one should have reported, in milliseconds. A
+/// failure is noticed within 2 s, or 16 s under bad conditions.
 pub const EVENTS_HELD_MS: u64 = 20_000;
 
 /// Events that one shard keeps in case another owner fails, about 1 MB. It is enough for 400 events
@@ -94,8 +94,8 @@ pub const SUPPLY_BYTES_MAX: usize = BATCH_BYTES_MAX;
 /// Unanswered repair requests per peer and shard.
 pub const NEEDS_IN_FLIGHT_MAX: usize = 2;
 
-/// Default limit for answers to repair requests, in bytes per second and process (rule B4): half of a
-/// gigabit line.
+/// Default limit for answers to repair requests, in bytes per second and process (rule B4): half of
+/// a gigabit line.
 pub const REPAIR_BYTES_PER_SECOND: u64 = 64 * 1024 * 1024;
 
 /// Reads per shard that wait for copies from other owners.
@@ -220,7 +220,7 @@ pub const NEWER_VIEW_REPORT_MS: u64 = 1_000;
 
 /// For this many milliseconds after its stamp, an unknown writer may be a process that has just
 /// joined, even if no peer has reported a later view. Views reach connected members faster. The
-/// limit matters in a cluster that was founded anew: the writers of the old one never appear, and
+/// limit matters in a cluster that was re-created: the writers of the old one never appear, and
 /// requests must not wait for them as long as browsers keep their tokens.
 pub const NEWCOMER_MS: u64 = 60_000;
 

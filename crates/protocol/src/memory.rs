@@ -57,8 +57,8 @@ impl Node {
     ) {
         if memory_pressure > MemoryPressure::Low {
             let first = PeerPressure { memory_pressure, at: now, round: 1, left: 1, last: None };
-            let short = self.peer_pressures.entry(peer).or_insert(first);
-            (short.memory_pressure, short.at) = (memory_pressure, now);
+            let pressure = self.peer_pressures.entry(peer).or_insert(first);
+            (pressure.memory_pressure, pressure.at) = (memory_pressure, now);
         } else if !self.options.rules.off(Rule::PressureCleared) {
             self.peer_pressures.remove(&peer);
         }
@@ -74,10 +74,10 @@ impl Node {
         now: Time,
     ) -> Tombstone {
         let tombstone = session.end(reason);
-        let percent = self.options.bytes_max / 100 * TOMBSTONES_PERCENT;
+        let budget = self.options.bytes_max / 100 * TOMBSTONES_PERCENT;
         let kept_until = if reason == EndReason::Evicted {
             now.plus(EVICTED_KEPT_MS)
-        } else if self.store.tombstone_bytes() > percent {
+        } else if self.store.tombstone_bytes() > budget {
             // By then, every copy that was not used since has been dropped.
             purge_after(&session.header, now)
         } else {
@@ -92,8 +92,10 @@ impl Node {
     pub(crate) fn memory_pressure_of(&self, slot: Slot, now: Time) -> MemoryPressure {
         let others =
             self.placement.owners(slot).filter_map(|owner| self.peer_pressures.get(&owner));
-        let known = others.filter(|short| short.is_current(now));
-        known.map(|short| short.memory_pressure).fold(self.memory_pressure(), MemoryPressure::max)
+        let known = others.filter(|pressure| pressure.is_current(now));
+        known
+            .map(|pressure| pressure.memory_pressure)
+            .fold(self.memory_pressure(), MemoryPressure::max)
     }
 
     /// Bytes by which sessions of the slot may grow, or with which a new one may begin. Data that
@@ -101,34 +103,35 @@ impl Node {
     // Rule memory-pressure (M1).
     pub(crate) fn growth_left(&self, slot: Slot, is_sign_in: bool, now: Time) -> usize {
         let max = self.options.bytes_max;
-        let (most, last) = match is_sign_in {
+        let (limit, pressure_max) = match is_sign_in {
             true => (max, MemoryPressure::Reserved),
             false => (max / 100 * RESERVED_ABOVE_PERCENT, MemoryPressure::High),
         };
-        if self.memory_pressure_of(slot, now) > last {
+        if self.memory_pressure_of(slot, now) > pressure_max {
             0
         } else {
-            most.saturating_sub(self.store.bytes())
+            limit.saturating_sub(self.store.bytes())
         }
     }
 
-    /// Starts the next round of evictions for each short peer that has acknowledged the last round;
-    /// that acknowledgement says whether it is still short. Each round is twice as large as the one
-    /// before, so that evictions keep up with a flood and at least about half of them are needed.
+    /// Starts the next round of evictions for each peer under pressure that has acknowledged the
+    /// last round; that acknowledgement reports its current pressure. Each round is twice as large
+    /// as the one before, so that evictions keep up with a flood and at least about half of them
+    /// are needed.
     // Rule memory-pressure (M1).
     fn start_eviction_rounds(&mut self) {
-        for (peer, short) in &mut self.peer_pressures {
+        for (peer, pressure) in &mut self.peer_pressures {
             let lacks = |last| self.outbox.peer(*peer).is_some_and(|outbox| outbox.may_lack(last));
-            if short.left == 0 && !short.last.is_some_and(lacks) {
-                short.round = (2 * short.round).min(EVICT_PER_TICK_MAX);
-                short.left = short.round;
+            if pressure.left == 0 && !pressure.last.is_some_and(lacks) {
+                pressure.round = (2 * pressure.round).min(EVICT_PER_TICK_MAX);
+                pressure.left = pressure.round;
             }
         }
     }
 
     /// The other owners of the slot that need an eviction now.
     fn peers_needing_eviction(&self, slot: Slot, now: Time) -> impl Iterator<Item = Incarnation> {
-        let is_short = move |short: &PeerPressure| short.left > 0 && short.is_current(now);
+        let is_short = move |pressure: &PeerPressure| pressure.left > 0 && pressure.is_current(now);
         let owners = self.placement.owners(slot);
         owners.filter(move |owner| self.peer_pressures.get(owner).is_some_and(is_short))
     }
@@ -152,15 +155,15 @@ impl Node {
             .filter(|incarnation| self.peers.contains(incarnation))
             .collect();
         self.start_eviction_rounds();
-        let (me, mine) = (self.options.incarnation, self.memory_pressure());
+        let (local, own_pressure) = (self.options.incarnation, self.memory_pressure());
         let decides = |slot: Slot| {
-            let first = self.placement.owners(slot).find(|o| *o == me || answering.contains(o));
-            let is_first = first == Some(me) || self.options.rules.off(Rule::FirstEvicts);
+            let first = self.placement.owners(slot).find(|o| *o == local || answering.contains(o));
+            let is_first = first == Some(local) || self.options.rules.off(Rule::FirstEvicts);
             is_first && self.catch_up.is_authoritative_for(slot) && !self.removed
         };
         let wants = |slot: Slot| {
             decides(slot)
-                && (mine > MemoryPressure::Low
+                && (own_pressure > MemoryPressure::Low
                     || self.peers_needing_eviction(slot, now).next().is_some())
         };
         let (mut idle, mut seen, mut last) = (Vec::new(), 0, None);
@@ -190,11 +193,11 @@ impl Node {
             self.end_session(key, EndReason::Evicted, now);
             self.counters.evicted += 1;
             evicted += 1;
-            for (_, short) in
+            for (_, pressure) in
                 self.peer_pressures.iter_mut().filter(|(peer, _)| peers.contains(peer))
             {
-                short.left -= 1;
-                short.last = Some(key);
+                pressure.left -= 1;
+                pressure.last = Some(key);
             }
         }
     }

@@ -281,8 +281,7 @@ pub enum Lifecycle {
     End(EndReason),
     /// The session begins in place of another one of the same user, which the client ends next.
     Replace(SessionHeader, SessionKey),
-    /// All sessions of a user that began before this time end. The key of the commit is that of the
-    /// user.
+    /// All sessions of a user that began before this time end. The commit has the user's key.
     EndAll(Time),
     /// Nothing changes; the outcome lists the sessions of the user with that key.
     List,

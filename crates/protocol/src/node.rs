@@ -133,7 +133,7 @@ impl Node {
         let clock = HybridClock::new(options.incarnation);
         let (held_events, users_over_limit) = (HeldEvents::default(), BTreeMap::new());
         let snapshot = Snapshot { store, clock, held_events, users_over_limit };
-        Self::with(options, view, snapshot, now)
+        Self::build(options, view, snapshot, now)
     }
 
     /// Restores the shard of a process that was removed and is a member again. The shard keeps its
@@ -146,10 +146,10 @@ impl Node {
         }
         let clock = HybridClock::resume(options.incarnation, &snapshot.clock);
         let store = snapshot.store.for_new_incarnation();
-        Self::with(options, view, Snapshot { store, clock, ..snapshot }, now)
+        Self::build(options, view, Snapshot { store, clock, ..snapshot }, now)
     }
 
-    fn with(options: Options, view: View, snapshot: Snapshot, now: Time) -> Self {
+    fn build(options: Options, view: View, snapshot: Snapshot, now: Time) -> Self {
         let slots = Slot::COUNT / options.shards;
         let first = slots * options.shard;
         let Snapshot { store, clock, held_events, users_over_limit } = snapshot;
@@ -206,9 +206,9 @@ impl Node {
         if self.view.is_fixed() {
             return self.sync_pending() == 0;
         }
-        let me = Some(self.options.incarnation);
+        let local = Some(self.options.incarnation);
         let in_layout =
-            |layout: &Layout| layout.members.iter().any(|member| member.incarnation == me);
+            |layout: &Layout| layout.members.iter().any(|member| member.incarnation == local);
         let settled = self.view.layouts.first().is_some_and(in_layout);
         !self.removed && (settled || self.catch_up.has_reported_sync())
     }
@@ -302,7 +302,7 @@ impl Node {
         &mut self.store
     }
 
-    // --- what arrives ---
+    // --- inputs ---
 
     /// The view changed, or a member has a new process. Views that are not later than the current
     /// one are ignored (rule V1).
@@ -438,7 +438,7 @@ impl Node {
         self.clock.next_timestamp(self.clock_state.to_cluster(now))
     }
 
-    // --- what goes out ---
+    // --- outputs ---
 
     /// The next event for the application.
     pub fn poll_event(&mut self) -> Option<Event> {
@@ -454,7 +454,7 @@ impl Node {
         self.poll_batch(now)
     }
 
-    // --- what the parts share ---
+    // --- shared helpers ---
 
     pub(crate) fn is_reachable(&self, peer: Incarnation) -> bool {
         self.peers.contains(&peer) && self.is_connected(peer)

@@ -6,7 +6,7 @@ use session::Time;
 use crate::limits::{REQUESTS_PER_RETRY, RETRIES_PER_SECOND, RETRIES_SAVED_MAX, RETRY_MS_MAX};
 
 /// One retry, in thousandths.
-const WHOLE: u64 = 1_000;
+const RETRY_COST: u64 = 1_000;
 
 /// The retries that may be sent now (rule B6).
 #[derive(Clone, Copy, Debug, Hash)]
@@ -18,12 +18,12 @@ pub(crate) struct RetryBudget {
 impl RetryBudget {
     /// A full budget.
     pub(crate) const fn new(now: Time) -> Self {
-        Self { saved: RETRIES_SAVED_MAX * WHOLE, earned: now }
+        Self { saved: RETRIES_SAVED_MAX * RETRY_COST, earned: now }
     }
 
     /// Adds the share that a new request earns.
     pub(crate) fn earn(&mut self) {
-        self.save(WHOLE / REQUESTS_PER_RETRY);
+        self.save(RETRY_COST / REQUESTS_PER_RETRY);
     }
 
     /// Takes one retry out of the budget. False if it is empty.
@@ -31,15 +31,15 @@ impl RetryBudget {
         let ms = now.since(self.earned);
         self.earned = self.earned.max(now);
         self.save(ms.saturating_mul(RETRIES_PER_SECOND));
-        let allowed = self.saved >= WHOLE;
+        let allowed = self.saved >= RETRY_COST;
         if allowed {
-            self.saved -= WHOLE;
+            self.saved -= RETRY_COST;
         }
         allowed
     }
 
     fn save(&mut self, amount: u64) {
-        self.saved = self.saved.saturating_add(amount).min(RETRIES_SAVED_MAX * WHOLE);
+        self.saved = self.saved.saturating_add(amount).min(RETRIES_SAVED_MAX * RETRY_COST);
     }
 }
 

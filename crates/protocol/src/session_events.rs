@@ -40,7 +40,7 @@ pub struct SessionDetails {
 }
 
 impl SessionEvent {
-    /// The event that this has happened to `session`.
+    /// The event for this change to `session`.
     pub(crate) fn of(key: SessionKey, change: SessionChange, session: &Session) -> Self {
         let details = SessionDetails {
             user: session.header.user.clone(),
@@ -99,9 +99,9 @@ impl Node {
         }
     }
 
-    /// The event that this delta will cause if it ends a session; `None` if this node knows of its end,
-    /// or cannot know whether that is recent.
-    pub(crate) fn event_of_end(&self, delta: &Delta) -> Option<SessionEvent> {
+    /// The event that this delta will cause if it ends a session; `None` if this node knows of its
+    /// end, or cannot know whether that is recent.
+    pub(crate) fn end_event(&self, delta: &Delta) -> Option<SessionEvent> {
         let DeltaBody::End(Tombstone { reason, .. }) = delta.body else { return None };
         if !self.options.session_events {
             return None;
@@ -118,8 +118,8 @@ impl Node {
         }
     }
 
-    /// A writer sends the end of a session that this node does not have, while it is catching up. Only
-    /// here does it know that the end is recent: most that it learns from comparisons are old.
+    /// A writer sends the end of a session that this node does not have, while it is catching up.
+    /// Only here does it know that the end is recent: most that it learns from comparisons are old.
     pub(crate) fn note_late_end(&mut self, delta: &Delta, now: Time) {
         let key = delta.key;
         let is_late = !self.is_authoritative_for(key) && self.store.session(key).is_none();
@@ -132,8 +132,8 @@ impl Node {
         }
     }
 
-    /// Reports the event if this node is the first owner that answers. Otherwise keeps it for a while,
-    /// in case that owner fails.
+    /// Reports the event if this node is the first owner that answers. Otherwise keeps it for a
+    /// while, in case that owner fails.
     // Rule one-owner-reports (D11).
     pub(crate) fn note_event(&mut self, event: SessionEvent, is_own: bool, now: Time) {
         if !self.options.session_events {
@@ -156,12 +156,12 @@ impl Node {
     /// True if this node is the first owner that answers, among those that know of the event. While
     /// owners change, they may disagree about that, so the node that has caused it reports it too.
     fn must_report(&self, held: &HeldEvent) -> bool {
-        let me = self.options.incarnation;
+        let local = self.options.incarnation;
         let answers = |owner: &Incarnation| {
-            *owner == me || (*owner <= held.latest && self.is_reachable(*owner))
+            *owner == local || (*owner <= held.latest && self.is_reachable(*owner))
         };
         (held.is_own && self.view.layouts.len() > 1)
-            || self.placement.owners(held.event.key.slot()).find(answers) == Some(me)
+            || self.placement.owners(held.event.key.slot()).find(answers) == Some(local)
     }
 
     /// Reports the events of owners that have failed, and forgets old ones. An event may then be

@@ -87,7 +87,7 @@ impl std::fmt::Display for WireError {
             Self::Version(version) => {
                 write!(f, "a frame has wire version {version}; this node supports {}", versions())
             }
-            Self::Kind(kind) => write!(f, "a frame of unknown kind {kind}"),
+            Self::Kind(kind) => write!(f, "a frame has the unknown kind {kind}"),
             Self::Undecodable => f.write_str("a frame cannot be decoded"),
         }
     }
@@ -163,7 +163,7 @@ impl Hello {
     /// Decodes an introduction, whichever wire versions its sender supports.
     ///
     /// # Errors
-    /// As for [`Frame::decode`].
+    /// Same as [`Frame::decode`].
     // Rule version-overlap (W2).
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
         let (version, kind, body) = split(bytes)?;

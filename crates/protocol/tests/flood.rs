@@ -17,7 +17,7 @@ const START: Time = Time(1_800_000_000_000);
 const SHARDS: u16 = 16;
 
 /// One in this many visits ends with a login and a logout.
-const LOGIN_PART: u64 = 5;
+const VISITS_PER_LOGIN: u64 = 5;
 
 /// Largest memory use of this program apart from sessions, in MiB.
 const PROGRAM_MIB: usize = 16;
@@ -26,14 +26,14 @@ const PROGRAM_MIB: usize = 16;
 const USERS: u64 = 1_000;
 
 /// One node with all its shards, without peers.
-struct Flooded {
+struct FloodedNode {
     shards: Vec<Node>,
     now: Time,
     tickets: u64,
     keys: u64,
 }
 
-impl Flooded {
+impl FloodedNode {
     fn new(bytes_max: usize) -> Self {
         let (incarnation, name) = (Incarnation::of_start(START, 0), "a".into());
         let mut view = View::fixed([name], Copies::All);
@@ -92,14 +92,14 @@ impl Flooded {
         self.tickets += 1;
         let (ticket, now) = (Ticket(self.tickets), self.now);
         let node = self.node(key);
-        let at = node.store().version(key);
-        let commit = Commit { key, lifecycle, context: at, edits, level: Ack::All };
+        let context = node.store().version(key);
+        let commit = Commit { key, lifecycle, context, edits, level: Ack::All };
         node.commit(ticket, commit, now.plus(1_000), now);
         loop {
             match node.poll_event() {
                 Some(Event::Committed(answered, outcome)) if answered == ticket => return outcome,
                 Some(_) => {}
-                None => panic!("nobody else has to answer"),
+                None => panic!("a single node answers at once"),
             }
         }
     }
@@ -134,8 +134,8 @@ fn cart(value: &str) -> Edit {
     )
 }
 
-/// Resident memory of this process in bytes; `None` if the system does not tell.
-#[expect(clippy::disallowed_methods, reason = "the system's own account of this process")]
+/// Resident memory of this process in bytes; `None` if the system does not report it.
+#[expect(clippy::disallowed_methods, reason = "reads this process's memory use from /proc")]
 fn resident() -> Option<usize> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
@@ -146,22 +146,25 @@ fn resident() -> Option<usize> {
 /// signed in continue to work, and every visitor gets a session.
 fn flood(visits: u64, per_second: u64, bytes_max: usize) {
     let before = resident();
-    let mut flooded = Flooded::new(bytes_max);
+    let mut flooded = FloodedNode::new(bytes_max);
     let users: Vec<SessionKey> =
         (0..USERS).map(|user| flooded.begin(Some(&format!("user{user}")))).collect();
     let per_tick = per_second * TICK_MS / 1_000;
     let mut most = 0;
     for visit in 0..visits {
         let key = flooded.begin(None);
-        if visit % LOGIN_PART == 0 {
+        if visit % VISITS_PER_LOGIN == 0 {
             let signed_in = flooded.begin(Some("somebody"));
-            flooded.end(key, EndReason::RotatedIds);
+            flooded.end(key, EndReason::Rotated);
             flooded.end(signed_in, EndReason::Logout);
         }
         if visit % per_tick == 0 {
             let user = users[(visit / per_tick % USERS) as usize];
             let outcome = flooded.commit(user, Lifecycle::Keep, vec![cart(&visit.to_string())]);
-            assert!(matches!(outcome, CommitOutcome::Done(_)), "a user at work: {outcome:?}");
+            assert!(
+                matches!(outcome, CommitOutcome::Done(_)),
+                "a signed-in user's write: {outcome:?}"
+            );
             flooded.pass(TICK_MS);
             most = most.max(flooded.sum(|node| node.store().bytes()));
         }
@@ -198,7 +201,7 @@ fn five_million_visits_and_a_million_logins_do_not_fill_a_node() {
 /// for a shorter time.
 #[test]
 fn logouts_do_not_fill_a_node() {
-    let mut flooded = Flooded::new(1 << 20);
+    let mut flooded = FloodedNode::new(1 << 20);
     for _ in 0..60_000 {
         let key = flooded.begin(Some("somebody"));
         flooded.end(key, EndReason::Logout);

@@ -30,7 +30,7 @@ fn varint(number: u64) -> Vec<u8> {
 
 /// Tests rule frame-format (W1).
 #[test]
-fn a_frame_is_refused_at_every_length_but_its_own() {
+fn truncated_and_padded_frames_are_refused() {
     for (label, frame) in frames() {
         let mut bytes = frame.encode(WIRE_VERSION);
         for length in 0..bytes.len() {
@@ -51,7 +51,7 @@ fn a_frame_is_refused_at_every_length_but_its_own() {
 /// Tests rule frame-format (W1): a frame with one wrong byte is refused or has another meaning, but
 /// never causes a panic.
 #[test]
-fn any_single_byte_may_be_wrong() {
+fn a_corrupt_byte_causes_no_panic() {
     for (_, frame) in frames() {
         let bytes = frame.encode(WIRE_VERSION);
         for at in 0..bytes.len().min(400) {
@@ -69,7 +69,7 @@ fn any_single_byte_may_be_wrong() {
 /// Tests rules frame-format (W1) and version-overlap (W2): for an unsupported version, the error
 /// names it, and every introduction since version 3 names the supported range.
 #[test]
-fn another_version_of_the_wire_is_named() {
+fn the_error_names_an_unsupported_wire_version() {
     let (_, frame) = frames().remove(0);
     let (_, hello) = hellos().remove(0);
     for version in 0..=u8::MAX {
@@ -117,7 +117,7 @@ fn new_fields_are_encoded_only_in_the_new_version() {
         assert_eq!(Frame::decode(&beat.encode(version)), Ok(beat.clone()));
     }
     let (before, after) = (beat.encode(WIRE_VERSION_MIN), beat.encode(WIRE_VERSION));
-    assert_eq!(after.len(), before.len() + 1, "a field more");
+    assert_eq!(after.len(), before.len() + 1, "one extra field");
     let trial = Frame::Trial(7);
     assert_eq!(Frame::decode(&trial.encode(WIRE_VERSION)), Ok(trial.clone()));
     assert_eq!(Frame::decode(&trial.encode(WIRE_VERSION_MIN)), Err(WireError::Kind(5)));
@@ -130,7 +130,7 @@ fn an_unknown_kind_of_frame_or_message_is_refused() {
         assert_eq!(Frame::decode(&[WIRE_VERSION, kind, 0]), Err(WireError::Kind(kind)));
     }
     assert_eq!(Hello::decode(&[WIRE_VERSION, 1, 0]), Err(WireError::Kind(1)));
-    assert!(Frame::decode(&envelope(&[14])).is_ok(), "the last message there is");
+    assert!(Frame::decode(&envelope(&[14])).is_ok(), "the last message variant");
     for message in [15, 16, 250] {
         assert_eq!(Frame::decode(&envelope(&[message])), Err(WireError::Undecodable));
     }
@@ -217,15 +217,15 @@ fn sessions_at_their_limit_fit_a_frame() {
     for edits in [elements, vec![large]] {
         let edits: Vec<Edit> = edits;
         let mut session = values::session();
-        let (at, mut clock) = (session.version.clone(), HybridClock::new(Incarnation(3)));
-        clock.observe(&at);
+        let (context, mut clock) = (session.version.clone(), HybridClock::new(Incarnation(3)));
+        clock.observe(&context);
         let stamp = clock.next_timestamp(NOW);
         let key = SessionKey([1; 16]);
         let delta = session
-            .make_delta(key, &edits, &at, stamp, &SessionLimits::default())
+            .make_delta(key, &edits, &context, stamp, &SessionLimits::default())
             .expect("within limits");
         let Some(Delta { body: DeltaBody::Fragment(change), .. }) = delta else {
-            unreachable!("they change something");
+            unreachable!("the edits produce a fragment");
         };
         session.merge(&change).expect("no gap");
         assert!(session.size_bytes() > 180_000, "{} bytes", session.size_bytes());

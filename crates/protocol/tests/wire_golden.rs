@@ -3,8 +3,9 @@
 //!
 //! A node of the previous release must decode these bytes. If you change one of them, raise
 //! `WIRE_VERSION` and keep supporting the previous version. Only when that support ends, raise
-//! `WIRE_VERSION_MIN` and record the bytes again: `REPLICA_BLESS=1 cargo test -p replica-protocol`. `cargo
-//! test -p replica-protocol --features next` tests this with the trial build of a next release.
+//! `WIRE_VERSION_MIN` and record the bytes again: `REPLICA_BLESS=1 cargo test -p replica-protocol`.
+//! `cargo test -p replica-protocol --features next` tests this with the trial build of a next
+//! release.
 
 #[allow(dead_code, reason = "each test file uses a part of it")]
 #[path = "support/values.rs"]

@@ -8,8 +8,8 @@ use protocol::wire::{Frame, WIRE_VERSION};
 const DECODING_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// Peak memory of this process in bytes: address space, and resident memory. `None` if the system
-/// does not tell.
-#[expect(clippy::disallowed_methods, reason = "the system's own account of this process")]
+/// does not report it.
+#[expect(clippy::disallowed_methods, reason = "reads this process's memory use from /proc")]
 fn peaks() -> Option<[usize; 2]> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     let field = |name: &str| {
@@ -72,13 +72,13 @@ fn bombs() -> Vec<(&'static str, Vec<u8>)> {
 fn no_frame_makes_the_decoder_take_much_memory() {
     let bombs = bombs();
     let Some(before) = peaks() else {
-        println!("not tested: this system does not tell a process its peaks");
+        println!("skipped: this system does not report peak memory");
         return;
     };
     for (label, bytes) in &bombs {
         assert_eq!(bytes.len(), FRAME_BYTES_MAX, "{label}");
         let read = Frame::decode(bytes).is_ok();
-        let after = peaks().expect("it told before");
+        let after = peaks().expect("peak memory was readable before");
         let grown = [after[0] - before[0], after[1] - before[1]];
         println!("{label}: read {read}, peaks grew by {grown:?} bytes");
         assert!(grown.iter().all(|bytes| *bytes < DECODING_BYTES_MAX), "{label}: {grown:?}");

@@ -21,7 +21,8 @@ async fn home(user: Option<Identity>, session: Session) -> Page {
     let visits = session.get("visits")?.unwrap_or(0) + 1;
     session.insert("visits", visits)?;
     Ok(Either::Left(Html::new(format!(
-        "<form method=post action=/logout>Hello, {}. Visit {visits}. <button>Log out</button></form>",
+        "<form method=post action=/logout>Hello, {}. Visit {visits}. <button>Log \
+         out</button></form>",
         user.id()?
     ))))
 }
@@ -38,7 +39,7 @@ async fn logout(user: Identity) -> Redirect {
     Redirect::to("/login").see_other()
 }
 
-/// For balancers.
+/// For load balancers.
 async fn health(replica: Data<Replica>) -> (String, StatusCode) {
     let health = replica.health();
     let is_ready = health.is_ready();

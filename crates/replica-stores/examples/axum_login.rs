@@ -1,7 +1,7 @@
 //! Users with passwords, with axum-login and tower-sessions. Log in as `ada` with `lovelace`.
 //!
-//! `cargo run -p replica-stores --example axum_login` runs alone; with `node.toml 127.0.0.1:8080` as
-//! arguments, it is a node of a cluster.
+//! `cargo run -p replica-stores --example axum_login` runs alone; with `node.toml 127.0.0.1:8080`
+//! as arguments, it is a node of a cluster.
 
 mod users;
 
@@ -53,7 +53,8 @@ async fn home(auth: AuthSession) -> Result<Html<String>, StatusCode> {
     let visits = auth.session.get("visits").await.map_err(unavailable)?.unwrap_or(0) + 1;
     auth.session.insert("visits", visits).await.map_err(unavailable)?;
     Ok(Html(format!(
-        "<form method=post action=/logout>Hello, {name}. Visit {visits}. <button>Log out</button></form>"
+        "<form method=post action=/logout>Hello, {name}. Visit {visits}. <button>Log \
+         out</button></form>"
     )))
 }
 

@@ -8,7 +8,7 @@ use crate::changes::Data;
 
 fn random_id(prefix: IdPrefix) -> SessionId {
     let mut bytes = [0; SessionId::BYTES];
-    getrandom::fill(&mut bytes).expect("without randomness no id can be kept secret");
+    getrandom::fill(&mut bytes).expect("session ids need random numbers from the system");
     SessionId::from_random(bytes).with_prefix(prefix)
 }
 

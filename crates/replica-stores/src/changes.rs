@@ -15,7 +15,7 @@ pub(crate) type Data = Map<String, Value>;
 /// `Session::entries` of actix-session does.
 const LOADED: &str = "replica.loaded";
 
-/// Attribute with the expiry date, in milliseconds since 1970. It is no entry of the record.
+/// Attribute with the expiry date, in milliseconds since 1970. It is not a record entry.
 pub(crate) const EXPIRY: Register<i64> = Register::new(EXPIRY_NAME);
 const EXPIRY_NAME: &str = "replica.expiry";
 
@@ -25,7 +25,8 @@ const HISTORY_MAX: usize = 16_384;
 /// The hash of a session's id, under which nodes store it.
 pub(crate) type Key = [u8; 16];
 
-/// Entries that a request has saved: the number of its record and the name, with a hash of the value.
+/// Entries that a request has saved: the number of its record and the name, with a hash of the
+/// value.
 pub(crate) type SavedEntries = Vec<((u64, String), u64)>;
 
 /// The latest entries that requests have saved. A request may save its record several times, but
@@ -40,7 +41,7 @@ impl SaveHistory {
     pub(crate) fn extend(&mut self, saved: SavedEntries) {
         self.entries.extend(saved);
         while self.entries.len() > HISTORY_MAX {
-            self.entries.pop_first(); // of the oldest record
+            self.entries.pop_first(); // belongs to the oldest record
         }
     }
 }

@@ -26,9 +26,9 @@
 //! | actix-session 0.12 | `actix-session` |
 //! | actix-session 0.11, actix-identity 0.9 | `actix-session-0-11` |
 //!
-//! Unlike a store that writes whole records, [`ReplicaStore`] writes only the entries that a request
-//! has changed, so parallel requests keep each other's writes. A request that is still running at
-//! logout does not bring the session back.
+//! Unlike a store that writes whole records, [`ReplicaStore`] writes only the entries that a
+//! request has changed, so parallel requests keep each other's writes. A request that is still
+//! running at logout does not bring the session back.
 
 #[cfg(any(feature = "actix-session", feature = "actix-session-0-11"))]
 mod actix;

@@ -1,4 +1,4 @@
-//! The store, without the types of a library.
+//! The store itself, independent of any session library.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -16,7 +16,7 @@ use crate::changes::{Data, EXPIRY, Key, SaveHistory, apply, entries, mark_as_loa
 const DELETED_MAX: usize = 4_096;
 
 /// The next request may reach any node, without a token that says what it must have.
-const SAVED_AT: Ack = Ack::All;
+const ACK_LEVEL: Ack = Ack::All;
 
 /// Entries in which axum-login and actix-identity keep the user by default. They write the entry at
 /// login, and the session then gets a new id.
@@ -51,22 +51,23 @@ impl ReplicaStore {
         }
     }
 
-    /// Names the entry in which your application keeps the id of the signed-in user, as text or as a
-    /// number. It takes effect when the session gets its next id, so change the id at every login,
-    /// after you have written the entry (`cycle_id` of tower-sessions, `renew` of actix-session).
+    /// Names the entry in which your application keeps the id of the signed-in user, as a string or
+    /// a number. It takes effect when the session gets its next id, so change the id at every
+    /// login, after you have written the entry (`cycle_id` of tower-sessions, `renew` of
+    /// actix-session).
     #[must_use]
     pub fn with_user_entry(mut self, name: &'static str) -> Self {
         self.user_entry = Some(name);
         self
     }
 
-    /// Creates a session and returns its id. `draw` returns a random id that begins with the given
-    /// bytes.
+    /// Creates a session and returns its id. `generate_id` returns a random id that begins with the
+    /// given bytes.
     pub(crate) async fn create_session(
         &self,
         data: &mut Data,
         expiry: OffsetDateTime,
-        draw: impl FnOnce(IdPrefix) -> SessionId,
+        generate_id: impl FnOnce(IdPrefix) -> SessionId,
     ) -> Result<SessionId> {
         // The data comes from a session that the request has replaced. If that session had ended
         // before, perhaps by a logout, only the changes of this request outlive it.
@@ -77,12 +78,12 @@ impl ReplicaStore {
         }
         let lifetime = (expiry - OffsetDateTime::now_utc()).try_into().unwrap_or_default();
         let user = self.user_of(data);
-        let session = self.replica.new_session_with(user.as_deref(), lifetime, draw)?;
+        let session = self.replica.new_session_with(user.as_deref(), lifetime, generate_id)?;
         session.set(EXPIRY, milliseconds(expiry))?;
         for (name, value) in data.iter() {
             session.set(Register::<Value>::named(name)?, value)?;
         }
-        session.set_ack_level(SAVED_AT);
+        session.set_ack_level(ACK_LEVEL);
         session.save().await?;
         let id = session.id().ok_or(CommitError::Gone(None))?;
         mark_as_loaded(data, &id, &mut self.history.lock());
@@ -105,7 +106,7 @@ impl ReplicaStore {
         if session.get(EXPIRY)? != Some(milliseconds(expiry)) {
             session.set(EXPIRY, milliseconds(expiry))?;
         }
-        session.set_ack_level(SAVED_AT);
+        session.set_ack_level(ACK_LEVEL);
         session.save().await?;
         self.history.lock().extend(saved.unwrap_or_default());
         Ok(())
@@ -160,7 +161,7 @@ impl ReplicaStore {
 }
 
 impl fmt::Debug for ReplicaStore {
-    // Keys of sessions are not for logs.
+    // Session keys must not appear in logs.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ReplicaStore").field("replica", &self.replica).finish_non_exhaustive()
     }

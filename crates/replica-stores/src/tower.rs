@@ -5,7 +5,8 @@ use replica::{Error, IdPrefix, SessionId};
 
 use crate::ReplicaStore;
 
-/// The id under which `replica` knows a session. It needs twice as many bytes, so the rest is fixed.
+/// The id under which `replica` knows a session. It needs twice as many bytes, so the rest is
+/// fixed.
 fn session_id(id: i128) -> SessionId {
     let mut bytes = *b"................ tower-sessions ";
     bytes[..16].copy_from_slice(&id.to_le_bytes());
@@ -23,14 +24,15 @@ macro_rules! implement_store {
             impl $core::SessionStore for ReplicaStore {
                 async fn create(&self, record: &mut Record) -> Result<()> {
                     let mut id = record.id;
-                    let draw = |prefix: IdPrefix| {
+                    let generate_id = |prefix: IdPrefix| {
                         let mut bytes = Id::default().0.to_le_bytes();
                         bytes[..prefix.len()].copy_from_slice(&prefix);
                         id = Id(i128::from_le_bytes(bytes));
                         session_id(id.0)
                     };
                     let mut data = record.data.clone().into_iter().collect();
-                    let created = self.create_session(&mut data, record.expiry_date, draw).await;
+                    let created =
+                        self.create_session(&mut data, record.expiry_date, generate_id).await;
                     created.map_err(store_error)?;
                     record.data = data.into_iter().collect();
                     record.id = id;

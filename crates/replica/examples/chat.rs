@@ -1,5 +1,6 @@
-//! A chat whose open pages close when their user logs out, on whichever device. Run `cargo run
-//! --example chat`, and open it in two windows. Passwords and CSRF tokens are in the example `login`.
+//! A chat whose open pages close when their user logs out, on any device. Run
+//! `cargo run --example chat`, and open it in two windows. Passwords and CSRF tokens are in the
+//! example `login`.
 
 use std::convert::Infallible;
 
@@ -39,7 +40,7 @@ async fn events(
     let messages = stream::unfold(chat.subscribe(), async |mut messages| {
         let text = match messages.recv().await {
             Ok(text) => text,
-            Err(RecvError::Lagged(count)) => format!("({count} messages were too fast)"),
+            Err(RecvError::Lagged(count)) => format!("({count} messages were skipped)"),
             Err(RecvError::Closed) => return None,
         };
         Some((Ok(Event::default().data(text)), messages))
@@ -52,7 +53,7 @@ async fn say(
     State(chat): State<Sender<String>>,
     Form(message): Form<Message>,
 ) {
-    let _ = chat.send(format!("{}: {}", user.as_str(), message.text)); // nobody may be listening
+    let _ = chat.send(format!("{}: {}", user.as_str(), message.text)); // fails without listeners
 }
 
 async fn login(

@@ -1,8 +1,8 @@
-//! "Your devices": users stay signed in on at most five devices, see where, and sign other devices out.
-//! Run `cargo run --example devices`, and log in with two browsers.
+//! "Your devices": users stay signed in on at most five devices, see where, and sign other devices
+//! out. Run `cargo run --example devices`, and log in with two browsers.
 //!
-//! With `node.toml 127.0.0.1:8080` as arguments, it is a node of a cluster, and `session.max_per_user`
-//! in that file is the limit. Passwords are in the example `login`.
+//! With `node.toml 127.0.0.1:8080` as arguments, it is a node of a cluster, and
+//! `session.max_per_user` in that file is the limit. Passwords are in the example `login`.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! A background job that writes to the session of the visitor who ordered it, without HTTP. Run
+//! A background job that writes to the session of the visitor who requested it, without HTTP. Run
 //! `cargo run --example job`.
 
 use replica::{Counter, Register, Replica, SessionId};

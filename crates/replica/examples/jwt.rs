@@ -1,5 +1,5 @@
-//! An API with JWT: a short access token, verified without a session, and a refresh token that can be
-//! revoked. Run `cargo run --example jwt`, then:
+//! An API with JWT: a short access token, verified without a session, and a refresh token that can
+//! be revoked. Run `cargo run --example jwt`, then:
 //!
 //! ```text
 //! curl -d user=ada localhost:8080/login              gives an access and a refresh token
@@ -8,8 +8,8 @@
 //! curl -d token=REFRESH localhost:8080/logout        ends both, on all nodes
 //! ```
 //!
-//! With `node.toml 127.0.0.1:8080` as arguments, it is a node of a cluster: any node accepts the tokens
-//! of the others. Passwords are in the example `login`.
+//! With `node.toml 127.0.0.1:8080` as arguments, it is a node of a cluster: any node accepts the
+//! tokens of the others. Passwords are in the example `login`.
 
 use std::time::{Duration, SystemTime};
 
@@ -20,7 +20,7 @@ use jsonwebtoken::{DecodingKey, EncodingKey, Header, Validation, decode, encode}
 use replica::{Config, RefreshToken, Replica};
 use serde::{Deserialize, Serialize};
 
-/// How long a stolen access token can be used at most.
+/// The longest time that a stolen access token can be used.
 const ACCESS: Duration = Duration::from_secs(5 * 60);
 
 const REFRESH: Duration = Duration::from_secs(30 * 24 * 3_600);

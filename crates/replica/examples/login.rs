@@ -60,7 +60,7 @@ async fn login(
     Csrf(Form(login)): Csrf<Form<Login>>,
 ) -> replica::Result<Redirect> {
     let check = move || is_valid(&users, &login).then_some(login.user);
-    let user = tokio::task::spawn_blocking(check).await; // hashing takes long by design
+    let user = tokio::task::spawn_blocking(check).await; // hashing is slow by design
     session.sign_in(&user.ok().flatten().ok_or(Error::NotSignedIn)?)?;
     Ok(Redirect::to(query.page()))
 }

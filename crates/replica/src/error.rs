@@ -25,7 +25,7 @@ pub enum StartError {
     #[error(transparent)]
     Transport(transport::StartError),
     /// The system provides no random numbers.
-    #[error("the system gives no random numbers: {0}")]
+    #[error("cannot get random numbers from the system: {0}")]
     Random(getrandom::Error),
     /// The certificate of a local node could not be issued.
     #[cfg(feature = "local")]
@@ -55,7 +55,7 @@ pub enum WriteError {
     /// The name of an attribute or of a user is empty or too long.
     #[error(transparent)]
     Name(#[from] NameError),
-    /// The name is the one in which this crate stores the namespace.
+    /// The name is reserved: this crate stores the namespace in it.
     #[error("the attribute name {:?} is reserved: use another one", protocol::NAMESPACE)]
     Reserved,
     /// The value cannot be encoded.
@@ -82,7 +82,7 @@ pub enum WriteError {
 #[non_exhaustive]
 pub enum ReadError {
     /// The attribute is of another kind than the key.
-    #[error("attribute {name:?} is a {is:?}, not a {wanted:?}: use the key of its kind")]
+    #[error("attribute {name:?} is a {is:?}, not a {wanted:?}: use a key of that kind")]
     Kind {
         /// The attribute.
         name: AttributeName,
@@ -124,19 +124,19 @@ pub enum CommitError {
     /// An edit conflicts with the writes of others. Nothing was written.
     #[error(transparent)]
     Refused(#[from] session::EditError),
-    /// The user has as many sessions as `session.max_per_user` allows, so nobody was signed in.
-    #[error("the user is signed in too often: sign out elsewhere first")]
+    /// The user has as many sessions as `session.max_per_user` allows, so the sign-in failed.
+    #[error("the user has too many sessions: sign out elsewhere first")]
     TooManySessions,
 }
 
 fn reason_of(reason: Option<&EndReason>) -> &'static str {
     match reason {
         Some(EndReason::Logout) => ": it was signed out",
-        Some(EndReason::Forced) => ": it was ended by force",
-        Some(EndReason::RotatedIds) => ": it was replaced by another at sign-in",
-        Some(EndReason::MaxSessions) => ": its user has too many",
+        Some(EndReason::Forced) => ": it was forcibly ended",
+        Some(EndReason::Rotated) => ": it was replaced at sign-in",
+        Some(EndReason::MaxSessions) => ": its user has too many sessions",
         Some(EndReason::Evicted) => " to make room",
-        Some(EndReason::Expired) => ": it was not used for too long",
+        Some(EndReason::Expired) => ": it was idle for too long",
         Some(EndReason::Conflict) | None => "",
     }
 }
@@ -147,8 +147,8 @@ fn reason_of(reason: Option<&EndReason>) -> &'static str {
 pub enum StopError {
     /// Handing over took longer than `node.drain_timeout`.
     #[error(
-        "stopped before everything was handed over ({slots} slots and {sessions} sessions are left): \
-         they lack a copy until the other nodes restore it; raise node.drain_timeout"
+        "stopped before everything was handed over ({slots} slots and {sessions} sessions are \
+         left): they lack a copy until the other nodes restore it; raise node.drain_timeout"
     )]
     NotHandedOver {
         /// Slots that this node still owned; there are 4,096.
@@ -158,8 +158,8 @@ pub enum StopError {
     },
     /// Other nodes lacked writes after [`FLUSH_TIMEOUT`](crate::limits::FLUSH_TIMEOUT).
     #[error(
-        "stopped before other nodes had all writes ({sessions} sessions and {slots} slots are left): \
-         the last writes may be lost"
+        "stopped before other nodes had all writes ({sessions} sessions and {slots} slots are \
+         left): the last writes may be lost"
     )]
     NotFlushed {
         /// Sessions with missing writes, summed over all nodes.

@@ -35,7 +35,7 @@ pub(crate) const SLOW_REQUEST: Duration = Duration::from_secs(1);
 /// twice as long. Usually the write of the other request arrives in this time.
 pub(crate) const UPDATE_PAUSE_MIN: Duration = Duration::from_millis(1);
 
-/// Before a pause of this length it gives up, after about a second in all.
+/// `update` gives up when the pause reaches this length, after about a second in total.
 pub(crate) const UPDATE_PAUSE_MAX: Duration = Duration::from_millis(1_000);
 
 /// How often an open stream checks whether its session has ended.
@@ -68,10 +68,10 @@ pub(crate) const FLUSH_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long a clean close of the connections may take.
 pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Attempts to draw an id in a slot of this node. With one copy on each of 64 nodes, one in fifty
-/// sessions needs more, and is kept on another node. A node that has just joined owns no slot, so all
-/// its attempts fail.
-pub(crate) const PREFIX_DRAWS_MAX: usize = 256;
+/// Attempts to generate an id in a slot of this node. With one copy on each of 64 nodes, one in
+/// fifty sessions needs more, and is kept on another node. A node that has just joined owns no
+/// slot, so all its attempts fail.
+pub(crate) const PREFIX_TRIES_MAX: usize = 256;
 
 /// How long a request may still be in progress after a login has replaced its session id, in
 /// milliseconds. Browsers and proxies time out earlier.
@@ -83,7 +83,7 @@ pub(crate) const ROTATED_IDS_MAX: usize = 16_384;
 /// Cookies of one name that are tried per request. Browsers send one for each matching path and
 /// domain. More than a few indicate an attack.
 #[cfg(feature = "axum")]
-pub(crate) const COOKIES_OF_A_NAME_MAX: usize = 4;
+pub(crate) const COOKIES_PER_NAME_MAX: usize = 4;
 
 /// Connected nodes that are not members. If members are agreed at run time, these are nodes that
 /// are about to join. More have to wait.

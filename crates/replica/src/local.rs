@@ -1,4 +1,4 @@
-//! A node that is alone, without files.
+//! A standalone node that needs no files.
 
 use std::net::SocketAddr;
 
@@ -7,7 +7,7 @@ use crate::secrets::Secrets;
 use crate::{Replica, StartError};
 
 impl Replica {
-    /// Starts a node that is alone and keeps its sessions in memory. It needs no certificate, no
+    /// Starts a standalone node that keeps its sessions in memory. It needs no certificate, no
     /// configuration and no other node: for a first try, for development and for tests. All
     /// settings have their defaults, except that cookies also work over plain HTTP.
     ///
@@ -23,10 +23,10 @@ impl Replica {
     }
 
     /// Like [`local`](Self::local), with some settings of the configuration file, for example
-    /// `session.max_per_user = 5`. Those of `cluster`, `tls` and `session.token_keys` have no use here.
+    /// `session.max_per_user = 5`. `cluster`, `tls` and `session.token_keys` do not apply here.
     ///
     /// # Errors
-    /// A setting is wrong, or those of [`local`](Self::local).
+    /// A setting is invalid; otherwise the same as [`local`](Self::local).
     ///
     /// # Panics
     /// Outside of a tokio runtime with time and I/O enabled.

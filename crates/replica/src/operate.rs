@@ -1,4 +1,4 @@
-//! Requests of operators and their answers. They arrive on the port of the node, so the embedding
+//! Operator requests and their answers. They arrive on the port of the node, so the embedding
 //! program needs no code for them. An operator with a certificate of the cluster can read the
 //! status of a node, drain it, and change the cluster.
 
@@ -13,7 +13,7 @@ use transport::Operators;
 
 use crate::replica::{Replica, Shared};
 
-/// A request of an operator.
+/// An operator request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 #[non_exhaustive]
@@ -38,8 +38,8 @@ pub enum Request {
     /// Switch the cluster to the latest wire version that all members support. Nodes of the
     /// previous release can then no longer join.
     Upgrade,
-    /// Recover after the majority of the voters is lost permanently: this node founds a new Raft group
-    /// with the members that it reaches.
+    /// Recover after the majority of the voters is lost permanently: this node founds a new Raft
+    /// group with the members that it reaches.
     Recover,
 }
 
@@ -53,7 +53,7 @@ impl Request {
     /// Never: every request can be encoded.
     #[must_use]
     pub fn to_bytes(&self) -> Bytes {
-        serde_json::to_vec(self).expect("it has no map with other keys than texts").into()
+        serde_json::to_vec(self).expect("all map keys are strings").into()
     }
 }
 
@@ -94,7 +94,7 @@ impl Replica {
                 serde_json::to_value(self.status()).map_err(|error| error.to_string())
             }
             Request::Drain => {
-                self.shared.drain_asked.send_replace(true);
+                self.shared.drain_requested.send_replace(true);
                 Ok(json!({ "draining": self.name() }))
             }
             Request::Resize { copies } => self.decide(MembershipCommand::Resize { copies }).await,
@@ -133,13 +133,13 @@ impl Replica {
             }
             Err(ProposeError::Refused { why: CommandError::WouldLoseData(slots), .. }) => {
                 Err(format!(
-                    "{} of 4096 parts of the sessions have no other member that holds them; \
-                 --accept-loss removes it nevertheless",
+                    "no other member holds the sessions in {} of 4096 slots; use --accept-loss to \
+                     remove it anyway",
                     slots.len()
                 ))
             }
             Err(ProposeError::Denied(_)) => Err(format!(
-                "it does not vote, and the cluster is changed by voters only: ask {}",
+                "it is not a voter, and only voters can change the cluster: ask {}",
                 self.status().voters.join(" or ")
             )),
             Err(error) => Err(error.to_string()),

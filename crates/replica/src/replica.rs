@@ -40,7 +40,7 @@ pub struct Replica {
     pub(crate) application: Arc<Application>,
 }
 
-/// State shared by all handles of a node, of whichever application.
+/// State shared by all handles of a node, across namespaces.
 pub(crate) struct Shared {
     pub(crate) driver: Arc<Driver>,
     /// `None` if the configuration fixes the members.
@@ -52,7 +52,7 @@ pub(crate) struct Shared {
     pub(crate) fatal: watch::Receiver<Option<String>>,
     pub(crate) is_draining: AtomicBool,
     /// True once an operator has asked this node to drain.
-    pub(crate) drain_asked: watch::Sender<bool>,
+    pub(crate) drain_requested: watch::Sender<bool>,
     /// True once the warning about cookies over plain HTTP was logged.
     #[cfg(feature = "axum")]
     is_warned: AtomicBool,
@@ -69,7 +69,7 @@ impl Replica {
     ///
     /// # Panics
     /// Outside of a tokio runtime with time and I/O enabled.
-    #[expect(clippy::unused_async, reason = "so that more can be waited for in later releases")]
+    #[expect(clippy::unused_async, reason = "later releases may need to await")]
     pub async fn start(config: Config) -> Result<Self, StartError> {
         let secrets = Secrets::load(&config)?;
         Self::start_with(config, secrets)
@@ -113,7 +113,7 @@ impl Replica {
             applications: Applications::default(),
             fatal: fatal.subscribe(),
             is_draining: AtomicBool::new(false),
-            drain_asked: watch::Sender::new(false),
+            drain_requested: watch::Sender::new(false),
             #[cfg(feature = "axum")]
             is_warned: AtomicBool::new(false),
             tasks,
@@ -168,7 +168,7 @@ impl Replica {
                 }
                 WorkingCopy::opened(id, *session, seen, token)
             }
-            OpenOutcome::Ended(Tombstone { reason: EndReason::RotatedIds, .. })
+            OpenOutcome::Ended(Tombstone { reason: EndReason::Rotated, .. })
                 if !application.rotated.lock().is_recent(key, shared.driver.clock.now()) =>
             {
                 self.without_session(None)
@@ -219,7 +219,8 @@ impl Replica {
         self.shared.driver.endpoint.local_addr()
     }
 
-    /// Completes once this node has caught up with the others and serves every session without help.
+    /// Completes once this node has caught up with the others and serves every session without
+    /// help.
     pub async fn ready(&self) {
         // The sender lives as long as the driver, which this handle holds.
         let _ = self.shared.driver.synced().wait_for(|synced| *synced).await;
@@ -249,7 +250,7 @@ impl Replica {
     {
         let shared = self.shared.clone();
         async move {
-            let mut asked = shared.drain_asked.subscribe();
+            let mut asked = shared.drain_requested.subscribe();
             tokio::select! {
                 () = signal => {}
                 // The sender lives as long as `shared`.
@@ -299,12 +300,12 @@ impl Replica {
                 () = &mut leave => return Ok(()),
                 () = tokio::time::sleep_until(until) => break,
                 _ = reports.tick() => {
-                    let (owned, sessions) = self.shared.left_over();
+                    let (owned, sessions) = self.shared.handoff_remaining();
                     tracing::warn!("still handing over: {owned} slots, {sessions} sessions");
                 }
             }
         }
-        let (slots, sessions) = self.shared.left_over();
+        let (slots, sessions) = self.shared.handoff_remaining();
         Err(StopError::NotHandedOver { slots, sessions })
     }
 
@@ -318,7 +319,9 @@ impl Replica {
             if backlog.sessions == 0 && backlog.slots == 0 {
                 if backlog.unreachable > 0 {
                     let peers = backlog.unreachable;
-                    tracing::warn!("{peers} members do not answer: what they lack they cannot get");
+                    tracing::warn!(
+                        "{peers} members do not answer and will miss this node's writes"
+                    );
                 }
                 return Ok(());
             }
@@ -355,14 +358,14 @@ impl Shared {
     pub(crate) fn warn_of_plain_http(&self) {
         if !self.is_warned.swap(true, Ordering::Relaxed) {
             tracing::warn!(
-                "a Secure cookie leaves over plain HTTP, and browsers will drop it: let the proxy \
-                 in front say X-Forwarded-Proto: https, or set session.cookie.secure = false"
+                "a Secure cookie was sent over plain HTTP, and browsers will drop it: make the \
+                 reverse proxy send X-Forwarded-Proto: https, or set session.cookie.secure = false"
             );
         }
     }
 
     /// Slots that this node still owns, and sessions that it still holds in other slots.
-    fn left_over(&self) -> (usize, usize) {
+    fn handoff_remaining(&self) -> (usize, usize) {
         let (mut slots, mut sessions) = (0, 0);
         self.driver.for_each_shard(|node| {
             let handover = node.handoff_progress();

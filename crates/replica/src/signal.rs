@@ -5,8 +5,8 @@
 const STATUS_INTERRUPTED: i32 = 3;
 
 /// Listens for Ctrl-C and SIGTERM from this call on, and completes on the first of them. The next
-/// one ends the process at once with status 3, even while its threads are blocked. On other systems
-/// than Unix, only the first Ctrl-C has an effect.
+/// one ends the process at once with status 3, even while its threads are blocked. On non-Unix
+/// systems, only the first Ctrl-C has an effect.
 ///
 /// # Panics
 /// Outside of a tokio runtime with I/O enabled, or if the process cannot listen for signals.
@@ -32,10 +32,10 @@ fn first_signal() -> impl Future<Output = ()> + Send + 'static {
         // In this order, so that the first signal only sets the flag.
         flag::register_conditional_shutdown(signal, STATUS_INTERRUPTED, Arc::clone(&is_stopping))
             .and_then(|_| flag::register(signal, Arc::clone(&is_stopping)))
-            .expect("signals can be listened to");
+            .expect("cannot register signal handlers");
     }
-    let mut terminate = signal(SignalKind::terminate()).expect("SIGTERM can be listened to");
-    let mut interrupt = signal(SignalKind::interrupt()).expect("Ctrl-C can be listened to");
+    let mut terminate = signal(SignalKind::terminate()).expect("cannot listen for SIGTERM");
+    let mut interrupt = signal(SignalKind::interrupt()).expect("cannot listen for Ctrl-C");
     async move {
         tokio::select! {
             _ = terminate.recv() => {}
@@ -46,5 +46,5 @@ fn first_signal() -> impl Future<Output = ()> + Send + 'static {
 
 #[cfg(not(unix))]
 async fn first_signal() {
-    tokio::signal::ctrl_c().await.expect("Ctrl-C can be listened to");
+    tokio::signal::ctrl_c().await.expect("cannot listen for Ctrl-C");
 }

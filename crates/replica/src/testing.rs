@@ -1,5 +1,5 @@
 //! For tests of your service: a browser, a cluster in one process, and a clock that you can move
-//! forward. Nothing needs files, and ports are free ones.
+//! forward. No files are needed, and the system picks free ports.
 //!
 //! ```toml
 //! [dev-dependencies]
@@ -59,7 +59,7 @@ const READY_INTERVAL: Duration = Duration::from_millis(5);
 /// Sends requests to a router without a network, and keeps the cookies of the responses. Each
 /// request may go to another node.
 ///
-/// Its methods panic if a request is invalid or a body breaks off.
+/// Its methods panic if a request is invalid or a body is truncated.
 #[derive(Clone, Debug, Default)]
 pub struct Browser {
     /// Values by name. Every request sends all of them, whatever their path and domain.
@@ -70,7 +70,7 @@ impl Browser {
     /// Creates a session in which `user` is signed in, and a browser with its cookies.
     ///
     /// # Errors
-    /// Those of [`Session::sign_in`] and [`Session::save`].
+    /// Same as [`Session::sign_in`] and [`Session::save`].
     pub async fn signed_in(replica: &Replica, user: &str) -> crate::Result<Self> {
         let session = replica.new_session();
         session.sign_in(user)?;
@@ -78,7 +78,7 @@ impl Browser {
         Ok(Self::with_session(&session))
     }
 
-    /// Creates a browser with the cookies of a session. [Save](Session::save) the session before.
+    /// Creates a browser with the cookies of a session. [Save](Session::save) the session first.
     #[must_use]
     pub fn with_session(session: &Session) -> Self {
         let names = session.0.replica.cookie();
@@ -172,8 +172,8 @@ impl Browser {
 /// # Panics
 /// Outside of a tokio runtime with time and I/O enabled.
 pub async fn cluster<const N: usize>() -> Result<[Replica; N], StartError> {
-    // The system chooses each port when the node starts. Until then, a port that nobody uses stands
-    // for it. One of two nodes knows the other's address, which is enough for a connection.
+    // The system chooses each port when the node starts. Until then, an unused port is the
+    // placeholder. One of two nodes knows the other's address, which is enough for a connection.
     let mut members: BTreeMap<String, SocketAddr> =
         (1..).take(N).map(|port| (format!("n{port}"), ([127, 0, 0, 1], port).into())).collect();
     let mut nodes = Vec::new();

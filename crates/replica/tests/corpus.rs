@@ -14,7 +14,7 @@ const CORPUS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fuzz/corpus");
 
 /// No text makes the parser panic, and every refusal has an explanation.
 #[test]
-fn texts_of_the_corpus_are_configurations_or_explained() {
+fn corpus_configurations_parse_or_give_a_clear_error() {
     assert!(replay(format!("{CORPUS}/config"), targets::config) >= 10);
 }
 

@@ -1,7 +1,7 @@
 //! Runs the examples as a reader would: configure, start, visit, stop.
 
 #![cfg(all(unix, feature = "axum"))]
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on fails")]
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs::{self, Permissions};
 use std::io::{BufRead, BufReader, Read, Write};
@@ -39,7 +39,7 @@ fn the_example_counts_visits_and_signs_in() {
     let (third, _) = ask(&address, "GET / HTTP/1.1", &signed_in, "").unwrap();
     assert!(third.ends_with("Hello, ada. Visit 3, theme dark."), "{third}");
     running.terminate();
-    assert!(running.0.wait().unwrap().success(), "stopped in good order");
+    assert!(running.0.wait().unwrap().success(), "clean shutdown");
 }
 
 #[test]
@@ -109,7 +109,7 @@ fn the_devices_example_signs_other_devices_out() {
     for _ in 0..5 {
         ask(&address, "POST /login HTTP/1.1", "", "user=ada").unwrap();
     }
-    assert!(page(&renewed).contains("location: /login"), "the sixth device takes its place");
+    assert!(page(&renewed).contains("location: /login"), "the sixth device evicts the oldest");
 }
 
 #[test]
@@ -240,7 +240,7 @@ fn a_signal_after_an_operators_drain_cuts_nothing_short() {
     let mut answer = String::new();
     login.read_to_string(&mut answer).unwrap();
     assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
-    assert!(running.0.wait().unwrap().success(), "stopped in good order");
+    assert!(running.0.wait().unwrap().success(), "clean shutdown");
 }
 
 /// Sends a login without its last three bytes.
@@ -369,11 +369,11 @@ impl Running {
         assert!(Command::new("kill").args(["-TERM", &pid]).status().unwrap().success());
     }
 
-    fn until(&mut self, what: &str, is_so: impl Fn() -> bool) {
+    fn until(&mut self, what: &str, condition: impl Fn() -> bool) {
         let deadline = Instant::now() + TIME_LIMIT;
-        while !is_so() {
-            assert!(self.0.try_wait().unwrap().is_none(), "it ended");
-            assert!(Instant::now() < deadline, "not after {TIME_LIMIT:?}: {what}");
+        while !condition() {
+            assert!(self.0.try_wait().unwrap().is_none(), "the process exited");
+            assert!(Instant::now() < deadline, "no success in {TIME_LIMIT:?}: {what}");
             std::thread::park_timeout(Duration::from_millis(5));
         }
     }

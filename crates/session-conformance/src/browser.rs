@@ -17,7 +17,7 @@ pub(crate) struct Browser {
 }
 
 impl Browser {
-    /// Somebody who has copied the cookies that the browser has now.
+    /// A separate browser with a copy of the current cookies.
     pub(crate) fn copy_cookies(&self) -> Self {
         Self { cookies: Rc::new(RefCell::new(self.cookies.borrow().clone())) }
     }
@@ -58,13 +58,13 @@ impl Browser {
         let response = app.get(path, &pairs.join("; ")).await;
         let mut cookies = self.cookies.borrow_mut();
         for cookie in response.set_cookies.iter().filter_map(|text| Cookie::parse(text).ok()) {
-            let is_over = match cookie.max_age() {
+            let is_expired = match cookie.max_age() {
                 Some(age) => !age.is_positive(),
                 None => {
                     cookie.expires_datetime().is_some_and(|end| end <= OffsetDateTime::now_utc())
                 }
             };
-            if is_over {
+            if is_expired {
                 cookies.remove(cookie.name());
             } else {
                 cookies.insert(cookie.name().to_owned(), cookie.value().to_owned());

@@ -33,7 +33,7 @@ pub trait App {
     fn expire_sessions(&self) -> impl Future<Output = ()>;
 }
 
-/// What an application has answered.
+/// The application's response.
 #[derive(Clone, Debug, Default)]
 pub struct Response {
     /// HTTP status.
@@ -74,7 +74,7 @@ impl Action {
             ["write", name, value] => Self::Write(name.to_owned(), value.to_owned()),
             ["sign-in", user] => Self::SignIn(user.to_owned()),
             ["sign-out"] => Self::SignOut,
-            _ => panic!("{path} is no path of a race"),
+            _ => panic!("{path} is not a path that any race uses"),
         }
     }
 }
@@ -102,8 +102,8 @@ impl Gate {
 /// Query of a slow request.
 const SLOW: &str = "?slow";
 
-/// Writes a test for each [`Race`]. The argument starts a new application: an expression whose value
-/// is a future of an [`App`].
+/// Writes a test for each [`Race`]. The argument starts a new application: an expression whose
+/// value is a future of an [`App`].
 #[macro_export]
 macro_rules! session_conformance {
     ($start:expr) => {
@@ -121,8 +121,8 @@ macro_rules! session_conformance {
         #[test]
         fn $test() {
             let result = $crate::block_on(async { $crate::Race::$race.run(&$start.await).await });
-            if let Err(seen) = result {
-                panic!("{seen}");
+            if let Err(failure) = result {
+                panic!("{failure}");
             }
         }
     )*};
@@ -135,5 +135,5 @@ macro_rules! session_conformance {
 #[doc(hidden)]
 pub fn block_on<T>(test: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.expect("the system has resources for a runtime").block_on(test)
+    runtime.expect("cannot create a tokio runtime").block_on(test)
 }

@@ -16,7 +16,8 @@ pub enum Race {
     SignOutDuringSlowRead,
     /// After a login, the id from before it is not valid (session fixation).
     OldIdAfterSignIn,
-    /// The same, while a slow request with the old id writes. Its response does not sign the user out.
+    /// The same, while a slow request with the old id writes. Its response does not sign the user
+    /// out.
     SignInDuringSlowWrite,
     /// The session expires while a slow request writes, and stays expired.
     ExpiryDuringSlowWrite,
@@ -40,8 +41,12 @@ impl Race {
         match self {
             Self::ParallelWrites => "two requests write different entries: both writes are kept",
             Self::WriteDuringSlowRead => "a slow request only reads: it overwrites nothing",
-            Self::SignOutDuringSlowWrite => "logout while a slow request writes: it holds",
-            Self::SignOutDuringSlowRead => "logout while a slow request reads: it holds",
+            Self::SignOutDuringSlowWrite => {
+                "logout while a slow request writes: the user stays signed out"
+            }
+            Self::SignOutDuringSlowRead => {
+                "logout while a slow request reads: the user stays signed out"
+            }
             Self::OldIdAfterSignIn => "after a login, the old session id is refused",
             Self::SignInDuringSlowWrite => {
                 "the same, while a slow request writes; and the user stays signed in"
@@ -55,7 +60,7 @@ impl Race {
     /// Runs the race in a new session.
     ///
     /// # Errors
-    /// What a user would complain about.
+    /// Describes the failure as a user would see it.
     pub async fn run(self, app: &impl App) -> Result<(), String> {
         match self {
             Self::ParallelWrites => write_during(app, "/write/theme/dark", "dark").await,

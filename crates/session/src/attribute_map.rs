@@ -33,10 +33,10 @@ pub struct AttributeMap(
 /// Longest head: 8 bytes for the time of the base, and up to 10 each for its writer and the size.
 const HEAD_BYTES_MAX: usize = 28;
 
-/// Room for the attributes of most deltas.
+/// Enough capacity for the attributes of most deltas.
 const SMALL_BYTES: usize = 384;
 
-/// Stands for a length that does not fit into one byte. The length follows in eight bytes.
+/// Marks a length that does not fit into one byte. The length follows in eight bytes.
 const LONG: u8 = u8::MAX;
 
 /// A packed attribute.
@@ -64,7 +64,7 @@ impl<'a> Entry<'a> {
     }
 }
 
-/// Makes a map of attributes that arrive in the order of their names.
+/// Builds a map from attributes that arrive sorted by name.
 struct MapBuilder {
     packer: Packer,
     /// See [`AttributeMap::size_bytes`].
@@ -73,7 +73,7 @@ struct MapBuilder {
 
 impl MapBuilder {
     fn new(base: Timestamp, capacity: usize) -> Self {
-        // `finish` packs the head behind the attributes, and moves it in front of them.
+        // `finish` packs the head after the attributes, then moves it in front of them.
         let mut bytes = Vec::with_capacity(2 * HEAD_BYTES_MAX + capacity);
         bytes.extend_from_slice(&[0; HEAD_BYTES_MAX]);
         Self { packer: Packer { bytes, base }, size: 0 }
@@ -150,13 +150,13 @@ impl AttributeMap {
         })
     }
 
-    /// All attributes without copies of their values.
+    /// All attributes, borrowed.
     #[inline]
     fn views(&self) -> impl Iterator<Item = (&[u8], AttributeRef<'_>)> {
         self.entries().map(|entry| (entry.name, AttributeRef::unpack(entry.content)))
     }
 
-    /// The attribute with this name, without a copy of its value.
+    /// The attribute with this name, borrowed.
     pub(crate) fn view(&self, name: &AttributeName) -> Option<AttributeRef<'_>> {
         let name = name.as_str().as_bytes();
         let entry = self.entries().find(|entry| entry.name == name)?;
@@ -169,7 +169,7 @@ impl AttributeMap {
         self.view(name).map(Attribute::from)
     }
 
-    /// The value of a register, without a copy of it.
+    /// The value of a register, borrowed.
     #[must_use]
     pub fn register(&self, name: &str) -> Option<&[u8]> {
         let entry = self.entries().find(|entry| entry.name == name.as_bytes())?;
@@ -200,7 +200,7 @@ impl AttributeMap {
         self.views().map(|(name, attribute)| (AttributeName::unpack(name), attribute.into()))
     }
 
-    /// Bytes on the heap, with the counter of their allocation.
+    /// Bytes on the heap, including the reference count.
     pub(crate) fn heap_bytes(&self) -> usize {
         self.0.as_ref().map_or(0, |bytes| bytes.len() + size_of::<usize>())
     }
@@ -240,14 +240,14 @@ impl AttributeMap {
         if self.is_empty() {
             *self = other.clone();
         } else if !other.is_empty() {
-            *self = self.changed(other.views(), other.heap_bytes(), |held, there| match held {
-                Some(held) => held.join(there, mine, theirs),
-                None => there,
+            *self = self.changed(other.views(), other.heap_bytes(), |held, incoming| match held {
+                Some(held) => held.join(incoming, mine, theirs),
+                None => incoming,
             });
         }
     }
 
-    /// The map after changes in the order of their names. `change` gets the present attribute, if
+    /// The map after `changes`, which are sorted by name. `change` gets the current attribute, if
     /// there is one, and returns the new one. `grows_by` is an estimate.
     fn changed<'a, T>(
         &'a self,
@@ -258,7 +258,7 @@ impl AttributeMap {
         let (Unpacker { bytes: map, base }, size) = self.body();
         let mut builder = MapBuilder::new(base, map.len() + grows_by);
         builder.size = size;
-        // All before this position is copied.
+        // Everything before this position has been copied.
         let mut copied = 0;
         for (name, value) in changes {
             let (mut at, mut held) = (copied, None);
@@ -320,7 +320,7 @@ impl Serialize for PackedName<'_> {
         if serializer.is_human_readable() {
             AttributeName::unpack(self.0).serialize(serializer)
         } else {
-            // A text is encoded like its bytes.
+            // A string is encoded like its bytes.
             serializer.serialize_bytes(self.0)
         }
     }
@@ -328,15 +328,15 @@ impl Serialize for PackedName<'_> {
 
 impl<'de> Deserialize<'de> for AttributeMap {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Sorted;
-        impl<'de> Visitor<'de> for Sorted {
+        struct SortedVisitor;
+        impl<'de> Visitor<'de> for SortedVisitor {
             type Value = AttributeMap;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("attributes in the order of their names")
+                f.write_str("attributes sorted by name")
             }
 
-            // The length may be a lie, so nothing is allocated for it.
+            // The length is untrusted, so do not preallocate.
             fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<AttributeMap, A::Error> {
                 let mut next = seq.next_element::<(&str, AttributeRef<'_>)>()?;
                 let Some((_, first)) = &next else { return Ok(AttributeMap::default()) };
@@ -353,7 +353,7 @@ impl<'de> Deserialize<'de> for AttributeMap {
                 Ok(builder.finish())
             }
         }
-        deserializer.deserialize_seq(Sorted)
+        deserializer.deserialize_seq(SortedVisitor)
     }
 }
 

@@ -134,8 +134,8 @@ impl<'a> AttributeRef<'a> {
         }
     }
 
-    /// The timestamp of a packed register. Most attributes are registers, and most checks need no
-    /// more of them.
+    /// The timestamp of a packed register. Most attributes are registers, and most checks need only
+    /// the timestamp.
     #[inline]
     pub(crate) fn register_since(packed: &Unpacker<'_>) -> Option<Timestamp> {
         let (kind, since) = unpack_kind_and_since(&mut packed.clone());

@@ -87,7 +87,7 @@ mod tests {
         assert!(stamp.hlc > HybridTime::at(Time(99)) && stamp.incarnation == Incarnation(3));
     }
 
-    /// Tests rule hybrid-clock (H1): a full counter runs over into the next millisecond.
+    /// Tests rule hybrid-clock (H1): a full counter carries into the next millisecond.
     #[test]
     fn a_full_counter_continues_in_the_next_millisecond() {
         assert_eq!(HybridTime((7 << 16) | 0xffff).next(), HybridTime::at(Time(8)));

@@ -140,8 +140,8 @@ mod tests {
     fn a_sum_that_would_overflow_is_refused() {
         let full = counted(&[(1, 1, i64::MAX), (2, 1, i64::MAX), (3, 1, 1)]);
         assert_eq!(full.with(stamp(4, 1), 1), None);
-        assert!(full.with(stamp(4, 1), -1).is_some(), "the other sum has room");
-        assert!(full.with(stamp(4, 2), 1).is_some(), "and the other writer");
+        assert!(full.with(stamp(4, 1), -1).is_some(), "subtractions have their own total");
+        assert!(full.with(stamp(4, 2), 1).is_some(), "each writer has its own totals");
     }
 
     /// Tests rule attribute-join (A2): of two totals of one writer, the later includes the earlier.

@@ -27,7 +27,7 @@ pub enum DeltaBody {
 /// The attributes in which a copy at `version` differs from a copy at `base`.
 ///
 /// The receiver's version must cover `base` before the merge (rule R3), and covers `version` after
-/// it. Most entries of the two are equal, so only the others of `version` are encoded.
+/// it. Most entries of the two are equal, so only the differing entries of `version` are encoded.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct SessionFragment {
     /// The session's header. Present if `base` is empty.
@@ -149,12 +149,12 @@ impl SessionFragment {
     // Rules merge-needs-base (R3), hard-deadline (T1).
     #[must_use]
     pub fn is_well_formed(&self) -> bool {
-        let is_lasting = |header: &SessionHeader| {
+        let is_valid = |header: &SessionHeader| {
             self.version.covers(header.created)
                 && header.hard_deadline.since(header.created.hlc.time()) <= ABSOLUTE_TIMEOUT_MS_MAX
         };
         (self.header.is_some() || !self.base.is_empty())
-            && self.header.as_ref().is_none_or(is_lasting)
+            && self.header.as_ref().is_none_or(is_valid)
             && self.attributes.is_well_formed(&self.version)
     }
 }

@@ -105,10 +105,11 @@ impl fmt::Display for EditError {
         match self {
             Self::Kind { name, is, wanted } => write!(
                 f,
-                "attribute {name:?} is a {is:?}, not a {wanted:?}: remove it first or use another name"
+                "attribute {name:?} is a {is:?}, not a {wanted:?}: remove it first or use \
+                 another name"
             ),
             Self::Changed(name) => {
-                write!(f, "attribute {name:?} was written meanwhile: read it again")
+                write!(f, "attribute {name:?} has changed since it was read: read it again")
             }
             Self::Overflow(name) => write!(f, "counter {name:?} would overflow"),
             Self::TooManyAttributes { max } => write!(
@@ -125,7 +126,7 @@ impl fmt::Display for EditError {
 impl std::error::Error for EditError {}
 
 /// Most commits change at most this many attributes.
-const DRAFTS: usize = 8;
+const DRAFTS_CAPACITY: usize = 8;
 
 /// A commit in progress.
 struct Draft<'a> {
@@ -142,7 +143,7 @@ struct AttributeDraft<'a> {
     name: &'a AttributeName,
     attribute: AttributeRef<'a>,
     /// Size of the attribute in the session, with its name; `None` if it is not there.
-    held_bytes: Option<usize>,
+    old_bytes: Option<usize>,
     is_changed: bool,
 }
 
@@ -165,12 +166,12 @@ impl Session {
     ) -> Result<Option<Delta>, EditError> {
         debug_assert!(
             stamp.hlc > self.version.newest(),
-            "a timestamp is newer than all that its writer holds"
+            "a new timestamp must be later than the session's version"
         );
-        let drafts = Vec::with_capacity(edits.len().min(DRAFTS));
+        let drafts = Vec::with_capacity(edits.len().min(DRAFTS_CAPACITY));
         let mut draft = Draft { session: self, drafts, stamp, context };
         for edit in edits {
-            draft.make(edit)?;
+            draft.apply(edit)?;
         }
         draft.drafts.retain(|draft| draft.is_changed);
         if draft.drafts.is_empty() {
@@ -195,9 +196,9 @@ impl<'a> Draft<'a> {
             Ok(position) => position,
             Err(position) => {
                 let held = self.session.attributes.view(name);
-                let held_bytes = held.as_ref().map(|a| name.as_str().len() + a.size_bytes());
+                let old_bytes = held.as_ref().map(|a| name.as_str().len() + a.size_bytes());
                 let attribute = held.unwrap_or(AttributeRef::ABSENT);
-                let draft = AttributeDraft { name, attribute, held_bytes, is_changed: false };
+                let draft = AttributeDraft { name, attribute, old_bytes, is_changed: false };
                 self.drafts.insert(position, draft);
                 position
             }
@@ -205,7 +206,7 @@ impl<'a> Draft<'a> {
         &mut self.drafts[position]
     }
 
-    fn make(&mut self, edit: &'a Edit) -> Result<(), EditError> {
+    fn apply(&mut self, edit: &'a Edit) -> Result<(), EditError> {
         let (stamp, context) = (self.stamp, self.context);
         match edit {
             Edit::Set(name, value) => self.set(name, value)?,
@@ -269,12 +270,12 @@ impl<'a> Draft<'a> {
     /// Checks the limits. Edits that do not make the session larger are always allowed. `version`
     /// is the session's version after this commit.
     fn check(&self, version: &VersionVector, limits: &SessionLimits) -> Result<(), EditError> {
-        let new = self.drafts.iter().filter(|draft| draft.held_bytes.is_none()).count();
+        let new = self.drafts.iter().filter(|draft| draft.old_bytes.is_none()).count();
         if new > 0 && self.session.attributes.len() + new > limits.attributes_max {
             return Err(EditError::TooManyAttributes { max: limits.attributes_max as u64 });
         }
         let grown: usize = self.drafts.iter().map(AttributeDraft::size_bytes).sum();
-        let replaced: usize = self.drafts.iter().filter_map(|draft| draft.held_bytes).sum();
+        let replaced: usize = self.drafts.iter().filter_map(|draft| draft.old_bytes).sum();
         let entry = version.size_bytes() - self.session.version.size_bytes();
         let bytes = self.session.size_bytes() + entry + grown - replaced;
         if grown > replaced && bytes > limits.session_bytes_max {

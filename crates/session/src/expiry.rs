@@ -56,7 +56,7 @@ mod tests {
         let session = session(30 * MINUTE_MS, 24 * 60 * MINUTE_MS);
         assert!(!session.needs_touch(session.last_access.plus(MINUTE_MS)));
         assert!(session.needs_touch(session.last_access.plus(MINUTE_MS + 1)));
-        assert!(!session.needs_touch(Time(0)), "a clock that lags");
+        assert!(!session.needs_touch(Time(0)), "a lagging clock causes no touch");
     }
 
     /// A session counts as idle well before any copy of it is deleted.

@@ -1,4 +1,4 @@
-//! Identifiers: of sessions, for browsers and for nodes; of users; of slots; of writers.
+//! Identifiers: session ids, session and user keys, slots and incarnations.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -40,7 +40,7 @@ impl SessionId {
         Self(bytes)
     }
 
-    /// This id with another beginning.
+    /// This id with its prefix replaced.
     #[must_use]
     pub fn with_prefix(mut self, prefix: IdPrefix) -> Self {
         self.0[..Self::PREFIX_BYTES].copy_from_slice(&prefix);
@@ -84,28 +84,27 @@ impl FromStr for SessionId {
         if text.len() != Self::COOKIE_CHARACTERS {
             return Err(ParseIdError);
         }
-        // The decoder asks for room for whole groups of three.
+        // The decoder needs space for whole groups of three bytes.
         let mut bytes = [0; Self::BYTES.next_multiple_of(3)];
         let length = URL_SAFE_NO_PAD.decode_slice(text, &mut bytes).map_err(|_| ParseIdError)?;
         bytes[..length].try_into().map(Self).map_err(|_| ParseIdError)
     }
 }
 
-/// The text is not a session id: 43 characters of base64url were expected.
+/// The string is not a session id: expected 43 base64url characters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ParseIdError;
 
 impl fmt::Display for ParseIdError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("not a session id: 43 characters of base64url were expected")
+        f.write_str("not a session id: expected 43 base64url characters")
     }
 }
 
 impl std::error::Error for ParseIdError {}
 
 impl UserName {
-    /// The key of the user. It begins like the keys of the user's sessions and is not the key of any
-    /// session.
+    /// The user's key. It shares its prefix with the user's sessions, but is never a session's key.
     // Rule keys-by-user (D3).
     #[must_use]
     pub fn key(&self) -> SessionKey {
@@ -138,7 +137,7 @@ impl SessionKey {
     /// Length of a key in bytes.
     pub const BYTES: usize = 16;
 
-    /// The byte after the prefix, and the bit in it that only keys of users have.
+    /// The byte after the prefix, and the bit in it that marks user keys.
     const KIND_BYTE: usize = SessionId::PREFIX_BYTES;
     const USER_BIT: u8 = 0x80;
 
@@ -147,7 +146,7 @@ impl SessionKey {
         Self(std::array::from_fn(|index| hash[index]))
     }
 
-    /// The beginning of this key.
+    /// The prefix, which decides the owners.
     #[must_use]
     pub const fn prefix(self) -> IdPrefix {
         [self.0[0], self.0[1], self.0[2]]
@@ -178,7 +177,7 @@ impl SessionKey {
 
 impl fmt::Debug for SessionKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // The first bytes say which user it is.
+        // Skip the prefix, which identifies the user.
         write!(f, "{:02x}{:02x}…", self.0[4], self.0[5])
     }
 }
@@ -210,7 +209,7 @@ impl TryFrom<u16> for Slot {
     type Error = &'static str;
 
     fn try_from(number: u16) -> Result<Self, Self::Error> {
-        Self::new(number).ok_or("a slot is below 4096")
+        Self::new(number).ok_or("a slot number must be below 4096")
     }
 }
 
@@ -239,7 +238,7 @@ impl fmt::Debug for Slot {
 pub struct Incarnation(pub u64);
 
 impl Incarnation {
-    /// Most members of a fixed view.
+    /// Maximum number of members in a fixed view.
     pub const MEMBERS_MAX: u64 = 4096;
 
     /// Bits for the process. Enough for start times until the year 2109.
@@ -281,7 +280,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_survives_its_cookie_and_is_hidden_in_debug_output() {
+    fn an_id_round_trips_and_is_hidden_in_debug_output() {
         let id = SessionId::from_random([7; 32]);
         let cookie = id.to_cookie();
         assert_eq!(cookie.len(), 43);

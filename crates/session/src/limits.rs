@@ -12,7 +12,7 @@ pub const SKEW_MS_MAX: u64 = 500;
 pub const ABSOLUTE_TIMEOUT_MS_MAX: u64 = 30 * 24 * 3_600_000;
 
 /// How far ahead a wrong clock may be while its tombstones are still accepted, in milliseconds: a
-/// day. To miss a logout is worse than to keep its tombstone for a day too long.
+/// day. Missing a logout is worse than keeping its tombstone for a day too long.
 pub(crate) const CLOCK_ERROR_MS_MAX: u64 = 24 * 3_600_000;
 
 /// Distinct attribute names over a session's life. Removed ones count: they stay as absent
@@ -39,7 +39,7 @@ pub struct SessionLimits {
 }
 
 impl Default for SessionLimits {
-    /// The widest bounds.
+    /// The highest limits.
     fn default() -> Self {
         Self { attributes_max: ATTRIBUTES_MAX, session_bytes_max: SESSION_BYTES_MAX }
     }

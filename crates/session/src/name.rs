@@ -16,7 +16,7 @@ impl AttributeName {
     /// Checks the length of a name.
     ///
     /// # Errors
-    /// [`NameError`] says the length and the bound.
+    /// [`NameError`] if the name is empty or too long.
     pub fn new(name: impl Into<SmolStr>) -> Result<Self, NameError> {
         Self::try_from(name.into())
     }
@@ -63,7 +63,7 @@ impl UserName {
     /// Checks the length of a user name.
     ///
     /// # Errors
-    /// [`NameError`] says the length and the bound.
+    /// [`NameError`] if the name is empty or too long.
     pub fn new(name: impl Into<SmolStr>) -> Result<Self, NameError> {
         Self::try_from(name.into())
     }
@@ -113,7 +113,7 @@ pub struct NameError {
 
 impl fmt::Display for NameError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "a name has 1 to {NAME_BYTES_MAX} bytes, this one has {}", self.bytes)
+        write!(f, "a name must be 1 to {NAME_BYTES_MAX} bytes long, not {}", self.bytes)
     }
 }
 

@@ -1,5 +1,5 @@
-//! Packs numbers and timestamps into few bytes, for sessions in memory. This is no wire format: it
-//! never leaves the process.
+//! Packs numbers and timestamps into few bytes, for sessions in memory. This is not a wire format:
+//! it never leaves the process.
 
 use crate::{HybridTime, Incarnation, Timestamp};
 
@@ -30,21 +30,21 @@ impl Packer {
         self.bytes.push(number.to_le_bytes()[0]);
     }
 
-    /// Writes a timestamp. One of the same writer, soon after the base, takes few bytes.
+    /// Writes a timestamp. It is short if it has the base's writer and is slightly later.
     pub(crate) fn timestamp(&mut self, timestamp: Timestamp) {
         self.number(timestamp.hlc.0.wrapping_sub(self.base.hlc.0));
         self.number(timestamp.incarnation.0 ^ self.base.incarnation.0);
     }
 
-    /// Writes a length, and as many bytes.
-    pub(crate) fn text(&mut self, text: &[u8]) {
-        self.number(text.len() as u64);
-        self.bytes.extend_from_slice(text);
+    /// Writes length-prefixed bytes.
+    pub(crate) fn slice(&mut self, slice: &[u8]) {
+        self.number(slice.len() as u64);
+        self.bytes.extend_from_slice(slice);
     }
 }
 
 impl<'a> Unpacker<'a> {
-    /// The next byte; zero at the end, which only a defect can reach.
+    /// The next byte; zero at the end, which only a bug can reach.
     #[inline]
     pub(crate) fn byte(&mut self) -> u8 {
         let Some((byte, rest)) = self.bytes.split_first() else { return 0 };
@@ -76,11 +76,11 @@ impl<'a> Unpacker<'a> {
         Timestamp { hlc, incarnation: Incarnation(self.number() ^ self.base.incarnation.0) }
     }
 
-    pub(crate) fn text(&mut self) -> &'a [u8] {
+    pub(crate) fn slice(&mut self) -> &'a [u8] {
         // It was a `usize` when it was written.
         let len = usize::try_from(self.number()).unwrap_or_default();
-        let (text, rest) = self.bytes.split_at(len.min(self.bytes.len()));
+        let (slice, rest) = self.bytes.split_at(len.min(self.bytes.len()));
         self.bytes = rest;
-        text
+        slice
     }
 }

@@ -18,25 +18,26 @@ pub struct StoredRefreshToken {
     current: RefreshSecret,
     /// Hash of the secret before it.
     previous: RefreshSecret,
-    /// Gives the next secret, together with the present one. It never changes, so both sides of a
-    /// partition choose the same successor.
+    /// The next secret is derived from this and the current one. It never changes, so both sides of
+    /// a partition choose the same successor.
     salt: RefreshSecret,
-    /// When the present secret replaced the one before it.
+    /// When the current secret replaced the previous one.
     since: Time,
-    /// The idle timeout of the sessions that it starts, in milliseconds; `None` for the configured one.
+    /// The idle timeout of the sessions that it starts, in milliseconds; `None` for the configured
+    /// one.
     pub idle_ms: Option<u64>,
     /// Their absolute timeout.
     pub absolute_ms: Option<u64>,
 }
 
-/// What follows from a secret that a client presents.
+/// The result of verifying a secret that a client presents.
 #[derive(Debug, PartialEq, Eq)]
 pub enum RefreshVerdict {
-    /// Store this, and give the client this successor.
+    /// The secret is valid: store the new state, and send the successor to the client.
     Exchange(StoredRefreshToken, RefreshSecret),
-    /// It was exchanged a moment ago: the client gets this, and nothing is stored.
+    /// Within the grace period of an exchange: send this secret to the client, and store nothing.
     Again(RefreshSecret),
-    /// It was exchanged long ago, or is no secret of this token. Somebody may have stolen it.
+    /// The secret was exchanged long ago, or does not belong to this token. It may be stolen.
     Reused,
 }
 
@@ -50,12 +51,12 @@ impl StoredRefreshToken {
         salt: RefreshSecret,
         [idle_ms, absolute_ms]: [Option<u64>; 2],
     ) -> Self {
-        let nobody = [0; SECRET_BYTES];
+        let none = [0; SECRET_BYTES];
         let (current, since) = (hash(secret), Time(0));
-        Self { current, previous: nobody, salt, since, idle_ms, absolute_ms }
+        Self { current, previous: none, salt, since, idle_ms, absolute_ms }
     }
 
-    /// The bytes in the attribute.
+    /// Encodes the token as an attribute value.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let numbers = [self.since.0, self.idle_ms.unwrap_or(0), self.absolute_ms.unwrap_or(0)];
@@ -63,7 +64,7 @@ impl StoredRefreshToken {
         [&self.current[..], &self.previous, &self.salt, &numbers].concat()
     }
 
-    /// Reads them; `None` if they are not valid.
+    /// Decodes an attribute value; `None` if it is invalid.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let bytes: &[u8; Self::BYTES] = bytes.try_into().ok()?;
@@ -80,24 +81,24 @@ impl StoredRefreshToken {
         Some(Self { current, previous, salt, since, idle_ms, absolute_ms })
     }
 
-    /// The id of the session that starts with this secret. Without the salt, who steals a secret cannot
-    /// use the present session of the user, but must exchange it, which is noticed.
+    /// The id of the session that starts with this secret. An attacker with a stolen secret lacks
+    /// the salt and cannot derive this id. They must exchange the secret, which is detected.
     #[must_use]
     pub fn session_id(&self, secret: &RefreshSecret, user: &UserName) -> SessionId {
         let bytes = keyed_hash(secret, &[&self.salt, b"session"]);
         SessionId::from_random(bytes).with_prefix(user.key().prefix())
     }
 
-    /// Judges a secret. For `grace_ms` milliseconds after an exchange, the old secret gives the same
-    /// successor again.
+    /// Verifies a secret. For `grace_ms` milliseconds after an exchange, the old secret gives the
+    /// same successor again.
     // Rule one-successor (D12).
     #[must_use]
-    pub fn judge(&self, secret: &RefreshSecret, now: Time, grace_ms: u64) -> RefreshVerdict {
+    pub fn verify(&self, secret: &RefreshSecret, now: Time, grace_ms: u64) -> RefreshVerdict {
         let presented = hash(secret);
         let is_recent = now.since(self.since) < grace_ms;
         if presented == self.current {
             if is_recent {
-                // With a new secret for each request, a slow one would soon have an old one.
+                // If every request rotated the secret, slow requests would present stale ones.
                 return RefreshVerdict::Again(*secret);
             }
             let next = successor(secret, &self.salt);
@@ -111,14 +112,14 @@ impl StoredRefreshToken {
     }
 }
 
-/// Hashes are compared, and not secrets, so the time that a comparison takes tells nothing.
+/// Comparing hashes instead of secrets prevents timing attacks.
 fn hash(secret: &RefreshSecret) -> RefreshSecret {
     let hash = Sha256::digest(secret);
     std::array::from_fn(|index| hash[index])
 }
 
-/// Only who knows both the old secret and the salt knows the next secret: neither a thief of an old
-/// secret, nor somebody who reads the memory of a node.
+/// The next secret depends on both the old secret and the salt, so neither a stolen secret nor a
+/// node's memory alone reveals it.
 fn successor(secret: &RefreshSecret, salt: &RefreshSecret) -> RefreshSecret {
     let bytes = keyed_hash(secret, &[salt]);
     std::array::from_fn(|index| bytes[index])
@@ -144,27 +145,27 @@ mod tests {
     fn a_secret_gives_one_successor() {
         let new = StoredRefreshToken::new(&FIRST, SALT, [Some(5), None]);
         let now = Time(1_000_000);
-        let judge = |stored: &StoredRefreshToken, secret, at| stored.judge(secret, at, GRACE_MS);
-        let RefreshVerdict::Exchange(stored, second) = judge(&new, &FIRST, now) else {
+        let verify = |stored: &StoredRefreshToken, secret, at| stored.verify(secret, at, GRACE_MS);
+        let RefreshVerdict::Exchange(stored, second) = verify(&new, &FIRST, now) else {
             panic!("the first use is valid");
         };
         assert_eq!(StoredRefreshToken::decode(&stored.encode()), Some(stored));
         // Two tabs, a lost response, or the other side of a partition.
         let soon = now.plus(GRACE_MS - 1);
-        assert_eq!(judge(&stored, &FIRST, soon), RefreshVerdict::Again(second));
-        assert_eq!(judge(&stored, &second, soon), RefreshVerdict::Again(second));
-        let RefreshVerdict::Exchange(elsewhere, same) = judge(&new, &FIRST, soon) else {
-            panic!("it is valid there too");
+        assert_eq!(verify(&stored, &FIRST, soon), RefreshVerdict::Again(second));
+        assert_eq!(verify(&stored, &second, soon), RefreshVerdict::Again(second));
+        let RefreshVerdict::Exchange(elsewhere, same) = verify(&new, &FIRST, soon) else {
+            panic!("the secret is also valid on the other node");
         };
         assert_eq!((same, elsewhere.current), (second, stored.current));
 
         let late = now.plus(GRACE_MS);
-        assert_eq!(judge(&stored, &FIRST, late), RefreshVerdict::Reused);
-        let RefreshVerdict::Exchange(third, _) = judge(&stored, &second, late) else {
+        assert_eq!(verify(&stored, &FIRST, late), RefreshVerdict::Reused);
+        let RefreshVerdict::Exchange(third, _) = verify(&stored, &second, late) else {
             panic!("the successor is valid");
         };
-        assert_eq!(judge(&third, &FIRST, late), RefreshVerdict::Reused, "two exchanges old");
-        assert_eq!(judge(&third, &[9; SECRET_BYTES], late), RefreshVerdict::Reused, "a guess");
+        assert_eq!(verify(&third, &FIRST, late), RefreshVerdict::Reused, "two exchanges old");
+        assert_eq!(verify(&third, &[9; SECRET_BYTES], late), RefreshVerdict::Reused, "a guess");
     }
 
     #[test]

@@ -80,8 +80,8 @@ impl OrSet {
         });
         let dots = &mut self.elements[at].1;
         dots.retain(|&dot| !seen.covers(dot));
-        if let Err(place) = dots.binary_search(&stamp) {
-            dots.insert(place, stamp);
+        if let Err(index) = dots.binary_search(&stamp) {
+            dots.insert(index, stamp);
         }
         self.changed.insert(stamp);
     }
@@ -125,8 +125,8 @@ impl OrSet {
                 Ok(at) => {
                     let held = &mut self.elements[at].1;
                     for dot in unseen {
-                        if let Err(place) = held.binary_search(&dot) {
-                            held.insert(place, dot);
+                        if let Err(index) = held.binary_search(&dot) {
+                            held.insert(index, dot);
                         }
                     }
                 }
@@ -162,7 +162,7 @@ impl OrSet {
     pub(crate) fn pack(&self, packer: &mut Packer) {
         packer.number(self.elements.len() as u64);
         for (element, dots) in &self.elements {
-            packer.text(element.bytes());
+            packer.slice(element.bytes());
             packer.number(dots.len() as u64);
             dots.iter().for_each(|dot| packer.timestamp(*dot));
         }
@@ -175,7 +175,7 @@ impl OrSet {
     pub(crate) fn unpack(mut packed: Unpacker<'_>) -> Self {
         let count = packed.number();
         let element = |_| {
-            let (element, dots) = (packed.text().into(), packed.number());
+            let (element, dots) = (packed.slice().into(), packed.number());
             (element, (0..dots).map(|_| packed.timestamp()).collect())
         };
         let elements = (0..count).map(element).collect();

@@ -34,7 +34,7 @@ pub enum EndReason {
     /// The application ended all sessions of the user.
     Forced,
     /// Replaced by a session with a fresh id at login.
-    RotatedIds,
+    Rotated,
     /// The user has too many sessions.
     MaxSessions,
     /// Ended to free memory.
@@ -57,7 +57,7 @@ pub struct Tombstone {
 }
 
 impl Tombstone {
-    /// The tombstone of a user all of whose sessions have ended that began before `time`. It is kept
+    /// A user tombstone: ends all of the user's sessions that began before `time`. It is kept
     /// as long as a copy of one of them could live.
     // Rule sign-out-everywhere (D8).
     #[must_use]
@@ -65,14 +65,14 @@ impl Tombstone {
         Self { deadline: time.plus(ABSOLUTE_TIMEOUT_MS_MAX), reason: EndReason::Forced }
     }
 
-    /// True if this tombstone of a user ends a session that began at `created`.
+    /// True if this user tombstone ends a session that began at `created`.
     // Rule sign-out-everywhere (D8).
     #[must_use]
     pub fn ends_session_of(self, created: Timestamp) -> bool {
         created.hlc.time() < self.signed_out_at()
     }
 
-    /// The time in a tombstone of a user.
+    /// For a user tombstone: when the user was signed out.
     #[must_use]
     pub const fn signed_out_at(self) -> Time {
         self.deadline.minus(ABSOLUTE_TIMEOUT_MS_MAX)

@@ -8,7 +8,7 @@ use crate::{Incarnation, Time};
 
 /// A reading of a hybrid logical clock: 48 bits of milliseconds, 16 bits of counter.
 ///
-/// Both parts share one integer: after a full counter follows the next millisecond with counter 0.
+/// Both parts share one integer: a full counter carries into the next millisecond.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct HybridTime(pub u64);
 

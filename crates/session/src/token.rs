@@ -30,7 +30,7 @@ pub struct VersionToken {
 /// logging users out.
 #[derive(Clone)]
 pub struct TokenKeys {
-    /// Each has its key and the cluster as input.
+    /// One HMAC per key, already fed with the cluster's identity.
     macs: Vec<Hmac<Sha256>>,
 }
 
@@ -79,23 +79,23 @@ impl TokenKeys {
         let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|_| TokenError::Malformed)?;
         let body = bytes.len().checked_sub(MAC_BYTES).ok_or(TokenError::Malformed)?;
         let (body, mac) = bytes.split_at(body);
-        let verifies = |with: &_| self::mac(with, key, body).verify_truncated_left(mac).is_ok();
+        let verifies = |keyed: &_| self::mac(keyed, key, body).verify_truncated_left(mac).is_ok();
         if !self.macs.iter().any(verifies) {
             return Err(TokenError::Forged);
         }
         parse(body)
     }
 
-    /// A key for another purpose, from the key that signs.
+    /// Derives a key for another purpose from the signing key.
     #[must_use]
     pub fn derive(&self, purpose: &str) -> [u8; 32] {
-        let nobody = SessionKey([u8::MAX; SessionKey::BYTES]);
-        mac(&self.macs[0], nobody, purpose.as_bytes()).finalize().into_bytes().into()
+        let no_session = SessionKey([u8::MAX; SessionKey::BYTES]);
+        mac(&self.macs[0], no_session, purpose.as_bytes()).finalize().into_bytes().into()
     }
 }
 
-fn mac(with: &Hmac<Sha256>, key: SessionKey, body: &[u8]) -> Hmac<Sha256> {
-    let mut mac = with.clone();
+fn mac(keyed: &Hmac<Sha256>, key: SessionKey, body: &[u8]) -> Hmac<Sha256> {
+    let mut mac = keyed.clone();
     mac.update(&key.0);
     mac.update(body);
     mac
@@ -140,7 +140,7 @@ impl fmt::Display for TokenError {
         f.write_str(match self {
             Self::Malformed => "malformed token",
             Self::Forged => "token not signed by this cluster for this session",
-            Self::Layout => "token of another release",
+            Self::Layout => "token from another release",
         })
     }
 }

@@ -135,7 +135,7 @@ impl VersionVector {
         }
     }
 
-    /// Adds the entry of a later writer than all others.
+    /// Appends an entry whose writer sorts after all others.
     fn push(&mut self, entry: Entry) -> Result<(), UnsortedEntries> {
         if self.0.last().is_some_and(|last| last.0 >= entry.0) {
             return Err(UnsortedEntries);
@@ -162,12 +162,12 @@ impl VersionVector {
         other.0.iter().copied().filter(missing).collect()
     }
 
-    /// The entries that differ from those of `base`. A writer that only `base` has gets a zero.
+    /// The entries that differ from `base`. A writer that only `base` has gets a zero.
     pub(crate) fn changes_since(&self, base: &Self) -> Self {
         self.zip(base, |own, base| (own != base).then(|| own.unwrap_or_default()))
     }
 
-    /// The version whose [changes](Self::changes_since) these are.
+    /// The inverse of [`Self::changes_since`].
     pub(crate) fn from_changes(base: &Self, changes: &Self) -> Self {
         base.zip(changes, |base, change| match change {
             Some(hlc) => (hlc != HybridTime::default()).then_some(hlc),
@@ -267,15 +267,15 @@ impl Serialize for VersionVector {
 
 impl<'de> Deserialize<'de> for VersionVector {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Sorted;
-        impl<'de> Visitor<'de> for Sorted {
+        struct SortedVisitor;
+        impl<'de> Visitor<'de> for SortedVisitor {
             type Value = VersionVector;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("writers in order")
+                f.write_str("entries sorted by writer")
             }
 
-            // The length may be a lie, so nothing is allocated for it.
+            // The length is untrusted, so do not preallocate.
             fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<VersionVector, A::Error> {
                 let mut version = VersionVector::new();
                 while let Some(entry) = seq.next_element::<Entry>()? {
@@ -284,7 +284,7 @@ impl<'de> Deserialize<'de> for VersionVector {
                 Ok(version)
             }
         }
-        deserializer.deserialize_seq(Sorted)
+        deserializer.deserialize_seq(SortedVisitor)
     }
 }
 
@@ -323,14 +323,14 @@ mod tests {
         assert!(both.covers_all(&version(&[(1, 5)])));
         assert!(both.covers_all(&version(&[(2, 7)])));
         assert!(both.covers_all(&VersionVector::new()));
-        assert!(!both.covers_all(&version(&[(1, 6)])), "a newer stamp of 2 does not help 1");
+        assert!(!both.covers_all(&version(&[(1, 6)])), "writers are compared separately");
         assert!(!both.covers_all(&version(&[(3, 1)])));
         assert!(!version(&[(2, 9)]).covers_all(&both));
         assert_eq!(version(&[(2, 9)]).missing_from(&both), version(&[(1, 5)]));
     }
 
     #[test]
-    fn a_version_is_known_by_its_changes() {
+    fn a_version_is_restored_from_its_changes() {
         let [none, old, new] =
             [version(&[]), version(&[(1, 5), (2, 7)]), version(&[(1, 6), (3, 1)])];
         assert_eq!(new.changes_since(&none), new);

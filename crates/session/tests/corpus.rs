@@ -12,9 +12,9 @@ macro_rules! inputs {
 }
 
 /// Tests rule ignore-bad-tokens (K4): the decoder never panics, and every value has only one valid
-/// text.
+/// encoding.
 #[test]
-fn every_cookie_value_has_one_valid_text() {
+fn every_cookie_value_has_one_valid_encoding() {
     let inputs = inputs!("token":
         "body-empty-version"
         "body-four-writers"

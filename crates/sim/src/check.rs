@@ -90,9 +90,9 @@ impl Simulation {
                 // session.
                 let seen = token.may_expire >= now;
                 if seen || self.must_serve_since(&request) {
-                    self.check_denied(host, *key, &request, seen)?;
+                    self.check_not_found_after_use(host, *key, &request, seen)?;
                 }
-                self.check_denial(host, *key, &request)?;
+                self.check_not_found(host, *key, &request)?;
             }
             OpenOutcome::Ended(_) => {}
             OpenOutcome::Unavailable if self.must_serve_since(&request) => {
@@ -126,7 +126,7 @@ impl Simulation {
             if let AttributeValue::Register(value) = content
                 && !record.values.contains(&value)
             {
-                let detail = format!("{} has a value that nobody wrote", at());
+                let detail = format!("{} has a value that no client wrote", at());
                 return Err(self.violation("I-PHANTOM", detail));
             }
         }
@@ -156,7 +156,7 @@ impl Simulation {
             // A slot may count as lost while a former owner still has copies. It is not asked; it
             // sends them to the next owner itself (rule V8).
             let process = self.hosts[holder].process.as_ref();
-            let owns = self.counts(holder, key);
+            let owns = self.is_owner(holder, key);
             let incarnation = process.map(|process| process.incarnation);
             let requester = self.hosts[host].process.as_ref();
             let is_asked = requester.is_some_and(|requester| {
@@ -172,7 +172,7 @@ impl Simulation {
                 && self.live_copy(holder, key).is_some();
             if holds {
                 let detail = format!(
-                    "n{} did not find {key:?}, which n{} had all the time",
+                    "n{} did not find {key:?}, which n{} held throughout",
                     host + 1,
                     holder + 1
                 );
@@ -189,7 +189,7 @@ impl Simulation {
         outcome: &CommitOutcome,
     ) -> Result<(), Violation> {
         let calm = self.must_serve_since(request);
-        if let Some(user) = request.user_asked_for() {
+        if let Some(user) = request.target_user() {
             return self.check_user(id, request, user, outcome);
         }
         let key = match (request.stage, &request.fresh, &request.cookie) {
@@ -206,7 +206,9 @@ impl Simulation {
             }
             CommitOutcome::Done(acked) => {
                 let ends = match request.stage {
-                    Stage::Usual => matches!(request.purpose, Purpose::Logout | Purpose::LogoutAll),
+                    Stage::Normal => {
+                        matches!(request.purpose, Purpose::Logout | Purpose::LogoutAll)
+                    }
                     Stage::Creating => false,
                     Stage::Ending | Stage::Undoing => true,
                 };
@@ -233,7 +235,7 @@ impl Simulation {
                 if !crashed && (!moved || self.has_newest_view(host)) && self.scenario.is_agreed() {
                     self.check_ack_in_layouts(host, key, &acked.version, request, got)?;
                 }
-                if request.stage == Stage::Usual && !ends {
+                if request.stage == Stage::Normal && !ends {
                     self.note_use(key, request);
                 }
                 if got > 0 {
@@ -280,11 +282,11 @@ impl Simulation {
         };
         let holders = (0..self.hosts.len()).filter(has).count();
         let now = self.hosts[0].now(self.now_us);
-        let over =
+        let expiring =
             self.oracle.records.get(&key).and_then(|r| r.header.as_ref()).is_none_or(|header| {
                 now.plus(5_000) > header.hard_deadline || header.idle_ms < 60_000
             });
-        if got > 0 && holders < got + 1 && !over {
+        if got > 0 && holders < got + 1 && !expiring {
             let detail =
                 format!("{key:?}: {got} other hosts acknowledged it, only {holders} hosts have it");
             return Err(self.violation("I-ACK", detail));
@@ -300,16 +302,16 @@ impl Simulation {
             None => false,
         };
         // A coordinator that no longer owns the slot is about to delete its copy.
-        let lasting = |h: &usize| self.is_present(*h) && self.counts(*h, key);
+        let lasting = |h: &usize| self.is_member(*h) && self.is_owner(*h, key);
         let holders = (0..self.hosts.len()).filter(lasting).filter(has).count();
         let spare = self.spare_copies(key);
         let had = |dead: &CrashedHolder| dead.had(version);
-        let goes = self.died_with_newest(key, &|host| has(&host), &had);
+        let will_be_lost = self.died_with_newest(key, &|host| has(&host), &had);
         let record = self.oracle.records.entry(key).or_default();
         // The answer may come long after the write: also count holders that crashed in between.
         let died = record.died.iter().filter(|dead| had(dead)).count();
         let crashed = (got + 1).saturating_sub(holders).max(died);
-        let got = got.min(if goes { crashed.saturating_sub(1) } else { crashed + spare });
+        let got = got.min(if will_be_lost { crashed.saturating_sub(1) } else { crashed + spare });
         if version.is_empty() {
             record.end_acked = Some((got, crashed));
             return;
@@ -325,13 +327,13 @@ impl Simulation {
     /// Sessions that have ended at the receiver and that this batch writes to.
     pub(crate) fn ended_in(&self, host: usize, envelope: &Envelope) -> Vec<SessionKey> {
         let Message::Deltas(batch) = &envelope.message else { return Vec::new() };
-        let brought = batch.deltas.iter().filter(|d| matches!(d.body, DeltaBody::Fragment(_)));
-        let keys = brought.map(|delta| delta.key);
+        let writes = batch.deltas.iter().filter(|d| matches!(d.body, DeltaBody::Fragment(_)));
+        let keys = writes.map(|delta| delta.key);
         keys.filter(|key| matches!(self.held(host, *key), Some(StateRef::Ended(_)))).collect()
     }
 
     /// T5: a write to an ended session is refused with the tombstone.
-    pub(crate) fn check_push_back(
+    pub(crate) fn check_ended_refused(
         &mut self,
         host: usize,
         envelope: &Envelope,
@@ -362,14 +364,14 @@ impl Simulation {
     fn check_bounds(&self) -> Result<(), Violation> {
         for host in &self.hosts {
             let Some(process) = &host.process else { continue };
-            let (loads, pending_commits, forwards) = process.node.waiting();
+            let (reads, pending_commits, forwards) = process.node.waiting();
             let dirty = process.node.lags().map(|lag| lag.sessions).max().unwrap_or(0);
-            let bounded = loads <= PENDING_READS_MAX
+            let bounded = reads <= PENDING_READS_MAX
                 && pending_commits <= PENDING_COMMITS_MAX
                 && forwards <= 2 * FORWARDED_COMMITS_MAX
                 && dirty <= self.settings.outbox_sessions_max;
             if !bounded {
-                let detail = format!("{loads} reads, {pending_commits} commits, {dirty} dirty");
+                let detail = format!("{reads} reads, {pending_commits} commits, {dirty} dirty");
                 return Err(self.violation("I-MEM", detail));
             }
             let store = process.node.store();
@@ -432,14 +434,14 @@ impl Simulation {
     fn must_have(&self, (host, peer): (usize, &Process), key: SessionKey, own: Timestamp) -> bool {
         // A peer needs only what it owns. A new owner compares itself with this host before it
         // becomes authoritative.
-        let owes = !self.scenario.is_agreed()
+        let is_needed = !self.scenario.is_agreed()
             || (self.is_owner_in(host, key, peer.incarnation)
                 && peer.node.is_authoritative_for(key));
         // A deleted copy comes back from other hosts. An owner that started empty after a loss may
         // lack it (V8).
         let record = self.oracle.records.get(&key);
         let given_up = record.and_then(|record| record.given_up.get(&own.incarnation));
-        owes && given_up.is_none_or(|last| own.hlc > *last)
+        is_needed && given_up.is_none_or(|last| own.hlc > *last)
     }
 
     /// I-COV for a random sample of sessions.

@@ -16,7 +16,7 @@ use session::{
 use crate::fault::FaultKind;
 use crate::simulation::{Arrival, Phase, Simulation, Violation};
 pub(crate) use draw::name;
-pub(crate) use refresh::{BrowserToken, Exchanged};
+pub(crate) use refresh::{BrowserToken, SecretExchange};
 
 /// Deadline of a request at its host, in milliseconds.
 const DEADLINE_MS: u64 = 5_000;
@@ -50,7 +50,7 @@ pub(crate) enum Purpose {
     LogoutAll,
     /// Lists the sessions of the user.
     List,
-    /// Exchanges a refresh token, which takes the place of the session.
+    /// Exchanges a refresh token, which is opened instead of the session.
     Refresh,
 }
 
@@ -58,7 +58,7 @@ pub(crate) enum Purpose {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stage {
     /// Opens the session, runs the handler, commits the edits.
-    Usual,
+    Normal,
     /// A login creates the new session.
     Creating,
     /// A login ends the old session.
@@ -107,7 +107,7 @@ impl Simulation {
         if self.browsers[browser].waiting > 0 {
             return;
         }
-        self.visit_again(browser);
+        self.use_old_cookie(browser);
         let burst = if self.rng.u8(0..10) == 0 { self.rng.usize(2..5) } else { 1 };
         for _ in 0..burst {
             let Some(host) = self.draw_host() else { continue };
@@ -135,7 +135,7 @@ impl Simulation {
                 exchanges,
                 successor: None,
                 is_late: false,
-                stage: Stage::Usual,
+                stage: Stage::Normal,
                 level,
                 began_us: self.now_us,
                 holders: Rc::default(),
@@ -233,8 +233,8 @@ impl Simulation {
         Ok(())
     }
 
-    /// Records the time of use while a request still runs, as the library does. Nobody waits for the
-    /// outcome.
+    /// Records the time of use while a request still runs, as the library does. The outcome is
+    /// ignored.
     pub(crate) fn touch(&mut self, host: usize, id: u64) {
         let now = self.hosts[host].now(self.now_us);
         let Some(request) = self.requests.get(&id) else { return };
@@ -265,7 +265,7 @@ impl Simulation {
                 self.commit(host, id, session, Lifecycle::Keep, edits.to_vec(), request.level);
             }
             (Purpose::LogoutAll | Purpose::List, Some(session)) if session.user_key().is_some() => {
-                self.ask_for_user(host, id, session, &request.purpose);
+                self.commit_for_user(host, id, session, &request.purpose);
             }
             (Purpose::List, Some(session)) => self.read(host, id, session, &request),
             (Purpose::Logout | Purpose::LogoutAll, Some(session)) => {
@@ -282,7 +282,12 @@ impl Simulation {
             return self.commit(host, id, session, Lifecycle::Keep, Vec::new(), Ack::Local);
         }
         if let Some((key, _)) = request.cookie {
-            self.take_cookie(request.browser, key, session.version.clone(), session.purge_after());
+            self.update_cookie(
+                request.browser,
+                key,
+                session.version.clone(),
+                session.purge_after(),
+            );
         }
         self.done(id);
     }
@@ -318,24 +323,24 @@ impl Simulation {
         self.check_committed(id, &request, &outcome)?;
         self.report.commits += u64::from(matches!(outcome, CommitOutcome::Done(_)));
         match (request.stage, outcome) {
-            (Stage::Usual, CommitOutcome::Done(acked)) if request.purpose == Purpose::Refresh => {
+            (Stage::Normal, CommitOutcome::Done(acked)) if request.purpose == Purpose::Refresh => {
                 self.exchanged(&request, &acked.version);
                 self.done(id);
             }
-            (Stage::Usual, CommitOutcome::Done(_))
+            (Stage::Normal, CommitOutcome::Done(_))
                 if matches!(request.purpose, Purpose::Logout | Purpose::LogoutAll) =>
             {
                 self.browsers[request.browser].cookie = None;
                 self.done(id);
             }
-            (Stage::Usual, CommitOutcome::Done(acked)) => {
+            (Stage::Normal, CommitOutcome::Done(acked)) => {
                 if let (Some((key, _)), Some(session)) = (&request.cookie, &request.opened) {
                     let expire = session.purge_after();
-                    self.take_cookie(request.browser, *key, acked.version, expire);
+                    self.update_cookie(request.browser, *key, acked.version, expire);
                 }
                 self.done(id);
             }
-            (Stage::Usual, CommitOutcome::Gone) => {
+            (Stage::Normal, CommitOutcome::Gone) => {
                 if !request.abandoned {
                     self.browsers[request.browser].cookie = None;
                 }
@@ -364,7 +369,7 @@ impl Simulation {
                 self.undo(host, id);
             }
             (
-                Stage::Usual | Stage::Creating,
+                Stage::Normal | Stage::Creating,
                 CommitOutcome::Unavailable | CommitOutcome::Unknown,
             ) => {
                 self.note_refused(id);
@@ -373,7 +378,7 @@ impl Simulation {
             (Stage::Undoing, _)
             | (Stage::Creating, CommitOutcome::Gone)
             | (
-                Stage::Usual | Stage::Creating,
+                Stage::Normal | Stage::Creating,
                 CommitOutcome::Refused(_)
                 | CommitOutcome::Full
                 | CommitOutcome::TooManySessions
@@ -383,7 +388,7 @@ impl Simulation {
         Ok(())
     }
 
-    fn take_cookie(
+    fn update_cookie(
         &mut self,
         browser: usize,
         key: SessionKey,
@@ -391,14 +396,14 @@ impl Simulation {
         expire: Time,
     ) {
         let token = VersionToken { version, may_expire: expire };
-        self.keep_old(key, &token);
+        self.keep_old_cookie(key, &token);
         let held = &mut self.browsers[browser].cookie;
         if held.as_ref().is_some_and(|(held, _)| *held == key) {
             *held = Some((key, token));
         }
     }
 
-    // --- ends of requests ---
+    // --- completing requests ---
 
     fn done(&mut self, id: u64) {
         if let Some(request) = self.requests.remove(&id)

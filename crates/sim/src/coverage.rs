@@ -51,7 +51,7 @@ points! {
     GenerationChange "the cluster is recovered",
     SurvivorsTogether "the cluster is recovered with several survivors",
     OtherGeneration "a message from another generation is dropped",
-    Stranger "a message from a process that is not a member is dropped",
+    NonMember "a message from a non-member is dropped",
     Forwarded "a commit is forwarded",
     ForwardRefused "a forwarded commit is refused",
     ForwardRepeated "a forwarded commit is resent",
@@ -113,7 +113,7 @@ impl Coverage {
     }
 
     /// Adds the counters of a process.
-    pub(crate) fn take(&mut self, counters: &Counters) {
+    pub(crate) fn add_counters(&mut self, counters: &Counters) {
         self.note(counters.gaps, CoveragePoint::NeedSent);
         self.note(counters.slots_degraded, CoveragePoint::SlotDegraded);
         self.note(counters.slots_recovered, CoveragePoint::SlotRecovered);
@@ -133,7 +133,7 @@ impl Coverage {
         self.note(counters.forwarded, CoveragePoint::Forwarded);
         self.note(counters.forwards_refused, CoveragePoint::ForwardRefused);
         self.note(counters.forwards_repeated, CoveragePoint::ForwardRepeated);
-        self.note(counters.strangers, CoveragePoint::Stranger);
+        self.note(counters.strangers, CoveragePoint::NonMember);
     }
 }
 

@@ -9,7 +9,7 @@ use protocol::{
 use session::{Incarnation, SessionLimits, Time};
 
 use crate::check::exchanges::Exchanges;
-use crate::check::transitions::Sealed;
+use crate::check::transitions::SealedState;
 
 /// Start of simulated time, in Unix milliseconds.
 pub(crate) const BEGIN_MS: u64 = 1_800_000_000_000;
@@ -26,7 +26,7 @@ pub(crate) struct Process {
     /// Epochs of layouts in which it is synced; to be reported to the log.
     pub(crate) synced: BTreeSet<u64>,
     /// What it held when it adopted views with a transition.
-    pub(crate) sealed: Vec<Sealed>,
+    pub(crate) sealed: Vec<SealedState>,
     /// True once it is removed from the view, even if it does not know.
     pub(crate) removed: bool,
     /// Since when it is draining, in microseconds.
@@ -154,7 +154,7 @@ impl Host {
 
     /// The process was removed while it was running: it joins again with its data.
     // Rule return-with-data (V11).
-    pub(crate) fn join_again(&mut self) {
+    pub(crate) fn rejoin(&mut self) {
         if let Some(process) = self.process.take() {
             (self.joining, self.draining) = (Some(process.start), process.draining);
             self.snapshot = Some(process.node.into_snapshot());

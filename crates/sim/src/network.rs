@@ -1,4 +1,4 @@
-//! The fate of each message: its delay, loss and duplication.
+//! Message delay, loss and duplication.
 
 use fastrand::Rng;
 

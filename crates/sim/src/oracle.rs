@@ -12,14 +12,14 @@ use session::{
     SKEW_MS_MAX, Session, SessionHeader, SessionKey, SessionState, Time, Timestamp, VersionVector,
 };
 
-use crate::check::lifecycle::Reports;
-use crate::client::{COUNTER, Exchanged, name};
+use crate::check::lifecycle::EventLog;
+use crate::client::{COUNTER, SecretExchange, name};
 use crate::coverage::CoveragePoint;
 use crate::explore::StateHasher;
 use crate::simulation::{Simulation, Violation};
 
 /// A write and its stamp.
-pub(crate) struct Logged {
+pub(crate) struct LoggedWrite {
     pub(crate) stamp: Timestamp,
     pub(crate) delta: Delta,
     /// How much it added to the counter that is never reset.
@@ -28,7 +28,7 @@ pub(crate) struct Logged {
     pub(crate) crashes: u64,
 }
 
-impl Logged {
+impl LoggedWrite {
     /// True if a copy at `version` includes this write.
     pub(crate) fn is_in(&self, version: &VersionVector) -> bool {
         version.covers(self.stamp)
@@ -38,7 +38,7 @@ impl Logged {
 /// A write that was acknowledged to a client.
 pub(crate) struct AckedWrite {
     pub(crate) version: VersionVector,
-    /// Acknowledgements from other hosts, beside the coordinator.
+    /// Acknowledgements from other hosts, besides the coordinator.
     pub(crate) got: usize,
     /// Processes that had the write and crashed.
     pub(crate) crashed: usize,
@@ -60,7 +60,7 @@ impl CrashedHolder {
 /// The history of one session.
 #[derive(Default)]
 pub(crate) struct Record {
-    pub(crate) log: Vec<Logged>,
+    pub(crate) log: Vec<LoggedWrite>,
     pub(crate) header: Option<SessionHeader>,
     /// Hash of the content at each version that was seen.
     contents: BTreeMap<u128, u128>,
@@ -79,7 +79,7 @@ pub(crate) struct Record {
     /// Values that requests tried to write.
     pub(crate) values: BTreeSet<EncodedValue>,
     /// Elements that requests tried to remove, and the version they had seen.
-    pub(crate) withdrawn: Vec<(EncodedValue, VersionVector)>,
+    pub(crate) removals: Vec<(EncodedValue, VersionVector)>,
     /// Sum of the additions that clients attempted.
     pub(crate) attempted_additions: i64,
     /// True once an acknowledged write was lost, because more hosts crashed than it can survive.
@@ -143,9 +143,9 @@ pub(crate) struct Oracle {
     /// The refresh token that started each session.
     pub(crate) tokens: BTreeMap<SessionKey, SessionKey>,
     /// The secrets of refresh tokens that were exchanged.
-    pub(crate) exchanged: BTreeMap<RefreshSecret, Exchanged>,
+    pub(crate) exchanged: BTreeMap<RefreshSecret, SecretExchange>,
     /// Reported events.
-    pub(crate) reports: Reports,
+    pub(crate) reports: EventLog,
     /// Every incarnation so far.
     pub(crate) incarnations: BTreeSet<Incarnation>,
     /// Forwarded edits that have arrived: sender and its request number.
@@ -169,7 +169,7 @@ impl Oracle {
             signed_out: BTreeMap::new(),
             tokens: BTreeMap::new(),
             exchanged: BTreeMap::new(),
-            reports: Reports::default(),
+            reports: EventLog::default(),
             incarnations: BTreeSet::new(),
             forwards: BTreeSet::new(),
             idle_messages: 0,
@@ -203,12 +203,12 @@ impl Oracle {
                     record.attempted_additions += amount;
                 }
                 Edit::RemoveElement(_, element) => {
-                    record.withdrawn.push((element.clone(), commit.context.clone()));
+                    record.removals.push((element.clone(), commit.context.clone()));
                 }
                 Edit::Remove(set) if set.as_str() == "s" => {
                     // This may remove every element.
                     for element in ["w", "x", "y", "z"] {
-                        record.withdrawn.push((element.into(), all_of(Incarnation(u64::MAX))));
+                        record.removals.push((element.into(), all_of(Incarnation(u64::MAX))));
                     }
                 }
                 Edit::CompareAndSet { value, .. } => {
@@ -235,7 +235,7 @@ impl Oracle {
     pub(crate) fn expected(&self, key: SessionKey, version: &VersionVector) -> Option<Session> {
         let record = self.records.get(&key)?;
         let mut session = Session::new(record.header.clone()?);
-        let mut writes: Vec<&Logged> =
+        let mut writes: Vec<&LoggedWrite> =
             record.log.iter().filter(|write| write.is_in(version)).collect();
         writes.sort_by_key(|write| write.stamp);
         for write in writes {
@@ -342,43 +342,39 @@ impl Simulation {
         before: Option<&LastObserved>,
         now: Time,
     ) -> Result<(), Violation> {
-        let wrong = |simulation: &Self, rule, what: &str| {
+        let fail = |simulation: &Self, rule, what: &str| {
             Err(simulation.violation(rule, format!("{key:?} at n{} {what}", host + 1)))
         };
         // By a clock that was ahead, the session may have been over when its user was signed out.
         let is_lasting = now.plus(5_000) < session.header.hard_deadline;
         if is_lasting && self.is_signed_out(host, &session.header) {
-            return wrong(
-                self,
-                "D8",
-                "lives, and its user was signed out everywhere after it began",
-            );
+            return fail(self, "D8", "survived its user's sign-out everywhere");
         }
         let record = self.oracle.records.entry(key).or_default();
         if record.ended_at.contains_key(&incarnation) {
-            return wrong(self, "I-TERM", "exists again after its end");
+            return fail(self, "I-TERM", "exists again after its end");
         }
         if now > session.header.hard_deadline {
-            return wrong(self, "T2", "was merged after its deadline");
+            return fail(self, "T2", "was merged after its deadline");
         }
         // Only check new stamps: older ones may seem to lie in the future after a clock correction.
         let newest = session.version.newest();
         let is_new = before.is_none_or(|seen| seen.version.newest() < newest);
         if is_new && newest.time() > now.plus(SKEW_MS_MAX) {
-            return wrong(self, "I-HLC", "holds a stamp from the future");
+            return fail(self, "I-HLC", "holds a stamp from the future");
         }
         if let Some(seen) = before {
             let grew = seen.ended.is_none()
                 && session.version.covers_all(&seen.version)
                 && session.last_access >= seen.last_access;
             if !grew {
-                return wrong(self, "I-MONO", "went back to an earlier state");
+                return fail(self, "I-MONO", "went back to an earlier state");
             }
         }
         let (content, version) =
             (StateHasher::of(&session.attributes), StateHasher::of(&session.version));
         if *record.contents.entry(version).or_insert(content) != content {
-            return wrong(self, "I-DET", &format!("has another content at {:?}", session.version));
+            return fail(self, "I-DET", &format!("has other content at {:?}", session.version));
         }
         let node = self.hosts[host].process.as_ref().map(|process| &process.node);
         let began = session.header.created.hlc;
@@ -452,7 +448,7 @@ impl Simulation {
             record.log.iter().filter(|w| w.stamp.incarnation == incarnation && w.is_in(version));
         let previous = mine.map(|w| w.added).sum();
         let added = added_by(Some(session), incarnation).saturating_sub(previous);
-        record.log.push(Logged { stamp, delta, added, crashes });
+        record.log.push(LoggedWrite { stamp, delta, added, crashes });
         Ok(())
     }
 
@@ -472,9 +468,9 @@ impl Simulation {
             for (incarnation, hlc) in stamps.iter() {
                 let stamp = Timestamp { hlc, incarnation };
                 let wanted = record
-                    .withdrawn
+                    .removals
                     .iter()
-                    .any(|(e, at)| e == element && (is_everything(at) || at.covers(stamp)));
+                    .any(|(e, seen)| e == element && (is_everything(seen) || seen.covers(stamp)));
                 if !wanted {
                     let detail = format!("n{} removed an unseen addition of {key:?}", host + 1);
                     return Err(self.violation("A3", detail));

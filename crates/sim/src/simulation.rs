@@ -18,7 +18,7 @@ use protocol::limits::{
 use protocol::{Copies, Envelope, Heartbeat, MembershipCommand, Zone};
 use session::{Incarnation, SessionKey, Slot, UserName, VersionToken};
 
-use crate::check::heal::Healed;
+use crate::check::heal::HealedState;
 use crate::client::{Browser, BrowserToken, Request, users};
 use crate::coverage::Coverage;
 use crate::fault::injection::FaultEvent;
@@ -112,9 +112,9 @@ pub struct Simulation {
     pub(crate) rng: Rng,
     pub(crate) now_us: u64,
     sequence: u64,
-    /// Time, sequence number, and index in `sim_events`.
+    /// Time, sequence number, and index in `events`.
     queue: BinaryHeap<Reverse<(u64, u64, usize)>>,
-    sim_events: Vec<Option<SimEvent>>,
+    events: Vec<Option<SimEvent>>,
     vacant: Vec<usize>,
     pub(crate) hosts: Vec<Host>,
     waiting: Vec<VecDeque<Arrival>>,
@@ -124,13 +124,13 @@ pub struct Simulation {
     pub(crate) scenario: Scenario,
     pub(crate) kinds: Vec<FaultKind>,
     seed: u64,
-    /// Browsers of clients, then those of visitors with old cookies.
+    /// The clients' browsers, followed by the visitors with old cookies.
     pub(crate) browsers: Vec<Browser>,
     pub(crate) clients: usize,
     /// The users that clients sign in as; each has several clients.
     pub(crate) users: Vec<UserName>,
     pub(crate) old_cookies: Vec<(SessionKey, VersionToken)>,
-    /// Refresh tokens that thieves have, as they were before an exchange.
+    /// Stolen refresh tokens, as they were before an exchange.
     pub(crate) stolen_tokens: Vec<BrowserToken>,
     pub(crate) requests: BTreeMap<u64, Request>,
     pub(crate) next_request: u64,
@@ -153,7 +153,7 @@ pub struct Simulation {
     /// Number of processes started.
     starts: u64,
     /// Data that living processes held when the faults were repaired.
-    pub(crate) healed: Healed,
+    pub(crate) healed: HealedState,
     /// Sessions in the current batch that had already ended at its receiver.
     pub(crate) ended_before: Vec<SessionKey>,
 }
@@ -201,7 +201,7 @@ impl Simulation {
         let network = Network::new(&mut rng, &kinds, nodes);
         let hosts = hosts(&mut rng, &kinds, nodes);
         let clients = if has(FaultKind::Hot) { 4 } else { scenario.clients };
-        let browsers = (0..clients + Self::visitors_of(clients)).map(|_| Browser::default());
+        let browsers = (0..clients + Self::visitor_count(clients)).map(|_| Browser::default());
         let encode_messages = rng.u8(0..8) == 0;
         let detector = Detector::new(&mut rng);
         let mut simulation = Self {
@@ -209,7 +209,7 @@ impl Simulation {
             now_us: 0,
             sequence: 0,
             queue: BinaryHeap::new(),
-            sim_events: Vec::new(),
+            events: Vec::new(),
             vacant: Vec::new(),
             hosts,
             waiting: vec![VecDeque::new(); nodes],
@@ -239,7 +239,7 @@ impl Simulation {
             phase: Phase::Storm,
             calm_since_us: 0,
             encode_messages,
-            healed: Healed::default(),
+            healed: HealedState::default(),
             ended_before: Vec::new(),
         };
         simulation.begin();
@@ -249,7 +249,7 @@ impl Simulation {
     fn begin(&mut self) {
         self.trace(|simulation| format!("faults {:?}", simulation.kinds));
         let (kinds, nodes) = (self.kinds.clone(), self.settings.nodes);
-        let fault_events = if self.scenario.is_agreed() {
+        let faults = if self.scenario.is_agreed() {
             let begin = match kinds.contains(&FaultKind::Join) {
                 true => self.rng.usize(1..nodes),
                 false => nodes,
@@ -262,8 +262,8 @@ impl Simulation {
             }
             schedule::schedule(&mut self.rng, &kinds, nodes, self.scenario.storm_ms)
         };
-        for (at, fault_event) in fault_events {
-            self.schedule(at * 1_000, SimEvent::FaultEvent(fault_event));
+        for (at, fault) in faults {
+            self.schedule(at * 1_000, SimEvent::FaultEvent(fault));
         }
         self.schedule(100_000, SimEvent::Request);
         self.schedule(1_000_000, SimEvent::Inspect);
@@ -341,29 +341,29 @@ impl Simulation {
     }
 
     pub(crate) fn run_until(&mut self, until_us: u64) -> Result<(), Violation> {
-        while let Some(Reverse((at, _, place))) = self.queue.peek().copied() {
+        while let Some(Reverse((at, _, position))) = self.queue.peek().copied() {
             if at > until_us {
                 break;
             }
             self.queue.pop();
             self.now_us = at;
-            self.vacant.push(place);
-            if let Some(sim_event) = self.sim_events[place].take() {
-                self.handle_event(sim_event)?;
+            self.vacant.push(position);
+            if let Some(event) = self.events[position].take() {
+                self.handle_event(event)?;
             }
         }
         self.now_us = until_us;
         Ok(())
     }
 
-    fn schedule(&mut self, at_us: u64, sim_event: SimEvent) {
+    fn schedule(&mut self, at_us: u64, event: SimEvent) {
         self.sequence += 1;
-        let place = self.vacant.pop().unwrap_or_else(|| {
-            self.sim_events.push(None);
-            self.sim_events.len() - 1
+        let position = self.vacant.pop().unwrap_or_else(|| {
+            self.events.push(None);
+            self.events.len() - 1
         });
-        self.sim_events[place] = Some(sim_event);
-        self.queue.push(Reverse((at_us, self.sequence, place)));
+        self.events[position] = Some(event);
+        self.queue.push(Reverse((at_us, self.sequence, position)));
     }
 
     pub(crate) fn schedule_arrival(&mut self, in_us: u64, host: usize, arrival: Arrival) {
@@ -374,11 +374,11 @@ impl Simulation {
         self.schedule(self.now_us + in_us, SimEvent::GiveUp(request));
     }
 
-    fn handle_event(&mut self, sim_event: SimEvent) -> Result<(), Violation> {
-        match sim_event {
+    fn handle_event(&mut self, event: SimEvent) -> Result<(), Violation> {
+        match event {
             SimEvent::Arrive(host, arrival) => self.arrive(host, arrival),
-            SimEvent::FaultEvent(fault_event) => {
-                self.inject(&fault_event)?;
+            SimEvent::FaultEvent(fault) => {
+                self.inject(&fault)?;
                 Ok(())
             }
             SimEvent::Connect(a, b) => self.connect(a, b),
@@ -415,7 +415,7 @@ impl Simulation {
                 self.start(host);
                 Ok(())
             }
-            SimEvent::Recover(doomed) => self.recover(&doomed),
+            SimEvent::Recover(lost_hosts) => self.recover(&lost_hosts),
         }
     }
 
@@ -447,8 +447,8 @@ fn hosts(rng: &mut Rng, kinds: &[FaultKind], nodes: usize) -> Vec<Host> {
     (0..nodes)
         .map(|index| {
             let skew = if index == wrong {
-                let deep = rng.i64(600..2_500);
-                if rng.bool() { deep } else { -deep }
+                let offset = rng.i64(600..2_500);
+                if rng.bool() { offset } else { -offset }
             } else {
                 rng.i64(-skew_ms..=skew_ms)
             };

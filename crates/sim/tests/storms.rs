@@ -45,7 +45,7 @@ fn the_same_seed_gives_an_identical_run() {
         let [first, second] = [0, 1].map(trace);
         let (first, second) = (first.expect("no violation"), second.expect("no violation"));
         assert!(first.len() > 1_000, "{} lines", first.len());
-        assert!(first == second, "seed {seed} differs from itself");
+        assert!(first == second, "seed {seed} is not deterministic");
     }
 }
 

@@ -25,7 +25,7 @@ pub enum Refusal {
     NotANode,
     /// The certificate belongs to a node that is not a peer of this one.
     UnknownName,
-    /// The certificate belongs to this node, or to another node than the dialled one.
+    /// The certificate belongs to this node, or does not match the dialled node.
     OtherName,
     /// The certificate or the handshake is invalid in some other way.
     Handshake,
@@ -67,9 +67,9 @@ impl Refusal {
     ];
 
     /// The explanation for an operator whose certificate is refused.
-    pub(crate) fn to_holder(self) -> &'static str {
+    pub(crate) fn operator_message(self) -> &'static str {
         match self {
-            Self::NoCertificate => "none was shown",
+            Self::NoCertificate => "none was presented",
             Self::OtherAuthority => "it was issued by another authority",
             Self::OutsideValidity => "it has expired or is not valid yet",
             Self::OtherCluster => "it is for another cluster",
@@ -90,18 +90,18 @@ impl Refusal {
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::NoCertificate => "it shows no certificate",
+            Self::NoCertificate => "it presented no certificate",
             Self::OtherAuthority => "its certificate was issued by another authority",
             Self::OutsideValidity => "its certificate has expired or is not valid yet",
             Self::OtherCluster => "its certificate is for another cluster",
             Self::NotANode => "its certificate is not a node's",
             Self::UnknownName => "its certificate is for a node that is not a peer of this one",
-            Self::OtherName => "its certificate is for another node than the one called",
+            Self::OtherName => "its certificate does not match the dialled node",
             Self::Handshake => "the handshake failed",
-            Self::StreamHeader => "its first message was wrong",
+            Self::StreamHeader => "its first message was invalid",
             Self::Slow => "the handshake was not completed in time",
-            Self::Busy => "there are too many connections at once",
-            Self::TooManyStrangers => "too many nodes that are no peers are admitted already",
+            Self::Busy => "too many concurrent connections",
+            Self::TooManyStrangers => "too many unknown nodes are already connected",
             Self::NotAnOperator => "its certificate is not an operator's",
             Self::Revoked => "its certificate was revoked",
             Self::NameInUse => {
@@ -117,7 +117,7 @@ impl fmt::Display for Refusal {
 pub struct Counters {
     /// Refused connections by reason, in the order of [`Refusal::ALL`].
     pub refused: [u64; Refusal::ALL.len()],
-    /// Handshakes whose sender had to prove its address first (QUIC Retry).
+    /// Handshakes that required address validation (QUIC Retry).
     pub retries: u64,
     /// Datagrams received.
     pub datagrams: u64,
@@ -140,9 +140,9 @@ pub struct Counters {
     pub links_up: u64,
     /// Links that ended.
     pub links_down: u64,
-    /// Answered requests of operators.
+    /// Operator requests that were answered.
     pub operator_requests: u64,
-    /// Requests of operators that were rejected, for any reason.
+    /// Operator requests that were rejected, for any reason.
     pub operator_requests_refused: u64,
     /// Successful reloads of changed certificate files.
     pub reloads: u64,
@@ -248,7 +248,7 @@ impl Meters {
         if last.is_none_or(|last| now.duration_since(last) >= REFUSAL_LOG_INTERVAL) {
             *last = Some(now);
             drop(logged);
-            tracing::warn!("refused {who}: {refusal} (said at most once a minute)");
+            tracing::warn!("refused {who}: {refusal} (logged at most once a minute)");
         }
     }
 

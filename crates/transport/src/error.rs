@@ -21,7 +21,7 @@ pub enum SendError {
     #[error("there is no link to this peer")]
     NotConnected,
     /// The peer reads more slowly than frames are sent. Try again later.
-    #[error("the queue of this lane is full")]
+    #[error("the lane's send queue is full")]
     Full,
     /// The frame exceeds the limit and can never be sent.
     #[error("the frame is longer than the limit")]
@@ -46,16 +46,16 @@ pub enum StartError {
         source: io::Error,
     },
     /// The hello is too long.
-    #[error("the hello has {bytes} bytes, the limit is {HELLO_BYTES_MAX}")]
+    #[error("the hello is {bytes} bytes long; the limit is {HELLO_BYTES_MAX}")]
     Hello {
         /// Its length.
         bytes: usize,
     },
     /// TLS refuses the identity or the configuration.
-    #[error("TLS refuses this node's identity: {0}; issue it again with `cert node`")]
+    #[error("TLS rejects this node's identity: {0}; reissue it with `cert node`")]
     Tls(#[from] TlsError),
     /// The system provides no random numbers.
-    #[error("the system gives no random numbers: {0}")]
+    #[error("cannot get random numbers from the system: {0}")]
     Random(#[from] getrandom::Error),
 }
 
@@ -97,7 +97,7 @@ pub(crate) enum AttemptError {
     Connection(#[from] ConnectionError),
     #[error("cannot dial: {0}")]
     Dial(#[from] ConnectError),
-    #[error("the system gives no random numbers: {0}")]
+    #[error("cannot get random numbers from the system: {0}")]
     Random(#[from] getrandom::Error),
 }
 
@@ -134,8 +134,8 @@ impl AttemptError {
             if Close::of(close.error_code) == Some(Close::Refused))
     }
 
-    /// The reason under which this side counts the failure as a refusal of its own; `None` if it is
-    /// none. `side` says whether this node dialled.
+    /// Why this side refused the connection; `None` if the failure is not a local refusal. `side`
+    /// says whether this node dialled.
     pub(crate) fn refusal(&self, side: Side) -> Option<Refusal> {
         match self {
             Self::Refused(refusal) => Some(*refusal),

@@ -99,14 +99,14 @@ impl fmt::Display for FrameViolation {
 impl fmt::Display for DownReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Silent => f.write_str("no sign of life"),
+            Self::Silent => f.write_str("the connection timed out"),
             Self::Restarted => f.write_str("it was restarted"),
-            Self::Superseded => f.write_str("a newer link took its place"),
+            Self::Superseded => f.write_str("a newer link replaced it"),
             Self::PeerStopped => f.write_str("it was stopped"),
             Self::PeerClosed(reason_text) | Self::NameInUse(reason_text) => {
                 write!(f, "it closed the link: {reason_text}")
             }
-            Self::Violation(violation) => write!(f, "it broke the rules: {violation}"),
+            Self::Violation(violation) => write!(f, "protocol violation: {violation}"),
             Self::Disconnected(reason_text) | Self::Displaced(reason_text) => {
                 write!(f, "disconnected: {reason_text}")
             }

@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_arrive_whole_whatever_the_pieces() {
+    fn frames_are_reassembled_from_chunks_of_any_size() {
         let frames: [&[u8]; 5] = [b"one", b"", b"three is longer", &[7; 300], b"x"];
         let stream = encode(&frames);
         for piece_bytes in 1..=stream.len() {

@@ -35,7 +35,7 @@ pub(crate) const OFFERS_MAX: usize = 8;
 /// Incoming attempts of one peer that wait for their second connection or its answer.
 pub(crate) const ATTEMPTS_MAX: usize = 4;
 
-/// One address may use at most this part of `handshakes_max` (1/n), so that it cannot block all
+/// One address may use at most this fraction of `handshakes_max` (1/n), so that it cannot block all
 /// others.
 pub(crate) const HANDSHAKES_PER_ADDRESS_DIVISOR: usize = 2;
 
@@ -43,8 +43,8 @@ pub(crate) const HANDSHAKES_PER_ADDRESS_DIVISOR: usize = 2;
 /// process that was just restarted may have left two behind.
 pub(crate) const MEMBER_HANDSHAKES_MIN: usize = 4;
 
-/// From this number of concurrent handshakes on, an address must be proved. Packets with a forged
-/// sender cannot prove it, so they can take only this many slots of a member.
+/// From this number of concurrent handshakes on, an address must be validated. Spoofed packets fail
+/// validation, so they can take only this many of a member's slots.
 pub(crate) const UNVALIDATED_HANDSHAKES_MAX: usize = 2;
 
 const _: () = assert!(UNVALIDATED_HANDSHAKES_MAX < MEMBER_HANDSHAKES_MIN);
@@ -67,7 +67,7 @@ pub(crate) const SOCKET_BUFFER_BYTES: usize = 4 * 1024 * 1024;
 pub(crate) const CLOSE_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// Time in which a connected process must answer a probe before another process of its name
-/// replaces it, as a part of `connect_timeout`. The new process waits for the result.
+/// replaces it, as a fraction of `connect_timeout`. The new process waits for the result.
 pub(crate) const PROBE_TIMEOUT_FRACTION: f64 = 1.0 / 3.0;
 
 /// How often the result of a probe is checked.
@@ -95,14 +95,14 @@ pub(crate) const REASON_BYTES_MAX: usize = 256;
 /// Minimum time between two log lines about refusals with the same reason.
 pub(crate) const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Longest request of an operator, in bytes.
+/// Longest operator request, in bytes.
 pub const OPERATOR_REQUEST_BYTES_MAX: usize = 64 * 1024;
 
 /// Longest answer to an operator, in bytes: the status of a large cluster. Equal to the longest
 /// frame between nodes.
 pub const OPERATOR_ANSWER_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Concurrent connections of operators: people and monitoring. The other connections are for peers.
+/// Concurrent operator connections: people and monitoring. The other connections are for peers.
 pub(crate) const OPERATORS_MAX: usize = 8;
 
 /// Concurrent requests per connection of an operator: a long one, and one to check its progress.
@@ -130,7 +130,7 @@ pub struct Limits {
     /// Concurrent incoming handshakes. More are refused, except a few from the addresses of
     /// members. One address may use half of them.
     pub handshakes_max: usize,
-    /// Number of concurrent handshakes from which clients must prove their address first.
+    /// Number of concurrent handshakes at which address validation (QUIC Retry) starts.
     pub handshakes_before_retry: usize,
     /// Concurrent connections of all peers. More are refused.
     pub connections_max: usize,
@@ -154,7 +154,7 @@ pub struct Limits {
     /// replaced at a random age between half of this and all of it, so that not all links of a
     /// cluster are replaced at once.
     pub connection_age_max: Duration,
-    /// Time limit for a request of an operator, from its first byte to the last byte of its answer.
+    /// Time limit for an operator request, from its first byte to the last byte of its answer.
     pub operator_deadline: Duration,
     /// An operator without a request is disconnected after this time, to make room for others.
     pub operator_idle_timeout: Duration,

@@ -10,11 +10,11 @@ use thiserror::Error;
 /// Longest label that DNS allows, in bytes.
 pub const NAME_BYTES_MAX: usize = 63;
 
-/// The text is not a DNS label.
+/// The string is not a DNS label.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error(
-    "{what} name {text:?} is not a DNS label; use 1 to {NAME_BYTES_MAX} of a-z, 0-9 and \
-     inner hyphens, for example \"n1\""
+    "{what} name {text:?} is not a DNS label; use 1 to {NAME_BYTES_MAX} characters (a-z, 0-9, \
+     inner hyphens), for example \"n1\""
 )]
 pub struct NameError {
     what: &'static str,
@@ -23,11 +23,11 @@ pub struct NameError {
 
 fn check(what: &'static str, text: &str) -> Result<Arc<str>, NameError> {
     let allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
-    let right = (1..=NAME_BYTES_MAX).contains(&text.len())
+    let valid = (1..=NAME_BYTES_MAX).contains(&text.len())
         && text.bytes().all(allowed)
         && !text.starts_with('-')
         && !text.ends_with('-');
-    if right {
+    if valid {
         Ok(Arc::from(text))
     } else {
         // An invalid name may be very long, so the message shows only its beginning.
@@ -43,7 +43,7 @@ macro_rules! label {
         pub struct $name(Arc<str>);
 
         impl $name {
-            /// Returns the name as text.
+            /// Returns the name as a string.
             pub fn as_str(&self) -> &str {
                 &self.0
             }
@@ -88,12 +88,12 @@ mod tests {
     #[test]
     fn only_dns_labels_are_names() {
         let longest = "a".repeat(NAME_BYTES_MAX);
-        for right in ["n1", "a", "eu-west-1", "0", longest.as_str()] {
-            assert_eq!(right.parse::<NodeName>().unwrap().as_str(), right);
+        for valid in ["n1", "a", "eu-west-1", "0", longest.as_str()] {
+            assert_eq!(valid.parse::<NodeName>().unwrap().as_str(), valid);
         }
         let long = "a".repeat(NAME_BYTES_MAX + 1);
-        for wrong in ["", "-a", "a-", "a.b", "A", "a b", "ä", "*", "a\0", long.as_str()] {
-            assert!(wrong.parse::<ClusterName>().is_err(), "{wrong:?}");
+        for invalid in ["", "-a", "a-", "a.b", "A", "a b", "ä", "*", "a\0", long.as_str()] {
+            assert!(invalid.parse::<ClusterName>().is_err(), "{invalid:?}");
         }
     }
 }

@@ -5,7 +5,7 @@
 
 mod support;
 
-use support::{Cluster, Node, TIME_LIMIT, both_up, introduce, patient, runtime, until};
+use support::{Cluster, Node, TIME_LIMIT, both_up, introduce, long_timeouts, runtime, until};
 use transport::{DownReason, Refusal};
 
 /// The node that stays, and the node whose certificate is copied. Either may choose the link.
@@ -44,15 +44,16 @@ fn a_second_process_replaces_one_that_does_not_answer() {
     let cluster = Cluster::new("c1");
     for [peer, crashed] in ORDERS {
         let (stays, crashes) = (runtime(), runtime());
-        let mut peer = stays.block_on(async { Node::start(patient(cluster.config(peer))) });
-        let mut first = crashes.block_on(async { Node::start(patient(cluster.config(crashed))) });
+        let mut peer = stays.block_on(async { Node::start(long_timeouts(cluster.config(peer))) });
+        let mut first =
+            crashes.block_on(async { Node::start(long_timeouts(cluster.config(crashed))) });
         introduce(&peer, &first);
         stays.block_on(peer.up());
         crashes.block_on(first.up());
         crashes.shutdown_timeout(TIME_LIMIT);
         drop(first);
         stays.block_on(async {
-            let mut second = Node::start(patient(cluster.config(crashed)));
+            let mut second = Node::start(long_timeouts(cluster.config(crashed)));
             second.knows(&[&peer]);
             assert_eq!(peer.down().await, DownReason::Superseded);
             both_up(&mut peer, &mut second).await;

@@ -22,7 +22,7 @@ const AGE_MAX: Duration = Duration::from_secs(20);
 /// An expired certificate does not end a link before its maximum age, but allows no new link. A new
 /// certificate restores the link.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_link_outlives_its_certificate_by_its_greatest_age_at_most() {
+async fn a_link_outlives_its_certificate_by_at_most_its_maximum_age() {
     let cluster = Cluster::new("c1");
     let mut config = cluster.config("n1");
     config.limits.connection_age_max = AGE_MAX;
@@ -59,7 +59,7 @@ async fn a_link_outlives_its_certificate_by_its_greatest_age_at_most() {
 
 /// Frames are numbered: all accepted frames arrive, once and in order.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_change_of_certificates_costs_no_frame() {
+async fn reloading_certificates_loses_no_frames() {
     let cluster = Cluster::new("c1");
     let (a, mut b) = cluster.pair().await;
     let mut sent = 0_u32;
@@ -81,8 +81,8 @@ async fn a_change_of_certificates_costs_no_frame() {
         let event = b.next().await;
         assert!(
             matches!(&event, Event::Frame { frame, .. } if **frame == number.to_be_bytes()),
-            "not {number} but {event:?}"
+            "expected frame {number}, got {event:?}"
         );
     }
-    assert_eq!(b.endpoint.counters().links_up, 1, "the link has not been touched");
+    assert_eq!(b.endpoint.counters().links_up, 1, "the link is not re-established");
 }

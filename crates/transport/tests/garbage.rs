@@ -41,9 +41,9 @@ async fn garbage_is_counted_and_costs_no_memory() {
     let counters = a.endpoint.counters();
     assert!(counters.datagrams_stray >= BURSTS * BURST / 4, "{counters:?}");
     let refused: u64 = counters.refused.iter().sum();
-    assert!(refused > 0, "what looks like a first packet is refused: {counters:?}");
+    assert!(refused > 0, "fake Initial packets are refused: {counters:?}");
     let growth = resident_bytes().saturating_sub(memory);
-    assert!(growth < GROWTH_BYTES_MAX, "{growth} bytes more");
+    assert!(growth < GROWTH_BYTES_MAX, "memory grew by {growth} bytes");
     a.send(&b, Lane::Live, "unharmed");
     assert_eq!(b.frame().await.1, "unharmed");
     assert_eq!(a.endpoint.counters().links_down, 0);

@@ -81,7 +81,7 @@ async fn an_address_without_a_node() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_address_of_another_family_than_the_sockets() {
+async fn an_unsupported_address_family_cannot_be_dialled() {
     let cluster = Cluster::new("c1");
     let a = cluster.start("n1");
     let error = refused(&a, "[::1]:7001".parse().unwrap()).await;

@@ -1,5 +1,5 @@
-//! Files that are not a valid identity cause one clear line with file, problem and remedy. The files
-//! of nodes and of operators are checked alike.
+//! Files that are not a valid identity cause one clear line with file, problem and remedy. The
+//! files of nodes and of operators get the same checks.
 
 // A failure in a helper fails the test.
 #![allow(clippy::unwrap_used)]
@@ -44,12 +44,12 @@ impl Holder {
     fn refused(self, cluster: &Cluster, paths: &TlsPaths, file: &Path) -> IdentityError {
         let error = self.load(paths, cluster.ca.cluster()).expect_err("it must be refused");
         self.assert_message(&error, file);
-        let expected_text = match error.file() {
+        let reported_file = match error.file() {
             TlsFile::Ca => &paths.ca,
             TlsFile::Cert => &paths.cert,
             TlsFile::Key => &paths.key,
         };
-        assert_eq!(expected_text, file, "{error}");
+        assert_eq!(reported_file, file, "{error}");
         error
     }
 
@@ -109,8 +109,8 @@ fn a_key_that_others_can_read() {
             matches!(error, IdentityError::Exposed { permissions, .. } if permissions == bits)
         };
         assert!([0o604, 0o660, 0o644].into_iter().all(is_exposed));
-        // Kubernetes mounts secrets like this: they belong to root, and the group of the process can
-        // read them.
+        // Kubernetes mounts secrets like this: they belong to root, and the group of the process
+        // can read them.
         if std::os::unix::fs::chown(&paths.key, Some(0), None).is_ok() {
             for bits in [0o440, 0o640] {
                 set(bits);

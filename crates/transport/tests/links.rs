@@ -34,7 +34,7 @@ async fn frames_arrive_on_each_lane_in_order() {
         assert_eq!(arrived.lane(lane).bytes_in, u64::from(4 * FRAMES));
     }
     assert!(arrived.datagrams > 0);
-    assert_eq!(arrived.datagrams_stray, 0, "all of them belong to the link");
+    assert_eq!(arrived.datagrams_stray, 0, "all datagrams belong to the link");
     assert!(out.datagrams_sent > 0);
     let frames = u64::from(FRAMES) * Lane::ALL.len() as u64 * 4;
     assert!(out.bytes_sent > frames && arrived.bytes_received > frames, "{out:?} {arrived:?}");
@@ -88,7 +88,7 @@ async fn a_stopped_bulk_lane_stops_neither_control_nor_live() {
     })
     .await;
     let arrived = b.endpoint.counters().lane(Lane::Bulk).frames_in;
-    assert!(arrived < bulk / 2, "{arrived} of {bulk} bulk frames arrived: it was not stopped");
+    assert!(arrived < bulk / 2, "{arrived} of {bulk} bulk frames arrived despite backpressure");
     // Urgent frames are also taken first.
     let mut taken = Vec::new();
     while taken.iter().filter(|lane| **lane == Lane::Control).count() < FRAMES as usize {
@@ -107,16 +107,16 @@ async fn all_events_of_a_peer_come_to_one_reader() {
     endpoint.set_peers(peers.iter().map(Node::at).collect());
     let readers = readers.into_iter().map(|mut events| {
         tokio::spawn(async move {
-            let mut heard = BTreeMap::<_, Vec<String>>::new();
+            let mut received = BTreeMap::<_, Vec<String>>::new();
             while let Some(event) = events.next().await {
                 let (peer, what) = match event {
                     Event::Up { peer, .. } => (peer, "up".to_owned()),
                     Event::Frame { peer, frame, .. } => (peer, format!("{frame:?}")),
                     Event::Down { peer, .. } => (peer, "down".to_owned()),
                 };
-                heard.entry(peer).or_default().push(what);
+                received.entry(peer).or_default().push(what);
             }
-            heard
+            received
         })
     });
     let readers: Vec<_> = readers.collect();
@@ -137,8 +137,8 @@ async fn all_events_of_a_peer_come_to_one_reader() {
     for reader in readers {
         let peers = reader.await.unwrap();
         busy_readers += usize::from(!peers.is_empty());
-        for (peer, heard) in peers {
-            assert_eq!(heard, ["up", "b\"hi\"", "down"], "{peer}");
+        for (peer, received) in peers {
+            assert_eq!(received, ["up", "b\"hi\"", "down"], "{peer}");
             count += 1;
         }
     }
@@ -185,7 +185,7 @@ async fn control_overtakes_flowing_bulk() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_queue_says_so_and_loses_nothing_it_accepted() {
+async fn a_full_queue_returns_an_error_and_loses_no_accepted_frames() {
     let cluster = Cluster::new("c1");
     let (a, mut b) = cluster.pair().await;
     let accepted = fill(&a, &b, Lane::Live);
@@ -301,7 +301,7 @@ async fn an_old_link_is_replaced() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn addresses_are_proved_under_load() {
+async fn addresses_are_validated_under_load() {
     let cluster = Cluster::new("c1");
     let mut config = cluster.config("n1");
     config.limits.handshakes_before_retry = 0;
@@ -374,7 +374,7 @@ fn fill(from: &Node, to: &Node, lane: Lane) -> u64 {
 }
 
 /// Forwards datagrams between the clients of `front` and a node, from a port of its own.
-async fn pass_on(front: &UdpSocket, node: std::net::SocketAddr) {
+async fn relay(front: &UdpSocket, node: std::net::SocketAddr) {
     let side = UdpSocket::bind(LOOPBACK).await.expect("a free port");
     let (mut out, mut back) = ([0; 2048], [0; 2048]);
     let mut guest = None;
@@ -383,12 +383,12 @@ async fn pass_on(front: &UdpSocket, node: std::net::SocketAddr) {
             received = front.recv_from(&mut out) => {
                 let (count, from) = received.expect("a datagram");
                 guest = Some(from);
-                side.send_to(&out[..count], node).await.expect("it is sent");
+                side.send_to(&out[..count], node).await.expect("the datagram is sent");
             }
             received = side.recv_from(&mut back) => {
                 let (count, _) = received.expect("a datagram");
                 if let Some(guest) = guest {
-                    front.send_to(&back[..count], guest).await.expect("it is sent");
+                    front.send_to(&back[..count], guest).await.expect("the datagram is sent");
                 }
             }
         }
@@ -396,7 +396,7 @@ async fn pass_on(front: &UdpSocket, node: std::net::SocketAddr) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_peer_that_seems_to_talk_from_another_port_keeps_its_link() {
+async fn a_link_survives_nat_rebinding() {
     let cluster = Cluster::new("c1");
     let (mut a, mut b) = (cluster.start("n1"), cluster.start("n2"));
     let front = UdpSocket::bind(LOOPBACK).await.unwrap();
@@ -405,12 +405,12 @@ async fn a_peer_that_seems_to_talk_from_another_port_keeps_its_link() {
     b.cannot_reach(&a.name);
     let node = b.endpoint.local_addr();
     tokio::select! {
-        () = pass_on(&front, node) => {}
+        () = relay(&front, node) => {}
         () = async { a.up().await; b.up().await; } => {}
     }
     // Dropping the socket closes the previous port.
     tokio::select! {
-        () = pass_on(&front, node) => {}
+        () = relay(&front, node) => {}
         () = async {
             for lane in Lane::ALL {
                 a.send(&b, lane, "from another port");

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use support::operator::{
-    OPERATORS_MAX, PROTOCOL, ann, ask, connect, hostile, next, node, node_with, one_line,
-    unconnected,
+    OPERATORS_MAX, PROTOCOL, ann, ask, assert_one_line, connect, connect_error, hostile, next,
+    node, node_with,
 };
 use support::{Cluster, LOOPBACK, NOWHERE, Node, TIME_LIMIT, node_name, past, replace};
 use tokio::time::timeout;
@@ -25,7 +25,7 @@ use transport::{
 const WELCOME: Bytes = Bytes::from_static(&[1]);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn operators_are_few_and_make_room_when_they_go() {
+async fn operator_slots_are_limited_and_released_on_disconnect() {
     let cluster = Cluster::new("c1");
     let (node, mut operators) = node(&cluster);
     let identity = ann(&cluster);
@@ -34,7 +34,7 @@ async fn operators_are_few_and_make_room_when_they_go() {
         connected.push(connect(&node, &identity).await);
     }
     let address = node.at().address;
-    let error = unconnected(&identity, &address, "n1 serves 8 operators already").await;
+    let error = connect_error(&identity, &address, "n1 already serves 8 operators").await;
     assert!(matches!(error, OperatorError::Busy { .. }), "{error}");
     assert_eq!(node.endpoint.counters().refused(Refusal::Busy), 1);
     for operator in connected.drain(..) {
@@ -53,8 +53,8 @@ async fn operators_are_few_and_make_room_when_they_go() {
 async fn a_busy_node_is_not_reported_as_a_refused_certificate() {
     let cluster = Cluster::new("c1");
     let (node, _operators) = node_with(&cluster, |limits| limits.connections_max = 0);
-    let tells = "there are too many connections at once";
-    let error = unconnected(&ann(&cluster), &node.at().address, tells).await;
+    let expected = "too many concurrent connections";
+    let error = connect_error(&ann(&cluster), &node.at().address, expected).await;
     assert!(matches!(error, OperatorError::Busy { .. }), "{error}");
 }
 
@@ -65,8 +65,8 @@ async fn an_idle_operator_is_disconnected() {
     let (node, _operators) = node_with(&cluster, idle);
     for _ in 0..OPERATORS_MAX + 1 {
         let idle = hostile(&cluster, &node).await;
-        let words = timeout(TIME_LIMIT, idle.closed()).await.unwrap();
-        assert!(words.contains("no requests for a while"), "{words}");
+        let text = timeout(TIME_LIMIT, idle.closed()).await.unwrap();
+        assert!(text.contains("idle timeout"), "{text}");
     }
     assert_eq!(node.endpoint.counters().refused(Refusal::Busy), 0);
 }
@@ -165,8 +165,9 @@ async fn an_operator_is_told_why_the_certificate_is_refused() {
     let both = [cluster.ca.files(), other.ca.files()].map(|files| files.cert_pem.clone());
     replace(&paths.ca, &both.concat());
     let identity = OperatorIdentity::load(&paths, cluster.ca.cluster()).unwrap();
-    let tells = format!("{address} refuses this certificate: it was issued by another authority");
-    let error = unconnected(&identity, &address, &tells).await;
+    let expected =
+        format!("{address} refuses this certificate: it was issued by another authority");
+    let error = connect_error(&identity, &address, &expected).await;
     assert!(matches!(error, OperatorError::Refused { .. }), "{error}");
     // A certificate that is not valid for clients.
     let forged = cluster.ca.forge(&["ann.operator.c1.replica.internal"], Validity::days(1));
@@ -184,17 +185,17 @@ async fn an_operator_gets_an_error_if_no_node_answers() {
     let address = silent.local_addr().unwrap().to_string();
     let short_timeout = Limits { connect_timeout: Duration::from_millis(100), ..support::limits() };
     let error = Operator::connect(&identity, &address, &short_timeout).await.unwrap_err();
-    one_line(&error, &format!("no answer from {address} on UDP: "));
+    assert_one_line(&error, &format!("no answer from {address} on UDP: "));
     assert!(matches!(error, OperatorError::NoAnswer { .. }), "{error}");
 
     for nonsense in ["nonsense", "127.0.0.1", "a b:1", ""] {
-        let error = unconnected(&identity, nonsense, nonsense).await;
+        let error = connect_error(&identity, nonsense, nonsense).await;
         assert!(matches!(error, OperatorError::Resolve { .. }), "{error}");
     }
 
     let stranger = Cluster::new("c1").start("n1");
     let address = stranger.at().address;
-    let error = unconnected(&identity, &address, &address).await;
+    let error = connect_error(&identity, &address, &address).await;
     assert!(matches!(error, OperatorError::NotANode { .. }), "{error}");
 
     for (dns_name, refusal) in [
@@ -204,7 +205,7 @@ async fn an_operator_gets_an_error_if_no_node_answers() {
         let forged = cluster.ca.forge(&[dns_name], Validity::days(1)).unwrap();
         let server = HostileServer::answering(&forged, WELCOME, Bytes::new()).unwrap();
         let address = server.local_addr().unwrap().to_string();
-        let error = unconnected(&identity, &address, &address).await;
+        let error = connect_error(&identity, &address, &address).await;
         assert!(
             matches!(error, OperatorError::NotANode { refusal: found, .. } if found == refusal),
             "{error}"
@@ -213,7 +214,7 @@ async fn an_operator_gets_an_error_if_no_node_answers() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_breaks_the_rules_is_not_believed() {
+async fn an_operator_rejects_malformed_messages_from_a_node() {
     let cluster = Cluster::new("c1");
     let identity = ann(&cluster);
     let n1 = cluster.ca.node(&node_name("n1"), Validity::days(1)).unwrap();
@@ -221,7 +222,8 @@ async fn a_node_that_breaks_the_rules_is_not_believed() {
     let address = |server: &HostileServer| server.local_addr().unwrap().to_string();
 
     let unwelcome = server(Bytes::from("?"), Bytes::new());
-    let error = unconnected(&identity, &address(&unwelcome), "its first message was wrong").await;
+    let error =
+        connect_error(&identity, &address(&unwelcome), "its first message was invalid").await;
     assert!(matches!(error, OperatorError::NotANode { .. }), "{error}");
 
     let too_long = (OPERATOR_ANSWER_BYTES_MAX as u32 + 1).to_be_bytes();
@@ -230,7 +232,7 @@ async fn a_node_that_breaks_the_rules_is_not_believed() {
         let operator =
             Operator::connect(&identity, &address(&server), &support::limits()).await.unwrap();
         let error = operator.request("status".into()).await.unwrap_err();
-        one_line(&error, "the answer of n1 is not understood");
+        assert_one_line(&error, "cannot parse the answer from n1");
         assert!(matches!(error, OperatorError::Malformed { .. }), "{error}");
     }
 }

@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use support::operator::{
-    OPERATORS_MAX, REQUESTS_MAX, ann, ask, connect, hostile, next, node, node_with, one_line, why,
+    OPERATORS_MAX, REQUESTS_MAX, ann, ask, assert_one_line, connect, hostile, next, node,
+    node_with, why,
 };
 use support::{Cluster, TIME_LIMIT, until};
 use tokio::time::timeout;
@@ -41,7 +42,7 @@ async fn an_operator_asks_and_the_program_answers() {
     }
     node.counted(|counters| counters.operator_requests == 3).await;
     assert_eq!(node.endpoint.counters().operator_requests_refused, 0);
-    assert!(node.endpoint.status().is_empty(), "an operator is no peer");
+    assert!(node.endpoint.status().is_empty(), "an operator is not a peer");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -60,13 +61,13 @@ async fn each_operator_gets_the_answer_to_its_request() {
         let operator = connect(&node, &identity).await;
         asking.push(tokio::spawn(async move {
             for round in 0..20 {
-                let words = |nth: u32| Bytes::from(format!("{number} {round} {nth}"));
+                let text = |nth: u32| Bytes::from(format!("{number} {round} {nth}"));
                 let (a, b, c) = tokio::join!(
-                    operator.request(words(1)),
-                    operator.request(words(2)),
-                    operator.request(words(3)),
+                    operator.request(text(1)),
+                    operator.request(text(2)),
+                    operator.request(text(3)),
                 );
-                assert_eq!([a, b, c].map(Result::unwrap), [1, 2, 3].map(words));
+                assert_eq!([a, b, c].map(Result::unwrap), [1, 2, 3].map(text));
             }
             operator.close().await;
         }));
@@ -79,7 +80,7 @@ async fn each_operator_gets_the_answer_to_its_request() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_operator_has_few_requests_open_at_once() {
+async fn concurrent_requests_per_operator_are_limited() {
     let cluster = Cluster::new("c1");
     let (node, mut operators) = node(&cluster);
     let operator = connect(&node, &ann(&cluster)).await;
@@ -96,7 +97,7 @@ async fn an_operator_has_few_requests_open_at_once() {
             open.push(next(&mut operators).await);
         }
         let more = timeout(Duration::from_millis(50), operators.next()).await;
-        assert!(more.is_err(), "one more than allowed");
+        assert!(more.is_err(), "the request limit was exceeded");
         open.remove(0).answer("first".into());
         open.push(next(&mut operators).await);
         for request in open {
@@ -114,7 +115,7 @@ async fn requests_are_refused_if_the_program_takes_none() {
     let operator = connect(&node, &ann(&cluster)).await;
     assert_eq!(why(operator.request("status".into()).await), RequestRejection::NoHandler);
     let mut operators = node.endpoint.operators().unwrap();
-    assert!(node.endpoint.operators().is_none(), "they are taken once");
+    assert!(node.endpoint.operators().is_none(), "the receiver can be taken only once");
     ask(&operator, &mut operators, "status".into(), |_| "well".into()).await.unwrap();
     drop(operators);
     assert_eq!(why(operator.request("status".into()).await), RequestRejection::NoHandler);
@@ -154,16 +155,16 @@ async fn requests_that_wait_for_the_program_are_bounded() {
     let (node, operators) = node_with(&cluster, short);
     let operator = connect(&node, &ann(&cluster)).await;
     // The program calls `operators` but takes no request, so abandoned requests stay in the queue.
-    let mut given_up = 0;
+    let mut abandoned = 0;
     let last = loop {
         let outcome = why(operator.request("wait".into()).await);
         if outcome != RequestRejection::Late {
             break outcome;
         }
-        given_up += 1;
+        abandoned += 1;
     };
     assert_eq!(last, RequestRejection::Busy);
-    assert!(given_up >= OPERATORS_MAX * REQUESTS_MAX, "{given_up}");
+    assert!(abandoned >= OPERATORS_MAX * REQUESTS_MAX, "{abandoned}");
     drop(operators);
 }
 
@@ -174,7 +175,7 @@ async fn too_long_requests_and_answers_are_not_sent() {
     let operator = connect(&node, &ann(&cluster)).await;
     let long = Bytes::from(vec![0; OPERATOR_REQUEST_BYTES_MAX + 1]);
     let error = operator.request(long).await.unwrap_err();
-    one_line(&error, &OPERATOR_REQUEST_BYTES_MAX.to_string());
+    assert_one_line(&error, &OPERATOR_REQUEST_BYTES_MAX.to_string());
     assert!(matches!(error, OperatorError::TooLong { .. }));
     let long = Bytes::from(vec![0; OPERATOR_ANSWER_BYTES_MAX + 1]);
     let outcome = ask(&operator, &mut operators, "all".into(), |_| long).await;
@@ -182,7 +183,7 @@ async fn too_long_requests_and_answers_are_not_sent() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_request_that_is_given_up_makes_room() {
+async fn a_cancelled_request_releases_its_slot() {
     let cluster = Cluster::new("c1");
     let (node, mut operators) = node(&cluster);
     let operator = connect(&node, &ann(&cluster)).await;
@@ -212,7 +213,7 @@ async fn an_operator_who_does_not_read_the_answer_is_not_waited_for() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_operator_waits_no_longer_than_a_node_may_take() {
+async fn an_operator_enforces_its_own_deadline() {
     let cluster = Cluster::new("c1");
     // The program never takes a request.
     let (node, _operators) = node(&cluster);
@@ -226,7 +227,7 @@ async fn an_operator_waits_no_longer_than_a_node_may_take() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_name_with_several_addresses_is_found_at_the_one_that_answers() {
+async fn an_operator_connects_to_the_resolved_address_that_answers() {
     let cluster = Cluster::new("c1");
     let (node, mut operators) = node(&cluster);
     let address = format!("localhost:{}", node.endpoint.local_addr().port());
@@ -235,7 +236,7 @@ async fn a_name_with_several_addresses_is_found_at_the_one_that_answers() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_stops_sends_the_answers_that_it_has_given() {
+async fn a_stopping_node_flushes_its_answers() {
     let cluster = Cluster::new("c1");
     let (node, mut operators) = node(&cluster);
     let operator = connect(&node, &ann(&cluster)).await;
@@ -254,11 +255,11 @@ async fn a_node_that_stops_sends_the_answers_that_it_has_given() {
     assert!(answered.unwrap() == large);
     assert_eq!(why(other), RequestRejection::Interrupted);
     let error = operator.request("more".into()).await.unwrap_err();
-    one_line(&error, "the connection to n1 has ended: it was stopped");
+    assert_one_line(&error, "the connection to n1 has ended: it was stopped");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_request_to_a_node_that_fails_is_unknown() {
+async fn the_outcome_of_a_request_is_unknown_if_the_node_fails() {
     let cluster = Cluster::new("c1");
     let (node, mut operators) = node(&cluster);
     let operator = connect(&node, &ann(&cluster)).await;
@@ -269,7 +270,7 @@ async fn a_request_to_a_node_that_fails_is_unknown() {
     };
     let (outcome, _request) = tokio::join!(operator.request("drain".into()), failing);
     let error = outcome.unwrap_err();
-    one_line(&error, "look whether the request was carried out");
+    assert_one_line(&error, "check whether the request took effect");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -120,8 +120,8 @@ async fn refuse_many(node: &Node, cluster: &Cluster) {
     for _ in 0..10 {
         let at = node.endpoint.local_addr();
         let connection = HostileConnection::connect(at, Some(&unknown)).await.unwrap();
-        let words = connection.closed().await;
-        assert!(words.contains("not a peer"), "{words}");
+        let text = connection.closed().await;
+        assert!(text.contains("not a peer"), "{text}");
     }
     node.counted(|counters| counters.refused(Refusal::UnknownName) == 10).await;
 }

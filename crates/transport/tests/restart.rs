@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use support::{
-    Cluster, NOWHERE, Node, TIME_LIMIT, both_up, introduce, node_name, patient, replace, runtime,
-    until,
+    Cluster, NOWHERE, Node, TIME_LIMIT, both_up, introduce, long_timeouts, node_name, replace,
+    runtime, until,
 };
 use tokio::runtime::Runtime;
 use transport::{DownReason, Endpoint, EndpointConfig, PeerAddress, Refusal};
@@ -41,8 +41,8 @@ fn restart(runtime: &Runtime, config: &EndpointConfig) -> Node {
 fn crash_and_restart(names: [&str; 2], dials: bool) -> DownReason {
     let cluster = Cluster::new("c1");
     let (stays, crashes) = (runtime(), runtime());
-    let mut a = stays.block_on(async { Node::start(patient(cluster.config(names[0]))) });
-    let mut config = patient(cluster.config(names[1]));
+    let mut a = stays.block_on(async { Node::start(long_timeouts(cluster.config(names[0]))) });
+    let mut config = long_timeouts(cluster.config(names[1]));
     let mut b = crashes.block_on(async { Node::start(config.clone()) });
     introduce(&a, &b);
     stays.block_on(a.up());
@@ -94,7 +94,7 @@ fn a_crashed_peer_is_noticed_by_its_silence() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn changed_certificates_are_taken_over_and_wrong_ones_are_not() {
+async fn changed_certificates_are_reloaded_unless_invalid() {
     let (old, new) = (Cluster::new("c1"), Cluster::new("c1"));
     let (mut a, mut b) = (old.start("n1"), new.start("n2"));
     introduce(&a, &b);
@@ -119,9 +119,9 @@ async fn changed_certificates_are_taken_over_and_wrong_ones_are_not() {
     a.counted(|counters| counters.reloads_failed == failed + 1).await;
     std::fs::remove_file(old.path("ca.pem")).unwrap();
     a.counted(|counters| counters.reloads_failed == failed + 2).await;
-    let mut looks = tokio::time::interval(Duration::from_millis(20));
+    let mut ticks = tokio::time::interval(Duration::from_millis(20));
     for _ in 0..5 {
-        looks.tick().await;
+        ticks.tick().await;
     }
     assert_eq!(a.endpoint.counters().reloads_failed, failed + 2);
     until(|| a.endpoint.status()[0].up).await;

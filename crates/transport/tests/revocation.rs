@@ -74,8 +74,8 @@ async fn a_revoked_node_is_shut_out_everywhere_and_its_next_certificate_is_let_i
     stolen_identity.send(&a, Lane::Live, "late");
     a.counted(|counters| counters.lane(Lane::Live).frames_in == 1).await;
     replace(&given(&cluster, "n1"), &revoke(&cluster, None, &stolen));
-    assert!(is_revoked(&b.down().await), "the other node was told nothing");
-    // It may have been faster than the link of this one.
+    assert!(is_revoked(&b.down().await), "the list did not reach n2");
+    // n2 may close its link before n1 does.
     a.counted(|counters| counters.links_down == 1).await;
     assert!(is_revoked(&a.down().await));
     for node in [&a, &b] {
@@ -117,7 +117,7 @@ async fn a_restarted_node_knows_the_revocations_before_it_connects() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_wrong_list_is_reported_once_and_the_newest_holds() {
+async fn an_invalid_list_is_reported_once_and_the_newest_stays_active() {
     let cluster = Cluster::new("c1");
     let (a, file) = (start(&cluster, "n1"), given(&cluster, "n1"));
     let (n2, n3) = (cluster.paths("n2"), cluster.paths("n3"));
@@ -136,7 +136,7 @@ async fn a_wrong_list_is_reported_once_and_the_newest_holds() {
         failed += 1;
         a.counted(|counters| counters.reloads_failed == failed).await;
     }
-    // An older list without other entries is no mistake: the newer one came from another node.
+    // An older list without other entries is not an error: the newer one came from another node.
     replace(&file, &first);
     let third = revoke(&cluster, Some(&second), &cluster.paths("n4"));
     replace(&file, &third);
@@ -219,6 +219,6 @@ async fn a_revoked_operator_is_disconnected_and_refused() {
         matches!(&lost, OperatorError::Lost { reason_text, .. } if reason_text.contains(REVOKED)),
         "{lost}"
     );
-    let refused = support::operator::unconnected(&identity, &node.at().address, "revoked").await;
+    let refused = support::operator::connect_error(&identity, &node.at().address, "revoked").await;
     assert!(matches!(refused, OperatorError::Refused { .. }), "{refused}");
 }

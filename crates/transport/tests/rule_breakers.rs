@@ -55,8 +55,8 @@ async fn an_oversize_length_ends_the_link_on_each_lane() {
             link.lanes[nth].send(&header).await.unwrap();
             let violation = FrameViolation::TooLong { announced, limit };
             assert_eq!(node.down().await, DownReason::Violation(violation), "{lane:?}");
-            let words = link.control.closed().await;
-            assert!(words.contains("was announced"), "{words}");
+            let text = link.control.closed().await;
+            assert!(text.contains("was announced"), "{text}");
             assert_eq!(node.endpoint.counters().frames_refused, before + 1);
         }
     }
@@ -99,7 +99,7 @@ async fn a_disconnect_drops_all_frames_of_the_link() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stream_that_is_no_lane_ends_the_link() {
+async fn an_unexpected_stream_ends_the_link() {
     let cluster = Cluster::new("c1");
     let (mut node, peer) = node_and_peer(&cluster);
     let link = establish(&mut node, &peer).await;
@@ -160,7 +160,7 @@ async fn a_second_link_of_the_same_process_is_refused() {
     let mut first = establish(&mut node, &peer).await;
     let at = node.endpoint.local_addr();
     let second = HostileLink::establish(at, &peer, 1, Bytes::from("evil")).await;
-    assert!(second.unwrap_err().to_string().contains("another link stands"));
+    assert!(second.unwrap_err().to_string().contains("another link already exists"));
     first.lanes[0].send(&[0, 0, 0, 0]).await.unwrap();
     assert_eq!(node.frame().await, (Lane::Control, Bytes::new()));
     assert_eq!(node.endpoint.counters().links_up, 1);
@@ -199,7 +199,7 @@ async fn half_open_handshakes_keep_no_member_out() {
     HostileConnection::connect(at, None).await.unwrap();
     let _other = from(3);
     let refused = async { while HostileConnection::connect(at, None).await.is_ok() {} };
-    timeout(TIME_LIMIT, refused).await.expect("there are still places for anybody");
+    timeout(TIME_LIMIT, refused).await.expect("the handshake slots never filled up");
 
     let mut member = cluster.start("n2");
     node.cannot_reach(&member.name);

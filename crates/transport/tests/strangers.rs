@@ -37,7 +37,7 @@ fn status(node: &Node) -> PeerStatus {
     status
 }
 
-async fn frames_pass(a: &mut Node, b: &mut Node) {
+async fn assert_frames_pass(a: &mut Node, b: &mut Node) {
     for lane in Lane::ALL {
         a.send(b, lane, "there");
         assert_eq!(b.frame().await, (lane, Bytes::from("there")));
@@ -47,7 +47,7 @@ async fn frames_pass(a: &mut Node, b: &mut Node) {
 }
 
 /// Checks that both nodes have had only their current link.
-fn one_link(nodes: [&Node; 2]) {
+fn assert_one_link(nodes: [&Node; 2]) {
     for node in nodes {
         let counters = node.endpoint.counters();
         assert_eq!((counters.links_up, counters.links_down), (1, 0), "{}", node.name);
@@ -59,13 +59,13 @@ async fn a_stranger_connects_like_a_peer() {
     let cluster = Cluster::new("c1");
     for order in ORDERS {
         let (mut host, mut guest) = host_and_guest(&cluster, order).await;
-        frames_pass(&mut host, &mut guest).await;
+        assert_frames_pass(&mut host, &mut guest).await;
         let stranger = status(&host);
         assert_eq!(
             (stranger.name, stranger.address, stranger.up),
             (guest.name.clone(), None, true)
         );
-        one_link([&host, &guest]);
+        assert_one_link([&host, &guest]);
         host.endpoint.disconnect(&guest.name, "nonsense");
         assert_eq!(host.down().await, DownReason::Disconnected("nonsense".into()));
         guest.down().await;
@@ -81,10 +81,10 @@ async fn more_strangers_than_the_bound_are_refused_and_told_why() {
     let mut late = cluster.start("n3");
     late.knows(&[&host]);
     host.counted(|counters| counters.refused(Refusal::TooManyStrangers) > 0).await;
-    let expected_text = "n1 admits no more nodes that it does not know";
+    let expected_text = "n1 accepts no more unknown nodes";
     until(|| status(&late).last_error.is_some_and(|error| error.contains(expected_text))).await;
     assert_eq!(status(&host).name, guest.name);
-    one_link([&host, &guest]);
+    assert_one_link([&host, &guest]);
     // It is accepted as soon as there is room.
     drop(guest);
     assert_eq!(host.down().await, DownReason::PeerStopped);
@@ -112,8 +112,8 @@ async fn a_stranger_that_becomes_a_peer_keeps_its_link_and_is_dialled_afterwards
         both_up(&mut host, &mut guest).await;
         host.knows(&[&guest]);
         assert_eq!(status(&host).address, Some(guest.at().address));
-        frames_pass(&mut host, &mut guest).await;
-        one_link([&host, &guest]);
+        assert_frames_pass(&mut host, &mut guest).await;
+        assert_one_link([&host, &guest]);
         // The guest drops the host, so only the host can dial.
         guest.knows(&[]);
         assert_eq!(guest.down().await, DownReason::Removed);
@@ -143,8 +143,8 @@ async fn a_list_of_peers_leaves_strangers_alone() {
     let (mut host, mut guest) = host_and_guest(&cluster, ["n1", "n2"]).await;
     host.cannot_reach("n9");
     host.knows(&[]);
-    frames_pass(&mut host, &mut guest).await;
-    one_link([&host, &guest]);
+    assert_frames_pass(&mut host, &mut guest).await;
+    assert_one_link([&host, &guest]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -176,9 +176,9 @@ async fn an_unpaired_connection_of_a_stranger_is_forgotten() {
     let mut host = Node::start(config);
     let stranger = cluster.ca.node(&node_name("n2"), Validity::days(1)).unwrap();
     let at = host.endpoint.local_addr();
-    let half = HostileConnection::connect(at, Some(&stranger)).await.unwrap();
-    let _stream = half.open(&stream_header(7, b"half")).await.unwrap();
-    half.closed().await;
+    let unpaired = HostileConnection::connect(at, Some(&stranger)).await.unwrap();
+    let _stream = unpaired.open(&stream_header(7, b"half")).await.unwrap();
+    unpaired.closed().await;
     until(|| host.endpoint.status().is_empty()).await;
     assert_eq!(host.events.try_next(), None);
 }
@@ -215,8 +215,8 @@ async fn nodes_that_dial_each_other_at_once_have_one_link() {
             }
             host.knows(&[&guest]);
             both_up(&mut host, &mut guest).await;
-            frames_pass(&mut host, &mut guest).await;
-            one_link([&host, &guest]);
+            assert_frames_pass(&mut host, &mut guest).await;
+            assert_one_link([&host, &guest]);
             assert!(status(&host).address.is_some() && status(&guest).address.is_some());
         }
     }

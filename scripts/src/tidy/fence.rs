@@ -52,11 +52,7 @@ fn check_table(tree: &Tree, name: &str) -> Vec<Finding> {
     }
     let model = tree.file(&format!("crates/{}/clippy.toml", PURE[0]));
     if model.is_some_and(|model| model.text != file.text) {
-        findings.push(Finding::new(
-            &path,
-            0,
-            "the fence is one text, the same in every pure crate",
-        ));
+        findings.push(Finding::new(&path, 0, "clippy.toml must be identical in all pure crates"));
     }
     findings
 }
@@ -107,7 +103,7 @@ mod tests {
             ("crates/sim/Cargo.toml", ""),
             ("crates/sim/clippy.toml", &differing),
         ]);
-        assert_eq!(found, ["the fence is one text, the same in every pure crate"]);
+        assert_eq!(found, ["clippy.toml must be identical in all pure crates"]);
     }
 
     #[test]

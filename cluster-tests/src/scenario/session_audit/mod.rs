@@ -32,7 +32,8 @@ use crate::cluster::{Cluster, Nodes as _};
 /// Pause between two checks of the sessions that are not correct yet.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Number of moments at which users log in and out, and the last one as a part of the fault.
+/// Number of moments at which users log in and out, and the last one as a fraction of the fault's
+/// length.
 const MOMENTS: usize = 37;
 const LAST_MOMENT: f64 = 0.8;
 

@@ -104,7 +104,7 @@ impl<'f> User<'f> {
         Self { client, addresses, fault, side, next_node, may_have_ended: false }
     }
 
-    /// Performs an action. Those that happen only once happen at `moment`, from 0 to 1.
+    /// Performs an action. One-time actions happen at `moment`, from 0 to 1.
     pub(super) fn run(mut self, action: Action, moment: f64, session: &AuditedSession) {
         match action {
             Action::None => {}

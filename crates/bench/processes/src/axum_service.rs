@@ -21,7 +21,7 @@ use tower_sessions_redis_store::fred::prelude::{
 /// Connections of a node to Redis. The client sends many requests at once on each.
 const CONNECTIONS: usize = 4;
 
-/// As long as the sessions of `replica-node`.
+/// The same as in `replica-node`.
 const IDLE_TIMEOUT: Duration = Duration::minutes(30);
 
 const USER: &str = "user";
@@ -33,7 +33,7 @@ struct Key {
 }
 
 #[derive(Deserialize)]
-struct Pair {
+struct KeyValue {
     k: String,
     v: String,
 }
@@ -113,7 +113,7 @@ async fn ensure_exists(session: &Session) -> Result<(), Failure> {
     session.get_value(USER).await?.map(|_| ()).ok_or(Failure::NoSession)
 }
 
-async fn set(session: Session, Query(pair): Query<Pair>) -> Result<&'static str, Failure> {
+async fn set(session: Session, Query(pair): Query<KeyValue>) -> Result<&'static str, Failure> {
     ensure_exists(&session).await?;
     session.insert(&pair.k, pair.v).await?;
     Ok("ok")
@@ -151,7 +151,7 @@ async fn logout(session: Session) -> Result<&'static str, Failure> {
 fn without_sessions() -> Router {
     Router::new()
         .route("/login", get(async |Query(_): Query<Vec<(String, String)>>| "ok"))
-        .route("/set", get(async |Query(Pair { .. }): Query<Pair>| "ok"))
+        .route("/set", get(async |Query(KeyValue { .. }): Query<KeyValue>| "ok"))
         .route("/get", get(async |Query(Key { k }): Query<Key>| k))
         .route("/incr", get(async || 1.to_string()))
         .route("/count", get(async || 1.to_string()))

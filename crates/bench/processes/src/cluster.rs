@@ -1,5 +1,4 @@
-//! Clusters of `replica-node` without others beside them: writes until all nodes have them, memory, a
-//! node that joins, and a node that is killed.
+//! Benchmarks of `replica-node` alone: replicated writes, memory, a join, and a crash.
 
 use std::fmt::Write as _;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,8 +25,8 @@ const WATCHERS: usize = 8;
 /// How long they watch before the crash, and after it.
 const WATCH_TIME: Duration = Duration::from_secs(3);
 
-/// Measures clusters of `replica-node`: writes until all nodes have them, a node that joins, and the
-/// longest silence after `kill -9`
+/// Measures clusters of `replica-node`: replicated writes, join time, and the longest stall after
+/// `kill -9`
 #[derive(Debug, Args)]
 pub(crate) struct Settings {
     /// Sessions that a joining node receives
@@ -103,7 +102,7 @@ fn measure(settings: &Settings, kind: Kind, mode: Mode, progress: &Progress) -> 
     let sent = servers.bytes_between_nodes()?;
     let written = load::use_sessions(&servers, load, || cluster.wait_until_converged())?;
     let sent = servers.bytes_per_write(sent, written.checked.writes)?.context("no cluster")?;
-    step("sessions begin");
+    step("creating sessions");
     let before = servers.memory_bytes()?;
     load::create_sessions(&servers, settings.sessions)?;
     servers.cluster().context("no cluster")?.wait_until_converged()?;
@@ -189,8 +188,9 @@ fn longest_gaps_ms(lists: &[Vec<Instant>], killed_at: Instant) -> [f64; 2] {
 fn markdown(settings: &Settings, figures: &[Figures]) -> String {
     let Settings { clients, sessions, .. } = settings;
     let mut text = format!(
-        "{NODES} nodes and {clients} clients that write 100 bytes each time; then a node joins with \
-         {sessions} sessions, and another one is killed while {WATCHERS} clients use all of them.\n\n"
+        "{NODES} nodes and {clients} clients that write 100 bytes each time; then a node joins \
+         with {sessions} sessions, and another one is killed while {WATCHERS} clients use \
+         all of them.\n\n"
     );
     let mut row = |title: &str, cell: fn(&Figures) -> String| {
         let cells: Vec<String> = figures.iter().map(cell).collect();

@@ -33,21 +33,21 @@ pub(crate) struct Load {
 
 /// What happened during a load.
 #[derive(Debug, Clone, Default, Serialize)]
-pub(crate) struct Measured {
+pub(crate) struct Measurement {
     pub(crate) requests: u64,
     pub(crate) seconds: f64,
     /// Processor time of all servers.
     pub(crate) cpu_seconds: f64,
     pub(crate) p50_ms: f64,
     pub(crate) p99_ms: f64,
-    pub(crate) checked: Checked,
+    pub(crate) checked: CheckCounts,
 }
 
 #[derive(Debug, Clone, Copy, Default, Serialize)]
-pub(crate) struct Checked {
-    /// Writes that were answered with success.
+pub(crate) struct CheckCounts {
+    /// Successful writes.
     pub(crate) writes: u64,
-    /// Requests without success, for example because the node does not know the session yet.
+    /// Failed requests, for example because the node does not know the session yet.
     pub(crate) refused: u64,
     /// Reads without the effect of an earlier write.
     pub(crate) stale: u64,
@@ -55,7 +55,7 @@ pub(crate) struct Checked {
     pub(crate) lost: u64,
 }
 
-impl Checked {
+impl CheckCounts {
     pub(crate) fn add(&mut self, other: Self) {
         self.writes += other.writes;
         self.refused += other.refused;
@@ -82,7 +82,7 @@ struct SessionClient<'s> {
     /// Its last value; unknown if the write failed.
     value: Option<String>,
     latencies: Vec<Duration>,
-    checked: Checked,
+    checked: CheckCounts,
 }
 
 /// Uses sessions that exist. `finish` is part of the measured time.
@@ -90,7 +90,7 @@ pub(crate) fn use_sessions(
     servers: &Servers,
     load: Load,
     finish: impl FnOnce() -> Result<()>,
-) -> Result<Measured> {
+) -> Result<Measurement> {
     let sessions = load.clients / load.clients_per_session;
     let sessions: Vec<SharedSession> = (0..sessions).map(|_| SharedSession::default()).collect();
     for (number, session) in sessions.iter().enumerate() {
@@ -128,7 +128,7 @@ pub(crate) fn use_sessions(
 }
 
 /// Creates sessions for as long as the load lasts.
-pub(crate) fn log_in(servers: &Servers, load: Load) -> Result<Measured> {
+pub(crate) fn log_in(servers: &Servers, load: Load) -> Result<Measurement> {
     let run_client = |number: usize, until: Instant| {
         let (mut http, mut latencies) = (Client::new(), Vec::new());
         while Instant::now() < until {
@@ -202,7 +202,7 @@ fn run_clients<T: Send>(
     load: Load,
     run_client: impl Fn(usize, Instant) -> Result<T> + Sync,
     finish: impl FnOnce() -> Result<()>,
-) -> Result<(Vec<T>, Measured)> {
+) -> Result<(Vec<T>, Measurement)> {
     let (barrier, run_client) = (&Barrier::new(load.clients + 1), &run_client);
     std::thread::scope(|scope| {
         let clients: Vec<_> = (0..load.clients)
@@ -222,11 +222,11 @@ fn run_clients<T: Send>(
         finish()?;
         let seconds = started.elapsed().as_secs_f64();
         let cpu_seconds = (servers.cpu_time()? - cpu_time?).as_secs_f64();
-        Ok((clients, Measured { seconds, cpu_seconds, ..Measured::default() }))
+        Ok((clients, Measurement { seconds, cpu_seconds, ..Measurement::default() }))
     })
 }
 
-impl Measured {
+impl Measurement {
     fn set_percentiles(&mut self, mut latencies: Vec<Duration>) {
         latencies.sort_unstable();
         (self.p50_ms, self.p99_ms) = (quantile_ms(&latencies, 500), quantile_ms(&latencies, 990));
@@ -269,7 +269,7 @@ impl<'s> SessionClient<'s> {
             register: format!("k{number}"),
             value: None,
             latencies: Vec::new(),
-            checked: Checked::default(),
+            checked: CheckCounts::default(),
         }
     }
 
@@ -364,9 +364,9 @@ fn poll_until<T>(
     }
 }
 
-/// The time that this many of a thousand do not exceed.
-pub(crate) fn quantile_ms(sorted: &[Duration], of_thousand: usize) -> f64 {
-    let time = sorted.get(sorted.len() * of_thousand / 1_000).or(sorted.last());
+/// A quantile, in milliseconds: `per_mille` is 990 for p99.
+pub(crate) fn quantile_ms(sorted: &[Duration], per_mille: usize) -> f64 {
+    let time = sorted.get(sorted.len() * per_mille / 1_000).or(sorted.last());
     time.map_or(0.0, Duration::as_secs_f64) * 1e3
 }
 

@@ -1,4 +1,4 @@
-//! Benchmarks of clusters of real processes, beside Redis and Tomcat. `cargo x bench` starts them.
+//! Benchmarks of real clusters, compared with Redis and Tomcat. `cargo x bench` starts them.
 
 mod axum_service;
 mod cluster;

@@ -8,7 +8,7 @@ use quinn::rustls::RootCertStore;
 use quinn::rustls::pki_types::PrivatePkcs8KeyDer;
 use quinn::{ClientConfig, Endpoint, ServerConfig};
 
-/// Size of each write to the stream: a response of repair is as large.
+/// Size of each write to the stream: the same as a repair response.
 const WRITE_BYTES: usize = 64 * 1024;
 
 /// Bytes per second that one stream carries between two threads. Each has an endpoint of its own.

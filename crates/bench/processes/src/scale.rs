@@ -1,4 +1,4 @@
-//! Whether one process writes more with more threads.
+//! How the write throughput of one process scales with threads.
 
 use std::sync::Barrier;
 use std::time::{Duration, Instant};
@@ -15,10 +15,10 @@ const COUNT: Counter = Counter::new("count");
 /// Sessions of each thread, so that it uses all shards.
 const SESSIONS: usize = 100;
 
-/// Measures how many sessions a single node writes with one thread, with two, and so on
+/// Measures how the write throughput of a single node scales with threads
 #[derive(Debug, Args)]
 pub(crate) struct Settings {
-    /// Measure each number of threads this often, in turns. The results are medians
+    /// Interleaved rounds per thread count. The results are medians
     #[arg(long, default_value_t = 5)]
     rounds: usize,
     /// Length of each load, in seconds

@@ -18,12 +18,12 @@ use serde::Serialize;
 
 pub(crate) const NODES: usize = 3;
 
-/// Where Debian's package has Tomcat.
+/// Where Debian installs Tomcat.
 const JAVA_LIBRARIES: &str = "/usr/share/java";
 
 const TOMCAT_SERVICE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tomcat/SessionService.java");
 
-/// A service with a way to store sessions.
+/// A service and its session store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Kind {
@@ -57,7 +57,7 @@ impl Kind {
         matches!(self, Self::AllToAll | Self::PrimaryBackup)
     }
 
-    /// How often the service stores a session.
+    /// Number of copies of each session.
     pub(crate) const fn copies_per_session(self) -> usize {
         match self {
             Self::AllToAll | Self::TomcatDelta => NODES,
@@ -80,7 +80,7 @@ impl Kind {
         let has_libraries = program != "javac" || class_path().is_ok();
         ensure!(
             is_installed && has_libraries,
-            "{} needs `apt-get install {packages}`; --only leaves it out",
+            "{} needs `apt-get install {packages}`; use --only to skip it",
             self.title()
         );
         Ok(())
@@ -90,10 +90,10 @@ impl Kind {
 /// Running nodes. Dropping this kills their processes.
 pub(crate) struct Servers {
     pub(crate) addresses: Vec<SocketAddr>,
-    owner: Owner,
+    backend: Backend,
 }
 
-enum Owner {
+enum Backend {
     Replica(Cluster),
     Others { processes: Vec<Process>, redis: Option<SocketAddr> },
 }
@@ -118,21 +118,21 @@ impl Servers {
         cluster.start_nodes(0..NODES)?;
         cluster.wait_until_connected()?;
         let addresses = (0..NODES).map(|node| cluster.http(node)).collect();
-        Ok(Self { addresses, owner: Owner::Replica(cluster) })
+        Ok(Self { addresses, backend: Backend::Replica(cluster) })
     }
 
-    /// The nodes, if they are those of `replica-node`.
+    /// The cluster, if the service is `replica-node`.
     pub(crate) fn cluster(&self) -> Option<&Cluster> {
-        match &self.owner {
-            Owner::Replica(cluster) => Some(cluster),
-            Owner::Others { .. } => None,
+        match &self.backend {
+            Backend::Replica(cluster) => Some(cluster),
+            Backend::Others { .. } => None,
         }
     }
 
     pub(crate) fn cluster_mut(&mut self) -> Option<&mut Cluster> {
-        match &mut self.owner {
-            Owner::Replica(cluster) => Some(cluster),
-            Owner::Others { .. } => None,
+        match &mut self.backend {
+            Backend::Replica(cluster) => Some(cluster),
+            Backend::Others { .. } => None,
         }
     }
 
@@ -152,20 +152,20 @@ impl Servers {
 
     /// Processor time of all processes, including Redis.
     pub(crate) fn cpu_time(&self) -> Result<Duration> {
-        match &self.owner {
-            Owner::Replica(cluster) => {
+        match &self.backend {
+            Backend::Replica(cluster) => {
                 let running = cluster.running().into_iter();
                 running.map(|node| cluster.process(node)?.cpu_time()).sum()
             }
-            Owner::Others { processes, .. } => processes.iter().map(Process::cpu_time).sum(),
+            Backend::Others { processes, .. } => processes.iter().map(Process::cpu_time).sum(),
         }
     }
 
     /// Allocated memory of all processes, including Redis.
     pub(crate) fn memory_bytes(&self) -> Result<u64> {
-        let mut bytes = match &self.owner {
-            Owner::Others { redis: Some(redis), .. } => redis_memory_bytes(*redis)?,
-            Owner::Others { redis: None, .. } | Owner::Replica(_) => 0,
+        let mut bytes = match &self.backend {
+            Backend::Others { redis: Some(redis), .. } => redis_memory_bytes(*redis)?,
+            Backend::Others { redis: None, .. } | Backend::Replica(_) => 0,
         };
         for address in &self.addresses {
             bytes += Client::new().get_ok(*address, "/mem")?.body.parse::<u64>()?;
@@ -178,7 +178,7 @@ fn with_redis() -> Result<Servers> {
     let address = free_tcp_ports(1)?[0];
     let (ip, port) = (address.ip().to_string(), address.port().to_string());
     let mut redis = Command::new("redis-server");
-    // Without a disk, like all others.
+    // No persistence, like the other services.
     redis.args(["--save", "", "--appendonly", "no", "--protected-mode", "no"]);
     let redis = Process::start(redis.args(["--bind", &ip, "--port", &port]))?;
     redis.wait_for_line("Ready to accept connections")?;
@@ -194,7 +194,7 @@ fn axum_nodes(redis: Option<SocketAddr>, mut processes: Vec<Process>) -> Result<
         addresses.push(ready_address(&node)?);
         processes.push(node);
     }
-    Ok(Servers { addresses, owner: Owner::Others { processes, redis } })
+    Ok(Servers { addresses, backend: Backend::Others { processes, redis } })
 }
 
 fn tomcat(manager: &str) -> Result<Servers> {
@@ -209,7 +209,7 @@ fn tomcat(manager: &str) -> Result<Servers> {
         processes.push(java);
     }
     let addresses = processes.iter().map(ready_address).collect::<Result<_>>()?;
-    Ok(Servers { addresses, owner: Owner::Others { processes, redis: None } })
+    Ok(Servers { addresses, backend: Backend::Others { processes, redis: None } })
 }
 
 fn ready_address(process: &Process) -> Result<SocketAddr> {

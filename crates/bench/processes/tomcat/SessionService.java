@@ -31,7 +31,7 @@ public final class SessionService extends HttpServlet {
     private static final int POLL_MS = 20;
 
     public static void main(String[] arguments) throws Exception {
-        // Loggers are garbage collected, and lose their level, unless somebody keeps them.
+        // Loggers are garbage collected, and lose their level, unless a reference is kept.
         Logger root = Logger.getLogger("");
         root.setLevel(Level.WARNING);
 

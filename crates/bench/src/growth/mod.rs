@@ -44,11 +44,11 @@ pub(crate) fn run(settings: &Settings) -> Result<()> {
         ("2 backups", count(3), settings.two_backups_up_to),
         ("1 backup", count(2), u16::MAX),
     ];
-    let sizes = |most: u16| settings.members.iter().filter(move |members| **members <= most);
-    let progress = Progress::new(kinds.iter().map(|(.., most)| sizes(*most).count()).sum());
+    let sizes = |max: u16| settings.members.iter().filter(move |members| **members <= max);
+    let progress = Progress::new(kinds.iter().map(|(.., max)| sizes(*max).count()).sum());
     // One after another, because a large cluster takes gigabytes.
-    let all = kinds.map(|(name, copies, most)| {
-        let figures = sizes(most).map(|members| {
+    let all = kinds.map(|(name, copies, max)| {
+        let figures = sizes(max).map(|members| {
             progress.step(&format!("{name}, {members} members"));
             measure(&Plan::new(usize::from(*members), copies), settings.seed)
         });
@@ -69,8 +69,8 @@ fn markdown((name, figures): (&str, &Figures)) -> String {
     let Figures { members, held, refused, .. } = figures;
     let rates = [figures.sticky, figures.any_node, figures.idle_heartbeats, figures.idle_repair];
     let rates = rates.map(|rate| format!("{:.1} ({:.0} B)", rate.messages, rate.bytes)).join(" | ");
-    let (mean, most) = (held.sessions_mean, held.sessions_max);
-    format!("| {name} | {members} | {mean:.0} | {most} | {rates} | {refused} |\n")
+    let (mean, max) = (held.sessions_mean, held.sessions_max);
+    format!("| {name} | {members} | {mean:.0} | {max} | {rates} | {refused} |\n")
 }
 
 fn to_json((name, figures): (&str, &Figures)) -> Value {

@@ -1,4 +1,4 @@
-//! Requests to a voter as a peer may send them, and answers to its own.
+//! Raft requests and responses as a peer may send them.
 
 #![no_main]
 

@@ -4,7 +4,7 @@
 mod receiver;
 
 use membership::MembershipMessage;
-use membership::hostile::{Carried, read_answer, read_request};
+use membership::hostile::{RequestPayload, decode_request, decode_response};
 use protocol::wire::WIRE_VERSION;
 use protocol::{MembershipCommand, MembershipState};
 
@@ -18,9 +18,9 @@ pub fn message(bytes: &[u8]) {
     let Some(message) = MembershipMessage::from_bytes(bytes) else {
         return;
     };
-    let written = message.to_bytes(WIRE_VERSION);
-    assert_eq!(MembershipMessage::from_bytes(&written).as_ref(), Some(&message));
-    for mut receiver in [Receiver::outside(), Receiver::member()] {
+    let encoded = message.to_bytes(WIRE_VERSION);
+    assert_eq!(MembershipMessage::from_bytes(&encoded).as_ref(), Some(&message));
+    for mut receiver in [Receiver::not_joined(), Receiver::member()] {
         // Messages may be duplicated.
         receiver.handle(&message);
         receiver.handle(&message);
@@ -34,8 +34,8 @@ pub fn message(bytes: &[u8]) {
 /// If the request changes when it is encoded and decoded again, if handling it panics, or if
 /// commands lead to an invalid state.
 pub fn request(bytes: &[u8]) {
-    let _ = read_answer(bytes);
-    let Some(Carried { state: replaced, commands }) = read_request(bytes) else {
+    let _ = decode_response(bytes);
+    let Some(RequestPayload { state: replaced, commands }) = decode_request(bytes) else {
         return;
     };
     if let Some(mut replaced) = replaced {
@@ -57,7 +57,7 @@ fn send_snapshot(state: &MembershipState) -> bool {
     let snapshot = snapshot_of(state);
     let is_well_formed = snapshot.is_well_formed();
     if is_well_formed {
-        Receiver::member().take(&snapshot);
+        Receiver::member().adopt(&snapshot);
     }
     is_well_formed
 }
@@ -65,7 +65,7 @@ fn send_snapshot(state: &MembershipState) -> bool {
 /// Applies further commands to a state that another voter has sent.
 fn apply_more(state: &mut MembershipState) {
     let members = state.view().members.iter().filter_map(|member| member.incarnation);
-    let about = members.take(2).flat_map(|incarnation| {
+    let removals = members.take(2).flat_map(|incarnation| {
         let remove = MembershipCommand::Remove { incarnation, accept_loss: true };
         [MembershipCommand::Drain { incarnation }, remove]
     });
@@ -76,7 +76,7 @@ fn apply_more(state: &mut MembershipState) {
         start: 1,
         version: u8::MAX,
     };
-    for command in about.chain([join]).collect::<Vec<_>>() {
+    for command in removals.chain([join]).collect::<Vec<_>>() {
         let next = state.view().epoch.saturating_add(1);
         let _ = state.apply(next, &command);
     }

@@ -47,7 +47,7 @@ fn begin() -> MembershipState {
     };
     let commands = std::iter::once(begin).chain(NAMES.map(join));
     for (command, index) in commands.zip(1..) {
-        state.apply(index, &command).expect("it is the first of its kind");
+        state.apply(index, &command).expect("the initial commands are valid");
     }
     state
 }
@@ -55,7 +55,7 @@ fn begin() -> MembershipState {
 /// The cluster snapshot that a voter sends for this state.
 pub fn snapshot_of(state: &MembershipState) -> ClusterSnapshot {
     let voters = BTreeMap::from([(RaftId(1), RaftNode { name: "b".into(), zone: "".into() })]);
-    ClusterSnapshot { group: GROUP, view: state.view().clone(), voters, voters_at: 1 }
+    ClusterSnapshot { group: GROUP, view: state.view().clone(), voters, voters_index: 1 }
 }
 
 /// The node "a" and its state.
@@ -70,20 +70,20 @@ pub struct Receiver {
 
 impl Receiver {
     /// A node that has not joined a cluster.
-    pub fn outside() -> Self {
-        let me = FoundingCandidate { name: NAMES[0].into(), raft_id: RaftId(1) };
+    pub fn not_joined() -> Self {
+        let local = FoundingCandidate { name: NAMES[0].into(), raft_id: RaftId(1) };
         let bootstrap_state = BootstrapState::NotJoined { supports: None };
-        let bootstrap =
-            Bootstrap::new(me, bootstrap_state, 3, 2, 3).expect("two are more than half");
+        let bootstrap = Bootstrap::new(local, bootstrap_state, 3, 2, 3)
+            .expect("two of three nodes are a majority");
         let suspects = SuspectTracker::new(RemovalPolicy::default());
         Self { bootstrap, suspects, known: None, shard: None, now: START }
     }
 
     /// A member of the cluster of [`state`].
     pub fn member() -> Self {
-        let mut member = Self::outside();
-        member.bootstrap.written(BootstrapState::Joined(GROUP));
-        member.take(&snapshot_of(&state()));
+        let mut member = Self::not_joined();
+        member.bootstrap.handle_persisted(BootstrapState::Joined(GROUP));
+        member.adopt(&snapshot_of(&state()));
         member
     }
 
@@ -92,19 +92,19 @@ impl Receiver {
         match message {
             MembershipMessage::NodeStatus(status) => self.handle_status(status),
             MembershipMessage::ClusterSnapshot(snapshot) => {
-                for contact in [
+                for reachability in [
                     VoterReachability::Leader,
                     VoterReachability::Quorum,
                     VoterReachability::NoQuorum,
                 ] {
                     let known = self.known.as_ref();
                     let _ = known.is_none_or(|known| {
-                        known.accepts_snapshot(&NAMES[1].into(), snapshot.group, contact)
+                        known.accepts_snapshot(&NAMES[1].into(), snapshot.group, reachability)
                     });
                 }
-                let is_later = self.known.as_ref().is_none_or(|k| k.seen() < snapshot.seen());
+                let is_later = self.known.as_ref().is_none_or(|k| k.version() < snapshot.version());
                 if is_later && snapshot.is_well_formed() {
-                    self.take(snapshot);
+                    self.adopt(snapshot);
                 }
             }
             // Another target covers requests and responses.
@@ -124,7 +124,7 @@ impl Receiver {
     }
 
     /// Adopts a valid snapshot.
-    pub fn take(&mut self, snapshot: &ClusterSnapshot) {
+    pub fn adopt(&mut self, snapshot: &ClusterSnapshot) {
         self.suspects.handle_view(&snapshot.view, self.now.0);
         self.known = Some(snapshot.clone());
         self.decide();

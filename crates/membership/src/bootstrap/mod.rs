@@ -1,19 +1,19 @@
 //! Founds a cluster exactly once. A pure state machine.
 //!
 //! ```text
-//!  outside ── lowest-named of `expect` nodes outside ──► claims: backs itself
-//!     │                                                     │ `expect` back it: founds with them
-//!     └── hears a claim ──► backs the claimant ──┐          ▼
-//!                                                └──────► inside ◄── hears of a group: joins
+//!  not joined ── lowest name of `expect` new nodes ──► candidate: votes for itself
+//!     │                                                     │ `expect` votes: founds the cluster
+//!     └── sees a candidate ──► votes for it ─────┐          ▼
+//!                                                └──────► joined ◄── finds an existing group
 //! ```
 //!
 //! Nodes repeatedly send each other their state. A node votes for one founding candidate and
-//! persists the vote before it tells anybody. Two candidates cannot both have a majority, so two
+//! persists the vote before announcing it. Two candidates cannot both have a majority, so two
 //! clusters cannot be founded, whatever messages are lost, late or duplicated. Counting the nodes
 //! that answer is not enough for that: see decision 015.
 //!
-//! A candidate that hears of another one with a lower name withdraws permanently, and its supporters
-//! follow it. Nothing else changes a vote: neither a restart nor a silent candidate.
+//! A candidate that hears of another one with a lower name withdraws permanently, and its
+//! supporters follow it. Nothing else changes a vote: neither a restart nor a silent candidate.
 //!
 //! The majority is counted over the nodes behind the configured seeds. One seed may be a DNS name
 //! for many nodes, so a node becomes a candidate only after it has resolved the seeds, and needs
@@ -39,7 +39,7 @@ const FIRST_GENERATION: u64 = 1;
 pub struct FoundingCandidate {
     /// Its name.
     pub name: MemberName,
-    /// Its Raft id. A node with a wiped disk is another candidate.
+    /// Its Raft id. A node with a wiped disk is a different candidate.
     pub raft_id: RaftId,
 }
 
@@ -102,10 +102,10 @@ pub enum BootstrapError {
 /// What the caller must do now.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BootstrapStep {
-    /// Persist this state, then call [`Bootstrap::written`].
+    /// Persist this state, then call [`Bootstrap::handle_persisted`].
     Persist(BootstrapState),
-    /// Join the group of this node: persist the state, call [`Bootstrap::written`], then ask for
-    /// admission.
+    /// Join the group of this node: persist the state, call [`Bootstrap::handle_persisted`], then
+    /// ask for admission.
     Join {
         /// A node in the group.
         via: MemberName,
@@ -114,8 +114,8 @@ pub enum BootstrapStep {
     },
     /// Nothing; send the bootstrap message again later.
     Wait(WaitReason),
-    /// Nothing more: it is inside. If it is one of the first voters, it initialises the group, also
-    /// after a restart in between.
+    /// Nothing more: the node has joined. If it is one of the first voters, it initialises the
+    /// group, also after a restart in between.
     Done {
         /// Which group it is in.
         group: RaftGroup,
@@ -134,13 +134,13 @@ pub enum WaitReason {
     },
     /// The node with the lowest name must become a candidate.
     LowerName(MemberName),
-    /// This candidate must found the cluster. If its disk is lost, nobody knows whether it did;
-    /// then move the data directories of all nodes that were never in a cluster away.
+    /// This candidate must found the cluster. If its disk is lost, no node knows whether it did; in
+    /// that case, move away the data directory of every node that never joined.
     Founder(FoundingCandidate),
     /// More nodes must vote for this one.
     Votes {
         /// Votes, including its own.
-        backed: usize,
+        votes: usize,
         /// Votes needed.
         expect: usize,
     },
@@ -155,9 +155,9 @@ pub enum WaitReason {
 /// (decision 018).
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "this node's Raft directory is of generation {}, but {via} reports that the cluster was \
-     recovered as generation {1}; move the directory away and start again: the node then joins as \
-     a new voter",
+    "this node's Raft directory is from generation {}, but {via} reports that the cluster was \
+     recovered as generation {1}; move the directory away and restart: the node then joins as a \
+     new voter",
     ours.generation, theirs.generation
 )]
 pub struct OutdatedGroup {
@@ -172,7 +172,7 @@ pub struct OutdatedGroup {
 /// Bootstrap of one node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Bootstrap {
-    me: FoundingCandidate,
+    local: FoundingCandidate,
     expect: usize,
     /// Nodes behind the seeds, including this one. `None` until they are resolved.
     nodes: Option<usize>,
@@ -191,7 +191,7 @@ impl Bootstrap {
     /// # Errors
     /// `expect` would allow two clusters.
     pub fn new(
-        me: FoundingCandidate,
+        local: FoundingCandidate,
         bootstrap_state: BootstrapState,
         nodes: usize,
         expect: usize,
@@ -201,7 +201,7 @@ impl Bootstrap {
             return Err(BootstrapError::ExpectTooSmall { expect, nodes });
         }
         Ok(Self {
-            me,
+            local,
             expect,
             nodes: None,
             voters_max,
@@ -225,26 +225,26 @@ impl Bootstrap {
     /// The message to send to the other nodes.
     #[must_use]
     pub fn introduction(&self) -> BootstrapMessage {
-        BootstrapMessage { from: self.me.clone(), bootstrap_state: self.bootstrap_state.clone() }
+        BootstrapMessage { from: self.local.clone(), bootstrap_state: self.bootstrap_state.clone() }
     }
 
     /// Handles the message of another node. Call [`Self::step`] afterwards.
-    pub fn handle_introduction(&mut self, introductions: BootstrapMessage) {
-        if introductions.from.name == self.me.name {
+    pub fn handle_introduction(&mut self, message: BootstrapMessage) {
+        if message.from.name == self.local.name {
             return;
         }
-        let known = self.introductions.get(&introductions.from.name);
+        let known = self.introductions.get(&message.from.name);
         // A node that joined stays joined; a message that says otherwise is old.
-        let is_late = known.is_some_and(|known| {
-            known.from == introductions.from && known.bootstrap_state.group().is_some()
+        let is_stale = known.is_some_and(|known| {
+            known.from == message.from && known.bootstrap_state.group().is_some()
         });
-        if !is_late {
-            self.introductions.insert(introductions.from.name.clone(), introductions);
+        if !is_stale {
+            self.introductions.insert(message.from.name.clone(), message);
         }
     }
 
     /// The state of [`BootstrapStep::Persist`] or [`BootstrapStep::Join`] is on the disk.
-    pub fn written(&mut self, bootstrap_state: BootstrapState) {
+    pub fn handle_persisted(&mut self, bootstrap_state: BootstrapState) {
         self.bootstrap_state = bootstrap_state;
     }
 
@@ -261,8 +261,8 @@ impl Bootstrap {
             return step;
         }
         match supports {
-            Some(claimant) if *claimant == self.me => self.advance_candidacy(),
-            Some(claimant) => self.follow(claimant),
+            Some(candidate) if *candidate == self.local => self.advance_candidacy(),
+            Some(candidate) => self.follow(candidate),
             None => self.choose(),
         }
     }
@@ -280,9 +280,7 @@ impl Bootstrap {
     /// Other nodes that are in a group.
     fn joined_nodes(&self) -> impl Iterator<Item = (&MemberName, RaftGroup)> {
         let all = self.introductions.values();
-        all.filter_map(|introductions| {
-            Some((&introductions.from.name, introductions.bootstrap_state.group()?))
-        })
+        all.filter_map(|message| Some((&message.from.name, message.bootstrap_state.group()?)))
     }
 
     fn join(&self) -> Option<BootstrapStep> {
@@ -294,63 +292,59 @@ impl Bootstrap {
             return Some(BootstrapStep::Wait(WaitReason::TwoClusters));
         }
         // Not every node still knows the first voters.
-        let tells = |introductions: &&BootstrapMessage| match &introductions.bootstrap_state {
+        let names_first_voters = |message: &&BootstrapMessage| match &message.bootstrap_state {
             BootstrapState::Founded { group: theirs, .. } => *theirs == group,
             BootstrapState::Joined(_) | BootstrapState::NotJoined { .. } => false,
         };
-        let (via, bootstrap_state) = match self.introductions.values().find(tells) {
-            Some(introductions) => {
-                (&introductions.from.name, introductions.bootstrap_state.clone())
-            }
+        let (via, bootstrap_state) = match self.introductions.values().find(names_first_voters) {
+            Some(message) => (&message.from.name, message.bootstrap_state.clone()),
             None => (first, BootstrapState::Joined(group)),
         };
         Some(BootstrapStep::Join { via: via.clone(), bootstrap_state })
     }
 
     fn advance_candidacy(&self) -> BootstrapStep {
-        let lower = self.claims().find(|claimant| claimant.name < self.me.name);
+        let lower = self.candidates().find(|candidate| candidate.name < self.local.name);
         if let Some(lower) = lower {
             return BootstrapStep::Persist(BootstrapState::NotJoined {
                 supports: Some(lower.clone()),
             });
         }
-        let backers = self
+        let supporters = self
             .introductions
             .values()
-            .filter(|introductions| supported_candidate(introductions) == Some(&self.me));
-        let backers: Vec<&FoundingCandidate> = std::iter::once(&self.me)
-            .chain(backers.map(|introductions| &introductions.from))
-            .collect();
-        let (backed, expect) = (backers.len(), self.quorum());
-        if backed < expect || self.nodes.is_none() {
-            return BootstrapStep::Wait(WaitReason::Votes { backed, expect });
+            .filter(|message| supported_candidate(message) == Some(&self.local));
+        let supporters: Vec<&FoundingCandidate> =
+            std::iter::once(&self.local).chain(supporters.map(|message| &message.from)).collect();
+        let (votes, expect) = (supporters.len(), self.quorum());
+        if votes < expect || self.nodes.is_none() {
+            return BootstrapStep::Wait(WaitReason::Votes { votes, expect });
         }
-        let group = RaftGroup { generation: FIRST_GENERATION, founder: self.me.raft_id };
-        let count = voters_among(backed, self.voters_max);
+        let group = RaftGroup { generation: FIRST_GENERATION, founder: self.local.raft_id };
+        let count = voters_among(votes, self.voters_max);
         if count == 1 {
             return BootstrapStep::Persist(BootstrapState::Joined(group));
         }
-        let voters = backers.iter().take(count).map(|first| (first.raft_id, first.name.clone()));
+        let voters = supporters.iter().take(count).map(|first| (first.raft_id, first.name.clone()));
         BootstrapStep::Persist(BootstrapState::Founded { group, voters: voters.collect() })
     }
 
     /// Only the candidate itself can redirect its supporters.
-    fn follow(&self, claimant: &FoundingCandidate) -> BootstrapStep {
-        let itself = self
-            .introductions
-            .get(&claimant.name)
-            .filter(|introductions| introductions.from == *claimant);
-        let next = itself.and_then(supported_candidate).filter(|next| next.name < claimant.name);
+    fn follow(&self, candidate: &FoundingCandidate) -> BootstrapStep {
+        let its_message =
+            self.introductions.get(&candidate.name).filter(|message| message.from == *candidate);
+        let next =
+            its_message.and_then(supported_candidate).filter(|next| next.name < candidate.name);
         match next {
             Some(next) => {
                 BootstrapStep::Persist(BootstrapState::NotJoined { supports: Some(next.clone()) })
             }
-            None => BootstrapStep::Wait(WaitReason::Founder(claimant.clone())),
+            None => BootstrapStep::Wait(WaitReason::Founder(candidate.clone())),
         }
     }
 
     fn choose(&self) -> BootstrapStep {
-        if let Some(lowest) = self.claims().min() {
+        if let Some(lowest) = self.candidates().min() {
             return BootstrapStep::Persist(BootstrapState::NotJoined {
                 supports: Some(lowest.clone()),
             });
@@ -359,23 +353,23 @@ impl Bootstrap {
         if answered < expect || self.nodes.is_none() {
             return BootstrapStep::Wait(WaitReason::MoreNodes { answered, expect });
         }
-        match self.introductions.keys().next().filter(|lowest| **lowest < self.me.name) {
+        match self.introductions.keys().next().filter(|lowest| **lowest < self.local.name) {
             Some(lowest) => BootstrapStep::Wait(WaitReason::LowerName(lowest.clone())),
             None => BootstrapStep::Persist(BootstrapState::NotJoined {
-                supports: Some(self.me.clone()),
+                supports: Some(self.local.clone()),
             }),
         }
     }
 
-    fn claims(&self) -> impl Iterator<Item = &FoundingCandidate> {
+    fn candidates(&self) -> impl Iterator<Item = &FoundingCandidate> {
         let all = self.introductions.values();
-        all.filter(|introductions| supported_candidate(introductions) == Some(&introductions.from))
-            .map(|introductions| &introductions.from)
+        all.filter(|message| supported_candidate(message) == Some(&message.from))
+            .map(|message| &message.from)
     }
 }
 
-fn supported_candidate(introductions: &BootstrapMessage) -> Option<&FoundingCandidate> {
-    match &introductions.bootstrap_state {
+fn supported_candidate(message: &BootstrapMessage) -> Option<&FoundingCandidate> {
+    match &message.bootstrap_state {
         BootstrapState::NotJoined { supports } => supports.as_ref(),
         BootstrapState::Joined(_) | BootstrapState::Founded { .. } => None,
     }

@@ -6,14 +6,14 @@ use super::*;
 
 const NAMES: [&str; 4] = ["a", "b", "c", "d"];
 
-fn claimant(node: usize, disk: u64) -> FoundingCandidate {
+fn candidate(node: usize, disk: u64) -> FoundingCandidate {
     FoundingCandidate { name: NAMES[node].into(), raft_id: RaftId(node as u64 * 10 + disk) }
 }
 
 /// One of this many nodes, with resolved seeds.
 fn fresh(node: usize, disk: u64, nodes: usize, expect: usize) -> Bootstrap {
-    let outside = BootstrapState::NotJoined { supports: None };
-    let mut fresh = Bootstrap::new(claimant(node, disk), outside, nodes, expect, 3).unwrap();
+    let not_joined = BootstrapState::NotJoined { supports: None };
+    let mut fresh = Bootstrap::new(candidate(node, disk), not_joined, nodes, expect, 3).unwrap();
     fresh.handle_seeds(nodes);
     fresh
 }
@@ -51,9 +51,9 @@ impl TestCluster {
     }
 
     /// The node takes its next step after these messages; false if it waits.
-    fn act(&mut self, node: usize, heard: &[&BootstrapMessage]) -> bool {
+    fn act(&mut self, node: usize, received: &[&BootstrapMessage]) -> bool {
         let mut acting = self.nodes[node].clone();
-        heard.iter().for_each(|heard| acting.handle_introduction((*heard).clone()));
+        received.iter().for_each(|received| acting.handle_introduction((*received).clone()));
         let bootstrap_state = match acting.step() {
             BootstrapStep::Persist(bootstrap_state) => {
                 self.founded.extend(bootstrap_state.group());
@@ -62,7 +62,7 @@ impl TestCluster {
             BootstrapStep::Join { bootstrap_state, .. } => bootstrap_state,
             BootstrapStep::Wait(_) | BootstrapStep::Done { .. } => return false,
         };
-        self.nodes[node].written(bootstrap_state);
+        self.nodes[node].handle_persisted(bootstrap_state);
         self.send_introduction(node);
         true
     }
@@ -78,7 +78,8 @@ impl TestCluster {
     fn selections(&self, node: usize) -> Vec<Vec<&BootstrapMessage>> {
         let others = self.introductions.iter().enumerate().filter(|(other, _)| *other != node);
         others.fold(vec![Vec::new()], |selections, (_, introductions)| {
-            let with = |heard| selections.iter().map(move |all| [&all[..], &[heard]].concat());
+            let with =
+                |received| selections.iter().map(move |all| [&all[..], &[received]].concat());
             let further: Vec<_> = introductions.iter().flat_map(with).collect();
             [selections, further].concat()
         })
@@ -87,9 +88,9 @@ impl TestCluster {
     fn successors(&self) -> HashSet<Self> {
         let mut next = HashSet::new();
         for node in 0..self.nodes.len() {
-            for heard in self.selections(node) {
+            for received in self.selections(node) {
                 let mut cluster = self.clone();
-                if cluster.act(node, &heard) {
+                if cluster.act(node, &received) {
                     next.insert(cluster);
                 }
             }
@@ -143,8 +144,8 @@ fn assert_always_one_cluster(start: TestCluster) -> usize {
         let mut calm = cluster.clone();
         calm.calm();
         assert_one_cluster(&calm);
-        let is_inside = |node: &Bootstrap| node.bootstrap_state.group().is_some();
-        assert!(calm.nodes.iter().all(is_inside), "{calm:#?}");
+        let has_joined = |node: &Bootstrap| node.bootstrap_state.group().is_some();
+        assert!(calm.nodes.iter().all(has_joined), "{calm:#?}");
     })
 }
 
@@ -161,8 +162,8 @@ fn three_nodes_never_found_two_clusters_and_always_found_one() {
 /// `found` nodes.
 fn behind_a_dns_name(found: usize) -> TestCluster {
     let node = |node| {
-        let outside = BootstrapState::NotJoined { supports: None };
-        let mut node = Bootstrap::new(claimant(node, 0), outside, 2, 2, 3).unwrap();
+        let not_joined = BootstrapState::NotJoined { supports: None };
+        let mut node = Bootstrap::new(candidate(node, 0), not_joined, 2, 2, 3).unwrap();
         node.handle_seeds(found);
         node
     };
@@ -195,12 +196,12 @@ fn the_quorum_follows_the_largest_number_of_resolved_nodes() {
 /// Before the seeds are resolved, a node cannot know whether it has a majority.
 #[test]
 fn a_node_founds_no_cluster_before_it_has_resolved_its_seeds() {
-    let supports = Some(claimant(0, 0));
+    let supports = Some(candidate(0, 0));
     for bootstrap_state in
         [BootstrapState::NotJoined { supports: None }, BootstrapState::NotJoined { supports }]
     {
-        let mut node = Bootstrap::new(claimant(0, 0), bootstrap_state.clone(), 2, 2, 3).unwrap();
-        node.handle_introduction(BootstrapMessage { from: claimant(1, 0), bootstrap_state });
+        let mut node = Bootstrap::new(candidate(0, 0), bootstrap_state.clone(), 2, 2, 3).unwrap();
+        node.handle_introduction(BootstrapMessage { from: candidate(1, 0), bootstrap_state });
         assert!(matches!(node.step(), BootstrapStep::Wait(_)), "{:?}", node.step());
         node.handle_seeds(2);
         assert!(matches!(node.step(), BootstrapStep::Persist(_)), "{:?}", node.step());
@@ -213,10 +214,10 @@ fn a_node_founds_no_cluster_before_it_has_resolved_its_seeds() {
 #[test]
 fn a_wiped_node_founds_no_second_cluster_and_leaves_a_quorum() {
     let states = explore(TestCluster::of(3, 3, 1), |cluster| {
-        let inside = cluster.nodes.iter().filter_map(|node| node.bootstrap_state.group());
-        let inside: HashSet<RaftGroup> = inside.collect();
-        assert!(inside.len() <= 1, "{cluster:#?}");
-        if !inside.is_empty() {
+        let joined = cluster.nodes.iter().filter_map(|node| node.bootstrap_state.group());
+        let joined: HashSet<RaftGroup> = joined.collect();
+        assert!(joined.len() <= 1, "{cluster:#?}");
+        if !joined.is_empty() {
             let mut calm = cluster.clone();
             calm.calm();
             assert!(
@@ -232,7 +233,7 @@ fn is_first_voter(node: &Bootstrap) -> bool {
     match &node.bootstrap_state {
         BootstrapState::Founded { voters, .. } => {
             assert_eq!(voters.len(), 3);
-            voters.contains_key(&node.me.raft_id)
+            voters.contains_key(&node.local.raft_id)
         }
         BootstrapState::NotJoined { .. } | BootstrapState::Joined(_) => false,
     }
@@ -241,17 +242,17 @@ fn is_first_voter(node: &Bootstrap) -> bool {
 #[test]
 fn the_supporters_with_the_lowest_names_become_the_first_voters() {
     for (voters_max, first) in [(5, &[0, 1, 2][..]), (3, &[0, 1, 2]), (2, &[])] {
-        let (me, supports) = (claimant(1, 0), Some(claimant(1, 0)));
+        let (local, supports) = (candidate(1, 0), Some(candidate(1, 0)));
         let bootstrap_state = BootstrapState::NotJoined { supports: supports.clone() };
-        let mut founder = Bootstrap::new(me.clone(), bootstrap_state, 4, 4, voters_max).unwrap();
+        let mut founder = Bootstrap::new(local.clone(), bootstrap_state, 4, 4, voters_max).unwrap();
         founder.handle_seeds(4);
-        let backer =
+        let supporter =
             |name: &str, raft_id| FoundingCandidate { name: name.into(), raft_id: RaftId(raft_id) };
-        for from in [backer("e", 20), backer("c", 0), backer("d", 30)] {
+        for from in [supporter("e", 20), supporter("c", 0), supporter("d", 30)] {
             let bootstrap_state = BootstrapState::NotJoined { supports: supports.clone() };
             founder.handle_introduction(BootstrapMessage { from, bootstrap_state });
         }
-        let group = RaftGroup { generation: 1, founder: me.raft_id };
+        let group = RaftGroup { generation: 1, founder: local.raft_id };
         let names = [(RaftId(10), "b"), (RaftId(0), "c"), (RaftId(30), "d")];
         let voters = first.iter().map(|n| names[*n]).map(|(id, name)| (id, name.into())).collect();
         let founded = match first {
@@ -268,20 +269,20 @@ fn any_node_can_name_the_first_voters() {
     let founded = BootstrapState::Founded { group, voters: [(RaftId(20), "c".into())].into() };
     let mut node = fresh(2, 0, 3, 3);
     for (from, bootstrap_state) in [(0, BootstrapState::Joined(group)), (1, founded.clone())] {
-        node.handle_introduction(BootstrapMessage { from: claimant(from, 0), bootstrap_state });
+        node.handle_introduction(BootstrapMessage { from: candidate(from, 0), bootstrap_state });
     }
     assert_eq!(node.step(), BootstrapStep::Join { via: "b".into(), bootstrap_state: founded });
 }
 
 #[test]
-fn a_node_without_seeds_founds_its_own() {
+fn a_node_without_seeds_founds_its_own_cluster() {
     let mut alone =
-        Bootstrap::new(claimant(0, 0), BootstrapState::NotJoined { supports: None }, 1, 1, 3)
+        Bootstrap::new(candidate(0, 0), BootstrapState::NotJoined { supports: None }, 1, 1, 3)
             .unwrap();
     alone.handle_seeds(0);
     let mut steps = 0;
     while let BootstrapStep::Persist(bootstrap_state) = alone.step() {
-        alone.written(bootstrap_state);
+        alone.handle_persisted(bootstrap_state);
         steps += 1;
     }
     assert_eq!(steps, 2, "it votes for itself, then it founds the cluster");
@@ -294,27 +295,27 @@ fn a_node_that_hears_of_a_cluster_joins_it() {
     let group = RaftGroup { generation: 4, founder: RaftId(77) };
     let mut node = fresh(0, 0, 3, 3);
     node.handle_introduction(BootstrapMessage {
-        from: claimant(2, 0),
+        from: candidate(2, 0),
         bootstrap_state: BootstrapState::Joined(group),
     });
-    let inside = BootstrapState::Joined(group);
+    let joined = BootstrapState::Joined(group);
     assert_eq!(
         node.step(),
-        BootstrapStep::Join { via: "c".into(), bootstrap_state: inside.clone() }
+        BootstrapStep::Join { via: "c".into(), bootstrap_state: joined.clone() }
     );
     let other = RaftGroup { generation: 4, founder: RaftId(78) };
     node.handle_introduction(BootstrapMessage {
-        from: claimant(1, 0),
+        from: candidate(1, 0),
         bootstrap_state: BootstrapState::Joined(other),
     });
     assert_eq!(node.step(), BootstrapStep::Wait(WaitReason::TwoClusters));
-    node.written(inside);
+    node.handle_persisted(joined);
     assert_eq!(node.step(), BootstrapStep::Done { group });
 }
 
 /// Messages of two nodes; the second one has a later generation.
 fn of_two_generations() -> (RaftGroup, RaftGroup, [BootstrapMessage; 2]) {
-    let (first, second) = (claimant(0, 0), claimant(1, 0));
+    let (first, second) = (candidate(0, 0), candidate(1, 0));
     let old = RaftGroup { generation: 1, founder: first.raft_id };
     let new = RaftGroup { generation: 2, founder: second.raft_id };
     let introductions = [(first, old), (second, new)].map(|(from, group)| BootstrapMessage {
@@ -328,63 +329,61 @@ fn of_two_generations() -> (RaftGroup, RaftGroup, [BootstrapMessage; 2]) {
 fn a_new_node_joins_the_latest_generation() {
     let (_, group, introductions) = of_two_generations();
     let mut node = fresh(2, 0, 3, 2);
-    for (heard, via, generation) in
+    for (received, via, generation) in
         [(&introductions[0], "a", 1), (&introductions[1], "b", 2), (&introductions[0], "b", 2)]
     {
-        node.handle_introduction(heard.clone());
-        let BootstrapStep::Join { via: told, bootstrap_state } = node.step() else {
+        node.handle_introduction(received.clone());
+        let BootstrapStep::Join { via: actual, bootstrap_state } = node.step() else {
             panic!("{:?}", node.step())
         };
-        let told = (told, bootstrap_state.group().map(|group| group.generation));
-        assert_eq!(told, (via.into(), Some(generation)));
+        let actual = (actual, bootstrap_state.group().map(|group| group.generation));
+        assert_eq!(actual, (via.into(), Some(generation)));
     }
-    node.written(BootstrapState::Joined(group));
+    node.handle_persisted(BootstrapState::Joined(group));
     assert_eq!(node.outdated(), None);
 }
 
 #[test]
 fn a_node_of_an_earlier_generation_reports_the_remedy() {
     let (ours, theirs, introductions) = of_two_generations();
-    let inside =
-        |group| Bootstrap::new(claimant(2, 0), BootstrapState::Joined(group), 3, 2, 3).unwrap();
-    let mut old = inside(ours);
+    let joined =
+        |group| Bootstrap::new(candidate(2, 0), BootstrapState::Joined(group), 3, 2, 3).unwrap();
+    let mut old = joined(ours);
     old.handle_introduction(introductions[0].clone());
     assert_eq!(old.outdated(), None);
     old.handle_introduction(introductions[1].clone());
     let outdated = OutdatedGroup { ours, theirs, via: "b".into() };
     assert_eq!(old.outdated(), Some(outdated.clone()));
     assert!(outdated.to_string().contains("move the directory away"));
-    let mut new = inside(theirs);
-    introductions.iter().for_each(|introductions| new.handle_introduction(introductions.clone()));
+    let mut new = joined(theirs);
+    introductions.iter().for_each(|message| new.handle_introduction(message.clone()));
     assert_eq!(new.outdated(), None, "only the other node is outdated");
-    let mut outside = fresh(2, 0, 3, 2);
-    introductions
-        .iter()
-        .for_each(|introductions| outside.handle_introduction(introductions.clone()));
-    assert_eq!(outside.outdated(), None);
+    let mut not_joined = fresh(2, 0, 3, 2);
+    introductions.iter().for_each(|message| not_joined.handle_introduction(message.clone()));
+    assert_eq!(not_joined.outdated(), None);
 }
 
 #[test]
 fn a_node_says_what_it_waits_for() {
     let mut node = fresh(1, 0, 3, 3);
-    let outside = |node, supports| BootstrapMessage {
-        from: claimant(node, 0),
+    let not_joined = |node, supports| BootstrapMessage {
+        from: candidate(node, 0),
         bootstrap_state: BootstrapState::NotJoined { supports },
     };
     assert_eq!(node.step(), BootstrapStep::Wait(WaitReason::MoreNodes { answered: 1, expect: 3 }));
-    node.handle_introduction(outside(2, None));
-    node.handle_introduction(outside(0, None));
+    node.handle_introduction(not_joined(2, None));
+    node.handle_introduction(not_joined(0, None));
     assert_eq!(node.step(), BootstrapStep::Wait(WaitReason::LowerName("a".into())));
-    node.handle_introduction(outside(0, Some(claimant(0, 0))));
-    let supports = BootstrapState::NotJoined { supports: Some(claimant(0, 0)) };
+    node.handle_introduction(not_joined(0, Some(candidate(0, 0))));
+    let supports = BootstrapState::NotJoined { supports: Some(candidate(0, 0)) };
     assert_eq!(node.step(), BootstrapStep::Persist(supports.clone()));
-    node.written(supports);
-    assert_eq!(node.step(), BootstrapStep::Wait(WaitReason::Founder(claimant(0, 0))));
+    node.handle_persisted(supports);
+    assert_eq!(node.step(), BootstrapStep::Wait(WaitReason::Founder(candidate(0, 0))));
 }
 
 #[test]
 fn expect_must_be_a_majority() {
-    let outside = BootstrapState::NotJoined { supports: None };
-    let refused = Bootstrap::new(claimant(0, 0), outside, 4, 2, 3);
+    let not_joined = BootstrapState::NotJoined { supports: None };
+    let refused = Bootstrap::new(candidate(0, 0), not_joined, 4, 2, 3);
     assert_eq!(refused, Err(BootstrapError::ExpectTooSmall { expect: 2, nodes: 4 }));
 }

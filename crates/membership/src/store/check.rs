@@ -1,8 +1,8 @@
 //! Opens and checks the Raft file: creates a new one, refuses a damaged one.
 //!
 //! redb checks its pages, `seal.rs` checks each record, and this file checks the whole: nothing
-//! missing, no gap, no step back. A file cannot know that it is older than it should be, because a
-//! changed bit revived the previous commit or because somebody restored a copy. So a second file,
+//! missing, no gap, no rollback. A file cannot know that it is older than it should be, because a
+//! changed bit revived the previous commit or because a backup was restored. So a second file,
 //! the witness, holds the number of the latest commit. It is written after each commit: a witness
 //! that is behind only means a crash in between; a witness that is ahead means a lost commit.
 
@@ -13,8 +13,8 @@ use smol_str::SmolStr;
 use super::disk::Disk;
 use super::{
     COMMITTED, COUNT, Corruption, ENTRIES, FORMAT, FORMAT_RECORD, IDENTITY, OpenDatabase,
-    OpenStoreError, PURGED, RECORDS, RaftIdentity, SNAPSHOT, Snapshot, StoreError, VOTE, draw,
-    seal,
+    OpenStoreError, PURGED, RECORDS, RaftIdentity, SNAPSHOT, Snapshot, StoreError, VOTE,
+    random_raft_id, seal,
 };
 use crate::bootstrap::BootstrapState;
 use crate::raft_types::{Entry, LogId, Vote};
@@ -35,10 +35,10 @@ pub(super) fn open(
 ) -> Result<(OpenDatabase, RaftIdentity), OpenStoreError> {
     disk.lock()?;
     let witness = disk.witness()?;
-    let written = witnessed(&*witness);
+    let written = read_witness(&*witness);
     let mut builder = Builder::new();
     builder.set_cache_size(CACHE_BYTES).set_check_integrity_on_open(true);
-    let database = disk.database(&builder).map_err(|error| refused(disk, error))?;
+    let database = disk.database(&builder).map_err(|error| open_error(disk, error))?;
     let mut open = OpenDatabase { opening: 0, database, witness, count: 0 };
     let file = || disk.file();
     let damaged = |error: StoreError| match error {
@@ -48,8 +48,8 @@ pub(super) fn open(
         }
     };
     if !is_initialized(&open).map_err(damaged)? {
-        behind(0, written).map_err(StoreError::from).map_err(damaged)?;
-        let identity = begin(&mut open, cluster, node).map_err(damaged)?;
+        check_rollback(0, written).map_err(StoreError::from).map_err(damaged)?;
+        let identity = initialize(&mut open, cluster, node).map_err(damaged)?;
         return Ok((open, identity));
     }
     match load::<u16>(&open, FORMAT_RECORD).map_err(damaged)? {
@@ -58,7 +58,7 @@ pub(super) fn open(
         None => return Err(damaged(Corruption::MissingRecord(FORMAT_RECORD).into())),
     }
     let (identity, count) = check(&open).map_err(damaged)?;
-    behind(count, written).map_err(StoreError::from).map_err(damaged)?;
+    check_rollback(count, written).map_err(StoreError::from).map_err(damaged)?;
     open.count = count;
     if identity.cluster != *cluster {
         let (found, expected) = (identity.cluster, cluster.clone());
@@ -73,7 +73,7 @@ pub(super) fn open(
 
 /// Writes the number of the latest commit. A failure only weakens a check, so it is logged and
 /// ignored.
-pub(super) fn witness(file: &dyn StorageBackend, count: u64) {
+pub(super) fn write_witness(file: &dyn StorageBackend, count: u64) {
     let bytes = seal::seal(WITNESS, &count.to_le_bytes());
     let grown = match file.len() {
         Ok(length) if length < bytes.len() as u64 => file.set_len(bytes.len() as u64),
@@ -81,21 +81,24 @@ pub(super) fn witness(file: &dyn StorageBackend, count: u64) {
         Err(error) => Err(error),
     };
     if let Err(error) = grown.and_then(|()| file.write(0, &bytes)).and_then(|()| file.sync_data()) {
-        tracing::warn!(%error, "cannot write raft.witness; a rollback of the Raft file may go unnoticed");
+        tracing::warn!(
+            %error,
+            "cannot write raft.witness; a rollback of the Raft file may go unnoticed"
+        );
     }
 }
 
-fn witnessed(file: &dyn StorageBackend) -> u64 {
+fn read_witness(file: &dyn StorageBackend) -> u64 {
     let mut bytes = [0; WITNESS_BYTES];
     let Ok(()) = file.read(0, &mut bytes) else { return 0 };
     seal::unseal(WITNESS, &bytes).map_or(0, u64::from_le_bytes)
 }
 
-const fn behind(found: u64, written: u64) -> Result<(), Corruption> {
+const fn check_rollback(found: u64, written: u64) -> Result<(), Corruption> {
     if found < written { Err(Corruption::RolledBack { found, written }) } else { Ok(()) }
 }
 
-fn refused(disk: &dyn Disk, error: DatabaseError) -> OpenStoreError {
+fn open_error(disk: &dyn Disk, error: DatabaseError) -> OpenStoreError {
     let file = disk.file();
     if let DatabaseError::DatabaseAlreadyOpen = error {
         return OpenStoreError::InUse { directory: disk.directory() };
@@ -123,7 +126,7 @@ fn is_initialized(open: &OpenDatabase) -> Result<bool, StoreError> {
     }
 }
 
-fn begin(
+fn initialize(
     open: &mut OpenDatabase,
     cluster: &SmolStr,
     node: &MemberName,
@@ -131,7 +134,7 @@ fn begin(
     let identity = RaftIdentity {
         cluster: cluster.clone(),
         node: node.clone(),
-        raft_id: draw()?,
+        raft_id: random_raft_id()?,
         bootstrap_state: BootstrapState::NotJoined { supports: None },
     };
     open.write(|tables| {

@@ -7,14 +7,14 @@ use protocol::{MembershipState, Rules};
 use super::memory_disk::{DiskFault, MemoryDisk};
 use super::*;
 use crate::raft_types::RaftGroup;
-use crate::voter::supervisor_tests::joining;
+use crate::voter::supervisor_tests::join_command;
 
 pub(super) fn log_id(term: u64, index: u64) -> LogId {
     LogId { leader_id: CommittedLeaderId::new(term, RaftId(1)), index }
 }
 
 pub(super) fn entry(term: u64, index: u64) -> Entry {
-    Entry { log_id: log_id(term, index), payload: EntryPayload::Normal(joining("n1", index)) }
+    Entry { log_id: log_id(term, index), payload: EntryPayload::Normal(join_command("n1", index)) }
 }
 
 pub(super) fn snapshot(term: u64, index: u64) -> Snapshot {
@@ -25,7 +25,7 @@ pub(super) fn snapshot(term: u64, index: u64) -> Snapshot {
 /// What a store has acknowledged so far.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct StoredState {
-    inside: bool,
+    has_joined: bool,
     vote: Option<Vote>,
     committed: Option<LogId>,
     purged: Option<LogId>,
@@ -37,7 +37,7 @@ impl StoredState {
     pub(super) fn of(store: &RaftStore) -> Self {
         let entries = store.entries(..).unwrap();
         Self {
-            inside: store.identity().bootstrap_state.group().is_some(),
+            has_joined: store.identity().bootstrap_state.group().is_some(),
             vote: store.vote().unwrap(),
             committed: store.committed().unwrap(),
             purged: store.purged().unwrap(),
@@ -50,7 +50,7 @@ impl StoredState {
 type StoreOperation = fn(&RaftStore) -> Result<(), StoreError>;
 
 /// Storage calls of a voter, in the order of openraft.
-pub(super) const LIFE: [StoreOperation; 13] = [
+pub(super) const OPERATIONS: [StoreOperation; 13] = [
     |store| {
         store.write_bootstrap_state(BootstrapState::Joined(RaftGroup {
             generation: 1,
@@ -76,17 +76,17 @@ pub(super) fn open(disk: &MemoryDisk) -> Result<RaftStore, OpenStoreError> {
 }
 
 /// Runs actions until one fails; returns how many succeeded.
-fn live(store: &RaftStore, acts: &[StoreOperation]) -> usize {
-    acts.iter().take_while(|act| act(store).is_ok()).count()
+fn run_until_error(store: &RaftStore, operations: &[StoreOperation]) -> usize {
+    operations.iter().take_while(|operation| operation(store).is_ok()).count()
 }
 
 /// State after each action, and the number of writes.
-fn whole_life() -> (Vec<StoredState>, u64) {
+fn run_without_faults() -> (Vec<StoredState>, u64) {
     let disk = MemoryDisk::new(0);
     let store = open(&disk).unwrap();
     let mut states = vec![StoredState::of(&store)];
-    for act in LIFE {
-        act(&store).unwrap();
+    for operation in OPERATIONS {
+        operation(&store).unwrap();
         states.push(StoredState::of(&store));
     }
     (states, disk.writes())
@@ -94,27 +94,27 @@ fn whole_life() -> (Vec<StoredState>, u64) {
 
 #[test]
 fn a_crash_at_any_write_loses_no_acknowledged_data() {
-    let (states, writes) = whole_life();
+    let (states, writes) = run_without_faults();
     assert!(writes > 50, "{writes}");
     for seed in 0..6 {
-        for survived in 0..writes + 2 {
-            let disk = MemoryDisk::new(seed * 10_000 + survived);
-            disk.set_fault(DiskFault::CrashAfter(survived));
+        for crash_after in 0..writes + 2 {
+            let disk = MemoryDisk::new(seed * 10_000 + crash_after);
+            disk.set_fault(DiskFault::CrashAfter(crash_after));
             let before = open(&disk).ok();
-            let done = before.as_ref().map_or(0, |store| live(store, &LIFE));
+            let done = before.as_ref().map_or(0, |store| run_until_error(store, &OPERATIONS));
             let raft_id = before.as_ref().map(|store| store.identity().raft_id);
             drop(before);
             disk.crash();
             let after = open(&disk);
-            let after = after.unwrap_or_else(|error| panic!("{survived}, seed {seed}: {error}"));
+            let after = after.unwrap_or_else(|error| panic!("{crash_after}, seed {seed}: {error}"));
             let found = StoredState::of(&after);
             let last = (done + 1).min(states.len() - 1);
             let expected = &states[done..=last];
-            assert!(expected.contains(&found), "{survived}, seed {seed}: {found:?}");
+            assert!(expected.contains(&found), "{crash_after}, seed {seed}: {found:?}");
             assert!(raft_id.is_none_or(|id| id == after.identity().raft_id));
             // It can continue from there.
             let next = if found == states[done] { done } else { done + 1 };
-            assert_eq!(live(&after, &LIFE[next..]), LIFE.len() - next);
+            assert_eq!(run_until_error(&after, &OPERATIONS[next..]), OPERATIONS.len() - next);
             assert_eq!(Some(&StoredState::of(&after)), states.last());
         }
     }
@@ -122,13 +122,13 @@ fn a_crash_at_any_write_loses_no_acknowledged_data() {
 
 #[test]
 fn a_full_disk_causes_errors_until_there_is_space() {
-    let (states, _) = whole_life();
-    for done in 0..LIFE.len() {
+    let (states, _) = run_without_faults();
+    for done in 0..OPERATIONS.len() {
         let disk = MemoryDisk::new(done as u64);
         let store = open(&disk).unwrap();
-        assert_eq!(live(&store, &LIFE[..done]), done);
+        assert_eq!(run_until_error(&store, &OPERATIONS[..done]), done);
         disk.set_fault(DiskFault::Full);
-        assert!(LIFE[done](&store).is_err());
+        assert!(OPERATIONS[done](&store).is_err());
         assert!(
             matches!(store.vote(), Err(StoreError::Closed)),
             "reads must not return data that may be lost"
@@ -137,7 +137,7 @@ fn a_full_disk_causes_errors_until_there_is_space() {
         disk.set_fault(DiskFault::None);
         store.reopen().unwrap();
         assert_eq!(StoredState::of(&store), states[done]);
-        assert_eq!(live(&store, &LIFE[done..]), LIFE.len() - done);
+        assert_eq!(run_until_error(&store, &OPERATIONS[done..]), OPERATIONS.len() - done);
         assert_eq!(Some(&StoredState::of(&store)), states.last());
     }
 }

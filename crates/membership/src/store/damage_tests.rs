@@ -3,7 +3,7 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use super::crash_tests::{LIFE, StoredState, entry, log_id, open};
+use super::crash_tests::{OPERATIONS, StoredState, entry, log_id, open};
 use super::memory_disk::MemoryDisk;
 use super::*;
 
@@ -11,26 +11,26 @@ use super::*;
 fn used_disk(crash: bool) -> (MemoryDisk, StoredState) {
     let disk = MemoryDisk::new(7);
     let store = open(&disk).unwrap();
-    LIFE.iter().for_each(|act| act(&store).unwrap());
-    let answered = StoredState::of(&store);
+    OPERATIONS.iter().for_each(|operation| operation(&store).unwrap());
+    let stored = StoredState::of(&store);
     if crash {
         let disk = disk.copy(8);
         disk.crash();
-        (disk, answered)
+        (disk, stored)
     } else {
         drop(store);
-        (disk, answered)
+        (disk, stored)
     }
 }
 
 /// Opens the changed file; returns true if that fails.
-fn is_refused(disk: &MemoryDisk, bytes: Vec<u8>, answered: &StoredState, what: &str) -> bool {
+fn is_refused(disk: &MemoryDisk, bytes: Vec<u8>, stored: &StoredState, what: &str) -> bool {
     let disk = disk.copy(9);
     disk.set_database_bytes(bytes);
     let opened = catch_unwind(AssertUnwindSafe(|| open(&disk)));
     match opened.unwrap_or_else(|_| panic!("a panic with {what}")) {
         Ok(store) => {
-            assert_eq!(StoredState::of(&store), *answered, "{what} went unnoticed");
+            assert_eq!(StoredState::of(&store), *stored, "{what} went unnoticed");
             false
         }
         Err(error) => {
@@ -43,13 +43,13 @@ fn is_refused(disk: &MemoryDisk, bytes: Vec<u8>, answered: &StoredState, what: &
 #[test]
 fn a_truncated_file_is_refused() {
     for crash in [false, true] {
-        let (disk, answered) = used_disk(crash);
+        let (disk, stored) = used_disk(crash);
         let bytes = disk.database_bytes();
         let lengths = (0..bytes.len()).step_by(1_777).chain([1, 9, 63, 64, 319, 320, 4095, 4096]);
         for length in lengths {
             let mut cut = bytes.clone();
             cut.truncate(length);
-            assert!(is_refused(&disk, cut, &answered, &format!("{length} bytes")), "{length}");
+            assert!(is_refused(&disk, cut, &stored, &format!("{length} bytes")), "{length}");
         }
     }
 }
@@ -57,7 +57,7 @@ fn a_truncated_file_is_refused() {
 #[test]
 fn a_flipped_bit_is_detected_or_harmless() {
     for crash in [false, true] {
-        let (disk, answered) = used_disk(crash);
+        let (disk, stored) = used_disk(crash);
         let bytes = disk.database_bytes();
         // All bits of the header, then a sample of each page.
         let header = 0..320 * 8;
@@ -67,7 +67,7 @@ fn a_flipped_bit_is_detected_or_harmless() {
         for bit in &bits {
             let mut flipped = bytes.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
-            refused += usize::from(is_refused(&disk, flipped, &answered, &format!("bit {bit}")));
+            refused += usize::from(is_refused(&disk, flipped, &stored, &format!("bit {bit}")));
         }
         assert!(refused * 20 > bits.len(), "{refused} of {} refused", bits.len());
     }
@@ -77,7 +77,7 @@ fn a_flipped_bit_is_detected_or_harmless() {
 fn a_rolled_back_file_is_refused() {
     let disk = MemoryDisk::new(1);
     let store = open(&disk).unwrap();
-    LIFE[..4].iter().for_each(|act| act(&store).unwrap());
+    OPERATIONS[..4].iter().for_each(|operation| operation(&store).unwrap());
     drop(store);
     let earlier = disk.database_bytes();
     let store = open(&disk).unwrap();
@@ -85,7 +85,7 @@ fn a_rolled_back_file_is_refused() {
     drop(store);
     disk.set_database_bytes(earlier);
     let refused = open(&disk).err().unwrap().to_string();
-    assert!(refused.contains("was made"), "{refused}");
+    assert!(refused.contains("was written"), "{refused}");
     assert!(refused.contains("Move its directory away"), "{refused}");
 }
 
@@ -121,10 +121,10 @@ fn inconsistent_records_are_refused() {
             "record entry 5",
         ),
     ];
-    for (act, message) in cases {
+    for (operation, message) in cases {
         let (disk, _) = used_disk(false);
         let store = open(&disk).unwrap();
-        act(&store);
+        operation(&store);
         drop(store);
         let refused = open(&disk).err().unwrap().to_string();
         assert!(refused.contains(message), "{message}: {refused}");
@@ -132,12 +132,12 @@ fn inconsistent_records_are_refused() {
     }
 }
 
-fn corrupt(store: &RaftStore, act: impl FnOnce(&mut Tables<'_>)) {
-    let harmed = store.write(|tables| {
-        act(tables);
+fn corrupt(store: &RaftStore, operation: impl FnOnce(&mut Tables<'_>)) {
+    let result = store.write(|tables| {
+        operation(tables);
         Ok(())
     });
-    harmed.unwrap();
+    result.unwrap();
 }
 
 #[test]
@@ -150,7 +150,7 @@ fn a_directory_has_one_process_one_cluster_and_one_node() {
     assert!(second.to_string().contains("another process uses"), "{second}");
     drop(store);
     let foreign = RaftStore::open(directory.path(), "bank", "n1").err().unwrap().to_string();
-    assert!(foreign.contains("belongs to cluster shop, this node to bank"), "{foreign}");
+    assert!(foreign.contains("belongs to cluster shop, but this node is in bank"), "{foreign}");
     let copied = RaftStore::open(directory.path(), "shop", "n2").err().unwrap().to_string();
     assert!(
         copied.contains("belongs to node n1, this node is n2; set another data_dir"),
@@ -164,7 +164,7 @@ fn a_directory_has_one_process_one_cluster_and_one_node() {
     assert!(matches!(open_error, OpenStoreError::Damaged { .. }), "{open_error}");
     let empty = tempfile::tempdir().unwrap();
     let other = RaftStore::open(empty.path(), "shop", "n1").unwrap();
-    assert_ne!(other.identity().raft_id, raft_id, "a wiped disk is another voter");
+    assert_ne!(other.identity().raft_id, raft_id, "a wiped disk makes a new voter");
 }
 
 #[test]

@@ -30,7 +30,8 @@ pub enum OpenStoreError {
     },
     /// It belongs to another cluster. Correct the cluster name or the directory.
     #[error(
-        "{file} belongs to cluster {found}, this node to {expected}; correct data_dir or the cluster name"
+        "{file} belongs to cluster {found}, but this node is in {expected}; correct data_dir or \
+         the cluster name"
     )]
     OtherCluster {
         /// The file.
@@ -43,8 +44,8 @@ pub enum OpenStoreError {
     /// It belongs to another node: it was copied, or the node has a certificate with a new name.
     /// Give this node its own directory.
     #[error(
-        "{directory} belongs to node {found}, this node is {expected}; set another data_dir, or move \
-         this directory away: the node then joins as a new voter"
+        "{directory} belongs to node {found}, this node is {expected}; set another data_dir, or \
+         move this directory away: the node then joins as a new voter"
     )]
     OtherNode {
         /// The directory.
@@ -100,7 +101,7 @@ pub enum Corruption {
     #[error("the vote is older than the log")]
     OldVote,
     /// The file is older than the latest commit of this directory.
-    #[error("it ends at commit {found}, but commit {written} was made")]
+    #[error("it ends at commit {found}, but commit {written} was written")]
     RolledBack {
         /// Latest commit in the file.
         found: u64,
@@ -141,7 +142,7 @@ impl From<redb::Error> for StoreError {
     }
 }
 
-macro_rules! errors_of_redb {
+macro_rules! impl_from_redb_errors {
     ($($error:ident),*) => {$(
         impl From<redb::$error> for StoreError {
             fn from(error: redb::$error) -> Self {
@@ -150,4 +151,4 @@ macro_rules! errors_of_redb {
         }
     )*};
 }
-errors_of_redb!(StorageError, TableError, TransactionError, CommitError);
+impl_from_redb_errors!(StorageError, TableError, TransactionError, CommitError);

@@ -1,4 +1,4 @@
-//! A simulated disk for tests. It can run full, fail, or end the process at any write; after a
+//! A simulated disk for tests. It can fill up, fail, or end the process at any write; after a
 //! crash it keeps what was synced, and a random part of the rest.
 
 use std::io::{self, ErrorKind};
@@ -18,7 +18,7 @@ pub(crate) enum DiskFault {
     /// Writes work.
     #[default]
     None,
-    /// After this many more writes, syncs and length changes, none works.
+    /// After this many more writes, syncs and length changes, all further ones fail.
     CrashAfter(u64),
     /// Every write fails for lack of space.
     Full,
@@ -27,80 +27,80 @@ pub(crate) enum DiskFault {
 /// The files of one Raft directory. Clones share the disk.
 #[derive(Clone, Debug)]
 pub(crate) struct MemoryDisk {
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<DiskState>>,
 }
 
 #[derive(Debug)]
-struct State {
+struct DiskState {
     next_fault: DiskFault,
     /// Duration of each sync.
     sync: Duration,
     /// Number of slowed syncs.
     slow_syncs: u64,
-    files: [Image; 3],
+    files: [FileImage; 3],
     /// Writes, syncs and length changes so far.
     writes: u64,
-    chance: fastrand::Rng,
+    rng: fastrand::Rng,
 }
 
 #[derive(Clone, Debug, Default)]
-struct Image {
+struct FileImage {
     /// Content as the process sees it.
-    present: Vec<u8>,
+    current: Vec<u8>,
     /// Content that survives a crash.
     synced: Vec<u8>,
     /// Changes since the last sync.
-    pending: Vec<Pending>,
+    pending: Vec<PendingChange>,
 }
 
 #[derive(Clone, Debug)]
-enum Pending {
+enum PendingChange {
     Write(usize, Vec<u8>),
     Length(usize),
 }
 
-impl Image {
-    fn apply(bytes: &mut Vec<u8>, change: &Pending) {
+impl FileImage {
+    fn apply(bytes: &mut Vec<u8>, change: &PendingChange) {
         match change {
-            Pending::Write(offset, data) => {
+            PendingChange::Write(offset, data) => {
                 let end = offset + data.len();
                 if bytes.len() < end {
                     bytes.resize(end, 0);
                 }
                 bytes[*offset..end].copy_from_slice(data);
             }
-            Pending::Length(length) => bytes.resize(*length, 0),
+            PendingChange::Length(length) => bytes.resize(*length, 0),
         }
     }
 
-    fn change(&mut self, change: Pending) {
-        Self::apply(&mut self.present, &change);
+    fn change(&mut self, change: PendingChange) {
+        Self::apply(&mut self.current, &change);
         self.pending.push(change);
     }
 
     fn sync(&mut self) {
-        self.synced.clone_from(&self.present);
+        self.synced.clone_from(&self.current);
         self.pending.clear();
     }
 
     /// Power loss: each change since the last sync reached the disk or not, a write perhaps in
     /// part. Nothing after a lost length change survives.
-    fn crash(&mut self, chance: &mut fastrand::Rng) {
+    fn crash(&mut self, rng: &mut fastrand::Rng) {
         let mut bytes = std::mem::take(&mut self.synced);
         for change in std::mem::take(&mut self.pending) {
-            match (chance.u8(0..4), change) {
-                (0, Pending::Write(..)) => {}
-                (1, Pending::Write(offset, data)) => {
+            match (rng.u8(0..4), change) {
+                (0, PendingChange::Write(..)) => {}
+                (1, PendingChange::Write(offset, data)) => {
                     // A sector of 512 bytes is atomic.
-                    let kept = chance.usize(0..=data.len() / 512) * 512;
+                    let kept = rng.usize(0..=data.len() / 512) * 512;
                     let data = data[..kept.min(data.len())].to_vec();
-                    Self::apply(&mut bytes, &Pending::Write(offset, data));
+                    Self::apply(&mut bytes, &PendingChange::Write(offset, data));
                 }
-                (0, Pending::Length(_)) => break,
+                (0, PendingChange::Length(_)) => break,
                 (_, change) => Self::apply(&mut bytes, &change),
             }
         }
-        self.present.clone_from(&bytes);
+        self.current.clone_from(&bytes);
         self.synced = bytes;
     }
 }
@@ -112,13 +112,13 @@ const NEW: usize = 2;
 
 impl MemoryDisk {
     pub(crate) fn new(seed: u64) -> Self {
-        let state = State {
+        let state = DiskState {
             next_fault: DiskFault::None,
             sync: Duration::ZERO,
             slow_syncs: 0,
-            files: [Image::default(), Image::default(), Image::default()],
+            files: [FileImage::default(), FileImage::default(), FileImage::default()],
             writes: 0,
-            chance: fastrand::Rng::with_seed(seed),
+            rng: fastrand::Rng::with_seed(seed),
         };
         Self { state: Arc::new(Mutex::new(state)) }
     }
@@ -128,7 +128,7 @@ impl MemoryDisk {
     }
 
     /// Sets the duration of each sync.
-    pub(crate) fn set_sync(&self, sync: Duration) {
+    pub(crate) fn set_sync_delay(&self, sync: Duration) {
         self.state.lock().sync = sync;
     }
 
@@ -146,9 +146,9 @@ impl MemoryDisk {
 
     /// Simulates a power loss and makes the disk usable again.
     pub(crate) fn crash(&self) {
-        let State { next_fault, files, chance, .. } = &mut *self.state.lock();
+        let DiskState { next_fault, files, rng, .. } = &mut *self.state.lock();
         *next_fault = DiskFault::None;
-        files.iter_mut().for_each(|file| file.crash(chance));
+        files.iter_mut().for_each(|file| file.crash(rng));
     }
 
     /// Copies the disk.
@@ -159,13 +159,13 @@ impl MemoryDisk {
     }
 
     pub(crate) fn database_bytes(&self) -> Vec<u8> {
-        self.state.lock().files[DATABASE].present.clone()
+        self.state.lock().files[DATABASE].current.clone()
     }
 
     pub(crate) fn set_database_bytes(&self, bytes: Vec<u8>) {
         let file = &mut self.state.lock().files[DATABASE];
         file.synced.clone_from(&bytes);
-        file.present = bytes;
+        file.current = bytes;
         file.pending.clear();
     }
 
@@ -190,9 +190,9 @@ impl Disk for MemoryDisk {
     }
 
     fn database(&self, builder: &Builder) -> Result<Database, DatabaseError> {
-        let is_there = !self.state.lock().files[DATABASE].present.is_empty();
-        if !is_there {
-            self.state.lock().files[NEW] = Image::default();
+        let exists = !self.state.lock().files[DATABASE].current.is_empty();
+        if !exists {
+            self.state.lock().files[NEW] = FileImage::default();
             builder.create_with_backend(self.backend(NEW))?.close()?;
             let new = self.state.lock().files[NEW].clone();
             // A rename is atomic.
@@ -213,8 +213,8 @@ struct MemoryFile {
 }
 
 impl MemoryFile {
-    fn write(&self, act: impl FnOnce(&mut Image)) -> io::Result<()> {
-        let State { next_fault, files, writes, .. } = &mut *self.disk.state.lock();
+    fn write(&self, act: impl FnOnce(&mut FileImage)) -> io::Result<()> {
+        let DiskState { next_fault, files, writes, .. } = &mut *self.disk.state.lock();
         match next_fault {
             DiskFault::None => {}
             DiskFault::Full => return Err(ErrorKind::StorageFull.into()),
@@ -229,20 +229,20 @@ impl MemoryFile {
 
 impl StorageBackend for MemoryFile {
     fn len(&self) -> io::Result<u64> {
-        Ok(self.disk.state.lock().files[self.file].present.len() as u64)
+        Ok(self.disk.state.lock().files[self.file].current.len() as u64)
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         let state = self.disk.state.lock();
         let from = usize::try_from(offset).map_err(io::Error::other)?;
-        let bytes = state.files[self.file].present.get(from..from.saturating_add(out.len()));
+        let bytes = state.files[self.file].current.get(from..from.saturating_add(out.len()));
         out.copy_from_slice(bytes.ok_or(ErrorKind::UnexpectedEof)?);
         Ok(())
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
         let len = usize::try_from(len).map_err(io::Error::other)?;
-        Self::write(self, |image| image.change(Pending::Length(len)))
+        Self::write(self, |image| image.change(PendingChange::Length(len)))
     }
 
     fn sync_data(&self) -> io::Result<()> {
@@ -254,11 +254,11 @@ impl StorageBackend for MemoryFile {
             }
             self.disk.state.lock().slow_syncs += 1;
         }
-        Self::write(self, Image::sync)
+        Self::write(self, FileImage::sync)
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         let offset = usize::try_from(offset).map_err(io::Error::other)?;
-        Self::write(self, |image| image.change(Pending::Write(offset, data.to_vec())))
+        Self::write(self, |image| image.change(PendingChange::Write(offset, data.to_vec())))
     }
 }

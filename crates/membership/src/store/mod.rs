@@ -136,7 +136,7 @@ impl RaftStore {
     }
 
     /// Invalidates the handles of earlier runs.
-    fn retire_runs(&self) {
+    fn invalidate_run_handles(&self) {
         if let Some(open) = &mut *self.shared.open.lock() {
             open.opening = self.shared.openings.fetch_add(1, Ordering::SeqCst) + 1;
         }
@@ -145,7 +145,7 @@ impl RaftStore {
     /// Reopens the file after a failed write.
     ///
     /// # Errors
-    /// As of [`Self::open`].
+    /// Same as [`Self::open`].
     pub fn reopen(&self) -> Result<(), OpenStoreError> {
         let mut open = self.shared.open.lock();
         *open = None;
@@ -164,8 +164,8 @@ impl RaftStore {
     }
 
     /// Duration of the last write, or of the current one if that is longer.
-    pub(crate) fn write_took(&self, kept: Duration) -> Duration {
-        self.shared.write_timer.latest(kept)
+    pub(crate) fn write_duration(&self, max_age: Duration) -> Duration {
+        self.shared.write_timer.latest(max_age)
     }
 
     /// Identity of this directory.
@@ -188,7 +188,10 @@ impl RaftStore {
     /// Writes the first log entry of a first voter, which lists all of them and is the same on
     /// each. Returns false if the log already exists. A voter with only this entry has agreed to
     /// nothing yet.
-    pub(crate) fn begin(&self, voters: BTreeMap<RaftId, RaftNode>) -> Result<bool, StoreError> {
+    pub(crate) fn write_first_entry(
+        &self,
+        voters: BTreeMap<RaftId, RaftNode>,
+    ) -> Result<bool, StoreError> {
         if self.vote()?.is_some() || self.purged()?.is_some() || self.last_entry()?.is_some() {
             return Ok(false);
         }
@@ -222,10 +225,10 @@ impl RaftStore {
     /// was built.
     pub(crate) fn write_snapshot(&self, snapshot: &Snapshot) -> Result<(), StoreError> {
         self.write(|tables| {
-            let kept: Option<Snapshot> = tables.get(SNAPSHOT)?;
-            let is_late =
-                kept.is_some_and(|kept| kept.meta.last_log_id > snapshot.meta.last_log_id);
-            if is_late { Ok(()) } else { tables.put(SNAPSHOT, snapshot) }
+            let stored: Option<Snapshot> = tables.get(SNAPSHOT)?;
+            let is_stale =
+                stored.is_some_and(|stored| stored.meta.last_log_id > snapshot.meta.last_log_id);
+            if is_stale { Ok(()) } else { tables.put(SNAPSHOT, snapshot) }
         })
     }
 
@@ -300,7 +303,7 @@ impl RaftStore {
         read: impl FnOnce(&Database) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
         let mut open = self.shared.open.lock();
-        let found = open.as_ref().filter(|open| self.is_of(open)).ok_or(StoreError::Closed)?;
+        let found = open.as_ref().filter(|open| self.may_use(open)).ok_or(StoreError::Closed)?;
         let result = read(&found.database);
         if result.is_err() {
             *open = None;
@@ -308,7 +311,7 @@ impl RaftStore {
         result
     }
 
-    fn is_of(&self, open: &OpenDatabase) -> bool {
+    fn may_use(&self, open: &OpenDatabase) -> bool {
         self.opening.is_none_or(|opening| opening == open.opening)
     }
 
@@ -318,7 +321,7 @@ impl RaftStore {
         change: impl FnOnce(&mut Tables<'_>) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
         let mut open = self.shared.open.lock();
-        let found = open.as_mut().filter(|open| self.is_of(open)).ok_or(StoreError::Closed)?;
+        let found = open.as_mut().filter(|open| self.may_use(open)).ok_or(StoreError::Closed)?;
         let result = self.shared.write_timer.timed(|| found.write(change));
         if result.is_err() {
             *open = None;
@@ -346,13 +349,12 @@ impl OpenDatabase {
         }
         transaction.commit()?;
         self.count = count;
-        check::witness(&*self.witness, count);
+        check::write_witness(&*self.witness, count);
         Ok(())
     }
 }
 
-/// Draws a new Raft id.
-fn draw() -> Result<RaftId, StoreError> {
+fn random_raft_id() -> Result<RaftId, StoreError> {
     getrandom::u64().map(RaftId).map_err(|error| StoreError::Disk(error.to_string().into()))
 }
 

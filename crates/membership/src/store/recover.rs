@@ -1,6 +1,6 @@
-//! Recovery after the permanent loss of a majority: turns the Raft directory of one survivor into
-//! that of a new group, and the directories of the others into new voters. Each change is one
-//! commit, so a crash leaves the old group or the new one. Decision 018.
+//! Recovery after the permanent loss of a majority: one survivor founds a new group from its Raft
+//! directory, and the other survivors become new voters. Each change is one commit, so a crash
+//! leaves the old group or the new one. Decision 018.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,7 @@ use session::Incarnation;
 
 use super::{
     COMMITTED, IDENTITY, PURGED, RaftIdentity, RaftStore, SNAPSHOT, Snapshot, StoreError, Tables,
-    VOTE, draw,
+    VOTE, random_raft_id,
 };
 use crate::bootstrap::BootstrapState;
 use crate::raft_types::{
@@ -30,7 +30,7 @@ const FIRST_TERM: u64 = 1;
 pub enum RecoverError {
     /// Neither the directory nor the view describes a cluster. Recover on another survivor, or
     /// found a new cluster.
-    #[error("this node knows no cluster to recover; recover on another survivor")]
+    #[error("this node has no cluster state to recover; recover on another survivor")]
     NoCluster,
     /// The named survivors are not members. Name some of the members.
     #[error("name at least one survivor, and only members: {0}")]
@@ -42,7 +42,7 @@ pub enum RecoverError {
 }
 
 impl RaftStore {
-    /// Turns this directory into the directory of a new group with this node as its only voter. The group
+    /// Founds a new group in this directory, with this node as its only voter. The group
     /// continues from the latest known state: the committed log of this directory, or `known`, the
     /// view of the node, if that is later. Only the `survivors` stay members, with their
     /// incarnations and sessions; the generation grows by one. [`crate::Voter::start`] then leads
@@ -63,7 +63,7 @@ impl RaftStore {
     ) -> Result<RaftGroup, RecoverError> {
         let mut membership_state = self.latest_membership_state(known, slots)?;
         let generation = self.generation().max(membership_state.view().generation) + 1;
-        let raft_id = draw()?;
+        let raft_id = random_raft_id()?;
         let group = RaftGroup { generation, founder: raft_id };
         let index = self.last_index()?.max(membership_state.view().epoch).max(known.epoch);
         let index = index.saturating_add(UNKNOWN_ENTRIES_MAX);
@@ -87,13 +87,13 @@ impl RaftStore {
     }
 
     /// Turns this into the empty directory of a new voter in `group`, for a survivor whose
-    /// directory is of the previous generation. The old voter is gone permanently. No voter may run on
-    /// the directory meanwhile.
+    /// directory belongs to the previous generation. The old voter is gone permanently. No voter
+    /// may run on the directory meanwhile.
     ///
     /// # Errors
     /// The disk failed; the directory is unchanged or already converted.
     pub fn enter(&self, group: RaftGroup) -> Result<(), StoreError> {
-        self.reassign(group, draw()?, |_| Ok(()))
+        self.reassign(group, random_raft_id()?, |_| Ok(()))
     }
 
     fn reassign(
@@ -102,7 +102,7 @@ impl RaftStore {
         raft_id: RaftId,
         fill: impl FnOnce(&mut Tables<'_>) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
-        self.retire_runs();
+        self.invalidate_run_handles();
         let bootstrap_state = BootstrapState::Joined(group);
         let identity = RaftIdentity { raft_id, bootstrap_state, ..self.identity() };
         self.write(|tables| {
@@ -127,21 +127,21 @@ impl RaftStore {
         slots: u16,
     ) -> Result<MembershipState, RecoverError> {
         let snapshot = self.snapshot()?;
-        let applied = snapshot.as_ref().and_then(|kept| kept.meta.last_log_id);
+        let applied = snapshot.as_ref().and_then(|stored| stored.meta.last_log_id);
         let begin = || MembershipState::new(slots, Rules::default());
-        let mut membership_state = snapshot.map_or_else(begin, |kept| kept.membership_state);
+        let mut membership_state = snapshot.map_or_else(begin, |stored| stored.membership_state);
         if let Some(committed) = self.committed()? {
             let first = applied.map_or(0, |applied| applied.index.saturating_add(1));
             for entry in self.entries(first..=committed.index.max(first))? {
-                let is_agreed = entry.log_id.index <= committed.index;
-                if let (EntryPayload::Normal(command), true) = (&entry.payload, is_agreed) {
+                let is_committed = entry.log_id.index <= committed.index;
+                if let (EntryPayload::Normal(command), true) = (&entry.payload, is_committed) {
                     // A refused command is refused again.
                     let _ = membership_state.apply(entry.log_id.index, command);
                 }
             }
         }
-        let number = |view: &View| (view.generation, view.epoch);
-        if number(known) > number(membership_state.view()) {
+        let version = |view: &View| (view.generation, view.epoch);
+        if version(known) > version(membership_state.view()) {
             membership_state = MembershipState::of_view(known.clone(), slots, Rules::default());
         }
         if membership_state.view().is_fixed() {
@@ -154,7 +154,7 @@ impl RaftStore {
     /// Highest log index known to this directory.
     fn last_index(&self) -> Result<u64, StoreError> {
         let entry = self.last_entry()?.map(|entry| entry.log_id);
-        let snapshot = self.snapshot()?.and_then(|kept| kept.meta.last_log_id);
+        let snapshot = self.snapshot()?.and_then(|stored| stored.meta.last_log_id);
         let known = [entry, snapshot, self.purged()?, self.committed()?];
         Ok(known.into_iter().flatten().map(|log_id| log_id.index).max().unwrap_or(0))
     }
@@ -225,7 +225,7 @@ mod tests {
     }
 
     /// The view in the stored snapshot.
-    fn kept(store: &RaftStore) -> View {
+    fn stored_view(store: &RaftStore) -> View {
         store.snapshot().unwrap().unwrap().membership_state.view().clone()
     }
 
@@ -244,7 +244,7 @@ mod tests {
         assert_ne!(identity.raft_id, before.raft_id);
         assert_eq!(group, RaftGroup { generation: 2, founder: identity.raft_id });
         assert_eq!(identity.bootstrap_state, BootstrapState::Joined(group));
-        let view = kept(&store);
+        let view = stored_view(&store);
         assert_eq!((view.generation, view.members.len()), (2, 2));
         assert!(view.contains(Incarnation(2)) && view.contains(Incarnation(3)));
         assert!(view.epoch > 5, "beyond every known index");
@@ -254,24 +254,25 @@ mod tests {
     #[test]
     fn bound_unknown_entries() {
         let store = survivor(&MemoryDisk::new(0));
-        let follows = View { epoch: 70, ..view(3) };
-        store.recover(&raft_node(), &follows, SLOTS, &incarnations(&[2])).unwrap();
-        assert_eq!(kept(&store).epoch, 70 + UNKNOWN_ENTRIES_MAX);
+        let known_view = View { epoch: 70, ..view(3) };
+        store.recover(&raft_node(), &known_view, SLOTS, &incarnations(&[2])).unwrap();
+        assert_eq!(stored_view(&store).epoch, 70 + UNKNOWN_ENTRIES_MAX);
         let next = store.recover(&raft_node(), &view(3), SLOTS, &incarnations(&[2])).unwrap();
-        assert_eq!(next.generation, 3, "and again");
-        assert_eq!(kept(&store).epoch, 70 + 2 * UNKNOWN_ENTRIES_MAX);
+        assert_eq!(next.generation, 3);
+        assert_eq!(stored_view(&store).epoch, 70 + 2 * UNKNOWN_ENTRIES_MAX);
     }
 
     #[test]
     fn recovery_uses_a_view_that_is_later_than_the_log() {
-        let follows = view(5);
+        let known_view = view(5);
         for (store, what) in [
             (survivor(&MemoryDisk::new(0)), "a voter that lags"),
             (open(&MemoryDisk::new(0)).unwrap(), "a node that never voted"),
         ] {
-            let group = store.recover(&raft_node(), &follows, SLOTS, &incarnations(&[5])).unwrap();
+            let group =
+                store.recover(&raft_node(), &known_view, SLOTS, &incarnations(&[5])).unwrap();
             assert_eq!(group.generation, 2, "{what}");
-            assert!(kept(&store).contains(Incarnation(5)), "{what}");
+            assert!(stored_view(&store).contains(Incarnation(5)), "{what}");
         }
     }
 
@@ -302,31 +303,32 @@ mod tests {
         empty.write_bootstrap_state(BootstrapState::Joined(group)).unwrap();
         assert_eq!(StoredState::of(&store), StoredState::of(&empty));
         let late = run.write_vote(&Vote::new(9, before.raft_id));
-        assert!(matches!(late, Err(StoreError::Closed)), "from the old voter");
+        assert!(matches!(late, Err(StoreError::Closed)), "the old voter must not write");
     }
 
     /// Crashes at each write of the conversion.
     #[test]
     fn a_crash_leaves_the_old_directory_or_the_new_one() {
-        let acts: [fn(&RaftStore) -> bool; 2] = [
+        let conversions: [fn(&RaftStore) -> bool; 2] = [
             |store| store.recover(&raft_node(), &view(4), SLOTS, &incarnations(&[2])).is_ok(),
             |store| store.enter(RaftGroup { generation: 2, founder: RaftId(9) }).is_ok(),
         ];
-        for act in acts {
+        for convert in conversions {
             let (mut old, mut new) = (0, 0);
             for seed in 0..6 {
-                for survived in 0.. {
-                    let disk = MemoryDisk::new(seed * 1_000 + survived);
+                for crash_after in 0.. {
+                    let disk = MemoryDisk::new(seed * 1_000 + crash_after);
                     let store = survivor(&disk);
                     let before = (store.identity(), StoredState::of(&store));
-                    disk.set_fault(DiskFault::CrashAfter(survived));
-                    let is_done = act(&store);
-                    let spared = disk.next_fault() != DiskFault::CrashAfter(0);
+                    disk.set_fault(DiskFault::CrashAfter(crash_after));
+                    let is_done = convert(&store);
+                    let ended_before_crash = disk.next_fault() != DiskFault::CrashAfter(0);
                     drop(store);
                     disk.crash();
-                    let store = open(&disk).unwrap_or_else(|error| panic!("{survived}: {error}"));
+                    let store =
+                        open(&disk).unwrap_or_else(|error| panic!("{crash_after}: {error}"));
                     if (store.identity(), StoredState::of(&store)) == before {
-                        assert!(!is_done, "success was reported");
+                        assert!(!is_done, "a successful conversion was lost");
                         old += 1;
                     } else {
                         let BootstrapState::Joined(group) = store.identity().bootstrap_state else {
@@ -337,7 +339,7 @@ mod tests {
                         assert_ne!(store.identity().raft_id, before.0.raft_id);
                         new += 1;
                     }
-                    if spared {
+                    if ended_before_crash {
                         break;
                     }
                 }

@@ -28,12 +28,12 @@ impl WriteTimer {
     }
 
     /// Duration of the last write, or of the current one if that is longer. A write that ended more
-    /// than `kept` ago does not count.
-    pub(super) fn latest(&self, kept: Duration) -> Duration {
+    /// than `max_age` ago does not count.
+    pub(super) fn latest(&self, max_age: Duration) -> Duration {
         let Writes { since, last } = *self.0.lock();
-        let last = last.filter(|(_, end)| end.elapsed() <= kept).map(|(took, _)| took);
-        let present = since.map(|since| since.elapsed());
-        last.max(present).unwrap_or_default()
+        let last = last.filter(|(_, end)| end.elapsed() <= max_age).map(|(took, _)| took);
+        let current = since.map(|since| since.elapsed());
+        last.max(current).unwrap_or_default()
     }
 }
 
@@ -51,7 +51,7 @@ mod tests {
             while begin.elapsed() < slow {
                 std::hint::spin_loop();
             }
-            assert!(write_timer.latest(Duration::ZERO) >= slow, "it is still running");
+            assert!(write_timer.latest(Duration::ZERO) >= slow, "a write in progress counts");
         });
         assert!(write_timer.latest(hour) >= slow);
         let end = Instant::now();

@@ -4,7 +4,7 @@
 //! ```text
 //! reports, two a second ──► confirmed ────► for `settle_ms` without a break ──► due ──► removed
 //!                              │                                                 │
-//!                              └── a majority: held ◄── too many in `window_ms` ─┘
+//!                              └── a majority: blocked ◄── `window_ms` limit ────┘
 //! ```
 //!
 //! A leader that cannot reach half of the members may be on the smaller side of a partition, so it
@@ -30,7 +30,7 @@ pub struct RemovalPolicy {
     /// How long a report is valid, in milliseconds. Capped at
     /// `settle_ms`, so that no single report causes a removal.
     pub report_ms_max: u64,
-    /// After a partition of half of the members, the leader removes nobody for this long, in
+    /// After a partition of half of the members, the leader removes no member for this long, in
     /// milliseconds: the connections recover one by one, up to a back-off apart.
     pub heal_ms: u64,
     /// Within this window, in milliseconds, only a minority is removed.
@@ -99,7 +99,7 @@ pub struct SuspectTracker {
     policy: RemovalPolicy,
     now_ms: u64,
     /// Generation and epoch of the latest view.
-    seen: Option<(u64, u64)>,
+    view_version: Option<(u64, u64)>,
     members: BTreeMap<Incarnation, MemberRecord>,
     /// Only members are in here, as reporters and as suspects.
     reports: BTreeMap<Incarnation, SuspicionReport>,
@@ -111,7 +111,7 @@ pub struct SuspectTracker {
     split_ms: Option<u64>,
     /// Removals within the window, oldest first; none is empty.
     recent_removals: VecDeque<RemovalBatch>,
-    held: BTreeSet<Incarnation>,
+    blocked_removals: BTreeSet<Incarnation>,
     quarantine: Quarantine,
 }
 
@@ -122,7 +122,7 @@ impl SuspectTracker {
         Self {
             policy,
             now_ms: 0,
-            seen: None,
+            view_version: None,
             members: BTreeMap::new(),
             reports: BTreeMap::new(),
             term: 0,
@@ -130,19 +130,20 @@ impl SuspectTracker {
             confirmed_failed: BTreeMap::new(),
             split_ms: None,
             recent_removals: VecDeque::new(),
-            held: BTreeSet::new(),
+            blocked_removals: BTreeSet::new(),
             quarantine: Quarantine::new(),
         }
     }
 
     /// Handles a new view, also while this voter does not lead.
     pub fn handle_view(&mut self, view: &View, now_ms: u64) {
-        let now_ms = self.clock(now_ms);
-        if self.seen.is_some_and(|seen| (view.generation, view.epoch) <= seen) {
+        let now_ms = self.advance_clock(now_ms);
+        if self.view_version.is_some_and(|known| (view.generation, view.epoch) <= known) {
             return;
         }
-        let same = self.seen.is_some_and(|(generation, _)| generation == view.generation);
-        let new = same.then_some(now_ms);
+        let is_same_generation =
+            self.view_version.is_some_and(|(generation, _)| generation == view.generation);
+        let new = is_same_generation.then_some(now_ms);
         let record = |member: &Member| {
             let incarnation = member.incarnation?;
             let since_ms = self.members.get(&incarnation).map_or(new, |record| record.since_ms);
@@ -152,8 +153,8 @@ impl SuspectTracker {
         let members: BTreeMap<Incarnation, MemberRecord> =
             view.members.iter().filter_map(record).collect();
         let before = std::mem::replace(&mut self.members, members);
-        self.seen = Some((view.generation, view.epoch));
-        if same {
+        self.view_version = Some((view.generation, view.epoch));
+        if is_same_generation {
             self.note_departures(&before, now_ms);
         } else {
             // An operator recovered the cluster: earlier removals do not matter any more.
@@ -165,7 +166,7 @@ impl SuspectTracker {
         self.reports.retain(|reporter, _| is_member(reporter));
         self.reports.values_mut().for_each(|report| report.suspects.retain(is_member));
         self.confirmed_failed.retain(|incarnation, _| is_member(incarnation));
-        self.held.retain(is_member);
+        self.blocked_removals.retain(is_member);
     }
 
     /// Replaces the list of members that `reporter` suspects. The leader reports its own list in
@@ -176,29 +177,29 @@ impl SuspectTracker {
         mut suspects: BTreeSet<Incarnation>,
         now_ms: u64,
     ) {
-        let at_ms = self.clock(now_ms);
+        let at_ms = self.advance_clock(now_ms);
         if self.members.contains_key(&reporter) {
             suspects.retain(|incarnation| self.members.contains_key(incarnation));
             self.reports.insert(reporter, SuspicionReport { at_ms, suspects });
         }
     }
 
-    /// Returns the members to remove now. Only the leader calls this, a few times a second. `me` is
-    /// the leader, `term` the Raft term. A member is returned again while it is still in the view
-    /// and confirmed failed, so that a lost proposal is repeated.
+    /// Returns the members to remove now. Only the leader calls this, a few times a second. `term`
+    /// is the Raft term. A member is returned again while it is still in the view and confirmed
+    /// failed, so that a lost proposal is repeated.
     pub fn decide(
         &mut self,
         view: &View,
-        me: Incarnation,
+        leader: Incarnation,
         term: u64,
         now_ms: u64,
     ) -> Vec<Incarnation> {
         self.handle_view(view, now_ms);
-        let now_ms = self.clock(now_ms);
+        let now_ms = self.advance_clock(now_ms);
         if self.term != term {
             // Other members repeat their reports.
             self.term = term;
-            self.reports.retain(|reporter, _| *reporter == me);
+            self.reports.retain(|reporter, _| *reporter == leader);
             self.confirmed_failed.clear();
         }
         let report_ms_max = self.policy.report_ms_max.min(self.policy.settle_ms);
@@ -208,14 +209,14 @@ impl SuspectTracker {
         }
         self.last_decision_ms = now_ms;
         self.reports.retain(|_, report| now_ms - report.at_ms < report_ms_max);
-        self.recent_removals.retain(|step| now_ms - step.at_ms < self.policy.window_ms);
-        let confirmed_failed = self.find_confirmed_failed(me);
+        self.recent_removals.retain(|batch| now_ms - batch.at_ms < self.policy.window_ms);
+        let confirmed_failed = self.find_confirmed_failed(leader);
         self.confirmed_failed.retain(|incarnation, _| confirmed_failed.contains(incarnation));
         for incarnation in &confirmed_failed {
             self.confirmed_failed.entry(*incarnation).or_insert(now_ms);
         }
         let removed = self.remove_due(now_ms);
-        debug_assert!(!removed.contains(&me), "a leader never removes itself");
+        debug_assert!(!removed.contains(&leader), "a leader never removes itself");
         removed
     }
 
@@ -229,8 +230,8 @@ impl SuspectTracker {
     /// Failed members that are not removed because they are not a minority of the members, now or
     /// within the window. An operator may remove them.
     #[must_use]
-    pub const fn held(&self) -> &BTreeSet<Incarnation> {
-        &self.held
+    pub const fn blocked_removals(&self) -> &BTreeSet<Incarnation> {
+        &self.blocked_removals
     }
 
     /// How long this node must wait before it may join, in milliseconds; `None` if it may join now.
@@ -239,7 +240,7 @@ impl SuspectTracker {
         self.quarantine.wait_ms(name, now_ms.max(self.now_ms))
     }
 
-    fn clock(&mut self, now_ms: u64) -> u64 {
+    fn advance_clock(&mut self, now_ms: u64) -> u64 {
         self.now_ms = self.now_ms.max(now_ms);
         self.now_ms
     }
@@ -255,74 +256,82 @@ impl SuspectTracker {
                 continue;
             }
             let lived_ms = record.since_ms.map_or(u64::MAX, |since_ms| now_ms - since_ms);
-            let is_followed = names.contains(&record.name);
-            if !is_followed && !self.is_counted(*incarnation) {
+            let is_replaced = names.contains(&record.name);
+            if !is_replaced && !self.is_counted(*incarnation) {
                 removed.insert(*incarnation);
             }
-            if !is_followed || lived_ms < self.policy.life_ms_min {
+            if !is_replaced || lived_ms < self.policy.life_ms_min {
                 self.quarantine.note(&record.name, &self.policy, now_ms);
             }
         }
         if !removed.is_empty() {
-            self.count(before.len(), removed, now_ms);
+            self.record_removals(before.len(), removed, now_ms);
         }
     }
 
     fn is_counted(&self, incarnation: Incarnation) -> bool {
-        self.recent_removals.iter().any(|step| step.gone.contains(&incarnation))
+        self.recent_removals.iter().any(|batch| batch.gone.contains(&incarnation))
     }
 
-    fn count(&mut self, members: usize, gone: BTreeSet<Incarnation>, at_ms: u64) {
+    fn record_removals(&mut self, members: usize, gone: BTreeSet<Incarnation>, at_ms: u64) {
         self.recent_removals.push_back(RemovalBatch { at_ms, members, gone });
     }
 
     /// The members confirmed failed now. Reports of a failed member are ignored: of two members, or
     /// two groups, that suspect each other, only one is removed.
-    fn find_confirmed_failed(&self, me: Incarnation) -> BTreeSet<Incarnation> {
-        let nobody = BTreeSet::new();
-        let of = |incarnation: Incarnation| {
-            self.reports.get(&incarnation).map_or(&nobody, |report| &report.suspects)
+    fn find_confirmed_failed(&self, leader: Incarnation) -> BTreeSet<Incarnation> {
+        let empty = BTreeSet::new();
+        let suspects_of = |incarnation: Incarnation| {
+            self.reports.get(&incarnation).map_or(&empty, |report| &report.suspects)
         };
-        let mut confirmed_failed: BTreeSet<Incarnation> =
-            of(me).iter().copied().filter(|incarnation| *incarnation != me).collect();
+        let mut confirmed_failed: BTreeSet<Incarnation> = suspects_of(leader)
+            .iter()
+            .copied()
+            .filter(|incarnation| *incarnation != leader)
+            .collect();
         let suspected = self.reports.values().flat_map(|report| &report.suspects).copied();
         let suspected: BTreeSet<Incarnation> =
-            suspected.filter(|incarnation| *incarnation != me).collect();
+            suspected.filter(|incarnation| *incarnation != leader).collect();
         loop {
-            let voices = |suspect: Incarnation| -> BTreeSet<Incarnation> {
-                let accuses =
-                    |voice: &Incarnation| *voice != suspect && of(*voice).contains(&suspect);
-                let heard =
-                    self.reports.keys().copied().filter(|voice| !confirmed_failed.contains(voice));
-                heard.filter(accuses).collect()
+            let reporters = |suspect: Incarnation| -> BTreeSet<Incarnation> {
+                let accuses = |reporter: &Incarnation| {
+                    *reporter != suspect && suspects_of(*reporter).contains(&suspect)
+                };
+                let trusted = self
+                    .reports
+                    .keys()
+                    .copied()
+                    .filter(|reporter| !confirmed_failed.contains(reporter));
+                trusted.filter(accuses).collect()
             };
-            let is_confirmed_failed = |suspect: Incarnation, voices: &BTreeSet<Incarnation>| {
-                let is_mutual = !of(suspect).is_disjoint(voices);
-                is_mutual || (voices.len() >= 2 && self.are_apart(voices, suspect))
+            let is_confirmed_failed = |suspect: Incarnation, reporters: &BTreeSet<Incarnation>| {
+                let is_mutual = !suspects_of(suspect).is_disjoint(reporters);
+                is_mutual || (reporters.len() >= 2 && self.are_independent(reporters, suspect))
             };
             let left = suspected
                 .difference(&confirmed_failed)
-                .map(|incarnation| (*incarnation, voices(*incarnation)));
-            let worst = left
-                .filter(|(incarnation, voices)| is_confirmed_failed(*incarnation, voices))
-                .max_by_key(|(incarnation, voices)| (voices.len(), *incarnation));
-            match worst {
-                Some((worst, _)) => confirmed_failed.insert(worst),
+                .map(|incarnation| (*incarnation, reporters(*incarnation)));
+            let most_suspected = left
+                .filter(|(incarnation, reporters)| is_confirmed_failed(*incarnation, reporters))
+                .max_by_key(|(incarnation, reporters)| (reporters.len(), *incarnation));
+            match most_suspected {
+                Some((most_suspected, _)) => confirmed_failed.insert(most_suspected),
                 None => return confirmed_failed,
             };
         }
     }
 
     /// Returns true if the reporters are in several zones, or if there is only one zone.
-    fn are_apart(&self, voices: &BTreeSet<Incarnation>, suspect: Incarnation) -> bool {
-        let zones = |of: &mut dyn Iterator<Item = (&Incarnation, &MemberRecord)>| {
-            of.map(|(_, record)| record.zone.clone()).collect::<BTreeSet<Zone>>().len()
+    fn are_independent(&self, reporters: &BTreeSet<Incarnation>, suspect: Incarnation) -> bool {
+        let zones = |members: &mut dyn Iterator<Item = (&Incarnation, &MemberRecord)>| {
+            members.map(|(_, record)| record.zone.clone()).collect::<BTreeSet<Zone>>().len()
         };
-        let voices =
-            zones(&mut self.members.iter().filter(|(incarnation, _)| voices.contains(incarnation)));
+        let reporters = zones(
+            &mut self.members.iter().filter(|(incarnation, _)| reporters.contains(incarnation)),
+        );
         let others =
             zones(&mut self.members.iter().filter(|(incarnation, _)| **incarnation != suspect));
-        voices > 1 || others < 2
+        reporters > 1 || others < 2
     }
 
     fn remove_due(&mut self, now_ms: u64) -> Vec<Incarnation> {
@@ -335,40 +344,41 @@ impl SuspectTracker {
         // Members returned before come first: their removal may already be proposed.
         let due: Vec<Incarnation> =
             due.collect::<BTreeSet<_>>().into_iter().map(|(.., incarnation)| incarnation).collect();
-        for step in &mut self.recent_removals {
-            step.gone.retain(|incarnation| !due.contains(incarnation));
+        for batch in &mut self.recent_removals {
+            batch.gone.retain(|incarnation| !due.contains(incarnation));
         }
-        self.recent_removals.retain(|step| !step.gone.is_empty());
+        self.recent_removals.retain(|batch| !batch.gone.is_empty());
         // Count all failed members, not only those that are due: in a partition they fall silent
         // one after another.
         let is_split = self.confirmed_failed.len() > minority(self.members.len());
         if is_split {
             self.split_ms = Some(now_ms);
         }
-        let meets = self.split_ms.is_some_and(|at_ms| now_ms - at_ms < self.policy.heal_ms);
-        let may_remove = if is_split || meets { 0 } else { self.allowance() };
-        let (removed, held) = due.split_at(due.len().min(may_remove));
-        self.held = held.iter().copied().collect();
+        let is_healing = self.split_ms.is_some_and(|at_ms| now_ms - at_ms < self.policy.heal_ms);
+        let may_remove = if is_split || is_healing { 0 } else { self.removal_budget() };
+        let (removed, blocked_removals) = due.split_at(due.len().min(may_remove));
+        self.blocked_removals = blocked_removals.iter().copied().collect();
         if !removed.is_empty() {
-            self.count(self.members.len(), removed.iter().copied().collect(), now_ms);
+            self.record_removals(self.members.len(), removed.iter().copied().collect(), now_ms);
         }
         removed.to_vec()
     }
 
     /// How many more members may be removed: in every window, only a minority of the members at its
     /// start.
-    fn allowance(&self) -> usize {
+    fn removal_budget(&self) -> usize {
         let mut gone = 0;
-        let mut allowance = usize::MAX;
-        for step in self.recent_removals.iter().rev() {
-            gone += step.gone.len();
-            allowance = allowance.min(minority(step.members).saturating_sub(gone));
+        let mut removal_budget = usize::MAX;
+        for batch in self.recent_removals.iter().rev() {
+            gone += batch.gone.len();
+            removal_budget = removal_budget.min(minority(batch.members).saturating_sub(gone));
         }
-        allowance.min(minority(self.members.len()))
+        removal_budget.min(minority(self.members.len()))
     }
 }
 
-/// Largest minority of this many members. Of two members it is one: nobody else could be asked.
+/// Largest minority of this many members. With two members it is one: there is no third member to
+/// ask.
 const fn minority(members: usize) -> usize {
     match members {
         2 => 1,

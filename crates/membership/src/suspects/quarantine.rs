@@ -18,7 +18,7 @@ struct RemovalHistory {
     /// It may not join before this time, in milliseconds.
     until_ms: u64,
     /// When this record expires, in milliseconds.
-    forgotten_ms: u64,
+    expires_ms: u64,
 }
 
 /// Nodes whose processes recently disappeared without leaving.
@@ -34,9 +34,9 @@ impl Quarantine {
 
     /// Records that a process of this name disappeared without leaving.
     pub(super) fn note(&mut self, name: &MemberName, policy: &RemovalPolicy, now_ms: u64) {
-        self.flaps.retain(|_, flaps| now_ms < flaps.forgotten_ms);
+        self.flaps.retain(|_, flaps| now_ms < flaps.expires_ms);
         if self.flaps.len() >= NAMES_MAX && !self.flaps.contains_key(name) {
-            let first = self.flaps.iter().min_by_key(|(_, flaps)| flaps.forgotten_ms);
+            let first = self.flaps.iter().min_by_key(|(_, flaps)| flaps.expires_ms);
             if let Some(first) = first.map(|(name, _)| name.clone()) {
                 self.flaps.remove(&first);
             }
@@ -47,8 +47,8 @@ impl Quarantine {
             count.checked_sub(2).map(|times| 1_u64.checked_shl(times).unwrap_or(u64::MAX));
         let wait_ms = doubled.map_or(0, |times| policy.quarantine_ms_min.saturating_mul(times));
         let until_ms = now_ms.saturating_add(wait_ms.min(policy.quarantine_ms_max));
-        let forgotten_ms = until_ms.saturating_add(policy.forget_ms);
-        self.flaps.insert(name.clone(), RemovalHistory { count, until_ms, forgotten_ms });
+        let expires_ms = until_ms.saturating_add(policy.forget_ms);
+        self.flaps.insert(name.clone(), RemovalHistory { count, until_ms, expires_ms });
     }
 
     pub(super) fn wait_ms(&self, name: &MemberName, now_ms: u64) -> Option<u64> {

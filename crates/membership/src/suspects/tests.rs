@@ -182,15 +182,15 @@ fn a_later_report_replaces_the_one_before() {
 fn a_new_term_starts_without_suspicions() {
     let view = view_of(&["z"; 5]);
     let mut suspects = fresh(&view);
-    let mut at = |now_ms, term, me: &[u64], others: &[u64]| {
-        suspects.handle_report(Incarnation(1), incarnations(me), now_ms);
+    let mut at = |now_ms, term, own: &[u64], others: &[u64]| {
+        suspects.handle_report(Incarnation(1), incarnations(own), now_ms);
         for reporter in others {
             suspects.handle_report(Incarnation(*reporter), incarnations(&[3]), now_ms);
         }
         suspects.decide(&view, Incarnation(1), term, now_ms)
     };
     assert_eq!(at(0, 1, &[3], &[]), []);
-    assert_eq!(at(1_000, 2, &[3], &[2, 4]), [], "another led in between");
+    assert_eq!(at(1_000, 2, &[3], &[2, 4]), [], "another voter led in between");
     assert_eq!(at(2_000, 2, &[3], &[]), []);
     assert_eq!(at(3_000, 2, &[3], &[]), [Incarnation(3)]);
     // Reports from before a new term do not count; the members must repeat them.
@@ -233,9 +233,9 @@ fn bound_window_ms() {
     assert_eq!(first, [(2_000, 4), (2_000, 5)], "two of five");
     let three = without(&five, &[4, 5]);
     let second = run(&mut suspects, &three, &[(1, &[3])], 2_500, 40_000);
-    let last_named_ms = 2_250;
-    assert_eq!(second, [(last_named_ms + POLICY.window_ms, 3)], "a third in the next window");
-    assert_eq!(suspects.held(), &BTreeSet::new());
+    let last_proposed_ms = 2_250;
+    assert_eq!(second, [(last_proposed_ms + POLICY.window_ms, 3)], "a third in the next window");
+    assert_eq!(suspects.blocked_removals(), &BTreeSet::new());
 }
 
 /// In a partition, members are suspected one after another.
@@ -246,11 +246,11 @@ fn half_of_the_members_is_not_removed_even_if_they_fail_one_by_one() {
     assert_eq!(run(&mut suspects, &view, &[(1, &[4])], 0, 500), []);
     assert_eq!(run(&mut suspects, &view, &[(1, &[4, 5])], 750, 1_000), []);
     assert_eq!(run(&mut suspects, &view, &[(1, &[4, 5, 6])], 1_250, 90_000), []);
-    assert_eq!(suspects.held(), &incarnations(&[4, 5, 6]));
+    assert_eq!(suspects.blocked_removals(), &incarnations(&[4, 5, 6]));
     // One is back: the others are now a minority, but may also come back soon.
     let rest = run(&mut suspects, &view, &[(1, &[5, 6])], 90_250, 96_000);
     assert_eq!(rest, [(96_000, 5), (96_000, 6)]);
-    assert_eq!(suspects.held(), &BTreeSet::new());
+    assert_eq!(suspects.blocked_removals(), &BTreeSet::new());
 }
 
 /// After a partition, connections recover one after another.
@@ -262,8 +262,8 @@ fn bound_heal_ms() {
         run(&mut suspects, &view, &[(1, &[3, 4])], 0, 10_000).is_empty(),
         "half of the members is not removed"
     );
-    let met = run(&mut suspects, &view, &[(1, &[4]), (3, &[])], 10_250, 15_750);
-    assert!(met.is_empty(), "nor is the last one, for a while");
+    let healing = run(&mut suspects, &view, &[(1, &[4]), (3, &[])], 10_250, 15_750);
+    assert!(healing.is_empty(), "no member is removed within heal_ms");
     let later = run(&mut suspects, &view, &[(1, &[4]), (3, &[])], 16_000, 16_250);
     assert_eq!(later, [(16_000, 4)], "removed later");
 }
@@ -277,7 +277,7 @@ fn removals_of_an_earlier_leader_count() {
     let five = without(&without(&seven, &[5, 6]), &[]);
     let one_more = run(&mut suspects, &five, &[(1, &[3, 4])], 1_250, 9_000);
     assert_eq!(one_more, [(3_250, 3)], "three of seven");
-    assert_eq!(suspects.held(), &incarnations(&[4]));
+    assert_eq!(suspects.blocked_removals(), &incarnations(&[4]));
     let mut draining = seven.clone();
     draining.members[5].leaving = true;
     let mut suspects = fresh(&draining);
@@ -290,11 +290,11 @@ fn removals_of_an_earlier_leader_count() {
 fn a_recovered_cluster_forgets_earlier_removals() {
     let five = view_of(&["z"; 5]);
     let mut suspects = fresh(&five);
-    let mut anew = without(&five, &[4, 5]);
-    anew.generation = 2;
-    suspects.handle_view(&anew, 1_000);
+    let mut recovered = without(&five, &[4, 5]);
+    recovered.generation = 2;
+    suspects.handle_view(&recovered, 1_000);
     suspects.handle_view(&five, 1_100);
-    assert_eq!(run(&mut suspects, &anew, &[(1, &[2])], 1_250, 9_000), [(3_250, 2)]);
+    assert_eq!(run(&mut suspects, &recovered, &[(1, &[2])], 1_250, 9_000), [(3_250, 2)]);
     assert_eq!(suspects.wait_to_join(&"n4".into(), 9_000), None);
 }
 
@@ -314,13 +314,13 @@ fn bound_reports() {
 }
 
 /// A node that joins and is removed repeatedly.
-struct Flapping {
+struct FlappingNode {
     suspects: SuspectTracker,
     view: View,
     incarnation: u64,
 }
 
-impl Flapping {
+impl FlappingNode {
     fn new() -> Self {
         let view = view_of(&["z"; 3]);
         Self { suspects: fresh(&view), view, incarnation: 3 }
@@ -352,7 +352,7 @@ impl Flapping {
 
 #[test]
 fn bound_quarantine_ms() {
-    let mut node = Flapping::new();
+    let mut node = FlappingNode::new();
     let mut now_ms = 1_000;
     let mut waits = Vec::new();
     for _ in 0..10 {
@@ -373,7 +373,7 @@ fn bound_quarantine_ms() {
 #[test]
 fn bound_forget_ms() {
     for (good_ms, wait) in [(POLICY.forget_ms - 1, Some(20_000)), (POLICY.forget_ms, None)] {
-        let mut node = Flapping::new();
+        let mut node = FlappingNode::new();
         node.gone(1_000);
         node.joins(1_000);
         node.gone(2_000);
@@ -387,17 +387,17 @@ fn bound_forget_ms() {
 #[test]
 fn bound_life_ms() {
     for (life_ms, wait) in [(POLICY.life_ms_min, None), (POLICY.life_ms_min - 1, Some(20_000))] {
-        let mut node = Flapping::new();
+        let mut node = FlappingNode::new();
         for round in 1..5 {
             node.joins(round * life_ms);
         }
-        assert_eq!(node.wait_ms(4 * life_ms), wait, "of {life_ms} ms");
+        assert_eq!(node.wait_ms(4 * life_ms), wait, "a lifetime of {life_ms} ms");
     }
 }
 
 #[test]
 fn a_node_that_left_may_return_at_once() {
-    let mut node = Flapping::new();
+    let mut node = FlappingNode::new();
     for round in 1..9 {
         node.change(round * 1_000, |members| members[2].leaving = true);
         node.gone(round * 1_000 + 100);
@@ -407,7 +407,7 @@ fn a_node_that_left_may_return_at_once() {
 }
 
 #[derive(Clone, Debug)]
-enum Move {
+enum Step {
     Report(u8, u8),
     Decide(bool),
     Join,
@@ -416,14 +416,14 @@ enum Move {
     Time(i16),
 }
 
-fn moves() -> impl Strategy<Value = Vec<Move>> {
+fn steps() -> impl Strategy<Value = Vec<Step>> {
     let one = prop_oneof![
-        20 => (any::<u8>(), any::<u8>()).prop_map(|(who, whom)| Move::Report(who, whom)),
-        20 => any::<bool>().prop_map(Move::Decide),
-        1 => Just(Move::Join),
-        1 => any::<u8>().prop_map(Move::Leave),
-        1 => Just(Move::NextTerm),
-        20 => (-300_i16..1_500).prop_map(Move::Time),
+        20 => (any::<u8>(), any::<u8>()).prop_map(|(reporter, mask)| Step::Report(reporter, mask)),
+        20 => any::<bool>().prop_map(Step::Decide),
+        1 => Just(Step::Join),
+        1 => any::<u8>().prop_map(Step::Leave),
+        1 => Just(Step::NextTerm),
+        20 => (-300_i16..1_500).prop_map(Step::Time),
     ];
     prop::collection::vec(one, 0..400)
 }
@@ -437,7 +437,7 @@ proptest! {
     #[test]
     fn never_removes_the_leader_or_a_majority_within_a_window(
         zones in prop::collection::vec(0_u8..3, 1..9),
-        moves in moves(),
+        steps in steps(),
     ) {
         let mut members: Vec<Member> =
             (1..).zip(&zones).map(|(incarnation, zone)| member(incarnation, &zone.to_string())).collect();
@@ -447,54 +447,54 @@ proptest! {
         // Time of each removal, and the number of members before it.
         let mut log: Vec<(u64, usize, usize)> = Vec::new();
         let mut first_named: BTreeMap<Incarnation, u64> = BTreeMap::new();
-        for step in moves {
+        for step in steps {
             let pick = |number: u8| members[usize::from(number) % members.len()].incarnation.unwrap();
             // The tracker uses the latest time of all calls.
             latest = match step {
-                Move::Report(..) | Move::Decide(_) | Move::Leave(_) => latest.max(clock),
-                Move::Join | Move::NextTerm | Move::Time(_) => latest,
+                Step::Report(..) | Step::Decide(_) | Step::Leave(_) => latest.max(clock),
+                Step::Join | Step::NextTerm | Step::Time(_) => latest,
             };
             match step {
-                Move::Time(ms) => clock = clock.saturating_add_signed(i64::from(ms)),
-                Move::Report(who, mask) => {
+                Step::Time(ms) => clock = clock.saturating_add_signed(i64::from(ms)),
+                Step::Report(reporter, mask) => {
                     let bits = members.iter().enumerate().filter(|(n, _)| mask >> (n % 8) & 1 == 1);
                     let list: BTreeSet<Incarnation> = bits.filter_map(|(_, member)| member.incarnation).collect();
                     list.iter().for_each(|incarnation| { first_named.entry(*incarnation).or_insert(latest); });
-                    suspects.handle_report(pick(who), list, clock);
+                    suspects.handle_report(pick(reporter), list, clock);
                 }
-                Move::Decide(is_made) => {
-                    let me = members[0].incarnation.unwrap();
-                    let gone = suspects.decide(&view(epoch, members.clone()), me, term, clock);
-                    prop_assert!(!gone.contains(&me));
-                    prop_assert!(gone.iter().all(|incarnation| !suspects.held().contains(incarnation)));
-                    for incarnation in gone.iter().filter(|_| is_made) {
+                Step::Decide(commits) => {
+                    let leader = members[0].incarnation.unwrap();
+                    let gone = suspects.decide(&view(epoch, members.clone()), leader, term, clock);
+                    prop_assert!(!gone.contains(&leader));
+                    prop_assert!(gone.iter().all(|it| !suspects.blocked_removals().contains(it)));
+                    for incarnation in gone.iter().filter(|_| commits) {
                         let present = members.len();
                         members.retain(|member| member.incarnation != Some(*incarnation));
-                        prop_assert_eq!(present, members.len() + 1, "a member, named once");
+                        prop_assert_eq!(present, members.len() + 1, "one member is removed");
                         prop_assert!(latest - first_named[incarnation] >= POLICY.settle_ms);
                         log.push((latest, present, 1));
                     }
-                    epoch += u64::from(is_made && !gone.is_empty());
+                    epoch += u64::from(commits && !gone.is_empty());
                 }
-                Move::Join => {
+                Step::Join => {
                     epoch += 1;
                     members.push(member(epoch + 1_000, "0"));
                 }
-                Move::Leave(number) => {
-                    let whose = usize::from(number) % members.len();
+                Step::Leave(number) => {
+                    let index = usize::from(number) % members.len();
                     epoch += 1;
-                    members[whose].leaving = whose > 0;
+                    members[index].leaving = index > 0;
                     suspects.handle_view(&view(epoch, members.clone()), clock);
                     epoch += 1;
                     members.retain(|member| !member.leaving);
                 }
-                Move::NextTerm => term += 1,
+                Step::NextTerm => term += 1,
             }
         }
         for (from, present, _) in &log {
             let within = log.iter().filter(|(at, ..)| at >= from && at - from < POLICY.window_ms);
-            let first_of_moment = log.iter().find(|(at, ..)| at == from).unwrap().1;
-            prop_assert!(within.count() <= minority(first_of_moment), "of {}: {:?}", present, log);
+            let members_before = log.iter().find(|(at, ..)| at == from).unwrap().1;
+            prop_assert!(within.count() <= minority(members_before), "of {}: {:?}", present, log);
         }
     }
 }

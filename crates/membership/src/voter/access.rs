@@ -36,17 +36,17 @@ pub enum AccessDenied {
     Quarantined,
 }
 
-/// Checks whether the sender may propose this command. `view` is the latest view; `votes` is true
-/// if the sender is a voter.
+/// Checks whether the sender may propose this command. `view` is the latest view; `is_voter` is
+/// true if the sender is a voter.
 // Rule voters-decide (V14).
 pub(crate) fn check(
     command: &MembershipCommand,
     sender: &RequestSender,
     view: &View,
-    votes: bool,
+    is_voter: bool,
 ) -> Result<(), AccessDenied> {
     let is_sender = |incarnation: &Incarnation| view.name_of(*incarnation) == Some(&sender.name);
-    let is_its_own = match command {
+    let affects_only_sender = match command {
         MembershipCommand::Join { name, start, .. } if *name == sender.name => {
             sender.process? == *start
         }
@@ -60,7 +60,7 @@ pub(crate) fn check(
         | MembershipCommand::Recover { .. }
         | MembershipCommand::SetProtocol { .. } => false,
     };
-    if is_its_own || votes { Ok(()) } else { Err(AccessDenied::NotAVoter) }
+    if affects_only_sender || is_voter { Ok(()) } else { Err(AccessDenied::NotAVoter) }
 }
 
 /// Recent denials, by sender and reason.
@@ -69,7 +69,7 @@ pub(crate) struct DenialLog(BTreeMap<(MemberName, &'static str), RepeatedDenial>
 
 #[derive(Debug)]
 struct RepeatedDenial {
-    /// The first one without a longer pause since then.
+    /// Start of the current series of denials.
     since: Instant,
     last: Instant,
     logged: Option<Instant>,
@@ -81,14 +81,14 @@ impl DenialLog {
     pub(crate) fn note(
         &mut self,
         sender: &MemberName,
-        words: &'static str,
+        reason: &'static str,
         grace: Duration,
         now: Instant,
     ) -> bool {
         let Self(denials) = self;
         let is_recent = |at: Instant| now.duration_since(at) < LOG_INTERVAL;
         denials.retain(|_, denial| is_recent(denial.last));
-        let line = (sender.clone(), words);
+        let line = (sender.clone(), reason);
         if denials.len() >= LINES_MAX && !denials.contains_key(&line) {
             return false;
         }
@@ -139,7 +139,7 @@ mod tests {
     }
 
     /// All commands about one member.
-    fn about(incarnation: Incarnation) -> [MembershipCommand; 4] {
+    fn member_commands(incarnation: Incarnation) -> [MembershipCommand; 4] {
         [
             MembershipCommand::Synced { incarnation, epoch: 3 },
             MembershipCommand::Drain { incarnation },
@@ -148,7 +148,7 @@ mod tests {
         ]
     }
 
-    fn about_all() -> [MembershipCommand; 4] {
+    fn cluster_commands() -> [MembershipCommand; 4] {
         [
             MembershipCommand::Begin { generation: 1, copies: Copies::All, protocol: WIRE_VERSION },
             MembershipCommand::Resize { copies: Copies::All },
@@ -159,9 +159,9 @@ mod tests {
 
     /// Tests rule voters-decide (V14).
     #[test]
-    fn a_node_without_a_vote_can_change_only_itself() {
+    fn a_non_voter_can_change_only_itself() {
         let is_allowed = |command, name| check(&command, &sender(name), &view(), false).is_ok();
-        for command in about(Incarnation(2)) {
+        for command in member_commands(Incarnation(2)) {
             assert!(is_allowed(command.clone(), "a"));
             assert!(!is_allowed(command.clone(), "b"), "{command:?} of another member");
             assert!(
@@ -169,7 +169,7 @@ mod tests {
                 "{command:?} of a node that is not a member"
             );
         }
-        for command in about(Incarnation(9)).into_iter().chain(about_all()) {
+        for command in member_commands(Incarnation(9)).into_iter().chain(cluster_commands()) {
             assert!(!is_allowed(command.clone(), "a"), "{command:?}");
         }
         assert!(is_allowed(join("x", 7), "x"));
@@ -180,7 +180,11 @@ mod tests {
     /// Tests rule voters-decide (V14).
     #[test]
     fn a_voter_may_propose_any_change() {
-        for command in about(Incarnation(2)).into_iter().chain(about_all()).chain([join("x", 1)]) {
+        for command in member_commands(Incarnation(2))
+            .into_iter()
+            .chain(cluster_commands())
+            .chain([join("x", 1)])
+        {
             assert_eq!(check(&command, &sender("b"), &view(), true), Ok(()));
         }
     }
@@ -190,8 +194,8 @@ mod tests {
     fn a_quarantined_process_gets_the_reason() {
         let why = AccessDenied::Quarantined;
         let sender = RequestSender { process: Err(why), ..sender("a") };
-        for votes in [false, true] {
-            assert_eq!(check(&join("a", 7), &sender, &view(), votes), Err(why));
+        for is_voter in [false, true] {
+            assert_eq!(check(&join("a", 7), &sender, &view(), is_voter), Err(why));
         }
         assert_eq!(
             check(
@@ -208,7 +212,7 @@ mod tests {
     fn denials_are_logged_at_a_limited_rate() {
         let (mut log, begin) = (DenialLog::default(), Instant::now());
         let name = |number: usize| MemberName::from(format!("n{number}").as_str());
-        let mut note = |number, words, now| log.note(&name(number), words, Duration::ZERO, now);
+        let mut note = |number, reason, now| log.note(&name(number), reason, Duration::ZERO, now);
         assert!(note(0, "votes", begin));
         assert!(!note(0, "votes", begin + LOG_INTERVAL / 2));
         assert!(note(0, "removes", begin + LOG_INTERVAL / 2), "another reason");
@@ -229,7 +233,7 @@ mod tests {
                 .filter(|second| log.note(&"n1".into(), "votes", grace, at(second)))
                 .count()
         };
-        assert_eq!(logged(&[0, 1, 7, 8, 14, 15]), 0, "three moments");
+        assert_eq!(logged(&[0, 1, 7, 8, 14, 15]), 0, "three short bursts");
         assert_eq!(logged(&[30, 34, 38, 42, 46]), 1);
     }
 }

@@ -124,7 +124,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             last: meta.last_log_id,
             membership: meta.last_membership.clone(),
         };
-        keep(&self.store, snapshot).await?;
+        persist_snapshot(&self.store, snapshot).await?;
         self.publish();
         Ok(())
     }
@@ -133,10 +133,11 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         &mut self,
     ) -> Result<Option<openraft::Snapshot<TypeConfig>>, RaftStorageError> {
         let subject = ErrorSubject::Snapshot(None);
-        let kept = run_blocking(&self.store, subject, ErrorVerb::Read, RaftStore::snapshot).await?;
-        Ok(kept.map(|kept| openraft::Snapshot {
-            meta: kept.meta,
-            snapshot: Box::new(kept.membership_state),
+        let stored =
+            run_blocking(&self.store, subject, ErrorVerb::Read, RaftStore::snapshot).await?;
+        Ok(stored.map(|stored| openraft::Snapshot {
+            meta: stored.meta,
+            snapshot: Box::new(stored.membership_state),
         }))
     }
 }
@@ -154,12 +155,12 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
         let snapshot_id = last.map_or_else(|| "none".to_owned(), |last| last.to_string());
         let meta = SnapshotMeta { last_log_id: last, last_membership: membership, snapshot_id };
         let snapshot = Snapshot { meta: meta.clone(), membership_state: membership_state.clone() };
-        keep(&self.store, snapshot).await?;
+        persist_snapshot(&self.store, snapshot).await?;
         Ok(openraft::Snapshot { meta, snapshot: Box::new(membership_state) })
     }
 }
 
-async fn keep(store: &RaftStore, snapshot: Snapshot) -> Result<(), RaftStorageError> {
+async fn persist_snapshot(store: &RaftStore, snapshot: Snapshot) -> Result<(), RaftStorageError> {
     let write = move |store: &RaftStore| store.write_snapshot(&snapshot);
     run_blocking(store, ErrorSubject::Snapshot(None), ErrorVerb::Write, write).await
 }

@@ -48,7 +48,7 @@ const CAUGHT_UP_ENTRIES: u64 = 16;
 pub enum VoterStartError {
     /// The directory belongs to no Raft group yet. Run the bootstrap first.
     #[error("the Raft directory belongs to no cluster yet; run the bootstrap first")]
-    Outside,
+    NotJoined,
     /// Raft did not start.
     #[error(transparent)]
     Launch(#[from] RaftStartError),
@@ -88,7 +88,7 @@ pub enum ChangeVotersError {
     InProgress,
     /// The change does not apply to the current voters. Compute a new one.
     #[error("the change does not apply to the current voters")]
-    Unfit,
+    NotApplicable,
     /// The outcome is unknown. Check the voters later.
     #[error("the change was not committed in time; it may be committed later")]
     Unknown,
@@ -151,20 +151,21 @@ impl Voter {
     /// [`VoterStartError`]: not bootstrapped, or the disk fails at once.
     pub fn start(
         store: RaftStore,
-        me: RaftNode,
+        local_node: RaftNode,
         link: Arc<dyn RaftTransport>,
         settings: RaftSettings,
     ) -> BoxFuture<'static, Result<Self, VoterStartError>> {
         Box::pin(async move {
             let identity = store.identity();
-            let group = identity.bootstrap_state.group().ok_or(VoterStartError::Outside)?;
+            let group = identity.bootstrap_state.group().ok_or(VoterStartError::NotJoined)?;
             let raft_id = identity.raft_id;
             let pause = Duration::from_millis(settings.heartbeat_ms);
             let network = VoterClients::new(link, group, raft_id, pause);
-            let nothing = View { generation: 0, ..View::fixed([], Copies::All) };
-            let views = Arc::new(watch::Sender::new(Arc::new(nothing)));
-            let shared =
-                Arc::new(VoterShared::new(store, me, raft_id, group, network, views, settings));
+            let empty_view = View { generation: 0, ..View::fixed([], Copies::All) };
+            let views = Arc::new(watch::Sender::new(Arc::new(empty_view)));
+            let shared = Arc::new(VoterShared::new(
+                store, local_node, raft_id, group, network, views, settings,
+            ));
             shared.launch().await?;
             let (stop, stopped) = watch::channel(false);
             let supervisor = tokio::spawn(supervisor::run(Arc::clone(&shared), stopped));
@@ -207,12 +208,12 @@ impl Voter {
         let raft_node = |id: RaftId| Some((id, membership.get_node(&id)?.clone()));
         let voters: BTreeMap<RaftId, RaftNode> =
             membership.voter_ids().filter_map(raft_node).collect();
-        let voters_at = config.log_id().map_or(0, |log| log.index);
-        if metrics.last_applied.is_none_or(|applied| applied.index < voters_at) {
+        let voters_index = config.log_id().map_or(0, |log| log.index);
+        if metrics.last_applied.is_none_or(|applied| applied.index < voters_index) {
             return None;
         }
         let cluster_snapshot =
-            ClusterSnapshot { group: self.shared.group, view, voters, voters_at };
+            ClusterSnapshot { group: self.shared.group, view, voters, voters_index };
         cluster_snapshot.is_well_formed().then_some(cluster_snapshot)
     }
 
@@ -272,18 +273,18 @@ impl Voter {
         let status = raft_status(&raft);
         let Some(leader) = status.leader else { return ProposalResult::NotLeader };
         if status.is_leader {
-            return self.shared.propose_here(&raft, command.clone(), deadline).await;
+            return self.shared.propose_locally(&raft, command.clone(), deadline).await;
         }
         let raft_node = status.voters.get(&leader).or_else(|| status.learners.get(&leader));
         let Some(raft_node) = raft_node else { return ProposalResult::NotLeader };
         let voter_client = self.shared.network.client_for(leader, raft_node.name.clone());
-        ask_to_propose(&voter_client, command, deadline).await
+        forward_proposal(&voter_client, command, deadline).await
     }
 
     /// Waits for one heartbeat interval, or until the deadline.
     async fn pause(&self, deadline: Instant) {
-        let moment = Duration::from_millis(self.shared.settings.heartbeat_ms);
-        let until = deadline.min(Instant::now() + moment);
+        let heartbeat = Duration::from_millis(self.shared.settings.heartbeat_ms);
+        let until = deadline.min(Instant::now() + heartbeat);
         tokio::time::sleep_until(until).await;
     }
 
@@ -326,7 +327,9 @@ impl Voter {
                     Err(match error {
                         ChangeMembershipError::InProgress(_) => ChangeVotersError::InProgress,
                         ChangeMembershipError::EmptyMembership(_)
-                        | ChangeMembershipError::LearnerNotFound(_) => ChangeVotersError::Unfit,
+                        | ChangeMembershipError::LearnerNotFound(_) => {
+                            ChangeVotersError::NotApplicable
+                        }
                     })
                 }
                 // This voter led, so the entry may still be committed.
@@ -340,7 +343,7 @@ impl Voter {
 }
 
 /// Asks this voter to propose the command, if it leads.
-pub(crate) async fn ask_to_propose(
+pub(crate) async fn forward_proposal(
     voter_client: &VoterClient,
     command: &MembershipCommand,
     deadline: Instant,
@@ -348,7 +351,7 @@ pub(crate) async fn ask_to_propose(
     let time_limit = deadline.saturating_duration_since(Instant::now());
     let wait_ms = u64::try_from(time_limit.as_millis()).unwrap_or(u64::MAX);
     let request = RaftRequest::Propose { command: command.clone(), wait_ms };
-    match voter_client.ask(&request, time_limit).await {
+    match voter_client.send(&request, time_limit).await {
         Ok(RaftResponse::Proposed(proposed)) => proposed,
         Err(error) if !error.may_have_arrived() => ProposalResult::NotLeader,
         Ok(_) | Err(_) => ProposalResult::Unknown,
@@ -379,10 +382,10 @@ fn raft_status(raft: &Raft) -> RaftStatus {
     let membership = metrics.membership_config.membership();
     let raft_node = |id: RaftId| Some((id, membership.get_node(&id)?.clone()));
     let matched = metrics.replication.iter().flatten();
-    let has_all = |log: &openraft::LogId<RaftId>| {
+    let is_caught_up = |log: &openraft::LogId<RaftId>| {
         metrics.last_log_index.unwrap_or(0).saturating_sub(log.index) <= CAUGHT_UP_ENTRIES
     };
-    let caught_up = matched.filter(|(_, log)| log.as_ref().is_some_and(has_all));
+    let caught_up = matched.filter(|(_, log)| log.as_ref().is_some_and(is_caught_up));
     RaftStatus {
         leader: metrics.current_leader,
         is_leader: metrics.state == ServerState::Leader,
@@ -401,7 +404,7 @@ pub(crate) type WriteError = RaftError<RaftId, ClientWriteError<RaftId, RaftNode
 
 impl VoterShared {
     /// Proposes the command here if this voter leads and has a quorum.
-    pub(crate) async fn propose_here(
+    pub(crate) async fn propose_locally(
         &self,
         raft: &Raft,
         command: MembershipCommand,

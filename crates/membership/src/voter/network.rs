@@ -54,40 +54,40 @@ impl VoterRequestError {
     }
 }
 
-/// Bound on `refused_by`; there are fewer voters and learners.
-const REFUSED_BY_MAX: usize = 16;
+/// Bound on `outdated_reporters`; there are fewer voters and learners.
+const OUTDATED_REPORTERS_MAX: usize = 16;
 
 /// Creates a client for each voter.
 #[derive(Clone)]
 pub(crate) struct VoterClients {
     link: Arc<dyn RaftTransport>,
     group: RaftGroup,
-    me: RaftId,
+    local_id: RaftId,
     /// How long to wait before calling an unreachable voter again.
     pause: Duration,
-    /// Voters that reported a later generation of the cluster, at most [`REFUSED_BY_MAX`].
-    refused_by: Arc<Mutex<BTreeSet<RaftId>>>,
+    /// Voters that reported a later generation of the cluster, at most [`OUTDATED_REPORTERS_MAX`].
+    outdated_reporters: Arc<Mutex<BTreeSet<RaftId>>>,
 }
 
 impl VoterClients {
     pub(crate) fn new(
         link: Arc<dyn RaftTransport>,
         group: RaftGroup,
-        me: RaftId,
+        local_id: RaftId,
         pause: Duration,
     ) -> Self {
-        Self { link, group, me, pause, refused_by: Arc::default() }
+        Self { link, group, local_id, pause, outdated_reporters: Arc::default() }
     }
 
     /// Returns true if one of these voters reported a later generation.
     pub(crate) fn is_outdated(&self, mut voters: impl Iterator<Item = RaftId>) -> bool {
-        let refused_by = self.refused_by.lock();
-        !refused_by.is_empty() && voters.any(|voter| refused_by.contains(&voter))
+        let outdated_reporters = self.outdated_reporters.lock();
+        !outdated_reporters.is_empty() && voters.any(|voter| outdated_reporters.contains(&voter))
     }
 
     fn note_outdated(&self, by: &MemberName, id: RaftId) {
-        let mut refused_by = self.refused_by.lock();
-        if refused_by.len() < REFUSED_BY_MAX && refused_by.insert(id) {
+        let mut outdated_reporters = self.outdated_reporters.lock();
+        if outdated_reporters.len() < OUTDATED_REPORTERS_MAX && outdated_reporters.insert(id) {
             let generation = self.group.generation;
             tracing::error!(
                 %by, generation,
@@ -119,30 +119,30 @@ pub(crate) struct VoterClient {
 }
 
 impl VoterClient {
-    pub(crate) async fn ask(
+    pub(crate) async fn send(
         &self,
         request: &RaftRequest,
         time_limit: Duration,
     ) -> Result<RaftResponse, VoterRequestError> {
-        let VoterClients { group, me, .. } = self.network;
+        let VoterClients { group, local_id, .. } = self.network;
         let version = self.network.link.wire_version_for(&self.name);
         let bytes =
-            wire::encode(version, &(RequestHeader { group, from: me, to: self.id }, request));
+            wire::encode(version, &(RequestHeader { group, from: local_id, to: self.id }, request));
         if bytes.len() > MESSAGE_BYTES_MAX {
             return Err(VoterRequestError::TooLong(bytes.len()));
         }
-        let answer = self.network.link.request(&self.name, bytes);
-        let answer = tokio::time::timeout(time_limit, answer).await;
-        let answer =
-            answer.map_err(|_| VoterRequestError::Timeout(self.name.clone(), time_limit))??;
-        match wire::decode(&answer) {
-            Ok(RaftResponse::Rejected(refusal)) => {
-                if refusal == RequestRejection::OutdatedGroup {
+        let response = self.network.link.request(&self.name, bytes);
+        let response = tokio::time::timeout(time_limit, response).await;
+        let response =
+            response.map_err(|_| VoterRequestError::Timeout(self.name.clone(), time_limit))??;
+        match wire::decode(&response) {
+            Ok(RaftResponse::Rejected(rejection)) => {
+                if rejection == RequestRejection::OutdatedGroup {
                     self.network.note_outdated(&self.name, self.id);
                 }
-                Err(VoterRequestError::Rejected(self.name.clone(), refusal))
+                Err(VoterRequestError::Rejected(self.name.clone(), rejection))
             }
-            Ok(answer) => Ok(answer),
+            Ok(response) => Ok(response),
             Err(_) => Err(self.unexpected_response()),
         }
     }
@@ -164,7 +164,7 @@ impl RaftNetwork<TypeConfig> for VoterClient {
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<RaftId>, RpcError> {
         let count = rpc.entries.len() as u64;
-        match self.ask(&RaftRequest::Append(rpc), option.hard_ttl()).await {
+        match self.send(&RaftRequest::Append(rpc), option.hard_ttl()).await {
             Ok(RaftResponse::Append(response)) => Ok(response),
             Ok(_) => Err(unreachable(&self.unexpected_response())),
             Err(VoterRequestError::TooLong(_)) if count > 1 => {
@@ -179,7 +179,7 @@ impl RaftNetwork<TypeConfig> for VoterClient {
         rpc: VoteRequest<RaftId>,
         option: RPCOption,
     ) -> Result<VoteResponse<RaftId>, RpcError> {
-        match self.ask(&RaftRequest::Vote(rpc), option.hard_ttl()).await {
+        match self.send(&RaftRequest::Vote(rpc), option.hard_ttl()).await {
             Ok(RaftResponse::Vote(response)) => Ok(response),
             Ok(_) => Err(unreachable(&self.unexpected_response())),
             Err(error) => Err(unreachable(&error)),
@@ -200,7 +200,7 @@ impl RaftNetwork<TypeConfig> for VoterClient {
         };
         tokio::select! {
             closed = cancel => Err(StreamingError::Closed(closed)),
-            answer = self.ask(&request, option.hard_ttl()) => match answer {
+            response = self.send(&request, option.hard_ttl()) => match response {
                 Ok(RaftResponse::Snapshot { vote }) => Ok(SnapshotResponse::new(vote)),
                 Ok(_) => Err(StreamingError::Network(NetworkError::new(&self.unexpected_response()))),
                 Err(error) => Err(StreamingError::Unreachable(Unreachable::new(&error))),

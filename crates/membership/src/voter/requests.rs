@@ -1,4 +1,4 @@
-//! Requests of other nodes to this voter: checks them and answers.
+//! Checks and answers requests from other nodes to this voter.
 
 use std::time::Duration;
 
@@ -26,8 +26,8 @@ const ADDRESS_BYTES_MAX: usize = 253 + 1 + 5;
 const ZONE_BYTES_MAX: usize = 63;
 
 /// Logged when a node proposes a change that only voters may propose.
-const ASKS_AS_VOTER: &str = "asked for a cluster change that only voters may make. If its certificate was \
-                             stolen, revoke it: replica-node cert revoke";
+const NOT_A_VOTER: &str = "asked for a cluster change that only voters may make. If its \
+    certificate was stolen, revoke it: replica-node cert revoke";
 
 /// Logged when a node keeps sending Raft messages without being a known voter.
 const UNKNOWN_VOTER: &str = "sends Raft messages but is not a known voter. If its certificate was \
@@ -55,7 +55,7 @@ impl Voter {
         Box::pin(async move {
             let answer = match self.admit(sender, request) {
                 Ok((raft, request)) => self.serve(&raft, sender, request).await,
-                Err(refusal) => RaftResponse::Rejected(refusal),
+                Err(rejection) => RaftResponse::Rejected(rejection),
             };
             let is_denied = matches!(
                 answer,
@@ -108,7 +108,7 @@ impl Voter {
         let known = known
             .map(|raft_node| raft_node.name.clone())
             .or_else(|| self.shared.announced_name_of(from));
-        let refusal = match (known, request) {
+        let rejection = match (known, request) {
             (Some(name), _) if name == sender.name => return Ok(()),
             (None, RaftRequest::Propose { .. }) => return Ok(()),
             (Some(_), _) => RequestRejection::SenderMismatch,
@@ -118,13 +118,13 @@ impl Voter {
             ) => RequestRejection::UnknownVoter,
         };
         self.log_denied(sender, UNKNOWN_VOTER, NEW_VOTERS_GRACE);
-        Err(refusal)
+        Err(rejection)
     }
 
     /// Logs a denial that lasts longer than `grace`, rate limited.
-    fn log_denied(&self, sender: &RequestSender, what: &'static str, grace: Duration) {
-        if self.shared.denials.lock().note(&sender.name, what, grace, Instant::now()) {
-            tracing::warn!("refused: {} {what}", sender.name);
+    fn log_denied(&self, sender: &RequestSender, reason: &'static str, grace: Duration) {
+        if self.shared.denials.lock().note(&sender.name, reason, grace, Instant::now()) {
+            tracing::warn!("refused: {} {reason}", sender.name);
         }
     }
 
@@ -151,7 +151,7 @@ impl Voter {
                 match self.check_sender(raft, sender, &command) {
                     Some(proposed) => RaftResponse::Proposed(proposed),
                     None => RaftResponse::Proposed(
-                        self.shared.propose_here(raft, command, deadline).await,
+                        self.shared.propose_locally(raft, command, deadline).await,
                     ),
                 }
             }
@@ -172,14 +172,14 @@ impl Voter {
         }
         let membership = metrics.membership_config.membership();
         let mut voters = membership.voter_ids().filter_map(|id| membership.get_node(&id));
-        let votes = voters.any(|raft_node| raft_node.name == sender.name);
-        let why = access::check(command, sender, &self.shared.views.borrow(), votes).err()?;
+        let is_voter = voters.any(|raft_node| raft_node.name == sender.name);
+        let why = access::check(command, sender, &self.shared.views.borrow(), is_voter).err()?;
         if why == AccessDenied::NotAVoter {
             if metrics.last_applied.map(|log| log.index) < metrics.last_log_index {
                 // An entry that is not applied yet may have made the sender a member.
                 return Some(ProposalResult::NotLeader);
             }
-            self.log_denied(sender, ASKS_AS_VOTER, Duration::ZERO);
+            self.log_denied(sender, NOT_A_VOTER, Duration::ZERO);
         }
         Some(ProposalResult::Denied(why))
     }

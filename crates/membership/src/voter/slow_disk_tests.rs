@@ -16,7 +16,7 @@ use crate::store::RaftStore;
 use crate::store::memory_disk::MemoryDisk;
 use crate::voter::Voter;
 use crate::voter::access::RequestSender;
-use crate::voter::supervisor_tests::{TIME_LIMIT, joining, until};
+use crate::voter::supervisor_tests::{TIME_LIMIT, join_command, until};
 
 const SETTINGS: RaftSettings = RaftSettings {
     heartbeat_ms: 30,
@@ -30,24 +30,24 @@ const SETTINGS: RaftSettings = RaftSettings {
 };
 
 /// Duration of a sync: twice the longest election timeout, which corresponds to a very slow disk.
-const SYNC: Duration = Duration::from_millis(600);
+const SLOW_SYNC: Duration = Duration::from_millis(600);
 
 /// Several log writes.
 const SLOW_SYNCS: u64 = 8;
 
 type Voters = Arc<Mutex<BTreeMap<MemberName, Arc<Voter>>>>;
 
-struct ToVoters {
+struct MemoryTransport {
     voters: Voters,
-    me: MemberName,
+    local_name: MemberName,
 }
 
-impl RaftTransport for ToVoters {
+impl RaftTransport for MemoryTransport {
     fn request<'a>(&'a self, to: &'a MemberName, request: Vec<u8>) -> ResponseFuture<'a> {
         Box::pin(async move {
             let voter = self.voters.lock().get(to).cloned();
             let voter = voter.ok_or_else(|| RaftTransportError::Unreachable(to.clone()))?;
-            let sender = RequestSender { name: self.me.clone(), process: Ok(0) };
+            let sender = RequestSender { name: self.local_name.clone(), process: Ok(0) };
             Ok(voter.handle_request(&sender, &request).await.answer)
         })
     }
@@ -61,7 +61,7 @@ struct TestCluster {
     disks: Vec<MemoryDisk>,
     voters: Vec<Arc<Voter>>,
     /// Voters that can be reached.
-    reached: Voters,
+    reachable: Voters,
 }
 
 impl TestCluster {
@@ -78,7 +78,8 @@ impl TestCluster {
         for (store, name) in stores.into_iter().zip(names) {
             let bootstrap_state = BootstrapState::Founded { group, voters: founders.clone() };
             store.write_bootstrap_state(bootstrap_state).unwrap();
-            let link = Arc::new(ToVoters { voters: Arc::clone(&all), me: name.clone() });
+            let link =
+                Arc::new(MemoryTransport { voters: Arc::clone(&all), local_name: name.clone() });
             let raft_node = RaftNode { name: name.clone(), zone: "".into() };
             let voter = Arc::new(Voter::start(store, raft_node, link, SETTINGS).await.unwrap());
             all.lock().insert(name, Arc::clone(&voter));
@@ -87,7 +88,7 @@ impl TestCluster {
         let begin =
             MembershipCommand::Begin { generation: 1, copies: Copies::All, protocol: WIRE_VERSION };
         voters[0].propose(begin, TIME_LIMIT).await.unwrap();
-        Self { disks, voters, reached: all }
+        Self { disks, voters, reachable: all }
     }
 
     fn leads(&self, voter: usize) -> bool {
@@ -97,7 +98,7 @@ impl TestCluster {
     /// The leader and its term.
     async fn leader(&self) -> (usize, u64) {
         let mut leader = None;
-        until("one leads, and all know", || {
+        until("all voters agree on a leader", || {
             let status = |voter: &Arc<Voter>| voter.status().raft;
             let known: Vec<_> = self.voters.iter().filter_map(status).collect();
             let same =
@@ -110,29 +111,29 @@ impl TestCluster {
     }
 
     /// Commits this many commands through a voter, each after another sync of the slow disk.
-    async fn decide_during(&self, via: usize, slow: usize, syncs: u64) {
+    async fn commit_during_syncs(&self, via: usize, slow: usize, syncs: u64) {
         let mut done = self.disks[slow].slow_syncs();
         for start in 1..=syncs {
-            self.decide(via, start).await;
-            until("it syncs", || self.disks[slow].slow_syncs() > done).await;
+            self.commit(via, start).await;
+            until("the slow disk syncs", || self.disks[slow].slow_syncs() > done).await;
             done = self.disks[slow].slow_syncs();
         }
     }
 
     /// Commits a command through that voter, and repeats the proposal as often as necessary.
-    async fn decide(&self, via: usize, start: u64) {
+    async fn commit(&self, via: usize, start: u64) {
         let name = format!("n{start}");
-        let (command, name) = (joining(&name, start), MemberName::from(name.as_str()));
-        let is_made = || {
+        let (command, name) = (join_command(&name, start), MemberName::from(name.as_str()));
+        let is_committed = || {
             let view = self.voters[via].views().borrow().clone();
             view.members.iter().any(|member| member.name == name)
         };
-        let decided = tokio::time::timeout(TIME_LIMIT, async {
-            while !is_made() {
-                let _ = self.voters[via].propose(command.clone(), SYNC).await;
+        let committed = tokio::time::timeout(TIME_LIMIT, async {
+            while !is_committed() {
+                let _ = self.voters[via].propose(command.clone(), SLOW_SYNC).await;
             }
         });
-        assert!(decided.await.is_ok(), "{command:?} is not made");
+        assert!(committed.await.is_ok(), "{command:?} was not committed");
     }
 }
 
@@ -141,11 +142,11 @@ async fn a_voter_with_a_slow_disk_does_not_depose_the_leader() {
     let cluster = TestCluster::of_three().await;
     let before = cluster.leader().await;
     let (leader, slow) = (before.0, (before.0 + 1) % 3);
-    cluster.disks[slow].set_sync(SYNC);
-    cluster.decide_during(leader, slow, SLOW_SYNCS).await;
+    cluster.disks[slow].set_sync_delay(SLOW_SYNC);
+    cluster.commit_during_syncs(leader, slow, SLOW_SYNCS).await;
     until("it reports its slow disk", || cluster.voters[slow].status().problem.is_some()).await;
-    cluster.disks[slow].set_sync(Duration::ZERO);
-    cluster.decide(leader, SLOW_SYNCS + 1).await;
+    cluster.disks[slow].set_sync_delay(Duration::ZERO);
+    cluster.commit(leader, SLOW_SYNCS + 1).await;
     until("it has caught up", || {
         *cluster.voters[slow].views().borrow() == *cluster.voters[leader].views().borrow()
     })
@@ -162,9 +163,9 @@ async fn a_voter_with_a_slow_disk_does_not_depose_the_leader() {
 async fn a_voter_with_a_slow_disk_does_not_become_leader_again() {
     let cluster = TestCluster::of_three().await;
     let (slow, term) = cluster.leader().await;
-    cluster.disks[slow].set_sync(SYNC);
-    cluster.decide_during((slow + 1) % 3, slow, SLOW_SYNCS).await;
-    cluster.disks[slow].set_sync(Duration::ZERO);
+    cluster.disks[slow].set_sync_delay(SLOW_SYNC);
+    cluster.commit_during_syncs((slow + 1) % 3, slow, SLOW_SYNCS).await;
+    cluster.disks[slow].set_sync_delay(Duration::ZERO);
     let (leader, after) = cluster.leader().await;
     assert_ne!(leader, slow);
     // The two others may have started elections at the same time, more than once.
@@ -175,11 +176,11 @@ async fn a_voter_with_a_slow_disk_does_not_become_leader_again() {
 async fn a_leader_with_a_pending_write_does_not_report_that_it_leads() {
     let cluster = TestCluster::of_three().await;
     let (slow, _) = cluster.leader().await;
-    cluster.disks[slow].set_sync(6 * SYNC);
-    cluster.decide((slow + 1) % 3, 1).await;
+    cluster.disks[slow].set_sync_delay(6 * SLOW_SYNC);
+    cluster.commit((slow + 1) % 3, 1).await;
     until("the others have another leader", || !cluster.leads(slow)).await;
     assert_eq!(cluster.disks[slow].slow_syncs(), 0, "the first write is still under way");
-    cluster.disks[slow].set_sync(Duration::ZERO);
+    cluster.disks[slow].set_sync_delay(Duration::ZERO);
     assert_ne!(cluster.leader().await.0, slow);
 }
 
@@ -194,12 +195,12 @@ async fn slow_voters_start_an_election_when_the_leader_is_gone() {
         let problem = cluster.voters[voter].status().problem;
         problem.is_some_and(|problem| problem.contains("slow"))
     };
-    others.iter().for_each(|other| cluster.disks[*other].set_sync(SYNC));
-    cluster.decide(leader, 1).await;
+    others.iter().for_each(|other| cluster.disks[*other].set_sync_delay(SLOW_SYNC));
+    cluster.commit(leader, 1).await;
     until("both report a slow disk", || others.iter().all(|other| is_slow(*other))).await;
     cluster.voters[leader].stop().await;
-    cluster.reached.lock().retain(|_, voter| !Arc::ptr_eq(voter, &cluster.voters[leader]));
-    others.iter().for_each(|other| cluster.disks[*other].set_sync(Duration::ZERO));
+    cluster.reachable.lock().retain(|_, voter| !Arc::ptr_eq(voter, &cluster.voters[leader]));
+    others.iter().for_each(|other| cluster.disks[*other].set_sync_delay(Duration::ZERO));
     until("one of them leads", || others.iter().any(|other| cluster.leads(*other))).await;
     let after = others.iter().filter_map(|other| cluster.voters[*other].status().raft);
     assert!(after.map(|raft| raft.term).max() > Some(term));

@@ -1,5 +1,6 @@
-//! Starts Raft and restarts it after a disk failure. openraft stops permanently at the first storage
-//! error; with a full disk, the node must stop voting until there is space and then continue.
+//! Starts Raft and restarts it after a disk failure. openraft stops permanently at the first
+//! storage error; with a full disk, the node must stop voting until there is space and then
+//! continue.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,9 +30,9 @@ pub(crate) type Raft = openraft::Raft<TypeConfig>;
 type RaftMetrics = openraft::RaftMetrics<RaftId, RaftNode>;
 
 /// A slow write counts against the disk for this many election timeouts. It must expire: a voter
-/// that holds back while nobody leads writes nothing, and openraft keeps naming the crashed leader,
-/// so nothing else would start an election.
-const SLOW_WRITE_KEPT: u32 = 10;
+/// that defers its election while there is no leader writes nothing, and openraft keeps naming the
+/// crashed leader, so nothing else would start an election.
+const SLOW_WRITE_EXPIRY_TIMEOUTS: u32 = 10;
 
 /// Why Raft did not start.
 #[derive(Debug, thiserror::Error)]
@@ -57,7 +58,7 @@ impl From<Fatal<RaftId>> for RaftStartError {
 /// State shared by a voter handle and its supervisor task.
 pub(crate) struct VoterShared {
     pub(crate) store: RaftStore,
-    pub(crate) me: RaftNode,
+    pub(crate) local_node: RaftNode,
     pub(crate) raft_id: RaftId,
     pub(crate) group: RaftGroup,
     pub(crate) network: VoterClients,
@@ -82,14 +83,14 @@ pub(crate) struct VoterShared {
 #[derive(Debug)]
 struct KnownVoters {
     /// Index of the log entry that set these voters.
-    voters_at: u64,
+    voters_index: u64,
     voters: BTreeMap<RaftId, RaftNode>,
 }
 
 impl VoterShared {
     pub(crate) fn new(
         store: RaftStore,
-        me: RaftNode,
+        local_node: RaftNode,
         raft_id: RaftId,
         group: RaftGroup,
         network: VoterClients,
@@ -98,7 +99,7 @@ impl VoterShared {
     ) -> Self {
         Self {
             store,
-            me,
+            local_node,
             raft_id,
             group,
             network,
@@ -129,9 +130,9 @@ impl VoterShared {
     /// Keeps the latest voters, no matter which node sent them.
     pub(crate) fn note_announced_voters(&self, cluster_snapshot: &ClusterSnapshot) {
         let mut known = self.announced.lock();
-        if known.as_ref().is_none_or(|known| known.voters_at < cluster_snapshot.voters_at) {
+        if known.as_ref().is_none_or(|known| known.voters_index < cluster_snapshot.voters_index) {
             *known = Some(KnownVoters {
-                voters_at: cluster_snapshot.voters_at,
+                voters_index: cluster_snapshot.voters_index,
                 voters: cluster_snapshot.voters.clone(),
             });
         }
@@ -162,7 +163,7 @@ impl VoterShared {
         let store = self.store.for_one_run();
         // Also after a crash in between: the first voters are already on the disk.
         let is_new = match self.first_voters() {
-            Some(voters) => store.begin(voters)?,
+            Some(voters) => store.write_first_entry(voters)?,
             None => false,
         };
         let views = Arc::clone(&self.views);
@@ -189,7 +190,9 @@ impl VoterShared {
                 let raft_node = |name| RaftNode { name, zone: Zone::default() };
                 voters.into_iter().map(|(id, name)| (id, raft_node(name))).collect()
             }
-            BootstrapState::Joined(group) => BTreeMap::from([(group.founder, self.me.clone())]),
+            BootstrapState::Joined(group) => {
+                BTreeMap::from([(group.founder, self.local_node.clone())])
+            }
             BootstrapState::NotJoined { .. } => BTreeMap::new(),
         };
         voters.contains_key(&self.raft_id).then_some(voters)
@@ -225,18 +228,20 @@ impl VoterShared {
 
     fn apply_decision(&self, raft: &Raft, decision: WatchdogDecision) {
         if self.lost_quorum.swap(decision.lost_quorum, Ordering::Relaxed) != decision.lost_quorum {
-            tracing::warn!(voter = %self.raft_id, silent = decision.lost_quorum, "leader lost or regained its quorum");
+            let silent = decision.lost_quorum;
+            tracing::warn!(voter = %self.raft_id, silent, "leader lost or regained its quorum");
             raft.runtime_config().heartbeat(!decision.lost_quorum);
         }
         let before = self.has_stepped_down.swap(decision.suspend_elections, Ordering::Relaxed);
         if before != decision.suspend_elections {
-            tracing::info!(voter = %self.raft_id, replaced = decision.suspend_elections, "replacement as a voter changed");
+            let replaced = decision.suspend_elections;
+            tracing::info!(voter = %self.raft_id, replaced, "voter was replaced or reinstated");
         }
         if self.defers_election.swap(decision.defer_election, Ordering::Relaxed)
             != decision.defer_election
         {
             let slow = decision.defer_election;
-            tracing::warn!(voter = %self.raft_id, slow, "disk speed of the Raft directory changed");
+            tracing::warn!(voter = %self.raft_id, slow, "Raft disk became slow or recovered");
         }
         raft.runtime_config().elect(!decision.suspend_elections && !decision.defer_election);
     }
@@ -265,16 +270,19 @@ pub(crate) async fn run(shared: Arc<VoterShared>, mut stop: watch::Receiver<bool
             }
             continue;
         };
-        if let Some(fatal) = has_ended(&raft) {
+        if let Some(fatal) = fatal_error(&raft) {
             shared.note_problem(&fatal);
             shut_down(&shared, &raft).await;
             watchdog = Watchdog::new(&settings);
             continue;
         }
         let quiet = last_published.quiet_for(&raft);
-        let chance = |bound: u64| fastrand::u64(..bound.max(1));
-        let decision =
-            watchdog.check(observation(&shared, &raft, quiet), millis(begin.elapsed()), chance);
+        let random_below = |bound: u64| fastrand::u64(..bound.max(1));
+        let decision = watchdog.check(
+            observation(&shared, &raft, quiet),
+            millis(begin.elapsed()),
+            random_below,
+        );
         shared.apply_decision(&raft, decision);
         if decision.elect {
             tracing::info!(voter = %shared.raft_id, "no leader for too long: starting an election");
@@ -319,7 +327,7 @@ async fn shut_down(shared: &VoterShared, raft: &Raft) {
     }
 }
 
-fn has_ended(raft: &Raft) -> Option<Fatal<RaftId>> {
+fn fatal_error(raft: &Raft) -> Option<Fatal<RaftId>> {
     let metrics = raft.metrics();
     let state = metrics.borrow().running_state.clone();
     // The metrics channel closes only when the Raft task has ended.
@@ -328,13 +336,14 @@ fn has_ended(raft: &Raft) -> Option<Fatal<RaftId>> {
 
 fn observation(shared: &VoterShared, raft: &Raft, quiet: Duration) -> RaftObservation {
     let time_limit = Duration::from_millis(shared.settings.election_ms_max);
-    let kept = time_limit.saturating_mul(SLOW_WRITE_KEPT);
+    let max_age = time_limit.saturating_mul(SLOW_WRITE_EXPIRY_TIMEOUTS);
     let metrics = raft.metrics();
     let metrics = metrics.borrow();
     let voters: Vec<RaftId> = metrics.membership_config.membership().voter_ids().collect();
-    let voters_at = metrics.membership_config.log_id().map(|log| log.index);
+    let voters_index = metrics.membership_config.log_id().map(|log| log.index);
     let is_replaced = shared.announced.lock().as_ref().is_some_and(|announced| {
-        Some(announced.voters_at) > voters_at && !announced.voters.contains_key(&shared.raft_id)
+        Some(announced.voters_index) > voters_index
+            && !announced.voters.contains_key(&shared.raft_id)
     });
     RaftObservation {
         is_leader: metrics.state == ServerState::Leader,
@@ -344,7 +353,7 @@ fn observation(shared: &VoterShared, raft: &Raft, quiet: Duration) -> RaftObserv
         is_replaced,
         quorum_ack_ms: metrics.millis_since_quorum_ack,
         quiet_ms: millis(quiet),
-        write_ms: millis(shared.store.write_took(kept)),
+        write_ms: millis(shared.store.write_duration(max_age)),
     }
 }
 

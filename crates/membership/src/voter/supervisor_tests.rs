@@ -37,7 +37,7 @@ fn open(disk: &MemoryDisk) -> RaftStore {
     RaftStore::open_on(Box::new(disk.clone()), "shop", "n1").unwrap()
 }
 
-async fn alone(disk: &MemoryDisk) -> Voter {
+async fn single_voter(disk: &MemoryDisk) -> Voter {
     start(open(disk)).await
 }
 
@@ -58,7 +58,7 @@ async fn start(store: RaftStore) -> Voter {
 }
 
 /// The command with which a process of that name joins.
-pub(crate) fn joining(name: &str, start: u64) -> MembershipCommand {
+pub(crate) fn join_command(name: &str, start: u64) -> MembershipCommand {
     MembershipCommand::Join {
         name: name.into(),
         address: "".into(),
@@ -68,11 +68,11 @@ pub(crate) fn joining(name: &str, start: u64) -> MembershipCommand {
     }
 }
 
-pub(crate) async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let mut looks = tokio::time::interval(Duration::from_millis(5));
+pub(crate) async fn until(what: &str, mut condition: impl FnMut() -> bool) {
+    let mut polls = tokio::time::interval(Duration::from_millis(5));
     let reached = tokio::time::timeout(TIME_LIMIT, async {
-        while !is_so() {
-            looks.tick().await;
+        while !condition() {
+            polls.tick().await;
         }
     });
     assert!(reached.await.is_ok(), "{what}");
@@ -81,15 +81,15 @@ pub(crate) async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
 #[tokio::test]
 async fn a_voter_with_a_full_disk_resumes_once_there_is_space() {
     let disk = MemoryDisk::new(3);
-    let voter = alone(&disk).await;
-    let first = voter.propose(joining("n1", 1), TIME_LIMIT).await.unwrap();
+    let voter = single_voter(&disk).await;
+    let first = voter.propose(join_command("n1", 1), TIME_LIMIT).await.unwrap();
     disk.set_fault(DiskFault::Full);
-    assert!(voter.propose(joining("n1", 2), SHORT_TIMEOUT).await.is_err());
+    assert!(voter.propose(join_command("n1", 2), SHORT_TIMEOUT).await.is_err());
     until("Raft stops", || voter.status().raft.is_none()).await;
     assert!(voter.status().problem.is_some());
     assert_eq!(voter.views().borrow().epoch, first, "the view stays as it was");
     disk.set_fault(DiskFault::None);
-    let second = voter.propose(joining("n1", 3), TIME_LIMIT).await.unwrap();
+    let second = voter.propose(join_command("n1", 3), TIME_LIMIT).await.unwrap();
     assert!(second > first);
     assert_eq!(voter.views().borrow().epoch, second);
     assert_eq!(voter.status().problem, None);
@@ -98,9 +98,9 @@ async fn a_voter_with_a_full_disk_resumes_once_there_is_space() {
 #[tokio::test]
 async fn a_voter_with_a_damaged_disk_does_not_resume() {
     let disk = MemoryDisk::new(4);
-    let voter = alone(&disk).await;
+    let voter = single_voter(&disk).await;
     disk.set_fault(DiskFault::Full);
-    assert!(voter.propose(joining("n1", 1), SHORT_TIMEOUT).await.is_err());
+    assert!(voter.propose(join_command("n1", 1), SHORT_TIMEOUT).await.is_err());
     until("Raft stops", || voter.status().raft.is_none()).await;
     disk.set_database_bytes(vec![7; 9_000]);
     disk.set_fault(DiskFault::None);
@@ -118,14 +118,14 @@ async fn a_voter_stops_when_its_directory_enters_another_group() {
     let voter = start(store.clone()).await;
     store.enter(RaftGroup { generation: 2, founder: RaftId(9) }).unwrap();
     let is_reported = || voter.status().problem.is_some_and(|what| what.contains("another voter"));
-    let _ = voter.propose(joining("n1", 1), SHORT_TIMEOUT).await;
+    let _ = voter.propose(join_command("n1", 1), SHORT_TIMEOUT).await;
     until("it reports the reason", is_reported).await;
     assert_eq!(voter.status().raft, None);
     voter.stop().await;
 }
 
 /// Sends a request from the node n9; returns the reason if it is rejected.
-async fn refusal_of(
+async fn rejection_of(
     voter: &Voter,
     header: RequestHeader,
     request: RaftRequest,
@@ -134,15 +134,15 @@ async fn refusal_of(
     let request = wire::encode(WIRE_VERSION, &(header, request));
     let reply = voter.handle_request(&sender, &request).await;
     match wire::decode(&reply.answer).unwrap() {
-        RaftResponse::Rejected(refusal) => {
+        RaftResponse::Rejected(rejection) => {
             assert_eq!(
                 reply.is_denied,
                 matches!(
-                    refusal,
+                    rejection,
                     RequestRejection::UnknownVoter | RequestRejection::SenderMismatch
                 )
             );
-            Some(refusal)
+            Some(rejection)
         }
         RaftResponse::Append(_)
         | RaftResponse::Vote(_)
@@ -161,18 +161,18 @@ fn append(leader: RaftId, entries: Vec<Entry>) -> RaftRequest {
 fn announce_n9(voter: &Voter) {
     let mut cluster_snapshot = voter.cluster_snapshot().unwrap();
     cluster_snapshot.voters.insert(RaftId(9), RaftNode { name: "n9".into(), zone: "".into() });
-    cluster_snapshot.voters_at += 100;
+    cluster_snapshot.voters_index += 100;
     voter.observe(&cluster_snapshot);
 }
 
 #[tokio::test]
 async fn misdirected_and_invalid_requests_do_not_reach_raft() {
-    let voter = alone(&MemoryDisk::new(6)).await;
-    voter.propose(joining("n1", 1), TIME_LIMIT).await.unwrap();
+    let voter = single_voter(&MemoryDisk::new(6)).await;
+    voter.propose(join_command("n1", 1), TIME_LIMIT).await.unwrap();
     announce_n9(&voter);
-    let (me, group) = (voter.status().raft_id, voter.group());
-    let header = RequestHeader { group, from: RaftId(9), to: me };
-    let mine = RequestHeader { from: me, ..header };
+    let (own_id, group) = (voter.status().raft_id, voter.group());
+    let header = RequestHeader { group, from: RaftId(9), to: own_id };
+    let spoofed = RequestHeader { from: own_id, ..header };
     let entry = |index| Entry {
         log_id: LogId { leader_id: CommittedLeaderId::new(9, RaftId(9)), index },
         payload: EntryPayload::Blank,
@@ -196,25 +196,25 @@ async fn misdirected_and_invalid_requests_do_not_reach_raft() {
             append(vec![]),
             Some(RequestRejection::OtherVoter),
         ),
-        (mine, append(vec![]), Some(RequestRejection::SenderMismatch)),
-        (header, self::append(me, vec![]), Some(RequestRejection::Undecodable)),
+        (spoofed, append(vec![]), Some(RequestRejection::SenderMismatch)),
+        (header, self::append(own_id, vec![]), Some(RequestRejection::Undecodable)),
         (header, append(vec![entry(0), entry(2)]), Some(RequestRejection::Undecodable)),
         (header, append(vec![entry(u64::MAX)]), Some(RequestRejection::Undecodable)),
         (header, append(vec![entry(0)]), None),
     ];
-    for (header, request, refusal) in cases {
-        assert_eq!(refusal_of(&voter, header, request).await, refusal);
+    for (header, request, rejection) in cases {
+        assert_eq!(rejection_of(&voter, header, request).await, rejection);
     }
-    voter.propose(joining("n1", 2), TIME_LIMIT).await.unwrap();
+    voter.propose(join_command("n1", 2), TIME_LIMIT).await.unwrap();
 }
 
 /// Tests rule voters-decide (V14): a cluster certificate does not make a node a voter.
 #[tokio::test]
 async fn a_voter_ignores_raft_requests_of_unknown_voters() {
-    let voter = alone(&MemoryDisk::new(9)).await;
-    voter.propose(joining("n1", 1), TIME_LIMIT).await.unwrap();
-    let (me, group) = (voter.status().raft_id, voter.group());
-    let header = RequestHeader { group, from: RaftId(9), to: me };
+    let voter = single_voter(&MemoryDisk::new(9)).await;
+    voter.propose(join_command("n1", 1), TIME_LIMIT).await.unwrap();
+    let (own_id, group) = (voter.status().raft_id, voter.group());
+    let header = RequestHeader { group, from: RaftId(9), to: own_id };
     let before = voter.status().raft.unwrap().term;
     let later = Vote::new(before + 10, RaftId(9));
     let requests = || {
@@ -226,19 +226,22 @@ async fn a_voter_ignores_raft_requests_of_unknown_voters() {
         [append(RaftId(9), vec![]), RaftRequest::Vote(VoteRequest::new(later, None)), snapshot]
     };
     for request in requests() {
-        assert_eq!(refusal_of(&voter, header, request).await, Some(RequestRejection::UnknownVoter));
+        assert_eq!(
+            rejection_of(&voter, header, request).await,
+            Some(RequestRejection::UnknownVoter)
+        );
     }
     assert_eq!(voter.status().raft.unwrap().term, before);
     announce_n9(&voter);
     for request in requests() {
-        assert_eq!(refusal_of(&voter, header, request).await, None);
+        assert_eq!(rejection_of(&voter, header, request).await, None);
     }
 }
 
 /// A member that cannot be stored would stop every voter.
 #[tokio::test]
 async fn an_address_or_zone_that_is_too_long_is_rejected() {
-    let voter = alone(&MemoryDisk::new(10)).await;
+    let voter = single_voter(&MemoryDisk::new(10)).await;
     let header =
         RequestHeader { group: voter.group(), from: RaftId(0), to: voter.status().raft_id };
     for (address, zone, is_refused) in [(259, 63, false), (260, 63, true), (259, 64, true)] {
@@ -249,9 +252,9 @@ async fn an_address_or_zone_that_is_too_long_is_rejected() {
             start: 0,
             version: WIRE_VERSION,
         };
-        let refusal =
-            refusal_of(&voter, header, RaftRequest::Propose { command, wait_ms: 0 }).await;
-        assert_eq!(refusal.is_some(), is_refused, "{address} {zone}");
+        let rejection =
+            rejection_of(&voter, header, RaftRequest::Propose { command, wait_ms: 0 }).await;
+        assert_eq!(rejection.is_some(), is_refused, "{address} {zone}");
     }
 }
 
@@ -260,5 +263,5 @@ async fn a_node_outside_any_cluster_cannot_start_a_voter() {
     let store = RaftStore::open_on(Box::new(MemoryDisk::new(5)), "shop", "n1").unwrap();
     let started =
         Voter::start(store, RaftNode::default(), Arc::new(NoPeers), RaftSettings::default());
-    assert!(matches!(started.await, Err(VoterStartError::Outside)));
+    assert!(matches!(started.await, Err(VoterStartError::NotJoined)));
 }

@@ -1,11 +1,11 @@
 //! Works around four gaps of openraft 0.9. Pure; the supervisor supplies observations and carries
 //! out decisions.
 //!
-//! - A voter draws its election timeout only once, so two voters can collide repeatedly. After a
+//! - A voter picks its election timeout only once, so two voters can collide repeatedly. After a
 //!   long time without a leader, a voter starts an election at a random moment.
 //!
 //! - A leader without a quorum keeps renewing the lease of the followers it reaches, which then
-//!   vote for nobody. It must stop sending heartbeats and accepting proposals.
+//!   refuse to vote. It must stop sending heartbeats and accepting proposals.
 //!
 //! - A voter that was replaced while it was offline never learns this from Raft and would start
 //!   elections forever.
@@ -64,21 +64,20 @@ impl Watchdog {
         Self { wait_ms: settings.election_ms_max, leaderless: None, leading: None }
     }
 
-    /// `chance` draws a random number below its argument.
     pub(crate) fn check(
         &mut self,
         observation: RaftObservation,
         now_ms: u64,
-        chance: impl FnOnce(u64) -> u64,
+        random_below: impl FnOnce(u64) -> u64,
     ) -> WatchdogDecision {
         self.leading = observation.is_leader.then(|| self.leading.unwrap_or(now_ms));
         let silent_ms = self.leading.map_or(0, |since| {
-            let unheard_ms = observation.quorum_ack_ms.unwrap_or(u64::MAX);
-            let unheard_ms = unheard_ms.saturating_add(observation.quiet_ms);
-            unheard_ms.min(now_ms.saturating_sub(since))
+            let since_ack_ms = observation.quorum_ack_ms.unwrap_or(u64::MAX);
+            let since_ack_ms = since_ack_ms.saturating_add(observation.quiet_ms);
+            since_ack_ms.min(now_ms.saturating_sub(since))
         });
         let lost_quorum = observation.voters > 1 && silent_ms > 2 * self.wait_ms;
-        let elect = self.is_time_to_elect(observation, now_ms, chance);
+        let elect = self.is_time_to_elect(observation, now_ms, random_below);
         let defer_election = observation.write_ms > self.wait_ms;
         WatchdogDecision {
             elect,
@@ -92,13 +91,14 @@ impl Watchdog {
         &mut self,
         observation: RaftObservation,
         now_ms: u64,
-        chance: impl FnOnce(u64) -> u64,
+        random_below: impl FnOnce(u64) -> u64,
     ) -> bool {
         if observation.has_leader || !observation.is_voter || observation.is_replaced {
             self.leaderless = None;
             return false;
         }
-        let (since, delay) = *self.leaderless.get_or_insert_with(|| (now_ms, chance(self.wait_ms)));
+        let (since, delay) =
+            *self.leaderless.get_or_insert_with(|| (now_ms, random_below(self.wait_ms)));
         let is_time = now_ms.saturating_sub(since) > 3 * self.wait_ms + delay;
         if is_time {
             self.leaderless = None;
@@ -127,40 +127,40 @@ mod tests {
     }
 
     #[test]
-    fn without_a_leader_for_long_a_voter_stands_for_election() {
+    fn a_voter_starts_an_election_after_a_long_time_without_a_leader() {
         let mut dog = watchdog();
-        let lost = RaftObservation { has_leader: false, ..FOLLOWER };
+        let leaderless = RaftObservation { has_leader: false, ..FOLLOWER };
         let mut elect = |observation, now| dog.check(observation, now, |_| 50).elect;
-        assert!(!elect(lost, 1_000));
-        assert!(!elect(lost, 1_350));
+        assert!(!elect(leaderless, 1_000));
+        assert!(!elect(leaderless, 1_350));
         assert!(!elect(FOLLOWER, 1_351), "there is a leader");
-        assert!(!elect(lost, 1_352) && !elect(lost, 1_702));
-        assert!(elect(lost, 1_703));
-        assert!(!elect(lost, 1_704), "the wait starts again");
-        let learner = RaftObservation { is_voter: false, ..lost };
+        assert!(!elect(leaderless, 1_352) && !elect(leaderless, 1_702));
+        assert!(elect(leaderless, 1_703));
+        assert!(!elect(leaderless, 1_704), "the wait starts again");
+        let learner = RaftObservation { is_voter: false, ..leaderless };
         assert!(!elect(learner, 9_000));
     }
 
     #[test]
-    fn a_voter_that_was_replaced_does_not_stand_until_it_votes_again() {
+    fn a_replaced_voter_starts_no_election_until_it_is_a_voter_again() {
         let mut dog = watchdog();
-        let lost = RaftObservation { has_leader: false, ..FOLLOWER };
-        let replaced = RaftObservation { is_replaced: true, ..lost };
+        let leaderless = RaftObservation { has_leader: false, ..FOLLOWER };
+        let replaced = RaftObservation { is_replaced: true, ..leaderless };
         let mut check = |observation, now| dog.check(observation, now, |_| 50);
         assert!(check(replaced, 1_000).suspend_elections && !check(replaced, 9_000).elect);
         assert!(
-            !check(lost, 9_001).suspend_elections && !check(lost, 9_002).elect,
+            !check(leaderless, 9_001).suspend_elections && !check(leaderless, 9_002).elect,
             "the wait starts again"
         );
-        assert!(check(lost, 9_352).elect);
+        assert!(check(leaderless, 9_352).elect);
     }
 
     #[test]
     fn a_voter_with_a_slow_disk_defers_its_election() {
         let mut dog = watchdog();
-        let lost = RaftObservation { has_leader: false, ..FOLLOWER };
+        let leaderless = RaftObservation { has_leader: false, ..FOLLOWER };
         let mut check =
-            |write_ms, now| dog.check(RaftObservation { write_ms, ..lost }, now, |_| 50);
+            |write_ms, now| dog.check(RaftObservation { write_ms, ..leaderless }, now, |_| 50);
         assert!(!check(100, 1_000).defer_election);
         assert!(check(101, 1_001).defer_election && !check(101, 1_350).elect);
         let last = check(101, 1_351);

@@ -5,7 +5,7 @@ use membership::{AccessDenied, ProposeError};
 use protocol::{Copies, MembershipCommand};
 use session::Incarnation;
 
-use crate::harness::{SETTINGS, TIME_LIMIT, TestCluster, joining, until};
+use crate::harness::{SETTINGS, TIME_LIMIT, TestCluster, join_command, until};
 use crate::{incarnation, names};
 
 const fn remove(incarnation: Incarnation) -> MembershipCommand {
@@ -23,7 +23,7 @@ async fn a_removal_by_a_non_member_is_denied_and_counted() {
     let stolen_identity = harness.proposal_client("x", 7);
     let mut commands: Vec<MembershipCommand> =
         ["a", "b", "c"].into_iter().map(|name| remove(incarnation(&before, name))).collect();
-    commands.push(joining("a", 7));
+    commands.push(join_command("a", 7));
     commands.push(MembershipCommand::Resize { copies: Copies::Count(std::num::NonZeroU16::MIN) });
     for (command, count) in commands.iter().zip(denied + 1..) {
         let refused = stolen_identity.propose(&voters, command, TIME_LIMIT).await;
@@ -40,7 +40,7 @@ async fn a_removal_by_a_non_member_is_denied_and_counted() {
 async fn a_non_voter_can_remove_only_itself() {
     let mut harness = TestCluster::of(3, 3, SETTINGS).await;
     let leader = harness.until_leader().await;
-    harness.join(&leader, "d").await.expect("a member");
+    harness.join(&leader, "d").await.expect("the node joins");
     let voters = harness.until_snapshot(&leader).await.voters;
     let view = harness.view(&leader);
     let member = harness.proposal_client("d", 7);
@@ -52,15 +52,19 @@ async fn a_non_voter_can_remove_only_itself() {
         .expect("a member may remove itself");
     assert_eq!(names(&harness.view(&leader)), ["a", "b", "c"]);
     // A voter may remove others: it acts for an operator.
-    let other = ["a", "b", "c"].into_iter().find(|name| *name != leader).expect("three");
+    let other = ["a", "b", "c"].into_iter().find(|name| *name != leader).expect("a follower");
     let gone = incarnation(&harness.view(&leader), &leader);
-    harness.voter(other).propose(remove(gone), TIME_LIMIT).await.expect("it votes");
+    harness
+        .voter(other)
+        .propose(remove(gone), TIME_LIMIT)
+        .await
+        .expect("a voter may remove others");
 }
 
 /// While one of three voters is disconnected, d and e become members and voters. Then two voters
 /// stop that know of this change. Three of five voters are left, one of them with the outdated list
 /// of three.
-async fn with_lagging_voter(ends: impl FnOnce(&str, &str) -> [String; 2]) {
+async fn with_lagging_voter(nodes_to_stop: impl FnOnce(&str, &str) -> [String; 2]) {
     let mut harness = TestCluster::of(3, 5, SETTINGS).await;
     let leader = harness.until_leader().await;
     let others: Vec<&str> = ["a", "b", "c"].into_iter().filter(|name| **name != *leader).collect();
@@ -72,7 +76,7 @@ async fn with_lagging_voter(ends: impl FnOnce(&str, &str) -> [String; 2]) {
     harness.bootstrap();
     for name in ["d", "e"] {
         harness.start(name).await;
-        harness.join(&leader, name).await.expect("a member");
+        harness.join(&leader, name).await.expect("the node joins");
     }
     harness.settle_voters().await;
     let cluster_snapshot = harness.until_snapshot(lagging).await;
@@ -81,7 +85,7 @@ async fn with_lagging_voter(ends: impl FnOnce(&str, &str) -> [String; 2]) {
         (3, 3),
         "it does not know the new members"
     );
-    for name in ends(&leader, third) {
+    for name in nodes_to_stop(&leader, third) {
         harness.stop(&name).await;
     }
     harness.heal();
@@ -96,7 +100,7 @@ async fn with_lagging_voter(ends: impl FnOnce(&str, &str) -> [String; 2]) {
     .await;
 }
 
-/// Tests rule voters-decide (V14): it knows none of the two remaining voters.
+/// Tests rule voters-decide (V14): the lagging voter knows neither of the other two.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lagging_voter_elects_a_leader_with_unknown_voters() {
     with_lagging_voter(|leader, third| [leader.to_owned(), third.to_owned()]).await;
@@ -118,7 +122,7 @@ async fn a_node_with_an_outdated_view_can_rejoin() {
     let all = ["a", "b", "c", "d", "e", "f"];
     let away = all.into_iter().find(|name| !votes(name)).expect("three do not vote");
     until("it knows the voters", || {
-        harness.cluster_snapshot(away).is_some_and(|it| it.seen() >= before.seen())
+        harness.cluster_snapshot(away).is_some_and(|it| it.version() >= before.version())
     })
     .await;
     harness.isolate(away);
@@ -142,6 +146,6 @@ async fn a_node_with_an_outdated_view_can_rejoin() {
     .await;
     let voters = harness.until_snapshot(away).await.voters;
     let returned =
-        harness.proposal_client(away, 7).propose(&voters, &joining(away, 7), TIME_LIMIT).await;
+        harness.proposal_client(away, 7).propose(&voters, &join_command(away, 7), TIME_LIMIT).await;
     assert!(returned.is_ok(), "{returned:?}");
 }

@@ -20,23 +20,24 @@ pub(crate) fn gossip(
     cluster_snapshots.retain(|name, _| voters.contains_key(name));
     for (name, voter) in voters {
         if let Some(cluster_snapshot) = voter.cluster_snapshot() {
-            take_later(cluster_snapshots, name, cluster_snapshot);
+            keep_latest(cluster_snapshots, name, cluster_snapshot);
         }
     }
     let leads = |voter: &Voter| voter.status().raft.is_some_and(|raft| raft.is_leader);
     let leaders = voters.iter().filter(|(_, voter)| leads(voter));
     let leaders: BTreeSet<&MemberName> = leaders.map(|(name, _)| name).collect();
     for (name, voter) in voters.iter().filter(|(name, _)| !blocked.contains(*name)) {
-        let hears = |other: &MemberName| voters.contains_key(other) && !is_cut(name, other);
-        for (sent_by, told) in
-            cluster_snapshots.clone().into_iter().filter(|(sent_by, _)| hears(sent_by))
+        let reaches = |other: &MemberName| voters.contains_key(other) && !is_cut(name, other);
+        for (sent_by, received) in
+            cluster_snapshots.clone().into_iter().filter(|(sent_by, _)| reaches(sent_by))
         {
             let is_accepted = cluster_snapshots.get(name).is_none_or(|known| {
-                let contact = known.contact(|it| hears(it) && leaders.contains(it), hears);
-                known.accepts_snapshot(&sent_by, told.group, contact)
+                let reachability =
+                    known.reachability(|it| reaches(it) && leaders.contains(it), reaches);
+                known.accepts_snapshot(&sent_by, received.group, reachability)
             });
             if is_accepted {
-                take_later(cluster_snapshots, name, told);
+                keep_latest(cluster_snapshots, name, received);
             }
         }
         if let Some(cluster_snapshot) = cluster_snapshots.get(name) {
@@ -45,12 +46,13 @@ pub(crate) fn gossip(
     }
 }
 
-fn take_later(
+fn keep_latest(
     cluster_snapshots: &mut Snapshots,
     name: &MemberName,
     cluster_snapshot: ClusterSnapshot,
 ) {
-    if cluster_snapshots.get(name).is_none_or(|known| known.seen() < cluster_snapshot.seen()) {
+    if cluster_snapshots.get(name).is_none_or(|known| known.version() < cluster_snapshot.version())
+    {
         cluster_snapshots.insert(name.clone(), cluster_snapshot);
     }
 }

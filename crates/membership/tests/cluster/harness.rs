@@ -22,7 +22,7 @@ use tokio::task::AbortHandle;
 use crate::cluster_snapshots;
 
 /// Time limit for all conditions; generous enough for a busy machine.
-const BOUND: Duration = Duration::from_secs(40);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Interval at which nodes exchange cluster snapshots.
 const GOSSIP_INTERVAL: Duration = Duration::from_millis(30);
@@ -42,7 +42,7 @@ pub(crate) const SETTINGS: RaftSettings = RaftSettings {
 };
 
 /// The command with which a process of that name joins.
-pub(crate) fn joining(name: &str, start: u64) -> MembershipCommand {
+pub(crate) fn join_command(name: &str, start: u64) -> MembershipCommand {
     MembershipCommand::Join {
         name: name.into(),
         address: "".into(),
@@ -53,14 +53,14 @@ pub(crate) fn joining(name: &str, start: u64) -> MembershipCommand {
 }
 
 /// Waits until the condition holds, and fails after a time limit.
-pub(crate) async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let mut looks = tokio::time::interval(Duration::from_millis(5));
-    let reached = tokio::time::timeout(BOUND, async {
-        while !is_so() {
-            looks.tick().await;
+pub(crate) async fn until(what: &str, mut condition: impl FnMut() -> bool) {
+    let mut polls = tokio::time::interval(Duration::from_millis(5));
+    let reached = tokio::time::timeout(WAIT_TIMEOUT, async {
+        while !condition() {
+            polls.tick().await;
         }
     });
-    assert!(reached.await.is_ok(), "timed out after {BOUND:?}: {what}");
+    assert!(reached.await.is_ok(), "timed out after {WAIT_TIMEOUT:?}: {what}");
 }
 
 #[derive(Default)]
@@ -95,14 +95,14 @@ impl Network {
 
 struct MemoryLink {
     network: Arc<Network>,
-    me: MemberName,
+    local: MemberName,
     /// Start number of the process.
     process: u64,
 }
 
 impl MemoryLink {
     fn is_cut(&self, to: &MemberName) -> bool {
-        self.network.is_cut(&self.me, to)
+        self.network.is_cut(&self.local, to)
     }
 }
 
@@ -112,7 +112,7 @@ impl RaftTransport for MemoryLink {
             let voter = self.network.voters.lock().unwrap().get(to).cloned();
             let voter = voter.filter(|_| !self.is_cut(to));
             let voter = voter.ok_or_else(|| RaftTransportError::Unreachable(to.clone()))?;
-            let sender = RequestSender { name: self.me.clone(), process: Ok(self.process) };
+            let sender = RequestSender { name: self.local.clone(), process: Ok(self.process) };
             let VoterResponse { answer, is_denied } = voter.handle_request(&sender, &request).await;
             self.network.denied.fetch_add(u64::from(is_denied), Ordering::Relaxed);
             let delay = *self.network.delay.lock().unwrap();
@@ -164,12 +164,11 @@ impl TestCluster {
     pub(crate) async fn of(count: usize, voters_max: usize, settings: RaftSettings) -> Self {
         let harness = Self::founded(count, voters_max, settings).await;
         harness.settle_voters().await;
-        harness.until_equal().await;
+        harness.until_converged().await;
         harness
     }
 
-    /// Founds a cluster of the nodes a, b, …; all are members. The voters are those of the
-    /// founding.
+    /// Founds a cluster of the nodes a, b, …; all are members. The first voters are unchanged.
     pub(crate) async fn founded(count: usize, voters_max: usize, settings: RaftSettings) -> Self {
         let network: Arc<Network> = Arc::default();
         let shared = Arc::clone(&network);
@@ -221,11 +220,11 @@ impl TestCluster {
         let machine = |node: &Node| {
             let store = node.store.as_ref()?;
             let (name, raft_id) = (node.raft_node.name.clone(), node.raft_id);
-            let me = FoundingCandidate { name, raft_id };
+            let local = FoundingCandidate { name, raft_id };
             let state = store.identity().bootstrap_state;
             {
                 let voters_max = self.policy.voters_max;
-                let mut new = Bootstrap::new(me, state, count, count, voters_max).unwrap();
+                let mut new = Bootstrap::new(local, state, count, count, voters_max).unwrap();
                 new.handle_seeds(count);
                 Some(new)
             }
@@ -235,7 +234,7 @@ impl TestCluster {
             .iter()
             .filter_map(|(name, node)| Some((name.clone(), machine(node)?)))
             .collect();
-        let inside: Vec<_> = self
+        let joined: Vec<_> = self
             .nodes
             .values()
             .filter_map(|node| {
@@ -248,7 +247,7 @@ impl TestCluster {
             .collect();
         for _ in 0..count * 4 {
             let mut sent: Vec<_> = machines.values().map(Bootstrap::introduction).collect();
-            sent.extend(inside.iter().cloned());
+            sent.extend(joined.iter().cloned());
             for (name, machine) in &mut machines {
                 sent.iter().for_each(|sent| machine.handle_introduction(sent.clone()));
                 let store = self.nodes[name].store.as_ref().unwrap();
@@ -256,7 +255,7 @@ impl TestCluster {
                     BootstrapStep::Persist(bootstrap_state)
                     | BootstrapStep::Join { bootstrap_state, .. } => {
                         store.write_bootstrap_state(bootstrap_state.clone()).unwrap();
-                        machine.written(bootstrap_state);
+                        machine.handle_persisted(bootstrap_state);
                     }
                     BootstrapStep::Wait(_) | BootstrapStep::Done { .. } => {}
                 }
@@ -273,12 +272,12 @@ impl TestCluster {
         let store = node.store.take();
         let store =
             store.unwrap_or_else(|| RaftStore::open(&node.directory, "shop", name).unwrap());
-        let (network, me) = (Arc::clone(&self.network), node.raft_node.name.clone());
-        let link = Arc::new(MemoryLink { network, me: me.clone(), process: 0 });
+        let (network, local) = (Arc::clone(&self.network), node.raft_node.name.clone());
+        let link = Arc::new(MemoryLink { network, local: local.clone(), process: 0 });
         let voter = Voter::start(store, node.raft_node.clone(), link, self.settings).await.unwrap();
         let voter = Arc::new(voter);
         node.voter = Some(Arc::clone(&voter));
-        self.network.voters.lock().unwrap().insert(me, voter);
+        self.network.voters.lock().unwrap().insert(local, voter);
     }
 
     /// Stops the node and closes its directory.
@@ -290,17 +289,16 @@ impl TestCluster {
     }
 
     /// Recovers the cluster from this stopped node, with these members.
-    pub(crate) fn recover(&mut self, name: &str, follows: &View, survivors: &[&str]) -> RaftGroup {
+    pub(crate) fn recover(&mut self, name: &str, view: &View, survivors: &[&str]) -> RaftGroup {
         let node = self.nodes.get_mut(&MemberName::from(name)).unwrap();
         let store = node.store.take();
         let store =
             store.unwrap_or_else(|| RaftStore::open(&node.directory, "shop", name).unwrap());
         let survives = |member: &&Member| survivors.contains(&member.name.0.as_str());
         let survivors =
-            follows.members.iter().filter(survives).filter_map(|member| member.incarnation);
+            view.members.iter().filter(survives).filter_map(|member| member.incarnation);
         let survivors = survivors.collect();
-        let group =
-            store.recover(&node.raft_node, follows, self.settings.slots, &survivors).unwrap();
+        let group = store.recover(&node.raft_node, view, self.settings.slots, &survivors).unwrap();
         node.raft_id = store.identity().raft_id;
         node.store = Some(store);
         group
@@ -380,7 +378,7 @@ impl TestCluster {
 
     /// A client that does not vote, with this name and start number.
     pub(crate) fn proposal_client(&self, name: &str, process: u64) -> ProposalClient {
-        let link = MemoryLink { network: Arc::clone(&self.network), me: name.into(), process };
+        let link = MemoryLink { network: Arc::clone(&self.network), local: name.into(), process };
         let (_, voter) = self.running().next().unwrap();
         ProposalClient::new(Arc::new(link), voter.group())
     }
@@ -417,12 +415,12 @@ impl TestCluster {
     /// refused as unchanged if it had succeeded.
     pub(crate) async fn join(&mut self, via: &str, name: &str) -> Result<u64, ProposeError> {
         self.starts += 1;
-        let command = joining(name, self.starts);
+        let command = join_command(name, self.starts);
         let voter = self.voter(via);
         let mut result = voter.propose(command.clone(), TIME_LIMIT).await;
         // On a busy machine the leader may be unreachable for a while; then proposals fail at once.
         let begin = Instant::now();
-        while begin.elapsed() < BOUND {
+        while begin.elapsed() < WAIT_TIMEOUT {
             match result {
                 Err(ProposeError::Unknown) => {}
                 Ok(_)
@@ -441,7 +439,7 @@ impl TestCluster {
     /// Lets the leader change the voters until nothing is left to change. Running nodes count as
     /// alive, stopped ones as silent for long.
     pub(crate) async fn settle_voters(&self) {
-        let settled = tokio::time::timeout(BOUND, async {
+        let settled = tokio::time::timeout(WAIT_TIMEOUT, async {
             while !self.change_voters_once().await {
                 tokio::time::sleep(Duration::from_millis(self.settings.heartbeat_ms)).await;
             }
@@ -466,7 +464,7 @@ impl TestCluster {
             };
             (node.raft_id, candidate)
         });
-        let situation = VoterSelectionInput {
+        let input = VoterSelectionInput {
             candidates: candidates.collect(),
             voters: raft.voters.keys().copied().collect(),
             is_joint: raft.is_joint,
@@ -474,17 +472,17 @@ impl TestCluster {
             leader: self.raft_id(&leader),
             now_ms: 1,
         };
-        match next_change(&situation, &self.policy) {
+        match next_change(&input, &self.policy) {
             Some(change) => {
                 let _ = voter.change_voters(change, TIME_LIMIT).await;
                 false
             }
-            None => situation.learners.is_empty(),
+            None => input.learners.is_empty(),
         }
     }
 
     /// Waits until all running voters have the view of the leader.
-    pub(crate) async fn until_equal(&self) {
+    pub(crate) async fn until_converged(&self) {
         until("all voters have the view of the leader", || {
             let Some(leader) = self.leader() else { return false };
             let Some(raft) = self.voter(&leader).status().raft else { return false };

@@ -10,7 +10,7 @@ mod storm;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use harness::{SETTINGS, TIME_LIMIT, TestCluster, joining, until};
+use harness::{SETTINGS, TIME_LIMIT, TestCluster, join_command, until};
 use membership::{ProposeError, RaftSettings};
 use protocol::{CommandError, View};
 use session::Incarnation;
@@ -38,7 +38,7 @@ async fn a_stopped_leader_is_replaced_and_returns_as_the_same_voter() {
     harness.join(&next, "n1").await.unwrap();
     harness.start(&leader).await;
     assert_eq!(harness.voter(&leader).status().raft_id, raft_id);
-    harness.until_equal().await;
+    harness.until_converged().await;
     assert!(names(&harness.view(&leader)).contains(&"n1".to_owned()));
 }
 
@@ -50,7 +50,7 @@ async fn without_a_quorum_nothing_is_committed_and_nothing_is_lost() {
     others.iter().for_each(|other| harness.isolate(other));
     let before = harness.view(&leader);
     for name in ["a", "b", "c"] {
-        let command = joining("x", 99);
+        let command = join_command("x", 99);
         let refused = harness.voter(name).propose(command, SHORT_TIMEOUT).await;
         let unsure = matches!(refused, Err(ProposeError::Unknown | ProposeError::NoLeader));
         assert!(unsure, "{name}: {refused:?}");
@@ -58,7 +58,7 @@ async fn without_a_quorum_nothing_is_committed_and_nothing_is_lost() {
     }
     harness.heal();
     harness.join(others[0], "n1").await.unwrap();
-    harness.until_equal().await;
+    harness.until_converged().await;
     let after = harness.view(others[1]);
     assert!(after.epoch > before.epoch);
     for name in names(&before).iter().chain([&"n1".to_owned()]) {
@@ -79,7 +79,7 @@ async fn a_voter_with_a_wiped_disk_returns_as_a_new_voter() {
     harness.bootstrap();
     harness.start(wiped).await;
     harness.settle_voters().await;
-    harness.until_equal().await;
+    harness.until_converged().await;
     let leader = harness.until_leader().await;
     let voters = harness.voter(&leader).status().raft.unwrap().voters;
     assert_eq!(voters.len(), 3);
@@ -113,13 +113,13 @@ async fn a_leaving_leader_hands_over_its_vote() {
     let leader = harness.until_leader().await;
     harness.drain(&leader);
     harness.settle_voters().await;
-    until("another leads", || harness.leader().is_some_and(|next| next != leader)).await;
+    until("a new leader", || harness.leader().is_some_and(|next| next != leader)).await;
     let next = harness.until_leader().await;
     let voters = harness.voter(&next).status().raft.unwrap().voters;
     assert!(voters.len() == 3 && !voters.contains_key(&harness.raft_id(&leader)));
     harness.stop(&leader).await;
     harness.join(&next, "n1").await.unwrap();
-    harness.until_equal().await;
+    harness.until_converged().await;
 }
 
 /// It does not know that it was replaced, and starts elections until it is told.
@@ -136,11 +136,11 @@ async fn a_voter_that_was_replaced_while_stopped_does_not_disturb_the_cluster() 
     let leader = harness.until_leader().await;
     let term = harness.voter(&leader).status().raft.unwrap().term;
     harness.start(away).await;
-    let theirs = || harness.voter(away).status().raft.map_or(0, |raft| raft.term);
-    until("it starts elections", || theirs() > term + 2).await;
+    let its_term = || harness.voter(away).status().raft.map_or(0, |raft| raft.term);
+    until("it starts elections", || its_term() > term + 2).await;
     // A voter that answered its vote requests would adopt its term.
     let raft = harness.voter(&leader).status().raft.unwrap();
-    assert!(raft.term < theirs(), "{raft:?}");
+    assert!(raft.term < its_term(), "{raft:?}");
     harness.join(&leader, "n1").await.unwrap();
 }
 
@@ -158,34 +158,35 @@ async fn a_voter_that_knows_it_was_replaced_starts_no_elections() {
         harness.settle_voters().await;
     }
     let leader = harness.until_leader().await;
-    let [told, other] = <[String; 2]>::try_from(harness.stopped()).unwrap();
+    let [informed, other] = <[String; 2]>::try_from(harness.stopped()).unwrap();
     // Disconnected, so that the two do not influence each other.
-    harness.cut(&told, &other);
+    harness.cut(&informed, &other);
     harness.block_snapshots(&other);
-    harness.start(&told).await;
+    harness.start(&informed).await;
     harness.start(&other).await;
     let cluster_snapshot = harness.voter(&leader).cluster_snapshot().unwrap();
-    harness.voter(&told).observe(&cluster_snapshot);
-    until("it knows that it was replaced", || harness.voter(&told).status().is_replaced).await;
+    harness.voter(&informed).observe(&cluster_snapshot);
+    until("it knows that it was replaced", || harness.voter(&informed).status().is_replaced).await;
     let term =
         |harness: &TestCluster, name: &str| harness.voter(name).status().raft.map_or(0, |r| r.term);
-    let began = term(&harness, &other);
-    until("the other one starts an election", || term(&harness, &other) > began).await;
-    let before = term(&harness, &told);
-    until("the other one starts more elections", || term(&harness, &other) > began + 4).await;
-    assert_eq!(term(&harness, &told), before);
+    let initial_term = term(&harness, &other);
+    until("the other one starts an election", || term(&harness, &other) > initial_term).await;
+    let before = term(&harness, &informed);
+    until("the other one starts more elections", || term(&harness, &other) > initial_term + 4)
+        .await;
+    assert_eq!(term(&harness, &informed), before);
     assert!(!harness.voter(&other).status().is_replaced);
     // It becomes a voter again when another voter is gone.
     harness.heal();
     harness.stop(&other).await;
     let gone = ["a", "b", "c", "d", "e"]
         .into_iter()
-        .find(|name| ![&told, &other, &leader].contains(&&(*name).to_owned()))
+        .find(|name| ![&informed, &other, &leader].contains(&&(*name).to_owned()))
         .unwrap();
     harness.stop(gone).await;
     harness.settle_voters().await;
-    until("it votes", || {
-        let status = harness.voter(&told).status();
+    until("the replaced voter votes again", || {
+        let status = harness.voter(&informed).status();
         !status.is_replaced && status.raft.is_some_and(|raft| raft.voters.len() == 3)
     })
     .await;
@@ -205,14 +206,14 @@ async fn a_new_voter_gets_a_snapshot_instead_of_truncated_entries() {
     harness.bootstrap();
     harness.start("d").await;
     harness.settle_voters().await;
-    harness.until_equal().await;
+    harness.until_converged().await;
     assert_eq!(harness.view("d").members.len(), 8);
     let voters = harness.voter("d").status().raft.unwrap().voters;
     assert!(voters.contains_key(&harness.raft_id("d")));
     // The snapshot is on its disk.
     harness.stop("d").await;
     harness.start("d").await;
-    harness.until_equal().await;
+    harness.until_converged().await;
     assert_eq!(harness.view("d").members.len(), 8);
 }
 
@@ -220,7 +221,7 @@ async fn a_new_voter_gets_a_snapshot_instead_of_truncated_entries() {
 async fn committed_changes_survive_a_restart_of_all_voters() {
     let mut harness = TestCluster::of(3, 3, SETTINGS).await;
     let index = harness.join("b", "n1").await.unwrap();
-    harness.until_equal().await;
+    harness.until_converged().await;
     let before = harness.view("a");
     for name in ["a", "b", "c"] {
         harness.stop(name).await;
@@ -229,7 +230,7 @@ async fn committed_changes_survive_a_restart_of_all_voters() {
         harness.start(name).await;
     }
     harness.until_leader().await;
-    harness.until_equal().await;
+    harness.until_converged().await;
     assert_eq!(harness.view("c"), before);
     assert!(harness.join("a", "n2").await.unwrap() > index);
 }
@@ -249,14 +250,17 @@ async fn a_leader_without_a_quorum_steps_down() {
     harness.isolate(others[3]);
     harness.cut(&leader, others[1]);
     harness.cut(&leader, others[2]);
-    let led = |name: &str| {
+    let has_new_leader = |name: &str| {
         let raft = harness.voter(name).status().raft;
         raft.and_then(|raft| raft.leader).is_some_and(|id| id != harness.raft_id(&leader))
     };
-    until("another leads", || led(hub) && led(others[1]) && led(others[2])).await;
+    until("a new leader", || {
+        has_new_leader(hub) && has_new_leader(others[1]) && has_new_leader(others[2])
+    })
+    .await;
     harness.join(others[1], "n1").await.unwrap();
     harness.heal();
-    harness.until_equal().await;
+    harness.until_converged().await;
     assert!(names(&harness.view(&leader)).contains(&"n1".to_owned()));
 }
 
@@ -273,8 +277,8 @@ async fn commands_succeed_with_a_latency_of_150_ms() {
     }
 }
 
-/// If it was replaced meanwhile, nobody tells it who leads now. Nodes that took it for the leader
-/// would ask it forever.
+/// An isolated leader does not learn of its successor. Nodes that still consider it the leader
+/// would send it requests forever.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_without_a_quorum_does_not_report_that_it_leads() {
     let harness = TestCluster::of(3, 3, SETTINGS).await;
@@ -286,15 +290,15 @@ async fn a_leader_without_a_quorum_does_not_report_that_it_leads() {
         raft.is_some_and(|raft| !raft.is_leader && raft.leader != Some(own_id))
     })
     .await;
-    until("another leads", || harness.leader().is_some_and(|next| next != leader)).await;
+    until("a new leader", || harness.leader().is_some_and(|next| next != leader)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_without_a_vote_joins_through_any_leader() {
+async fn a_non_voter_joins_through_any_leader() {
     let mut harness = TestCluster::of(3, 3, SETTINGS).await;
     let leader = harness.until_leader().await;
     let voters = harness.voter(&leader).status().raft.unwrap().voters;
-    let join = |start| joining("x", start);
+    let join = |start| join_command("x", start);
     let proposal_client = harness.proposal_client("x", 1);
     let first = proposal_client.propose(&voters, &join(1), TIME_LIMIT).await.unwrap();
     let again = proposal_client.propose(&voters, &join(1), TIME_LIMIT).await;
@@ -303,8 +307,8 @@ async fn a_node_without_a_vote_joins_through_any_leader() {
     harness.until_leader().await;
     let proposal_client = harness.proposal_client("x", 2);
     assert!(proposal_client.propose(&voters, &join(2), TIME_LIMIT).await.unwrap() > first);
-    harness.until_equal().await;
-    let nobody = BTreeMap::new();
-    let lost = proposal_client.propose(&nobody, &join(3), Duration::ZERO).await;
+    harness.until_converged().await;
+    let no_voters = BTreeMap::new();
+    let lost = proposal_client.propose(&no_voters, &join(3), Duration::ZERO).await;
     assert_eq!(lost, Err(ProposeError::NoLeader));
 }

@@ -1,10 +1,10 @@
-//! A majority of the voters is lost permanently, and an operator recovers the cluster from a survivor.
-//! Voters of the old generation have no influence.
+//! A majority of the voters is lost permanently, and an operator recovers the cluster from a
+//! survivor. Voters of the old generation have no influence.
 
 use membership::ProposeError;
 use protocol::{MembershipCommand, View};
 
-use crate::harness::{SETTINGS, TIME_LIMIT, TestCluster, joining, until};
+use crate::harness::{SETTINGS, TIME_LIMIT, TestCluster, join_command, until};
 use crate::{SHORT_TIMEOUT, incarnation, names};
 
 /// Three voters; b and c stop, and the cluster is recovered from a, which leads alone.
@@ -47,7 +47,7 @@ async fn a_survivor_leads_alone_and_others_join() {
         assert!(harness.join("a", name).await.unwrap() > view.epoch);
     }
     harness.settle_voters().await;
-    harness.until_equal().await;
+    harness.until_converged().await;
     let raft = harness.voter("a").status().raft.unwrap();
     assert_eq!(raft.voters.len(), 3);
     assert_eq!(names(&harness.view("c")), ["a", "b", "c"]);
@@ -57,7 +57,7 @@ async fn a_survivor_leads_alone_and_others_join() {
     let next = harness.until_leader().await;
     harness.join(&next, "n1").await.unwrap();
     harness.start(&leader).await;
-    harness.until_equal().await;
+    harness.until_converged().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -70,7 +70,7 @@ async fn the_returning_old_majority_has_no_influence() {
     // The leader of the old group reaches the new voter of a, and learns that it is outdated.
     until("one of them knows that it is outdated", || outdated("b") || outdated("c")).await;
     let informed = if outdated("b") { "b" } else { "c" };
-    let command = joining("x", 99);
+    let command = join_command("x", 99);
     let refused = harness.voter(informed).propose(command, SHORT_TIMEOUT).await;
     let is_fenced = matches!(refused, Err(ProposeError::NoLeader | ProposeError::Unknown));
     assert!(is_fenced, "{refused:?}");
@@ -95,7 +95,7 @@ async fn another_survivor_keeps_its_incarnation_and_becomes_a_voter_again() {
     harness.start("c").await;
     harness.join("a", "c").await.unwrap();
     harness.settle_voters().await;
-    harness.until_equal().await;
+    harness.until_converged().await;
     assert_eq!(harness.voter("b").status().raft.unwrap().voters.len(), 3);
     assert_eq!(incarnation(&harness.view("c"), "b"), incarnation(&before, "b"));
 }
@@ -105,7 +105,7 @@ async fn another_survivor_keeps_its_incarnation_and_becomes_a_voter_again() {
 async fn a_node_that_never_voted_can_recover_the_cluster() {
     let mut harness = TestCluster::of(3, 3, SETTINGS).await;
     harness.join("a", "d").await.unwrap();
-    harness.until_equal().await;
+    harness.until_converged().await;
     let before = View::clone(&harness.view("a"));
     for name in ["a", "b", "c"] {
         harness.stop(name).await;

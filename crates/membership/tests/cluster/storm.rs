@@ -10,7 +10,7 @@ use std::time::Duration;
 use membership::{ProposeError, RaftSettings};
 use protocol::View;
 
-use super::harness::{SETTINGS, TestCluster, joining};
+use super::harness::{SETTINGS, TestCluster, join_command};
 
 /// Shorter than an election, so that some proposals time out.
 const SHORT_TIMEOUT: Duration = Duration::from_millis(400);
@@ -44,7 +44,7 @@ impl ObservedViews {
 /// The results of the proposed joins, by node name.
 #[derive(Default)]
 struct Proposals {
-    made: BTreeMap<String, u64>,
+    committed: BTreeMap<String, u64>,
     refused: BTreeSet<String>,
     unknown: BTreeSet<String>,
 }
@@ -54,7 +54,7 @@ fn seed() -> u64 {
 }
 
 async fn storm(seed: u64, count: usize) {
-    let mut chance = fastrand::Rng::with_seed(seed);
+    let mut rng = fastrand::Rng::with_seed(seed);
     let settings = RaftSettings { snapshot_entries: 8, kept_entries: 2, ..SETTINGS };
     let mut harness = TestCluster::of(count, count, settings).await;
     let names: Vec<String> = ('a'..).take(count).map(String::from).collect();
@@ -62,10 +62,10 @@ async fn storm(seed: u64, count: usize) {
     names.iter().for_each(|name| observed.listen(&harness, name));
     let (mut stopped, mut proposals) = (BTreeSet::new(), Proposals::default());
     for round in 0..30 {
-        let victim = names[chance.usize(..count)].clone();
-        match chance.u8(..10) {
+        let victim = names[rng.usize(..count)].clone();
+        match rng.u8(..10) {
             0..=1 => harness.isolate(&victim),
-            2..=3 => harness.cut(&victim, &names[chance.usize(..count)]),
+            2..=3 => harness.cut(&victim, &names[rng.usize(..count)]),
             4..=5 => harness.heal(),
             6 if stopped.insert(victim.clone()) => harness.stop(&victim).await,
             7..=8 => {
@@ -77,11 +77,11 @@ async fn storm(seed: u64, count: usize) {
             _ => {}
         }
         let running: Vec<&String> = names.iter().filter(|name| !stopped.contains(*name)).collect();
-        let Some(via) = running.get(chance.usize(..running.len().max(1))) else { continue };
+        let Some(via) = running.get(rng.usize(..running.len().max(1))) else { continue };
         let name = format!("n{round}");
-        let command = joining(&name, round);
+        let command = join_command(&name, round);
         match harness.voter(via).propose(command, SHORT_TIMEOUT).await {
-            Ok(index) => drop(proposals.made.insert(name, index)),
+            Ok(index) => drop(proposals.committed.insert(name, index)),
             Err(ProposeError::NoLeader) => drop(proposals.refused.insert(name)),
             Err(ProposeError::Unknown) => drop(proposals.unknown.insert(name)),
             Err(other @ (ProposeError::Refused { .. } | ProposeError::Denied(_))) => {
@@ -96,17 +96,17 @@ async fn storm(seed: u64, count: usize) {
     }
     let leader = harness.until_leader().await;
     harness.join(&leader, "last").await.unwrap();
-    harness.until_equal().await;
+    harness.until_converged().await;
     check(seed, &harness.view("a"), &proposals, &observed);
 }
 
 fn check(seed: u64, view: &View, proposals: &Proposals, observed: &ObservedViews) {
-    let Proposals { made, refused, unknown } = proposals;
+    let Proposals { committed, refused, unknown } = proposals;
     let incarnation = |name: &str| {
         let member = view.members.iter().find(|member| member.name == name.into());
         member.and_then(|member| member.incarnation).map(|incarnation| incarnation.0)
     };
-    for (name, index) in made {
+    for (name, index) in committed {
         assert_eq!(incarnation(name), Some(*index), "seed {seed}: {name} was acknowledged");
     }
     for name in refused {
@@ -114,7 +114,12 @@ fn check(seed: u64, view: &View, proposals: &Proposals, observed: &ObservedViews
     }
     let ObservedViews(observed) = observed;
     assert!(!observed.lock().unwrap().contains_key(&0), "seed {seed}: two views of one epoch");
-    println!("seed {seed}: {} made, {} not, {} unknown", made.len(), refused.len(), unknown.len());
+    println!(
+        "seed {seed}: {} committed, {} refused, {} unknown",
+        committed.len(),
+        refused.len(),
+        unknown.len()
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -30,25 +30,31 @@ pub(crate) const NODE_CONFIG: &str = "node.toml";
 /// Why a certificate command failed.
 #[derive(Debug, Error)]
 pub(crate) enum CertError {
-    #[error("{} exists and is never overwritten; choose another --out, or move it away", .0.display())]
+    #[error(
+        "{} exists and is never overwritten; choose another --out, or move the file",
+        .0.display()
+    )]
     Exists(PathBuf),
     #[error("cannot write {}: {source}; choose another --out", path.display())]
     Write { path: PathBuf, source: std::io::Error },
-    #[error("cannot read {}: {source}; give the folder that `cert ca` wrote with --ca", path.display())]
+    #[error(
+        "cannot read {}: {source}; set --ca to the folder that `cert ca` wrote",
+        path.display()
+    )]
     Read { path: PathBuf, source: std::io::Error },
     #[error(
         "--cluster {asked}: the authority in {} is for the cluster {found}; \
-         correct the name, or give the folder of the other authority with --ca",
+         correct the name, or set --ca to that cluster's CA folder",
         ca.display()
     )]
     OtherCluster { asked: ClusterName, found: ClusterName, ca: PathBuf },
-    #[error("--member {0} is given twice; give each node once")]
+    #[error("--member {0} is given twice; list each node once")]
     MemberTwice(NodeName),
-    #[error("the address of {0} for the other nodes is missing; add --member {0}=HOST:PORT")]
+    #[error("other nodes need an address to reach {0}; add --member {0}=HOST:PORT")]
     NoAddress(NodeName),
     #[error(
-        "{certificate} is no certificate of the cluster {cluster}: give the file of one, the folder \
-         that `cert node` wrote, or a serial number"
+        "{certificate} is not a certificate of cluster {cluster}; pass a certificate file, the \
+         folder that `cert node` wrote, or a serial number"
     )]
     NoCertificate { certificate: String, cluster: ClusterName },
     #[error("{}: {source}", path.display())]
@@ -72,7 +78,7 @@ impl FromStr for MemberAddress {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let (name, address) =
-            text.split_once('=').ok_or("write it as NAME=HOST:PORT, such as n1=10.0.0.1:7001")?;
+            text.split_once('=').ok_or("expected NAME=HOST:PORT, such as n1=10.0.0.1:7001")?;
         let name = name.parse().map_err(|error| format!("{error}"))?;
         Ok(Self { name, address: address.to_owned() })
     }
@@ -88,7 +94,7 @@ pub(crate) fn authority(args: &AuthorityArgs) -> Result<String, CertError> {
     let written = files.write()?;
     let out = args.out.display();
     Ok(format!(
-        "The authority of the cluster {}:\n{written}\
+        "Certificate authority for cluster {}:\n{written}\
          Keep {CA_KEY} where no node can read it: it can issue certificates for new nodes.\n\
          Next, for two nodes on this machine: replica-node cert node --ca {out} --out . \
          --member n1=127.0.0.1:7001 --member n2=127.0.0.1:7002\n",
@@ -110,7 +116,7 @@ pub(crate) fn node(args: &NodeArgs) -> Result<String, CertError> {
         next += &format!("  {run}\n");
     }
     Ok(format!(
-        "{written}Next, each in a terminal of its own:\n{next}\
+        "{written}Next, each in its own terminal:\n{next}\
          Or start your own program with each of the node.toml files.\n"
     ))
 }
@@ -178,8 +184,8 @@ fn read(path: &Path) -> Result<String, CertError> {
 
 fn token_keys(cluster: &ClusterName) -> String {
     format!(
-        "# Keys of the token cookies of the cluster {cluster}, the same on every node. One key a \
-         line:\n# the first signs, all verify. To replace a key, put a new one before it.\n{}\n",
+        "# Token cookie keys for cluster {cluster}, the same on every node. One key per line:\n# \
+         the first signs, all verify. To replace a key, put a new one before it.\n{}\n",
         replica::config::generate_token_key()
     )
 }

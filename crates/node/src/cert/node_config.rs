@@ -45,8 +45,8 @@ impl NodeConfig {
         if own.is_none() {
             let is_alone = members.is_empty() && args.listen.is_none();
             // Other nodes cannot connect to a wildcard address, and cannot guess a missing one.
-            let is_reached = args.listen.is_some_and(|listen| !listen.ip().is_unspecified());
-            if !is_alone && !is_reached {
+            let is_reachable = args.listen.is_some_and(|listen| !listen.ip().is_unspecified());
+            if !is_alone && !is_reachable {
                 return Err(CertError::NoAddress(own_name.clone()));
             }
             members.insert(own_name.clone(), listen.to_string());
@@ -67,7 +67,7 @@ impl NodeConfig {
     /// A hint for the operator: empty, or one line.
     pub(super) fn advice(&self) -> &'static str {
         if self.is_alone() {
-            "This node is alone so far. For a cluster, name all nodes with --member for each of them.\n"
+            "This is the only node so far. For a cluster, pass --member once for each node.\n"
         } else {
             ""
         }
@@ -163,7 +163,7 @@ impl fmt::Display for NodeConfig {
     }
 }
 
-/// Quotes a user's text as a TOML string: every JSON escape is valid in TOML.
+/// Quotes user input as a TOML string: every JSON escape is valid in TOML.
 fn quoted(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }

@@ -26,7 +26,7 @@ pub(crate) fn renew(args: &RenewArgs) -> Result<String, CertError> {
     replace(&cert, &issued.cert_pem, FileAccess::Public)?;
     Ok(format!(
         "Node {name} has a new certificate, valid for {} days:\n  {}\n  {}  (secret)\n\
-         Next: copy both files over those of the running node. It reloads them automatically.\n\
+         Next: copy both files to the running node's folder. It reloads them automatically.\n\
          The old certificate stays valid until it expires. If its key was stolen:\n\
          replica-node cert revoke {serial} --ca {}\n",
         args.days,
@@ -40,7 +40,7 @@ pub(crate) fn renew(args: &RenewArgs) -> Result<String, CertError> {
 pub(crate) fn revoke(args: &RevokeArgs) -> Result<String, CertError> {
     let ca = Ca::load(&args.ca.join(CA_CERT), &args.ca.join(CA_KEY))?;
     let path = args.ca.join(REVOKED);
-    let (serial, whose) = find(&ca, &args.certificate)?;
+    let (serial, holder) = find(&ca, &args.certificate)?;
     let (list, already) = match newest(&ca, &path)? {
         Some(list) if list.revokes(&serial) => (list, " already"),
         earlier => {
@@ -50,7 +50,7 @@ pub(crate) fn revoke(args: &RevokeArgs) -> Result<String, CertError> {
         }
     };
     Ok(format!(
-        "The certificate {serial}{whose} is revoked{already}.\n\
+        "The certificate {serial}{holder} is revoked{already}.\n\
          Revocation list {}, revoked certificates: {}\n  {}\n\
          Next: copy this file to one running node, next to its node.toml. Within 30 s it tells all \
          others.\n",

@@ -24,7 +24,7 @@ const TIME_LIMIT: Duration =
 pub(super) const CHOICE: HeaderName = HeaderName::from_static("demo-node");
 
 /// The nodes that were skipped, and why.
-const PASSED: HeaderName = HeaderName::from_static("demo-passed");
+const SKIPPED: HeaderName = HeaderName::from_static("demo-passed");
 
 /// Hop-by-hop headers, which are not forwarded.
 const HOP_HEADERS: [HeaderName; 4] =
@@ -45,28 +45,28 @@ impl Balancer {
     pub(super) async fn forward(&self, mut request: Request<Bytes>) -> Response<Bytes> {
         let choice = request.headers_mut().remove(CHOICE);
         remove_hop_headers(request.headers_mut());
-        let mut passed = Vec::new();
+        let mut skipped = Vec::new();
         let chosen = choice.as_ref().and_then(|choice| choice.to_str().ok());
         for node in self.order(chosen) {
             let name = node.process.name();
             if let Some(reason) = node.unavailable_reason() {
-                passed.push(format!("{name} {reason}"));
+                skipped.push(format!("{name} {reason}"));
                 continue;
             }
             let error = match client::send(node.process.http(), request.clone(), TIME_LIMIT).await {
-                Ok(answer) => return delivered(answer, &passed),
+                Ok(answer) => return delivered(answer, &skipped),
                 Err(error) => error,
             };
-            passed.push(format!("{name} {error}"));
-            if !may_repeat(request.method(), &error) {
-                let text = format!("{name} {error}; whether it was served is not known\n");
-                return refused(StatusCode::BAD_GATEWAY, text, &passed);
+            skipped.push(format!("{name} {error}"));
+            if !may_retry(request.method(), &error) {
+                let text = format!("{name} {error}; the request may have been handled\n");
+                return refused(StatusCode::BAD_GATEWAY, text, &skipped);
             }
         }
         refused(
             StatusCode::SERVICE_UNAVAILABLE,
-            "no node can serve now: start one again\n".to_owned(),
-            &passed,
+            "no node is available: restart one\n".to_owned(),
+            &skipped,
         )
     }
 
@@ -91,26 +91,26 @@ impl Balancer {
     }
 }
 
-fn may_repeat(method: &Method, error: &ClientError) -> bool {
+fn may_retry(method: &Method, error: &ClientError) -> bool {
     error.is_unsent() || *method == Method::GET
 }
 
-fn delivered(mut answer: Response<Bytes>, passed: &[String]) -> Response<Bytes> {
+fn delivered(mut answer: Response<Bytes>, skipped: &[String]) -> Response<Bytes> {
     remove_hop_headers(answer.headers_mut());
-    add_skipped_nodes(&mut answer, passed);
+    add_skipped_nodes(&mut answer, skipped);
     answer
 }
 
-fn refused(status: StatusCode, text: String, passed: &[String]) -> Response<Bytes> {
+fn refused(status: StatusCode, text: String, skipped: &[String]) -> Response<Bytes> {
     let mut answer = Response::new(Bytes::from(text));
     *answer.status_mut() = status;
-    add_skipped_nodes(&mut answer, passed);
+    add_skipped_nodes(&mut answer, skipped);
     answer
 }
 
-fn add_skipped_nodes(answer: &mut Response<Bytes>, passed: &[String]) {
-    if let (false, Ok(value)) = (passed.is_empty(), HeaderValue::try_from(passed.join("; "))) {
-        answer.headers_mut().insert(PASSED, value);
+fn add_skipped_nodes(answer: &mut Response<Bytes>, skipped: &[String]) {
+    if let (false, Ok(value)) = (skipped.is_empty(), HeaderValue::try_from(skipped.join("; "))) {
+        answer.headers_mut().insert(SKIPPED, value);
     }
 }
 

@@ -95,7 +95,7 @@ impl Fleet {
 
 impl Node {
     /// Stores the response to the last status request; `None` if there was none.
-    pub(super) fn hear(&self, status: Option<Value>) {
+    pub(super) fn record_status(&self, status: Option<Value>) {
         let mut last_status = self.last_status.lock();
         let answers = status.is_some();
         last_status.answers = answers;
@@ -121,7 +121,7 @@ impl Node {
             Phase::Up => Some("does not answer"),
             Phase::Starting => Some("is starting"),
             Phase::Paused => Some("is paused"),
-            Phase::Ending => Some("is ending"),
+            Phase::Ending => Some("is stopping"),
             Phase::Dead => Some("is dead"),
         }
     }

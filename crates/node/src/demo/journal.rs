@@ -14,7 +14,7 @@ const EVENTS_MAX: usize = 200;
 pub(super) struct Event {
     /// Counts up from 1.
     number: u64,
-    /// Milliseconds since the demonstration started.
+    /// Milliseconds since the demo started.
     at_ms: u64,
     /// The node concerned.
     node: String,
@@ -49,7 +49,7 @@ impl Journal {
         events.1.iter().filter(|event| event.number > number).cloned().collect()
     }
 
-    /// Milliseconds since the demonstration started.
+    /// Milliseconds since the demo started.
     pub(super) fn now_ms(&self) -> u64 {
         u64::try_from(self.start.elapsed().as_millis()).unwrap_or(u64::MAX)
     }

@@ -52,7 +52,7 @@ pub(crate) enum DemoError {
     Page { port: u16, source: io::Error },
     #[error("--http {0}: there are not enough ports after it for the nodes; choose a lower one")]
     Ports(u16),
-    #[error("cannot listen on 127.0.0.1: {0}; the demonstration needs free ports on loopback")]
+    #[error("cannot listen on 127.0.0.1: {0}; the demo needs free ports on loopback")]
     Loopback(io::Error),
     #[error("cannot prepare the temporary folder: {0}; set TMPDIR to a writable folder")]
     Folder(io::Error),
@@ -78,35 +78,35 @@ pub(crate) fn demo(args: &DemoArgs) -> Result<ExitCode, DemoError> {
 
 async fn run(args: &DemoArgs) -> Result<ExitCode, DemoError> {
     // First, so that no signal is missed while the nodes start.
-    let mut ended = Ended::listen().map_err(DemoError::Process)?;
+    let mut signals = StopSignals::listen().map_err(DemoError::Process)?;
     let listener = listen(args.http).await?;
     let page = listener.local_addr().map_err(DemoError::Loopback)?;
     let setup = Setup::make(args)?;
     let fleet = Arc::new(Fleet::start(&setup).map_err(DemoError::Process)?);
-    greet(args, page);
+    print_welcome(args, page);
     tokio::select! {
         result = serve::serve(listener, page, Arc::clone(&fleet)) => {
             result.map_err(DemoError::Loopback)?;
         }
         () = watch::watch(Arc::clone(&fleet)) => {}
-        () = ended.once() => {}
+        () = signals.recv() => {}
     }
-    print_line("\nEnding the nodes …");
+    print_line("\nStopping the nodes …");
     tokio::select! {
-        () = fleet.end(STOP_TIMEOUT) => print_line("All nodes have ended."),
-        () = ended.once() => print_line("Ended at once."),
+        () = fleet.end(STOP_TIMEOUT) => print_line("All nodes have stopped."),
+        () = signals.recv() => print_line("Stopped without waiting."),
     }
     Ok(ExitCode::SUCCESS)
 }
 
 /// Ctrl-C, a closed terminal, or `kill`.
-struct Ended {
+struct StopSignals {
     interrupt: Signal,
     hangup: Signal,
     terminate: Signal,
 }
 
-impl Ended {
+impl StopSignals {
     fn listen() -> io::Result<Self> {
         Ok(Self {
             interrupt: signal(SignalKind::interrupt())?,
@@ -115,7 +115,7 @@ impl Ended {
         })
     }
 
-    async fn once(&mut self) {
+    async fn recv(&mut self) {
         tokio::select! {
             _ = self.interrupt.recv() => {}
             _ = self.hangup.recv() => {}
@@ -135,7 +135,7 @@ async fn listen(asked: Option<u16>) -> Result<TcpListener, DemoError> {
     }
 }
 
-fn greet(args: &DemoArgs, page: SocketAddr) {
+fn print_welcome(args: &DemoArgs, page: SocketAddr) {
     let nodes = args.nodes;
     let plural = if nodes == 1 { "" } else { "s" };
     print_line(&format!(

@@ -157,20 +157,20 @@ impl Process {
                 Action::Kill | Action::Pause | Action::Resume => Err("no process is running"),
             };
         };
-        let (signals, said): (&[Signal], _) = match (action, state.phase) {
+        let (signals, message): (&[Signal], _) = match (action, state.phase) {
             (Action::Kill, _) => (&[Signal::KILL], "killed (SIGKILL)"),
             (Action::Pause, Phase::Up) => (&[Signal::STOP], "paused (SIGSTOP)"),
             (Action::Pause, _) => return Err("it is not running"),
             (Action::Resume, Phase::Paused) => (&[Signal::CONT], "resumed (SIGCONT)"),
             (Action::Resume, _) => return Err("it is not paused"),
-            (Action::Restart, Phase::Ending) => return Err("it is ending"),
+            (Action::Restart, Phase::Ending) => return Err("it is stopping"),
             (Action::Restart, _) => {
                 state.start_again = true;
                 (&[Signal::CONT, Signal::TERM], "restarting (SIGTERM)")
             }
         };
         // Log the action before its consequences.
-        self.journal.add(self.name(), said);
+        self.journal.add(self.name(), message);
         for signal in signals {
             kill_process(pid, *signal).map_err(|_| "the process has ended")?;
         }
@@ -179,7 +179,7 @@ impl Process {
             Action::Pause => Phase::Paused,
             Action::Resume => Phase::Up,
         };
-        Ok(said)
+        Ok(message)
     }
 
     /// Asks the process to end, without a restart.
@@ -202,7 +202,7 @@ impl Process {
         );
         let start_again = self.handle_end(status.ok());
         if start_again && let Err(error) = self.start() {
-            self.journal.add(self.name(), format!("cannot be started again: {error}"));
+            self.journal.add(self.name(), format!("cannot be restarted: {error}"));
         }
     }
 
@@ -224,7 +224,7 @@ impl Process {
         }
         let took = state.started.elapsed().as_millis();
         drop(state);
-        self.journal.add(self.name(), format!("ready, {took} ms after its start"));
+        self.journal.add(self.name(), format!("ready after {took} ms"));
     }
 
     fn handle_log_line(&self, line: &str) {

@@ -45,7 +45,7 @@ pub(super) async fn serve(
     page: SocketAddr,
     fleet: Arc<Fleet>,
 ) -> io::Result<()> {
-    let serving = Arc::new(DemoState {
+    let state = Arc::new(DemoState {
         balancer: Balancer::new(Arc::clone(&fleet)),
         fleet,
         token: Token::new()?,
@@ -57,28 +57,28 @@ pub(super) async fn serve(
         .route("/demo/nodes/{name}/{action}", post(act))
         .route("/shop/{*path}", any(forward))
         .layer(DefaultBodyLimit::max(FORM_BYTES_MAX))
-        .layer(from_fn_with_state(Arc::clone(&serving), only_this_host))
-        .with_state(serving);
+        .layer(from_fn_with_state(Arc::clone(&state), only_this_host))
+        .with_state(state);
     axum::serve(listener, router).await
 }
 
 /// Protects against DNS rebinding.
 async fn only_this_host(
-    State(serving): State<Arc<DemoState>>,
+    State(state): State<Arc<DemoState>>,
     request: Request<Body>,
     next: Next,
 ) -> Response {
     let mut hosts = request.headers().get_all(header::HOST).iter();
-    let is_ours = hosts.next().is_some_and(|host| serving.hosts.iter().any(|ours| host == ours));
+    let is_ours = hosts.next().is_some_and(|host| state.hosts.iter().any(|ours| host == ours));
     if is_ours && hosts.next().is_none() {
         return next.run(request).await;
     }
-    let refusal = format!("this page answers to http://{}/ only\n", serving.hosts[0]);
+    let refusal = format!("this page is only served at http://{}/\n", state.hosts[0]);
     (StatusCode::MISDIRECTED_REQUEST, refusal).into_response()
 }
 
-async fn show_page(State(serving): State<Arc<DemoState>>) -> Response {
-    page::page(&serving.token)
+async fn show_page(State(state): State<Arc<DemoState>>) -> Response {
+    page::page(&state.token)
 }
 
 #[derive(Deserialize)]
@@ -89,28 +89,28 @@ struct StateQuery {
 }
 
 async fn show_state(
-    State(serving): State<Arc<DemoState>>,
+    State(state): State<Arc<DemoState>>,
     Query(query): Query<StateQuery>,
 ) -> Json<FleetView> {
-    Json(serving.fleet.view(query.after))
+    Json(state.fleet.view(query.after))
 }
 
 async fn act(
-    State(serving): State<Arc<DemoState>>,
+    State(state): State<Arc<DemoState>>,
     Path((name, action)): Path<(String, String)>,
     headers: HeaderMap,
 ) -> Response {
     let token = headers.get(TOKEN).map_or(&[][..], |token| token.as_bytes());
     if !is_same_origin(&headers) {
-        let page = &serving.hosts[0];
-        let refusal = format!("a page of another origin may not do this: use http://{page}/\n");
+        let page = &state.hosts[0];
+        let refusal = format!("requests from another origin are not allowed: use http://{page}/\n");
         return (StatusCode::FORBIDDEN, refusal).into_response();
     }
-    if !serving.token.is(token) {
-        return (StatusCode::FORBIDDEN, "reload the page: it is of another start\n")
+    if !state.token.is(token) {
+        return (StatusCode::FORBIDDEN, "the demo was restarted: reload the page\n")
             .into_response();
     }
-    let node = serving.fleet.node(&name);
+    let node = state.fleet.node(&name);
     let (Some(node), Some(action)) = (node, Action::parse(&action)) else {
         return (StatusCode::NOT_FOUND, "there is no such node or action\n").into_response();
     };
@@ -130,11 +130,11 @@ fn is_same_origin(headers: &HeaderMap) -> bool {
     origin.is_some_and(|origin| origin == host)
 }
 
-async fn forward(State(serving): State<Arc<DemoState>>, request: Request<Body>) -> Response {
+async fn forward(State(state): State<Arc<DemoState>>, request: Request<Body>) -> Response {
     let (head, body) = request.into_parts();
     let Ok(body) = axum::body::to_bytes(body, FORM_BYTES_MAX).await else {
         return (StatusCode::PAYLOAD_TOO_LARGE, "the form is too long\n").into_response();
     };
-    let answer = serving.balancer.forward(axum::http::Request::from_parts(head, body)).await;
+    let answer = state.balancer.forward(axum::http::Request::from_parts(head, body)).await;
     answer.map(Body::from).into_response()
 }

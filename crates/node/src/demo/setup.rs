@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nodes_use_the_ports_after_the_one_of_the_page() {
+    fn node_ports_follow_the_page_port() {
         let ports = |http| {
             let args = DemoArgs { nodes: 3, replication: String::new(), http: Some(http) };
             let addresses = http_addresses(&args).ok()?;

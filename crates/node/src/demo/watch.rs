@@ -27,15 +27,15 @@ pub(super) async fn watch(fleet: Arc<Fleet>) {
             ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
             while let Some(node) = fleet.nodes().get(index) {
                 ticks.tick().await;
-                let status = ask(node).await;
-                node.hear(status);
+                let status = fetch_status(node).await;
+                node.record_status(status);
             }
         });
     }
     while tasks.join_next().await.is_some() {}
 }
 
-async fn ask(node: &Node) -> Option<Value> {
+async fn fetch_status(node: &Node) -> Option<Value> {
     if matches!(node.process.view().phase, Phase::Paused | Phase::Dead) {
         return None;
     }

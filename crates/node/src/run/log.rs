@@ -6,8 +6,8 @@ use tracing_subscriber::EnvFilter;
 
 use crate::cli::LogFormat;
 
-/// Default filter if `RUST_LOG` is not set. openraft logs normal events as errors, for example while
-/// a cluster is founded. The crate `membership` logs what an operator must know.
+/// Default filter if `RUST_LOG` is not set. openraft logs normal events as errors, for example
+/// while a cluster is founded. The crate `membership` logs what an operator must know.
 const DEFAULT: &str = "info,openraft=off";
 
 /// Starts logging, filtered by `RUST_LOG`.

@@ -36,7 +36,11 @@ pub(crate) enum RunError {
     Config(#[from] ConfigError),
     #[error(transparent)]
     Start(#[from] StartError),
-    #[error("{}: app.http = \"{http}\": {source}; choose another address or port, or stop the program that uses it", file.display())]
+    #[error(
+        "{}: app.http = \"{http}\": {source}; choose another address or port, or stop the program \
+         that uses it",
+        file.display()
+    )]
     Http { file: PathBuf, http: SocketAddr, source: io::Error },
     #[error("{}: tls.revoked: {source}", file.display())]
     Revoked { file: PathBuf, source: RevocationFileError },
@@ -62,13 +66,13 @@ pub(crate) fn run(args: &RunArgs) -> Result<ExitCode, RunError> {
     log::start(args.log);
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime = runtime.map_err(RunError::Runtime)?;
-    let ended = runtime.block_on(live(&args.config.path, config, &app));
+    let ended = runtime.block_on(run_node(&args.config.path, config, &app));
     // Dropping it would wait for a name server that does not answer.
     runtime.shutdown_background();
     ended
 }
 
-async fn live(file: &Path, config: Config, app: &App) -> Result<ExitCode, RunError> {
+async fn run_node(file: &Path, config: Config, app: &App) -> Result<ExitCode, RunError> {
     let signalled = shutdown_signal();
     // First, so that nothing must be undone if the port is in use.
     let (listener, http) = listen(file, app).await?;
@@ -125,12 +129,13 @@ pub(crate) fn check(file: &Path) -> Result<ExitCode, RunError> {
     } else {
         cluster.seeds.iter().map(ToString::to_string).collect()
     };
-    let (word, others) = match others.is_empty() {
+    let (label, others) = match others.is_empty() {
         true => ("alone  ", "until others join".to_owned()),
         false => (if cluster.is_fixed() { "members" } else { "seeds  " }, others.join(", ")),
     };
     print_line(&format!(
-        "{} is valid: node {} of the cluster {}\n  {word}  {others}\n  listens  {} (QUIC, UDP), {} (HTTP)",
+        "{} is valid: node {} of the cluster {}\n  {label}  {others}\n  listens  {} (QUIC, UDP), \
+         {} (HTTP)",
         file.display(),
         identity.name(),
         cluster.name,

@@ -45,7 +45,7 @@ pub(super) fn warn_beyond_loopback(http: SocketAddr, is_open: bool) {
     if is_open {
         tracing::warn!(
             "app.contract = true: endpoints without a password are served on {http}, beyond \
-             loopback; for closed networks and measurements only"
+             loopback; use this only for private networks and benchmarks"
         );
     } else {
         tracing::warn!(

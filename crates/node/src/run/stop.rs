@@ -62,7 +62,8 @@ pub(super) async fn flushed(replica: &Replica) {
             let names: Vec<&str> = behind.map(|peer| peer.name.as_str()).collect();
             let names = names.join(", ");
             tracing::error!(
-                "still draining: {names} lack writes of this node; a second signal ends it now and loses them"
+                "still draining: some writes have not reached {names}; a second signal exits now \
+                 and loses them"
             );
             logged_at = Instant::now();
         }

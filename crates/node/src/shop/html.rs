@@ -74,7 +74,8 @@ fn hidden_field(name: &str, value: &str) -> String {
 
 fn text_field(name: &str, hint: &str) -> String {
     format!(
-        "<input name=\"{name}\" aria-label=\"{hint}\" placeholder=\"{hint}\" maxlength=\"64\" required> "
+        "<input name=\"{name}\" aria-label=\"{hint}\" placeholder=\"{hint}\" maxlength=\"64\" \
+         required> "
     )
 }
 

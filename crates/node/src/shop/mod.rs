@@ -137,7 +137,7 @@ impl<T> CheckedForm<T> {
     }
 }
 
-/// A non-empty text of limited length.
+/// A non-empty string of limited length.
 struct Text(String);
 
 impl<'de> Deserialize<'de> for Text {
@@ -145,7 +145,7 @@ impl<'de> Deserialize<'de> for Text {
         let text = String::deserialize(deserializer)?;
         let text = text.trim();
         if text.is_empty() || text.chars().count() > TEXT_CHARS_MAX {
-            let problem = format!("a text has 1 to {TEXT_CHARS_MAX} characters");
+            let problem = format!("must be 1 to {TEXT_CHARS_MAX} characters long");
             return Err(serde::de::Error::custom(problem));
         }
         Ok(Self(text.to_owned()))
@@ -178,9 +178,9 @@ async fn state(State(node): State<Node>, session: Session) -> Answer {
     Ok(Json(Shop::of(&session, &node)?).into_response())
 }
 
-async fn login(State(node): State<Node>, sent: CheckedForm<User>) -> Answer {
-    sent.session.sign_in(&sent.fields.user.0)?;
-    sent.done(&node)
+async fn login(State(node): State<Node>, form: CheckedForm<User>) -> Answer {
+    form.session.sign_in(&form.fields.user.0)?;
+    form.done(&node)
 }
 
 /// Whether this node holds the visitor's session. The page of the demo marks these nodes. An
@@ -195,33 +195,33 @@ async fn is_held(State(replica): State<Replica>, headers: HeaderMap) -> Json<boo
 }
 
 /// The next state belongs to a new session; the page requests it.
-async fn logout(sent: CheckedForm<EmptyForm>) -> Answer {
-    sent.session.sign_out();
-    if sent.wants_json {
+async fn logout(form: CheckedForm<EmptyForm>) -> Answer {
+    form.session.sign_out();
+    if form.wants_json {
         return Ok(StatusCode::NO_CONTENT.into_response());
     }
     Ok(Redirect::to("/").into_response())
 }
 
-async fn visit(State(node): State<Node>, sent: CheckedForm<EmptyForm>) -> Answer {
-    sent.session.add(VISITS, 1)?;
-    sent.done(&node)
+async fn visit(State(node): State<Node>, form: CheckedForm<EmptyForm>) -> Answer {
+    form.session.add(VISITS, 1)?;
+    form.done(&node)
 }
 
-async fn theme(State(node): State<Node>, sent: CheckedForm<Theme>) -> Answer {
-    sent.session.set(THEME, sent.fields.theme.0.clone())?;
-    sent.done(&node)
+async fn theme(State(node): State<Node>, form: CheckedForm<Theme>) -> Answer {
+    form.session.set(THEME, form.fields.theme.0.clone())?;
+    form.done(&node)
 }
 
-async fn add(State(node): State<Node>, sent: CheckedForm<Item>) -> Answer {
-    if sent.session.items(CART)?.len() >= ITEMS_MAX {
+async fn add(State(node): State<Node>, form: CheckedForm<Item>) -> Answer {
+    if form.session.items(CART)?.len() >= ITEMS_MAX {
         return Err(FormRejection::Form("the cart is full"));
     }
-    sent.session.insert(CART, sent.fields.item.0.clone())?;
-    sent.done(&node)
+    form.session.insert(CART, form.fields.item.0.clone())?;
+    form.done(&node)
 }
 
-async fn remove(State(node): State<Node>, sent: CheckedForm<Item>) -> Answer {
-    sent.session.withdraw(CART, sent.fields.item.0.clone())?;
-    sent.done(&node)
+async fn remove(State(node): State<Node>, form: CheckedForm<Item>) -> Answer {
+    form.session.withdraw(CART, form.fields.item.0.clone())?;
+    form.done(&node)
 }

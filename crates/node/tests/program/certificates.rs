@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-use super::support::{Cluster, done, program, refused};
+use super::support::{Cluster, program, refused, run_ok};
 
 fn permissions(path: &Path) -> u32 {
     path.metadata().unwrap().permissions().mode() & 0o777
@@ -27,7 +27,7 @@ fn keys_are_private_and_other_files_are_readable() {
 fn a_node_can_start_with_what_was_written() {
     let cluster = Cluster::new(3);
     for node in ["n1", "n2", "n3"] {
-        let printed = done(["check", "--config", cluster.config(node).to_str().unwrap()]);
+        let printed = run_ok(["check", "--config", cluster.config(node).to_str().unwrap()]);
         assert!(printed.contains(&format!("node {node} of the cluster test")), "{printed}");
     }
 }
@@ -36,16 +36,16 @@ fn a_node_can_start_with_what_was_written() {
 fn one_command_prepares_all_nodes_of_a_machine() {
     let folder = tempfile::tempdir().unwrap();
     let out = folder.path().to_str().unwrap();
-    let printed = done(["cert", "ca", "--cluster", "test", "--out", &format!("{out}/ca")]);
+    let printed = run_ok(["cert", "ca", "--cluster", "test", "--out", &format!("{out}/ca")]);
     // The printed command, with this folder in the place of the current one.
     let command = printed.lines().find_map(|line| line.split("replica-node ").nth(1)).unwrap();
-    let printed = done(command.split(' ').map(|word| if word == "." { out } else { word }));
-    let (_, runs) = printed.split_once("Next, each in a terminal of its own:\n").unwrap();
+    let printed = run_ok(command.split(' ').map(|word| if word == "." { out } else { word }));
+    let (_, runs) = printed.split_once("Next, each in its own terminal:\n").unwrap();
     let mut addresses = Vec::new();
     for (name, run) in ["n1", "n2"].into_iter().zip(runs.lines()) {
         let config = format!("{out}/{name}/node.toml");
         assert_eq!(run, format!("  replica-node run --config {config}"));
-        let checked = done(["check", "--config", &config]);
+        let checked = run_ok(["check", "--config", &config]);
         addresses.push(checked.lines().last().unwrap().to_owned());
     }
     assert_eq!(
@@ -75,8 +75,8 @@ fn an_operator_gets_a_certificate_that_no_node_can_use() {
     let cluster = Cluster::new(1);
     let (ca, out) = (cluster.path("ca"), cluster.path("people"));
     let (ca, out_text) = (ca.to_str().unwrap(), out.to_str().unwrap());
-    let printed = done(["cert", "operator", "ann", "--ca", ca, "--out", out_text]);
-    let help = done(["cert", "operator", "--help"]);
+    let printed = run_ok(["cert", "operator", "ann", "--ca", ca, "--out", out_text]);
+    let help = run_ok(["cert", "operator", "--help"]);
     for (text, part) in [(&printed, "replica-node status --node"), (&help, "mode and drain")] {
         assert!(text.contains(part), "{text}");
     }
@@ -115,31 +115,31 @@ fn a_node_gets_a_new_certificate_and_the_old_one_is_revoked_once() {
     let [ca_text, n1_text, n2_text] = [&ca, &n1, &n2].map(|path| path.to_str().unwrap());
     let read = |name: &str| fs::read_to_string(n1.join(name)).unwrap();
     let before = ["node.pem", "node.key", "node.toml"].map(read);
-    let printed = done(["cert", "renew", n1_text, "--ca", ca_text, "--days", "7"]);
+    let printed = run_ok(["cert", "renew", n1_text, "--ca", ca_text, "--days", "7"]);
     assert!(printed.contains("Node n1 has a new certificate, valid for 7 days"), "{printed}");
     let after = ["node.pem", "node.key", "node.toml"].map(read);
     assert!(before[0] != after[0] && before[1] != after[1] && before[2] == after[2]);
     assert_eq!(permissions(&n1.join("node.key")), 0o600);
-    let checked = done(["check", "--config", cluster.config("n1").to_str().unwrap()]);
+    let checked = run_ok(["check", "--config", cluster.config("n1").to_str().unwrap()]);
     assert!(checked.contains("node n1 of the cluster test"), "{checked}");
 
     // The printed command revokes the old certificate by its serial number.
     let command = printed.lines().find_map(|line| line.strip_prefix("replica-node ")).unwrap();
-    let revoked = done(command.split(' '));
+    let revoked = run_ok(command.split(' '));
     assert!(
         revoked.contains("is revoked.\nRevocation list 1, revoked certificates: 1\n"),
         "{revoked}"
     );
     let list = || fs::read(ca.join("revoked.pem")).unwrap();
     let first = list();
-    let again = done(command.split(' '));
+    let again = run_ok(command.split(' '));
     assert!(
         again.contains("is revoked already.\nRevocation list 1, revoked certificates: 1\n"),
         "{again}"
     );
     assert_eq!(list(), first);
     // Revoke by folder.
-    let other = done(["cert", "revoke", n2_text, "--ca", ca_text]);
+    let other = run_ok(["cert", "revoke", n2_text, "--ca", ca_text]);
     assert!(
         other.contains(" of node n2 is revoked.\nRevocation list 2, revoked certificates: 2\n"),
         "{other}"
@@ -147,7 +147,7 @@ fn a_node_gets_a_new_certificate_and_the_old_one_is_revoked_once() {
 
     for wrong in ["n9", ca_text] {
         let printed = refused(&mut program(["cert", "revoke", wrong, "--ca", ca_text]));
-        assert!(printed.contains("is no certificate of the cluster test"), "{printed}");
+        assert!(printed.contains("is not a certificate of cluster test"), "{printed}");
     }
     let check = || program(["check", "--config", cluster.config("n1").to_str().unwrap()]);
     fs::copy(ca.join("revoked.pem"), n1.join("revoked.pem")).unwrap();

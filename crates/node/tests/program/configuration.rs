@@ -106,10 +106,10 @@ fn a_key_that_others_can_read_is_refused() {
 }
 
 #[test]
-fn a_key_that_does_not_fit_is_refused() {
+fn a_mismatched_key_is_refused() {
     let cluster = Cluster::new(2);
     fs::copy(cluster.path("n2/node.key"), cluster.path("n1/node.key")).unwrap();
-    assert_error_at(&cluster, "tls.key", "node.key", &["node.pem", "does not belong", "; give"]);
+    assert_error_at(&cluster, "tls.key", "node.key", &["node.pem", "does not belong", "; use"]);
 }
 
 #[test]

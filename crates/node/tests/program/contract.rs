@@ -63,9 +63,8 @@ fn only_writes_report_acknowledgements() {
 #[test]
 fn without_a_session_every_endpoint_answers_401() {
     let (_cluster, _node, http) = alone();
-    let stranger =
-        Client::with(&[("Cookie", "__Host-session=forged; __Host-session-token=forged")]);
-    for mut client in [Client::default(), stranger] {
+    let forged = Client::with(&[("Cookie", "__Host-session=forged; __Host-session-token=forged")]);
+    for mut client in [Client::default(), forged] {
         for path in
             ["/set?k=a&v=1", "/get?k=a", "/incr", "/count", "/add?k=a&v=1", "/items?k=a", "/logout"]
         {
@@ -100,7 +99,7 @@ fn a_logout_of_a_user_ends_only_the_sessions_of_that_user() {
     for (count, ack) in [("2", Some("0/0")), ("0", None)] {
         let ended = operator.get(http, "/logout-user?user=ada");
         assert_eq!((ended.status, ended.body.as_str()), (200, count));
-        assert_eq!(ended.header("replica-ack"), ack, "a write only where something ended");
+        assert_eq!(ended.header("replica-ack"), ack, "acknowledged only if a session ended");
         assert!(ended.header("content-type").unwrap().starts_with("text/plain"));
     }
     assert!(!operator.has_cookies());

@@ -73,7 +73,7 @@ struct Visitor<'a> {
     csrf: String,
     /// The node that answered last, and the nodes that were skipped.
     served_by: String,
-    passed: String,
+    skipped: String,
 }
 
 impl<'a> Visitor<'a> {
@@ -83,9 +83,9 @@ impl<'a> Visitor<'a> {
             demo,
             csrf: String::new(),
             served_by: String::new(),
-            passed: String::new(),
+            skipped: String::new(),
         };
-        visitor.look();
+        visitor.get_state();
         visitor
     }
 
@@ -94,21 +94,21 @@ impl<'a> Visitor<'a> {
         self.client.headers.push(("Demo-Node", node.to_owned()));
     }
 
-    fn look(&mut self) -> Value {
+    fn get_state(&mut self) -> Value {
         let answer = self.client.get(self.demo.page, "/shop/state");
-        self.note(&answer)
+        self.record(&answer)
     }
 
     fn send(&mut self, form: &str, fields: &str) -> Value {
         let body = format!("csrf={}&{fields}", self.csrf);
         let answer = self.client.post(self.demo.page, &format!("/shop/{form}"), &body);
-        self.note(&answer)
+        self.record(&answer)
     }
 
-    fn note(&mut self, answer: &super::support::Answer) -> Value {
+    fn record(&mut self, answer: &super::support::Answer) -> Value {
         assert_eq!(answer.status, 200, "{answer:?}");
         self.served_by = answer.header("replica-node").unwrap().to_owned();
-        self.passed = answer.header("demo-passed").unwrap_or_default().to_owned();
+        self.skipped = answer.header("demo-passed").unwrap_or_default().to_owned();
         let shop = answer.json();
         self.csrf = shop["csrf"].as_str().unwrap().to_owned();
         shop
@@ -130,7 +130,7 @@ fn a_session_survives_killed_paused_and_restarted_nodes() {
     let shop = visitor.send("visit", "");
     assert_eq!((&shop["user"], &shop["visits"]), (&"ada".into(), &2.into()));
     assert_ne!(visitor.served_by, first);
-    assert!(visitor.passed.starts_with(&first), "{}", visitor.passed);
+    assert!(visitor.skipped.starts_with(&first), "{}", visitor.skipped);
 
     let second = visitor.served_by.clone();
     assert_eq!(demo.press(&second, "pause"), 200);
@@ -142,7 +142,7 @@ fn a_session_survives_killed_paused_and_restarted_nodes() {
     assert_eq!(demo.press(&first, "restart"), 200);
     wait_until("up again", || is_up(&demo.node(&first)));
     visitor.choose(&first);
-    let shop = visitor.look();
+    let shop = visitor.get_state();
     assert_eq!(visitor.served_by, first);
     assert_eq!((&shop["user"], &shop["visits"]), (&"ada".into(), &2.into()));
     assert_eq!(shop["cart"], serde_json::json!(["apples", "bread"]));
@@ -154,7 +154,7 @@ fn each_node_serves_in_turn() {
     let mut visitor = Visitor::new(&demo);
     let mut served = std::collections::BTreeSet::new();
     for _ in 0..3 {
-        visitor.look();
+        visitor.get_state();
         served.insert(visitor.served_by.clone());
     }
     assert_eq!(served.len(), 3);

@@ -5,18 +5,18 @@ use std::process::Stdio;
 
 use rustix::process::Signal;
 
-use super::support::{Client, Cluster, Running, done, field, program, wait_until};
+use super::support::{Client, Cluster, Running, field, program, run_ok, wait_until};
 
 #[test]
 fn the_version_includes_the_wire_version() {
-    let version = done(["--version"]);
+    let version = run_ok(["--version"]);
     assert!(version.starts_with("replica-node ") && version.contains("(wire "), "{version}");
 }
 
 #[test]
 fn shells_can_complete_commands() {
     for shell in ["bash", "zsh", "fish"] {
-        let script = done(["completions", shell]);
+        let script = run_ok(["completions", shell]);
         assert!(script.contains("replica-node") && script.contains("backups"), "{script}");
     }
 }
@@ -31,7 +31,7 @@ fn a_node_is_ready_healthy_and_ends_with_status_0() {
     let text = std::fs::read_to_string(cluster.config("n1")).unwrap();
     assert!(text.contains(&format!("listen = \"{quic}\"")), "{quic} in {text}");
     let http = field(&line, "http");
-    assert_eq!(done(["health", "--http", &http]), "ok\n");
+    assert_eq!(run_ok(["health", "--http", &http]), "ok\n");
     node.signal(Signal::TERM);
     assert_eq!(node.ended().code(), Some(0));
     let down = program(["health", "--http", &http]).output().unwrap();
@@ -70,7 +70,7 @@ fn a_waiting_node_names_its_missing_peer_and_stops_at_the_first_signal() {
     command.env("REPLICA__NODE__DRAIN_GRACE", "5m");
     let mut node = Running::start(&mut command);
     node.error_with("n1 serves http://127.0.0.1:");
-    let line = node.error_with("waiting for nodes: 1 of 2 are there (no answer from 127.0.0.1:");
+    let line = node.error_with("waiting for nodes: 1 of 2 are up (no answer from 127.0.0.1:");
     let other = std::fs::read_to_string(cluster.config("n2")).unwrap();
     let missing = line.rsplit(' ').next().unwrap().trim_end_matches(')');
     assert!(other.contains(&format!("listen = \"{missing}\"")), "{missing} in {other}");

@@ -1,12 +1,12 @@
 //! The operator commands.
 
-use super::support::{Cluster, Running, done, field};
+use super::support::{Cluster, Running, field, run_ok};
 
 /// A running node, and the arguments with which an operator reaches it.
 fn node_with_operator(cluster: &Cluster) -> (Running, [String; 4]) {
     let (ca, operator) = (cluster.path("ca"), cluster.path("operator"));
     let [ca, operator] = [ca, operator].map(|path| path.to_str().unwrap().to_owned());
-    done(["cert", "operator", "ann", "--ca", &ca, "--out", &operator]);
+    run_ok(["cert", "operator", "ann", "--ca", &ca, "--out", &operator]);
     let node = Running::start(&mut cluster.node("n1"));
     let quic = field(&node.line_with("ready "), "quic");
     (node, ["--node".to_owned(), quic, "--as".to_owned(), operator])
@@ -18,7 +18,7 @@ fn each_command_closes_its_connection() {
     let cluster = Cluster::new(1);
     let (_node, to_node) = node_with_operator(&cluster);
     for _ in 0..10 {
-        let status = done(["status"].into_iter().chain(to_node.iter().map(String::as_str)));
+        let status = run_ok(["status"].into_iter().chain(to_node.iter().map(String::as_str)));
         assert!(status.starts_with("n1 of cluster test: ok\n"), "{status}");
         assert!(status.contains("\nmode      all-to-all\n"), "{status}");
     }
@@ -30,9 +30,9 @@ fn a_mode_that_needs_more_nodes_is_reported() {
     let (node, to_node) = node_with_operator(&cluster);
     let to_node = || to_node.iter().map(String::as_str);
     let expected = "primary-backup, backups: 5 (there are only enough nodes for 0)";
-    let changed = done(["mode", "primary-backup", "--backups", "5"].into_iter().chain(to_node()));
+    let changed = run_ok(["mode", "primary-backup", "--backups", "5"].into_iter().chain(to_node()));
     assert!(changed.contains(expected), "{changed}");
-    let status = done(["status"].into_iter().chain(to_node()));
+    let status = run_ok(["status"].into_iter().chain(to_node()));
     assert!(status.contains(expected), "{status}");
     node.error_with("replication.backups = 5, but there are only enough nodes for 0: start more");
 }

@@ -30,7 +30,7 @@ pub fn program<I: AsRef<std::ffi::OsStr>>(args: impl IntoIterator<Item = I>) -> 
 }
 
 /// Runs a command that must succeed, and returns its output.
-pub fn done<I: AsRef<std::ffi::OsStr>>(args: impl IntoIterator<Item = I>) -> String {
+pub fn run_ok<I: AsRef<std::ffi::OsStr>>(args: impl IntoIterator<Item = I>) -> String {
     let output = program(args).output().unwrap();
     let errors = text(&output.stderr);
     assert!(output.status.success(), "{errors}");
@@ -55,9 +55,9 @@ fn text(bytes: &[u8]) -> String {
 }
 
 /// Waits until the condition holds.
-pub fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
+pub fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     let started = Instant::now();
-    while !is_so() {
+    while !condition() {
         assert!(started.elapsed() < TIME_LIMIT, "timed out: {what}");
         std::thread::park_timeout(POLL_INTERVAL);
     }
@@ -88,7 +88,7 @@ impl Cluster {
     fn with(nodes: usize, more: &[&str]) -> Self {
         let cluster = Self { folder: tempfile::tempdir().unwrap() };
         let ca = cluster.path("ca");
-        done(["cert", "ca", "--cluster", "test", "--out", ca.to_str().unwrap()]);
+        run_ok(["cert", "ca", "--cluster", "test", "--out", ca.to_str().unwrap()]);
         let ports = udp_ports(nodes);
         let members = ports.iter().enumerate().map(|(index, port)| {
             ["--member".to_owned(), format!("n{}=127.0.0.1:{port}", index + 1)]
@@ -101,7 +101,7 @@ impl Cluster {
             args.extend(["--ca", ca.to_str().unwrap(), "--out", out.to_str().unwrap()]);
             args.extend(members.iter().map(String::as_str));
             args.extend(more);
-            done(args);
+            run_ok(args);
         }
         cluster
     }

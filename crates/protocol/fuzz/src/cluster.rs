@@ -1,4 +1,4 @@
-//! Two or three nodes and the events that happen to them, decoded from the bytes of a fuzzer.
+//! Two or three nodes, driven by events decoded from fuzzer input.
 
 use std::collections::BTreeSet;
 
@@ -88,14 +88,14 @@ impl<'a> FuzzedCluster<'a> {
     }
 
     fn edit(&mut self) -> Edit {
-        let (kind, what) = (self.byte(), self.byte());
-        let name = name(["x", "y", "z"][usize::from(what % 3)]);
-        let value = bytes(usize::from(what >> 2));
+        let (kind, choice) = (self.byte(), self.byte());
+        let name = name(["x", "y", "z"][usize::from(choice % 3)]);
+        let value = bytes(usize::from(choice >> 2));
         match kind % 7 {
             0 => Edit::Set(name, value),
             1 => Edit::CompareAndSet { name, value, expected: None },
             2 => Edit::Remove(name),
-            3 => Edit::Add(name, i64::from(what) - 100),
+            3 => Edit::Add(name, i64::from(choice) - 100),
             4 => Edit::Reset(name),
             5 => Edit::Insert(name, value),
             _ => Edit::RemoveElement(name, value),
@@ -130,14 +130,14 @@ impl<'a> FuzzedCluster<'a> {
 
     // --- events ---
 
-    /// Lets all events of the input happen, and checks the invariants after each.
+    /// Applies all events of the input, and checks the invariants after each.
     pub fn run(&mut self) {
         while !self.input.is_empty() {
-            let what = self.byte();
-            if what >= 0xa0 && self.is_agreed {
-                self.change_members(what);
+            let choice = self.byte();
+            if choice >= 0xa0 && self.is_agreed {
+                self.change_members(choice);
             } else {
-                self.apply_event(what);
+                self.apply_event(choice);
             }
             let surplus = self.net.log.len().saturating_sub(IN_FLIGHT_MAX);
             self.net.log.drain(..surplus);
@@ -145,9 +145,9 @@ impl<'a> FuzzedCluster<'a> {
         }
     }
 
-    fn apply_event(&mut self, what: u8) {
-        let at = self.host();
-        match what % 16 {
+    fn apply_event(&mut self, choice: u8) {
+        let target = self.host();
+        match choice % 16 {
             0 | 1 => {
                 let ms = u64::from(self.byte()) * 4;
                 self.pass(ms);
@@ -158,57 +158,57 @@ impl<'a> FuzzedCluster<'a> {
             }
             3..=6 => {
                 let byte = self.byte();
-                if let Some(envelope) = self.take(at, byte >> 1, byte & 1 == 1) {
-                    self.net.handle(at, envelope.from, envelope);
+                if let Some(envelope) = self.take(target, byte >> 1, byte & 1 == 1) {
+                    self.net.handle(target, envelope.from, envelope);
                 }
             }
             7 => {
-                let place = self.byte();
-                self.take(at, place, false);
+                let index = self.byte();
+                self.take(target, index, false);
             }
-            8..=11 => self.commit(at),
-            12 => self.open(at),
+            8..=11 => self.commit(target),
+            12 => self.open(target),
             13 => {
                 let (byte, hosts) = (self.byte(), self.net.hosts.len());
-                let peer = (at + 1 + usize::from(byte >> 7) % (hosts - 1)) % hosts;
-                self.reach(at, peer, !byte.is_multiple_of(4));
+                let peer = (target + 1 + usize::from(byte >> 7) % (hosts - 1)) % hosts;
+                self.set_host_reachable(target, peer, !byte.is_multiple_of(4));
             }
             14 if self.net.is_correct => {
                 let is_wrong = self.byte().is_multiple_of(4);
                 let wrong = ClockState::Wrong { cluster_ahead_ms: 0 };
-                self.drive(at, |node| {
+                self.drive(target, |node| {
                     node.handle_clock(if is_wrong { wrong } else { ClockState::Right });
                 });
             }
             14 => {
-                let (from, message) = ((at + 1) % self.net.hosts.len(), self.forged());
-                if self.net.runs(from) && self.net.runs(at) {
-                    self.net.inject(from, at, message);
+                let (from, message) = ((target + 1) % self.net.hosts.len(), self.forged());
+                if self.net.runs(from) && self.net.runs(target) {
+                    self.net.inject(from, target, message);
                 }
             }
-            _ => self.join(at, false),
+            _ => self.join(target, false),
         }
     }
 
     /// Membership commands, and views that reach a node late, in any order or never.
-    fn change_members(&mut self, what: u8) {
-        let at = self.host();
-        match what % 16 {
+    fn change_members(&mut self, choice: u8) {
+        let target = self.host();
+        match choice % 16 {
             0 => {
-                let has_data = self.byte() & 1 == 1 && self.net.hosts[at].removed;
-                self.join(at, has_data);
+                let has_data = self.byte() & 1 == 1 && self.net.hosts[target].removed;
+                self.join(target, has_data);
             }
             1 => {
-                let (gone, is_noticed) = (self.incarnation(at), self.byte() & 1 == 0);
-                self.net.crash(at);
+                let (gone, is_noticed) = (self.incarnation(target), self.byte() & 1 == 0);
+                self.net.crash(target);
                 for host in (0..3).filter(|_| is_noticed) {
                     gone.into_iter().for_each(|gone| self.set_reachable(host, gone, false));
                 }
             }
-            2 => self.decide_about(at, |incarnation| MembershipCommand::Drain { incarnation }),
+            2 => self.decide_about(target, |incarnation| MembershipCommand::Drain { incarnation }),
             3 => {
                 let accept_loss = self.byte() & 1 == 1;
-                self.decide_about(at, |incarnation| MembershipCommand::Remove {
+                self.decide_about(target, |incarnation| MembershipCommand::Remove {
                     incarnation,
                     accept_loss,
                 });
@@ -220,15 +220,15 @@ impl<'a> FuzzedCluster<'a> {
             5 => {
                 let (back, views) = (usize::from(self.byte()), &self.net.membership().views);
                 let view = views[views.len() - 1 - back % views.len()].clone();
-                self.deliver_view(at, Some(view));
+                self.deliver_view(target, Some(view));
             }
-            6 | 7 if self.net.runs(at) => {
-                let known = self.net.node(at).view().epoch;
+            6 | 7 if self.net.runs(target) => {
+                let known = self.net.node(target).view().epoch;
                 let mut views = self.net.membership().views.iter();
                 let next = views.find(|view| view.epoch > known).cloned();
-                self.deliver_view(at, next);
+                self.deliver_view(target, next);
             }
-            8 | 9 if self.net.runs(at) => self.net.report(at),
+            8 | 9 if self.net.runs(target) => self.net.report(target),
             6..=9 => {}
             10 | 11 => {
                 self.net.release_views();
@@ -236,15 +236,16 @@ impl<'a> FuzzedCluster<'a> {
             }
             _ => {
                 let byte = self.byte();
-                self.rest(u64::from(byte >> 2) * TICK_MS, byte & 1 == 0);
+                self.run_connected(u64::from(byte >> 2) * TICK_MS, byte & 1 == 0);
             }
         }
     }
 
-    /// For a while all messages arrive. If `is_told`, the nodes also report and get all views.
-    fn rest(&mut self, ms: u64, is_told: bool) {
+    /// For a while all messages arrive. If `delivers_views`, the nodes also report and get all
+    /// views.
+    fn run_connected(&mut self, ms: u64, delivers_views: bool) {
         self.cut(false);
-        if is_told {
+        if delivers_views {
             self.net.release_views();
         }
         self.deliver_all();
@@ -281,40 +282,40 @@ impl<'a> FuzzedCluster<'a> {
         self.drive(host, |node| node.handle_clock(ClockState::Right));
     }
 
-    fn commit(&mut self, at: usize) {
+    fn commit(&mut self, target: usize) {
         let (key, kind) = (self.key(), self.byte());
         let life_ms = if kind % 4 == 1 { u64::from(self.byte()) * 10_000 } else { 0 };
         let edits = (0..self.byte() % 4).map(|_| self.edit()).collect();
         let level = [Ack::Local, Ack::One, Ack::Quorum, Ack::All][usize::from(self.byte() & 3)];
         let has_seen = self.byte() & 1 == 0;
-        if !self.net.runs(at) {
+        if !self.net.runs(target) {
             return;
         }
         let lifecycle = match kind % 4 {
             0 => Lifecycle::End([EndReason::Logout, EndReason::Forced][usize::from(kind >> 7)]),
             1 if self.created.insert(key) => {
-                let mut header = self.net.header(at);
+                let mut header = self.net.header(target);
                 header.hard_deadline = self.net.now.plus(life_ms);
                 header.idle_ms = u64::from(kind >> 2) * 1_000;
                 Lifecycle::Create(header)
             }
             _ => Lifecycle::Keep,
         };
-        let context = if has_seen { self.net.version(at, key) } else { VersionVector::new() };
-        self.net.ask(at, Commit { key, lifecycle, context, edits, level });
+        let context = if has_seen { self.net.version(target, key) } else { VersionVector::new() };
+        self.net.ask(target, Commit { key, lifecycle, context, edits, level });
     }
 
     /// A request opens a session, perhaps with the version last seen at another node.
-    fn open(&mut self, at: usize) {
+    fn open(&mut self, target: usize) {
         let (key, byte) = (self.key(), self.byte());
         let seen_at = usize::from(byte & 1 | byte >> 1 & 2) % self.net.hosts.len();
-        if self.net.runs(at) {
+        if self.net.runs(target) {
             let has_token = byte & 2 == 2 && self.net.runs(seen_at);
             let token = has_token.then(|| VersionToken {
                 version: self.net.version(seen_at, key),
                 may_expire: self.net.now.plus(60_000),
             });
-            self.net.ask_open(at, key, token);
+            self.net.ask_open(target, key, token);
         }
     }
 
@@ -331,7 +332,7 @@ impl<'a> FuzzedCluster<'a> {
         }
     }
 
-    fn reach(&mut self, host: usize, peer: usize, is_reachable: bool) {
+    fn set_host_reachable(&mut self, host: usize, peer: usize, is_reachable: bool) {
         let peer = self.incarnation(peer);
         peer.into_iter().for_each(|peer| self.set_reachable(host, peer, is_reachable));
     }
@@ -348,13 +349,13 @@ impl<'a> FuzzedCluster<'a> {
     }
 
     /// Takes a message in flight to this host, or copies it.
-    fn take(&mut self, to: usize, place: u8, is_copied: bool) -> Option<Envelope> {
+    fn take(&mut self, to: usize, index: u8, is_copied: bool) -> Option<Envelope> {
         let incarnation = self.incarnation(to)?;
         let log = &mut self.net.log;
-        let places: Vec<usize> =
-            (0..log.len()).filter(|place| log[*place].to == incarnation).collect();
-        let place = places[usize::from(place).checked_rem(places.len())?];
-        Some(if is_copied { log[place].clone() } else { log.remove(place) })
+        let indexes: Vec<usize> =
+            (0..log.len()).filter(|index| log[*index].to == incarnation).collect();
+        let index = indexes[usize::from(index).checked_rem(indexes.len())?];
+        Some(if is_copied { log[index].clone() } else { log.remove(index) })
     }
 
     /// Appends a command about the member with this number, modulo their count. It may be refused.
@@ -375,7 +376,7 @@ impl<'a> FuzzedCluster<'a> {
         self.cut(false);
         for host in 0..self.net.hosts.len() {
             self.drive(host, |node| node.handle_clock(ClockState::Right));
-            (0..self.net.hosts.len()).for_each(|peer| self.reach(host, peer, true));
+            (0..self.net.hosts.len()).for_each(|peer| self.set_host_reachable(host, peer, true));
         }
         self.deliver_all();
         if self.is_agreed {
@@ -389,7 +390,7 @@ impl<'a> FuzzedCluster<'a> {
     }
 
     /// At least one member stays. Members without a process are removed, even if data is lost, and
-    /// processes that are no members end.
+    /// processes that are not members stop.
     fn settle_members(&mut self) {
         let view = self.net.view();
         let stays = view.members.iter().any(|member| {

@@ -74,7 +74,7 @@ pub fn node(bytes: &[u8]) {
 /// late, in any order or never.
 ///
 /// # Panics
-/// As [`node`](fn@node) does, also if a transition does not end.
+/// Same as [`node`](fn@node), and also if a transition does not end.
 pub fn views(bytes: &[u8]) {
     let (first, events) = bytes.split_first().unwrap_or((&0, &[]));
     run(FuzzedCluster::agreed(u16::from(first >> 2 & 3), events), !first.is_multiple_of(4));

@@ -136,8 +136,8 @@ impl Node {
             return;
         };
         let key = outgoing.commit.key;
-        let me = self.options.incarnation;
-        let others = || self.placement.owners(key.slot()).filter(|owner| *owner != me);
+        let local = self.options.incarnation;
+        let others = || self.placement.owners(key.slot()).filter(|owner| *owner != local);
         if !self.is_catching_up_with(key)
             && now.since(outgoing.began) >= RECONNECT_GRACE_MS
             && !others().any(|owner| self.is_reachable(owner))

@@ -11,7 +11,7 @@ use crate::retry_budget::backoff_ms;
 
 /// A commit of this process on its way to an owner.
 #[derive(Clone, Hash)]
-pub(crate) struct Outgoing {
+pub(crate) struct OutgoingCommit {
     pub(crate) ticket: Ticket,
     pub(crate) commit: Commit,
     pub(crate) deadline: Time,
@@ -31,7 +31,7 @@ pub(crate) struct Outgoing {
     refused: BTreeMap<Incarnation, Time>,
 }
 
-impl Outgoing {
+impl OutgoingCommit {
     /// True if `peer` has not refused recently.
     pub(crate) fn may_ask(&self, peer: Incarnation, now: Time) -> bool {
         self.refused.get(&peer).is_none_or(|until| *until <= now)
@@ -63,7 +63,7 @@ impl Outgoing {
 pub(crate) enum ForwardState {
     /// It is new, and counts as in progress from now on.
     New,
-    /// They are being executed.
+    /// It is being executed.
     InProgress,
     /// It was answered with this outcome; `None` if it was refused.
     Answered(Option<CommitOutcome>),
@@ -73,7 +73,7 @@ pub(crate) enum ForwardState {
 }
 
 #[derive(Clone, Hash)]
-struct Incoming {
+struct IncomingCommit {
     /// `Some` once answered. Refusals are remembered too: by then the sender may have asked another
     /// node, and a late copy of the same message must not be executed here.
     answer: Option<Option<CommitOutcome>>,
@@ -84,12 +84,12 @@ struct Incoming {
 // Rule execute-once (F1).
 #[derive(Clone, Default, Hash)]
 pub(crate) struct ForwardedCommits {
-    outgoing: BTreeMap<u64, Outgoing>,
+    outgoing: BTreeMap<u64, OutgoingCommit>,
     next: u64,
-    incoming: BTreeMap<(Incarnation, u64), Incoming>,
+    incoming: BTreeMap<(Incarnation, u64), IncomingCommit>,
     /// Number of `incoming` commits of each peer that has any.
     incoming_per_peer: BTreeMap<Incarnation, usize>,
-    /// The greatest number that was forgotten, of each peer.
+    /// Per peer, the highest request number that was forgotten.
     forgotten: BTreeMap<Incarnation, u64>,
     /// When each of `incoming` is forgotten.
     expiries: BTreeSet<(Time, Incarnation, u64)>,
@@ -117,7 +117,7 @@ impl ForwardedCommits {
             return None;
         }
         self.next += 1;
-        let outgoing = Outgoing {
+        let outgoing = OutgoingCommit {
             ticket,
             commit,
             deadline,
@@ -133,15 +133,15 @@ impl ForwardedCommits {
         Some(self.next)
     }
 
-    pub(crate) fn get(&self, number: u64) -> Option<&Outgoing> {
+    pub(crate) fn get(&self, number: u64) -> Option<&OutgoingCommit> {
         self.outgoing.get(&number)
     }
 
-    pub(crate) fn get_mut(&mut self, number: u64) -> Option<&mut Outgoing> {
+    pub(crate) fn get_mut(&mut self, number: u64) -> Option<&mut OutgoingCommit> {
         self.outgoing.get_mut(&number)
     }
 
-    pub(crate) fn remove(&mut self, number: u64) -> Option<Outgoing> {
+    pub(crate) fn remove(&mut self, number: u64) -> Option<OutgoingCommit> {
         self.outgoing.remove(&number)
     }
 
@@ -151,7 +151,8 @@ impl ForwardedCommits {
 
     /// Commits that wait until an owner answers a probe.
     pub(crate) fn probing(&self) -> Vec<u64> {
-        let waits = |outgoing: &Outgoing| outgoing.target.is_none() && outgoing.probed_at.is_some();
+        let waits =
+            |outgoing: &OutgoingCommit| outgoing.target.is_none() && outgoing.probed_at.is_some();
         self.outgoing.iter().filter(|(_, o)| waits(o)).map(|(number, _)| *number).collect()
     }
 
@@ -177,7 +178,7 @@ impl ForwardedCommits {
             return ForwardState::Dropped;
         }
         self.incoming_per_peer.insert(from, own + 1);
-        self.incoming.insert((from, number), Incoming { answer: None });
+        self.incoming.insert((from, number), IncomingCommit { answer: None });
         // The sender repeats the request until the deadline on its own clock, which may be behind
         // ours.
         self.expiries.insert((deadline.plus(2 * SKEW_MS_MAX), from, number));
@@ -234,16 +235,16 @@ mod tests {
     use crate::message::Lifecycle;
 
     fn commit() -> Commit {
-        let (at, edits) = (session::VersionVector::new(), Vec::new());
-        Commit { key: key(0, 0), lifecycle: Lifecycle::Keep, context: at, edits, level: Ack::One }
+        let (context, edits) = (session::VersionVector::new(), Vec::new());
+        Commit { key: key(0, 0), lifecycle: Lifecycle::Keep, context, edits, level: Ack::One }
     }
 
     fn add(forwarded_commits: &mut ForwardedCommits) -> Option<u64> {
         forwarded_commits.add(Ticket(1), commit(), NOW.plus(1_000), NOW)
     }
 
-    /// Tests rule execute-once (F1): a commit is new once, then in progress, then always answered
-    /// alike.
+    /// Tests rule execute-once (F1): a commit is new once, then in progress, then always gets the
+    /// same answer.
     #[test]
     fn edits_that_arrive_again_are_recognised() {
         let mut forwarded_commits = ForwardedCommits::default();
@@ -268,8 +269,9 @@ mod tests {
         }
     }
 
-    /// Tests rule execute-once (F1): an answer is kept as long as its sender may repeat the request.
-    /// A repetition that arrives later still, or that a clock makes seem new, is never executed.
+    /// Tests rule execute-once (F1): an answer is kept as long as its sender may repeat the
+    /// request. A repetition that arrives later still, or that a clock makes seem new, is never
+    /// executed.
     #[test]
     fn a_forgotten_commit_is_not_new() {
         let mut forwarded_commits = ForwardedCommits::default();
@@ -290,12 +292,15 @@ mod tests {
     #[test]
     fn refused_edits_are_retried_with_a_new_request_number() {
         let mut forwarded_commits = ForwardedCommits::default();
-        let first = add(&mut forwarded_commits).expect("room");
-        forwarded_commits.get_mut(first).expect("it waits").note_sent(Incarnation(2), NOW);
-        forwarded_commits.get_mut(first).expect("it waits").note_refused(NOW);
-        let second = forwarded_commits.renumber(first).expect("it waited");
+        let first = add(&mut forwarded_commits).expect("below the limit");
+        forwarded_commits
+            .get_mut(first)
+            .expect("the commit is pending")
+            .note_sent(Incarnation(2), NOW);
+        forwarded_commits.get_mut(first).expect("the commit is pending").note_refused(NOW);
+        let second = forwarded_commits.renumber(first).expect("the commit is pending");
         assert!(forwarded_commits.get(first).is_none() && second != first);
-        let outgoing = forwarded_commits.get(second).expect("it goes on");
+        let outgoing = forwarded_commits.get(second).expect("the commit is still pending");
         assert_eq!(outgoing.target, None);
         assert!(!outgoing.may_ask(Incarnation(2), NOW) && outgoing.may_ask(Incarnation(3), NOW));
         assert!(outgoing.may_ask(Incarnation(2), NOW.plus(FORWARD_RETRY_MS)));
@@ -305,8 +310,8 @@ mod tests {
     #[test]
     fn bound_forward_retry_ms() {
         let mut forwarded_commits = ForwardedCommits::default();
-        let number = add(&mut forwarded_commits).expect("room");
-        let outgoing = forwarded_commits.get_mut(number).expect("it waits");
+        let number = add(&mut forwarded_commits).expect("below the limit");
+        let outgoing = forwarded_commits.get_mut(number).expect("the commit is pending");
         outgoing.note_sent(Incarnation(2), NOW);
         assert!(!outgoing.is_late(NOW.plus(FORWARD_RETRY_MS - 1)));
         assert!(outgoing.is_late(NOW.plus(FORWARD_RETRY_MS)));
@@ -328,7 +333,7 @@ mod tests {
         ));
         assert!(
             matches!(forwarded_commits.receive(Incarnation(1), 1, NOW), ForwardState::InProgress),
-            "it is known"
+            "a known commit is recognised even at the limit"
         );
         assert_eq!(forwarded_commits.len(), 2 * FORWARDED_COMMITS_MAX);
     }
@@ -346,26 +351,26 @@ mod tests {
         assert_eq!(fill(&mut forwarded_commits, Incarnation(2), 0), FORWARDED_COMMITS_PER_PEER_MAX);
         assert!(
             matches!(forwarded_commits.receive(Incarnation(2), 1, NOW), ForwardState::InProgress),
-            "it is known"
+            "a known commit is recognised even at the limit"
         );
         assert_eq!(
             fill(&mut forwarded_commits, Incarnation(3), 0),
             FORWARDED_COMMITS_PER_PEER_MAX,
-            "the share of another"
+            "each peer has its own share"
         );
         forwarded_commits.forget(Incarnation(3));
         assert_eq!(forwarded_commits.len(), FORWARDED_COMMITS_PER_PEER_MAX);
         assert_eq!(
             fill(&mut forwarded_commits, Incarnation(4), 0),
             FORWARDED_COMMITS_PER_PEER_MAX,
-            "what was free is free"
+            "a new peer gets a full share"
         );
         forwarded_commits.handle_tick(NOW.plus(2 * SKEW_MS_MAX + 1));
         assert_eq!(forwarded_commits.len(), 0);
         assert_eq!(
             fill(&mut forwarded_commits, Incarnation(2), 1 << 32),
             FORWARDED_COMMITS_PER_PEER_MAX,
-            "after a while"
+            "expired commits free the share"
         );
     }
 }

@@ -65,7 +65,7 @@ impl Node {
             Lifecycle::Create(_)
             | Lifecycle::Replace(..)
             | Lifecycle::Keep
-            | Lifecycle::End(EndReason::RotatedIds) => true,
+            | Lifecycle::End(EndReason::Rotated) => true,
             Lifecycle::End(_) | Lifecycle::EndAll(_) | Lifecycle::List => false,
         };
         if fails_if_ended && matches!(self.store.get(commit.key), Some(StateRef::Ended(_))) {
@@ -210,10 +210,10 @@ impl Node {
                 }
             }
         }
-        if self.signed_out(&session.header, &session.attributes).is_some() {
+        if self.sign_out_tombstone(&session.header, &session.attributes).is_some() {
             return self.answer(requester, CommitOutcome::Gone);
         }
-        let oldest = match self.make_room(commit, &session, now) {
+        let oldest = match self.session_to_displace(commit, &session, now) {
             Ok(oldest) => oldest,
             Err(refusal) => return self.answer(requester, refusal),
         };
@@ -236,13 +236,13 @@ impl Node {
         }
         let before = session.version.clone();
         let (touch, created) = (session.needs_touch(now), session.header.created.hlc);
-        let at = if rules.off(Rule::EditsCarryContext) { &before } else { &commit.context };
+        let context = if rules.off(Rule::EditsCarryContext) { &before } else { &commit.context };
         let stamp = self.next_stamp(key, created, now);
         let Some(session) = self.store.session(key) else {
             return;
         };
         let limits = self.limits_for(session, self.growth_left(key.slot(), false, now));
-        let delta = match session.make_delta(key, &commit.edits, at, stamp, &limits) {
+        let delta = match session.make_delta(key, &commit.edits, context, stamp, &limits) {
             Err(error) => return self.answer(requester, self.refusal(error, &limits)),
             Ok(Some(mut delta)) => {
                 if rules.off(Rule::FirstAddition) {
@@ -305,7 +305,7 @@ impl Node {
                 (session.version.clone(), self.tombstone_of(session, reason, now))
             }
             Some(StateRef::Ended(_))
-                if reason == EndReason::RotatedIds
+                if reason == EndReason::Rotated
                     && !self.options.rules.off(Rule::RotatedWhileAlive) =>
             {
                 return self.answer(requester, CommitOutcome::Gone);
@@ -359,7 +359,7 @@ impl Node {
         if let Some((requester, outcome)) = self.pending_commits.add(key, pending_commit, quorum) {
             return self.answer(requester, outcome);
         }
-        // If no other owner answers, as in one half of a pair, the commit does not wait for a tick.
+        // If no other owner answers, as in a partitioned pair, the commit does not wait for a tick.
         let done = {
             let able = may_still_acknowledge(quorum, &self.outbox, &self.last_received, now);
             self.pending_commits.give_up(key, quorum, |pending_commit| !able(key, pending_commit))
@@ -417,7 +417,7 @@ pub(crate) const fn quorum<'a>(
     view: &View,
     options: &Options,
 ) -> Quorum<'a> {
-    Quorum { placement, me: options.incarnation, epoch: view.epoch, rules: options.rules }
+    Quorum { placement, local: options.incarnation, epoch: view.epoch, rules: options.rules }
 }
 
 /// True if a commit may still get another acknowledgement: from an owner to which the session is on
@@ -439,7 +439,7 @@ fn may_still_acknowledge<'a>(
             peer.is_some_and(|peer| is_end || !peer.is_stalled(last_received, now))
         };
         let has = |owner: Incarnation| got.iter().any(|(incarnation, _)| *incarnation == owner);
-        got.iter().any(|(_, at)| *at > quorum.epoch)
+        got.iter().any(|(_, epoch)| *epoch > quorum.epoch)
             || quorum.placement.owners(key.slot()).any(|o| !has(o) && able(o))
     }
 }
@@ -458,9 +458,9 @@ pub(crate) fn read_for_commit(
     now: Time,
     deadline: Time,
 ) -> PendingRead {
-    let (key, at, may_expire) = (commit.key, commit.context.clone(), Some(Time(u64::MAX)));
+    let (key, context, may_expire) = (commit.key, commit.context.clone(), Some(Time(u64::MAX)));
     let purpose = Purpose::Commit(requester, Box::new(commit));
-    PendingRead::new(key, purpose, at, may_expire, now, deadline)
+    PendingRead::new(key, purpose, context, may_expire, now, deadline)
 }
 
 /// True if a session with this header may begin now: the clock that made it is not too far ahead,

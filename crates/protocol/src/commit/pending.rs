@@ -115,7 +115,7 @@ impl PendingCommits {
                 return false;
             }
             match pending_commit.acks.iter_mut().find(|(incarnation, _)| *incarnation == peer) {
-                Some((_, at)) if distinct => *at = epoch.min(*at),
+                Some((_, ack_epoch)) if distinct => *ack_epoch = epoch.min(*ack_epoch),
                 Some(_) | None => pending_commit.acks.push((peer, epoch)),
             }
             false
@@ -134,7 +134,7 @@ impl PendingCommits {
     ) -> Vec<(Requester, CommitOutcome)> {
         let gone = self.resolve(key, quorum, |pending_commit| match pending_commit.target {
             Target::Write(_) => true,
-            Target::End(EndReason::RotatedIds) => reason != EndReason::RotatedIds,
+            Target::End(EndReason::Rotated) => reason != EndReason::Rotated,
             Target::End(_) => false,
         });
         gone.into_iter().map(|(requester, _)| (requester, CommitOutcome::Gone)).collect()
@@ -159,7 +159,7 @@ impl PendingCommits {
         done
     }
 
-    /// Answers the commits of one session that `cannot_complete` says cannot get more acknowledgements.
+    /// Answers the commits of one session for which `cannot_complete` returns true.
     pub(crate) fn give_up(
         &mut self,
         key: SessionKey,
@@ -208,7 +208,9 @@ impl PendingCommits {
     pub(crate) fn retain_acks(&mut self, counts: impl Fn(SessionKey, Incarnation, u64) -> bool) {
         for (key, pending_commits) in &mut self.by_key {
             for pending_commit in pending_commits {
-                pending_commit.acks.retain(|(incarnation, at)| counts(*key, *incarnation, *at));
+                pending_commit
+                    .acks
+                    .retain(|(incarnation, ack_epoch)| counts(*key, *incarnation, *ack_epoch));
             }
         }
     }
@@ -250,7 +252,7 @@ mod tests {
 
     /// The quorum of process 1 in epoch 7.
     fn quorum(placement: &Placement) -> Quorum<'_> {
-        Quorum { placement, me: Incarnation(1), epoch: 7, rules: Rules::default() }
+        Quorum { placement, local: Incarnation(1), epoch: 7, rules: Rules::default() }
     }
 
     fn done(answers: &[(Requester, CommitOutcome)]) -> Vec<(u64, u16)> {
@@ -323,10 +325,10 @@ mod tests {
         let mut pending_commits = PendingCommits::new(Rules::default());
         pending_commits.add(
             key(0, 0),
-            pending_commit(1, Target::End(EndReason::RotatedIds), Ack::One),
+            pending_commit(1, Target::End(EndReason::Rotated), Ack::One),
             quorum,
         );
-        assert_eq!(pending_commits.end(key(0, 0), EndReason::RotatedIds, quorum), []);
+        assert_eq!(pending_commits.end(key(0, 0), EndReason::Rotated, quorum), []);
         let gone = pending_commits.end(key(0, 0), EndReason::Logout, quorum);
         assert_eq!(gone, [(Requester::Local(Ticket(1)), CommitOutcome::Gone)]);
     }
@@ -386,7 +388,7 @@ mod tests {
     /// Tests rules acks-from-owners (V3) and write-to-each-layout (V5): acknowledgements are
     /// counted in the layouts in force when they arrive, not in those when the commit began.
     #[test]
-    fn a_commit_that_waits_is_counted_by_the_present_layouts() {
+    fn a_pending_commit_is_counted_in_the_current_layouts() {
         let (before, during) = (placement(&[&[1, 2]]), placement(&[&[1, 2], &[3, 4]]));
         let (has, mut pending_commits) =
             (VersionVector::from(WRITE), PendingCommits::new(Rules::default()));
@@ -405,7 +407,7 @@ mod tests {
         };
         assert!(
             acknowledge(&mut pending_commits, 2, &during).is_empty(),
-            "3 and 4 have nothing of it"
+            "no owner in the new layout has acknowledged"
         );
         assert_eq!(done(&acknowledge(&mut pending_commits, 4, &during)), [(1, 1)]);
 
@@ -416,11 +418,11 @@ mod tests {
         );
         assert!(
             acknowledge(&mut pending_commits, 3, &during).is_empty(),
-            "nor is it enough that 3 has it"
+            "no other owner in the old layout has acknowledged"
         );
         let after = placement(&[&[3, 4]]);
         let answers = pending_commits.expire(NOW, quorum(&after), |_, _| false);
-        assert_eq!(done(&answers), [(2, 1)], "once the earlier layout is over it is");
+        assert_eq!(done(&answers), [(2, 1)], "only the new layout counts now");
     }
 
     /// Tests rule ack-after-adopting (V2): an acknowledgement from a later epoch counts once that

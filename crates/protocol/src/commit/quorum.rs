@@ -11,7 +11,7 @@ use crate::rules::{Rule, Rules};
 pub(crate) struct Quorum<'a> {
     pub(crate) placement: &'a Placement,
     /// The coordinator.
-    pub(crate) me: Incarnation,
+    pub(crate) local: Incarnation,
     /// The current epoch. Acknowledgements from a later one do not count yet (rule V2).
     pub(crate) epoch: u64,
     pub(crate) rules: Rules,
@@ -42,8 +42,8 @@ impl Quorum<'_> {
         level: Ack,
         acks: &[(Incarnation, u64)],
     ) -> AckProgress {
-        let counts = |(incarnation, at): &(Incarnation, u64)| {
-            (*at <= self.epoch || self.rules.off(Rule::Fence)).then_some(*incarnation)
+        let counts = |(incarnation, ack_epoch): &(Incarnation, u64)| {
+            (*ack_epoch <= self.epoch || self.rules.off(Rule::Fence)).then_some(*incarnation)
         };
         let acks: Vec<Incarnation> = acks.iter().filter_map(counts).collect();
         let (placement, slot) = (self.placement, key.slot());
@@ -54,9 +54,10 @@ impl Quorum<'_> {
         let (mut most_asked, mut least_got) = (0, None);
         let mut newest = (0, 0);
         for age in first..layouts {
-            let mine = placement.is_owner_in(age, slot, self.me);
-            let asked = level.asked(placement.owner_count(age, slot), mine);
-            let others = placement.owners_in(age, slot).filter(|owner| *owner != self.me).count();
+            let is_owner = placement.is_owner_in(age, slot, self.local);
+            let asked = level.asked(placement.owner_count(age, slot), is_owner);
+            let others =
+                placement.owners_in(age, slot).filter(|owner| *owner != self.local).count();
             let has = self.count(age, key, &acks);
             newest = (asked, has.min(asked));
             most_asked = most_asked.max(asked);
@@ -81,7 +82,7 @@ impl Quorum<'_> {
             return acks.len();
         }
         let owners = self.placement.owners_in(age, key.slot());
-        owners.filter(|owner| *owner != self.me && acks.contains(owner)).count()
+        owners.filter(|owner| *owner != self.local && acks.contains(owner)).count()
     }
 }
 
@@ -107,10 +108,16 @@ mod tests {
         let mut view = agreed(7, layouts);
         view.members.retain(|member| !gone.contains(&member.start));
         let placement = Placement::new(&view, 0, 1);
-        let quorum =
-            Quorum { placement: &placement, me: Incarnation(1), epoch: 7, rules: Rules::default() };
-        let acks: Vec<(Incarnation, u64)> =
-            acks.iter().map(|(incarnation, at)| (Incarnation(*incarnation), *at)).collect();
+        let quorum = Quorum {
+            placement: &placement,
+            local: Incarnation(1),
+            epoch: 7,
+            rules: Rules::default(),
+        };
+        let acks: Vec<(Incarnation, u64)> = acks
+            .iter()
+            .map(|(incarnation, ack_epoch)| (Incarnation(*incarnation), *ack_epoch))
+            .collect();
         LEVELS.map(|level| quorum.progress(key(0, 0), level, &acks))
     }
 
@@ -125,7 +132,7 @@ mod tests {
             (&[&[1, 2, 3]], vec![2], [(0, 0), (1, 1), (1, 1), (2, 1)]),
             (&[&[1, 2, 3]], vec![2, 3], [(0, 0), (1, 1), (1, 1), (2, 2)]),
             (&[&[1]], vec![], [(0, 0), (0, 0), (0, 0), (0, 0)]),
-            // A transition in which the coordinator leaves: it is no owner in the next layout.
+            // A transition in which the coordinator leaves: it is not an owner in the next layout.
             (during, vec![], [(0, 0), (1, 0), (2, 0), (3, 0)]),
             (during, vec![2], [(0, 0), (1, 0), (2, 0), (3, 0)]),
             (during, vec![3], [(0, 0), (1, 1), (2, 1), (3, 1)]),
@@ -177,7 +184,7 @@ mod tests {
     /// Tests rule acks-from-owners (V3): a coordinator that is no longer an owner counts the
     /// acknowledgements of all owners.
     #[test]
-    fn a_coordinator_that_is_no_owner_counts_all_owners() {
+    fn a_non_owner_coordinator_counts_all_owners() {
         let (none, some, all) = (vec![], vec![(2, 7)], vec![(2, 7), (3, 7)]);
         for (acks, expected) in [
             (none, [(0, 0), (1, 0), (2, 0), (2, 0)]),

@@ -129,16 +129,16 @@ impl CatchUp {
         true
     }
 
-    /// Recomputes the slots for which `me` is authoritative.
-    pub(crate) fn refresh(&mut self, view: &View, placement: &Placement, me: Incarnation) {
-        self.note_catching_up(view, placement, me);
-        let member = view.contains(me);
+    /// Recomputes the slots for which `local` is authoritative.
+    pub(crate) fn refresh(&mut self, view: &View, placement: &Placement, local: Incarnation) {
+        self.note_catching_up(view, placement, local);
+        let member = view.contains(local);
         for slot in placement.slots() {
             let authoritative = member
                 && if view.is_fixed() {
-                    self.is_synced && placement.is_owner(slot, me)
+                    self.is_synced && placement.is_owner(slot, local)
                 } else {
-                    placement.is_oldest_layout_owner(slot, me)
+                    placement.is_oldest_layout_owner(slot, local)
                         || view.layouts.iter().skip(1).any(|l| self.has_caught_up(slot, l.epoch))
                 };
             let index = usize::from(slot.number() - self.first_slot);
@@ -148,7 +148,7 @@ impl CatchUp {
 
     /// Notes which slots have been caught up with in each layout but the oldest.
     // Rules sealed-comparison (V6), catch-up-before-switch (V7).
-    fn note_catching_up(&mut self, view: &View, placement: &Placement, me: Incarnation) {
+    fn note_catching_up(&mut self, view: &View, placement: &Placement, local: Incarnation) {
         if view.is_fixed() {
             return;
         }
@@ -161,10 +161,10 @@ impl CatchUp {
             }
             for age in 1..view.layouts.len() {
                 let caught_up = (view.layouts[age].epoch, slot);
-                if !placement.is_owner_in(age, slot, me) || self.caught_up.contains(&caught_up) {
+                if !placement.is_owner_in(age, slot, local) || self.caught_up.contains(&caught_up) {
                     continue;
                 }
-                let (mut sources, epoch) = self.required_sources(view, placement, me, slot, age);
+                let (mut sources, epoch) = self.required_sources(view, placement, local, slot, age);
                 let compared = |incarnation: Incarnation| self.has_compared(incarnation, epoch);
                 let done = match self.rules.off(Rule::SyncFromAll) {
                     false => sources.all(compared),
@@ -185,7 +185,7 @@ impl CatchUp {
         &self,
         view: &View,
         placement: &'a Placement,
-        me: Incarnation,
+        local: Incarnation,
         slot: Slot,
         age: usize,
     ) -> (impl Iterator<Item = Incarnation> + 'a, u64) {
@@ -195,7 +195,7 @@ impl CatchUp {
             None => (0..age, seal),
         };
         let owners = ages.flat_map(move |age| placement.owners_in(age, slot));
-        (owners.filter(move |owner| *owner != me), epoch)
+        (owners.filter(move |owner| *owner != local), epoch)
     }
 
     /// True if there was a complete comparison with this process from `epoch` or later.
@@ -213,18 +213,20 @@ impl CatchUp {
         &mut self,
         view: &View,
         placement: &Placement,
-        me: Incarnation,
+        local: Incarnation,
     ) -> Vec<u64> {
         if view.is_fixed() {
             return Vec::new();
         }
         let mut newly_synced = Vec::new();
         for (age, layout) in view.layouts.iter().enumerate().skip(1) {
-            let in_it = layout.members.iter().any(|member| member.incarnation == Some(me));
-            if !in_it || self.reported.contains(&layout.epoch) {
+            let is_in_layout =
+                layout.members.iter().any(|member| member.incarnation == Some(local));
+            if !is_in_layout || self.reported.contains(&layout.epoch) {
                 continue;
             }
-            let mut owned = placement.slots().filter(|slot| placement.is_owner_in(age, *slot, me));
+            let mut owned =
+                placement.slots().filter(|slot| placement.is_owner_in(age, *slot, local));
             if owned.all(|slot| {
                 Self::has_same_owners(placement, slot, age)
                     || self.has_caught_up(slot, layout.epoch)
@@ -248,7 +250,7 @@ impl CatchUp {
         &self,
         view: &View,
         placement: &Placement,
-        me: Incarnation,
+        local: Incarnation,
     ) -> BTreeSet<Incarnation> {
         let mut sources = BTreeSet::new();
         if view.is_fixed() {
@@ -260,20 +262,20 @@ impl CatchUp {
             .members
             .iter()
             .filter_map(|m| m.incarnation)
-            .filter(|incarnation| *incarnation != me);
+            .filter(|incarnation| *incarnation != local);
         let most = others.filter(|incarnation| !self.has_compared(*incarnation, latest)).count();
         for (age, layout) in view.layouts.iter().enumerate().skip(1) {
             if self.reported.contains(&layout.epoch) {
                 continue;
             }
             let missing = |slot: &Slot| {
-                placement.is_owner_in(age, *slot, me)
+                placement.is_owner_in(age, *slot, local)
                     && !Self::has_same_owners(placement, *slot, age)
                     && !self.has_caught_up(*slot, layout.epoch)
             };
             for slot in placement.slots().filter(missing) {
                 let (required_sources, epoch) =
-                    self.required_sources(view, placement, me, slot, age);
+                    self.required_sources(view, placement, local, slot, age);
                 sources.extend(
                     required_sources.filter(|incarnation| !self.has_compared(*incarnation, epoch)),
                 );
@@ -309,16 +311,20 @@ mod tests {
         assert!(!catch_up.check_fixed_view_sync(Time(1_999), |_| true), "c may still come up");
         assert!(catch_up.check_fixed_view_sync(Time(2_000), |_| true));
         assert!(!catch_up.check_fixed_view_sync(Time(2_001), |_| true), "it becomes synced once");
-        assert!(starting(&[]).check_fixed_view_sync(Time(0), |_| false), "alone");
+        assert!(starting(&[]).check_fixed_view_sync(Time(0), |_| false), "a single member");
     }
 
-    /// Process `me` has joined a cluster with these layouts.
-    fn joined(me: u64, epoch: u64, layouts: &[&[u64]]) -> (CatchUp, View, Placement, Incarnation) {
+    /// Process `local` has joined a cluster with these layouts.
+    fn joined(
+        local: u64,
+        epoch: u64,
+        layouts: &[&[u64]],
+    ) -> (CatchUp, View, Placement, Incarnation) {
         let view = agreed(epoch, layouts);
         let placement = Placement::new(&view, 0, 16);
         let mut catch_up = CatchUp::new(Time(0), std::iter::empty(), (0, 16), Rules::default());
-        catch_up.refresh(&view, &placement, Incarnation(me));
-        (catch_up, view, placement, Incarnation(me))
+        catch_up.refresh(&view, &placement, Incarnation(local));
+        (catch_up, view, placement, Incarnation(local))
     }
 
     fn slot() -> Slot {
@@ -329,17 +335,17 @@ mod tests {
     /// new owner is not.
     #[test]
     fn owners_in_the_oldest_layout_are_authoritative_at_once() {
-        for (me, authoritative) in [(1, true), (2, true), (3, false), (9, false)] {
-            let (catch_up, ..) = joined(me, 7, &[&[1, 2], &[2, 3]]);
-            assert_eq!(catch_up.is_authoritative_for(slot()), authoritative, "{me}");
-            assert_eq!(catch_up.is_authoritative_for_any(), authoritative, "{me}");
+        for (local, authoritative) in [(1, true), (2, true), (3, false), (9, false)] {
+            let (catch_up, ..) = joined(local, 7, &[&[1, 2], &[2, 3]]);
+            assert_eq!(catch_up.is_authoritative_for(slot()), authoritative, "{local}");
+            assert_eq!(catch_up.is_authoritative_for_any(), authoritative, "{local}");
         }
     }
 
     /// Tests rules sealed-comparison (V6) and catch-up-before-switch (V7): which complete
     /// comparisons, from which epochs, make the new owner 3 in a layout of epoch 7 authoritative.
     #[test]
-    fn a_new_owner_has_caught_up_after_all_sources_as_of_its_layout() {
+    fn a_new_owner_must_compare_with_all_sources_in_its_layout_epoch() {
         for (compared, gone, authoritative) in [
             (vec![], vec![], false),
             (vec![(1, 7)], vec![], false),
@@ -359,27 +365,27 @@ mod tests {
             // No other owner is left.
             (vec![], vec![1, 2, 4], true),
         ] {
-            let (mut catch_up, view, _, me) = joined(3, 7, &[&[1, 2], &[3, 4]]);
+            let (mut catch_up, view, _, local) = joined(3, 7, &[&[1, 2], &[3, 4]]);
             let mut view = View { epoch: 8, ..view };
             view.members.retain(|member| !gone.contains(&member.start));
             let placement = Placement::new(&view, 0, 16);
-            catch_up.refresh(&view, &placement, me);
+            catch_up.refresh(&view, &placement, local);
             for (incarnation, epoch) in &compared {
                 catch_up.compared_with(None, Incarnation(*incarnation), *epoch);
             }
-            catch_up.refresh(&view, &placement, me);
+            catch_up.refresh(&view, &placement, local);
             assert_eq!(
                 catch_up.is_authoritative_for(slot()),
                 authoritative,
                 "{compared:?} without {gone:?}"
             );
-            let newly_synced = catch_up.take_newly_synced_layouts(&view, &placement, me);
+            let newly_synced = catch_up.take_newly_synced_layouts(&view, &placement, local);
             assert_eq!(newly_synced, if authoritative { vec![7] } else { vec![] });
             assert!(
-                catch_up.take_newly_synced_layouts(&view, &placement, me).is_empty(),
+                catch_up.take_newly_synced_layouts(&view, &placement, local).is_empty(),
                 "it is reported once"
             );
-            assert_eq!(catch_up.sources(&view, &placement, me).is_empty(), authoritative);
+            assert_eq!(catch_up.sources(&view, &placement, local).is_empty(), authoritative);
         }
     }
 
@@ -387,58 +393,55 @@ mod tests {
     /// is in force, even if other members leave.
     #[test]
     fn a_synced_owner_stays_synced() {
-        let (mut catch_up, mut view, placement, me) = joined(3, 7, &[&[1], &[3, 4]]);
+        let (mut catch_up, mut view, placement, local) = joined(3, 7, &[&[1], &[3, 4]]);
         catch_up.compared_with(None, Incarnation(1), 7);
-        catch_up.refresh(&view, &placement, me);
+        catch_up.refresh(&view, &placement, local);
         view.members.retain(|member| member.incarnation != Some(Incarnation(1)));
         view.epoch = 8;
         let placement = Placement::new(&view, 0, 16);
         catch_up.retain(|incarnation| view.contains(incarnation));
-        catch_up.refresh(&view, &placement, me);
-        assert!(catch_up.is_authoritative_for(slot()), "4 is the one that has to ask");
+        catch_up.refresh(&view, &placement, local);
+        assert!(catch_up.is_authoritative_for(slot()), "3 does not need to compare with 4");
     }
 
     /// Tests rule catch-up-before-switch (V7): with three layouts in force, owners in the middle
     /// one are sources too.
     #[test]
     fn every_earlier_layout_counts() {
-        let (mut catch_up, view, placement, me) = joined(3, 7, &[&[1], &[2], &[3]]);
+        let (mut catch_up, view, placement, local) = joined(3, 7, &[&[1], &[2], &[3]]);
         assert_eq!(
-            catch_up.sources(&view, &placement, me),
+            catch_up.sources(&view, &placement, local),
             BTreeSet::from([Incarnation(1), Incarnation(2)])
         );
         catch_up.compared_with(None, Incarnation(1), 7);
-        catch_up.refresh(&view, &placement, me);
+        catch_up.refresh(&view, &placement, local);
         assert!(!catch_up.is_authoritative_for(slot()));
         catch_up.compared_with(None, Incarnation(2), 7);
-        catch_up.refresh(&view, &placement, me);
+        catch_up.refresh(&view, &placement, local);
         assert!(catch_up.is_authoritative_for(slot()));
     }
 
     /// Tests rule catch-up-before-switch (V7): if the owners stay the same, no data has to move.
     #[test]
     fn a_layout_with_the_same_owners_is_inherited() {
-        let (mut catch_up, view, placement, me) = joined(1, 7, &[&[1, 2], &[1, 2]]);
+        let (mut catch_up, view, placement, local) = joined(1, 7, &[&[1, 2], &[1, 2]]);
         assert!(catch_up.is_authoritative_for(slot()));
-        assert!(catch_up.sources(&view, &placement, me).is_empty());
-        assert_eq!(catch_up.take_newly_synced_layouts(&view, &placement, me), [7]);
+        assert!(catch_up.sources(&view, &placement, local).is_empty());
+        assert_eq!(catch_up.take_newly_synced_layouts(&view, &placement, local), [7]);
         assert!(catch_up.has_reported_sync());
         let over = agreed(8, &[&[1, 2]]);
         let placement = Placement::new(&over, 0, 16);
-        assert!(catch_up.take_newly_synced_layouts(&over, &placement, me).is_empty());
-        assert!(
-            !catch_up.has_reported_sync(),
-            "the layout it reported is not a later one any more"
-        );
+        assert!(catch_up.take_newly_synced_layouts(&over, &placement, local).is_empty());
+        assert!(!catch_up.has_reported_sync(), "the transition has ended");
     }
 
     /// Tests rule return-with-data (V11): a process that is not a member is not authoritative.
     #[test]
     fn a_removed_process_is_not_authoritative() {
-        let (mut catch_up, mut view, placement, me) = joined(1, 7, &[&[1, 2]]);
+        let (mut catch_up, mut view, placement, local) = joined(1, 7, &[&[1, 2]]);
         assert!(catch_up.is_authoritative_for(slot()));
-        view.members.retain(|member| member.incarnation != Some(me));
-        catch_up.refresh(&view, &placement, me);
+        view.members.retain(|member| member.incarnation != Some(local));
+        catch_up.refresh(&view, &placement, local);
         assert!(!catch_up.is_authoritative_for_any());
     }
 }

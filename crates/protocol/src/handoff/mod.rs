@@ -38,8 +38,8 @@ impl Node {
     // Rule drain-then-leave (V12).
     #[must_use]
     pub fn handoff_progress(&self) -> HandoffProgress {
-        let me = self.options.incarnation;
-        let owned = |slot: &Slot| self.placement.is_owner(*slot, me);
+        let local = self.options.incarnation;
+        let owned = |slot: &Slot| self.placement.is_owner(*slot, local);
         let kept = self.placement.slots().filter(|s| !owned(s) && !self.store.is_empty(*s));
         let (kept, sessions) =
             kept.fold((0, 0), |(kept, sum), slot| (kept + 1, sum + self.store.count(slot)));
@@ -74,16 +74,17 @@ impl Node {
     /// that it brought. Until then it is a newcomer, which others ask before they deny a session.
     // Rules catch-up-before-switch (V7), wait-for-absent (V13).
     pub(crate) fn refresh_sync(&mut self, now: Time) {
-        let me = self.options.incarnation;
+        let local = self.options.incarnation;
         self.check_fixed_view_sync(now);
-        self.catch_up.refresh(&self.view, &self.placement, me);
-        self.returning &= self.outbox.owes();
+        self.catch_up.refresh(&self.view, &self.placement, local);
+        self.returning &= self.outbox.awaits_handoff();
         if !self.returning {
-            for epoch in self.catch_up.take_newly_synced_layouts(&self.view, &self.placement, me) {
+            for epoch in self.catch_up.take_newly_synced_layouts(&self.view, &self.placement, local)
+            {
                 self.events.push_back(Event::Synced(epoch));
             }
         }
-        self.sources = self.catch_up.sources(&self.view, &self.placement, me);
+        self.sources = self.catch_up.sources(&self.view, &self.placement, local);
     }
 
     /// Under a fixed view, a new node catches up once, with every member that answers.
@@ -127,29 +128,29 @@ impl Node {
     // stamped since.
     fn drop_unowned_slots(&mut self, now: Time) {
         // A member that is in no layout yet is about to own slots.
-        let me = self.options.incarnation;
-        let is_waiting = self.placement.newcomers().contains(&me)
-            && !self.view.is_leaving(me)
-            && self.placement.slots().all(|slot| !self.placement.is_owner(slot, me));
+        let local = self.options.incarnation;
+        let is_waiting = self.placement.newcomers().contains(&local)
+            && !self.view.is_leaving(local)
+            && self.placement.slots().all(|slot| !self.placement.is_owner(slot, local));
         if self.view.is_fixed() || self.removed || is_waiting {
             return;
         }
         let rules = self.options.rules;
         let early = rules.off(Rule::DropAfterFinish);
         let owned = |slot: Slot| match self.view.layouts.len().checked_sub(1) {
-            Some(newest) if early => self.placement.is_owner_in(newest, slot, me),
-            Some(_) | None => self.placement.is_owner(slot, me),
+            Some(newest) if early => self.placement.is_owner_in(newest, slot, local),
+            Some(_) | None => self.placement.is_owner(slot, local),
         };
-        let clean = |slot: Slot| rules.off(Rule::DropWhenClean) || self.outbox.is_clean_of(slot);
+        let clean = |slot: Slot| rules.off(Rule::DropWhenClean) || self.outbox.is_slot_clean(slot);
         // After a forced recovery, this node may be the only member, and leaving. Then no other
         // node has its data.
         let has_owner = |slot| self.placement.owners(slot).any(|owner| self.view.contains(owner));
-        let over = |slot: &Slot| {
+        let can_drop = |slot: &Slot| {
             !owned(*slot) && !self.store.is_empty(*slot) && has_owner(*slot) && clean(*slot)
         };
-        let over: BTreeSet<Slot> = self.placement.slots().filter(over).collect();
-        if !over.is_empty() {
-            self.counters.handed_over += self.store.drop_slots(&over, now) as u64;
+        let droppable: BTreeSet<Slot> = self.placement.slots().filter(can_drop).collect();
+        if !droppable.is_empty() {
+            self.counters.handed_over += self.store.drop_slots(&droppable, now) as u64;
         }
     }
 }

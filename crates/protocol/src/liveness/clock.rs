@@ -8,7 +8,7 @@ use super::offset::{OFFSET_MS_MAX, Offset};
 /// to `OFFSET_MS_MAX` prevents flapping.
 const RECOVERED_OFFSET_MS: u64 = OFFSET_MS_MAX * 3 / 4;
 
-/// A change of the measured difference is reported from here on, in milliseconds.
+/// A change of the measured difference is reported above this many milliseconds.
 const OFFSET_CHANGE_MS_MIN: u64 = OFFSET_MS_MAX / 4;
 
 /// State of this process's clock.
@@ -64,7 +64,7 @@ impl ClockState {
 /// even number of clocks, the clock of the process that started first counts twice, so that of two
 /// members the one that started later is wrong. `previous` is the last result.
 // Rule wrong-clock (H3).
-pub(super) fn judge(
+pub(super) fn evaluate(
     own: Incarnation,
     peers: impl Iterator<Item = (Incarnation, Offset)>,
     previous: ClockState,
@@ -92,16 +92,16 @@ mod tests {
     use super::*;
 
     /// The results of all processes, which started in the order of `clocks`.
-    fn verdicts(clocks: &[i64]) -> Vec<ClockState> {
+    fn clock_states(clocks: &[i64]) -> Vec<ClockState> {
         let incarnations = (1..).map(Incarnation);
         let all: Vec<(Incarnation, i64)> = incarnations.zip(clocks.iter().copied()).collect();
-        let verdict = |(own, mine): &(Incarnation, i64)| {
+        let state_of = |(own, own_clock): &(Incarnation, i64)| {
             let others = all.iter().filter(|(incarnation, _)| incarnation != own);
             let offsets =
-                others.map(|(incarnation, clock)| (*incarnation, Offset::exact(clock - mine)));
-            judge(*own, offsets, ClockState::Unknown)
+                others.map(|(incarnation, clock)| (*incarnation, Offset::exact(clock - own_clock)));
+            evaluate(*own, offsets, ClockState::Unknown)
         };
-        all.iter().map(verdict).collect()
+        all.iter().map(state_of).collect()
     }
 
     fn wrong(cluster_ahead_ms: i64) -> ClockState {
@@ -127,7 +127,7 @@ mod tests {
                 &[wrong(600), wrong(300), Right, wrong(-300), wrong(-600)],
             ),
         ] {
-            assert_eq!(verdicts(clocks), expected, "{clocks:?}");
+            assert_eq!(clock_states(clocks), expected, "{clocks:?}");
         }
     }
 
@@ -140,7 +140,7 @@ mod tests {
         for ahead_ms in [190, 201, 195, 205, 151, 210, 150, 190, 200] {
             let peers =
                 [2, 3].map(|incarnation| (Incarnation(incarnation), Offset::exact(ahead_ms)));
-            state = judge(Incarnation(1), peers.into_iter(), state);
+            state = evaluate(Incarnation(1), peers.into_iter(), state);
             states.push(state == ClockState::Right);
         }
         assert_eq!(states, [true, false, false, false, false, false, true, true, true]);

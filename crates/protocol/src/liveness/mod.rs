@@ -142,15 +142,15 @@ impl Peer {
         self.suspected.is_none() && self.silent_since().is_some_and(|since| now.since(since) > ms)
     }
 
-    /// A message is expected from it now. If none arrives by `ask_at`, it is probed.
-    fn expect(&mut self, now: Time, ask_at: Time) {
+    /// A message is expected from it now. If none arrives by `probe_at`, it is probed.
+    fn expect(&mut self, now: Time, probe_at: Time) {
         if !self.is_neighbour && self.expected.is_none() {
-            self.expected = Some((now, ask_at));
+            self.expected = Some((now, probe_at));
         }
     }
 
     /// Makes it a neighbour or a distant peer.
-    fn move_to(&mut self, is_neighbour: bool, now: Time) {
+    fn set_neighbour(&mut self, is_neighbour: bool, now: Time) {
         if self.is_neighbour == is_neighbour {
             return;
         }
@@ -183,7 +183,7 @@ pub struct Liveness {
 }
 
 impl Liveness {
-    /// The liveness of the process `incarnation`: it has no peers yet, and takes all members for
+    /// The liveness of the process `incarnation`: it has no peers yet, and treats all members as
     /// neighbours.
     #[must_use]
     pub const fn new(incarnation: Incarnation) -> Self {
@@ -212,7 +212,7 @@ impl Liveness {
     /// Sets the [`neighbours`] of this process; `None` if all members are.
     pub fn handle_neighbours(&mut self, near: Option<BTreeSet<MemberName>>, now: Time) {
         for (name, peer) in &mut self.peers {
-            peer.move_to(near.as_ref().is_none_or(|near| near.contains(name)), now);
+            peer.set_neighbour(near.as_ref().is_none_or(|near| near.contains(name)), now);
         }
         self.near = near;
     }
@@ -250,24 +250,24 @@ impl Liveness {
             peer.note_heartbeat(now);
         }
         peer.last = Some((heartbeat.sent, now));
-        if let Some((mine, held_ms)) = heartbeat.echo {
-            peer.offset =
-                offset(mine, heartbeat.sent.minus(held_ms), heartbeat.sent, now).map(|o| (o, now));
+        if let Some((echoed, held_ms)) = heartbeat.echo {
+            peer.offset = offset(echoed, heartbeat.sent.minus(held_ms), heartbeat.sent, now)
+                .map(|o| (o, now));
         }
         // An answer carries an echo and is not answered itself, so the exchange ends.
-        let is_question = heartbeat.echo.is_none();
+        let is_probe = heartbeat.echo.is_none();
         let is_measured = peer.offset.is_some();
         self.note_alive(name, now);
-        if is_question {
+        if is_probe {
             self.send_heartbeat(name, now);
             if self.comparing.is_some() && !is_measured {
-                // The question of this process was lost if its end of the connection came up first.
-                let question = Heartbeat { sent: now, echo: None };
-                self.events.push_back(LivenessEvent::Send(name.clone(), question));
+                // This process's probe was lost if its end of the connection came up first.
+                let probe = Heartbeat { sent: now, echo: None };
+                self.events.push_back(LivenessEvent::Send(name.clone(), probe));
             }
         }
         if self.comparing.is_some() {
-            self.judge_clock(now);
+            self.check_clock(now);
         }
     }
 
@@ -320,7 +320,7 @@ impl Liveness {
                 self.events.push_back(LivenessEvent::Suspected(name.clone(), peer.incarnation));
             }
         }
-        self.judge_clock(now);
+        self.check_clock(now);
     }
 
     /// The next event. Call it until it returns `None`, after every `handle_*`.
@@ -440,8 +440,8 @@ impl Liveness {
         let mut names = Vec::new();
         for (name, peer) in &mut self.peers {
             let is_due = match &mut peer.expected {
-                Some((_, ask_at)) if now >= *ask_at => {
-                    *ask_at = now.plus(HEARTBEAT_MS);
+                Some((_, probe_at)) if now >= *probe_at => {
+                    *probe_at = now.plus(HEARTBEAT_MS);
                     true
                 }
                 _ => peer.is_neighbour && is_time,
@@ -480,7 +480,7 @@ impl Liveness {
     }
 
     // Rule wrong-clock (H3).
-    fn judge_clock(&mut self, now: Time) {
+    fn check_clock(&mut self, now: Time) {
         if let Some((members, until)) = self.comparing {
             let clocks = self.fresh_offsets(now).count() + 1;
             if clocks * 2 <= members && now < until {
@@ -488,7 +488,7 @@ impl Liveness {
             }
             self.comparing = None;
         }
-        let clock = clock::judge(self.incarnation, self.fresh_offsets(now), self.clock);
+        let clock = clock::evaluate(self.incarnation, self.fresh_offsets(now), self.clock);
         if self.clock.is_outdated_by(clock) {
             self.clock = clock;
             self.events.push_back(LivenessEvent::Clock(clock));

@@ -23,8 +23,8 @@ pub fn neighbours(view: &View, own: &MemberName, per_side: usize) -> Option<BTre
     let Some(at) = ring.iter().position(|name| *name == own) else {
         return Some(BTreeSet::new());
     };
-    let places = (1..=per_side).flat_map(|step| [at + step, at + ring.len() - step]);
-    Some(places.map(|place| ring[place % ring.len()].clone()).collect())
+    let positions = (1..=per_side).flat_map(|step| [at + step, at + ring.len() - step]);
+    Some(positions.map(|position| ring[position % ring.len()].clone()).collect())
 }
 
 /// The names in ring order. They are sorted by hash, so that members of one rack are not adjacent.
@@ -38,9 +38,10 @@ fn ring(members: &[Member]) -> Vec<&MemberName> {
     hashed.sort_unstable();
     let mut placed: Vec<(u64, u64, &MemberName)> = Vec::with_capacity(hashed.len());
     for zone in hashed.chunk_by(|a, b| a.0 == b.0) {
-        let of = zone.len() as u64;
-        let place = |rank: u64| (2 * rank + 1) * u64::from(u32::MAX) / (2 * of);
-        placed.extend((0..).zip(zone).map(|(rank, (_, hash, name))| (place(rank), *hash, *name)));
+        let zone_size = zone.len() as u64;
+        let position = |rank: u64| (2 * rank + 1) * u64::from(u32::MAX) / (2 * zone_size);
+        placed
+            .extend((0..).zip(zone).map(|(rank, (_, hash, name))| (position(rank), *hash, *name)));
     }
     placed.sort_unstable();
     placed.into_iter().map(|(.., name)| name).collect()
@@ -73,7 +74,7 @@ mod tests {
         for members in [0, 1, 2, 16, 17] {
             assert_eq!(neighbours(&view(members, |_| 0), &"n000".into(), 8), None);
         }
-        assert_eq!(near(&view(18, |_| 0), &"stranger".into(), 8), BTreeSet::new());
+        assert_eq!(near(&view(18, |_| 0), &"unknown".into(), 8), BTreeSet::new());
     }
 
     #[test]
@@ -94,7 +95,7 @@ mod tests {
     /// Tests rule remove-confirmed-failures (D5): members in two zones watch each member, if each
     /// zone has at least an eighth of all.
     #[test]
-    fn neighbours_are_of_several_zones() {
+    fn neighbours_span_several_zones() {
         let view = view(100, |index| usize::from(index < 13));
         for own in names(&view) {
             let watched = near(&view, &own, 8);

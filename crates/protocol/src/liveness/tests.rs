@@ -27,9 +27,9 @@ fn a_silent_peer_is_suspected_and_a_heartbeat_clears_it() {
     liveness.handle_tick(Time(SUSPECT_MS + 1));
     assert!(drain(&mut liveness).contains(&suspected));
     liveness.handle_tick(Time(2_050));
-    assert!(!drain(&mut liveness).contains(&suspected), "once");
-    let send_heartbeat = Heartbeat { sent: Time(2_100), echo: None };
-    liveness.handle_heartbeat(&name, send_heartbeat, Time(2_100));
+    assert!(!drain(&mut liveness).contains(&suspected), "reported only once");
+    let heartbeat = Heartbeat { sent: Time(2_100), echo: None };
+    liveness.handle_heartbeat(&name, heartbeat, Time(2_100));
     assert_eq!(drain(&mut liveness)[0], LivenessEvent::Reachable(name.clone(), Incarnation(2)));
     liveness.handle_down(&name);
     assert_eq!(drain(&mut liveness), [suspected]);
@@ -39,18 +39,18 @@ fn a_silent_peer_is_suspected_and_a_heartbeat_clears_it() {
 #[test]
 fn the_outlier_among_three_clocks_is_wrong() {
     let clocks = [1_000_000i64, 1_000_030, 1_000_400];
-    for me in 0..3 {
-        let mut liveness = Liveness::new(Incarnation(me as u64));
-        for peer in (0..3).filter(|peer| *peer != me) {
+    for local in 0..3 {
+        let mut liveness = Liveness::new(Incarnation(local as u64));
+        for peer in (0..3).filter(|peer| *peer != local) {
             let name: MemberName = ["a", "b", "c"][peer].into();
-            let now = Time(clocks[me].unsigned_abs());
+            let now = Time(clocks[local].unsigned_abs());
             let theirs = Time(clocks[peer].unsigned_abs());
             liveness.handle_up(&name, Incarnation(peer as u64), now);
-            let send_heartbeat = Heartbeat { sent: theirs, echo: Some((now, 0)) };
-            liveness.handle_heartbeat(&name, send_heartbeat, now);
+            let heartbeat = Heartbeat { sent: theirs, echo: Some((now, 0)) };
+            liveness.handle_heartbeat(&name, heartbeat, now);
         }
-        liveness.handle_tick(Time(clocks[me].unsigned_abs()));
-        assert_eq!(is_wrong(&liveness), me == 2, "seen from node {me}");
+        liveness.handle_tick(Time(clocks[local].unsigned_abs()));
+        assert_eq!(is_wrong(&liveness), local == 2, "seen from node {local}");
     }
 }
 
@@ -70,7 +70,7 @@ fn bound_heartbeat_ms() {
 }
 
 /// A process with peers that send regular heartbeats from 10 s on.
-struct Watch {
+struct Observer {
     liveness: Liveness,
     now: u64,
     suspected: Vec<(u64, Incarnation)>,
@@ -78,8 +78,8 @@ struct Watch {
 
 const PEERS: [&str; 6] = ["b", "c", "d", "e", "f", "g"];
 
-impl Watch {
-    fn of(peers: usize) -> Self {
+impl Observer {
+    fn with_peers(peers: usize) -> Self {
         let mut liveness = Liveness::new(Incarnation(1));
         for (peer, incarnation) in PEERS.iter().take(peers).zip(2..) {
             liveness.handle_up(&(*peer).into(), Incarnation(incarnation), Time(10_000));
@@ -87,15 +87,15 @@ impl Watch {
         Self { liveness, now: 10_000, suspected: Vec::new() }
     }
 
-    /// Ticks for `for_ms`. `comes` decides whether each heartbeat that is due arrives.
-    fn run(&mut self, for_ms: u64, mut comes: impl FnMut(&str) -> bool) {
+    /// Ticks for `for_ms`. `arrives` decides whether each heartbeat that is due arrives.
+    fn run(&mut self, for_ms: u64, mut arrives: impl FnMut(&str) -> bool) {
         let until = self.now + for_ms;
         while self.now < until {
             self.now += TICK_MS;
             if self.now.is_multiple_of(HEARTBEAT_MS) {
                 for peer in PEERS {
-                    if comes(peer) {
-                        self.hear(peer);
+                    if arrives(peer) {
+                        self.receive_heartbeat(peer);
                     }
                 }
             }
@@ -103,9 +103,9 @@ impl Watch {
         }
     }
 
-    fn hear(&mut self, peer: &str) {
-        let send_heartbeat = Heartbeat { sent: Time(self.now), echo: None };
-        self.liveness.handle_heartbeat(&peer.into(), send_heartbeat, Time(self.now));
+    fn receive_heartbeat(&mut self, peer: &str) {
+        let heartbeat = Heartbeat { sent: Time(self.now), echo: None };
+        self.liveness.handle_heartbeat(&peer.into(), heartbeat, Time(self.now));
     }
 
     fn tick(&mut self) {
@@ -122,11 +122,11 @@ impl Watch {
 #[test]
 fn a_peer_that_dies_is_suspected_after_two_seconds_and_a_tick() {
     for peers in [1, 2, 6] {
-        let mut watch = Watch::of(peers);
-        watch.run(60_000, |_| true);
-        watch.run(10_000, |peer| peer != "b");
-        assert_eq!(watch.suspected, [(70_000 + SUSPECT_MS + TICK_MS, Incarnation(2))]);
-        assert_eq!(watch.liveness.local_health(), HEALTH_MIN);
+        let mut observer = Observer::with_peers(peers);
+        observer.run(60_000, |_| true);
+        observer.run(10_000, |peer| peer != "b");
+        assert_eq!(observer.suspected, [(70_000 + SUSPECT_MS + TICK_MS, Incarnation(2))]);
+        assert_eq!(observer.liveness.local_health(), HEALTH_MIN);
     }
 }
 
@@ -135,16 +135,16 @@ fn a_peer_that_dies_is_suspected_after_two_seconds_and_a_tick() {
 #[test]
 fn a_suspended_process_does_not_suspect_healthy_peers() {
     for pause_ms in [1_000, 5_000, 30_000, 3_600_000] {
-        let mut watch = Watch::of(6);
-        watch.run(5_000, |_| true);
-        watch.now += pause_ms;
-        watch.tick();
-        assert_eq!(watch.liveness.local_health(), 2);
-        watch.run(5_000, |_| true);
-        assert_eq!(watch.suspected, [], "after {pause_ms} ms");
+        let mut observer = Observer::with_peers(6);
+        observer.run(5_000, |_| true);
+        observer.now += pause_ms;
+        observer.tick();
+        assert_eq!(observer.liveness.local_health(), 2);
+        observer.run(5_000, |_| true);
+        assert_eq!(observer.suspected, [], "after {pause_ms} ms");
         // A peer that does not answer is still suspected.
-        watch.run(5_000, |peer| peer != "c");
-        assert_eq!(watch.suspected.len(), 1);
+        observer.run(5_000, |peer| peer != "c");
+        assert_eq!(observer.suspected.len(), 1);
     }
 }
 
@@ -152,36 +152,36 @@ fn a_suspended_process_does_not_suspect_healthy_peers() {
 /// meanwhile gets a longer timeout.
 #[test]
 fn a_peer_that_crashed_during_a_pause_is_suspected() {
-    let mut watch = Watch::of(6);
-    watch.run(5_000, |_| true);
-    watch.now += 5_000;
-    watch.tick();
-    watch.run(5_000, |peer| peer != "c");
-    assert_eq!(watch.suspected, [(24_050, Incarnation(3))]);
+    let mut observer = Observer::with_peers(6);
+    observer.run(5_000, |_| true);
+    observer.now += 5_000;
+    observer.tick();
+    observer.run(5_000, |peer| peer != "c");
+    assert_eq!(observer.suspected, [(24_050, Incarnation(3))]);
 }
 
 /// Tests rule suspect-silent-peers (D1): each late tick worsens the local health, and time without
 /// trouble improves it.
 #[test]
 fn bound_health() {
-    let mut watch = Watch::of(2);
-    watch.run(5_000, |_| true);
+    let mut observer = Observer::with_peers(2);
+    observer.run(5_000, |_| true);
     for late in 1..12 {
-        watch.now += TICK_MS + TICK_LATE_MS;
-        watch.tick();
-        watch.now += TICK_MS + TICK_LATE_MS + 1;
-        PEERS.iter().for_each(|peer| watch.hear(peer));
-        watch.tick();
-        assert_eq!(watch.liveness.local_health(), (HEALTH_MIN + late).min(HEALTH_MAX));
+        observer.now += TICK_MS + TICK_LATE_MS;
+        observer.tick();
+        observer.now += TICK_MS + TICK_LATE_MS + 1;
+        PEERS.iter().for_each(|peer| observer.receive_heartbeat(peer));
+        observer.tick();
+        assert_eq!(observer.liveness.local_health(), (HEALTH_MIN + late).min(HEALTH_MAX));
     }
-    watch.now = watch.now.next_multiple_of(HEARTBEAT_MS);
-    watch.run(HEALTHY_MS, |_| true);
-    assert_eq!(watch.liveness.local_health(), HEALTH_MAX - 1);
-    watch.run(6 * HEALTHY_MS, |_| true);
-    assert_eq!(watch.liveness.local_health(), HEALTH_MIN);
-    watch.run(6 * HEALTHY_MS, |_| true);
-    assert_eq!(watch.liveness.local_health(), HEALTH_MIN);
-    assert_eq!(watch.suspected, []);
+    observer.now = observer.now.next_multiple_of(HEARTBEAT_MS);
+    observer.run(HEALTHY_MS, |_| true);
+    assert_eq!(observer.liveness.local_health(), HEALTH_MAX - 1);
+    observer.run(6 * HEALTHY_MS, |_| true);
+    assert_eq!(observer.liveness.local_health(), HEALTH_MIN);
+    observer.run(6 * HEALTHY_MS, |_| true);
+    assert_eq!(observer.liveness.local_health(), HEALTH_MIN);
+    assert_eq!(observer.suspected, []);
 }
 
 /// Tests rule suspect-silent-peers (D1): two of many peers may have crashed together; if most are
@@ -196,13 +196,13 @@ fn bound_quiet_peers() {
         (6, &["b", "c", "d", "e"], 2 * SUSPECT_MS),
         (6, &PEERS, 2 * SUSPECT_MS),
     ] {
-        let mut watch = Watch::of(peers);
-        watch.run(10_000, |_| true);
-        watch.run(60_000, |peer| !dead.contains(&peer));
+        let mut observer = Observer::with_peers(peers);
+        observer.run(10_000, |_| true);
+        observer.run(60_000, |peer| !dead.contains(&peer));
         let expected =
             (2..).map(|incarnation| (20_000 + after_ms + TICK_MS, Incarnation(incarnation)));
         let expected: Vec<_> = expected.take(dead.len()).collect();
-        assert_eq!(watch.suspected, expected, "{} of {peers}", dead.len());
+        assert_eq!(observer.suspected, expected, "{} of {peers}", dead.len());
     }
 }
 
@@ -210,45 +210,45 @@ fn bound_quiet_peers() {
 /// s.
 #[test]
 fn one_heartbeat_in_five_may_be_lost() {
-    let mut watch = Watch::of(6);
+    let mut observer = Observer::with_peers(6);
     let mut state = 7_u64;
     let mut chance = |below: u64| {
-        // A linear congruential generator, by Knuth's numbers.
+        // A linear congruential generator, with Knuth's multiplier.
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
         (state >> 33) % below
     };
-    watch.run(10_000_000, |_| chance(5) != 0);
-    assert_eq!(watch.suspected, []);
-    assert_eq!(watch.liveness.local_health(), HEALTH_MIN, "that is not this process");
-    watch.run(TIMEOUT_FACTOR_MAX * SUSPECT_MS + TICK_MS, |peer| peer != "d" && chance(5) != 0);
-    assert_eq!(watch.suspected.len(), 1, "who is dead is found");
+    observer.run(10_000_000, |_| chance(5) != 0);
+    assert_eq!(observer.suspected, []);
+    assert_eq!(observer.liveness.local_health(), HEALTH_MIN, "losses are not a local fault");
+    observer.run(TIMEOUT_FACTOR_MAX * SUSPECT_MS + TICK_MS, |peer| peer != "d" && chance(5) != 0);
+    assert_eq!(observer.suspected.len(), 1, "the dead peer is suspected");
 }
 
 /// Tests rule suspect-silent-peers (D1): a partition does not raise the timeout after it has
 /// healed.
 #[test]
 fn a_partition_does_not_raise_the_timeout() {
-    let mut watch = Watch::of(1);
-    watch.run(20_000, |_| false);
-    watch.run(1_000, |_| true);
-    assert_eq!(watch.liveness.peers[&"b".into()].timeout_factor, 1);
+    let mut observer = Observer::with_peers(1);
+    observer.run(20_000, |_| false);
+    observer.run(1_000, |_| true);
+    assert_eq!(observer.liveness.peers[&"b".into()].timeout_factor, 1);
 }
 
 /// Tests rule suspect-silent-peers (D1): once its heartbeats are regular again, a peer gets the
 /// usual timeout.
 #[test]
 fn bound_timeout_factor_max() {
-    let mut watch = Watch::of(1);
+    let mut observer = Observer::with_peers(1);
     for _ in 0..9 {
-        watch.run(HEARTBEAT_MS, |_| false);
-        watch.run(HEARTBEAT_MS, |_| true);
+        observer.run(HEARTBEAT_MS, |_| false);
+        observer.run(HEARTBEAT_MS, |_| true);
     }
-    assert_eq!(watch.suspected, []);
-    assert_eq!(watch.liveness.peers[&"b".into()].timeout_factor, TIMEOUT_FACTOR_MAX);
-    watch.run((TIMEOUT_FACTOR_MAX - 1) * STEADY_MS, |_| true);
-    assert_eq!(watch.liveness.peers[&"b".into()].timeout_factor, 1);
-    watch.run(STEADY_MS, |_| true);
-    assert_eq!(watch.liveness.peers[&"b".into()].timeout_factor, 1);
+    assert_eq!(observer.suspected, []);
+    assert_eq!(observer.liveness.peers[&"b".into()].timeout_factor, TIMEOUT_FACTOR_MAX);
+    observer.run((TIMEOUT_FACTOR_MAX - 1) * STEADY_MS, |_| true);
+    assert_eq!(observer.liveness.peers[&"b".into()].timeout_factor, 1);
+    observer.run(STEADY_MS, |_| true);
+    assert_eq!(observer.liveness.peers[&"b".into()].timeout_factor, 1);
 }
 
 /// Tests rule suspect-silent-peers (D1): a new process of a member replaces the previous one.
@@ -277,9 +277,8 @@ fn absurd_heartbeats_measure_nothing() {
             for held_ms in numbers {
                 let mut liveness = Liveness::new(Incarnation(9));
                 liveness.handle_up(&"b".into(), Incarnation(2), Time(9_000));
-                let send_heartbeat =
-                    Heartbeat { sent: Time(sent), echo: Some((Time(mine), held_ms)) };
-                liveness.handle_heartbeat(&"b".into(), send_heartbeat, Time(9_000));
+                let heartbeat = Heartbeat { sent: Time(sent), echo: Some((Time(mine), held_ms)) };
+                liveness.handle_heartbeat(&"b".into(), heartbeat, Time(9_000));
                 liveness.handle_tick(Time(9_000));
                 let measured: Vec<i64> = liveness.offsets().map(|(_, ms)| ms).collect();
                 assert!(measured.iter().all(|ms| ms.unsigned_abs() <= 1 << 60));
@@ -293,9 +292,9 @@ fn absurd_heartbeats_measure_nothing() {
 fn bound_offset_age() {
     let mut liveness = Liveness::new(Incarnation(2));
     liveness.handle_up(&"p".into(), Incarnation(1), Time(9_000));
-    let send_heartbeat =
+    let heartbeat =
         Heartbeat { sent: Time(9_000 + OFFSET_MS_MAX + 1), echo: Some((Time(9_000), 0)) };
-    liveness.handle_heartbeat(&"p".into(), send_heartbeat, Time(9_000));
+    liveness.handle_heartbeat(&"p".into(), heartbeat, Time(9_000));
     liveness.handle_tick(Time(9_000 + OFFSET_AGE_MS_MAX));
     assert!(is_wrong(&liveness));
     liveness.handle_tick(Time(9_001 + OFFSET_AGE_MS_MAX));
@@ -317,8 +316,8 @@ fn a_slow_exchange_proves_less() {
         liveness.handle_up(&"p".into(), Incarnation(1), Time(9_000));
         let sent = Time(9_000 + took_ms / 2 + ahead_ms);
         let now = Time(9_000 + took_ms);
-        let send_heartbeat = Heartbeat { sent, echo: Some((Time(9_000), 0)) };
-        liveness.handle_heartbeat(&"p".into(), send_heartbeat, now);
+        let heartbeat = Heartbeat { sent, echo: Some((Time(9_000), 0)) };
+        liveness.handle_heartbeat(&"p".into(), heartbeat, now);
         liveness.handle_tick(now);
         assert_eq!(liveness.offsets().next().map(|(_, ms)| ms), i64::try_from(ahead_ms).ok());
         assert_eq!(is_wrong(&liveness), fault, "{ahead_ms} ms in {took_ms} ms");
@@ -339,9 +338,8 @@ fn the_median_of_fresh_offsets_is_used() {
         let mut liveness = Liveness::new(Incarnation(9));
         for (name, ahead) in ["a", "b", "c", "d"].into_iter().zip(ahead) {
             liveness.handle_up(&name.into(), Incarnation(1), Time(9_000));
-            let send_heartbeat =
-                Heartbeat { sent: Time(9_000 + ahead), echo: Some((Time(9_000), 0)) };
-            liveness.handle_heartbeat(&name.into(), send_heartbeat, Time(9_000));
+            let heartbeat = Heartbeat { sent: Time(9_000 + ahead), echo: Some((Time(9_000), 0)) };
+            liveness.handle_heartbeat(&name.into(), heartbeat, Time(9_000));
         }
         let now = Time(9_000);
         assert_eq!(liveness.median_offset_ms(now), expected, "{ahead:?}");
@@ -354,11 +352,11 @@ fn the_median_of_fresh_offsets_is_used() {
 /// Tests rule wrong-clock (H3): with two clocks, the younger process is wrong.
 #[test]
 fn with_two_clocks_the_younger_process_is_wrong() {
-    for (me, peer, fault) in [(1, 2, false), (2, 1, true)] {
-        let mut liveness = Liveness::new(Incarnation(me));
+    for (local, peer, fault) in [(1, 2, false), (2, 1, true)] {
+        let mut liveness = Liveness::new(Incarnation(local));
         liveness.handle_up(&"p".into(), Incarnation(peer), Time(9_000));
-        let send_heartbeat = Heartbeat { sent: Time(9_500), echo: Some((Time(9_000), 0)) };
-        liveness.handle_heartbeat(&"p".into(), send_heartbeat, Time(9_000));
+        let heartbeat = Heartbeat { sent: Time(9_500), echo: Some((Time(9_000), 0)) };
+        liveness.handle_heartbeat(&"p".into(), heartbeat, Time(9_000));
         liveness.handle_tick(Time(9_000));
         assert_eq!(is_wrong(&liveness), fault);
     }
@@ -366,7 +364,7 @@ fn with_two_clocks_the_younger_process_is_wrong() {
 
 /// Connects two processes that exchange heartbeats without delay. The clock of the second is
 /// `ahead_ms` ahead. The end of the first comes up first, so its first heartbeat is lost.
-fn meet(a: &mut Liveness, b: &mut Liveness, ahead_ms: u64) -> usize {
+fn connect(a: &mut Liveness, b: &mut Liveness, ahead_ms: u64) -> usize {
     let (now, theirs) = (Time(9_000), Time(9_000 + ahead_ms));
     a.handle_up(&"b".into(), b.incarnation, now);
     drain(a);
@@ -374,32 +372,28 @@ fn meet(a: &mut Liveness, b: &mut Liveness, ahead_ms: u64) -> usize {
     let mut beats = 0;
     loop {
         let sent = |liveness: &mut Liveness| {
-            let send_heartbeat = |event| match event {
-                LivenessEvent::Send(_, send_heartbeat) => Some(send_heartbeat),
+            let to_heartbeat = |event| match event {
+                LivenessEvent::Send(_, heartbeat) => Some(heartbeat),
                 LivenessEvent::Reachable(..)
                 | LivenessEvent::Suspected(..)
                 | LivenessEvent::Clock(_) => None,
             };
-            drain(liveness).into_iter().filter_map(send_heartbeat).collect::<Vec<_>>()
+            drain(liveness).into_iter().filter_map(to_heartbeat).collect::<Vec<_>>()
         };
         let (from_a, from_b) = (sent(a), sent(b));
         if from_a.is_empty() && from_b.is_empty() {
             return beats;
         }
         beats += from_a.len() + from_b.len();
-        from_a
-            .into_iter()
-            .for_each(|send_heartbeat| b.handle_heartbeat(&"a".into(), send_heartbeat, theirs));
-        from_b
-            .into_iter()
-            .for_each(|send_heartbeat| a.handle_heartbeat(&"b".into(), send_heartbeat, now));
+        from_a.into_iter().for_each(|heartbeat| b.handle_heartbeat(&"a".into(), heartbeat, theirs));
+        from_b.into_iter().for_each(|heartbeat| a.handle_heartbeat(&"b".into(), heartbeat, now));
     }
 }
 
 /// Tests rule wrong-clock (H3): a process knows whether its clock is right as soon as it has
 /// exchanged heartbeats, and does not rely on it before.
 #[test]
-fn a_process_that_starts_compares_its_clock_at_once() {
+fn a_starting_process_compares_its_clock_at_once() {
     for (ahead_ms, expected) in
         [(0, ClockState::Right), (60_000, ClockState::Wrong { cluster_ahead_ms: -60_000 })]
     {
@@ -409,7 +403,7 @@ fn a_process_that_starts_compares_its_clock_at_once() {
             liveness.handle_tick(Time(now));
             assert_eq!(liveness.clock(), ClockState::Unknown);
         }
-        let beats = meet(&mut a, &mut b, ahead_ms);
+        let beats = connect(&mut a, &mut b, ahead_ms);
         assert_eq!((a.clock(), b.clock()), (ClockState::Right, expected));
         assert!(beats <= 4, "{beats} heartbeats until both know");
     }
@@ -425,8 +419,8 @@ fn a_majority_of_the_clocks_is_compared() {
     liveness.begin_clock_check(5, Time(9_000));
     for (peer, expected) in [("b", ClockState::Unknown), ("c", ClockState::Right)] {
         liveness.handle_up(&peer.into(), Incarnation(2), Time(9_000));
-        let send_heartbeat = Heartbeat { sent: Time(9_000), echo: Some((Time(9_000), 0)) };
-        liveness.handle_heartbeat(&peer.into(), send_heartbeat, Time(9_000));
+        let heartbeat = Heartbeat { sent: Time(9_000), echo: Some((Time(9_000), 0)) };
+        liveness.handle_heartbeat(&peer.into(), heartbeat, Time(9_000));
         assert_eq!(liveness.clock(), expected, "after {peer}");
     }
 }

@@ -34,7 +34,7 @@ impl Node {
             self.events.push_back(Event::Removed);
             return;
         }
-        let placement = self.placement.under(&self.view, &view);
+        let placement = self.placement.for_view(&self.view, &view);
         let before = std::mem::replace(&mut self.placement, placement);
         let earlier = std::mem::replace(&mut self.view, view);
         self.held_events.are_due = true;
@@ -173,9 +173,11 @@ impl Node {
     // Rules acks-from-owners (V3), drop-after-handoff (V9).
     fn replicate_to_new_owners(&mut self, before: &Placement) {
         let placement = &self.placement;
-        self.pending_commits.retain_acks(|key, incarnation, at| {
+        self.pending_commits.retain_acks(|key, incarnation, ack_epoch| {
             placement.has_kept(before, key.slot(), incarnation)
-                || placement.owned_since(key.slot(), incarnation).is_some_and(|since| since <= at)
+                || placement
+                    .owned_since(key.slot(), incarnation)
+                    .is_some_and(|since| since <= ack_epoch)
         });
         for key in self.pending_commits.keys() {
             let slot = key.slot();
@@ -205,9 +207,10 @@ impl Node {
 
     /// True if any slot of this shard is owned by this node and by `peer`.
     pub(crate) fn shares_with(&self, peer: Incarnation) -> bool {
-        let me = self.options.incarnation;
-        let both =
-            |slot: Slot| self.placement.is_owner(slot, me) && self.placement.is_owner(slot, peer);
+        let local = self.options.incarnation;
+        let both = |slot: Slot| {
+            self.placement.is_owner(slot, local) && self.placement.is_owner(slot, peer)
+        };
         self.placement.slots().any(both)
     }
 }

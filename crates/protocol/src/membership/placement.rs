@@ -24,8 +24,8 @@ impl Layout {
 
     /// True if this layout assigns this number of copies to these members.
     pub(crate) fn is_for(&self, copies: Copies, members: &[Member]) -> bool {
-        let place = |member: &Member| (member.incarnation, member.zone.clone());
-        self.copies == copies && self.members.iter().map(place).eq(members.iter().map(place))
+        let identity = |member: &Member| (member.incarnation, member.zone.clone());
+        self.copies == copies && self.members.iter().map(identity).eq(members.iter().map(identity))
     }
 }
 
@@ -46,7 +46,7 @@ struct SlotOwners {
     /// All present owners in any layout, those in the oldest first.
     writers: Vec<Incarnation>,
     /// Number of `writers` that are owners in the oldest layout.
-    settled: usize,
+    oldest_count: usize,
 }
 
 /// The owners of the slots of one shard under one view.
@@ -86,7 +86,7 @@ impl Placement {
     /// The placement of the same slots under `view`, where `self` is the placement under `before`.
     /// Layouts that have not changed are not computed again.
     #[must_use]
-    pub(crate) fn under(&self, before: &View, view: &View) -> Self {
+    pub(crate) fn for_view(&self, before: &View, view: &View) -> Self {
         let incarnations = |view: &View| -> Vec<Incarnation> {
             view.members.iter().filter_map(|m| m.incarnation).collect()
         };
@@ -97,13 +97,13 @@ impl Placement {
         let known = |layout: &Layout| before.layouts.iter().position(|known| known == layout);
         let known: Vec<Option<usize>> = view.layouts.iter().map(known).collect();
         let rankings: Vec<Ranking> = view.layouts.iter().map(Ranking::new).collect();
-        let again = |owner: &Owner| Owner {
+        let refresh = |owner: &Owner| Owner {
             present: owner.incarnation.is_some_and(|incarnation| present.contains(&incarnation)),
             ..*owner
         };
         let owners_of = |(slot, held): (Slot, &SlotOwners)| {
             let owners = |(known, ranking): (&Option<usize>, &Ranking<'_>)| match known {
-                Some(age) => held.layouts[*age].iter().map(again).collect(),
+                Some(age) => held.layouts[*age].iter().map(refresh).collect(),
                 None => ranking.owners(slot.number(), &present),
             };
             SlotOwners::new(known.iter().zip(&rankings).map(owners).collect())
@@ -116,7 +116,7 @@ impl Placement {
     /// Processes that own `slot` in any layout in force, those in the oldest layout first. Every
     /// write goes to all of them (rule V5). Members that have not been heard of are left out.
     pub fn owners(&self, slot: Slot) -> impl Iterator<Item = Incarnation> + '_ {
-        self.at(slot).writers.iter().copied()
+        self.slot_owners(slot).writers.iter().copied()
     }
 
     /// Members that are not in the oldest layout.
@@ -126,13 +126,13 @@ impl Placement {
 
     /// The owners in the oldest layout. They had all data when the current transition began.
     pub fn oldest_layout_owners(&self, slot: Slot) -> impl Iterator<Item = Incarnation> + '_ {
-        let at = self.at(slot);
-        at.writers[..at.settled].iter().copied()
+        let entry = self.slot_owners(slot);
+        entry.writers[..entry.oldest_count].iter().copied()
     }
 
     /// The present owners in the layout `age`; 0 is the oldest.
     pub fn owners_in(&self, age: usize, slot: Slot) -> impl Iterator<Item = Incarnation> + '_ {
-        let owners = self.at(slot).layouts.get(age).into_iter().flatten();
+        let owners = self.slot_owners(slot).layouts.get(age).into_iter().flatten();
         owners.filter(|owner| owner.present).filter_map(|owner| owner.incarnation)
     }
 
@@ -149,7 +149,7 @@ impl Placement {
     /// True if `incarnation` owns `slot` in any layout in force.
     #[must_use]
     pub fn is_owner(&self, slot: Slot, incarnation: Incarnation) -> bool {
-        self.at(slot).writers.contains(&incarnation)
+        self.slot_owners(slot).writers.contains(&incarnation)
     }
 
     /// True if `incarnation` owns `slot` in the oldest layout.
@@ -161,19 +161,19 @@ impl Placement {
     /// True if `slot` has owners and all of them have been heard of.
     #[must_use]
     pub fn is_known(&self, slot: Slot) -> bool {
-        let at = self.at(slot);
+        let entry = self.slot_owners(slot);
         let heard = |owner: &Owner| owner.incarnation.is_some();
-        !at.writers.is_empty() && at.layouts.iter().flatten().all(heard)
+        !entry.writers.is_empty() && entry.layouts.iter().flatten().all(heard)
     }
 
     /// How many layouts are in force.
     pub(crate) fn layouts(&self, slot: Slot) -> usize {
-        self.at(slot).layouts.len()
+        self.slot_owners(slot).layouts.len()
     }
 
     /// Number of owners of `slot` in the layout `age`, including absent ones.
     pub(crate) fn owner_count(&self, age: usize, slot: Slot) -> usize {
-        self.at(slot).layouts.get(age).map_or(0, Vec::len)
+        self.slot_owners(slot).layouts.get(age).map_or(0, Vec::len)
     }
 
     /// True if `incarnation` owns `slot` in the layout `age`.
@@ -205,7 +205,7 @@ impl Placement {
         })
     }
 
-    fn at(&self, slot: Slot) -> &SlotOwners {
+    fn slot_owners(&self, slot: Slot) -> &SlotOwners {
         &self.slots[usize::from(slot.number() - self.first_slot)]
     }
 
@@ -219,7 +219,7 @@ impl Placement {
 impl SlotOwners {
     fn new(layouts: Vec<Vec<Owner>>) -> Self {
         let mut writers = Vec::new();
-        let mut settled = 0;
+        let mut oldest_count = 0;
         for (age, owners) in layouts.iter().enumerate() {
             for incarnation in
                 owners.iter().filter(|owner| owner.present).filter_map(|owner| owner.incarnation)
@@ -229,10 +229,10 @@ impl SlotOwners {
                 }
             }
             if age == 0 {
-                settled = writers.len();
+                oldest_count = writers.len();
             }
         }
-        Self { layouts, writers, settled }
+        Self { layouts, writers, oldest_count }
     }
 }
 
@@ -355,9 +355,9 @@ mod tests {
         let views = [without(&two, 2), without(&one, 1), one, two, later, other];
         for before in &views {
             for view in &views {
-                let followed = Placement::new(before, 64, 64).under(before, view);
-                let anew = Placement::new(view, 64, 64);
-                assert_eq!(format!("{followed:?}"), format!("{anew:?}"), "{before:?}, {view:?}");
+                let updated = Placement::new(before, 64, 64).for_view(before, view);
+                let fresh = Placement::new(view, 64, 64);
+                assert_eq!(format!("{updated:?}"), format!("{fresh:?}"), "{before:?}, {view:?}");
             }
         }
     }
@@ -372,7 +372,11 @@ mod tests {
                     assert_eq!(fewer[..], all[..usize::from(copies)], "{copies} of {zones} zones");
                 }
             }
-            assert_eq!(owners(&view(1..=7, zones, 9)), all, "more copies than members are all");
+            assert_eq!(
+                owners(&view(1..=7, zones, 9)),
+                all,
+                "copies are capped at the member count"
+            );
         }
     }
 
@@ -406,7 +410,7 @@ mod tests {
                 without.layouts.append(&mut next.layouts);
                 let placement = Placement::new(&without, 0, SLOTS);
                 for (slot, before) in slots().zip(&before) {
-                    let acting = placement.owners(slot).next().expect("somebody").0;
+                    let acting = placement.owners(slot).next().expect("an owner").0;
                     let expected = before.iter().find(|incarnation| **incarnation != gone);
                     assert_eq!(Some(&acting), expected, "{gone} of {before:?}");
                     assert!(placement.is_oldest_layout_owner(slot, Incarnation(acting)));
@@ -473,31 +477,31 @@ mod tests {
                 member.incarnation = Some(Incarnation(77));
             }
         }
-        let again = |owners: &Vec<u64>| -> Vec<u64> {
+        let with_old_number = |owners: &Vec<u64>| -> Vec<u64> {
             owners
                 .iter()
                 .map(|incarnation| if *incarnation == 77 { 3 } else { *incarnation })
                 .collect()
         };
-        assert!(owners(&view).iter().map(again).eq(before));
+        assert!(owners(&view).iter().map(with_old_number).eq(before));
     }
 
     /// Tests rule write-to-each-layout (V5): owners in any layout are owners, those in the oldest
     /// layout first.
     #[test]
-    fn the_owners_are_those_of_all_layouts() {
+    fn owners_come_from_all_layouts() {
         let mut view = agreed(7, &[&[1, 2], &[2, 3, 4]]);
         let slot = Slot::new(0).expect("a slot");
         let placement = Placement::new(&view, 0, 1);
-        let settled: BTreeSet<u64> =
+        let oldest: BTreeSet<u64> =
             placement.oldest_layout_owners(slot).map(|incarnation| incarnation.0).collect();
-        assert_eq!(settled, BTreeSet::from([1, 2]));
+        assert_eq!(oldest, BTreeSet::from([1, 2]));
         let all: Vec<Incarnation> = placement.owners(slot).collect();
         assert!(
             all[..2].iter().all(|incarnation| placement.is_oldest_layout_owner(slot, *incarnation)),
             "{all:?}"
         );
-        assert_eq!(all.len(), 4, "each once");
+        assert_eq!(all.len(), 4, "no owner is listed twice");
         assert!(all[2..].iter().all(|incarnation| placement.is_owner_in(1, slot, *incarnation)));
         assert!(
             !placement.is_owner_in(1, slot, Incarnation(1))

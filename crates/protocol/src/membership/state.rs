@@ -188,9 +188,9 @@ impl MembershipState {
     /// Members that have not reported that they are synced in the next layout.
     pub fn unsynced(&self) -> impl Iterator<Item = Incarnation> + '_ {
         let next = self.view.next_layout().into_iter();
-        let owner_count =
+        let members =
             next.flat_map(|layout| layout.members.iter().map(|m| (layout.epoch, m.incarnation)));
-        owner_count
+        members
             .filter_map(|(epoch, incarnation)| Some((epoch, incarnation?)))
             .filter(|(epoch, incarnation)| {
                 self.view.contains(*incarnation) && !self.synced.contains(&(*epoch, *incarnation))
@@ -299,9 +299,9 @@ impl MembershipState {
             return Err(CommandError::NotAMember);
         }
         let layout = self.view.layouts.iter().skip(1).find(|layout| layout.epoch == epoch);
-        let in_it =
+        let is_in_layout =
             layout.is_some_and(|l| l.members.iter().any(|m| m.incarnation == Some(incarnation)));
-        if in_it && self.synced.insert((epoch, incarnation)) {
+        if is_in_layout && self.synced.insert((epoch, incarnation)) {
             Ok(())
         } else {
             Err(CommandError::NoChange)
@@ -450,7 +450,7 @@ impl MembershipState {
             return;
         }
         if self.view.layouts.len() >= LAYOUTS_MAX {
-            self.drop_middle_layout(index);
+            self.drop_middle_layouts(index);
         }
         self.view.layouts.push(Layout { epoch: index, copies: self.wanted, members });
         let in_force: BTreeSet<u64> = self.view.layouts.iter().map(|l| l.epoch).collect();
@@ -459,17 +459,17 @@ impl MembershipState {
 
     /// Drops the layouts between the oldest and the next one. Members that are synced only in these
     /// are no longer authoritative for their slots.
-    fn drop_middle_layout(&mut self, index: u64) {
-        let authoritative_members = |membership_state: &Self| {
+    fn drop_middle_layouts(&mut self, index: u64) {
+        let covered_slots = |membership_state: &Self| {
             let placement = Placement::new(&membership_state.view, 0, membership_state.slots);
             let has_one = |slot: &Slot| {
                 membership_state.authoritative_members(&placement, *slot).next().is_some()
             };
             placement.slots().filter(has_one).collect::<BTreeSet<Slot>>()
         };
-        let before = authoritative_members(self);
+        let before = covered_slots(self);
         self.view.layouts.drain(1..);
-        let after = authoritative_members(self);
+        let after = covered_slots(self);
         self.view.losses.extend(before.difference(&after).map(|slot| (*slot, index)));
     }
 

@@ -167,10 +167,10 @@ impl View {
         let is_new = member.incarnation.is_none_or(|held| held < incarnation);
         if is_new {
             member.incarnation = Some(incarnation);
-            let owner_count = self.layouts.iter_mut().flat_map(|layout| &mut layout.members);
-            owner_count
-                .filter(|seat| seat.name == *name)
-                .for_each(|seat| seat.incarnation = Some(incarnation));
+            let members = self.layouts.iter_mut().flat_map(|layout| &mut layout.members);
+            members
+                .filter(|member| member.name == *name)
+                .for_each(|member| member.incarnation = Some(incarnation));
         }
         is_new
     }
@@ -236,11 +236,11 @@ mod tests {
         let mut view = View::fixed(["b".into(), "a".into(), "b".into()], Copies::All);
         assert_eq!(view.members.len(), 2);
         assert!(view.started(&"b".into(), Incarnation(7)));
-        assert!(!view.started(&"b".into(), Incarnation(6)), "an earlier start is no news");
+        assert!(!view.started(&"b".into(), Incarnation(6)), "an earlier start is ignored");
         assert!(view.started(&"b".into(), Incarnation(8)));
         assert!(view.contains(Incarnation(8)) && !view.contains(Incarnation(7)));
         assert_eq!(view.layouts[0].members, view.members);
-        assert!(!view.started(&"x".into(), Incarnation(1)), "a stranger is no member");
+        assert!(!view.started(&"x".into(), Incarnation(1)), "an unknown name is ignored");
     }
 
     /// Tests rule view-epochs (V1).

@@ -162,7 +162,7 @@ impl Node {
 
     /// The known copy for a pending read: an owner's own, else what other nodes have sent.
     // Rule fetch-without-keeping (N3).
-    fn held<'a>(&'a self, read: &'a PendingRead) -> Option<StateRef<'a>> {
+    fn copy_for<'a>(&'a self, read: &'a PendingRead) -> Option<StateRef<'a>> {
         let own = if self.owns(read.key) { self.store.get(read.key) } else { None };
         own.or_else(|| read.request_copy.as_ref().map(StateRef::from))
     }
@@ -198,12 +198,12 @@ impl Node {
         asks_all_owners: bool,
         now: Time,
     ) -> Vec<Incarnation> {
-        let held = match self.held(read) {
+        let held = match self.copy_for(read) {
             Some(StateRef::Alive(session)) => session.version.clone(),
             Some(StateRef::Ended(_)) | None => VersionVector::new(),
         };
         let idle =
-            matches!(self.held(read), Some(StateRef::Alive(session)) if session.is_idle(now));
+            matches!(self.copy_for(read), Some(StateRef::Alive(session)) if session.is_idle(now));
         let missing = held.missing_from(&read.required);
         let needs_confirmation = self.may_have_lost_ownership(read.key.slot());
         let asks_all = asks_all_owners && !self.options.rules.off(Rule::AskAll);
@@ -234,9 +234,9 @@ impl Node {
             || self.has_only_dead_owners(read.key.slot(), now)
             || self.options.rules.off(Rule::OnlyAuthoritativeDeny);
         let confirmed = confirmed && self.is_confirmed_by_newest_owner(read);
-        let heard_all = self.has_all_answers_for(read, now);
+        let all_answered = self.has_all_answers_for(read, now);
         let time = self.clock_state.to_cluster(now);
-        let answer = match self.held(read) {
+        let answer = match self.copy_for(read) {
             Some(StateRef::Ended(tombstone)) => {
                 Some(ReadResult::Final(OpenOutcome::Ended(tombstone)))
             }
@@ -244,12 +244,12 @@ impl Node {
                 Some(ReadResult::Final(OpenOutcome::NotFound))
             }
             Some(StateRef::Alive(session)) if confirmed => {
-                self.evaluate_copy(session, read, heard_all, now)
+                self.evaluate_copy(session, read, all_answered, now)
             }
             None if confirmed && read.may_expire.is_none_or(|t| t < time) => {
                 Some(ReadResult::Final(OpenOutcome::NotFound))
             }
-            None if confirmed && heard_all => self
+            None if confirmed && all_answered => self
                 .await_writers(read, &read.required, now)
                 .unwrap_or_else(|| Some(self.unless_absent_may_know(OpenOutcome::NotFound, now)))
                 .map(ReadResult::Final),
@@ -263,7 +263,7 @@ impl Node {
             return None;
         }
         answer.or_else(|| {
-            let over = read.deadline <= now || self.cannot_complete(read, heard_all, now);
+            let over = read.deadline <= now || self.cannot_complete(read, all_answered, now);
             over.then_some(ReadResult::Final(OpenOutcome::Unavailable))
         })
     }
@@ -274,10 +274,10 @@ impl Node {
     // Rule confirm-with-next-owner (N4).
     pub(crate) fn may_have_lost_ownership(&self, slot: Slot) -> bool {
         let [_, .., newest] = self.view.layouts.as_slice() else { return false };
-        let me = self.options.incarnation;
-        let is_of_newest = || newest.members.iter().any(|member| member.incarnation == Some(me));
-        (self.catch_up.has_reported_sync() || !is_of_newest())
-            && !self.placement.is_newest_owner(slot, me)
+        let local = self.options.incarnation;
+        let is_in_newest = || newest.members.iter().any(|member| member.incarnation == Some(local));
+        (self.catch_up.has_reported_sync() || !is_in_newest())
+            && !self.placement.is_newest_owner(slot, local)
             && self.placement.newest_owners(slot).any(|owner| self.is_reachable(owner))
     }
 
@@ -296,7 +296,7 @@ impl Node {
         &self,
         session: &Session,
         read: &PendingRead,
-        heard_all: bool,
+        all_answered: bool,
         now: Time,
     ) -> Option<ReadResult> {
         let covered = self.covers(session, &read.required);
@@ -304,7 +304,7 @@ impl Node {
         if covered && !idle {
             return Some(ReadResult::Serve { lost: VersionVector::new() });
         }
-        if !heard_all {
+        if !all_answered {
             return None;
         }
         let lost = session.version.missing_from(&read.required);
@@ -328,7 +328,7 @@ impl Node {
         let opened = match answer {
             ReadResult::Serve { lost } => {
                 self.counters.writes_lost += lost.len() as u64;
-                match self.held(&read) {
+                match self.copy_for(&read) {
                     Some(StateRef::Alive(session)) => {
                         OpenOutcome::Session { session: Box::new(session.clone()), lost }
                     }
@@ -371,7 +371,7 @@ impl Node {
         self.events.push_back(Event::Opened(ticket, opened));
     }
 
-    // --- the side that is asked ---
+    // --- fetch messages ---
 
     pub(crate) fn handle_fetch(
         &mut self,
@@ -414,11 +414,11 @@ impl Node {
                 return;
             }
             match self.merge_fetched(request, delta, now) {
-                Fetched::Yes => {}
-                // Rule ignore-bad-tokens (K4): a copy from the future is no answer.
-                Fetched::Skewed => return,
+                FetchMerge::Merged => {}
+                // Rule ignore-bad-tokens (K4): ignore a copy from the future.
+                FetchMerge::FromFuture => return,
                 // The batch that it builds on was lost: request the whole copy.
-                Fetched::Gap => {
+                FetchMerge::MissingBase => {
                     self.pending_reads
                         .get_mut(request)
                         .into_iter()
@@ -432,7 +432,7 @@ impl Node {
         if self.view.layouts.first().is_some_and(|oldest| epoch < oldest.epoch) {
             return;
         }
-        // Nor can a peer confirm that was an owner in such a layout and has become one again.
+        // A peer that was an owner in such a layout and is one again cannot confirm either.
         let synced = asked_for.is_none_or(|key| !self.is_outdated(from, epoch, key)) && synced;
         if self.pending_reads.answer(request, from, synced, now) {
             self.advance_read(request, now);
@@ -441,13 +441,13 @@ impl Node {
 
     /// Merges a fetched copy: into the store if this node is an owner, else only for this read.
     // Promise P11: a node that does not own a session keeps nothing of it.
-    fn merge_fetched(&mut self, request: u64, delta: Delta, now: Time) -> Fetched {
+    fn merge_fetched(&mut self, request: u64, delta: Delta, now: Time) -> FetchMerge {
         if self.owns(delta.key) {
             return match self.apply_delta(delta, now) {
-                ApplyOutcome::FromFuture => Fetched::Skewed,
-                ApplyOutcome::MissingBase(_) => Fetched::Gap,
+                ApplyOutcome::FromFuture => FetchMerge::FromFuture,
+                ApplyOutcome::MissingBase(_) => FetchMerge::MissingBase,
                 ApplyOutcome::Merged(_) | ApplyOutcome::Ended(_) | ApplyOutcome::Expired => {
-                    Fetched::Yes
+                    FetchMerge::Merged
                 }
             };
         }
@@ -457,13 +457,13 @@ impl Node {
             DeltaBody::End(tombstone) => Some(SessionState::Ended(tombstone)),
             DeltaBody::Fragment(change) if HybridClock::is_skewed(change.newest(), now) => {
                 self.counters.skew_refused += 1;
-                return Fetched::Skewed;
+                return FetchMerge::FromFuture;
             }
             DeltaBody::Fragment(change) if !change.base.is_empty() => {
                 self.clock.observe(&change.version);
                 let merged =
                     self.pending_reads.get_mut(request).is_some_and(|read| read.merge(&change));
-                return if merged { Fetched::Yes } else { Fetched::Gap };
+                return if merged { FetchMerge::Merged } else { FetchMerge::MissingBase };
             }
             DeltaBody::Fragment(change) => {
                 self.clock.observe(&change.version);
@@ -474,17 +474,17 @@ impl Node {
         if let (Some(read), Some(state)) = (self.pending_reads.get_mut(request), state) {
             read.join(state);
         }
-        Fetched::Yes
+        FetchMerge::Merged
     }
 }
 
 /// Result of merging a fetched copy.
-enum Fetched {
-    Yes,
+enum FetchMerge {
+    Merged,
     /// Its stamp is in the future.
-    Skewed,
+    FromFuture,
     /// It builds on a version that is missing here.
-    Gap,
+    MissingBase,
 }
 
 /// True if disconnected nodes had time to reconnect. A read on behalf of a peer does not wait for

@@ -274,7 +274,7 @@ mod tests {
     #[test]
     fn bound_fetch_retry_ms() {
         let mut pending_reads = PendingReads::default();
-        let number = pending_reads.add(read()).expect("room");
+        let number = pending_reads.add(read()).expect("below the limit");
         let ask = |pending_reads: &mut PendingReads, ms| {
             pending_reads
                 .get_mut(number)
@@ -292,18 +292,26 @@ mod tests {
     #[test]
     fn only_an_answer_of_a_queried_node_counts() {
         let mut pending_reads = PendingReads::default();
-        let number = pending_reads.add(read()).expect("room");
+        let number = pending_reads.add(read()).expect("below the limit");
         assert!(!pending_reads.answer(number, Incarnation(2), true, NOW), "not asked");
-        assert!(!pending_reads.answer(number + 1, Incarnation(2), true, NOW), "no such question");
-        pending_reads.get_mut(number).expect("it waits").ask(Incarnation(2), NOW, || true);
-        pending_reads.get_mut(number).expect("it waits").ask(Incarnation(3), NOW, || true);
+        assert!(!pending_reads.answer(number + 1, Incarnation(2), true, NOW), "unknown request");
+        pending_reads.get_mut(number).expect("the read is pending").ask(
+            Incarnation(2),
+            NOW,
+            || true,
+        );
+        pending_reads.get_mut(number).expect("the read is pending").ask(
+            Incarnation(3),
+            NOW,
+            || true,
+        );
         assert!(pending_reads.answer(number, Incarnation(2), false, NOW));
-        let read = pending_reads.get(number).expect("it waits");
+        let read = pending_reads.get(number).expect("the read is pending");
         assert!(
             read.has_answered(Incarnation(2)) && !read.is_confirmed() && !read.has_all_answers()
         );
         assert!(pending_reads.answer(number, Incarnation(3), true, NOW));
-        let read = pending_reads.get(number).expect("it waits");
+        let read = pending_reads.get(number).expect("the read is pending");
         assert!(read.is_confirmed() && read.has_all_answers());
     }
 
@@ -313,8 +321,12 @@ mod tests {
         let mut pending_reads = PendingReads::default();
         assert_eq!(pending_reads.hedge_after_ms(), HEDGE_AFTER_MS_MIN);
         for _ in 0..100 {
-            let number = pending_reads.add(read()).expect("room");
-            pending_reads.get_mut(number).expect("it waits").ask(Incarnation(2), NOW, || true);
+            let number = pending_reads.add(read()).expect("below the limit");
+            pending_reads.get_mut(number).expect("the read is pending").ask(
+                Incarnation(2),
+                NOW,
+                || true,
+            );
             assert!(pending_reads.answer(number, Incarnation(2), true, NOW.plus(200)));
             pending_reads.remove(number);
         }
@@ -330,7 +342,7 @@ mod tests {
     fn bound_pending_reads_max() {
         let mut pending_reads = PendingReads::default();
         for _ in 0..PENDING_READS_MAX {
-            pending_reads.add(read()).expect("room");
+            pending_reads.add(read()).expect("below the limit");
         }
         assert!(pending_reads.add(read()).is_err());
         assert_eq!(pending_reads.len(), PENDING_READS_MAX);
@@ -371,11 +383,11 @@ mod tests {
             (0, PENDING_READS_FOR_PEERS_MAX)
         );
         assert!(pending_reads.remove(1).is_some());
-        assert_eq!(fill(&mut pending_reads, 2), 1, "one goes, one may come");
+        assert_eq!(fill(&mut pending_reads, 2), 1, "a finished read makes room for one more");
         pending_reads.forget(Incarnation(2));
         assert_eq!(pending_reads.len(), PENDING_READS_FOR_PEERS_MAX - PENDING_READS_PER_PEER_MAX);
         assert_eq!(fill(&mut pending_reads, 6), PENDING_READS_PER_PEER_MAX);
-        let memory_pressure = (0..).take_while(|_| pending_reads.add(read()).is_ok()).count();
-        assert_eq!(memory_pressure, PENDING_READS_MAX - PENDING_READS_FOR_PEERS_MAX);
+        let local_reads = (0..).take_while(|_| pending_reads.add(read()).is_ok()).count();
+        assert_eq!(local_reads, PENDING_READS_MAX - PENDING_READS_FOR_PEERS_MAX);
     }
 }

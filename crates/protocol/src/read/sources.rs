@@ -106,12 +106,17 @@ impl Node {
     /// True if waiting is useless: all reachable nodes have answered, the others had time to
     /// reconnect, and this node is not about to catch up itself. Removed members own nothing and
     /// are not waited for.
-    pub(crate) fn cannot_complete(&self, read: &PendingRead, heard_all: bool, now: Time) -> bool {
+    pub(crate) fn cannot_complete(
+        &self,
+        read: &PendingRead,
+        all_answered: bool,
+        now: Time,
+    ) -> bool {
         let silent =
             |owner: Incarnation| self.has_answered(read, owner) || !self.is_reachable(owner);
         has_waited_for_reconnect(read, now)
             && !self.is_catching_up_with(read.key)
-            && !heard_all
+            && !all_answered
             && self.possible_holders(read.key.slot()).all(silent)
     }
 }

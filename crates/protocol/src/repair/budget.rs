@@ -67,6 +67,6 @@ mod tests {
         assert!((rate..=rate + 65_536).contains(&spent), "{spent} bytes after an idle hour");
         assert!(!budget.allows(idle) && budget.allows(idle.plus(10)));
         budget.spend(u64::MAX);
-        assert!(!budget.allows(idle.plus(1_000)), "an overdraft is paid for");
+        assert!(!budget.allows(idle.plus(1_000)), "an overdraft delays later answers");
     }
 }

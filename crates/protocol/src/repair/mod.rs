@@ -13,23 +13,23 @@ use crate::store::{ApplyOutcome, Digest, StateRef};
 use crate::users::ends_refresh_token;
 use crate::violation::Violation;
 pub(crate) use budget::ByteBudget;
-pub(crate) use rounds::{Due, Repair, Step};
+pub(crate) use rounds::{Repair, RepairAction, Step};
 
 // The side that catches up.
 impl Node {
     pub(crate) fn tick_repair(&mut self, now: Time) {
         for (peer, due) in self.repair.handle_tick(now) {
             match due {
-                Due::Start(round) => {
+                RepairAction::Start(round) => {
                     self.counters.rounds += 1;
-                    self.ask(peer, round, Step::Root, now);
+                    self.send_step(peer, round, Step::Root, now);
                 }
-                Due::Repeat(round, step) => self.ask(peer, round, step, now),
-                Due::Failed => self.counters.rounds_failed += 1,
+                RepairAction::Repeat(round, step) => self.send_step(peer, round, step, now),
+                RepairAction::Failed => self.counters.rounds_failed += 1,
             }
         }
         for peer in self.repair.peers() {
-            self.advance(peer, now);
+            self.advance_round(peer, now);
         }
     }
 
@@ -37,9 +37,9 @@ impl Node {
         let adopted = self.view.epoch;
         if let Some(round) = self.repair.round_mut(from, round) {
             round.note_same(epoch.min(adopted));
-            round.differing(Vec::new(), now);
+            round.note_differing(Vec::new(), now);
         }
-        self.advance(from, now);
+        self.advance_round(from, now);
     }
 
     pub(crate) fn handle_digests(
@@ -55,9 +55,9 @@ impl Node {
             return self.report_violation(from, Violation::LimitExceeded);
         }
         // Ignore slots that this node does not own, whatever the peer's view says.
-        let me = self.options.incarnation;
+        let local = self.options.incarnation;
         let is_wanted = |(slot, digest): &&(Slot, Digest)| {
-            self.store.digest(*slot) != *digest && self.placement.is_owner(*slot, me)
+            self.store.digest(*slot) != *digest && self.placement.is_owner(*slot, local)
         };
         let mut differing: Vec<_> = theirs.iter().filter(is_wanted).copied().collect();
         self.repair.order_slots(from, &mut differing);
@@ -66,9 +66,9 @@ impl Node {
             // Rule sealed-comparison (V6). The epoch of this node counts too, because it ignores
             // slots that it does not own yet.
             round.note_epoch(epoch.min(adopted));
-            round.differing(differing, now);
+            round.note_differing(differing, now);
         }
-        self.advance(from, now);
+        self.advance_round(from, now);
     }
 
     pub(crate) fn handle_list(
@@ -94,14 +94,15 @@ impl Node {
         let adopted = self.view.epoch;
         if let Some(round) = self.repair.round_mut(from, round) {
             round.note_epoch(epoch.min(adopted));
-            round.listed(slot, after, wanted, rest, now);
+            round.note_list(slot, after, wanted, rest, now);
         }
-        self.advance(from, now);
+        self.advance_round(from, now);
     }
 
-    /// Keys whose content differs from the peer's list. If a session is alive there and has ended here,
-    /// an owner gets the tombstone instead (rule T5). A former owner will drop its copy. That is requested
-    /// only if it may be the last that names a refresh token which must end too (rule D10).
+    /// Keys whose content differs from the peer's list. If a session is alive there and has ended
+    /// here, an owner gets the tombstone instead (rule T5). A former owner will drop its copy. That
+    /// copy is requested only if it may be the last to name a refresh token which must end too
+    /// (rule D10).
     // Rule pull-repair (P3): at once, however recent the last write on either side is.
     fn differing_keys(
         &mut self,
@@ -175,20 +176,20 @@ impl Node {
             }
         }
         if let Some(round) = self.repair.round_needing(from, request) {
-            round.supplied(request, again, now);
+            round.note_supply(request, again, now);
         }
-        self.advance(from, now);
+        self.advance_round(from, now);
         self.tick_pending_reads(now);
     }
 
     /// Continues the comparison with `peer` until it must wait for an answer.
-    fn advance(&mut self, peer: Incarnation, now: Time) {
+    fn advance_round(&mut self, peer: Incarnation, now: Time) {
         while let Some((round, step)) = self.repair.next_step(peer, &self.store, now) {
-            self.ask(peer, round, step, now);
+            self.send_step(peer, round, step, now);
         }
     }
 
-    fn ask(&mut self, peer: Incarnation, round: u64, step: Step, now: Time) {
+    fn send_step(&mut self, peer: Incarnation, round: u64, step: Step, now: Time) {
         let message = match step {
             Step::Root => {
                 if let Some(round) = self.repair.round_mut(peer, round) {
@@ -248,9 +249,9 @@ impl Node {
 
     /// Digest of all slots that both this node and `peer` own.
     fn root_shared_with(&self, peer: Incarnation) -> Digest {
-        let me = self.options.incarnation;
+        let local = self.options.incarnation;
         let shared = |slot: &Slot| {
-            self.placement.is_owner(*slot, me) && self.placement.is_owner(*slot, peer)
+            self.placement.is_owner(*slot, local) && self.placement.is_owner(*slot, peer)
         };
         self.store.root_of(self.placement.slots().filter(shared))
     }

@@ -32,7 +32,7 @@ pub(crate) enum Step {
 #[derive(Clone, Copy, Debug, Hash)]
 struct SentRequest {
     at: Time,
-    turn: u64,
+    sequence: u64,
 }
 
 /// One comparison with one peer.
@@ -41,9 +41,9 @@ pub(crate) struct Round {
     pub(crate) number: u64,
     progress: Time,
     /// Requests sent so far, including repetitions.
-    turns: u64,
-    /// The latest turn that was answered.
-    heard: u64,
+    sent_count: u64,
+    /// The highest sequence number that was answered.
+    last_answered: u64,
     /// The request for digests.
     root: SentRequest,
     /// Slots that differed from these digests of the peer and have not been listed yet.
@@ -52,8 +52,8 @@ pub(crate) struct Round {
     rest: Vec<(Slot, SessionKey)>,
     /// Lists that have been requested.
     listing: BTreeMap<(Slot, Option<SessionKey>), SentRequest>,
-    /// Keys that differ and have not been requested yet, with the hashes that the peer has listed, in
-    /// the order of the lists.
+    /// Keys that differ and have not been requested yet, with the hashes that the peer has listed,
+    /// in the order of the lists.
     wants: VecDeque<(SessionKey, u64)>,
     /// Keys that have been requested, by request number.
     needs: BTreeMap<u64, (BTreeMap<SessionKey, u64>, SentRequest)>,
@@ -72,9 +72,9 @@ impl Round {
         Self {
             number,
             progress: now,
-            turns: 0,
-            heard: 0,
-            root: SentRequest { at: now, turn: 0 },
+            sent_count: 0,
+            last_answered: 0,
+            root: SentRequest { at: now, sequence: 0 },
             todo: VecDeque::new(),
             rest: Vec::new(),
             listing: BTreeMap::new(),
@@ -105,9 +105,9 @@ impl Round {
         self.note_epoch(epoch.min(self.local_epoch));
     }
 
-    const fn ask(&mut self, now: Time) -> SentRequest {
-        self.turns += 1;
-        SentRequest { at: now, turn: self.turns }
+    const fn note_sent(&mut self, now: Time) -> SentRequest {
+        self.sent_count += 1;
+        SentRequest { at: now, sequence: self.sent_count }
     }
 
     /// True if a request should be repeated: it has waited long enough, and either a later request
@@ -115,7 +115,7 @@ impl Round {
     /// line that is only slow, neither happens, so nothing is requested twice.
     // Rule pull-repair (P3).
     fn is_lost(&self, asked: SentRequest, now: Time) -> bool {
-        let overtaken = asked.turn < self.heard;
+        let overtaken = asked.sequence < self.last_answered;
         let silence = now.since(asked.at.max(self.progress));
         now.since(asked.at) >= ROUND_REPEAT_MS && (overtaken || silence >= ROUND_REPEAT_MS)
     }
@@ -126,7 +126,7 @@ impl Round {
             if !self.is_lost(self.root, now) {
                 return Vec::new();
             }
-            self.root = self.ask(now);
+            self.root = self.note_sent(now);
             return vec![Step::Root];
         }
         let lists = self.listing.iter().filter(|(_, asked)| self.is_lost(**asked, now));
@@ -135,12 +135,12 @@ impl Round {
         let needs: Vec<_> = needs.map(|(number, (keys, _))| (*number, keys.clone())).collect();
         let mut steps = Vec::new();
         for list in lists {
-            let asked = self.ask(now);
+            let asked = self.note_sent(now);
             self.listing.insert(list, asked);
             steps.push(Step::Compare(list.0, list.1));
         }
         for (number, keys) in needs {
-            let asked = self.ask(now);
+            let asked = self.note_sent(now);
             steps.push(Step::Need(number, keys.keys().copied().collect()));
             self.needs.insert(number, (keys, asked));
         }
@@ -148,7 +148,7 @@ impl Round {
     }
 
     /// The peer has sent the digests of slots that differ; none if all are equal.
-    pub(crate) fn differing(&mut self, slots: Vec<(Slot, Digest)>, now: Time) {
+    pub(crate) fn note_differing(&mut self, slots: Vec<(Slot, Digest)>, now: Time) {
         if !self.answered {
             self.answered = true;
             self.todo = slots.into();
@@ -158,7 +158,7 @@ impl Round {
 
     /// Takes a list that was requested. `wanted` is requested next, and the list continues after
     /// `rest`.
-    pub(crate) fn listed(
+    pub(crate) fn note_list(
         &mut self,
         slot: Slot,
         after: Option<SessionKey>,
@@ -169,7 +169,7 @@ impl Round {
         let Some(asked) = self.listing.remove(&(slot, after)) else {
             return;
         };
-        self.heard = self.heard.max(asked.turn);
+        self.last_answered = self.last_answered.max(asked.sequence);
         self.progress = now;
         self.wants.extend(wanted);
         self.rest.extend(rest.map(|after| (slot, after)));
@@ -181,11 +181,11 @@ impl Round {
     }
 
     /// Sessions arrived, or the peer deferred them. Returns false if they were not requested.
-    pub(crate) fn supplied(&mut self, request: u64, again: Vec<SessionKey>, now: Time) -> bool {
+    pub(crate) fn note_supply(&mut self, request: u64, again: Vec<SessionKey>, now: Time) -> bool {
         let Some((keys, asked)) = self.needs.remove(&request) else {
             return false;
         };
-        self.heard = self.heard.max(asked.turn);
+        self.last_answered = self.last_answered.max(asked.sequence);
         // Ignore keys that were not requested.
         let again = again.into_iter().filter_map(|key| Some((key, *keys.get(&key)?)));
         let again: Vec<_> = again.collect();
@@ -223,7 +223,7 @@ impl Round {
             if !keys.is_empty() {
                 *requests += 1;
                 let step = Step::Need(*requests, keys.keys().copied().collect());
-                let asked = self.ask(now);
+                let asked = self.note_sent(now);
                 self.needs.insert(*requests, (keys, asked));
                 return Some(step);
             }
@@ -232,7 +232,7 @@ impl Round {
             && self.wants.len() < LIST_KEYS_MAX
             && let Some((slot, after)) = self.next_list(store)
         {
-            let asked = self.ask(now);
+            let asked = self.note_sent(now);
             self.listing.insert((slot, after), asked);
             return Some(Step::Compare(slot, after));
         }
@@ -260,7 +260,7 @@ pub(crate) struct Repair {
 
 /// What to do with a peer now.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Due {
+pub(crate) enum RepairAction {
     /// Start a comparison with this number.
     Start(u64),
     /// Repeat a request of this comparison.
@@ -305,7 +305,7 @@ impl Repair {
     }
 
     /// Starts comparisons that are due, repeats lost requests, and ends comparisons that stall.
-    pub(crate) fn handle_tick(&mut self, now: Time) -> Vec<(Incarnation, Due)> {
+    pub(crate) fn handle_tick(&mut self, now: Time) -> Vec<(Incarnation, RepairAction)> {
         let mut due = Vec::new();
         let spread = self.interval_ms * 2 / 5;
         for (incarnation, peer) in &mut self.peers {
@@ -314,10 +314,12 @@ impl Repair {
                 if now.since(round.progress) > ROUND_STALL_MS {
                     peer.round = None;
                     peer.next_at = now.plus(self.interval_ms / 20);
-                    due.push((*incarnation, Due::Failed));
+                    due.push((*incarnation, RepairAction::Failed));
                 } else {
                     let steps = round.repeat(now).into_iter();
-                    due.extend(steps.map(|step| (*incarnation, Due::Repeat(round.number, step))));
+                    due.extend(
+                        steps.map(|step| (*incarnation, RepairAction::Repeat(round.number, step))),
+                    );
                 }
             } else if peer.next_at <= now {
                 self.rounds += 1;
@@ -327,7 +329,7 @@ impl Repair {
                 let jitter = if spread == 0 { 0 } else { noise % spread };
                 peer.next_at = now.plus(self.interval_ms - spread / 2 + jitter);
                 peer.round = Some(Round::new(self.rounds, now));
-                due.push((*incarnation, Due::Start(self.rounds)));
+                due.push((*incarnation, RepairAction::Start(self.rounds)));
             }
         }
         due

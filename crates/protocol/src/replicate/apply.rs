@@ -19,8 +19,8 @@ impl Node {
         self.apply_with_linked_ends(delta, &linked_ends, false, now)
     }
 
-    /// Applies a delta, and if its session ends or has ended, the ends that follow from it. Every owner
-    /// applies these ends locally. `is_own` is true if this node has written the delta.
+    /// Applies a delta, and if its session ends or has ended, the ends that follow from it. Every
+    /// owner applies these ends locally. `is_own` is true if this node has written the delta.
     pub(crate) fn apply_with_linked_ends(
         &mut self,
         delta: Delta,
@@ -40,7 +40,7 @@ impl Node {
 
     /// Updates the counters, and answers the commits whose session the delta ends.
     pub(crate) fn apply_one(&mut self, delta: Delta, is_own: bool, now: Time) -> ApplyOutcome {
-        if let Some(ended) = self.take_signed_out(&delta, now) {
+        if let Some(ended) = self.end_if_signed_out(&delta, now) {
             return ended;
         }
         let (key, local_now, now) = (delta.key, now, self.clock_state.to_cluster(now));
@@ -53,14 +53,14 @@ impl Node {
         {
             self.clock.observe(&change.version);
         }
-        let ended = self.event_of_end(&delta);
-        let verdict = self.store.apply(delta, now);
-        match &verdict {
+        let ended = self.end_event(&delta);
+        let outcome = self.store.apply(delta, now);
+        match &outcome {
             ApplyOutcome::Merged(effect) => {
-                self.note(*effect, key);
+                self.note_effect(*effect, key);
                 match effect {
                     Effect::Created => {
-                        self.note_session(key, local_now);
+                        self.check_user_limit(key, local_now);
                         self.note_created(key, is_own, local_now);
                     }
                     Effect::Ended if key.is_user() => self.end_sessions_of(key, is_own, local_now),
@@ -76,7 +76,7 @@ impl Node {
             ApplyOutcome::FromFuture => self.counters.skew_refused += 1,
             ApplyOutcome::Expired => self.counters.dead_on_arrival += 1,
         }
-        verdict
+        outcome
     }
 
     /// Applies a write of this node, and marks what it changes as dirty for the other owners.
@@ -112,7 +112,7 @@ impl Node {
         }
     }
 
-    pub(crate) fn note(&mut self, effect: Effect, key: SessionKey) {
+    pub(crate) fn note_effect(&mut self, effect: Effect, key: SessionKey) {
         match effect {
             Effect::None => return,
             Effect::Created | Effect::Updated => {}

@@ -28,7 +28,7 @@ const QUEUE_SLACK: usize = 64;
 
 /// A session with changes that a peer lacks.
 #[derive(Clone, Hash)]
-struct Dirty {
+struct DirtySession {
     /// What the peer has: the last version that it acknowledged, else ours before the write (rule
     /// B3).
     base: VersionVector,
@@ -40,46 +40,46 @@ struct Dirty {
 }
 
 /// A session in a batch, with our version at that time; `None` for a tombstone.
-type Carried = (SessionKey, Option<VersionVector>);
+type SentSession = (SessionKey, Option<VersionVector>);
 
 #[derive(Clone, Hash)]
 struct InFlight {
     sent: Time,
-    carried: Vec<Carried>,
+    carried: Vec<SentSession>,
     /// True if it was sent again. A late acknowledgement still counts.
     overdue: bool,
 }
 
 /// A comparison that the peer has started with this node.
 #[derive(Clone, Hash)]
-struct Comparing {
+struct PeerComparison {
     round: u64,
     slots: BTreeSet<Slot>,
     began: Time,
     /// True if the slots include some that the peer has gained.
-    is_owed: bool,
+    has_gained_slots: bool,
 }
 
 /// What one peer lacks.
 #[derive(Clone, Hash)]
 pub(crate) struct PeerOutbox {
-    dirty: BTreeMap<SessionKey, Dirty>,
+    dirty: BTreeMap<SessionKey, DirtySession>,
     queue: VecDeque<SessionKey>,
     /// Sessions that the peer refused for now, with the time of the next attempt.
-    later: BTreeSet<(Time, SessionKey)>,
+    postponed: BTreeSet<(Time, SessionKey)>,
     in_flight: BTreeMap<u64, InFlight>,
     next_batch: u64,
     retransmit_ms: u64,
     /// Slots in which the peer may lack any session (rule L1).
     slots: BTreeSet<Slot>,
     /// The comparison that the peer is running.
-    comparing: Option<Comparing>,
+    comparing: Option<PeerComparison>,
     /// The latest comparison that the peer has started.
     last_round: u64,
     unreachable_since: Option<Time>,
     asked_to_pull: Option<Time>,
     /// True while the peer has not compared slots that it has gained.
-    is_owed: bool,
+    has_gained_slots: bool,
 }
 
 /// The outboxes of one shard, one per process of another member.
@@ -144,18 +144,18 @@ impl Outbox {
     pub(crate) fn gained(&mut self, peer: Incarnation, slot: Slot) {
         if let Some(outbox) = self.peers.get_mut(&peer) {
             outbox.slots.insert(slot);
-            outbox.is_owed = true;
+            outbox.has_gained_slots = true;
         }
     }
 
     /// True if any peer has not compared the slots that it has gained.
-    pub(crate) fn owes(&self) -> bool {
-        let owed = |outbox: &PeerOutbox| {
+    pub(crate) fn awaits_handoff(&self) -> bool {
+        let awaits = |outbox: &PeerOutbox| {
             let comparing = outbox.comparing.as_ref();
-            (outbox.is_owed && !outbox.slots.is_empty())
-                || comparing.is_some_and(|c| c.is_owed && !c.slots.is_empty())
+            (outbox.has_gained_slots && !outbox.slots.is_empty())
+                || comparing.is_some_and(|c| c.has_gained_slots && !c.slots.is_empty())
         };
-        self.peers.values().any(owed)
+        self.peers.values().any(awaits)
     }
 
     /// `peer` no longer owns `slot` and needs nothing of it.
@@ -166,8 +166,8 @@ impl Outbox {
     }
 
     /// True if no peer is known to lack anything of `slot`.
-    pub(crate) fn is_clean_of(&self, slot: Slot) -> bool {
-        self.peers.values().all(|outbox| !outbox.may_lack_of(slot))
+    pub(crate) fn is_slot_clean(&self, slot: Slot) -> bool {
+        self.peers.values().all(|outbox| !outbox.may_lack_slot(slot))
     }
 
     /// The next batch, for the first peer that lacks something and can take a batch.
@@ -212,7 +212,7 @@ impl Outbox {
         peer: Incarnation,
         batch: u64,
         refused: &[SessionKey],
-    ) -> Vec<Carried> {
+    ) -> Vec<SentSession> {
         let rules = self.rules;
         let Some(outbox) = self.peers.get_mut(&peer) else {
             return Vec::new();
@@ -240,7 +240,7 @@ impl PeerOutbox {
         Self {
             dirty: BTreeMap::new(),
             queue: VecDeque::new(),
-            later: BTreeSet::new(),
+            postponed: BTreeSet::new(),
             in_flight: BTreeMap::new(),
             next_batch: 1,
             retransmit_ms: RETRANSMIT_MS_MIN,
@@ -249,13 +249,13 @@ impl PeerOutbox {
             last_round: 0,
             unreachable_since: Some(now),
             asked_to_pull: None,
-            is_owed: false,
+            has_gained_slots: false,
         }
     }
 
     // Rule delta-base (B3).
     fn mark(&mut self, key: SessionKey, before: &VersionVector) {
-        let dirty = self.dirty.entry(key).or_insert_with(|| Dirty {
+        let dirty = self.dirty.entry(key).or_insert_with(|| DirtySession {
             base: before.clone(),
             queued: false,
             carried_by: 0,
@@ -297,7 +297,7 @@ impl PeerOutbox {
     /// because the peer does not know yet that it owns the session (rule V2).
     pub(crate) fn postpone(&mut self, key: SessionKey, now: Time) {
         if self.dirty.contains_key(&key) {
-            self.later.insert((now.plus(SKEW_RETRY_MS), key));
+            self.postponed.insert((now.plus(SKEW_RETRY_MS), key));
         }
     }
 
@@ -357,7 +357,7 @@ impl PeerOutbox {
 
     /// Rule dirty-until-acked (B1): an acknowledgement confirms only what its batch carried. A
     /// session that was written since stays dirty, from that version on.
-    fn acknowledge(&mut self, number: u64, refused: &[SessionKey]) -> Vec<Carried> {
+    fn acknowledge(&mut self, number: u64, refused: &[SessionKey]) -> Vec<SentSession> {
         let Some(mut batch) = self.in_flight.remove(&number) else {
             return Vec::new();
         };
@@ -401,8 +401,8 @@ impl PeerOutbox {
         while self.in_flight.len() > BATCHES_REMEMBERED_MAX {
             self.in_flight.pop_first();
         }
-        while self.later.first().is_some_and(|(due, _)| *due <= now) {
-            again.extend(self.later.pop_first().map(|(_, key)| key));
+        while self.postponed.first().is_some_and(|(due, _)| *due <= now) {
+            again.extend(self.postponed.pop_first().map(|(_, key)| key));
         }
         for key in again {
             self.requeue(key);
@@ -426,7 +426,7 @@ impl PeerOutbox {
             self.fail_comparison();
         }
         self.in_flight.clear();
-        self.later.clear();
+        self.postponed.clear();
         self.asked_to_pull = None;
         let keys: Vec<SessionKey> = self.dirty.keys().copied().collect();
         for key in keys {

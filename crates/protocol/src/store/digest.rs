@@ -44,7 +44,7 @@ impl Digest {
 /// once it has ended. Equal versions mean equal values (rule R4), so the attributes are not hashed.
 // Rule last-access-in-digest (E3).
 pub(crate) fn of_state(seed: u64, rules: Rules, key: SessionKey, state: StateRef<'_>) -> Digest {
-    let mut bytes = Bytes::default();
+    let mut bytes = HashInput::default();
     bytes.push(key.0);
     match state {
         StateRef::Alive(session) => {
@@ -72,20 +72,20 @@ const BYTES_INLINE: usize = 120;
 
 /// The bytes to hash. They are on the heap only for sessions with many writers, because every write
 /// hashes its session.
-struct Bytes {
+struct HashInput {
     inline: [u8; BYTES_INLINE],
     len: usize,
     /// All bytes, once they do not fit into `inline`.
     spilled: Vec<u8>,
 }
 
-impl Default for Bytes {
+impl Default for HashInput {
     fn default() -> Self {
         Self { inline: [0; BYTES_INLINE], len: 0, spilled: Vec::new() }
     }
 }
 
-impl Bytes {
+impl HashInput {
     #[inline]
     fn push<const N: usize>(&mut self, bytes: [u8; N]) {
         if let Some(free) = self.inline[self.len..].first_chunk_mut() {
@@ -121,7 +121,7 @@ mod tests {
     /// Tests rules last-access-in-digest (E3) and version-determines-content (R4): a change of
     /// anything except the attributes changes the hash.
     #[test]
-    fn key_version_and_last_access_make_the_hash_of_a_session() {
+    fn the_hash_covers_key_version_and_last_access() {
         let plain = session(1, NOW);
         let hash = |session: &session::Session| of(key(0, 0), StateRef::Alive(session));
         let mut used = plain.clone();
@@ -139,7 +139,7 @@ mod tests {
 
     /// Sessions with more writers than fit inline are hashed in the same way.
     #[test]
-    fn many_writers_make_one_hash_of_all_their_bytes() {
+    fn the_hash_covers_writers_beyond_the_inline_buffer() {
         let mut session = session(1, NOW);
         for writer in 2..40 {
             let mut expected = key(0, 0).0.to_vec();

@@ -4,8 +4,8 @@ use session::{Session, SessionKey, Time};
 
 use super::sorted_list::Keyed;
 
-/// Memory that a session takes beyond [`Session::memory_bytes`], in bytes: its entries in two lists,
-/// their spare room, and what the allocator rounds up.
+/// Memory that a session takes beyond [`Session::memory_bytes`], in bytes: its entries in two
+/// lists, their spare room, and what the allocator rounds up.
 const SESSION_EXTRA_BYTES: usize = size_of::<Entry>() + size_of::<Due>() + 64;
 
 /// Memory of a stored session, in bytes.

@@ -405,8 +405,8 @@ impl Store {
         self.journal.iter_mut().for_each(|journal| journal.push(key));
     }
 
-    /// Live sessions after `after` in the order in which they are due, roughly the order of their last
-    /// access. For walks in small steps.
+    /// Live sessions after `after` in the order in which they are due, roughly the order of their
+    /// last access. For walks in small steps.
     pub(crate) fn due_after(&self, after: Option<Due>) -> impl Iterator<Item = Due> + '_ {
         self.due.after(after).copied()
     }

@@ -15,14 +15,14 @@ impl Store {
         self.sessions_with_prefix(user).filter(move |(_, session)| session.user_key() == Some(user))
     }
 
-    /// The live sessions whose keys begin like `key`.
+    /// The live sessions whose keys have the same prefix as `key`.
     pub(crate) fn sessions_with_prefix(
         &self,
         key: SessionKey,
     ) -> impl Iterator<Item = (SessionKey, &Session)> {
         let slot = self.index(key.slot()).map(|index| &self.slots[index]);
-        let beside = slot.into_iter().flat_map(move |s| s.sessions.range(key.prefix_range()));
-        beside.map(|entry| (entry.key, &*entry.session))
+        let entries = slot.into_iter().flat_map(move |s| s.sessions.range(key.prefix_range()));
+        entries.map(|entry| (entry.key, &*entry.session))
     }
 
     /// True if `slot` has neither sessions nor tombstones.
@@ -193,7 +193,7 @@ mod tests {
     /// Tests rule writer-edition (E4): if this process may have written to a session and forgotten
     /// it, later writes use another edition.
     #[test]
-    fn a_copy_that_was_forgotten_is_written_to_under_the_next_edition() {
+    fn writes_to_a_forgotten_copy_use_the_next_edition() {
         let mut store = filled();
         let (early, later) = (session(1, NOW), NOW.plus(700_000));
         let edition = |store: &Store, key| store.edition(key, early.header.created.hlc);
@@ -202,16 +202,16 @@ mod tests {
         store.apply(whole(&early, key(0, 0)), NOW);
         store.apply(whole(&session(1, later), key(0, 1)), later);
         assert_eq!(edition(&store, key(0, 0)), 1);
-        assert_eq!(edition(&store, key(0, 1)), 0, "it began afterwards");
-        assert_eq!(edition(&store, key(0, 2)), 1, "should it come back");
+        assert_eq!(edition(&store, key(0, 1)), 0, "created after the sweep");
+        assert_eq!(edition(&store, key(0, 2)), 1, "a forgotten session that may return");
         store.drop_slots(&slots(&[0]), later);
         store.apply(whole(&early, key(0, 0)), NOW);
         assert_eq!(edition(&store, key(0, 0)), 2);
         store.apply(whole(&session(1, later.plus(9_000)), key(0, 3)), later.plus(9_000));
         assert_eq!(edition(&store, key(0, 3)), 0);
-        assert_eq!(edition(&store, key(1, 0)), 1, "of another slot");
+        assert_eq!(edition(&store, key(1, 0)), 1, "another slot is not affected");
         let store = store.for_new_incarnation();
-        assert_eq!(edition(&store, key(0, 0)), 0, "nobody has written under its new number");
+        assert_eq!(edition(&store, key(0, 0)), 0, "a new incarnation starts at edition 0");
     }
 
     /// Tests rule writer-edition (E4): a session whose tombstone was dropped may come back alive
@@ -227,7 +227,7 @@ mod tests {
     /// Tests rule pull-repair (P3): the digest of some slots equals the root of a store with only
     /// these slots.
     #[test]
-    fn the_root_of_some_slots_equals_that_of_a_store_with_only_these() {
+    fn root_of_covers_only_the_given_slots() {
         let mut store = filled();
         let some = store.root_of(slots(&[0, 2, 5]).into_iter());
         assert_eq!(store.root_of(slots(&[0, 1, 2]).into_iter()), store.root());

@@ -3,11 +3,11 @@
 
 use std::ops::RangeInclusive;
 
-/// Items in a chunk. An insertion moves at most these.
+/// Maximum items in a chunk, and so the most that an insertion moves.
 const CHUNK_MAX: usize = 128;
 
 /// A full chunk grows by its length divided by this.
-const GROWTH_PART: usize = 8;
+const GROWTH_DIVISOR: usize = 8;
 
 /// An item of a [`SortedList`].
 pub(super) trait Keyed {
@@ -19,7 +19,7 @@ pub(super) trait Keyed {
 /// Items with different keys, sorted.
 #[derive(Clone, Hash)]
 pub(super) struct SortedList<T> {
-    /// None is empty.
+    /// No chunk is empty.
     chunks: Vec<Vec<T>>,
     len: usize,
 }
@@ -96,7 +96,7 @@ impl<T: Keyed> SortedList<T> {
             }
             Err(position) => {
                 if chunk.len() == chunk.capacity() {
-                    chunk.reserve_exact(1 + chunk.len() / GROWTH_PART);
+                    chunk.reserve_exact(1 + chunk.len() / GROWTH_DIVISOR);
                 }
                 chunk.insert(position, item);
                 self.len += 1;
@@ -139,7 +139,7 @@ impl<T: Keyed> SortedList<T> {
 }
 
 fn shrink<T>(chunk: &mut Vec<T>) {
-    chunk.shrink_to(chunk.len() + chunk.len() / GROWTH_PART);
+    chunk.shrink_to(chunk.len() + chunk.len() / GROWTH_DIVISOR);
 }
 
 #[cfg(test)]

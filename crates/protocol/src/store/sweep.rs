@@ -54,19 +54,19 @@ impl Store {
     // Rule keep-tombstones (T3): keep a tombstone until no node can hold the session alive,
     // whatever its clock says.
     fn sweep_tombstones(&mut self, now: Time, max: usize) -> usize {
-        let over = match self.rules.off(Rule::TombstoneKept) {
+        let cutoff = match self.rules.off(Rule::TombstoneKept) {
             true => Time(u64::MAX),
             false => now.minus(2 * SKEW_MS_MAX),
         };
-        if self.tombstones_due >= over {
+        if self.tombstones_due >= cutoff {
             return 0;
         }
         let mut left = max;
         self.tombstones_due = Time(u64::MAX);
         for index in 0..self.slots.len() {
             let tombstones = &mut self.slots[index].tombstones;
-            if left > 0 && tombstones.earliest().is_some_and(|earliest| earliest < over) {
-                let removed = tombstones.remove_before(over, left);
+            if left > 0 && tombstones.earliest().is_some_and(|earliest| earliest < cutoff) {
+                let removed = tombstones.remove_before(cutoff, left);
                 left -= removed.len();
                 for (key, tombstone) in removed {
                     if !self.rules.off(Rule::TombstoneKept) {

@@ -62,13 +62,13 @@ fn expired_and_future_sessions_are_not_merged() {
 #[test]
 fn a_tombstone_is_not_replaced() {
     let mut store = store();
-    let living = session(1, NOW);
-    store.apply(whole(&living, key(0, 0)), NOW);
-    let tombstone = living.end(EndReason::Logout);
+    let alive = session(1, NOW);
+    store.apply(whole(&alive, key(0, 0)), NOW);
+    let tombstone = alive.end(EndReason::Logout);
     let ending = Delta { key: key(0, 0), body: DeltaBody::End(tombstone) };
     assert_eq!(store.apply(ending.clone(), NOW), ApplyOutcome::Merged(Effect::Ended));
     assert_eq!(store.apply(ending, NOW), ApplyOutcome::Merged(Effect::None), "again");
-    let write = whole(&written(living, 2, NOW, 5), key(0, 0));
+    let write = whole(&written(alive, 2, NOW, 5), key(0, 0));
     assert_eq!(store.apply(write, NOW), ApplyOutcome::Ended(tombstone));
     assert_eq!((store.sessions(), store.tombstones()), (0, 1));
 }
@@ -97,21 +97,21 @@ fn a_clock_that_ran_ahead_brings_no_session_back() {
     let used = deadline.0 - 9_000;
     let copy = |session: &Session| Session { last_access: Time(used), ..session.clone() };
     assert_eq!(store.apply(whole(&copy(&ended), key(0, 0)), Time(used)), ApplyOutcome::Expired);
-    let verdict = store.apply(whole(&copy(&later), key(0, 1)), Time(used));
-    assert_eq!(verdict, ApplyOutcome::Merged(Effect::Created), "a later deadline");
-    let verdict = store.apply(whole(&copy(&ended), key(1, 0)), Time(used));
-    assert_eq!(verdict, ApplyOutcome::Merged(Effect::Created), "another slot");
+    let outcome = store.apply(whole(&copy(&later), key(0, 1)), Time(used));
+    assert_eq!(outcome, ApplyOutcome::Merged(Effect::Created), "a later deadline");
+    let outcome = store.apply(whole(&copy(&ended), key(1, 0)), Time(used));
+    assert_eq!(outcome, ApplyOutcome::Merged(Effect::Created), "another slot");
 }
 
 /// Tests rule forget-idle (E2): a session that was used meanwhile stays.
 #[test]
 fn a_sweep_uses_the_last_access() {
     let mut store = store();
-    let living = session(1, NOW);
-    store.apply(whole(&living, key(0, 0)), NOW);
-    store.apply(whole(&living, key(0, 1)), NOW);
-    store.apply(living.touch(key(0, 1), NOW.plus(60_000)), NOW.plus(60_000));
-    let idle = living.purge_after();
+    let alive = session(1, NOW);
+    store.apply(whole(&alive, key(0, 0)), NOW);
+    store.apply(whole(&alive, key(0, 1)), NOW);
+    store.apply(alive.touch(key(0, 1), NOW.plus(60_000)), NOW.plus(60_000));
+    let idle = alive.purge_after();
     assert_eq!(store.sweep(idle, 10), SweepResult::default());
     assert_eq!(
         store.sweep(idle.plus(1), 10).expired.into_iter().map(|(key, _)| key).collect::<Vec<_>>(),
@@ -163,7 +163,7 @@ fn a_repeated_end_is_stored_once() {
 #[test]
 fn bound_list_keys_max() {
     let mut store = store();
-    let count = 2 * u32::try_from(LIST_KEYS_MAX).expect("few") + 7;
+    let count = 2 * u32::try_from(LIST_KEYS_MAX).expect("a small number") + 7;
     for number in 0..count {
         store.apply(Delta { key: key(5, number), body: end(NOW) }, NOW);
     }
@@ -187,8 +187,8 @@ fn a_shard_holds_its_own_slots() {
     let mut store = Store::new(1_024, 1_024, 7, Rules::default());
     for (slot, held) in [(1_023, false), (1_024, true), (2_047, true), (2_048, false)] {
         assert_eq!(store.holds(key(slot, 0).slot()), held);
-        let verdict = store.apply(whole(&session(1, NOW), key(slot, 0)), NOW);
-        assert_eq!(verdict == ApplyOutcome::Merged(Effect::Created), held, "slot {slot}");
+        let outcome = store.apply(whole(&session(1, NOW), key(slot, 0)), NOW);
+        assert_eq!(outcome == ApplyOutcome::Merged(Effect::Created), held, "slot {slot}");
         assert_eq!(store.get(key(slot, 0)).is_some(), held);
     }
     let filled = |slot: &u16| !store.is_empty(key(*slot, 0).slot());

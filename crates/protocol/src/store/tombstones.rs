@@ -5,20 +5,20 @@ use session::{EndReason, SessionKey, Time, Tombstone};
 use super::sorted_list::{Keyed, SortedList};
 
 /// Memory of one tombstone, in bytes. The list of a slot has room for up to an eighth more.
-pub(super) const TOMBSTONE_BYTES: usize = size_of::<Packed>();
+pub(super) const TOMBSTONE_BYTES: usize = size_of::<PackedTombstone>();
 
 const _: () = assert!(TOMBSTONE_BYTES == 24);
 
 /// A key and its tombstone, without padding.
 #[derive(Clone, Copy, Hash)]
-struct Packed {
+struct PackedTombstone {
     key: SessionKey,
     /// The deadline without its highest byte, which is zero for two million years.
     deadline: [u8; 7],
     reason: EndReason,
 }
 
-impl Packed {
+impl PackedTombstone {
     fn new(key: SessionKey, tombstone: Tombstone) -> Self {
         let [deadline @ .., _] = tombstone.deadline.0.to_le_bytes();
         Self { key, deadline, reason: tombstone.reason }
@@ -31,7 +31,7 @@ impl Packed {
     }
 }
 
-impl Keyed for Packed {
+impl Keyed for PackedTombstone {
     type Key = SessionKey;
 
     fn key(&self) -> SessionKey {
@@ -42,7 +42,7 @@ impl Keyed for Packed {
 /// The tombstones of one slot.
 #[derive(Clone, Default, Hash)]
 pub(super) struct Tombstones {
-    list: SortedList<Packed>,
+    list: SortedList<PackedTombstone>,
     /// A lower bound of all deadlines.
     earliest: Time,
 }
@@ -58,13 +58,13 @@ impl Tombstones {
     }
 
     pub(super) fn get(&self, key: SessionKey) -> Option<Tombstone> {
-        self.list.get(key).map(Packed::tombstone)
+        self.list.get(key).map(PackedTombstone::tombstone)
     }
 
     /// Inserts a tombstone, or replaces the one under the same key.
     pub(super) fn insert(&mut self, key: SessionKey, tombstone: Tombstone) {
         self.earliest = self.earliest().map_or(tombstone.deadline, |e| e.min(tombstone.deadline));
-        self.list.insert(Packed::new(key, tombstone));
+        self.list.insert(PackedTombstone::new(key, tombstone));
     }
 
     pub(super) fn remove(&mut self, key: SessionKey) -> Option<Tombstone> {

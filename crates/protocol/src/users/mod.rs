@@ -1,4 +1,4 @@
-//! The sessions of one user together: they are listed, limited and ended. Their keys begin alike, so
+//! Listing, limiting and ending the sessions of one user. Their keys share a prefix, so
 //! one slot has all of them, and every owner of that slot can answer.
 
 mod refresh_token;
@@ -28,8 +28,8 @@ pub const LABEL: &str = "replica.label";
 /// Name of the register with the namespace of a session. Only events read it here.
 pub const NAMESPACE: &str = "replica.namespace";
 
-/// Name of the register that marks a session which continues another one under a new id. Only events
-/// read it.
+/// Name of the register that marks a session which continues another one under a new id. Only
+/// events read it.
 pub const RENEWED: &str = "replica.renewed";
 
 /// Limit for the sessions of one user.
@@ -42,8 +42,8 @@ pub struct UserLimit {
 }
 
 impl Node {
-    /// Answers with the sessions of the user, as this owner knows them. A refresh token stands for a
-    /// session that it can start, unless it has started one that is listed.
+    /// Answers with the sessions of the user, as this owner knows them. A refresh token represents
+    /// a session that it can start, unless it has started one that is listed.
     // Rule keys-by-user (D3).
     pub(crate) fn list_sessions(&mut self, requester: Requester, user: SessionKey, now: Time) {
         let mut sessions = self.live_sessions_of(user, now);
@@ -76,7 +76,7 @@ impl Node {
 
     // --- signing out everywhere ---
 
-    /// Ends all sessions of the user that began before `time`, those included that are still on
+    /// Ends all sessions of the user that began before `time`, including those still on
     /// their way to this node.
     // Rule sign-out-everywhere (D8).
     pub(crate) fn end_all_sessions(
@@ -137,10 +137,10 @@ impl Node {
         HybridClock::is_skewed(time, now)
     }
 
-    /// The tombstone for a new session whose user was signed out everywhere after it began, or whose
-    /// refresh token has ended.
+    /// The tombstone for a new session whose user was signed out everywhere after it began, or
+    /// whose refresh token has ended.
     // Rules sign-out-everywhere (D8), refresh-token-ends (D10).
-    pub(crate) fn signed_out(
+    pub(crate) fn sign_out_tombstone(
         &self,
         header: &SessionHeader,
         attributes: &AttributeMap,
@@ -160,16 +160,16 @@ impl Node {
 
     /// Stores the end of an arriving session that its user has already ended.
     // Rule sign-out-everywhere (D8).
-    pub(crate) fn take_signed_out(&mut self, delta: &Delta, now: Time) -> Option<ApplyOutcome> {
+    pub(crate) fn end_if_signed_out(&mut self, delta: &Delta, now: Time) -> Option<ApplyOutcome> {
         let DeltaBody::Fragment(change) = &delta.body else { return None };
         let header = change.header.as_ref()?;
         if self.store.get(delta.key).is_some() || self.options.rules.off(Rule::LateArrivalsEnd) {
             return None;
         }
-        let tombstone = self.signed_out(header, &change.attributes)?;
+        let tombstone = self.sign_out_tombstone(header, &change.attributes)?;
         let end = Delta { key: delta.key, body: DeltaBody::End(tombstone) };
         let linked_ends =
-            self.ends_with(delta.key, tombstone.reason, Some((header, &change.attributes)));
+            self.ends_linked_to(delta.key, tombstone.reason, Some((header, &change.attributes)));
         // No other node may have noticed that it ends, so the event counts as caused by this node.
         self.apply_with_linked_ends(end, &linked_ends, true, now);
         Some(ApplyOutcome::Ended(tombstone))
@@ -177,8 +177,8 @@ impl Node {
 
     // --- the limit ---
 
-    /// True if the first owner executes this commit, because two owners at once could each accept an
-    /// edit that depends on the other, or the last session that is allowed.
+    /// True if the first owner executes this commit, because two owners at once could each accept
+    /// an edit that depends on the other, or the last session that is allowed.
     // Rule session-limit (D9).
     pub(crate) fn is_conditional(&self, commit: &Commit) -> bool {
         commit.edits.iter().any(session::Edit::is_conditional)
@@ -187,8 +187,8 @@ impl Node {
                 && !self.options.rules.off(Rule::OneOwnerCounts))
     }
 
-    /// True if a conditional commit waits for the first owner until that is suspected. Too many
-    /// sessions end by themselves, so a sign-in that needs no refusal goes to the next owner.
+    /// True if a conditional commit waits for the first owner until that is suspected. Surplus
+    /// sessions are ended later anyway, so a sign-in that needs no refusal goes to the next owner.
     pub(crate) fn waits_for_first_owner(&self, commit: &Commit) -> bool {
         let refuses = self.options.user_limit.is_some_and(|limit| limit.refuses);
         commit.edits.iter().any(session::Edit::is_conditional)
@@ -214,10 +214,10 @@ impl Node {
         token.filter(|token| token.prefix() == key.prefix()).unwrap_or(key)
     }
 
-    /// The session that must end so that this new one can begin, or an error if it may not. There may
-    /// be more surplus for a moment, while other sessions are being replaced.
+    /// The session that must end so that this new one can begin, or an error if it may not. There
+    /// may be more surplus for a moment, while other sessions are being replaced.
     // Rule session-limit (D9).
-    pub(crate) fn make_room(
+    pub(crate) fn session_to_displace(
         &self,
         commit: &Commit,
         session: &Session,
@@ -255,7 +255,7 @@ impl Node {
     /// A session has appeared here: its user may have too many now, some of which began beyond a
     /// partition.
     // Rule session-limit (D9).
-    pub(crate) fn note_session(&mut self, key: SessionKey, now: Time) {
+    pub(crate) fn check_user_limit(&mut self, key: SessionKey, now: Time) {
         let Some(limit) = self.options.user_limit else { return };
         let Some(user) = self.store.session(key).and_then(session::Session::user_key) else {
             return;
@@ -294,7 +294,7 @@ impl Node {
             if devices.len() <= limit.sessions_max || self.options.rules.off(Rule::SurplusEnds) {
                 continue;
             }
-            // A recent session may be about to replace one of the others: look again later.
+            // A recent session may be about to replace one of the others: check again later.
             self.users_over_limit.insert(user, now);
             let recent = self.clock_state.to_cluster(now).minus(wait_ms);
             let settled = devices.partition_point(|(created, _)| created.hlc.time() < recent);

@@ -24,31 +24,30 @@ pub(super) fn started_by(attributes: &AttributeMap) -> Option<SessionKey> {
     key.try_into().ok().map(SessionKey).filter(|key| !key.is_user())
 }
 
-/// True if these are the attributes of a refresh token. None is started by another one.
+/// True if these are the attributes of a refresh token. A token never starts another token.
 pub(crate) fn is_refresh_token(attributes: &AttributeMap) -> bool {
     attributes.register(REFRESH_TOKEN).is_some() && started_by(attributes).is_none()
 }
 
-/// True if a person or the limit ended the session, so that its refresh token must not start another.
+/// True if a person or the limit ended the session, so that its refresh token must not start
+/// another.
 pub(crate) const fn ends_refresh_token(reason: EndReason) -> bool {
     match reason {
         EndReason::Logout | EndReason::Forced | EndReason::MaxSessions => true,
-        EndReason::RotatedIds | EndReason::Evicted | EndReason::Expired | EndReason::Conflict => {
-            false
-        }
+        EndReason::Rotated | EndReason::Evicted | EndReason::Expired | EndReason::Conflict => false,
     }
 }
 
-/// The deadline for the tombstone of a refresh token that has not arrived here, from the header of a
-/// session that it started.
+/// The deadline for the tombstone of a refresh token that has not arrived here, from the header of
+/// a session that it started.
 pub(super) fn latest_token_deadline(started: &SessionHeader) -> Time {
     started.created.hlc.time().plus(ABSOLUTE_TIMEOUT_MS_MAX)
 }
 
 impl Node {
-    /// What ends together with this delta: the refresh token that started the session, and all others
-    /// that the token started. The delta is the end of a session, or a living copy of one that has
-    /// ended: the node that ended it without a copy could not know the token.
+    /// What ends together with this delta: the refresh token that started the session, and all
+    /// others that the token started. The delta is the end of a session, or a live copy of one that
+    /// has ended: the node that ended it without a copy could not know the token.
     // Rules end-without-copy (D7), refresh-token-ends (D10).
     pub(crate) fn linked_ends(&self, delta: &Delta) -> Vec<Delta> {
         if delta.key.is_user() || self.options.rules.off(Rule::RefreshTokenEnds) {
@@ -58,20 +57,20 @@ impl Node {
             DeltaBody::End(tombstone) => {
                 let session = self.store.session(delta.key);
                 let session = session.map(|session| (&session.header, &session.attributes));
-                self.ends_with(delta.key, tombstone.reason, session)
+                self.ends_linked_to(delta.key, tombstone.reason, session)
             }
             DeltaBody::Fragment(change) => {
                 let Some(header) = &change.header else { return Vec::new() };
                 let Some(StateRef::Ended(tombstone)) = self.store.get(delta.key) else {
                     return Vec::new();
                 };
-                self.ends_with(delta.key, tombstone.reason, Some((header, &change.attributes)))
+                self.ends_linked_to(delta.key, tombstone.reason, Some((header, &change.attributes)))
             }
         }
     }
 
     /// What ends together with the session `key`. `session` is the copy of it, if there is one.
-    pub(super) fn ends_with(
+    pub(super) fn ends_linked_to(
         &self,
         key: SessionKey,
         reason: EndReason,
@@ -90,8 +89,8 @@ impl Node {
             let body = DeltaBody::End(Tombstone { deadline, reason });
             Delta { key, body }
         };
-        let beside = self.store.sessions_with_prefix(key);
-        let started = beside.filter(|(_, other)| started_by(&other.attributes) == Some(token));
+        let same_prefix = self.store.sessions_with_prefix(key);
+        let started = same_prefix.filter(|(_, other)| started_by(&other.attributes) == Some(token));
         let started = started.map(|(key, other)| end(key, other.header.hard_deadline));
         let mut ends: Vec<Delta> = started.filter(|delta| delta.key != key).collect();
         if let Some((header, _)) = session.filter(|_| token != key) {

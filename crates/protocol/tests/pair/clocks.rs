@@ -19,13 +19,13 @@ fn with_clocks(ahead_ms: &[u64]) -> Net {
     for host in 0..ahead_ms.len() {
         net.start(host);
     }
-    net.run_until("all serve", |net| net.nodes().all(Node::is_synced));
+    net.run_until("all nodes are synced", |net| net.nodes().all(Node::is_synced));
     net.run_ms(1_000);
     net
 }
 
-/// Tests rules wrong-clock (H3) and creator-sets-header (A5): clocks that are a minute ahead, right,
-/// and a minute behind.
+/// Tests rules wrong-clock (H3) and creator-sets-header (A5): clocks that are a minute ahead,
+/// right, and a minute behind.
 #[test]
 fn users_log_in_and_work_on_nodes_whose_clocks_are_wrong() {
     for ahead_ms in [&[2 * MINUTE_MS, MINUTE_MS, 0][..], &[0, MINUTE_MS], &[MINUTE_MS, 0]] {
@@ -136,7 +136,7 @@ fn edits_count_once_though_the_executing_clock_was_ahead() {
 /// Tests rule wrong-clock (H3): a node that has just started answers that an old session does not
 /// exist, as soon as its clock is known to be right, and not that the session is unavailable.
 #[test]
-fn an_old_cookie_is_no_error_on_a_node_that_has_just_started() {
+fn an_old_cookie_is_not_an_error_on_a_starting_node() {
     let mut net = Net::with_session(3);
     let token = VersionToken { version: net.version(0, key(1)), may_expire: net.now.plus(LIFE_MS) };
     net.node_mut(2).handle_clock(ClockState::Unknown);

@@ -42,7 +42,7 @@ fn an_unsynced_node_forwards_its_edits_to_a_synced_owner() {
     let mut net = unsynced_c();
     let commit = net.edits(0, key(1), add());
     let acked = net.commit(2, commit);
-    assert_eq!(acked.version.get(net.incarnation(2)), None, "the stamp is another's");
+    assert_eq!(acked.version.get(net.incarnation(2)), None, "c does not stamp the write");
     assert_eq!(net.count(is_forward), 1);
     net.run_until("a and b have it", |net| net.version(0, key(1)) == net.version(1, key(1)));
     assert_eq!(net.counter(0, key(1), "counter"), 1);
@@ -54,7 +54,7 @@ fn an_unsynced_node_forwards_its_edits_to_a_synced_owner() {
 fn conditional_edits_are_stamped_by_the_primary() {
     for host in 0..3 {
         let mut net = Net::synced(3);
-        let primary = net.host_of(net.node(0).owners(key(1))[0]).expect("it runs");
+        let primary = net.host_of(net.node(0).owners(key(1))[0]).expect("the node is running");
         net.create_everywhere(host, key(1));
         let edit = Edit::CompareAndSet { name: name("once"), value: "x".into(), expected: None };
         let tickets = [0, 1, 2].map(|host| {
@@ -85,7 +85,7 @@ fn a_node_whose_clock_is_wrong_stamps_nothing() {
     }
     net.set_ahead(1, 0);
     net.run_ms(6_000);
-    assert!(net.save(1, key(1), Ack::Local, add()).version.get(b).is_some(), "right again");
+    assert!(net.save(1, key(1), Ack::Local, add()).version.get(b).is_some(), "b stamps again");
 }
 
 /// Tests rule execute-once (F1): repeated edits are recognised.
@@ -107,12 +107,12 @@ fn a_forwarded_edit_is_executed_once_however_often_it_is_sent() {
 /// Tests rule execute-once (F1): a repetition gets the same answer, even while the commit waits for
 /// acknowledgements.
 #[test]
-fn a_retry_waits_with_the_first() {
+fn a_retry_of_a_pending_commit_is_answered_once() {
     let mut net = unsynced_c();
     let commit = protocol::Commit { level: Ack::One, ..net.edits(0, key(1), add()) };
     net.lose(|e| is_repair(e) || matches!(e.message, Message::Ack { .. }));
     assert_eq!(net.commit(2, commit).report, AckReport { asked: 1, got: 0 });
-    assert!(net.count(is_forward) >= 2, "it was sent again while it waited");
+    assert!(net.count(is_forward) >= 2, "the pending commit was resent");
     assert_eq!(net.count(is_forwarded), 1);
 }
 
@@ -127,12 +127,12 @@ fn a_forwarded_edit_without_an_answer_is_unknown() {
     assert!(net.now.since(before) <= REQUEST_MS + 100);
     let targets: std::collections::BTreeSet<_> =
         net.log.iter().filter(|e| is_forward(e)).map(|e| e.to).collect();
-    assert_eq!(targets.len(), 1, "it went to one process");
+    assert_eq!(targets.len(), 1, "the commit went to one process only");
 }
 
 /// Tests rule execute-once (F1): a new process does not know the answers of the previous one.
 #[test]
-fn an_edit_is_not_sent_to_the_successor_of_a_process_that_has_it() {
+fn a_forwarded_edit_is_not_resent_to_a_restarted_owner() {
     let mut net = unsynced_c();
     net.lose(|e| is_repair(e) || is_forwarded(e));
     let primary = net.host_of(net.node(2).owners(key(1))[0]).filter(|host| *host != 2).unwrap_or(0);
@@ -177,11 +177,11 @@ fn edits_past_their_deadline_are_dropped() {
     }
     assert_eq!(net.version(0, key(1)), before);
     assert_eq!(net.count(is_forwarded), 0);
-    assert_eq!(net.node(0).waiting().2, 0, "nor remembered");
+    assert_eq!(net.node(0).waiting().2, 0, "late commits are not remembered");
 }
 
-/// Tests rule creator-sets-header (A5): the header comes from its maker, whose clock may be ahead of
-/// the executor's.
+/// Tests rule creator-sets-header (A5): the header comes from the creating node, whose clock may be
+/// ahead of the executor's.
 #[test]
 fn a_forwarded_creation_keeps_its_header() {
     let mut net = unsynced_c();
@@ -189,11 +189,11 @@ fn a_forwarded_creation_keeps_its_header() {
     let (c, number) = (net.incarnation(2), 9);
     let acked = net.create_with(2, key(number), vec![set("register", "x")]);
     assert!(acked.version.get(c).is_some(), "the creation counts as a write of c");
-    assert_eq!(acked.version.len(), 2, "the edits as one of the executor");
+    assert_eq!(acked.version.len(), 2, "the edits count as a write of the executor");
     net.run_until("a and b have it", |net| {
         net.version(0, key(number)) == acked.version && net.version(1, key(number)) == acked.version
     });
-    let session = net.session(0, key(number)).expect("it lives");
+    let session = net.session(0, key(number)).expect("the session is alive");
     assert_eq!(session.header.created.incarnation, c);
     assert!(session.version.newest() > session.header.created.hlc);
 }
@@ -208,15 +208,15 @@ fn edits_wait_for_their_causal_context() {
         edit(name("tags"), "x".into())
     };
     net.save(0, key(1), Ack::Local, vec![tags(Edit::Insert)]);
-    let withdraw = net.edits(0, key(1), vec![tags(Edit::RemoveElement)]);
-    net.commit(1, withdraw);
+    let removal = net.edits(0, key(1), vec![tags(Edit::RemoveElement)]);
+    net.commit(1, removal);
     net.lose_nothing();
     net.run_until_converged();
-    let session = net.session(0, key(1)).expect("it lives");
+    let session = net.session(0, key(1)).expect("the session is alive");
     let AttributeValue::Set(tags) = session.content(&name("tags")) else {
-        panic!("a set");
+        panic!("expected a set");
     };
-    assert_eq!(tags.iter().len(), 0, "what the author saw was removed");
+    assert_eq!(tags.iter().len(), 0, "the observed element is removed");
 }
 
 /// Tests rule remove-only-seen (A3): an edit does not remove what its author had not seen, even if
@@ -224,15 +224,14 @@ fn edits_wait_for_their_causal_context() {
 #[test]
 fn edits_remove_only_elements_in_their_causal_context() {
     let mut net = Net::with_session(2);
-    let withdraw = net.edits(0, key(1), vec![Edit::RemoveElement(name("tags"), "x".into())]);
+    let removal = net.edits(0, key(1), vec![Edit::RemoveElement(name("tags"), "x".into())]);
     net.save(1, key(1), Ack::Local, vec![Edit::Insert(name("tags"), "x".into())]);
     net.run_until_converged();
-    net.commit(0, withdraw);
+    net.commit(0, removal);
     net.run_until_converged();
-    let session = net.session(1, key(1)).expect("it lives");
-    assert!(
-        matches!(session.content(&name("tags")), AttributeValue::Set(tags) if tags.iter().len() == 1)
-    );
+    let session = net.session(1, key(1)).expect("the session is alive");
+    let content = session.content(&name("tags"));
+    assert!(matches!(content, AttributeValue::Set(tags) if tags.iter().len() == 1));
 }
 
 /// Tests rule ack-level (C1): a silent owner delays a commit until the timeout, and does not count.
@@ -298,7 +297,7 @@ fn without_an_owner_that_may_stamp_a_commit_is_unavailable() {
     net.crash(0);
     net.crash(1);
     net.run_ms(3_000);
-    assert!(net.nodes().all(Node::is_synced), "alone it serves what it has");
+    assert!(net.nodes().all(Node::is_synced), "the only running node counts as synced");
     let mut net = unsynced_c();
     let c = net.incarnation(2);
     net.lose(move |e| e.to == c);
@@ -324,7 +323,10 @@ fn bound_edits_max() {
     let commit = net.edits(0, key(1), vec![Edit::Add(name("counter"), 1); EDITS_MAX]);
     net.commit(2, commit);
     net.run_until("a and b have it", |net| net.version(0, key(1)) == net.version(1, key(1)));
-    assert_eq!(net.counter(0, key(1), "counter"), i64::try_from(EDITS_MAX).expect("few"));
+    assert_eq!(
+        net.counter(0, key(1), "counter"),
+        i64::try_from(EDITS_MAX).expect("a small number")
+    );
 }
 
 /// Tests rule execute-once (F1): forwarded edits are forgotten after a minute, whatever deadline

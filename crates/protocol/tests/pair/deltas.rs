@@ -17,7 +17,7 @@ fn a_delta_holds_only_what_the_peer_lacks() {
     let batches: Vec<_> = net.log.iter().filter(|e| is_deltas(e)).collect();
     assert_eq!(batches.len(), 1);
     let Message::Deltas(batch) = &batches[0].message else {
-        unreachable!("it is filtered");
+        unreachable!("filtered by is_deltas");
     };
     assert!(batch.deltas.len() == 1 && batch.deltas[0].size_bytes() < 300);
     assert_eq!(net.register(1, key(1), "register"), "1");
@@ -50,7 +50,7 @@ fn a_delta_is_not_merged_onto_a_gap() {
     let mut net = gap_at_b(true);
     let before = net.version(1, key(1));
     net.run_until("b has seen the gap", |net| net.node(1).counters().gaps == 1);
-    assert_eq!(net.version(1, key(1)), before, "nothing of it was merged");
+    assert_eq!(net.version(1, key(1)), before, "no part of the delta was merged");
     net.run_until("b has both", |net| net.version(1, key(1)) == net.version(2, key(1)));
     assert_eq!(net.register(1, key(1), "register"), "of a");
     assert_eq!(net.register(1, key(1), "other"), "of c");
@@ -128,7 +128,7 @@ fn deltas_build_on_what_was_acknowledged_last() {
         net.write(0, key(1), value);
         net.run_ms(10);
     }
-    let los: Vec<VersionVector> = net
+    let bases: Vec<VersionVector> = net
         .log
         .iter()
         .filter_map(|envelope| match &envelope.message {
@@ -140,6 +140,6 @@ fn deltas_build_on_what_was_acknowledged_last() {
         })
         .filter(|base| !base.is_empty())
         .collect();
-    assert_eq!(los, vec![acknowledged; 3]);
-    assert_eq!(net.register(1, key(1), "register"), "3", "each delta held all since");
+    assert_eq!(bases, vec![acknowledged; 3]);
+    assert_eq!(net.register(1, key(1), "register"), "3", "each delta includes the earlier writes");
 }

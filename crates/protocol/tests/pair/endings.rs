@@ -5,14 +5,15 @@ use session::{ABSOLUTE_TIMEOUT_MS_MAX, DeltaBody, EndReason, SKEW_MS_MAX, Sessio
 
 use crate::support::{LIFE_MS, Net, is_deltas, is_repair, key, set};
 
-/// Tests rule hard-deadline (T1): its tombstone would have to be kept for as long.
+/// Tests rule hard-deadline (T1): the tombstone of such a session would have to be kept just as
+/// long.
 #[test]
 fn a_session_that_would_live_too_long_is_not_created() {
     let mut net = Net::synced(2);
     for (ms, created) in [(ABSOLUTE_TIMEOUT_MS_MAX, true), (ABSOLUTE_TIMEOUT_MS_MAX + 1, false)] {
         let mut creation = net.creation(0, key(1), Vec::new());
         let Lifecycle::Create(header) = &mut creation.lifecycle else {
-            unreachable!("it creates");
+            unreachable!("the commit is a creation");
         };
         header.hard_deadline = header.created.hlc.time().plus(ms);
         creation.key = key(u16::from(created));
@@ -38,7 +39,7 @@ fn a_delta_that_arrives_after_its_deadline_is_dropped() {
     net.run_ms(50);
     assert_eq!(net.node(1).counters().dead_on_arrival, 1);
     assert!(net.session(0, key(1)).is_some() && net.session(1, key(1)).is_none());
-    assert!(net.node(0).is_drained(), "nor is it sent again");
+    assert!(net.node(0).is_drained(), "the delta is not resent");
 }
 
 /// Tests rules ack-level (C1) and report-the-end (T5): a write crosses the end of its session and
@@ -86,15 +87,15 @@ fn a_write_to_a_session_that_ended_elsewhere_gets_the_tombstone() {
     net.log_out(0, key(1), Ack::Local);
     net.write(1, key(1), "late");
     net.run_ms(100);
-    assert!(net.session(1, key(1)).is_some(), "it has not heard");
+    assert!(net.session(1, key(1)).is_some(), "b does not know of the logout yet");
     let a = net.incarnation(0);
     net.lose(move |e| e.from == a && is_deltas(e) || is_repair(e));
-    net.run_until("b is told", |net| net.has_ended(1, key(1)));
+    net.run_until("b has the tombstone", |net| net.has_ended(1, key(1)));
     assert!(net.node(0).counters().tombstones_sent_back >= 1);
     assert!(net.has_ended(0, key(1)));
 }
 
-/// Tests rule report-the-end (T5): so is a live session in a comparison.
+/// Tests rule report-the-end (T5): a peer that lists an ended session as alive gets the tombstone.
 #[test]
 fn a_peer_that_lists_an_ended_session_gets_the_tombstone() {
     let mut net = Net::with_session(3);
@@ -104,20 +105,20 @@ fn a_peer_that_lists_an_ended_session_gets_the_tombstone() {
     net.crash(0);
     assert!(net.has_ended(1, key(1)) && !net.has_ended(2, key(1)));
     net.lose(move |e| e.from == c && matches!(e.message, Message::Root { .. }));
-    net.run_until("c is told", |net| net.has_ended(2, key(1)));
-    assert!(net.node(1).counters().tombstones_sent_back >= 1, "c could not ask by itself");
+    net.run_until("c has the tombstone", |net| net.has_ended(2, key(1)));
+    assert!(net.node(1).counters().tombstones_sent_back >= 1, "b sent the tombstone to c");
 }
 
 /// The commit with which a login ends the session that its request opened at `host`.
 fn rotation(net: &Net, host: usize, key: SessionKey) -> Commit {
-    Commit { lifecycle: Lifecycle::End(EndReason::RotatedIds), ..net.end(host, key, Ack::All) }
+    Commit { lifecycle: Lifecycle::End(EndReason::Rotated), ..net.end(host, key, Ack::All) }
 }
 
 /// Tests rule login-rotates-id (D2): the login has copied the session, and the new one would
 /// outlive the logout.
 #[test]
 fn a_login_from_an_ended_session_is_refused() {
-    for reason in [EndReason::Logout, EndReason::Forced, EndReason::RotatedIds] {
+    for reason in [EndReason::Logout, EndReason::Forced, EndReason::Rotated] {
         let mut net = Net::with_session(3);
         let late = rotation(&net, 1, key(1));
         let first = Commit { lifecycle: Lifecycle::End(reason), ..net.end(0, key(1), Ack::All) };
@@ -160,7 +161,7 @@ fn a_node_with_a_tombstone_answers_locally() {
     net.start(2);
     let b = net.incarnation(1);
     net.lose(move |e| is_repair(e) && (e.from == b || e.to == b));
-    net.run_until("c is told", |net| net.has_ended(2, key(1)));
+    net.run_until("c has the tombstone", |net| net.has_ended(2, key(1)));
     assert!(!net.node(2).is_synced());
     net.log.clear();
     for late in [login, edits] {
@@ -209,9 +210,9 @@ fn a_delta_from_the_future_is_retried_until_it_is_accepted() {
     net.run_until("another session arrives", |net| {
         (0..3).all(|host| net.session(host, key(2)).is_some())
     });
-    assert!(net.now.plus(SKEW_MS_MAX) < early, "while the first still waits");
+    assert!(net.now.plus(SKEW_MS_MAX) < early, "the first write is still in the future");
     net.run_until_converged();
-    assert_eq!(net.register(1, key(1), "register"), "early", "it is the later of the two");
+    assert_eq!(net.register(1, key(1), "register"), "early", "the later stamp wins");
 }
 
 /// Tests rule no-write-after-end (D4): after all owners have acknowledged a logout, writes from
@@ -255,7 +256,7 @@ fn bound_evict() {
         net.create_with(0, key(number), vec![set("register", &"x".repeat(500))]);
         net.run_ms(100);
         number += 1;
-        assert!(number < 90, "it makes no room");
+        assert!(number < 90, "no session was evicted");
     }
     net.run_until_converged();
     assert!((0..40).step_by(2).all(|n| net.session(1, key(n)).is_some()), "ann stays signed in");

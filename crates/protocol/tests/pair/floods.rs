@@ -25,16 +25,16 @@ fn flood(net: &mut Net, message: impl Fn(u64) -> Message) {
 #[test]
 fn bound_answers_max() {
     let mut net = pair();
-    let questions: [fn(u64) -> Message; 4] = [
+    let requests: [fn(u64) -> Message; 4] = [
         |request| Message::Fetch { request, key: key(1), have: VersionVector::new() },
         |request| Message::Need { request, wants: vec![(key(1), VersionVector::new())] },
         |round| Message::Compare { round, slot: key(1).slot(), after: None },
         |number| Message::Deltas(Batch { number, deltas: Vec::new() }),
     ];
-    for question in questions {
+    for request in requests {
         net.log.clear();
         let dropped = net.node(0).counters().answers_dropped;
-        flood(&mut net, question);
+        flood(&mut net, request);
         net.drain(0);
         assert_eq!(net.log.len(), ANSWERS_MAX);
         let dropped = net.node(0).counters().answers_dropped - dropped;
@@ -44,7 +44,7 @@ fn bound_answers_max() {
 
 /// `b` forwards many edits that build on a version that no node has.
 fn flood_with_forwarded_commits(net: &mut Net) {
-    let (deadline, at) = (
+    let (deadline, context) = (
         net.now.plus(5_000),
         VersionVector::from(Timestamp {
             hlc: HybridTime::at(net.now),
@@ -55,7 +55,7 @@ fn flood_with_forwarded_commits(net: &mut Net) {
         let commit = Commit {
             key: key(1),
             lifecycle: Lifecycle::Keep,
-            context: at.clone(),
+            context: context.clone(),
             edits: vec![set("register", "x")],
             level: Ack::All,
         };
@@ -73,9 +73,8 @@ fn a_flood_of_forwarded_commits_does_not_block_others() {
     let (a, c) = (net.incarnation(0), net.incarnation(2));
     net.lose(move |e| e.from == c && (is_deltas(e) || is_repair(e)));
     let seen = net.write(2, key(1), "of c").version;
-    let at = seen.clone();
-    let edits =
-        Commit { context: at, ..net.edits(0, key(1), vec![set("other", "of c, through a")]) };
+    let context = seen.clone();
+    let edits = Commit { context, ..net.edits(0, key(1), vec![set("other", "of c, through a")]) };
     net.inject(2, 0, Message::Forward { request: 1, deadline: net.now.plus(5_000), commit: edits });
     let executed = |e: &Envelope| {
         matches!(
@@ -86,5 +85,5 @@ fn a_flood_of_forwarded_commits_does_not_block_others() {
     net.run_until("a has answered c", |net| net.count(executed) == 1);
     let seen_again = net.write(2, key(1), "of c again").version;
     assert!(matches!(net.open(0, key(1), Some(seen_again)), OpenOutcome::Session { .. }));
-    assert!(net.now.since(START) < 5_000, "nobody's deadline has passed");
+    assert!(net.now.since(START) < 5_000, "no request reached its deadline");
 }

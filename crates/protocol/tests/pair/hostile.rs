@@ -43,17 +43,17 @@ pub(super) fn state(net: &Net) -> String {
 
 /// Asserts that `message` from `b` is this violation, and changes nothing at `a`.
 #[track_caller]
-pub(super) fn violates(net: &mut Net, message: Message, violation: Violation) {
+pub(super) fn assert_violation(net: &mut Net, message: Message, violation: Violation) {
     let (before, b) = (state(net), net.incarnation(1));
     net.inject(1, 0, message);
     assert_eq!(std::mem::take(&mut net.hosts[0].violations), [(b, violation)]);
     assert_eq!(state(net), before);
 }
 
-/// Asserts that `message` from `b` is no violation, because it may be late, and changes nothing at
-/// `a`.
+/// Asserts that `message` from `b` is not a violation, because it may be late, and changes nothing
+/// at `a`.
 #[track_caller]
-pub(super) fn is_ignored(net: &mut Net, message: Message) {
+pub(super) fn assert_ignored(net: &mut Net, message: Message) {
     let before = state(net);
     net.inject(1, 0, message);
     assert_eq!(std::mem::take(&mut net.hosts[0].violations), []);
@@ -100,13 +100,13 @@ fn keys_of_another_shard_are_a_violation() {
     let deadline = net.now.plus(1_000);
     let end = end_delta(foreign(), deadline);
     let DeltaBody::End(tombstone) = end.body else {
-        unreachable!("it is one");
+        unreachable!("end_delta returns a tombstone");
     };
-    violates(&mut net, batch(vec![end.clone()]), Violation::WrongShard);
+    assert_violation(&mut net, batch(vec![end.clone()]), Violation::WrongShard);
     let whole = change(foreign(), whole(&net, foreign()));
-    violates(&mut net, batch(vec![whole]), Violation::WrongShard);
+    assert_violation(&mut net, batch(vec![whole]), Violation::WrongShard);
     let refused = vec![(foreign(), DeltaRefusal::Ended(tombstone))];
-    violates(&mut net, Message::Ack { batch: 1, refused }, Violation::WrongShard);
+    assert_violation(&mut net, Message::Ack { batch: 1, refused }, Violation::WrongShard);
     let commit = Commit {
         key: foreign(),
         lifecycle: Lifecycle::Keep,
@@ -115,17 +115,20 @@ fn keys_of_another_shard_are_a_violation() {
         level: Ack::One,
     };
     let message = Message::Forward { request: 1, deadline, commit };
-    violates(&mut net, message, Violation::WrongShard);
+    assert_violation(&mut net, message, Violation::WrongShard);
 }
 
-/// Tests rule peer-violation (V10): a question about another shard gets an empty answer.
+/// Tests rule peer-violation (V10): a request for another shard gets an empty answer.
 #[test]
 fn requests_for_another_shard_find_nothing() {
     let mut net = pair();
     let (key, slot) = (foreign(), foreign().slot());
-    is_ignored(&mut net, Message::Fetch { request: 7, key, have: VersionVector::new() });
-    is_ignored(&mut net, Message::Need { request: 7, wants: vec![(key, VersionVector::new())] });
-    is_ignored(&mut net, Message::Compare { round: 7, slot, after: None });
+    assert_ignored(&mut net, Message::Fetch { request: 7, key, have: VersionVector::new() });
+    assert_ignored(
+        &mut net,
+        Message::Need { request: 7, wants: vec![(key, VersionVector::new())] },
+    );
+    assert_ignored(&mut net, Message::Compare { round: 7, slot, after: None });
     let answers: Vec<&Message> = net.log.iter().map(|e| &e.message).collect();
     let supply = Supply { absent: vec![key], ..Supply::default() };
     let expected = [
@@ -144,34 +147,35 @@ fn deltas_that_contradict_themselves_are_a_violation() {
     let good = whole(&net, key(9));
     let with_attribute = whole(&net, key(1));
     let later = Timestamp { hlc: HybridTime::at(net.now.plus(1)), incarnation: net.incarnation(1) };
-    let (header, now) = (good.header.clone().expect("it is whole"), net.now);
+    let (header, now) = (good.header.clone().expect("a header"), net.now);
     let too_long = SessionHeader {
         hard_deadline: header.created.hlc.time().plus(ABSOLUTE_TIMEOUT_MS_MAX + 1),
         ..header.clone()
     };
     let wrong = [
-        ("an attribute's stamp is not covered by hi", with_attribute),
+        ("the version does not cover an attribute's stamp", with_attribute),
+        ("the version is empty", SessionFragment { version: VersionVector::new(), ..good.clone() }),
+        ("the lifetime is too long", SessionFragment { header: Some(too_long), ..good.clone() }),
+        ("an empty base without a header", SessionFragment { header: None, ..good.clone() }),
         (
-            "the creation is not covered by hi",
-            SessionFragment { version: VersionVector::new(), ..good.clone() },
-        ),
-        ("a core that lives too long", SessionFragment { header: Some(too_long), ..good.clone() }),
-        ("from nothing, without a core", SessionFragment { header: None, ..good.clone() }),
-        (
-            "a created stamp that hi does not cover",
+            "the version does not cover the creation stamp",
             SessionFragment { header: Some(SessionHeader { created: later, ..header }), ..good },
         ),
     ];
     for (label, wrong) in wrong {
         println!("{label}");
-        violates(&mut net, batch(vec![change(key(9), wrong)]), Violation::MalformedDelta);
+        assert_violation(&mut net, batch(vec![change(key(9), wrong)]), Violation::MalformedDelta);
     }
     let absurd = now.plus(ABSOLUTE_TIMEOUT_MS_MAX + 25 * 3_600_000);
     for deadline in [absurd, Time(u64::MAX)] {
-        violates(&mut net, batch(vec![end_delta(key(9), deadline)]), Violation::MalformedDelta);
+        assert_violation(
+            &mut net,
+            batch(vec![end_delta(key(9), deadline)]),
+            Violation::MalformedDelta,
+        );
         let tombstone = Tombstone { deadline, reason: EndReason::Logout };
         let refused = vec![(key(1), DeltaRefusal::Ended(tombstone))];
-        violates(&mut net, Message::Ack { batch: 99, refused }, Violation::MalformedDelta);
+        assert_violation(&mut net, Message::Ack { batch: 99, refused }, Violation::MalformedDelta);
     }
 }
 
@@ -182,13 +186,13 @@ fn a_violation_rejects_the_whole_message() {
     let mut net = pair();
     let wrong = end_delta(key(9), Time(u64::MAX));
     let good = end_delta(key(1), net.now.plus(1_000));
-    violates(&mut net, batch(vec![good.clone(), wrong.clone()]), Violation::MalformedDelta);
+    assert_violation(&mut net, batch(vec![good.clone(), wrong.clone()]), Violation::MalformedDelta);
     let ends = [good, wrong].map(|delta| match delta.body {
         DeltaBody::End(tombstone) => (delta.key, DeltaRefusal::Ended(tombstone)),
         DeltaBody::Fragment(_) => unreachable!("both are ends"),
     });
     let message = Message::Ack { batch: 3, refused: ends.into() };
-    violates(&mut net, message, Violation::MalformedDelta);
+    assert_violation(&mut net, message, Violation::MalformedDelta);
 }
 
 /// Tests rule refuse-future (H4): not even an absurd time moves the clock forward.
@@ -204,7 +208,7 @@ fn deltas_from_the_far_future_are_refused_and_forgotten() {
         SessionFragment { last_access: Time(u64::MAX), ..good.clone() },
         SessionFragment { last_access: net.now.plus(SKEW_MS_MAX + 100), ..good },
     ] {
-        is_ignored(&mut net, batch(vec![change(key(9), wrong)]));
+        assert_ignored(&mut net, batch(vec![change(key(9), wrong)]));
         let ack = &net.log.last().expect("an answer").message;
         assert!(
             matches!(ack, Message::Ack { refused, .. } if refused[0].1 == DeltaRefusal::FromFuture)
@@ -251,7 +255,7 @@ fn invalid_headers_create_nothing() {
         assert_eq!(answer, Some(Message::Forwarded { request, outcome: None }));
     }
     let version = net.write(0, key(1), "x").version;
-    assert!(version.newest().time() <= net.now, "no clock was dragged along");
+    assert!(version.newest().time() <= net.now, "the clock did not jump ahead");
 }
 
 /// Tests rule peer-violation (V10).
@@ -261,31 +265,31 @@ fn messages_beyond_their_bounds_are_a_violation() {
     let (now, slot) = (net.now, key(1).slot());
     let end = end_delta(key(9), now.plus(1_000));
     let many = vec![end.clone(); BATCH_DELTAS_MAX + 1];
-    violates(&mut net, batch(many), Violation::LimitExceeded);
+    assert_violation(&mut net, batch(many), Violation::LimitExceeded);
     let refused = vec![(key(1), DeltaRefusal::Expired); BATCH_DELTAS_MAX + 1];
-    violates(&mut net, Message::Ack { batch: 1, refused }, Violation::LimitExceeded);
+    assert_violation(&mut net, Message::Ack { batch: 1, refused }, Violation::LimitExceeded);
     let wants = vec![(key(1), VersionVector::new()); NEED_KEYS_MAX + 1];
-    violates(&mut net, Message::Need { request: 1, wants }, Violation::LimitExceeded);
+    assert_violation(&mut net, Message::Need { request: 1, wants }, Violation::LimitExceeded);
     let edits = vec![set("register", "x"); EDITS_MAX + 1];
     let commit = Commit { edits, ..net.edits(0, key(1), vec![]) };
     let message = Message::Forward { request: 1, deadline: now.plus(1_000), commit };
-    violates(&mut net, message, Violation::LimitExceeded);
+    assert_violation(&mut net, message, Violation::LimitExceeded);
     let entries = vec![(key(1), 0); LIST_KEYS_MAX + 1];
     let message = Message::List { round: 1, slot, after: None, entries, more: false };
-    violates(&mut net, message, Violation::LimitExceeded);
+    assert_violation(&mut net, message, Violation::LimitExceeded);
     let entries = vec![(key(1), 0), (key(2), 0)];
     let message = Message::List { round: 1, slot, after: None, entries, more: false };
-    violates(&mut net, message, Violation::LimitExceeded);
+    assert_violation(&mut net, message, Violation::LimitExceeded);
     let digest = |number| (Slot::new(number).expect("a slot"), Digest::default());
     for (label, numbers) in [
         ("a slot twice", vec![3, 3]),
         ("slots out of order", vec![1, 3, 2]),
         ("a slot of another shard", vec![1, Slot::COUNT / 4]),
-        ("the last slot there is", vec![Slot::COUNT - 1]),
+        ("the highest slot", vec![Slot::COUNT - 1]),
     ] {
         println!("{label}");
         let slots = numbers.into_iter().map(digest).collect();
-        violates(&mut net, Message::Digests { round: 1, slots }, Violation::LimitExceeded);
+        assert_violation(&mut net, Message::Digests { round: 1, slots }, Violation::LimitExceeded);
     }
 }
 
@@ -294,17 +298,17 @@ fn messages_beyond_their_bounds_are_a_violation() {
 fn acks_of_batches_that_were_never_sent_confirm_nothing() {
     let mut net = pair();
     for batch in [0, 2, 99, u64::MAX] {
-        is_ignored(&mut net, Message::Ack { batch, refused: Vec::new() });
-        is_ignored(
+        assert_ignored(&mut net, Message::Ack { batch, refused: Vec::new() });
+        assert_ignored(
             &mut net,
             Message::Ack { batch, refused: vec![(key(9), DeltaRefusal::FromFuture)] },
         );
-        is_ignored(
+        assert_ignored(
             &mut net,
             Message::Ack { batch, refused: vec![(key(9), DeltaRefusal::Expired)] },
         );
         let need = DeltaRefusal::MissingBase(VersionVector::new());
-        is_ignored(&mut net, Message::Ack { batch, refused: vec![(key(9), need)] });
+        assert_ignored(&mut net, Message::Ack { batch, refused: vec![(key(9), need)] });
     }
 }
 
@@ -318,18 +322,18 @@ fn unsolicited_answers_are_ignored() {
     let answered = net.hosts[0].committed.len() + net.hosts[0].opened.len();
     for request in [0, 1, 99] {
         let delta = Some(delta.clone());
-        is_ignored(&mut net, Message::Fetched { request, synced: true, delta });
+        assert_ignored(&mut net, Message::Fetched { request, synced: true, delta });
         let supply = Supply { deltas: vec![end_delta(key(1), net.now)], ..Supply::default() };
-        is_ignored(&mut net, Message::Supplied { request, supply });
+        assert_ignored(&mut net, Message::Supplied { request, supply });
         for outcome in [None, Some(CommitOutcome::Gone)] {
-            is_ignored(&mut net, Message::Forwarded { request, outcome });
+            assert_ignored(&mut net, Message::Forwarded { request, outcome });
         }
     }
     let entries = vec![(key(1), 1)];
-    is_ignored(&mut net, Message::List { round, slot, after: None, entries, more: true });
-    is_ignored(&mut net, Message::Same { round });
-    is_ignored(&mut net, Message::Digests { round, slots: vec![(slot, Digest::default())] });
-    is_ignored(&mut net, Message::Compared { round });
+    assert_ignored(&mut net, Message::List { round, slot, after: None, entries, more: true });
+    assert_ignored(&mut net, Message::Same { round });
+    assert_ignored(&mut net, Message::Digests { round, slots: vec![(slot, Digest::default())] });
+    assert_ignored(&mut net, Message::Compared { round });
     assert_eq!(net.hosts[0].committed.len() + net.hosts[0].opened.len(), answered);
 }
 
@@ -340,18 +344,18 @@ fn a_misaddressed_envelope_is_ignored() {
     let (a, b, now, before) = (net.incarnation(0), net.incarnation(1), net.now, state(&net));
     let end = batch(vec![end_delta(key(1), now.plus(1_000))]);
     let good = envelope(FIXED, b, a, end);
-    let mut node_of = |envelope: Envelope, from: Incarnation| {
+    let mut deliver = |envelope: Envelope, from: Incarnation| {
         let counted = net.node(0).counters().strangers;
         net.handle(0, from, envelope);
-        let strange = net.node(0).counters().strangers - counted;
+        let ignored = net.node(0).counters().strangers - counted;
         assert_eq!(state(&net), before);
-        (strange, std::mem::take(&mut net.hosts[0].violations))
+        (ignored, std::mem::take(&mut net.hosts[0].violations))
     };
     let wrong_sender = vec![(b, Violation::WrongSender)];
-    assert_eq!(node_of(Envelope { from: a, ..good.clone() }, b), (0, wrong_sender));
-    assert_eq!(node_of(Envelope { to: Incarnation(1), ..good.clone() }, b), (1, Vec::new()));
-    assert_eq!(node_of(Envelope { shard: 1, ..good.clone() }, b), (1, Vec::new()));
-    assert_eq!(node_of(Envelope { from: Incarnation(3), ..good }, Incarnation(3)), (1, Vec::new()));
+    assert_eq!(deliver(Envelope { from: a, ..good.clone() }, b), (0, wrong_sender));
+    assert_eq!(deliver(Envelope { to: Incarnation(1), ..good.clone() }, b), (1, Vec::new()));
+    assert_eq!(deliver(Envelope { shard: 1, ..good.clone() }, b), (1, Vec::new()));
+    assert_eq!(deliver(Envelope { from: Incarnation(3), ..good }, Incarnation(3)), (1, Vec::new()));
 }
 
 /// Tests rule pull-repair (P3): a peer cannot defer sessions that were not requested.
@@ -368,17 +372,17 @@ fn a_supply_defers_only_what_was_asked_for() {
         })
     };
     net.run_until("a asks", |net| asked(net).is_some());
-    let request = asked(&net).expect("it did");
+    let request = asked(&net).expect("a sent the request");
     net.log.clear();
     let keys = |count| (0..count).map(|number| key_in(9, number)).collect();
     let supply = |deferred: Vec<SessionKey>| Supply { deferred, ..Supply::default() };
-    let much = u16::try_from(NEED_KEYS_MAX + 1).expect("few");
-    violates(
+    let too_many = u16::try_from(NEED_KEYS_MAX + 1).expect("a small number");
+    assert_violation(
         &mut net,
-        Message::Supplied { request, supply: supply(keys(much)) },
+        Message::Supplied { request, supply: supply(keys(too_many)) },
         Violation::LimitExceeded,
     );
-    net.inject(1, 0, Message::Supplied { request, supply: supply(keys(much - 1)) });
+    net.inject(1, 0, Message::Supplied { request, supply: supply(keys(too_many - 1)) });
     net.run_ms(1_000);
     let wanted: usize = net
         .log
@@ -394,7 +398,7 @@ fn a_supply_defers_only_what_was_asked_for() {
 /// Tests rule outbox-overflow (L1): a peer that starts comparisons but never ends them still counts
 /// as behind.
 #[test]
-fn comparisons_that_are_begun_and_not_ended_clean_nothing() {
+fn unfinished_comparisons_leave_slots_dirty() {
     let mut net = Net::synced_with(2, |options| options.outbox_sessions_max = 2);
     net.lose(|e| is_repair(e) || is_deltas(e));
     for number in 0..20 {

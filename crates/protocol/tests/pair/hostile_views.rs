@@ -7,21 +7,21 @@ use protocol::{
 use protocol::{Violation, limits};
 use session::{Delta, DeltaBody, SessionKey, Slot, VersionVector};
 
-use super::hostile::{end_delta, is_ignored, state, violates};
+use super::hostile::{assert_ignored, assert_violation, end_delta, state};
 use crate::support::{Net, envelope, is_deltas, is_repair, key, key_in, set};
 
 /// Three members with two copies of each session; `b` misbehaves towards `a`. Also a key that both
 /// own, and one that `a` does not own.
-fn three() -> (Net, SessionKey, SessionKey) {
+fn three_members() -> (Net, SessionKey, SessionKey) {
     let mut net = Net::agreed(3, 2, 0);
-    let (of_both, foreign) = (net.key_owned_by(&[0, 1]), net.key_owned_by(&[1, 2]));
-    net.create(0, of_both);
+    let (shared, foreign) = (net.key_owned_by(&[0, 1]), net.key_owned_by(&[1, 2]));
+    net.create(0, shared);
     net.create(1, foreign);
     net.settle();
     net.hold_views();
     net.lose(|e| is_deltas(e) || is_repair(e));
     net.log.clear();
-    (net, of_both, foreign)
+    (net, shared, foreign)
 }
 
 /// A message from `b` in a view of this generation and epoch.
@@ -38,7 +38,7 @@ fn ending(net: &Net, key: SessionKey) -> Message {
 /// is reported to the driver.
 #[test]
 fn messages_of_another_generation_change_nothing() {
-    let (mut net, key, _) = three();
+    let (mut net, key, _) = three_members();
     let (before, b, epoch) = (state(&net), net.incarnation(1), net.view().epoch);
     for generation in [0, 2, u64::MAX] {
         let envelope = addressed(&net, (generation, epoch), ending(&net, key));
@@ -46,27 +46,27 @@ fn messages_of_another_generation_change_nothing() {
         assert_eq!(state(&net), before, "generation {generation}");
     }
     assert_eq!(net.node(0).counters().strangers, 3);
-    assert_eq!(net.hosts[0].behind.len(), 2, "of the later ones it is told");
+    assert_eq!(net.hosts[0].behind.len(), 2, "the two later generations are reported");
 }
 
 /// Tests rule view-epochs (V1): a peer that names a wrong epoch does not suppress the report of a
 /// real one.
 #[test]
-fn bound_behind_ms() {
-    let (mut net, _, _) = three();
+fn bound_newer_view_report_ms() {
+    let (mut net, _, _) = three_members();
     let (b, epoch) = (net.incarnation(1), net.view().epoch);
-    let hear = |net: &mut Net, epoch| {
+    let receive_epoch = |net: &mut Net, epoch| {
         let envelope = addressed(net, (1, epoch), Message::Pull);
         net.handle(0, b, envelope);
         std::mem::take(&mut net.hosts[0].behind)
     };
-    assert_eq!(hear(&mut net, u64::MAX), [u64::MAX]);
-    assert_eq!(hear(&mut net, u64::MAX), []);
-    assert_eq!(hear(&mut net, epoch + 1), [], "a moment ago it was told to ask");
+    assert_eq!(receive_epoch(&mut net, u64::MAX), [u64::MAX]);
+    assert_eq!(receive_epoch(&mut net, u64::MAX), []);
+    assert_eq!(receive_epoch(&mut net, epoch + 1), [], "reports are rate-limited");
     net.now = net.now.plus(limits::NEWER_VIEW_REPORT_MS - 1);
-    assert_eq!(hear(&mut net, epoch + 1), []);
+    assert_eq!(receive_epoch(&mut net, epoch + 1), []);
     net.now = net.now.plus(1);
-    assert_eq!(hear(&mut net, epoch + 1), [epoch + 1]);
+    assert_eq!(receive_epoch(&mut net, epoch + 1), [epoch + 1]);
 }
 
 /// Tests rule peer-violation (V10): a fixed view has only one epoch.
@@ -86,7 +86,7 @@ fn another_epoch_under_a_fixed_view_is_a_violation() {
 /// acknowledgement counts once for a batch that was sent, and not at all for any other.
 #[test]
 fn an_epoch_that_goes_back_confirms_nothing_that_was_not_sent() {
-    let (mut net, key, _) = three();
+    let (mut net, key, _) = three_members();
     let ticket = net.ask_save(0, key, Ack::All, vec![set("register", "x")]);
     let (before, b, epoch) = (state(&net), net.incarnation(1), net.view().epoch);
     for epoch in [epoch, 1, 0, epoch] {
@@ -102,7 +102,7 @@ fn an_epoch_that_goes_back_confirms_nothing_that_was_not_sent() {
 /// for what was sent to them.
 #[test]
 fn acks_without_ownership_or_batch_do_not_count() {
-    let (mut net, key, _) = three();
+    let (mut net, key, _) = three_members();
     let ticket = net.ask_save(0, key, Ack::One, vec![set("register", "x")]);
     for batch in 0..20 {
         net.inject(2, 0, Message::Ack { batch, refused: Vec::new() });
@@ -116,7 +116,7 @@ fn acks_without_ownership_or_batch_do_not_count() {
 /// the requested key.
 #[test]
 fn pages_out_of_order_are_a_violation() {
-    let (mut net, key, _) = three();
+    let (mut net, key, _) = three_members();
     let slot = key.slot();
     let keys = [1, 2, 3].map(|number| key_in(slot.number(), number));
     let entry = |key: SessionKey| (key, 1_u64);
@@ -128,16 +128,16 @@ fn pages_out_of_order_are_a_violation() {
     ] {
         let entries = order.into_iter().map(entry).collect();
         let message = Message::List { round: 1, slot, after, entries, more: true };
-        violates(&mut net, message, Violation::LimitExceeded);
+        assert_violation(&mut net, message, Violation::LimitExceeded);
     }
     let entries = vec![entry(keys[0])];
-    is_ignored(&mut net, Message::List { round: 1, slot, after: None, entries, more: true });
+    assert_ignored(&mut net, Message::List { round: 1, slot, after: None, entries, more: true });
 }
 
 /// Tests rule pull-repair (P3): a node requests nothing for slots that it does not own.
 #[test]
 fn digests_of_slots_that_a_node_does_not_own_are_ignored() {
-    let (mut net, _, foreign) = three();
+    let (mut net, _, foreign) = three_members();
     net.lose(move |e| is_deltas(e) || matches!(e.message, Message::Same { .. }));
     let (a, b) = (net.incarnation(0), net.incarnation(1));
     let asked = move |net: &Net| {
@@ -147,7 +147,7 @@ fn digests_of_slots_that_a_node_does_not_own_are_ignored() {
         })
     };
     net.run_until("a compares", |net| asked(net).is_some());
-    let round = asked(&net).expect("it does");
+    let round = asked(&net).expect("a sent the request");
     net.log.clear();
     let mut digests = protocol::Store::new(0, Slot::COUNT, 1, protocol::Rules::default());
     digests.apply(end_delta(foreign, net.now.plus(1_000)), net.now);
@@ -157,36 +157,37 @@ fn digests_of_slots_that_a_node_does_not_own_are_ignored() {
     assert_eq!(net.count(|e| e.from == a && matches!(e.message, Message::Compared { .. })), 1);
     let beyond = Slot::new(Slot::COUNT / 2).expect("a slot");
     let message = Message::Digests { round, slots: vec![(beyond, Digest::default())] };
-    violates(&mut net, message, Violation::LimitExceeded);
+    assert_violation(&mut net, message, Violation::LimitExceeded);
 }
 
 /// Tests rule ack-after-adopting (V2): deltas for a slot that the receiver does not own are refused
 /// and not kept.
 #[test]
 fn deltas_for_a_slot_that_a_node_does_not_own_are_not_kept() {
-    let (mut net, _, foreign) = three();
+    let (mut net, _, foreign) = three_members();
     let whole = net.node(1).store().extract(foreign, &VersionVector::new()).expect("b has it");
     for delta in [whole, end_delta(foreign, net.now.plus(1_000))] {
-        is_ignored(&mut net, Message::Deltas(Batch { number: 1, deltas: vec![delta] }));
+        assert_ignored(&mut net, Message::Deltas(Batch { number: 1, deltas: vec![delta] }));
         let answer = net.log.last().map(|envelope| envelope.message.clone());
         let refused = vec![(foreign, DeltaRefusal::NotOwner)];
         assert_eq!(answer, Some(Message::Ack { batch: 1, refused }));
     }
     let DeltaBody::End(end) = end_delta(foreign, net.now.plus(1_000)).body else {
-        unreachable!("it is one")
+        unreachable!("end_delta returns a tombstone")
     };
     let refused = vec![(foreign, DeltaRefusal::Ended(end))];
-    is_ignored(&mut net, Message::Ack { batch: 7, refused });
+    assert_ignored(&mut net, Message::Ack { batch: 7, refused });
     assert_eq!(net.node(0).counters().not_owned, 2);
 }
 
-/// Tests rule pull-repair (P3): nor are such deltas kept in a requested answer.
+/// Tests rule pull-repair (P3): supplied deltas for a slot that the receiver does not own are
+/// dropped.
 #[test]
 fn supplies_of_a_slot_that_a_node_does_not_own_are_not_kept() {
     let mut net = Net::agreed(3, 2, 0);
-    let (of_both, foreign) = (net.key_owned_by(&[1, 0]), net.key_owned_by(&[1, 2]));
+    let (shared, foreign) = (net.key_owned_by(&[1, 0]), net.key_owned_by(&[1, 2]));
     net.lose(|e| is_deltas(e) || matches!(e.message, Message::Supplied { .. }));
-    net.create(1, of_both);
+    net.create(1, shared);
     let (a, b) = (net.incarnation(0), net.incarnation(1));
     let asked = move |net: &Net| {
         net.log.iter().find_map(|e| match e.message {
@@ -195,7 +196,7 @@ fn supplies_of_a_slot_that_a_node_does_not_own_are_not_kept() {
         })
     };
     net.run_until("a asks", |net| asked(net).is_some());
-    let request = asked(&net).expect("it does");
+    let request = asked(&net).expect("a sent the request");
     let deltas: Vec<Delta> = vec![end_delta(foreign, net.now.plus(1_000))];
     let supply = Supply { deltas, ..Supply::default() };
     net.inject(1, 0, Message::Supplied { request, supply });
@@ -205,15 +206,15 @@ fn supplies_of_a_slot_that_a_node_does_not_own_are_not_kept() {
 /// Tests rule owners-write (N2): a node does not execute edits for a slot that it does not own.
 #[test]
 fn edits_for_a_slot_that_a_node_does_not_own_are_refused() {
-    let (mut net, _, foreign) = three();
+    let (mut net, _, foreign) = three_members();
     let deadline = net.now.plus(1_000);
     let header = net.header(1);
-    let lives =
+    let lifecycles =
         [Lifecycle::Keep, Lifecycle::Create(header), Lifecycle::End(session::EndReason::Logout)];
-    for (lifecycle, request) in lives.into_iter().zip(1..) {
-        let at = net.version(1, foreign);
+    for (lifecycle, request) in lifecycles.into_iter().zip(1..) {
+        let context = net.version(1, foreign);
         let edits = vec![set("register", "x")];
-        let commit = Commit { key: foreign, lifecycle, context: at, edits, level: Ack::Local };
+        let commit = Commit { key: foreign, lifecycle, context, edits, level: Ack::Local };
         net.inject(1, 0, Message::Forward { request, deadline, commit });
         let answer = net.log.last().map(|envelope| envelope.message.clone());
         assert_eq!(answer, Some(Message::Forwarded { request, outcome: None }));

@@ -33,14 +33,14 @@ fn open_pending(net: &mut Net, key: SessionKey, seen: Option<&VersionVector>, wh
     ticket
 }
 
-fn sent(net: &Net, from: Incarnation, is_one: impl Fn(&Message) -> bool) -> Option<Envelope> {
-    net.log.iter().find(|e| e.from == from && is_one(&e.message)).cloned()
+fn sent(net: &Net, from: Incarnation, is_match: impl Fn(&Message) -> bool) -> Option<Envelope> {
+    net.log.iter().find(|e| e.from == from && is_match(&e.message)).cloned()
 }
 
 /// Tests rules catch-up-before-switch (V7) and drop-after-handoff (V9): the answer "same" refers to
 /// what the asking node held at that time. It may have dropped the slot since.
 #[test]
-fn a_comparison_that_began_before_a_slot_was_given_up_and_gained_does_not_count() {
+fn a_comparison_from_before_a_slot_was_dropped_and_regained_does_not_count() {
     let (mut net, key) = owned_by_two();
     let (a, b, c) = (net.incarnation(0), net.incarnation(1), net.incarnation(2));
     net.log.clear();
@@ -49,7 +49,7 @@ fn a_comparison_that_began_before_a_slot_was_given_up_and_gained_does_not_count(
     let begun = |net: &Net, to: Incarnation| {
         net.log.iter().rfind(|e| e.from == c && e.to == to && is_root(&e.message)).cloned()
     };
-    net.run_until("c compares itself with both", |net| {
+    net.run_until("c starts comparisons with a and b", |net| {
         begun(net, a).is_some() && begun(net, b).is_some()
     });
     let roots = [(0, begun(&net, a)), (1, begun(&net, b))];
@@ -59,22 +59,22 @@ fn a_comparison_that_began_before_a_slot_was_given_up_and_gained_does_not_count(
     net.resize(3);
     deliver_view(&mut net, &[0, 1, 2]);
     for (host, root) in roots {
-        net.handle(host, c, root.expect("it began"));
+        net.handle(host, c, root.expect("a root message"));
     }
     net.run_ms(20);
     let same = |e: &Envelope| e.to == c && matches!(e.message, Message::Same { .. });
     assert_eq!(net.count(same), 2);
-    assert!(!net.node(2).is_authoritative_for(key), "c has nothing of it");
+    assert!(!net.node(2).is_authoritative_for(key), "c has no copy");
     assert!(net.hosts[2].synced.is_empty());
     net.calm();
-    assert!(net.holds(2, key), "and now it has all of it");
+    assert!(net.holds(2, key), "c has caught up");
 }
 
 /// Tests rules acks-from-owners (V3) and drop-after-handoff (V9): an owner that acknowledged,
 /// dropped the slot and became an owner again has nothing, even for a node that skipped the view in
 /// between.
 #[test]
-fn an_ack_does_not_outlast_the_ownership_that_it_was_given_in() {
+fn an_ack_stops_counting_when_its_sender_drops_the_slot() {
     let (mut net, key) = Net::owned_by(3, 3, &[0, 1, 2]);
     net.hold_views();
     let (a, b, c) = (net.incarnation(0), net.incarnation(1), net.incarnation(2));
@@ -86,14 +86,14 @@ fn an_ack_does_not_outlast_the_ownership_that_it_was_given_in() {
     finish(&mut net);
     deliver_view(&mut net, &[1, 2]);
     net.run_ms(100);
-    assert!(!net.holds(1, key), "b has acknowledged it, and gave it up");
+    assert!(!net.holds(1, key), "b dropped the slot after its ack");
     assert!(!net.hosts[0].committed.contains_key(&ticket));
     net.resize(2);
     net.lose(move |e| e.to == b && (is_deltas(e) || is_repair(e)));
     deliver_view(&mut net, &[0, 1, 2]);
     net.run_ms(100);
     assert!(!net.holds(1, key) && net.node(1).owns(key));
-    assert!(!net.hosts[0].committed.contains_key(&ticket), "nobody else has it");
+    assert!(!net.hosts[0].committed.contains_key(&ticket), "only a has the write");
     net.lose_nothing();
     assert_eq!(net.done(0, ticket).report, AckReport { asked: 1, got: 1 });
     assert_eq!(net.register(1, key, "register"), "x");
@@ -103,7 +103,7 @@ fn an_ack_does_not_outlast_the_ownership_that_it_was_given_in() {
 /// Tests rules acks-from-owners (V3) and drop-after-handoff (V9): the same for an acknowledgement
 /// that was in flight all the time.
 #[test]
-fn a_late_ack_of_an_ownership_that_is_over_does_not_count() {
+fn a_late_ack_from_an_earlier_ownership_does_not_count() {
     let (mut net, key) = Net::owned_by(3, 3, &[0, 1, 2]);
     net.hold_views();
     net.log.clear();
@@ -120,7 +120,7 @@ fn a_late_ack_of_an_ownership_that_is_over_does_not_count() {
     finish(&mut net);
     deliver_view(&mut net, &[0, 1, 2]);
     net.run_ms(100);
-    assert!(!net.holds(2, key), "c gave it up");
+    assert!(!net.holds(2, key), "c dropped the slot");
     net.resize(3);
     net.lose(move |e| e.to == c && (is_deltas(e) || is_repair(e)));
     deliver_view(&mut net, &[0, 1, 2]);
@@ -133,7 +133,7 @@ fn a_late_ack_of_an_ownership_that_is_over_does_not_count() {
     net.run_ms(100);
     assert!(!net.holds(2, key) && net.node(2).owns(key));
     if let Some(CommitOutcome::Done(acked)) = net.hosts[0].committed.get(&ticket) {
-        assert!(acked.report.got < 2, "c has nothing of it: {:?}", acked.report);
+        assert!(acked.report.got < 2, "c has no copy: {:?}", acked.report);
     }
     net.lose_nothing();
     net.outcome(0, ticket);
@@ -156,7 +156,7 @@ fn an_old_denial_of_a_new_owner_does_not_count() {
     let (a, c) = (net.incarnation(0), net.incarnation(2));
     net.lose(move |e| e.to == c && (is_deltas(e) || is_repair(e)) || e.from == a && is_fetched(e));
     net.create(0, key);
-    assert!(net.node(2).is_authoritative_for(key) && !net.holds(2, key), "c knows of nothing");
+    assert!(net.node(2).is_authoritative_for(key) && !net.holds(2, key), "c has an old view");
     let ticket = open_pending(&mut net, key, None, "a has it");
     net.lose_nothing();
     assert!(matches!(net.opened(1, ticket), OpenOutcome::Session { .. }));
@@ -164,8 +164,8 @@ fn an_old_denial_of_a_new_owner_does_not_count() {
 }
 
 /// Tests rules confirm-absence (N1) and report-lost-writes (K3): a token may name a writer that is
-/// no owner in the view of the asked node. Then that writer must answer too, or one of the views is
-/// behind.
+/// not an owner in the view of the asked node. Then that writer must answer too, or one of the
+/// views is behind.
 #[test]
 fn a_session_is_not_denied_without_the_writer_that_the_token_names() {
     let (mut net, key) = Net::owned_later();
@@ -203,7 +203,7 @@ fn a_session_is_not_denied_without_the_executor_of_its_creation() {
     });
     let seen = net.create(3, key).version;
     assert!(net.holds(2, key) && !net.holds(0, key) && net.owners(1, key) == [0]);
-    assert!(seen.get(d).is_some() && seen.get(c).is_some(), "who made it, who has it: {seen:?}");
+    assert!(seen.get(d).is_some() && seen.get(c).is_some(), "creator and executor: {seen:?}");
     let ticket = open_pending(&mut net, key, Some(&seen), "c has it");
     net.lose_nothing();
     assert!(matches!(net.opened(1, ticket), OpenOutcome::Session { .. }));
@@ -233,7 +233,7 @@ fn a_session_is_not_denied_for_a_writer_that_joined_later() {
     net.calm();
 }
 
-/// Tests rules confirm-absence (N1) and report-lost-writes (K3): a cluster that was founded anew
+/// Tests rules confirm-absence (N1) and report-lost-writes (K3): a cluster that was re-created
 /// does not know the writers of the old one. Requests must not wait for them as long as browsers
 /// keep their tokens.
 #[test]
@@ -249,7 +249,7 @@ fn a_writer_unknown_for_long_is_not_waited_for() {
     net.create(0, key(1));
     net.settle();
     let OpenOutcome::Session { lost, .. } = net.open(1, key(1), Some(long_ago.clone())) else {
-        panic!("it lives")
+        panic!("expected a live session")
     };
     assert_eq!(lost, long_ago);
     net.hold_views();
@@ -266,7 +266,7 @@ fn a_writer_unknown_for_long_is_not_waited_for() {
 /// Tests rule outbox-overflow (L1): a comparison that a peer started in an earlier epoch makes
 /// nothing clean, even if its start is repeated in a later one: the peer may use the first answer.
 #[test]
-fn a_comparison_does_not_count_from_its_repeated_beginning() {
+fn repeating_the_start_of_an_outdated_comparison_cleans_no_slot() {
     let mut net = Net::agreed_with(2, 0, 0, |options| {
         few_shards(options);
         options.outbox_sessions_max = 2;
@@ -279,20 +279,20 @@ fn a_comparison_does_not_count_from_its_repeated_beginning() {
     net.log.clear();
     net.inject(0, 1, Message::Pull);
     let begun = |e: &Envelope| e.from == b && matches!(e.message, Message::Root { .. });
-    net.run_until("b begins", |net| net.count(begun) == 1);
+    net.run_until("b starts a comparison", |net| net.count(begun) == 1);
     net.run_ms(20);
     let same = |message: &Message| matches!(message, Message::Same { .. });
-    let answer = sent(&net, a, same).expect("they are equal");
+    let answer = sent(&net, a, same).expect("a answered that the digests match");
     (0..4).for_each(|number| drop(net.create(0, key_in(7, number))));
     let lag = net.node(0).lags().next().expect("b");
     assert!(lag.slots == 1 && !net.holds(1, key(7)), "a has noted the slot: {lag:?}");
     net.deliver_view(1);
-    net.run_until("b begins again", |net| net.count(begun) == 2);
+    net.run_until("b repeats its request", |net| net.count(begun) == 2);
     net.run_ms(20);
     net.handle(1, a, answer);
     net.run_ms(20);
     assert_eq!(net.count(|e| e.from == b && matches!(e.message, Message::Compared { .. })), 1);
-    assert!(!net.holds(1, key(7)) && net.node(0).may_lack(b, key(7)), "b lacks it, and a knows");
+    assert!(!net.holds(1, key(7)) && net.node(0).may_lack(b, key(7)), "the slot stays dirty");
     net.calm();
     assert!(net.holds(1, key(7)));
 }
@@ -301,7 +301,7 @@ fn a_comparison_does_not_count_from_its_repeated_beginning() {
 /// tombstone of a session that it no longer owns serves no live copy, even to a request that began
 /// before it knew of the end.
 #[test]
-fn an_end_that_arrives_while_a_request_asks_others_holds() {
+fn an_end_that_arrives_during_a_fetch_wins() {
     let (mut net, key) = Net::owned_by(3, 2, &[0, 1]);
     net.hold_views();
     net.drain_member(0);
@@ -328,7 +328,7 @@ fn an_end_that_arrives_while_a_request_asks_others_holds() {
     });
     assert!(!net.node(0).owns(key) && !net.hosts[0].opened.contains_key(&ticket));
     net.lose(is_apart);
-    assert!(matches!(net.opened(0, ticket), OpenOutcome::Ended(_)), "c does not know of it");
+    assert!(matches!(net.opened(0, ticket), OpenOutcome::Ended(_)), "c missed the logout");
     assert!(matches!(net.node(2).store().get(key), Some(StateRef::Alive(_))));
 }
 
@@ -339,7 +339,7 @@ fn an_end_that_arrives_while_a_request_asks_others_holds() {
 fn an_owner_in_an_old_layout_serves_no_ended_session() {
     let (mut net, key) = late_owner();
     assert_eq!(net.log_out(0, key, Ack::All).report, AckReport { asked: 1, got: 1 });
-    assert!(net.holds(2, key) && !net.has_ended(2, key), "c does not know of it");
+    assert!(net.holds(2, key) && !net.has_ended(2, key), "c missed the logout");
     assert!(matches!(net.open(2, key, None), OpenOutcome::Ended(_)));
     net.calm();
 }
@@ -380,7 +380,7 @@ fn owned_by_two() -> (Net, SessionKey) {
 fn late_owner() -> (Net, SessionKey) {
     let (mut net, key) = owned_by_two();
     deliver_view(&mut net, &[0, 1]);
-    assert!(net.node(2).is_authoritative_for(key), "by the layout that is over");
+    assert!(net.node(2).is_authoritative_for(key), "c still uses the old layout");
     assert_eq!(net.owners(0, key), [0, 1]);
     (net, key)
 }

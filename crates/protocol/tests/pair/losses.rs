@@ -13,12 +13,12 @@ fn no_version_claims_a_lost_write() {
     let mut net = Net::agreed(2, 1, 1);
     let key = Net::agreed(3, 0, 0).key_owned_by(&[2, 0, 1]);
     net.create(0, key);
-    let old = net.session(0, key).expect("it was made").extract(key, &VersionVector::new());
+    let old = net.session(0, key).expect("a session").extract(key, &VersionVector::new());
     let seen = net.write(0, key, "lost").version;
     net.settle();
     net.join(2);
     net.settle();
-    assert!(!net.holds(0, key) && net.owners(0, key) == [2], "it is the newcomer's now");
+    assert!(!net.holds(0, key) && net.owners(0, key) == [2], "the slot has moved to c");
     let newcomer: Incarnation = net.incarnation(2);
     net.crash(2);
     net.remove(newcomer);
@@ -35,10 +35,10 @@ fn no_version_claims_a_lost_write() {
     net.inject(1, 0, Message::Deltas(Batch { number: 1_000, deltas: vec![old] }));
     let (a, before) = (net.incarnation(0), net.version(0, key));
     let after = net.write(0, key, "new").version;
-    assert_eq!(after.get(a), before.get(a), "what it wrote before is not claimed");
+    assert_eq!(after.get(a), before.get(a), "the version does not claim the lost write");
     assert!(after.iter().any(|(writer, _)| writer != a && writer.process() == a));
     let OpenOutcome::Session { lost, .. } = net.open(0, key, Some(seen.clone())) else {
-        panic!("it lives")
+        panic!("expected a live session")
     };
-    assert_eq!(lost.get(a), seen.get(a), "what the client has seen is lost, and it learns so");
+    assert_eq!(lost.get(a), seen.get(a), "the lost write is reported to the client");
 }

@@ -35,7 +35,7 @@ fn fill(net: &mut Net, host: usize) -> u16 {
             }
         }
     }
-    panic!("a hundred sessions found room");
+    panic!("100 sessions did not fill the node");
 }
 
 /// Tests rule memory-pressure (M1): no node creates a session that would exceed the memory limit of
@@ -68,7 +68,7 @@ fn bound_memory_pressure_valid_ms() {
     net.run_ms(MEMORY_PRESSURE_VALID_MS / 2);
     let more = creation(&mut net, 0, created, true);
     let ticket = net.ask(0, more);
-    assert_eq!(net.outcome(0, ticket), CommitOutcome::Full, "it may be back");
+    assert_eq!(net.outcome(0, ticket), CommitOutcome::Full, "the last report is still valid");
     net.run_ms(MEMORY_PRESSURE_VALID_MS / 2);
     net.create(0, key(created));
 }
@@ -154,7 +154,7 @@ fn fill_with_tombstones(net: &mut Net) {
 /// Tests rule keep-tombstones (T3): a session that ended while memory was short does not come back,
 /// neither after a partition shorter than its idle timeout nor after a longer one.
 #[test]
-fn a_short_tombstone_outlasts_copies_that_nobody_uses() {
+fn a_short_lived_tombstone_outlasts_idle_copies() {
     for cut_ms in [IDLE_MS / 2, IDLE_MS + 40_000] {
         let mut net = Net::synced_with(2, |options| options.bytes_max = 40_000);
         net.create_everywhere(0, key(0));
@@ -189,7 +189,7 @@ fn an_evicted_session_may_return() {
     net.run_ms(EVICTED_KEPT_MS + 2_000);
     assert!(!net.has_ended(1, key(0)));
     net.reconnect(0, 1);
-    net.run_until("it is back", |net| net.session(1, key(0)).is_some());
+    net.run_until("the session is back", |net| net.session(1, key(0)).is_some());
     net.write(1, key(0), "new");
     net.run_until_converged();
     assert_eq!(net.register(0, key(0), "register"), "new");
@@ -231,7 +231,7 @@ fn sessions_do_not_grow_beyond_the_limit() {
     net.log_out(1, key(refused), Ack::All);
     net.cut(0, 1);
     net.run_ms(MEMORY_PRESSURE_VALID_MS);
-    assert!(matches!(grown(&mut net, 0, 19), CommitOutcome::Done(_)), "it does not know better");
+    assert!(matches!(grown(&mut net, 0, 19), CommitOutcome::Done(_)), "b's report expired");
     net.reconnect(0, 1);
     net.run_until_converged();
     assert_eq!(net.register(1, key(19), "theme"), "dark");

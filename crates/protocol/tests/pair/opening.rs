@@ -21,8 +21,8 @@ fn written_at_a_alone(hosts: usize) -> (Net, VersionVector) {
     (net, seen)
 }
 
-/// Tests rules token-is-version (K1) and read-covers-token (K2): the writer of the missing change is
-/// asked at once. A newer write by another node does not replace it.
+/// Tests rules token-is-version (K1) and read-covers-token (K2): the writer of the missing change
+/// is asked at once. A newer write by another node does not replace it.
 #[test]
 fn a_copy_older_than_what_the_client_has_seen_is_not_served() {
     let (mut net, seen) = written_at_a_alone(3);
@@ -30,10 +30,10 @@ fn a_copy_older_than_what_the_client_has_seen_is_not_served() {
     let newer = net.save(1, key(1), Ack::Local, vec![set("other", "newer")]).version;
     assert!(newer.newest() > seen.newest() && !newer.covers_all(&seen));
     let OpenOutcome::Session { session, lost } = net.open(1, key(1), Some(seen.clone())) else {
-        panic!("a has it");
+        panic!("no session");
     };
     assert!(session.version.covers_all(&seen) && lost.is_empty());
-    assert_eq!(net.register(1, key(1), "register"), "seen", "it stays, too");
+    assert_eq!(net.register(1, key(1), "register"), "seen", "the fetched write is stored");
     assert!(net.count(is_fetch) >= 1);
 }
 
@@ -91,7 +91,7 @@ fn a_write_that_died_with_its_writer_is_reported_as_lost() {
     net.lose_nothing();
     net.run_until("a is back", |net| net.nodes().all(Node::is_synced));
     let OpenOutcome::Session { session, lost } = net.open(1, key(1), Some(seen.clone())) else {
-        panic!("the rest of it is served");
+        panic!("expected the session without the lost write");
     };
     assert_eq!(lost.iter().map(|(incarnation, _)| incarnation).collect::<Vec<_>>(), [writer]);
     assert!(!session.version.covers_all(&seen));
@@ -123,7 +123,7 @@ fn with_a_token_every_owner_must_deny_a_session() {
     let a = net.incarnation(0);
     net.lose(move |e| e.from == a && (is_deltas(e) || is_repair(e)));
     let seen = net.create(0, key(1)).version;
-    assert_eq!(net.open(1, key(1), None), OpenOutcome::NotFound, "nobody has seen it");
+    assert_eq!(net.open(1, key(1), None), OpenOutcome::NotFound, "no token, so no fetch");
     assert!(matches!(net.open(1, key(1), Some(seen.clone())), OpenOutcome::Session { .. }));
     net.crash(0);
     net.run_ms(10);
@@ -149,7 +149,7 @@ fn an_expired_token_causes_no_search() {
 
 /// A session that expires everywhere 15 s after its last use. All further messages from `a` are
 /// lost.
-fn idling() -> Net {
+fn with_idle_session() -> Net {
     let mut net = Net::synced(2);
     let mut creation = net.creation(0, key(1), Vec::new());
     if let protocol::Lifecycle::Create(header) = &mut creation.lifecycle {
@@ -166,21 +166,21 @@ fn idling() -> Net {
 /// Tests rule confirm-idle (E1): a copy that looks idle may only have missed the last access.
 #[test]
 fn an_idle_timeout_is_confirmed_with_the_other_owners() {
-    let mut net = idling();
+    let mut net = with_idle_session();
     net.run_ms(9_000);
     net.save(0, key(1), Ack::Local, Vec::new());
     net.run_ms(6_500);
     let idle = |net: &Net, host| net.session(host, key(1)).is_some_and(|s| s.is_idle(net.now));
     assert!(idle(&net, 1) && !idle(&net, 0));
     assert!(matches!(net.open(1, key(1), None), OpenOutcome::Session { .. }));
-    assert!(!idle(&net, 1), "it knows of the last use now");
+    assert!(!idle(&net, 1), "b has fetched the last access");
 }
 
 /// Tests rule confirm-idle (E1): if no owner knows of a later access, the session is gone. It gets
 /// no tombstone, which would also end it on unreachable nodes where it is in use.
 #[test]
 fn a_session_that_is_idle_on_all_owners_is_not_found() {
-    let mut net = idling();
+    let mut net = with_idle_session();
     net.lose_nothing();
     net.run_ms(15_100);
     assert_eq!(net.open(1, key(1), None), OpenOutcome::NotFound);
@@ -192,7 +192,7 @@ fn a_session_that_is_idle_on_all_owners_is_not_found() {
 /// request.
 #[test]
 fn requests_that_change_nothing_cost_a_touch_now_and_then() {
-    let mut net = idling();
+    let mut net = with_idle_session();
     net.lose_nothing();
     for _ in 0..240 {
         net.save(0, key(1), Ack::Local, Vec::new());
@@ -205,7 +205,7 @@ fn requests_that_change_nothing_cost_a_touch_now_and_then() {
 /// without a message.
 #[test]
 fn a_copy_idle_long_enough_is_forgotten_silently() {
-    let mut net = idling();
+    let mut net = with_idle_session();
     net.run_ms(15_900);
     assert!(net.nodes().all(|node| node.store().sessions() == 1));
     net.run_ms(200);
@@ -241,7 +241,7 @@ fn a_session_past_its_deadline_is_not_served() {
     }
     net.commit(0, creation);
     net.run_until_converged();
-    let deadline = net.session(0, key(1)).expect("it lives").header.hard_deadline;
+    let deadline = net.session(0, key(1)).expect("the session is alive").header.hard_deadline;
     net.run_until("the deadline", |net| net.now > deadline);
     assert_eq!(net.open(0, key(1), None), OpenOutcome::NotFound);
     assert_eq!(net.open(1, key(1), None), OpenOutcome::NotFound);
@@ -260,11 +260,11 @@ fn bound_hedge_after_ms_min() {
     let likely = asked(&net);
     assert!((1..=2).contains(&likely), "the primary and the writer");
     net.run_ms(HEDGE_AFTER_MS_MIN + TICK_MS);
-    assert_eq!(asked(&net), 3, "each node once");
+    assert_eq!(asked(&net), 3, "each node is asked once");
     net.run_ms(FETCH_RETRY_MS);
-    assert!((4..=6).contains(&asked(&net)), "and again, for fetches are harmless");
+    assert!((4..=6).contains(&asked(&net)), "unanswered fetches are repeated");
     let repeated = net.node(1).counters().fetches_repeated;
-    assert_eq!(repeated, asked(&net) as u64 - 3, "and each repetition is counted");
+    assert_eq!(repeated, asked(&net) as u64 - 3, "each repetition is counted");
 }
 
 /// Tests rule ack-level (C1): a request is answered by its deadline, even if no other node answers.

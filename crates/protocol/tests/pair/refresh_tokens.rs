@@ -11,7 +11,7 @@ fn ada() -> UserName {
     UserName::new("ada").expect("a short name")
 }
 
-/// The key of one of her sessions. Number 0 is the refresh token.
+/// The key of one of Ada's sessions. Number 0 is the refresh token.
 fn key(number: u8) -> SessionKey {
     key_of(&ada(), number)
 }
@@ -62,7 +62,7 @@ fn a_token_and_its_sessions_end_together_except_at_a_rotation() {
     for (ends, reason, expected) in [
         (1, EndReason::Logout, [true; 3]),
         (0, EndReason::Forced, [true; 3]),
-        (1, EndReason::RotatedIds, [false, true, false]),
+        (1, EndReason::Rotated, [false, true, false]),
     ] {
         let mut net = Net::synced(3);
         (0..3).for_each(|number| create(&mut net, 0, number));
@@ -76,8 +76,8 @@ fn a_token_and_its_sessions_end_together_except_at_a_rotation() {
     }
 }
 
-/// Tests rule refresh-token-ends (D10): the node that ends the session does not know the token, and the
-/// other one does not know the session.
+/// Tests rule refresh-token-ends (D10): the node that ends the session does not know the token, and
+/// the other one does not know the session.
 #[test]
 fn the_token_ends_where_its_session_never_arrived() {
     let mut net = Net::synced(2);
@@ -114,8 +114,8 @@ fn a_session_that_arrives_after_the_end_of_its_token_ends() {
     }
 }
 
-/// Tests rule refresh-token-ends (D10): the user is signed out everywhere by a node that knows neither
-/// the token nor the session. The session began later, but the token did not.
+/// Tests rule refresh-token-ends (D10): the user is signed out everywhere by a node that knows
+/// neither the token nor the session. The session began later, but the token did not.
 #[test]
 fn a_token_from_before_a_sign_out_everywhere_takes_later_sessions_with_it() {
     let mut net = Net::synced(2);
@@ -132,8 +132,8 @@ fn a_token_from_before_a_sign_out_everywhere_takes_later_sessions_with_it() {
     }
 }
 
-/// Tests rule refresh-token-ends (D10): a sign-in creates its session first and its token next. If the
-/// user is signed out everywhere in between, the token must not sign the device in again.
+/// Tests rule refresh-token-ends (D10): a sign-in creates its session first and its token next. If
+/// the user is signed out everywhere in between, the token must not sign the device in again.
 #[test]
 fn a_sign_out_everywhere_ends_the_younger_token_of_a_session() {
     for is_cut in [false, true] {
@@ -156,8 +156,8 @@ fn a_sign_out_everywhere_ends_the_younger_token_of_a_session() {
     }
 }
 
-/// Tests rule refresh-token-ends (D10): an owner without the session learns of the end of its token at
-/// once, not by the next comparison.
+/// Tests rule refresh-token-ends (D10): an owner without the session learns of the end of its token
+/// at once, not by the next comparison.
 #[test]
 fn a_sign_out_everywhere_sends_the_end_of_a_younger_token() {
     let mut net = Net::synced(2);
@@ -167,8 +167,9 @@ fn a_sign_out_everywhere_sends_the_end_of_a_younger_token() {
     assert!(net.node(0).may_lack(net.incarnation(1), key(0)));
 }
 
-/// Tests rules end-without-copy (D7) and refresh-token-ends (D10): the only node with the sessions was
-/// removed, and another one owns some of them when it returns. That one learns of the token then.
+/// Tests rules end-without-copy (D7) and refresh-token-ends (D10): the only node with the sessions
+/// was removed, and another one owns some of them when it returns. That one learns of the token
+/// then.
 #[test]
 fn a_token_ends_after_a_logout_without_a_copy() {
     let mut net = Net::agreed_with(3, 1, 1, |_| {});
@@ -203,8 +204,8 @@ fn a_token_ends_after_a_logout_without_a_copy() {
     }
 }
 
-/// Tests rule one-owner-reports (D11): only one owner has the session, and the end of its token arrives
-/// during a transition. That owner reports the end, whether or not it is the first owner.
+/// Tests rule one-owner-reports (D11): only one owner has the session, and the end of its token
+/// arrives during a transition. That owner reports the end, whether or not it is the first owner.
 #[test]
 fn an_event_reports_a_session_that_ends_with_its_refresh_token() {
     for (holder, other) in [(0, 1), (1, 0)] {

@@ -11,10 +11,10 @@ fn outcome_of_add(
     net: &mut Net,
     host: usize,
     key: SessionKey,
-    at: VersionVector,
+    context: VersionVector,
 ) -> (CommitOutcome, u64) {
     let (before, commit) = (net.now, net.edits(host, key, vec![Edit::Add(name("counter"), 1)]));
-    let ticket = net.ask(host, protocol::Commit { context: at, ..commit });
+    let ticket = net.ask(host, protocol::Commit { context, ..commit });
     let outcome = net.outcome(host, ticket);
     (outcome, net.now.since(before))
 }
@@ -22,7 +22,7 @@ fn outcome_of_add(
 /// Tests rule writer-edition (E4): writes to a session that this node may have written to and
 /// forgotten succeed at once, under another edition.
 #[test]
-fn a_session_that_may_have_been_forgotten_is_written_to_under_another_edition() {
+fn writes_to_a_possibly_forgotten_session_use_another_edition() {
     let mut net = Net::synced(2);
     // While isolated, host 0 creates and forgets a younger session, before this one reaches it.
     net.cut(0, 1);
@@ -33,12 +33,12 @@ fn a_session_that_may_have_been_forgotten_is_written_to_under_another_edition() 
         header.idle_ms = 1_000;
     }
     net.commit(0, creation);
-    net.run_until("it is forgotten", |net| net.session(0, younger).is_none());
+    net.run_until("a forgets the younger session", |net| net.session(0, younger).is_none());
     net.reconnect(0, 1);
     net.run_until("both have the older one", |net| net.session(0, key(1)).is_some());
     net.run_until_converged();
-    let (a, at) = (net.incarnation(0), net.version(0, key(1)));
-    let (outcome, took) = outcome_of_add(&mut net, 0, key(1), at);
+    let (a, context) = (net.incarnation(0), net.version(0, key(1)));
+    let (outcome, took) = outcome_of_add(&mut net, 0, key(1), context);
     let CommitOutcome::Done(acked) = outcome else { panic!("{outcome:?} after {took} ms") };
     assert_eq!(acked.version.get(a), None);
     assert!(acked.version.get(a.edition(1)).is_some() && took < 100, "{took} ms");
@@ -54,8 +54,8 @@ fn an_isolated_node_with_a_wrong_clock_is_soon_unavailable() {
     net.cut(1, 0);
     net.cut(1, 2);
     net.run_ms(2_500);
-    let at = net.version(1, key(1));
-    let (outcome, took) = outcome_of_add(&mut net, 1, key(1), at);
+    let context = net.version(1, key(1));
+    let (outcome, took) = outcome_of_add(&mut net, 1, key(1), context);
     assert_eq!(outcome, CommitOutcome::Unavailable);
     assert!(took.abs_diff(RECONNECT_GRACE_MS) < 100, "{took} ms");
 }

@@ -29,7 +29,7 @@ fn the_removal_of_the_last_owner_is_reported() {
     let joined = net.hosts[0].lost.len();
     net.join(0);
     net.settle();
-    assert_eq!(net.open(1, key, Some(seen)), OpenOutcome::NotFound, "it has crashed");
+    assert_eq!(net.open(1, key, Some(seen)), OpenOutcome::NotFound, "a cannot return any more");
     assert_eq!(net.hosts[0].lost.len(), joined, "a node that joins later has lost nothing");
 }
 
@@ -48,7 +48,7 @@ fn a_write_that_a_removed_owner_took_with_it_is_reported_as_lost() {
     net.settle();
     for host in [1, 2] {
         let OpenOutcome::Session { lost, .. } = net.open(host, key, Some(seen.clone())) else {
-            panic!("the rest of it lives")
+            panic!("expected the session without the lost write")
         };
         assert_eq!(lost.iter().map(|(incarnation, _)| incarnation).collect::<Vec<_>>(), [a]);
     }
@@ -71,7 +71,7 @@ fn a_removed_process_is_ignored() {
     assert_eq!((net.version(0, key(1)), net.version(2, key(1))), (before.clone(), before));
     let later = net.view().clone();
     net.deliver_given_view(2, View { epoch: later.epoch + 1, ..later });
-    assert!(keys().all(|key| !net.node(2).is_authoritative_for(key)), "only another process can");
+    assert!(keys().all(|key| !net.node(2).is_authoritative_for(key)), "c stays removed");
     net.join(2);
     net.settle();
     assert!(is_authoritative_for_all(net.node(2)));
@@ -116,5 +116,5 @@ fn edits_are_forwarded_to_an_owner_that_stays() {
     net.run_ms(3_000);
     let edits = net.edits(1, key, vec![set("register", "y")]);
     net.commit(2, edits);
-    assert_eq!(forwarded(&net, 0), 1, "nobody else answers");
+    assert_eq!(forwarded(&net, 0), 1, "only the leaving owner is reachable");
 }

@@ -78,7 +78,7 @@ fn a_slot_that_is_written_all_the_time_is_repaired_as_well() {
             net.save(1, key_in(7, number), Ack::Local, edits);
         }
         net.run_ms(50);
-        assert!(net.now.since(started) < 2 * REPAIR_INTERVAL_MS, "it starves");
+        assert!(net.now.since(started) < 2 * REPAIR_INTERVAL_MS, "repair is starved");
     }
 }
 
@@ -185,7 +185,7 @@ fn a_started_node_skips_silent_members() {
 #[test]
 fn nodes_that_start_together_serve_at_once() {
     let mut net = Net::started(3);
-    net.run_until("all serve", |net| net.nodes().all(Node::is_synced));
+    net.run_until("all nodes are synced", |net| net.nodes().all(Node::is_synced));
     assert!(net.now.since(crate::support::START) < 500);
 }
 
@@ -239,7 +239,7 @@ fn a_joining_node_gets_its_sessions_about_once() {
         .iter()
         .map(|(key, _)| {
             let delta = net.node(3).store().extract(key, &VersionVector::new());
-            delta.expect("it is there").size_bytes()
+            delta.expect("the session is stored").size_bytes()
         })
         .sum();
     let ratio = (sent(&net) - before) as f64 / whole as f64;

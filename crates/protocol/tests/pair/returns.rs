@@ -31,14 +31,14 @@ fn heal(net: &mut Net) {
     net.reconnect(0, 2);
     net.reconnect(1, 2);
     net.release_views();
-    assert!(net.hosts[2].removed, "it learns that it was removed");
+    assert!(net.hosts[2].removed, "c knows that it was removed");
     net.rejoin(2);
     net.settle();
 }
 
 fn key_of(net: &Net, host: usize) -> SessionKey {
     let mut keys = (0..60).map(crate::support::key);
-    keys.find(|key| net.owners(host, *key)[0] == host).expect("it is the first for some")
+    keys.find(|key| net.owners(host, *key)[0] == host).expect("a key with this primary")
 }
 
 /// Tests rules return-with-data (V11) and wait-for-absent (V13): afterwards, writes, new sessions
@@ -50,7 +50,7 @@ fn after_a_partition_all_have_the_writes_of_both_sides() {
         let (shared, ended) = (key_of(&net, 2), {
             let used = key_of(&net, 2);
             let mut keys = (0..60).map(crate::support::key);
-            keys.find(|key| *key != used && net.owners(2, *key)[0] == 2).expect("another")
+            keys.find(|key| *key != used && net.owners(2, *key)[0] == 2).expect("a second key")
         });
         net.create(2, shared);
         net.create(2, ended);
@@ -67,7 +67,7 @@ fn after_a_partition_all_have_the_writes_of_both_sides() {
             let OpenOutcome::Session { session, lost } =
                 net.open(host, shared, Some(written.clone()))
             else {
-                panic!("{copies} copies: it is there at {host}")
+                panic!("{copies} copies: the session is missing at {host}")
             };
             assert!(session.version.covers_all(&written) && lost.is_empty());
             assert!(matches!(net.open(host, fresh, None), OpenOutcome::Session { .. }));
@@ -89,7 +89,7 @@ fn bound_return_within_ms() {
     assert_eq!(
         net.open(0, key, None),
         OpenOutcome::NotFound,
-        "who has seen nothing is not kept waiting"
+        "a request without a token does not wait for the absent node"
     );
     net.run_ms(RETURN_WITHIN_MS - net.now.since(began));
     assert_eq!(net.open(0, key, Some(seen.clone())), OpenOutcome::NotFound);
@@ -100,7 +100,7 @@ fn bound_return_within_ms() {
 /// Tests rule wait-for-absent (V13): a restart shows that the previous process has crashed, so its
 /// data is lost.
 #[test]
-fn a_restart_ends_the_wait_for_the_process_before() {
+fn a_restart_ends_the_wait_for_the_previous_process() {
     let mut net = cut_off(1);
     let key = key_of(&net, 2);
     let seen = net.create(2, key).version;
@@ -126,9 +126,9 @@ fn a_logout_needs_no_copy() {
     let logout = Commit { context: seen.clone(), ..net.end(0, key, Ack::One) };
     let ticket = net.ask(0, logout);
     assert!(matches!(net.outcome(0, ticket), CommitOutcome::Done(_)));
-    let nobody =
+    let without_token =
         Commit { context: VersionVector::new(), ..net.end(0, crate::support::key(61), Ack::One) };
-    let ticket = net.ask(0, nobody);
+    let ticket = net.ask(0, without_token);
     assert!(!matches!(net.outcome(0, ticket), CommitOutcome::Done(_)), "without a token");
     heal(&mut net);
     for host in 0..3 {
@@ -142,15 +142,14 @@ fn a_logout_needs_no_copy() {
 /// Tests rule owners-write (N2): edits go to an owner that answers, not to one that has just
 /// crashed.
 #[test]
-fn bound_heard_ms() {
+fn bound_forward_without_probe_ms() {
     let mut net = Net::agreed(3, 2, 0);
     let key = net.key_owned_by(&[0, 1]);
-    let at = net.create(0, key).version;
+    let context = net.create(0, key).version;
     net.settle();
     net.crash(0);
     net.run_ms(100);
-    let edits =
-        Commit { context: at, ..net.edits(2, key, vec![set("register", "after the crash")]) };
+    let edits = Commit { context, ..net.edits(2, key, vec![set("register", "after the crash")]) };
     let (before, ticket) = (net.now, net.ask(2, edits));
     let outcome = net.outcome(2, ticket);
     let took = net.now.since(before);
@@ -176,14 +175,14 @@ fn bound_stalled_ms() {
     };
     let first = took(Ack::All, false);
     assert!(first.abs_diff(STALLED_MS) <= 2 * TICK_MS, "{first} ms");
-    assert!(took(Ack::All, false) <= TICK_MS, "it is known by now");
+    assert!(took(Ack::All, false) <= TICK_MS, "c is known to be stalled");
     assert!(took(Ack::All, true) >= RECONNECT_GRACE_MS);
 }
 
 /// Tests rule drop-after-handoff (V9): a forced recovery may leave only a member that was leaving.
 /// It is the only one that still holds data.
 #[test]
-fn the_only_member_gives_up_nothing() {
+fn the_last_member_keeps_its_data() {
     let mut net = Net::agreed(3, 0, 0);
     let kept = key_of(&net, 2);
     net.create_everywhere(2, kept);

@@ -37,7 +37,8 @@ fn each_event_is_reported_once() {
     assert_eq!(all, wanted);
 }
 
-/// Tests rule one-owner-reports (D11): its application may not have handled them all.
+/// Tests rule one-owner-reports (D11): the failed node's application may not have handled its last
+/// events.
 #[test]
 fn the_last_events_of_a_failed_node_are_reported_again() {
     let mut net = Net::synced(3);
@@ -46,7 +47,7 @@ fn the_last_events_of_a_failed_node_are_reported_again() {
     net.run_ms(EVENTS_HELD_MS + 1_000);
     (0..3).for_each(|host| drop(reported(&mut net, host)));
     net.create_everywhere(0, recent);
-    let reporter = (0..3).find(|host| !reported(&mut net, *host).is_empty()).expect("one of them");
+    let reporter = (0..3).find(|host| !reported(&mut net, *host).is_empty()).expect("a reporter");
     net.crash(reporter);
     net.run_ms(5_000);
     let others = (0..3).filter(|host| *host != reporter);
@@ -54,8 +55,9 @@ fn the_last_events_of_a_failed_node_are_reported_again() {
     assert_eq!(again, [(recent, SessionChange::Created)]);
 }
 
-/// Tests rule one-owner-reports (D11): `b` ends a session while `c` joins and becomes its first owner.
-/// `c` cannot know that the end is recent, and `a` hears of it when `c` is already the first.
+/// Tests rule one-owner-reports (D11): `b` ends a session while `c` joins and becomes its first
+/// owner. `c` cannot know that the end is recent, and `a` hears of it when `c` is already the
+/// first.
 #[test]
 fn an_event_is_reported_though_the_first_owner_changes() {
     let mut net = Net::agreed(2, 0, 1);

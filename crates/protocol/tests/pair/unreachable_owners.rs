@@ -39,7 +39,7 @@ fn wait(net: &mut Net, what: &str, holds: impl FnMut(&Net) -> bool) -> u64 {
 }
 
 /// Asserts that this took the grace period, and at most one tick more.
-fn assert_moment(took: u64) {
+fn assert_grace_period(took: u64) {
     assert!((RECONNECT_GRACE_MS..=RECONNECT_GRACE_MS + TICK_MS).contains(&took), "{took} ms");
 }
 
@@ -51,7 +51,7 @@ fn an_owner_serves_if_a_needed_link_reconnects_within_the_grace_period() {
     net.run_ms(LINK_MS);
     assert!(net.hosts[1].opened.is_empty(), "a is about to come back");
     net.set_link(0, 1, true);
-    let OpenOutcome::Session { session, lost } = net.opened(1, open) else { panic!("a has it") };
+    let OpenOutcome::Session { session, lost } = net.opened(1, open) else { panic!("no session") };
     assert!(session.version.covers_all(&seen) && lost.is_empty());
     assert!(matches!(net.outcome(1, edit), CommitOutcome::Done(_)));
     assert_eq!(net.register(1, key(1), "register"), "seen");
@@ -67,7 +67,7 @@ fn bound_reconnect_grace_ms() {
         let host = &net.hosts[1];
         host.opened.contains_key(&open) && host.committed.contains_key(&edit)
     });
-    assert_moment(took);
+    assert_grace_period(took);
     assert_eq!(net.opened(1, open), OpenOutcome::Unavailable);
     assert_eq!(net.outcome(1, edit), CommitOutcome::Unavailable);
     assert_eq!(net.node(1).waiting(), (0, 0, 0));
@@ -79,12 +79,12 @@ fn a_deadline_within_the_grace_period_is_kept() {
     let (mut net, seen) = with_unreachable_owner(2);
     let token = VersionToken { version: seen, may_expire: net.now.plus(LIFE_MS) };
     let ticket = net.ask_open_within(1, key(1), Some(token), 200);
-    let took = wait(&mut net, "it is answered", |net| net.hosts[1].opened.contains_key(&ticket));
+    let took = wait(&mut net, "b answers", |net| net.hosts[1].opened.contains_key(&ticket));
     assert!((200..=200 + TICK_MS).contains(&took), "{took} ms");
     assert_eq!(net.opened(1, ticket), OpenOutcome::Unavailable);
 }
 
-/// Tests rules confirm-idle (E1) and read-covers-token (K2): the same for the question whether a
+/// Tests rules confirm-idle (E1) and read-covers-token (K2): the same for checking whether a
 /// session is idle.
 #[test]
 fn an_idle_copy_is_not_refused_during_a_reconnect() {
@@ -119,15 +119,15 @@ fn a_writer_that_is_not_yet_an_owner_gets_the_grace_period_too() {
     assert!(matches!(net.opened(1, ticket), OpenOutcome::Session { .. }));
     net.set_link(1, 2, false);
     let ticket = ask_open(&mut net, 1, key, &seen);
-    let took = wait(&mut net, "it is answered", |net| net.hosts[1].opened.contains_key(&ticket));
-    assert_moment(took);
+    let took = wait(&mut net, "b answers", |net| net.hosts[1].opened.contains_key(&ticket));
+    assert_grace_period(took);
     assert_eq!(net.opened(1, ticket), OpenOutcome::Unavailable);
 }
 
 /// Tests rules owners-write (N2) and execute-once (F1): forwarded edits are refused without a grace
 /// period, because another owner may have what this one lacks. The forwarding node waits instead.
 #[test]
-fn an_owner_that_was_asked_refuses_at_once_so_that_another_is_asked() {
+fn forwarded_edits_are_refused_without_a_grace_period() {
     let (mut net, key) = Net::owned_by(3, 2, &[0, 1]);
     let (a, b) = (net.incarnation(0), net.incarnation(1));
     assert_eq!(net.owners(2, key)[0], 0, "a is asked first");
@@ -137,7 +137,7 @@ fn an_owner_that_was_asked_refuses_at_once_so_that_another_is_asked() {
     net.log.clear();
     let edits = net.edits(1, key, vec![set("other", "after it")]);
     let ticket = net.ask(2, Commit { context: seen, ..edits });
-    let took = wait(&mut net, "it is done", |net| net.hosts[2].committed.contains_key(&ticket));
+    let took = wait(&mut net, "c answers", |net| net.hosts[2].committed.contains_key(&ticket));
     assert!(took < RECONNECT_GRACE_MS / 2, "{took} ms");
     assert!(matches!(net.outcome(2, ticket), CommitOutcome::Done(_)));
     let refused = |e: &protocol::Envelope| {
@@ -155,7 +155,7 @@ fn requests_that_wait_for_an_owner_that_stays_away_are_bounded() {
         (0..PENDING_READS_MAX + 10).map(|_| ask_open(&mut net, 1, key(1), &seen)).collect();
     assert_eq!((net.node(1).waiting().0, net.hosts[1].opened.len()), (PENDING_READS_MAX, 10));
     let took = wait(&mut net, "all are answered", |net| net.hosts[1].opened.len() == tickets.len());
-    assert_moment(took);
+    assert_grace_period(took);
     assert!(net.hosts[1].opened.values().all(|opened| *opened == OpenOutcome::Unavailable));
     assert_eq!(net.node(1).waiting().0, 0);
 }

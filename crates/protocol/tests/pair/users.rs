@@ -6,7 +6,7 @@ use session::{
     VersionVector,
 };
 
-use crate::hostile::violates;
+use crate::hostile::assert_violation;
 use crate::support::{Net, is_deltas, is_repair};
 
 fn user(name: &str) -> UserName {
@@ -37,7 +37,7 @@ fn ask_for(net: &mut Net, host: usize, user: &UserName, lifecycle: Lifecycle) ->
 fn listed(net: &mut Net, host: usize, user: &UserName) -> Vec<SessionKey> {
     match ask_for(net, host, user, Lifecycle::List) {
         CommitOutcome::Sessions(sessions) => sessions.into_iter().map(|s| s.key).collect(),
-        other => panic!("no list but {other:?}"),
+        other => panic!("expected a list, got {other:?}"),
     }
 }
 
@@ -118,14 +118,18 @@ fn a_sign_out_everywhere_does_not_reach_into_the_future() {
 }
 
 /// Tests rule sign-out-everywhere (D8): a tombstone with another reason would win against all later
-/// ones, so nobody could sign the user out any more.
+/// ones, so the user could never be signed out again.
 #[test]
 fn the_key_of_a_user_stores_only_a_sign_out_everywhere() {
     let mut net = Net::synced(2);
     let (ada, deadline) = (user("ada"), net.now.plus(1_000));
     let end = DeltaBody::End(Tombstone { deadline, reason: EndReason::Logout });
     let deltas = vec![Delta { key: ada.key(), body: end }];
-    violates(&mut net, Message::Deltas(Batch { number: 1, deltas }), Violation::MalformedDelta);
+    assert_violation(
+        &mut net,
+        Message::Deltas(Batch { number: 1, deltas }),
+        Violation::MalformedDelta,
+    );
     let (context, edits, level) = (VersionVector::new(), Vec::new(), Ack::Local);
     for (key, lifecycle) in [
         (ada.key(), Lifecycle::End(EndReason::Logout)),
@@ -136,7 +140,7 @@ fn the_key_of_a_user_stores_only_a_sign_out_everywhere() {
         let commit =
             Commit { key, lifecycle, context: context.clone(), edits: edits.clone(), level };
         let message = Message::Forward { request: 1, deadline, commit };
-        violates(&mut net, message, Violation::MalformedDelta);
+        assert_violation(&mut net, message, Violation::MalformedDelta);
     }
 }
 
@@ -165,17 +169,15 @@ fn one_more_sign_in_ends_the_oldest_session() {
         let left = if refuses { [1, 0] } else { [2, 1] }.map(|number| key(&ada, number));
         assert_eq!(outcome == CommitOutcome::TooManySessions, refuses, "{outcome:?}");
         assert_eq!(listed(&mut net, 1, &ada), left);
-        // A session that replaces another one of the same user is no further one.
+        // A session that replaces another one of the same user does not count as an extra one.
         let old = left[0];
         let mut renewal = sign_in(&mut net, 1, &ada, 7);
         if let Lifecycle::Create(header) = renewal.lifecycle {
             renewal.lifecycle = Lifecycle::Replace(header, old);
         }
         net.commit(1, renewal);
-        let end = Commit {
-            lifecycle: Lifecycle::End(EndReason::RotatedIds),
-            ..net.end(1, old, Ack::All)
-        };
+        let end =
+            Commit { lifecycle: Lifecycle::End(EndReason::Rotated), ..net.end(1, old, Ack::All) };
         net.commit(1, end);
         net.run_ms(8_000);
         assert_eq!(listed(&mut net, 0, &ada), [key(&ada, 7), left[1]]);
@@ -201,10 +203,10 @@ fn sign_ins_at_the_same_time_stay_within_the_limit() {
         net.run_ms(100);
         (0..3).for_each(|host| assert_eq!(listed(&mut net, host, &ada).len(), 2));
     }
-    // The first owner hangs, and nobody knows that yet.
+    // The first owner hangs, and no node has noticed yet.
     let first = net.node(0).owners(ada.key())[0];
     net.lose(move |envelope| envelope.to == first);
-    let host = (0..3).find(|host| net.incarnation(*host) != first).expect("another one");
+    let host = (0..3).find(|host| net.incarnation(*host) != first).expect("another host");
     let creation = sign_in(&mut net, host, &ada, 99);
     let (ticket, asked) = (net.ask(host, creation), net.now);
     net.done(host, ticket);

@@ -55,11 +55,11 @@ fn a_joining_node_is_not_authoritative_before_it_has_everything() {
     net.run_ms(500);
     assert!(
         keys().all(|key| !net.node(2).is_authoritative_for(key)),
-        "it owns all, and knows nothing"
+        "c owns every slot but has not caught up"
     );
-    assert!(matches!(net.open(2, key(3), None), OpenOutcome::Session { .. }), "it asks");
+    assert!(matches!(net.open(2, key(3), None), OpenOutcome::Session { .. }), "c fetches it");
     let (c, edits) = (net.incarnation(2), net.edits(0, key(3), vec![set("register", "x")]));
-    assert_eq!(net.commit(2, edits).version.get(c), None, "it stamps nothing");
+    assert_eq!(net.commit(2, edits).version.get(c), None, "c does not stamp the write");
     assert!(net.hosts[2].synced.is_empty());
     net.lose_nothing();
     net.run_until("c has caught up", |net| !net.hosts[2].synced.is_empty());
@@ -82,8 +82,8 @@ fn copies_on_leaving_owners_are_not_reported() {
         deliver_view_to_all(&mut net);
         let ticket = net.ask_save(1, key, Ack::One, vec![set("register", "x")]);
         net.run_ms(500);
-        assert_eq!(net.register(0, key, "register"), "x", "the one that leaves has it");
-        assert!(!net.hosts[1].committed.contains_key(&ticket), "which is not enough");
+        assert_eq!(net.register(0, key, "register"), "x", "the leaving owner has the write");
+        assert!(!net.hosts[1].committed.contains_key(&ticket), "a's ack is not enough");
         if is_reached {
             net.lose_nothing();
         }
@@ -96,7 +96,7 @@ fn copies_on_leaving_owners_are_not_reported() {
 /// Tests rule acks-from-owners (V3): new owners get whole sessions, without waiting for a
 /// comparison.
 #[test]
-fn a_commit_that_waits_reaches_owners_that_come_meanwhile() {
+fn a_pending_commit_reaches_new_owners() {
     let (mut net, key) = Net::owned_by(3, 2, &[0, 1]);
     net.hold_views();
     let b = net.incarnation(1);
@@ -106,17 +106,17 @@ fn a_commit_that_waits_reaches_owners_that_come_meanwhile() {
     net.resize(3);
     deliver_view_to_all(&mut net);
     net.run_ms(50);
-    assert_eq!(net.register(2, key, "register"), "x", "the new owner is told");
-    assert!(!net.hosts[0].committed.contains_key(&ticket), "the old one has not answered");
+    assert_eq!(net.register(2, key, "register"), "x", "the new owner has the write");
+    assert!(!net.hosts[0].committed.contains_key(&ticket), "b has not acknowledged");
     net.lose(is_repair);
     net.run_ms(2_000);
     let asked = net.done(0, ticket).report.asked;
-    assert_eq!(asked, 2, "by the layout that there is when it is answered");
+    assert_eq!(asked, 2, "the report uses the current layout");
 }
 
 /// Tests rule ack-after-adopting (V2): in the later view, there may be owners that lack the write.
 #[test]
-fn an_ack_of_a_later_epoch_counts_when_that_is_adopted() {
+fn an_ack_from_a_later_epoch_counts_once_the_epoch_is_adopted() {
     let mut net = Net::agreed(3, 0, 0);
     net.create(0, key(1));
     net.settle();
@@ -168,7 +168,7 @@ fn catching_up_waits_for_a_source_and_goes_on_when_it_is_removed() {
     net.cut(0, 3);
     net.join(3);
     net.run_ms(REPAIR_INTERVAL_MS);
-    assert_eq!(net.view().layouts.len(), 2, "a may have what b and c have not");
+    assert_eq!(net.view().layouts.len(), 2, "a may have data that b and c lack");
     let a = net.incarnation(0);
     net.crash(0);
     net.remove(a);
@@ -197,7 +197,7 @@ fn new_owners_ask_each_other_when_no_earlier_one_is_left() {
     net.run_until("c has caught up", |net| !net.hosts[2].synced.is_empty());
     net.report(2);
     for incarnation in [a, b] {
-        let host = net.host_of(incarnation).expect("it runs");
+        let host = net.host_of(incarnation).expect("the node is running");
         net.crash(host);
         net.decide(MembershipCommand::Remove { incarnation, accept_loss: false })
             .expect("c has everything");
@@ -206,7 +206,7 @@ fn new_owners_ask_each_other_when_no_earlier_one_is_left() {
     net.deliver_view(3);
     net.run_ms(1_000);
     let denies = |key: &SessionKey| net.node(3).is_authoritative_for(*key) && !net.holds(3, *key);
-    assert_eq!(keys().find(denies), None, "d must not speak for what only c has");
+    assert_eq!(keys().find(denies), None, "d is not authoritative for data that only c has");
     assert!(net.hosts[3].synced.is_empty());
     net.calm();
     assert!(keys().all(|key| holders(&net, key) == 2), "c had it, and now d has it");
@@ -215,12 +215,12 @@ fn new_owners_ask_each_other_when_no_earlier_one_is_left() {
 /// Tests rules confirm-absence (N1), owners-write (N2) and fetch-without-keeping (N3), and promise
 /// P11.
 #[test]
-fn a_node_that_is_no_owner_fetches_each_time_and_keeps_nothing() {
+fn a_non_owner_fetches_each_time_and_keeps_nothing() {
     let (mut net, key) = Net::owned_by(3, 1, &[0]);
     net.log.clear();
     for _ in 0..2 {
         let OpenOutcome::Session { session, .. } = net.open(1, key, None) else {
-            panic!("it lives")
+            panic!("expected a live session")
         };
         assert_eq!(session.version, net.version(0, key));
     }
@@ -241,7 +241,7 @@ fn a_node_that_is_no_owner_fetches_each_time_and_keeps_nothing() {
 fn only_authoritative_owners_deny_a_session() {
     let mut net = Net::agreed(3, 1, 0);
     let key = net.key_owned_by(&[0]);
-    assert_eq!(net.open(1, key, None), OpenOutcome::NotFound, "the owner says so");
+    assert_eq!(net.open(1, key, None), OpenOutcome::NotFound, "the owner confirms it");
     net.crash(0);
     net.run_ms(3_000);
     assert_eq!(net.open(1, key, None), OpenOutcome::Unavailable, "the owner is silent");
@@ -261,7 +261,7 @@ fn only_authoritative_owners_deny_a_session() {
         assert_eq!(
             net.open(2, self::key(number), None),
             OpenOutcome::Unavailable,
-            "it has not caught up"
+            "c has not caught up"
         );
     }
 }
@@ -283,12 +283,12 @@ fn a_denial_from_a_finished_layout_does_not_count() {
         Message::Fetch { request, .. } => Some(request),
         _ => None,
     });
-    let request = asked.expect("it asks");
+    let request = asked.expect("a fetch");
     let View { generation, layouts, .. } = net.view().clone();
     let message = Message::Fetched { request, synced: true, delta: None };
     let mut addressed = envelope((generation, layouts[0].epoch - 1), a, b, message);
     net.handle(1, a, addressed.clone());
-    assert!(!net.hosts[1].opened.contains_key(&ticket), "it may be one of long ago");
+    assert!(!net.hosts[1].opened.contains_key(&ticket), "an outdated answer is ignored");
     addressed.epoch = layouts[0].epoch;
     net.handle(1, a, addressed);
     assert_eq!(net.hosts[1].opened[&ticket], OpenOutcome::NotFound);
@@ -309,7 +309,7 @@ fn a_former_owner_drops_its_data_after_its_writes_have_arrived() {
     assert!(net.holds(0, key), "its layout is still in force");
     let a = net.incarnation(0);
     net.lose(move |e| e.from == a && (is_deltas(e) || is_repair(e)));
-    assert!(net.write(0, key, "late").version.get(a).is_some(), "and it stamps");
+    assert!(net.write(0, key, "late").version.get(a).is_some(), "a still stamps writes");
     net.report(1);
     net.report(2);
     assert_eq!(net.view().layouts.len(), 1);
@@ -318,11 +318,11 @@ fn a_former_owner_drops_its_data_after_its_writes_have_arrived() {
     let before = net.version(0, key).get(a);
     let ticket = net.ask(0, Commit { context: net.version(1, key), ..edits });
     let version = net.done(0, ticket).version;
-    assert!(version.get(a) != before, "another executes it: {version:?}");
+    assert!(version.get(a) != before, "another owner executes the commit: {version:?}");
     net.run_ms(2_000);
     assert!(net.holds(0, key), "the others lack its last write");
     net.lose_nothing();
-    net.run_until("a gives it up", |net| !net.holds(0, key));
+    net.run_until("a drops the slot", |net| !net.holds(0, key));
     for host in [1, 2] {
         assert_eq!(net.register(host, key, "register"), "late");
         assert!(net.version(host, key).get(a) == before);
@@ -333,15 +333,15 @@ fn a_former_owner_drops_its_data_after_its_writes_have_arrived() {
 /// Tests rules drop-after-handoff (V9), drain-then-leave (V12) and explicit-loss (V8): a node that
 /// drains leaves nothing behind.
 #[test]
-fn a_node_that_drains_hands_over_and_goes() {
+fn a_draining_node_hands_over_its_data_and_leaves() {
     let mut net = Net::agreed(3, 2, 0);
     fill(&mut net);
     assert!(!net.node(0).handoff_progress().is_complete());
     net.drain_member(0);
-    net.run_until("all is handed over", |net| net.node(0).handoff_progress().is_complete());
+    net.run_until("the handoff is complete", |net| net.node(0).handoff_progress().is_complete());
     let a = net.incarnation(0);
     net.decide(MembershipCommand::Remove { incarnation: a, accept_loss: false })
-        .expect("nobody needs it");
+        .expect("a has handed over its data");
     assert!(net.hosts[0].removed);
     net.crash(0);
     net.settle();
@@ -373,8 +373,11 @@ fn changing_the_number_of_copies_loses_nothing() {
         assert!(keys().all(|key| holders(&net, key) == expected), "{expected} copies");
         let owner = net.owners(0, busy)[0];
         assert_eq!(net.counter(owner, busy, "sum"), 20);
-        let of = net.node(3).store().bytes();
-        assert!(of < bytes * (expected + 1) / 4, "{of} of {bytes} bytes with {expected} copies");
+        let stored = net.node(3).store().bytes();
+        assert!(
+            stored < bytes * (expected + 1) / 4,
+            "{stored} of {bytes} bytes with {expected} copies"
+        );
     }
 }
 
@@ -385,11 +388,11 @@ fn conditional_edits_meet_at_one_owner_during_a_transition() {
     net.hold_views();
     net.drain_member(0);
     deliver_view_to_all(&mut net);
-    let at = net.version(0, key);
+    let context = net.version(0, key);
     let edit = Edit::CompareAndSet { name: name("once"), value: "x".into(), expected: None };
     let tickets = [0, 1, 2, 3].map(|host| {
         let commit = net.edits(host, key, vec![edit.clone()]);
-        net.ask(host, Commit { context: at.clone(), ..commit })
+        net.ask(host, Commit { context: context.clone(), ..commit })
     });
     let outcomes = [0, 1, 2, 3].map(|host| net.outcome(host, tickets[host]));
     let done = outcomes.iter().filter(|outcome| matches!(outcome, CommitOutcome::Done(_))).count();

@@ -26,7 +26,7 @@ impl Net {
             if !self.is_correct {
                 continue;
             }
-            assert_eq!(host.violations, [], "nobody breaks the protocol unless a test says so");
+            assert_eq!(host.violations, [], "a correct node was accused of a violation");
             // Rule drop-after-handoff (V9): after dropping a slot, a node may get its data again
             // from a peer that is behind. Other ends stay known.
             host.seen.retain(|key, seen| {
@@ -42,7 +42,7 @@ impl Net {
                     Some(None) => panic!("I-TOMB: {key:?} came back at {}", host.name),
                     Some(Some((version, last_access))) => assert!(
                         session.version.covers_all(&version) && session.last_access >= last_access,
-                        "I-MONO: {key:?} at {} had {version:?} of {last_access:?}, has {:?} of {:?}",
+                        "I-MONO: {key:?} at {} had {version:?}, {last_access:?}; has {:?}, {:?}",
                         host.name,
                         session.version,
                         session.last_access

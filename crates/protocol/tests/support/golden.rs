@@ -24,7 +24,7 @@ pub(crate) fn bytes_of(golden: &str, label: &str) -> Vec<u8> {
     bytes.map(|pair| u8::from_str_radix(&pair, 16).expect("two hex digits")).collect()
 }
 
-/// Checks that the bytes are those of the file. With `REPLICA_BLESS` it writes them instead.
+/// Checks that the bytes match the file. With `REPLICA_BLESS` it writes them instead.
 #[allow(clippy::disallowed_methods, reason = "a variable turns recording on")]
 pub(crate) fn check(file: &str, golden: &str, recorded: &str) {
     if std::env::var_os("REPLICA_BLESS").is_some() {
@@ -34,7 +34,7 @@ pub(crate) fn check(file: &str, golden: &str, recorded: &str) {
     let differs = golden.lines().zip(recorded.lines()).find(|(old, new)| old != new);
     assert!(
         golden == recorded,
-        "the bytes in {file} changed (first at {differs:?}): the previous release cannot read them, \
-         or this one cannot read its disk. The top of this test says what to do"
+        "the bytes in {file} changed (first at {differs:?}): the previous release cannot read \
+         them, or this release cannot read older files. See the comment at the top of this test"
     );
 }

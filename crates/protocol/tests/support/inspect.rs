@@ -7,12 +7,12 @@ use super::{Net, name};
 
 impl Net {
     pub(crate) fn node(&self, host: usize) -> &Node {
-        self.hosts[host].node.as_ref().expect("it runs")
+        self.hosts[host].node.as_ref().expect("the node is running")
     }
 
     /// For input that the other parts of the process would not give.
     pub(crate) fn node_mut(&mut self, host: usize) -> &mut Node {
-        self.hosts[host].node.as_mut().expect("it runs")
+        self.hosts[host].node.as_mut().expect("the node is running")
     }
 
     pub(crate) fn nodes(&self) -> impl Iterator<Item = &Node> {

@@ -22,7 +22,7 @@ pub(crate) struct Membership {
     /// Index of the latest command.
     index: u64,
     /// True while nodes report to the log at once, and get every view at once.
-    pub(crate) follows: bool,
+    pub(crate) auto_deliver: bool,
     /// All views so far.
     pub(crate) views: Vec<View>,
 }
@@ -57,7 +57,7 @@ impl Net {
         net.membership = Some(Membership {
             membership_state: MembershipState::new(SLOTS, Rules::default()),
             index: 0,
-            follows: true,
+            auto_deliver: true,
             views: Vec::new(),
         });
         net.decide(MembershipCommand::Begin {
@@ -65,7 +65,7 @@ impl Net {
             copies: copies(number),
             protocol: protocol::wire::WIRE_VERSION,
         })
-        .expect("the first");
+        .expect("the log is empty");
         for host in 0..count {
             net.join(host);
         }
@@ -103,18 +103,18 @@ impl Net {
 
     /// From now on, nodes report and get views only when the test says so.
     pub(crate) fn hold_views(&mut self) {
-        self.membership_mut().follows = false;
+        self.membership_mut().auto_deliver = false;
     }
 
     /// Nodes report and get views at once again.
     pub(crate) fn release_views(&mut self) {
-        self.membership_mut().follows = true;
-        self.follow();
+        self.membership_mut().auto_deliver = true;
+        self.propagate_views();
     }
 
     /// The first `count` hosts catch up and report it. No node knows yet what follows from that.
     pub(crate) fn report_first(&mut self, count: usize) {
-        self.run_until("they have caught up", |net| {
+        self.run_until("the hosts have caught up", |net| {
             net.hosts[..count].iter().all(|host| !host.synced.is_empty())
         });
         (0..count).for_each(|host| self.report(host));
@@ -128,13 +128,13 @@ impl Net {
     }
 
     /// Appends a command to the log.
-    #[expect(clippy::needless_pass_by_value, reason = "so the tests read better")]
+    #[expect(clippy::needless_pass_by_value, reason = "keeps the call sites short")]
     pub(crate) fn decide(&mut self, command: MembershipCommand) -> Result<(), CommandError> {
         let membership = self.membership_mut();
         membership.index += 1;
         membership.membership_state.apply(membership.index, &command)?;
         membership.views.push(membership.membership_state.view().clone());
-        self.follow();
+        self.propagate_views();
         Ok(())
     }
 
@@ -147,13 +147,13 @@ impl Net {
 
     /// The running process of the host, which was removed, joins again with its data.
     pub(crate) fn rejoin(&mut self, host: usize) {
-        assert!(self.hosts[host].removed, "it is a member");
-        let node = self.hosts[host].node.take().expect("it lives");
+        assert!(self.hosts[host].removed, "only a removed process can rejoin");
+        let node = self.hosts[host].node.take().expect("the node is running");
         self.join_as(host, self.hosts[host].start, Some(node.into_snapshot()));
     }
 
     fn join_as(&mut self, host: usize, start: u64, snapshot: Option<Snapshot>) {
-        let follows = std::mem::replace(&mut self.membership_mut().follows, false);
+        let auto_deliver = std::mem::replace(&mut self.membership_mut().auto_deliver, false);
         let (name, incarnation) =
             (self.hosts[host].name.clone(), Incarnation(self.membership().index + 1));
         self.decide(MembershipCommand::Join {
@@ -163,7 +163,7 @@ impl Net {
             start,
             version: protocol::wire::WIRE_VERSION,
         })
-        .expect("it is new");
+        .expect("the join succeeds");
         self.start_as(host, incarnation, self.view().clone(), snapshot);
         self.hosts[host].start = start;
         for other in 0..self.hosts.len() {
@@ -173,8 +173,8 @@ impl Net {
             }
         }
         self.drain(host);
-        self.membership_mut().follows = follows;
-        self.follow();
+        self.membership_mut().auto_deliver = auto_deliver;
+        self.propagate_views();
     }
 
     fn connect(&mut self, host: usize, other: usize) {
@@ -187,18 +187,19 @@ impl Net {
     /// A member starts to hand over its data.
     pub(crate) fn drain_member(&mut self, host: usize) {
         let incarnation = self.incarnation(host);
-        self.decide(MembershipCommand::Drain { incarnation }).expect("it is a member");
+        self.decide(MembershipCommand::Drain { incarnation }).expect("a member");
     }
 
     /// Removes a process, even if data is lost.
     pub(crate) fn remove(&mut self, incarnation: Incarnation) {
         self.decide(MembershipCommand::Remove { incarnation, accept_loss: true })
-            .expect("it is a member");
+            .expect("a member");
     }
 
     /// Changes the number of copies; 0 for all.
     pub(crate) fn resize(&mut self, number: u16) {
-        self.decide(MembershipCommand::Resize { copies: copies(number) }).expect("it is another");
+        self.decide(MembershipCommand::Resize { copies: copies(number) })
+            .expect("a different count");
     }
 
     /// Three members and a key that only `a` owns, which is leaving. In the next view `c` owns the
@@ -224,7 +225,7 @@ impl Net {
     /// `host` gets this view.
     pub(crate) fn deliver_given_view(&mut self, host: usize, view: View) {
         let now = self.time(host);
-        self.hosts[host].node.as_mut().expect("it runs").handle_view(view, now);
+        self.hosts[host].node.as_mut().expect("the node is running").handle_view(view, now);
         self.drain(host);
     }
 
@@ -241,8 +242,8 @@ impl Net {
     }
 
     /// Unless the test holds views back: nodes report where they are synced, and get all views.
-    pub(super) fn follow(&mut self) {
-        while self.membership.as_ref().is_some_and(|membership| membership.follows) {
+    pub(super) fn propagate_views(&mut self) {
+        while self.membership.as_ref().is_some_and(|membership| membership.auto_deliver) {
             let has_report = |host: &Host| host.node.is_some() && !host.synced.is_empty();
             if let Some(host) = self.hosts.iter().position(has_report) {
                 self.report(host);

@@ -43,16 +43,16 @@ pub(crate) const LIFE_MS: u64 = 3_600_000;
 
 pub(crate) const IDLE_MS: u64 = 600_000;
 
-enum Sent {
+enum Payload {
     Frame(Vec<u8>),
-    Beat(Heartbeat),
+    Heartbeat(Heartbeat),
 }
 
 struct Packet {
     from: usize,
     to: usize,
     incarnation: Incarnation,
-    sent: Sent,
+    sent: Payload,
 }
 
 /// One member: its process, if it runs, and the events for its application.
@@ -79,7 +79,7 @@ pub(crate) struct Host {
     seen: BTreeMap<SessionKey, Option<(VersionVector, Time)>>,
 }
 
-type Loses = Box<dyn FnMut(&Envelope) -> bool>;
+type LossFilter = Box<dyn FnMut(&Envelope) -> bool>;
 
 pub(crate) struct Net {
     pub(crate) now: Time,
@@ -87,7 +87,7 @@ pub(crate) struct Net {
     packets: BTreeMap<(Time, u64), Packet>,
     sequence: u64,
     cut: BTreeSet<(usize, usize)>,
-    loses: Option<Loses>,
+    loses: Option<LossFilter>,
     options: fn(&mut Options),
     tickets: u64,
     membership: Option<Membership>,
@@ -121,7 +121,7 @@ pub(crate) fn key_in(slot: u16, number: u16) -> SessionKey {
 impl Host {
     /// An envelope arrives. The resulting output is not collected.
     pub(crate) fn handle(&mut self, from: Incarnation, envelope: Envelope, now: Time) {
-        self.node.as_mut().expect("it runs").handle_message(from, envelope, now);
+        self.node.as_mut().expect("the node is running").handle_message(from, envelope, now);
     }
 }
 
@@ -137,7 +137,9 @@ impl Net {
 
     pub(crate) fn synced_with(count: usize, options: fn(&mut Options)) -> Self {
         let mut net = Self::with(count, options);
-        net.run_until("all serve", |net| net.nodes().all(Node::is_synced) && net.has_converged());
+        net.run_until("all nodes are synced", |net| {
+            net.nodes().all(Node::is_synced) && net.has_converged()
+        });
         net.run_ms(100);
         net.log.clear();
         net
@@ -202,7 +204,7 @@ impl Net {
     pub(crate) fn set_link(&mut self, a: usize, b: usize, up: bool) {
         for (host, other) in [(a, b), (b, a)] {
             let (peer, now) = (self.incarnation(other), self.time(host));
-            let node = self.hosts[host].node.as_mut().expect("it runs");
+            let node = self.hosts[host].node.as_mut().expect("the node is running");
             node.handle_reachable(peer, up, now);
             self.drain(host);
         }
@@ -295,7 +297,7 @@ impl Net {
         let (name, incarnation, now) =
             (self.hosts[other].name.clone(), self.incarnation(other), self.time(host));
         let target = &mut self.hosts[host];
-        let node = target.node.as_mut().expect("it runs");
+        let node = target.node.as_mut().expect("the node is running");
         let mut view = node.view().clone();
         view.started(&name, incarnation);
         node.handle_view(view, now);
@@ -318,7 +320,7 @@ impl Net {
             for host in 0..self.hosts.len() {
                 self.tick(host);
             }
-            self.follow();
+            self.propagate_views();
             self.check();
         }
     }
@@ -360,8 +362,8 @@ impl Net {
             return;
         };
         match packet.sent {
-            Sent::Beat(beat) => target.liveness.handle_heartbeat(&name, beat, now),
-            Sent::Frame(bytes) => match Frame::decode(&bytes) {
+            Payload::Heartbeat(beat) => target.liveness.handle_heartbeat(&name, beat, now),
+            Payload::Frame(bytes) => match Frame::decode(&bytes) {
                 Ok(Frame::Envelope(envelope)) => {
                     node.handle_message(packet.incarnation, envelope, now);
                 }
@@ -411,7 +413,7 @@ impl Net {
             self.log.push(envelope.clone());
             if let Some(to) = to.filter(|_| !lost) {
                 let frame = Frame::Envelope(envelope).encode(WIRE_VERSION);
-                self.post(host, to, Sent::Frame(frame));
+                self.post(host, to, Payload::Frame(frame));
             }
         }
     }
@@ -420,9 +422,9 @@ impl Net {
         let member = |hosts: &[Host], name| hosts.iter().position(|host| host.name == name);
         if let LivenessEvent::Send(name, beat) = event {
             let to = member(&self.hosts, name).expect("a member");
-            return self.post(host, to, Sent::Beat(beat));
+            return self.post(host, to, Payload::Heartbeat(beat));
         }
-        let node = self.hosts[host].node.as_mut().expect("it runs");
+        let node = self.hosts[host].node.as_mut().expect("the node is running");
         match event {
             LivenessEvent::Reachable(_, incarnation) => {
                 node.handle_reachable(incarnation, true, now);
@@ -435,7 +437,7 @@ impl Net {
         }
     }
 
-    fn post(&mut self, from: usize, to: usize, sent: Sent) {
+    fn post(&mut self, from: usize, to: usize, sent: Payload) {
         if self.cut.contains(&(from, to)) {
             return;
         }

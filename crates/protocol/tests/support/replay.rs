@@ -4,7 +4,7 @@
 use std::path::Path;
 
 /// Runs every input of a folder and returns their number.
-#[allow(clippy::disallowed_methods, reason = "whatever a fuzzer found is added as a file")]
+#[allow(clippy::disallowed_methods, reason = "the corpus is a folder of files")]
 pub(crate) fn replay(folder: impl AsRef<Path>, run: fn(&[u8])) -> usize {
     let mut files: Vec<_> = std::fs::read_dir(folder)
         .expect("the folder of inputs")

@@ -21,7 +21,7 @@ impl Net {
     /// Sends a commit; the answer goes to [`Host::committed`].
     pub(crate) fn ask(&mut self, host: usize, commit: Commit) -> Ticket {
         let (ticket, now) = (self.ticket(), self.time(host));
-        let node = self.hosts[host].node.as_mut().expect("it runs");
+        let node = self.hosts[host].node.as_mut().expect("the node is running");
         node.commit(ticket, commit, now.plus(REQUEST_MS), now);
         self.drain(host);
         ticket
@@ -39,7 +39,7 @@ impl Net {
     pub(crate) fn done(&mut self, host: usize, ticket: Ticket) -> CommitReceipt {
         match self.outcome(host, ticket) {
             CommitOutcome::Done(receipt) => receipt,
-            other => panic!("it was to be done, and is {other:?}"),
+            other => panic!("expected Done, got {other:?}"),
         }
     }
 
@@ -76,7 +76,7 @@ impl Net {
     /// A header for a new session, made by this node.
     pub(crate) fn header(&mut self, host: usize) -> SessionHeader {
         let now = self.time(host);
-        let node = self.hosts[host].node.as_mut().expect("it runs");
+        let node = self.hosts[host].node.as_mut().expect("the node is running");
         let created = node.next_timestamp(now);
         SessionHeader {
             created,
@@ -94,8 +94,8 @@ impl Net {
 
     /// The commit with these edits, by a request that has just opened the session at `host`.
     pub(crate) fn edits(&self, host: usize, key: SessionKey, edits: Vec<Edit>) -> Commit {
-        let at = self.version(host, key);
-        Commit { key, lifecycle: Lifecycle::Keep, context: at, edits, level: Ack::Local }
+        let context = self.version(host, key);
+        Commit { key, lifecycle: Lifecycle::Keep, context, edits, level: Ack::Local }
     }
 
     /// Creates a session at `host`.
@@ -156,7 +156,7 @@ impl Net {
         ms: u64,
     ) -> Ticket {
         let (ticket, now) = (self.ticket(), self.time(host));
-        let node = self.hosts[host].node.as_mut().expect("it runs");
+        let node = self.hosts[host].node.as_mut().expect("the node is running");
         node.open(ticket, key, token, now.plus(ms), now);
         self.drain(host);
         ticket

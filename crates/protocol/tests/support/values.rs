@@ -79,8 +79,8 @@ pub(crate) fn session() -> Session {
     ];
     for edit in written {
         clock.observe(&session.version);
-        let (at, stamp) = (session.version.clone(), clock.next_timestamp(NOW.plus(5)));
-        let delta = session.make_delta(KEY, &[edit], &at, stamp, &SessionLimits::default());
+        let (context, stamp) = (session.version.clone(), clock.next_timestamp(NOW.plus(5)));
+        let delta = session.make_delta(KEY, &[edit], &context, stamp, &SessionLimits::default());
         if let Some(Delta { body: DeltaBody::Fragment(change), .. }) = delta.expect("an edit") {
             session.merge(&change).expect("no gap");
         }
@@ -104,7 +104,7 @@ fn refusals() -> Vec<DeltaRefusal> {
     let reasons = [
         EndReason::Logout,
         EndReason::Forced,
-        EndReason::RotatedIds,
+        EndReason::Rotated,
         EndReason::MaxSessions,
         EndReason::Evicted,
         EndReason::Expired,
@@ -179,7 +179,7 @@ fn live_messages() -> Vec<(String, Message)> {
     for (label, lifecycle, level) in [
         ("keep", Lifecycle::Keep, Ack::Local),
         ("create", Lifecycle::Create(header()), Ack::One),
-        ("end", Lifecycle::End(EndReason::RotatedIds), Ack::All),
+        ("end", Lifecycle::End(EndReason::Rotated), Ack::All),
         ("replace", Lifecycle::Replace(header(), KEY), Ack::One),
         ("end-all", Lifecycle::EndAll(NOW), Ack::All),
         ("list", Lifecycle::List, Ack::Local),

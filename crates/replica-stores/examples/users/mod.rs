@@ -18,7 +18,7 @@ pub(crate) struct Login {
 impl Login {
     /// Returns the user if the password is right. Blocks, because hashing takes long by design.
     pub(crate) fn verify(self) -> Option<String> {
-        // Also for an unknown user, so that the time does not tell who has an account.
+        // Also for an unknown user, so that timing does not reveal who has an account.
         let verified = Argon2::default().verify_password(self.password.as_bytes(), PASSWORD_HASH);
         (verified.is_ok() && self.user == "ada").then_some(self.user)
     }

@@ -1,6 +1,6 @@
 //! Races between requests of one browser, through each way to use a replica.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on fails")]
+#![expect(clippy::unwrap_used, reason = "a failure in a helper fails the test")]
 
 mod apps;
 

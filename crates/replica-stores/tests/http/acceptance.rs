@@ -1,4 +1,4 @@
-//! What tower-sessions expects of a store. The cases are those of its own test suite.
+//! What tower-sessions expects of a store. The cases come from its own test suite.
 
 use std::sync::Arc;
 
@@ -84,10 +84,10 @@ async fn a_session_expires_when_the_application_says() {
     browser.ok(&app, "/expire?seconds=1").await;
     assert_eq!(browser.ok(&app, "/get?name=a").await, "1");
     let deadline = Instant::now() + std::time::Duration::from_secs(20);
-    let mut looks = interval(std::time::Duration::from_millis(10));
+    let mut ticks = interval(std::time::Duration::from_millis(10));
     while browser.ok(&app, "/get?name=a").await == "1" {
-        assert!(Instant::now() < deadline, "it does not expire");
-        looks.tick().await;
+        assert!(Instant::now() < deadline, "the session did not expire");
+        ticks.tick().await;
     }
 }
 
@@ -99,7 +99,7 @@ async fn records_keep_their_content_and_expiry() {
     let mut record = Record { id: given, data: Default::default(), expiry_date };
     record.data.insert("a".to_owned(), "1".into());
     store.create(&mut record).await.unwrap();
-    assert_ne!(record.id, given, "the store draws the ids");
+    assert_ne!(record.id, given, "the store generates the ids");
     let content = |record: &Record| (record.id, record.expiry_date, record.data["a"].clone());
     let loaded = store.load(&record.id).await.unwrap().unwrap();
     assert_eq!(content(&loaded), content(&record));
@@ -168,7 +168,8 @@ async fn every_node_serves_a_new_session() {
     }
 }
 
-/// tower-sessions starts a new session if the store knows none, and the visitor would be signed out.
+/// tower-sessions starts a new session if the store knows none, and the visitor would be signed
+/// out.
 #[tokio::test]
 async fn an_unavailable_session_is_an_error() {
     let replica = Replica::local().await.unwrap();
@@ -183,7 +184,7 @@ async fn an_unavailable_session_is_an_error() {
 
 /// `cycle_id` copies the session as the request has loaded it.
 #[tokio::test]
-async fn a_login_outlives_a_logout_meanwhile_but_the_old_data_does_not() {
+async fn a_login_survives_a_concurrent_logout_but_the_old_data_does_not() {
     let store = ReplicaStore::new(&Replica::local().await.unwrap());
     let expiry_date = OffsetDateTime::now_utc() + Duration::hours(1);
     let mut record = Record { id: Id::default(), data: Default::default(), expiry_date };

@@ -1,7 +1,7 @@
 //! Applications with tower-sessions, axum-login and actix-identity that keep their sessions in a
 //! replica.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on fails")]
+#![expect(clippy::unwrap_used, reason = "a failure in a helper fails the test")]
 
 mod acceptance;
 mod actix_identity;

@@ -14,7 +14,7 @@ const NEEDED: &str = "cluster.name = \"shop\"\n\
 /// Parses `bytes` as a configuration, alone and after the required keys.
 ///
 /// # Panics
-/// An error is empty, or a line of it does not name the place and the key.
+/// An error is empty, or a line of it does not name the source and the key.
 pub fn config(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     read(&text);
@@ -36,7 +36,7 @@ fn read(text: &str) {
         let is_placed = ["configuration", "default"].iter().any(|place| line.starts_with(place));
         assert!(
             is_placed && (!problem.key().is_empty() || line.len() > 20),
-            "says nothing: {line}"
+            "uninformative message: {line}"
         );
         assert!(line.contains(problem.key()), "{} is not in: {line}", problem.key());
     }
@@ -59,7 +59,7 @@ pub fn cookies(bytes: &[u8]) {
     };
     assert_eq!(answer.body, count, "the session is found whatever the token is");
     if let Some(text) = answer.cookies.get(service.id_name()) {
-        let id: SessionId = text.parse().expect("what is sent is an id");
+        let id: SessionId = text.parse().expect("the id cookie is valid");
         assert_eq!(id.to_cookie(), *text);
     }
 }

@@ -52,7 +52,7 @@ impl Service {
             let service = Self::start();
             let answer = service.send("/incr", None);
             let id = answer.cookies[service.id_name()].clone();
-            service.id.set(id).expect("it is the first");
+            service.id.set(id).expect("the id is set only once");
             service
         })
     }
@@ -87,7 +87,7 @@ impl Service {
 
     /// The id of the known session, and its count.
     pub fn known(&self) -> (String, &'static str) {
-        (self.id.get().expect("it has begun").clone(), "1")
+        (self.id.get().expect("the session was created").clone(), "1")
     }
 
     /// Sends a request with these cookies; `None` if they are not a valid header value.
@@ -106,11 +106,11 @@ impl Service {
             let Ok(answer) = self.app.clone().oneshot(request).await;
             let (head, body) = answer.into_parts();
             let body = to_bytes(body, usize::MAX).await.expect("a body");
-            let body = String::from_utf8(body.to_vec()).expect("a text");
+            let body = String::from_utf8(body.to_vec()).expect("valid text");
             assert_eq!(head.status, StatusCode::OK, "{body}");
             let set = head.headers.get_all(SET_COOKIE).iter();
             let cookies = set.map(|value| {
-                let text = value.to_str().expect("a text");
+                let text = value.to_str().expect("valid text");
                 let pair = text.split(';').next().expect("a pair");
                 let (name, value) = pair.split_once('=').expect("a name and a value");
                 (name.to_owned(), value.to_owned())

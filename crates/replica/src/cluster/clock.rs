@@ -91,7 +91,7 @@ impl SlewedClock {
         }
         let slew = (behind / SLEW_HORIZON_S).clamp(-SLEW_PPM_MAX, SLEW_PPM_MAX);
         let is_far = behind.abs() > STEP_US;
-        let leads_away = match others {
+        let diverges = match others {
             PeerClocks::Absent => false,
             PeerClocks::Silent => is_far,
             // Half the offset at which this clock would count as wrong (rule H3).
@@ -100,9 +100,9 @@ impl SlewedClock {
             }
             PeerClocks::Ahead(ms) => is_far && ms.saturating_mul(1_000) >= STEP_US / 2,
         };
-        let rate_ppm = if leads_away { 0 } else { slew };
+        let rate_ppm = if diverges { 0 } else { slew };
         *self = Self { monotonic: reading.monotonic, time, rate_ppm };
-        if leads_away { ClockAdjustment::Refused } else { ClockAdjustment::Slewing }
+        if diverges { ClockAdjustment::Refused } else { ClockAdjustment::Slewing }
     }
 }
 
@@ -265,7 +265,7 @@ mod tests {
         assert_eq!(slewed.at(SECOND), wall);
         let mut slewed = started();
         assert_eq!(slewed.adjust(reading, PeerClocks::Ahead(3_600_000)), ClockAdjustment::Set);
-        assert_eq!(slewed.at(SECOND), START + SECOND + 3_599 * SECOND, "no more than both say");
+        assert_eq!(slewed.at(SECOND), START + SECOND + 3_599 * SECOND, "the smaller offset wins");
     }
 
     /// Tests rule monotonic-time (H2): without confirmation by the others, a wall clock that is off

@@ -1,8 +1,8 @@
 //! Whether this node reaches a majority of the members, and whether it then refuses writes.
 //!
 //! This does not use Raft: it counts the members of this node's view that answer. After a network
-//! partition, at most one side has a majority. Exactly half is no majority, so the two halves of an
-//! even number of members never both accept writes.
+//! partition, at most one side has a majority. Exactly half is not a majority, so the two halves of
+//! an even number of members never both accept writes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -56,9 +56,9 @@ impl Majority {
         let lost = (*self.lost.lock()).filter(|lost| lost.refuses)?;
         let Reachability { members, reached } = lost.reach;
         Some(format!(
-            "this node reaches {reached} of {members} members, itself included, and takes no \
-             writes without a majority (cluster.without_majority = \"refuse\"): start the others, \
-             or mend the network between them"
+            "this node reaches {reached} of {members} members, itself included, and refuses writes \
+             without a majority (cluster.without_majority = \"refuse\"): start the others, or fix \
+             the network between them"
         ))
     }
 
@@ -116,7 +116,7 @@ impl Driver {
 mod tests {
     use super::*;
 
-    const MOMENT: Duration = Duration::from_millis(1);
+    const ONE_MS: Duration = Duration::from_millis(1);
 
     fn reach(reached: usize, members: usize) -> Reachability {
         Reachability { members, reached }
@@ -138,14 +138,14 @@ mod tests {
     fn bound_refuse_after() {
         let (majority, at) = (Majority::new(WithoutMajority::Refuse), Instant::now());
         assert!(!majority.note(reach(1, 3), at), "it has just started");
-        assert!(!majority.note(reach(1, 3), at + REFUSE_AFTER - MOMENT));
+        assert!(!majority.note(reach(1, 3), at + REFUSE_AFTER - ONE_MS));
         assert!(!majority.refuses() && majority.refusal().is_none());
         assert!(majority.note(reach(1, 3), at + REFUSE_AFTER));
         assert!(majority.refuses() && majority.refusal().unwrap().contains("1 of 3 members"));
-        assert!(!majority.note(reach(1, 3), at + 2 * REFUSE_AFTER), "said once");
+        assert!(!majority.note(reach(1, 3), at + 2 * REFUSE_AFTER), "reported only once");
         assert!(majority.note(reach(2, 3), at + 2 * REFUSE_AFTER));
         assert!(!majority.refuses());
-        assert!(!majority.note(reach(1, 3), at + 2 * REFUSE_AFTER), "it counts anew");
+        assert!(!majority.note(reach(1, 3), at + 2 * REFUSE_AFTER), "the timer restarts");
         assert!(!majority.refuses());
     }
 }

@@ -241,7 +241,7 @@ impl PeerDirectory {
         if self.is_fixed {
             return Some(self.hello.incarnation);
         }
-        process(view, &member_name(&self.own), self.hello.incarnation)
+        member_incarnation(view, &member_name(&self.own), self.hello.incarnation)
     }
 
     pub(crate) fn name_of(&self, incarnation: Incarnation) -> Option<NodeName> {
@@ -254,7 +254,7 @@ impl PeerDirectory {
     }
 
     /// Sets the incarnation of a peer; `None` if it is not a member.
-    pub(crate) fn note(&self, name: &NodeName, incarnation: Option<Incarnation>) {
+    pub(crate) fn set_incarnation(&self, name: &NodeName, incarnation: Option<Incarnation>) {
         let mut names = self.names.write();
         names.by_incarnation.retain(|_, known| known.name != *name);
         names.by_name.remove(name);
@@ -308,7 +308,7 @@ impl PeerDirectory {
 }
 
 /// The incarnation of the process with that start number, if it is a member.
-pub(crate) fn process(
+pub(crate) fn member_incarnation(
     view: &View,
     name: &MemberName,
     Incarnation(start): Incarnation,
@@ -328,11 +328,11 @@ pub(crate) enum Mismatch {
     },
     /// It has other members, or belongs to another cluster.
     Members,
-    /// It has another number of shards.
+    /// It has a different number of shards.
     Shards {
         theirs: u16,
     },
-    /// It is configured for another number of copies.
+    /// It is configured for a different number of copies.
     Copies,
     /// Its incarnation belongs to another member.
     Incarnation,
@@ -351,25 +351,25 @@ impl fmt::Display for Mismatch {
                 let (theirs, ours) = (range(min, max), versions());
                 write!(
                     f,
-                    "it speaks wire version {theirs}, this node {ours}: upgrade the older one, \
-                     over releases that have a version in common"
+                    "it speaks wire version {theirs}, this node {ours}: upgrade the older node, \
+                     through releases that share a wire version"
                 )
             }
             Self::Wire(error) => write!(f, "its handshake cannot be decoded: {error}"),
             Self::Members => f.write_str(
-                "its cluster.members are not the same as here: give all nodes the same list, or \
+                "its cluster.members differs from this node's: give all nodes the same list, or \
                  give all nodes seeds",
             ),
             Self::Shards { theirs } => {
                 write!(f, "it has {theirs} shards, this node {SHARDS}: run the same release")
             }
             Self::Copies => f.write_str(
-                "its [replication] has another number of copies: configure all nodes alike",
+                "its [replication] has a different number of copies: use the same on all nodes",
             ),
             Self::Incarnation => f.write_str("its incarnation belongs to another member"),
             Self::Superseded => f.write_str(
-                "another process of its name has replaced it: stop one of the two, then start the \
-                 other again",
+                "another process with the same name has replaced it: stop one of the two, then \
+                 start the other again",
             ),
         }
     }
@@ -475,7 +475,7 @@ mod tests {
     fn messages_use_the_version_of_the_view() {
         let peer: NodeName = "b".parse().unwrap();
         let directory = PeerDirectory::joining(&"a".parse().unwrap(), 77, &"shop".parse().unwrap());
-        directory.note(&peer, Some(Incarnation(3)));
+        directory.set_incarnation(&peer, Some(Incarnation(3)));
         let route = || directory.route(Incarnation(3), &Message::Pull).map(|(_, version)| version);
         assert_eq!(
             (directory.version_for(&peer), route()),
@@ -489,7 +489,7 @@ mod tests {
             (WIRE_VERSION_MIN + 1, Some(WIRE_VERSION_MIN + 1))
         );
         directory.note_version(&peer, None);
-        assert_eq!(directory.version_for(&peer), WIRE_VERSION_MIN, "what it speaks is not known");
+        assert_eq!(directory.version_for(&peer), WIRE_VERSION_MIN, "peer version unknown");
     }
 
     #[test]
@@ -519,17 +519,17 @@ mod tests {
         (view.members[1].incarnation, view.members[1].start) = (Some(Incarnation(4)), 79);
         assert_eq!(directory.own_incarnation(&view), Some(Incarnation(3)));
         assert_eq!(
-            process(&view, &"b".into(), Incarnation(78)),
+            member_incarnation(&view, &"b".into(), Incarnation(78)),
             None,
-            "another process of its name is"
+            "the member is another process with the same name"
         );
-        assert_eq!(process(&view, &"b".into(), Incarnation(79)), Some(Incarnation(4)));
-        directory.note(&peer, Some(Incarnation(4)));
+        assert_eq!(member_incarnation(&view, &"b".into(), Incarnation(79)), Some(Incarnation(4)));
+        directory.set_incarnation(&peer, Some(Incarnation(4)));
         assert_eq!(
             (directory.name_of(Incarnation(4)), directory.incarnation_of(&peer)),
             (Some(peer.clone()), Some(Incarnation(4)))
         );
-        directory.note(&peer, None);
+        directory.set_incarnation(&peer, None);
         assert_eq!(
             (directory.name_of(Incarnation(4)), directory.incarnation_of(&peer)),
             (None, None)
@@ -572,7 +572,7 @@ mod tests {
         let directory = PeerDirectory::joining(&"a".parse().unwrap(), 77, &"shop".parse().unwrap());
         let peers: [NodeName; 3] = ["b", "c", "d"].map(|name| name.parse().unwrap());
         for (peer, incarnation) in peers.iter().zip(4..) {
-            directory.note(peer, Some(Incarnation(incarnation)));
+            directory.set_incarnation(peer, Some(Incarnation(incarnation)));
         }
         assert_eq!(directory.take_traffic(), []);
         directory.route(Incarnation(4), &Message::Need { request: 1, wants: Vec::new() });

@@ -39,10 +39,7 @@ impl Tasks {
         }
         tasks
     }
-}
 
-impl Tasks {
-    /// Starts a task.
     pub(crate) fn add(&mut self, fatal: &Fatal, task: impl Future<Output = ()> + Send + 'static) {
         self.0.push(spawn(fatal, task));
     }
@@ -102,12 +99,12 @@ struct PanicGuard(Fatal);
 impl Drop for PanicGuard {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            self.0.note("a task of this node has failed; start it again".to_owned());
+            self.0.note("a background task has failed; restart this node".to_owned());
         }
     }
 }
 
-/// Passes the events of a part of the peers to the driver, in order.
+/// Passes the events of a subset of the peers to the driver, in order.
 async fn read(driver: Arc<Driver>, mut events: Events, fatal: Fatal) {
     let mut reader = Reader { driver, connected: BTreeSet::new(), refused: BTreeMap::new() };
     while let Some(event) = events.next().await {
@@ -122,7 +119,7 @@ async fn read(driver: Arc<Driver>, mut events: Events, fatal: Fatal) {
         }
     }
     if !reader.driver.is_closed() {
-        fatal.note("the network part of this node has failed; start it again".to_owned());
+        fatal.note("the network endpoint has failed; restart this node".to_owned());
     }
 }
 
@@ -203,7 +200,7 @@ async fn reload(keys: Arc<ReadMostly<TokenKeys>>, mut file: TokenKeyFile, every:
             Ok(Some(new)) => {
                 is_wrong = false;
                 *keys.write() = new;
-                tracing::info!("took over changed token keys");
+                tracing::info!("reloaded the token keys");
             }
             Err(error) if !is_wrong => {
                 is_wrong = true;

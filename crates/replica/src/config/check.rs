@@ -75,7 +75,7 @@ impl<'a> Checker<'a> {
     }
 
     /// Like `refuse`, for a value that may be the default.
-    pub(super) fn refuse_in_use(&mut self, key: &str, default: impl Display, fault: Fault) {
+    pub(super) fn refuse_with_default(&mut self, key: &str, default: impl Display, fault: Fault) {
         let value = self.given_text(key, default);
         self.refuse_value(key, Some(value), fault);
     }
@@ -84,7 +84,7 @@ impl<'a> Checker<'a> {
         let value_source = match self.layers.value_source(key) {
             // The key is not set, so the remedy is to set it in a file.
             ValueSource::Default => self.layers.file_source(),
-            given_text @ (ValueSource::File(_) | ValueSource::Variable(_)) => given_text,
+            source @ (ValueSource::File(_) | ValueSource::Variable(_)) => source,
         };
         self.problems.push(Problem { value_source, key: key.to_owned(), value, fault });
     }
@@ -217,7 +217,7 @@ fn zone(text: &str) -> Result<String, Fault> {
     if (1..=ZONE_BYTES_MAX).contains(&text.len()) && text.bytes().all(allowed) {
         return Ok(text.to_owned());
     }
-    let expected = "1 to 63 of letters, digits, hyphen, dot and underscore, such as \"eu-1\"";
+    let expected = "1 to 63 letters, digits, hyphens, dots and underscores, such as \"eu-1\"";
     Err(Fault::Type { expected: expected.to_owned() })
 }
 
@@ -233,8 +233,8 @@ pub(super) fn cluster(checker: &mut Checker<'_>, raw: &raw::Cluster) -> Option<C
     let members = match (fixed, &raw.seeds) {
         (Some(members), None) => self::members(checker, members),
         (Some(_), Some(_)) => {
-            let remedy = "remove one: members are fixed, or agreed at run time by way of seeds";
-            let (relation, other) = ("cannot be together with", "cluster.members".to_owned());
+            let remedy = "remove one: members are either fixed or discovered through seeds";
+            let (relation, other) = ("cannot be combined with", "cluster.members".to_owned());
             checker.refuse(SEEDS, Fault::Contradiction { relation, other, remedy });
             None
         }
@@ -250,7 +250,7 @@ pub(super) fn cluster(checker: &mut Checker<'_>, raw: &raw::Cluster) -> Option<C
     let expect = expect(checker, raw.expect, seeds.len(), fixed.is_some());
     let (key, voters) = ("cluster.voters", raw.voters);
     if ![1, 3, 5].contains(&voters) {
-        checker.refuse_in_use(key, voters, Fault::Type { expected: "1, 3 or 5".to_owned() });
+        checker.refuse_with_default(key, voters, Fault::Type { expected: "1, 3 or 5".to_owned() });
     }
     let (min, max) = (VOTER_REPLACE_AFTER_MIN, VOTER_REPLACE_AFTER_MAX);
     let key = "cluster.voter_replace_after";
@@ -298,8 +298,8 @@ fn seeds(checker: &mut Checker<'_>, raw: Option<&Addresses>) -> Vec<Address> {
 fn expect(checker: &mut Checker<'_>, raw: Option<u64>, seeds: usize, is_fixed: bool) -> usize {
     match raw {
         Some(_) if is_fixed => {
-            let remedy = "remove it: members that are fixed are not waited for";
-            let (relation, other) = ("cannot be together with", "cluster.members".to_owned());
+            let remedy = "remove it: a node does not wait for fixed members";
+            let (relation, other) = ("cannot be combined with", "cluster.members".to_owned());
             checker.refuse(EXPECT, Fault::Contradiction { relation, other, remedy });
             1
         }
@@ -308,8 +308,8 @@ fn expect(checker: &mut Checker<'_>, raw: Option<u64>, seeds: usize, is_fixed: b
             if expect.saturating_mul(2) <= seeds {
                 let other = format!("the {seeds} addresses in cluster.seeds");
                 let relation = "is not more than half of";
-                let remedy = "two halves could each found a cluster; give the number of nodes \
-                              that start together";
+                let remedy = "two halves could each found a cluster; set it to the number of nodes \
+                 that start together";
                 checker.refuse(EXPECT, Fault::Contradiction { relation, other, remedy });
             }
             expect
@@ -386,10 +386,10 @@ pub(super) fn replication(
     ReplicationSection { copies, ack, ack_timeout }
 }
 
-/// Returns the number of copies for two keys of the configuration.
+/// Converts `replication.mode` and `replication.backups` to a number of copies.
 ///
 /// # Errors
-/// Those of `replication.mode` and `replication.backups` in a file.
+/// The values are not valid for `replication.mode` and `replication.backups`.
 pub fn copies(mode: &str, backups: u64) -> Result<Copies, ConfigError> {
     let text = format!(
         "cluster = {{ name = \"any\", seeds = [] }}\n\
@@ -399,8 +399,8 @@ pub fn copies(mode: &str, backups: u64) -> Result<Copies, ConfigError> {
     Ok(config.replication.copies)
 }
 
-/// Describes a number of copies by keys of the configuration.
-pub(super) fn described(copies: Copies) -> String {
+/// Formats a number of copies as configuration keys.
+pub(super) fn describe_copies(copies: Copies) -> String {
     match copies {
         Copies::All => "replication.mode = \"all-to-all\"".to_owned(),
         Copies::Count(count) => {
@@ -418,7 +418,7 @@ fn too_few(
     remedy: &'static str,
 ) {
     if (1..needed).contains(&members) {
-        checker.refuse_in_use(key, default, Fault::TooFewMembers { needed, members, remedy });
+        checker.refuse_with_default(key, default, Fault::TooFewMembers { needed, members, remedy });
     }
 }
 

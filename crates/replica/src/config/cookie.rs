@@ -42,9 +42,9 @@ pub(super) fn check(checker: &mut Checker<'_>, raw: &raw::Cookie) -> Option<Cook
     check_scope(checker, raw);
     if raw.same_site == raw::SameSite::None && !raw.secure {
         checker.contradict(
-            ("session.cookie.same_site", &"\"none\"", "does not go with"),
-            ("session.cookie.secure", &false, "does not go with"),
-            "browsers take such a cookie only with secure = true",
+            ("session.cookie.same_site", &"\"none\"", "conflicts with"),
+            ("session.cookie.secure", &false, "conflicts with"),
+            "browsers accept such a cookie only with secure = true",
         );
     }
     let is_bound = raw.host_prefix && raw.secure && raw.path == "/" && raw.domain.is_none();
@@ -72,7 +72,7 @@ fn check_name(checker: &mut Checker<'_>, key: &str, name: &str) {
     // Browsers ignore the case of these prefixes.
     let lower = name.to_ascii_lowercase();
     if lower.starts_with("__host-") || lower.starts_with("__secure-") {
-        let expected = "a name without prefix; \"__Host-\" is put before it where it applies";
+        let expected = "a name without a prefix; \"__Host-\" is added where it applies";
         checker.refuse(key, Fault::Type { expected: expected.to_owned() });
     } else if !is_token(name) || name.len() > NAME_BYTES_MAX {
         let expected = "1 to 64 letters, digits, hyphens and underscores, such as \"session\"";
@@ -90,11 +90,11 @@ fn check_scope(checker: &mut Checker<'_>, raw: &raw::Cookie) {
     let allowed = |byte: u8| byte.is_ascii_graphic() && byte != b';';
     let path = &raw.path;
     if !path.starts_with('/') || path.len() > SCOPE_BYTES_MAX || !path.bytes().all(allowed) {
-        let expected = "a path that begins with \"/\", without spaces and \";\"".to_owned();
+        let expected = "a path that begins with \"/\", without spaces or \";\"".to_owned();
         checker.refuse("session.cookie.path", Fault::Type { expected });
     }
     if raw.domain.as_deref().is_some_and(|domain| !is_domain(domain)) {
-        let expected = "a DNS name without a dot in front, such as \"example.com\"".to_owned();
+        let expected = "a DNS name without a leading dot, such as \"example.com\"".to_owned();
         checker.refuse("session.cookie.domain", Fault::Type { expected });
     }
 }

@@ -1,4 +1,4 @@
-//! Errors in a configuration: each names the place, the key, the value and the remedy.
+//! Errors in a configuration: each names the source, the key, the value and the remedy.
 
 use std::fmt;
 use std::io;
@@ -51,7 +51,7 @@ impl fmt::Debug for ConfigError {
 
 impl std::error::Error for ConfigError {}
 
-/// One problem. Its `Display` is one line with place, key, value and remedy.
+/// One problem. Its `Display` is one line with source, key, value and remedy.
 #[derive(Debug)]
 pub struct Problem {
     /// Where the value was set.
@@ -114,16 +114,16 @@ impl fmt::Display for ValueSource {
 #[non_exhaustive]
 pub enum Fault {
     /// A file is missing or cannot be read.
-    #[error("cannot be read ({0}); correct the path, or make the file with `replica-node cert`")]
+    #[error("cannot be read ({0}); correct the path, or create the file with `replica-node cert`")]
     Unreadable(io::Error),
     /// The file is unreasonably large.
-    #[error("is longer than {bytes_max} bytes; give the right file")]
+    #[error("is longer than {bytes_max} bytes; check the path")]
     TooLong {
         /// Size limit.
         bytes_max: u64,
     },
     /// The content is not valid UTF-8.
-    #[error("is not UTF-8; write it in plain text")]
+    #[error("is not UTF-8; convert it to UTF-8")]
     NotUtf8,
     /// The file is not valid TOML.
     #[error("is not TOML: {0}; correct the line")]
@@ -176,14 +176,15 @@ pub enum Fault {
     #[error("cannot be used: {0}")]
     Name(#[from] NameError),
     /// Two members have the same address.
-    #[error("is also the address of {other}; give every member an address of its own")]
+    #[error("is also the address of {other}; give each member its own address")]
     DuplicateAddress {
         /// The other member with this address.
         other: NodeName,
     },
     /// This node is not in the list of members.
     #[error(
-        "names the node {name}, which is not in cluster.members ({members}); add it there, or correct the name"
+        "names the node {name}, which is not in cluster.members ({members}); add it there, or \
+         correct the name"
     )]
     NotAMember {
         /// The name of this node.
@@ -193,7 +194,8 @@ pub enum Fault {
     },
     /// The certificate belongs to another node than the configured one.
     #[error(
-        "does not agree with the certificate, which is for the node {certificate}; correct the name, or give the certificate of that node in tls.cert"
+        "does not match the certificate, which is for node {certificate}; correct the name, or set \
+         tls.cert to that node's certificate"
     )]
     OtherCertificate {
         /// The name in the certificate.
@@ -201,7 +203,8 @@ pub enum Fault {
     },
     /// `node.advertise` differs from this node's address in the list of members.
     #[error(
-        "differs from cluster.members.{name} = \"{listed}\"; make the two equal, or remove node.advertise"
+        "differs from cluster.members.{name} = \"{listed}\"; make the two equal, or remove \
+         node.advertise"
     )]
     OtherAddress {
         /// The name of this node.
@@ -221,7 +224,8 @@ pub enum Fault {
     },
     /// With fixed members, every member must hold every session.
     #[error(
-        "needs members that are agreed at run time; put cluster.seeds and cluster.expect in the place of cluster.members"
+        "does not work with fixed members; replace cluster.members with cluster.seeds and \
+         cluster.expect"
     )]
     FixedMembers,
     /// The Raft directory cannot be used.
@@ -255,7 +259,7 @@ pub enum Fault {
         keys_max: usize,
     },
     /// A line is not a valid key. The message does not show it, because it may be a secret.
-    #[error("has a line {line} that is neither base64 nor hexadecimal; write one key a line")]
+    #[error("is neither base64 nor hexadecimal in line {line}; write one key per line")]
     KeyEncoding {
         /// Line number, from 1.
         line: usize,
@@ -284,6 +288,6 @@ pub enum Fault {
 fn did_you_mean(nearest: Option<&str>) -> String {
     match nearest {
         Some(nearest) => format!("did you mean {nearest}?"),
-        None => "remove it (keys of your own belong into [app])".to_owned(),
+        None => "remove it (your own keys belong in [app])".to_owned(),
     }
 }

@@ -5,7 +5,7 @@ use ::config::{Value, ValueKind};
 use super::error::{Fault, Problem};
 use super::nearest::nearest;
 use super::raw::{APP, MEMBERS, REFUSED, tables as tables_with_keys};
-use super::source::{Layers, beginning};
+use super::source::{Layers, truncate};
 
 /// All keys that can be set, with their section, sorted.
 pub(super) fn all() -> Vec<String> {
@@ -72,6 +72,6 @@ impl KnownKeys {
 /// A name that contains a dot or a line break is still one name; it is shown in quotes.
 fn key_of(table: &str, name: &str) -> String {
     let is_plain = !name.contains(|letter: char| letter == '.' || letter.is_control());
-    let name = if is_plain { beginning(name) } else { beginning(&format!("{name:?}")) };
+    let name = if is_plain { truncate(name) } else { truncate(&format!("{name:?}")) };
     if table.is_empty() { name } else { format!("{table}.{name}") }
 }

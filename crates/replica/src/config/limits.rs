@@ -47,7 +47,7 @@ pub(super) fn check(checker: &mut Checker<'_>, raw: &raw::Limits) -> LimitsSecti
         && bytes < MEMORY_BYTES_MIN
     {
         let min = ByteSize(MEMORY_BYTES_MIN).to_string();
-        let max = "what the machine has".to_owned();
+        let max = "the machine's memory".to_owned();
         checker.refuse("limits.memory", Fault::OutOfBounds { min, max });
     }
     let section = LimitsSection {
@@ -103,7 +103,7 @@ pub(super) fn check(checker: &mut Checker<'_>, raw: &raw::Limits) -> LimitsSecti
         checker.contradict(
             ("limits.handshakes_before_retry", &raw.handshakes_before_retry, "is more than"),
             ("limits.handshakes_max", &raw.handshakes_max, "is less than"),
-            "strangers would never have to prove their address; make \
+            "client addresses would never be validated; make \
              limits.handshakes_before_retry at most limits.handshakes_max",
         );
     }
@@ -124,7 +124,7 @@ mod tests {
 
     /// Defaults must equal the constants of the protocol.
     #[test]
-    fn defaults_are_those_of_the_protocol() {
+    fn defaults_match_the_protocol() {
         use protocol::limits;
         let raw = raw::Limits::default();
         assert_eq!(raw.outbox_sessions_max, limits::OUTBOX_SESSIONS_MAX as u64);
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn defaults_are_those_of_the_transport() {
+    fn defaults_match_the_transport() {
         let raw = raw::Limits::default();
         let transport = transport::Limits::default();
         let bytes = |ByteSize(bytes)| usize::try_from(bytes).unwrap();

@@ -96,7 +96,7 @@ impl Config {
     /// Reads several files. Later files override earlier ones, and the environment overrides all.
     ///
     /// # Errors
-    /// Those of [`load`](Self::load).
+    /// Same as [`load`](Self::load).
     pub fn load_all<P: AsRef<Path>>(paths: &[P]) -> Result<Self, ConfigError> {
         Self::load_with(paths, std::env::vars_os())
     }
@@ -104,7 +104,7 @@ impl Config {
     /// Like [`load_all`](Self::load_all), with the given variables instead of the environment.
     ///
     /// # Errors
-    /// Those of [`load`](Self::load).
+    /// Same as [`load`](Self::load).
     pub fn load_with<P: AsRef<Path>, K: Into<OsString>, V: Into<OsString>>(
         paths: &[P],
         variables: impl IntoIterator<Item = (K, V)>,
@@ -118,7 +118,7 @@ impl Config {
     /// that generate their configuration. Relative paths start from `folder`.
     ///
     /// # Errors
-    /// Those of [`load`](Self::load). Messages call the text `configuration`.
+    /// Same as [`load`](Self::load). Messages call the text `configuration`.
     pub fn from_toml(text: &str, folder: impl AsRef<Path>) -> Result<Self, ConfigError> {
         Self::read(&[Text::new("configuration", folder.as_ref(), text)], [])
     }
@@ -291,10 +291,10 @@ fn section<T: DeserializeOwned + Default>(
             Ok(section) => return section,
             Err(error) => {
                 let (key, fault) = error.into_parts();
-                let is_there = rest.find(&key).is_some();
+                let is_present = rest.find(&key).is_some();
                 rest.remove(&key);
                 problems.push(problem_at(layers, key, fault));
-                if !is_there {
+                if !is_present {
                     break;
                 }
             }

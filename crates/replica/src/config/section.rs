@@ -10,7 +10,7 @@ use protocol::{Ack, Copies, MembershipCommand, UserLimit, View};
 use serde::Deserialize;
 use transport::{ClusterName, NodeName};
 
-use super::check::described;
+use super::check::describe_copies;
 use super::memory::Memory;
 use super::units::Address;
 
@@ -109,10 +109,10 @@ impl ReplicationSection {
         let running = view.layouts.last()?.copies;
         (running != self.copies).then(|| {
             format!(
-                "this node is configured for {}, but the cluster runs with {}: configure it alike, \
-                 or change the cluster with `replica-node mode`",
-                described(self.copies),
-                described(running),
+                "this node is configured for {}, but the cluster runs with {}: use the same \
+                 settings, or change the cluster with `replica-node mode`",
+                describe_copies(self.copies),
+                describe_copies(running),
             )
         })
     }
@@ -160,7 +160,7 @@ pub struct SessionSection {
     pub absolute_timeout: Duration,
     /// How many sessions a user may have; `None` for no limit.
     pub max_per_user: Option<usize>,
-    /// What happens when a user signs in once more.
+    /// What happens when a user signs in again.
     pub at_max: AtMax,
     /// Size limits of a session.
     pub limits: session::SessionLimits,
@@ -177,7 +177,7 @@ impl SessionSection {
     }
 }
 
-/// What happens when a user with `max_per_user` sessions signs in once more.
+/// What happens when a user with `max_per_user` sessions signs in again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum AtMax {
@@ -236,7 +236,7 @@ pub struct LimitsSection {
     pub connections_max: usize,
     /// Concurrent handshakes of unauthenticated clients.
     pub handshakes_max: usize,
-    /// Number of concurrent handshakes from which clients must prove their address first (QUIC
+    /// Number of concurrent handshakes from which clients must validate their address first (QUIC
     /// Retry); at most `handshakes_max`.
     pub handshakes_before_retry: usize,
     /// Interval between two comparisons with a peer.

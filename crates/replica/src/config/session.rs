@@ -30,7 +30,7 @@ pub(super) fn check(checker: &mut Checker<'_>, raw: &raw::Session) -> Option<Ses
         checker.contradict(
             (idle_key, &format_duration(idle), "is longer than"),
             (absolute_key, &format_duration(absolute), "is shorter than"),
-            "a session ends at the absolute timeout; make the idle one at most as long",
+            "a session ends at the absolute timeout; the idle timeout must not exceed it",
         );
     }
     let anonymous = raw.anonymous_idle_timeout.map(|anonymous| {

@@ -48,7 +48,7 @@ impl Text {
         let label = path.display().to_string();
         match read_bounded(path, FILE_BYTES_MAX) {
             Ok(toml) => Ok(Self { label, folder: folder_of(path), toml }),
-            Err(fault) => Err(about_file(label, fault).into()),
+            Err(fault) => Err(file_problem(label, fault).into()),
         }
     }
 
@@ -104,12 +104,12 @@ fn folder_of(path: &Path) -> PathBuf {
     path.parent().map(Path::to_owned).unwrap_or_default()
 }
 
-fn about_file(label: String, fault: Fault) -> Problem {
+fn file_problem(label: String, fault: Fault) -> Problem {
     Problem { value_source: ValueSource::File(label), key: String::new(), value: None, fault }
 }
 
-/// Shortens a parser error, which is `TOML parse error at line 3, column 5`, a drawing, and the
-/// reason in the last line.
+/// Shortens a parser error, which is `TOML parse error at line 3, column 5`, a source excerpt, and
+/// the reason in the last line.
 fn one_line(error: &str) -> String {
     let mut lines = error.lines().map(str::trim).filter(|line| !line.is_empty());
     let first = lines.next().unwrap_or_default();
@@ -154,7 +154,7 @@ impl Layers {
         for text in texts {
             match text.parse() {
                 Ok(parsed) => merge(&mut root, &parsed),
-                Err(fault) => problems.push(about_file(text.label.clone(), fault)),
+                Err(fault) => problems.push(file_problem(text.label.clone(), fault)),
             }
         }
         let variables = own_variables(variables, tables, &mut problems);
@@ -166,7 +166,7 @@ impl Layers {
             Ok(overrides) => merge_variables(&mut root, overrides),
             Err(error) => {
                 let fault = Fault::App(one_line(&error.to_string()));
-                problems.push(about_file(ENVIRONMENT.to_owned(), fault));
+                problems.push(file_problem(ENVIRONMENT.to_owned(), fault));
             }
         }
         if !problems.is_empty() {
@@ -289,11 +289,11 @@ fn shown(value: &Value) -> String {
         | ValueKind::U64(_)
         | ValueKind::U128(_) => value.to_string(),
     };
-    beginning(&text)
+    truncate(&text)
 }
 
-/// Truncates a text for a message.
-pub(super) fn beginning(text: &str) -> String {
+/// Truncates a string for a message.
+pub(super) fn truncate(text: &str) -> String {
     match text.char_indices().nth(SHOWN_CHARS_MAX) {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text.to_owned(),
@@ -319,10 +319,10 @@ fn own_variables(
         match value.into_string() {
             _ if is_deep => {
                 let fault = Fault::TooDeep { parts_max: KEY_PARTS_MAX };
-                problems.push(about_variable(beginning(&name), beginning(&key), fault));
+                problems.push(variable_problem(truncate(&name), truncate(&key), fault));
             }
             Ok(value) => drop(own.insert(name, (key, value))),
-            Err(_) => problems.push(about_variable(name, key, Fault::NotUtf8)),
+            Err(_) => problems.push(variable_problem(name, key, Fault::NotUtf8)),
         }
     }
     // A variable for a table and one for a key in it would overwrite each other in random order.
@@ -331,7 +331,7 @@ fn own_variables(
         if tables.contains(key) || inner.is_some() {
             let example =
                 inner.map_or_else(|| format!("{name}{SEPARATOR}KEY"), |key| variable(key));
-            problems.push(about_variable(name.clone(), key.clone(), Fault::Table { example }));
+            problems.push(variable_problem(name.clone(), key.clone(), Fault::Table { example }));
         }
     }
     own.into_iter().map(|(name, (_, value))| (name, value)).collect()
@@ -346,7 +346,7 @@ fn is_within(key: &str, table: &str) -> bool {
     key.strip_prefix(table).is_some_and(|rest| rest.starts_with('.'))
 }
 
-fn about_variable(name: String, key: String, fault: Fault) -> Problem {
+fn variable_problem(name: String, key: String, fault: Fault) -> Problem {
     Problem { value_source: ValueSource::Variable(name), key, value: None, fault }
 }
 
@@ -374,8 +374,8 @@ mod tests {
     }
 
     #[test]
-    fn long_texts_are_cut_between_characters() {
-        assert_eq!(beginning("ä"), "ä");
-        assert_eq!(beginning(&"ä".repeat(100)).chars().count(), SHOWN_CHARS_MAX + 1);
+    fn long_strings_are_truncated_at_a_character_boundary() {
+        assert_eq!(truncate("ä"), "ä");
+        assert_eq!(truncate(&"ä".repeat(100)).chars().count(), SHOWN_CHARS_MAX + 1);
     }
 }

@@ -1,4 +1,4 @@
-//! Checks that need the start: of the files that the configuration names, and of this machine.
+//! Startup checks of this machine and of the files that the configuration names.
 //! Problems are reported like all others, at the key to correct.
 
 use std::fmt::Display;
@@ -21,7 +21,7 @@ impl Config {
     /// other, the clock and the rest of the configuration.
     ///
     /// # Errors
-    /// A file is missing, invalid or does not match the others; or those of [`check_start`].
+    /// A file is missing, invalid or does not match the others; or [`check_start`] fails.
     ///
     /// [`check_start`]: Self::check_start
     pub fn identity(&self) -> Result<Identity, ConfigError> {
@@ -34,7 +34,7 @@ impl Config {
     /// Reads the token key file.
     ///
     /// # Errors
-    /// Those of [`TokenKeyFile::open`].
+    /// Same as [`TokenKeyFile::open`].
     pub fn token_keys(&self) -> Result<TokenKeys, ConfigError> {
         Ok(self.open_token_keys()?.1)
     }
@@ -88,13 +88,13 @@ impl Config {
     /// Checks the settings of a node whose members are agreed at run time.
     fn check_agreed(&self, checker: &mut Checker<'_>) {
         if self.node.advertise.is_none() && self.node.listen.ip().is_unspecified() {
-            let example = "advertise = \"host:7001\" to [node]: the others need an address of this \
-                           node, and node.listen names none";
+            let example = "advertise = \"host:7001\" to [node]: other nodes need this node's \
+             address, and node.listen is a wildcard address";
             checker.refuse("node.advertise", Fault::Missing { example });
         }
         if self.cluster.seeds.is_empty() && self.node.data_dir.is_none() {
-            let example = "data_dir = \"data\" to [node]: a node without seeds founds a cluster, and \
-                           keeps there who is a member";
+            let example = "data_dir = \"data\" to [node]: a node without seeds founds a cluster \
+             and stores the membership there";
             checker.refuse("node.data_dir", Fault::Missing { example });
         }
     }
@@ -125,7 +125,7 @@ impl Config {
     /// `default` is shown if the key is not set.
     fn refused(&self, key: &str, default: impl Display, fault: Fault) -> ConfigError {
         let mut checker = Checker::new(&self.layers);
-        checker.refuse_in_use(key, default, fault);
+        checker.refuse_with_default(key, default, fault);
         ConfigError::new(checker.into_problems())
     }
 }

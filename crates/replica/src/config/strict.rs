@@ -1,8 +1,8 @@
-//! Strict deserialization: a fraction is not a whole number, and a number is not a text. The text
+//! Strict deserialization: a fraction is not an integer, and a number is not a string. The text
 //! of an environment variable is parsed as the expected type.
 //!
 //! The conversion of the `config` crate rounds 1.5 to 2, reads `"yes"` as 1 and an empty list in
-//! the environment as a list with one empty text, and its errors do not name the key.
+//! the environment as a list with one empty string, and its errors do not name the key.
 
 use std::fmt::{Display, Write as _};
 use std::str::FromStr;
@@ -83,7 +83,7 @@ impl de::Error for StrictError {
                 _ if index + 1 == variants.len() => " or ",
                 _ => ", ",
             };
-            // Writing to a text cannot fail.
+            // Writing to a `String` cannot fail.
             let _ = write!(expected, "{comma}{variant:?}");
         }
         Self::new(Fault::Type { expected })
@@ -103,11 +103,11 @@ impl de::Error for StrictError {
 /// Translates the type names of serde to plain English.
 fn plain(expected: &str) -> String {
     let plain = match expected {
-        "u8" | "u16" | "u32" | "u64" | "u128" | "usize" => "a whole number, not negative",
-        "i8" | "i16" | "i32" | "i64" | "i128" | "isize" => "a whole number",
+        "u8" | "u16" | "u32" | "u64" | "u128" | "usize" => "a non-negative integer",
+        "i8" | "i16" | "i32" | "i64" | "i128" | "isize" => "an integer",
         "f32" | "f64" => "a number",
         "a boolean" => "true or false",
-        "a string" => "a text in quotes",
+        "a string" => "a quoted string",
         "a duration" => "a duration with its unit, such as \"10ms\", \"30s\", \"30m\" or \"24h\"",
         other => other,
     };
@@ -216,7 +216,7 @@ impl<'de> Deserializer<'de> for Strict<'_> {
         visitor.visit_newtype_struct(self)
     }
 
-    /// A list in a variable is separated by commas. An empty text is an empty list.
+    /// A list in a variable is separated by commas. An empty string is an empty list.
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, StrictError> {
         let Some(text) = self.variable() else { return self.deserialize_any(visitor) };
         let origin = self.value.origin().map(str::to_owned);

@@ -34,8 +34,8 @@ const FILE_BYTES_MAX: u64 = 16 << 10;
 #[must_use]
 pub fn generate_token_key() -> String {
     let mut key = [0; KEY_BYTES];
-    #[expect(clippy::expect_used, reason = "without randomness nothing can be kept safe")]
-    getrandom::fill(&mut key).expect("the system gives random bytes");
+    #[expect(clippy::expect_used, reason = "no secure key is possible without randomness")]
+    getrandom::fill(&mut key).expect("the system provides random bytes");
     STANDARD.encode(key)
 }
 
@@ -57,7 +57,7 @@ impl TokenKeyFile {
     ///
     /// [`Config::token_keys`]: super::Config::token_keys
     pub fn open(path: &Path, cluster: &ClusterName) -> Result<(Self, TokenKeys), ConfigError> {
-        Self::read(path, cluster).map_err(|fault| about(path, fault))
+        Self::read(path, cluster).map_err(|fault| file_error(path, fault))
     }
 
     pub(super) fn read(path: &Path, cluster: &ClusterName) -> Result<(Self, TokenKeys), Fault> {
@@ -70,14 +70,14 @@ impl TokenKeyFile {
     /// again later.
     ///
     /// # Errors
-    /// Those of [`open`](Self::open).
+    /// Same as [`open`](Self::open).
     pub fn reload(&mut self) -> Result<Option<TokenKeys>, ConfigError> {
-        let about = |fault| about(&self.path, fault);
-        let text = read(&self.path).map_err(about)?;
+        let file_error = |fault| file_error(&self.path, fault);
+        let text = read(&self.path).map_err(file_error)?;
         if text == self.text {
             return Ok(None);
         }
-        let keys = parse(&text, &self.cluster).map_err(about)?;
+        let keys = parse(&text, &self.cluster).map_err(file_error)?;
         self.text = text;
         Ok(Some(keys))
     }
@@ -89,7 +89,7 @@ impl fmt::Debug for TokenKeyFile {
     }
 }
 
-fn about(path: &Path, fault: Fault) -> ConfigError {
+fn file_error(path: &Path, fault: Fault) -> ConfigError {
     let value_source = ValueSource::File(path.display().to_string());
     let key = KEY.to_owned();
     Problem { value_source, key, value: None, fault }.into()
@@ -179,7 +179,7 @@ mod tests {
         assert_eq!(fault("# none\n\n"), "holds no key; add one line of 32 random bytes in base64");
         assert_eq!(
             fault("# secret\nsecret!\n"),
-            "has a line 2 that is neither base64 nor hexadecimal; write one key a line"
+            "is neither base64 nor hexadecimal in line 2; write one key per line"
         );
         assert_eq!(
             fault(&"ab".repeat(15)),

@@ -115,7 +115,7 @@ impl FromStr for Address {
         }
         let port: u16 = port.parse().map_err(|_| AddressError)?;
         let host = match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
-            // The canonical form makes equal addresses equal texts.
+            // The canonical form gives equal addresses equal strings.
             Some(v6) => v6.parse::<Ipv6Addr>().map_err(|_| AddressError)?.to_string(),
             None if Self::is_host(host) => host.to_ascii_lowercase(),
             None => return Err(AddressError),
@@ -140,7 +140,7 @@ impl fmt::Debug for Address {
     }
 }
 
-/// Addresses as text: a list, or one text separated by commas, as in an environment variable.
+/// Addresses as text: a list, or one comma-separated string, as in an environment variable.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Addresses(pub(super) Vec<String>);
 

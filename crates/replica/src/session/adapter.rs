@@ -14,8 +14,8 @@ impl Replica {
     /// Returns a new session for a program that has its own ids and timeouts. The first commit
     /// creates it, even without an edit.
     ///
-    /// `draw` returns a new, unpredictable id that begins with the given bytes. They depend on the
-    /// `user` who signs in, if any. The session can be used for at least `lifetime` (at most 30
+    /// `generate` returns a new, unpredictable id that begins with the given bytes. They depend on
+    /// the `user` who signs in, if any. The session can be used for at least `lifetime` (at most 30
     /// days), even if the configured timeouts are shorter. If the commit fails, start again with
     /// another session.
     ///
@@ -25,13 +25,13 @@ impl Replica {
         &self,
         user: Option<&str>,
         lifetime: Duration,
-        draw: impl FnOnce(IdPrefix) -> SessionId,
+        generate: impl FnOnce(IdPrefix) -> SessionId,
     ) -> Result<Session> {
         let mut working = self.without_session(None);
         if let Some(user) = user {
             working.sign_in(self.application.namespace.user(user)?, SignIn::new());
         }
-        working.next_id(|user| draw(self.shared.choose_prefix(user)));
+        working.next_id(|user| generate(self.shared.choose_prefix(user)));
         let lifetime_ms = millis(lifetime).min(ABSOLUTE_TIMEOUT_MS_MAX);
         Ok(Session::with_lifetime(self.clone(), working, lifetime_ms))
     }

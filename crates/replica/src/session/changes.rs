@@ -11,9 +11,9 @@ use crate::session::sign_in::Lifetime;
 /// How this request names its session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Id {
-    /// As its browser does.
+    /// By its secret id, as the browser does.
     Secret(SessionId),
-    /// As nodes do: another session of the same user has opened it.
+    /// By its key, as nodes do: another session of the same user has opened it.
     Key(SessionKey),
 }
 
@@ -75,7 +75,7 @@ pub(crate) struct Changes {
     /// True if the new session has the same user as the session that it replaces.
     pub(crate) keeps_user: bool,
     /// The user whose other sessions end too.
-    pub(crate) others_of: Option<UserName>,
+    pub(crate) end_others_of: Option<UserName>,
     /// The hard deadline of the new session, if it is inherited.
     pub(crate) deadline: Option<Time>,
     pub(crate) lifetime: Lifetime,

@@ -22,7 +22,7 @@ use crate::session::key::{Codec, Register};
 use crate::session::remember::start_once;
 use crate::status::meters::{Meter, MeterSet, Meters};
 
-/// What the mark of a renewed session takes at most.
+/// Maximum size of the attribute that marks a renewed session.
 const RENEWED_BYTES: usize = 64;
 
 impl Session {
@@ -53,7 +53,7 @@ impl Session {
                 OpenOutcome::Session { session, .. } => working.rebase(*session, limits),
                 OpenOutcome::Ended(tombstone) => {
                     let now = self.0.replica.shared.driver.clock.cluster_time();
-                    working.lose(tombstone.reason, now, limits);
+                    working.note_ended_elsewhere(tombstone.reason, now, limits);
                 }
                 // Keep the present copy.
                 OpenOutcome::NotFound | OpenOutcome::Unavailable => {}
@@ -118,8 +118,8 @@ impl Session {
         if keeps_id || !is_dirty {
             return self.commit_locked().await;
         }
-        // If the caller is dropped, for example by a timeout, a sign-in must not leave two sessions, or
-        // a client without its new id.
+        // If the caller is dropped, for example by a timeout, a sign-in must not leave two
+        // sessions, or a client without its new id.
         let session = self.clone();
         FinishOnDrop::new(async move {
             let _lock = commit_lock;
@@ -147,8 +147,8 @@ impl Session {
         Box::pin(self.execute(changes).instrument(span)).await
     }
 
-    /// If the next commit continues the session under another id, takes over what others have written
-    /// meanwhile. Otherwise a role that was just revoked would be back.
+    /// If the next commit continues the session under another id, first merges concurrent writes.
+    /// Otherwise a role that was just revoked would be back.
     async fn rebase_before_renewal(&self) -> std::result::Result<(), CommitError> {
         let (key, token) = {
             let working = self.0.working.lock();
@@ -175,7 +175,7 @@ impl Session {
         mut changes: Changes,
     ) -> std::result::Result<Option<AckReport>, CommitError> {
         let timer = CommitTimer::start(&self.0.replica.shared.driver.meters);
-        if changes.others_of.is_some() {
+        if changes.end_others_of.is_some() {
             Box::pin(self.keep_refresh_token(&mut changes)).await;
         }
         let committed = match &changes.id {
@@ -193,17 +193,18 @@ impl Session {
                 if is_new {
                     self.end_refresh_token(&changes);
                 }
-                let others = match &changes.others_of {
+                let others = match &changes.end_others_of {
                     Some(user) => Box::pin(self.end_others(user)).await,
                     None => Ok(report),
                 };
                 if is_new {
                     self.create_refresh_token(&changes).await;
                 }
-                let report = worse(report, others?);
+                let report = worst_report(report, others?);
                 let mut working = self.0.working.lock();
-                working.others_of = None;
-                working.report = Some(working.report.map_or(report, |other| worse(other, report)));
+                working.end_others_of = None;
+                working.report =
+                    Some(working.report.map_or(report, |other| worst_report(other, report)));
                 Ok(Some(report))
             }
             Err(error) => {
@@ -275,7 +276,7 @@ impl Session {
         let level = self.ack_level();
         let (context, edits) = (changes.context.clone(), std::mem::take(&mut changes.edits));
         let commit = Commit { key, lifecycle: Lifecycle::Keep, context, edits, level };
-        let acked = done(driver.commit(commit).await)?;
+        let acked = into_receipt(driver.commit(commit).await)?;
         self.0.working.lock().note_write(&acked, now);
         Ok(acked.report)
     }
@@ -287,25 +288,26 @@ impl Session {
         let working = &self.0.working;
         // A concurrent sign-in gives the browser another id. An id from this request would
         // overwrite it.
-        let rotated = Some(EndReason::RotatedIds);
+        let rotated = Some(EndReason::Rotated);
         if changes.state == State::Open && working.lock().ended == rotated {
             return Err(CommitError::Gone(rotated));
         }
-        let draw = || self.0.replica.shared.generate_id(changes.user.as_ref());
-        let id = changes.promised_id.clone().unwrap_or_else(draw);
+        let generate = || self.0.replica.shared.generate_id(changes.user.as_ref());
+        let id = changes.promised_id.clone().unwrap_or_else(generate);
         let (header, acked) = self.create(&id, changes).await?;
         let mut report = acked.report;
         if let Some(old) = &changes.id {
-            match done(self.end_at(old.key(), changes.context.clone(), EndReason::RotatedIds).await)
-            {
-                Ok(ended) => report = worse(report, ended.report),
-                // The new session is no copy of the old one, so it may outlive it.
+            match into_receipt(
+                self.end_at(old.key(), changes.context.clone(), EndReason::Rotated).await,
+            ) {
+                Ok(ended) => report = worst_report(report, ended.report),
+                // The new session is not a copy of the old one, so it may outlive it.
                 Err(CommitError::Gone(_)) if working.lock().is_unavailable => {}
                 Err(error) => {
                     // No client learns the id of the new session, so end it. The client keeps its
                     // old session, unless that was ended elsewhere, perhaps by a logout: a copy of
                     // it must not outlive the logout.
-                    let _ = self.end_at(id.key(), acked.version, EndReason::RotatedIds).await;
+                    let _ = self.end_at(id.key(), acked.version, EndReason::Rotated).await;
                     return Err(error);
                 }
             }
@@ -340,7 +342,7 @@ impl Session {
         // First, because further edits may follow in another commit.
         let mark = self.0.replica.application.namespace.mark();
         let renewed = AttributeName::new(RENEWED).expect("the name is short");
-        // The attributes of the session before may include this one.
+        // The attributes of the previous session may include this one.
         changes.edits.retain(|edit| *edit.name() != renewed);
         let limits = &section.limits;
         let is_renewal = changes.state == State::Renewing && {
@@ -359,7 +361,7 @@ impl Session {
         let mut rest = edits.split_off(edits.len().min(EDITS_MAX));
         let (header, outcome) = replica.driver.create(key, &creation, edits, level).await;
         let header = header.ok_or(CommitError::Unavailable)?;
-        let created = done(outcome);
+        let created = into_receipt(outcome);
         let mut acked = created.inspect_err(|error| {
             // A parallel request may use a session that the refresh token has started.
             if *error == CommitError::Unknown && !is_starting {
@@ -370,9 +372,9 @@ impl Session {
             let next = rest.split_off(rest.len().min(EDITS_MAX));
             let (edits, context) = (std::mem::replace(&mut rest, next), acked.version.clone());
             let commit = Commit { key, lifecycle: Lifecycle::Keep, context, edits, level };
-            let further = done(replica.driver.commit(commit).await);
+            let further = into_receipt(replica.driver.commit(commit).await);
             let further = further.inspect_err(|_| self.abandon(key, acked.version.clone()))?;
-            let report = worse(acked.report, further.report);
+            let report = worst_report(acked.report, further.report);
             acked = CommitReceipt { version: further.version, report };
         }
         Ok((header, acked))
@@ -381,7 +383,7 @@ impl Session {
     /// Ends the remains of a failed creation, whose id no client learns. Best effort: if a session
     /// stays, it is never used and expires.
     fn abandon(&self, key: SessionKey, context: VersionVector) {
-        drop(self.end_at(key, context, EndReason::RotatedIds));
+        drop(self.end_at(key, context, EndReason::Rotated));
     }
 
     async fn end(
@@ -390,7 +392,7 @@ impl Session {
         changes: &Changes,
     ) -> std::result::Result<AckReport, CommitError> {
         let ended = self.end_at(key, changes.context.clone(), EndReason::Logout).await;
-        let report = match done(ended) {
+        let report = match into_receipt(ended) {
             Ok(acked) => acked.report,
             // The session has already ended, which is the desired result.
             Err(CommitError::Gone(_)) => AckReport::default(),
@@ -448,7 +450,9 @@ impl Drop for CommitTimer<'_> {
     }
 }
 
-pub(crate) fn done(outcome: CommitOutcome) -> std::result::Result<CommitReceipt, CommitError> {
+pub(crate) fn into_receipt(
+    outcome: CommitOutcome,
+) -> std::result::Result<CommitReceipt, CommitError> {
     match outcome {
         CommitOutcome::Done(acked) => Ok(acked),
         CommitOutcome::Gone => Err(CommitError::Gone(None)),
@@ -462,7 +466,7 @@ pub(crate) fn done(outcome: CommitOutcome) -> std::result::Result<CommitReceipt,
 }
 
 /// Returns the report with more missing acknowledgements.
-pub(crate) fn worse(one: AckReport, other: AckReport) -> AckReport {
+pub(crate) fn worst_report(one: AckReport, other: AckReport) -> AckReport {
     let missing = |report: AckReport| report.asked.saturating_sub(report.got);
     if (missing(other), other.asked) > (missing(one), one.asked) { other } else { one }
 }

@@ -9,11 +9,11 @@ use crate::limits::END_POLL_INTERVAL;
 use crate::session::Session;
 
 impl Session {
-    /// Completes when this session has ended, on whichever node, within about a second. Returns the
+    /// Completes when this session has ended, on any node, within about a second. Returns the
     /// reason, if a node knows it. Waiting does not keep the session alive.
     ///
     /// The layer ends event streams, and `Replica::serve` closes WebSockets. With another server,
-    /// wait for this beside the messages of a WebSocket:
+    /// wait for this alongside the messages of a WebSocket:
     ///
     /// ```
     /// # async fn chat(session: replica::Session, mut messages: tokio::sync::mpsc::Receiver<String>) {
@@ -28,8 +28,8 @@ impl Session {
     /// # }
     /// ```
     ///
-    /// A session that is replaced, at a sign-in or by [`renew`](Self::renew), ends too. If there is no
-    /// session when the wait begins, it never completes.
+    /// A session that is replaced, at a sign-in or by [`renew`](Self::renew), ends too. If there is
+    /// no session when the wait begins, it never completes.
     pub async fn until_ended(&self) -> Option<EndReason> {
         let (named, user) = {
             let working = self.0.working.lock();
@@ -54,8 +54,8 @@ impl Session {
         }
     }
 
-    /// Waits for `work`, for example for news in a long poll, unless the session ends first. Without
-    /// this, a response that was asked for before a sign-out can come after it.
+    /// Waits for `work`, for example for updates in a long poll, unless the session ends first.
+    /// Without this, a request sent before a sign-out can be answered after it.
     ///
     /// ```
     /// # async fn news() -> String { String::new() }
@@ -76,8 +76,8 @@ impl Session {
         }
     }
 
-    /// True if the list of the user's sessions shows that the session lives. On a node without a copy,
-    /// this takes fewer bytes than opening it.
+    /// True if the list of the user's sessions shows that the session is alive. On a node without a
+    /// copy, this takes fewer bytes than opening it.
     async fn is_listed(&self, key: SessionKey, user: Option<&UserName>) -> bool {
         let Some(user) = user.filter(|_| !self.0.replica.shared.driver.owns(key)) else {
             return false;

@@ -1,4 +1,4 @@
-//! Events: sessions begin and end somewhere in the cluster, and the application hears of it.
+//! Events that tell the application when sessions begin and end anywhere in the cluster.
 
 use std::fmt;
 
@@ -21,8 +21,8 @@ pub struct SessionEvent {
     pub kind: SessionEventKind,
     /// The signed-in user. `None` for an anonymous session, and sometimes after a failure.
     pub user: Option<UserName>,
-    /// True if this is no session but a [refresh token](crate::RefreshToken), which begins and ends like
-    /// one.
+    /// True if this is a [refresh token](crate::RefreshToken), which begins and ends like a
+    /// session.
     pub is_refresh_token: bool,
 }
 
@@ -107,15 +107,15 @@ pub struct SessionEvents {
 
 impl SessionEvents {
     /// Waits for the next event; `None` once the node has stopped. If the application is more than
-    /// [`EVENTS_WAITING_MAX`](crate::limits::EVENTS_WAITING_MAX) events late, the oldest are dropped,
-    /// which is logged.
+    /// [`EVENTS_WAITING_MAX`](crate::limits::EVENTS_WAITING_MAX) events behind, the oldest are
+    /// dropped, which is logged.
     pub async fn next(&mut self) -> Option<SessionEvent> {
         loop {
             match self.reports.recv().await {
                 Ok(Report { namespace: Some(other), .. }) if other != self.namespace => {}
                 Ok(Report { event, .. }) => return Some(event),
                 Err(RecvError::Lagged(missed)) => {
-                    tracing::error!("{missed} events of sessions are dropped: handle them faster");
+                    tracing::error!("{missed} session events were dropped: handle them faster");
                 }
                 Err(RecvError::Closed) => return None,
             }
@@ -144,15 +144,16 @@ impl Replica {
     /// Reports how sessions begin and end, anywhere in the cluster: for an audit log, or to release
     /// what belongs to a session.
     ///
-    /// Each event comes once, on one of the nodes. So call this on every node, right after the start.
-    /// While a node joins or leaves, and after it failed or was cut off, events may come again, on
-    /// another node, as may those of the last 20 seconds before: compare their
-    /// [ids](SessionEvent::id) if that matters. A session that
-    /// began and ended during a network cut may only be reported as ended.
+    /// Each event is delivered once, on one of the nodes. So call this on every node, right after
+    /// the start. While a node joins or leaves, and after it failed or was cut off, events may be
+    /// repeated on another node, including events from the previous 20 seconds: compare their
+    /// [ids](SessionEvent::id) if that matters. A session that began and ended during a network
+    /// partition may only be reported as ended.
     ///
-    /// Each [namespace](Self::namespace) has its own events, and those without a user whose reporting
-    /// node has never had the session. If some nodes run another program, let them
-    /// listen to this namespace as well: they report what happens to the sessions that they hold.
+    /// Each [namespace](Self::namespace) receives its own events. All namespaces receive an event
+    /// without a user if the reporting node never held the session. If some nodes run another
+    /// program, let them listen to this namespace as well: they report what happens to the sessions
+    /// that they hold.
     ///
     /// ```
     /// # async fn audit(replica: replica::Replica) {

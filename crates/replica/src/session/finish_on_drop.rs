@@ -5,8 +5,8 @@ use std::task::{Context, Poll};
 
 use tokio::runtime::Handle;
 
-/// Runs a future in the task of its caller. If the caller drops it too early, a new task finishes it.
-/// A task from the start would cost each caller two wake-ups.
+/// Runs a future in the task of its caller. If the caller drops it too early, a new task finishes
+/// it. Always spawning a task would cost each caller two wake-ups.
 pub(super) struct FinishOnDrop<T: Send + 'static>(Option<Pin<Box<dyn Future<Output = T> + Send>>>);
 
 impl<T: Send + 'static> FinishOnDrop<T> {

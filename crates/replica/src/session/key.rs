@@ -40,11 +40,12 @@ pub struct Json;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum JsonError {
-    /// A value of this type cannot be written as JSON, for example a map whose keys are no texts.
-    #[error("this type has no form in JSON")]
+    /// A value of this type cannot be written as JSON, for example a map whose keys are not
+    /// strings.
+    #[error("this type cannot be represented as JSON")]
     Encode,
     /// The stored JSON does not fit the type.
-    #[error("it is JSON of another type, from line {line}, column {column} on")]
+    #[error("the JSON does not match the type at line {line}, column {column}")]
     Decode {
         /// Counted from 1.
         line: usize,
@@ -82,9 +83,10 @@ impl Codec<Vec<u8>> for Raw {
     }
 }
 
-/// What can be stored under a key for values of type `T`: a `T`, a `&T`, and a `&str` for a `String`.
+/// What can be stored under a key for values of type `T`: a `T`, a `&T`, and a `&str` for a
+/// `String`.
 ///
-/// The standard traits cannot say this: with `Into<T>`, a number would need its type
+/// The standard traits cannot express this: with `Into<T>`, a number would need its type
 /// (`set(AGE, 42_u64)`).
 #[diagnostic::on_unimplemented(message = "the key is for values of type `{T}`, not `{Self}`")]
 pub trait IntoValue<T> {
@@ -133,7 +135,7 @@ enum KeyName {
 
 impl KeyName {
     const fn fixed(name: &'static str) -> Self {
-        assert!(!name.is_empty() && name.len() <= NAME_BYTES_MAX, "a name has 1 to 128 bytes");
+        assert!(!name.is_empty() && name.len() <= NAME_BYTES_MAX, "a name must be 1 to 128 bytes");
         Self::Fixed(name)
     }
 

@@ -51,7 +51,7 @@ pub(crate) struct Inner {
     pub(crate) working: Mutex<WorkingCopy>,
     /// Held during a commit, so that commits run one after another.
     pub(crate) commit_lock: Arc<tokio::sync::Mutex<()>>,
-    /// How long a session that is created here can be used at least, even if the configured
+    /// Minimum lifetime of a session created here, even if the configured
     /// timeouts are shorter.
     pub(crate) lifetime_ms: u64,
 }
@@ -159,8 +159,8 @@ impl Session {
 
     /// Replaces the value of a register by the result of `change`. If another request writes the
     /// register before the commit, the commit fails with
-    /// [`EditError::Changed`](crate::EditError::Changed), HTTP 409, and none of this request's edits
-    /// take effect. [`update`](Self::update) tries again instead.
+    /// [`EditError::Changed`](crate::EditError::Changed), HTTP 409, and none of this request's
+    /// edits take effect. [`update`](Self::update) tries again instead.
     ///
     /// # Errors
     /// As for [`get`](Self::get) and [`set`](Self::set).
@@ -169,9 +169,9 @@ impl Session {
         key: Register<T, C>,
         change: impl FnOnce(Option<T>) -> T,
     ) -> Result<()> {
-        let held = self.get(key.clone())?;
+        let old = self.get(key.clone())?;
         let name = key.into_name();
-        let value = encode::<T, C>(&name, change(held))?;
+        let value = encode::<T, C>(&name, change(old))?;
         let expected = self.0.working.lock().expected(&name);
         self.edit(Edit::CompareAndSet { name, value, expected })
     }
@@ -272,9 +272,9 @@ impl Session {
         self.sign_in_with(user, SignIn::new())
     }
 
-    /// Like [`sign_in`](Self::sign_in), with [`SignIn`] options: other timeouts, cookies that outlive
-    /// the browser, and whether the new session keeps the attributes. To change the timeouts of a
-    /// session later, sign the same user in again.
+    /// Like [`sign_in`](Self::sign_in), with [`SignIn`] options: other timeouts, cookies that
+    /// outlive the browser, and whether the new session keeps the attributes. To change the
+    /// timeouts of a session later, sign the same user in again.
     ///
     /// # Errors
     /// The user's name is empty or longer than 128 bytes; or the attributes are to be kept, but the
@@ -309,15 +309,15 @@ impl Session {
     }
 
     /// Gives the session a fresh id and keeps its user, attributes and absolute timeout. Call it
-    /// after a change of rights. As with [`sign_in`](Self::sign_in), a session that ends elsewhere
+    /// after a privilege change. As with [`sign_in`](Self::sign_in), a session that ends elsewhere
     /// before the commit stays ended.
     pub fn renew(&self) {
         self.0.working.lock().renew();
     }
 
-    /// Ends all other sessions of the user, also those that this node has not heard of yet. This one
-    /// gets a fresh id, as with [`renew`](Self::renew). Call it after a change of the password. It
-    /// does nothing unless a user is signed in.
+    /// Ends all other sessions of the user, including sessions that this node does not know yet.
+    /// This one gets a fresh id, as with [`renew`](Self::renew). Call it after a password change.
+    /// It does nothing unless a user is signed in.
     pub fn sign_out_others(&self) {
         self.0.working.lock().sign_out_others();
     }
@@ -328,9 +328,10 @@ impl Session {
         self.0.working.lock().sign_out();
     }
 
-    /// This request does not keep the session alive. For pages that poll for news:
-    /// otherwise an open page would keep its visitor signed in for ever. Edits count as a use anyway.
-    /// Call this before the handler waits for anything: after a second the request has counted.
+    /// This request does not keep the session alive. For pages that poll for updates:
+    /// otherwise an open page would keep its visitor signed in forever. Edits count as a use
+    /// anyway. Call this before the handler waits for anything: after a second the request has
+    /// counted.
     pub fn do_not_prolong(&self) {
         self.0.working.lock().prolongs = false;
     }
@@ -406,7 +407,7 @@ impl Session {
     }
 }
 
-/// With this begin the names of attributes that this crate sets for itself.
+/// Name prefix of this crate's internal attributes.
 const INTERNAL: &str = "replica.";
 
 impl Drop for Inner {

@@ -1,6 +1,6 @@
 //! Namespaces: several applications share the nodes, and none sees the sessions of another.
 //!
-//! A session of a namespace has the name in a register, and its user is stored under another name.
+//! A session stores its namespace in a register, and its user name is prefixed with the namespace.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,10 +14,10 @@ use crate::config::CookieSection;
 use crate::replica::Replica;
 use crate::session::rotated_ids::RotatedIds;
 
-/// Length of a namespace's name in bytes.
+/// Maximum length of a namespace's name in bytes.
 const NAME_BYTES_MAX: usize = 32;
 
-/// Stands before and after the namespace in the stored name of a user.
+/// Delimits the namespace in a stored user name.
 const SEPARATOR: char = '\0';
 
 /// One of the applications whose sessions this process serves.
@@ -89,7 +89,7 @@ pub(crate) fn without_namespace(stored: UserName) -> UserName {
 }
 
 impl Replica {
-    /// Like the same function of the driver, but without the sessions of other applications.
+    /// Like `Driver::open`, but hides the sessions of other applications.
     pub(crate) async fn load(&self, key: SessionKey, token: Option<VersionToken>) -> OpenOutcome {
         let opened = self.shared.driver.open(key, token).await;
         let is_foreign = matches!(&opened, OpenOutcome::Session { session, .. }
@@ -97,9 +97,9 @@ impl Replica {
         if is_foreign { OpenOutcome::NotFound } else { opened }
     }
 
-    /// This node for another application: with its own sessions, users, events and cookies. For
-    /// example, a shop and its administration can run in one process, or as different programs in one
-    /// cluster. A cookie of one gives no access to the other.
+    /// Returns a handle to this node for another application, with its own sessions, users, events
+    /// and cookies. For example, a shop and its administration can run in one process, or as
+    /// different programs in one cluster. A cookie of one gives no access to the other.
     ///
     /// ```
     /// use axum::{Router, routing::get};
@@ -118,12 +118,13 @@ impl Replica {
     /// ```
     ///
     /// The names of its cookies end with `.admin`. All applications share the configuration;
-    /// [`SignIn`](crate::SignIn) sets other timeouts. The names of a user and of the namespace can have
-    /// 126 bytes together, and each session has one attribute less than the limit.
-    /// [`derive_key`](Self::derive_key) gives each namespace other keys. Namespaces do not nest.
+    /// [`SignIn`](crate::SignIn) can override the timeouts. A user name and the namespace together
+    /// are limited to 126 bytes, and the namespace takes up one attribute of each session.
+    /// [`derive_key`](Self::derive_key) gives each namespace different keys. Namespaces do not
+    /// nest.
     ///
-    /// This protects applications from mistakes, not from each other: a program that runs as a node of
-    /// the cluster has the sessions of all of them in its memory.
+    /// This protects applications from mistakes, not from each other: a program that runs as a node
+    /// of the cluster has the sessions of all of them in its memory.
     ///
     /// # Panics
     /// The name does not have 1 to 32 letters, digits, hyphens and underscores.
@@ -132,7 +133,8 @@ impl Replica {
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
         assert!(
             (1..=NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_allowed),
-            "{name:?} is no namespace: use 1 to 32 letters, digits, hyphens and underscores"
+            "{name:?} is not a valid namespace: use 1 to 32 letters, digits, hyphens and \
+             underscores"
         );
         let mut cookie = self.shared.config.session().cookie.clone();
         for cookie in [&mut cookie.name, &mut cookie.token_name, &mut cookie.refresh_token_name] {

@@ -1,5 +1,5 @@
-//! Refresh tokens: secrets with which a client gets a new session or access token for weeks, without
-//! a password. Each can be used once and is exchanged for its successor.
+//! Refresh tokens: secrets with which a client gets a new session or access token for weeks,
+//! without a password. Each can be used once and is exchanged for its successor.
 
 use std::fmt;
 use std::str::FromStr;
@@ -19,20 +19,20 @@ use crate::cluster::driver::{Creation, millis};
 use crate::error::{CommitError, Error, OpenError, Result};
 use crate::limits::{REFRESH_GRACE, REFRESH_TRIES_MAX};
 use crate::replica::Replica;
-use crate::session::commit::done;
+use crate::session::commit::into_receipt;
 use crate::session::key::{Codec as _, Json};
 use crate::session::namespace::without_namespace;
-use crate::session::sign_in::{Lifetime, bounded};
+use crate::session::sign_in::{Lifetime, clamp_timeout_ms};
 use crate::session::system_time;
 use crate::session::users::SessionHandle;
 
-/// A refresh token: give its [text](Self::secret) to one client, and nobody else.
+/// A refresh token: give its [text](Self::secret) to one client only.
 ///
 /// Nodes store only a hash of it. It counts as a session of its user in
 /// [`Replica::sessions_of`], and ends like one.
 #[derive(Clone, PartialEq, Eq)]
 pub struct RefreshToken {
-    /// The key of its session. Nobody knows an id with this key, so it gives no access by itself.
+    /// The key of its session. No known id has this key, so it gives no access by itself.
     key: SessionKey,
     secret: RefreshSecret,
     /// The signed version of its session, so that every node knows whether its copy is recent.
@@ -76,11 +76,11 @@ impl FromStr for RefreshToken {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum RefreshError {
-    /// It is not valid, or not any more: it has expired, or its user was signed out.
-    #[error("the refresh token is not valid any more: sign in again")]
+    /// It is invalid, it has expired, or its user was signed out.
+    #[error("the refresh token is no longer valid: sign in again")]
     Ended,
-    /// It was used before, more than 30 seconds ago. Either this client or the one that used it
-    /// has stolen it. All that the token started has ended.
+    /// It was used before, more than 30 seconds ago. Either this client or the earlier one has
+    /// stolen it. All sessions that the token started have ended.
     #[error("the refresh token was used twice, so it may be stolen: sign in again")]
     Reused,
 }
@@ -93,7 +93,7 @@ pub struct Refreshed {
     pub user: UserName,
     /// The successor. The client must use it the next time.
     pub token: RefreshToken,
-    /// What [`Replica::create_refresh_token`] was told of the client.
+    /// The label passed to [`Replica::create_refresh_token`].
     pub label: Option<String>,
     /// When the token and its successors expire.
     pub expires: SystemTime,
@@ -145,7 +145,7 @@ pub(crate) struct Exchanged {
 
 fn random() -> RefreshSecret {
     let mut bytes = RefreshSecret::default();
-    getrandom::fill(&mut bytes).expect("without randomness no token can be kept secret");
+    getrandom::fill(&mut bytes).expect("the system provides random bytes");
     bytes
 }
 
@@ -154,7 +154,7 @@ fn name() -> AttributeName {
 }
 
 impl Replica {
-    /// Creates a refresh token for a user who has just proved who they are. It and its successors are
+    /// Creates a refresh token for a user who has just authenticated. It and its successors are
     /// valid for `lifetime`, at most 30 days. For browsers,
     /// [`SignIn::remember`](crate::SignIn::remember) does all of this.
     ///
@@ -170,8 +170,8 @@ impl Replica {
     ) -> Result<RefreshToken> {
         let user = self.application.namespace.user(user)?;
         let key = self.shared.generate_id(Some(&user)).key();
-        let label = Json::encode(&label.to_owned()).expect("a text is valid JSON");
-        let planned = NewToken::new(key, bounded(lifetime), Lifetime::default());
+        let label = Json::encode(&label.to_owned()).expect("a string encodes as JSON");
+        let planned = NewToken::new(key, clamp_timeout_ms(lifetime), Lifetime::default());
         self.store_refresh_token(planned, &user, Some(label.into())).await
     }
 
@@ -196,32 +196,32 @@ impl Replica {
         let level = self.shared.config.replication().ack;
         let (header, outcome) = driver.create(key, &creation, edits, level).await;
         let header = header.ok_or(CommitError::Unavailable)?;
-        let version = done(outcome)?.version;
+        let version = into_receipt(outcome)?.version;
         let may_expire = header.hard_deadline;
         let seen = self.shared.keys.read().sign(key, &VersionToken { version, may_expire });
         Ok(RefreshToken { key, secret, seen })
     }
 
-    /// Exchanges a refresh token for its successor. Give the successor to the client together with a
-    /// new session or access token.
+    /// Exchanges a refresh token for its successor. Give the successor to the client together with
+    /// a new session or access token.
     ///
-    /// A token has one successor, and a new one no earlier than after 30 seconds. If it comes again
-    /// within that time, for example because two tabs used it at once or a response was lost, it gives
-    /// the same successor. Later, it may be stolen, and the token ends with all sessions that it
-    /// started.
+    /// A token has one successor, and rotates at most once every 30 seconds. If it is used again
+    /// within that time, for example because two tabs used it at once or a response was lost, it
+    /// gives the same successor. A later reuse suggests theft, so the token ends with all sessions
+    /// that it started.
     ///
     /// # Errors
     /// [`RefreshError`], or an error that says to try again.
     pub async fn refresh(&self, token: &str) -> Result<Refreshed> {
-        let token = self.known_refresh_token(token).ok_or(RefreshError::Ended)?;
+        let token = self.verify_refresh_token(token).ok_or(RefreshError::Ended)?;
         let mut refreshed = self.exchange(token).await?.refreshed;
         refreshed.user = without_namespace(refreshed.user);
         Ok(refreshed)
     }
 
-    /// Reads a refresh token that this cluster has made. Otherwise, who knows the handle of a session
-    /// could end it with a made-up secret.
-    pub(crate) fn known_refresh_token(&self, text: &str) -> Option<RefreshToken> {
+    /// Parses a refresh token and checks that this cluster issued it. Otherwise, anyone who knows a
+    /// session's handle could end it with a made-up secret.
+    pub(crate) fn verify_refresh_token(&self, text: &str) -> Option<RefreshToken> {
         let token: RefreshToken = text.parse().ok()?;
         let is_signed = self.shared.keys.read().verify(token.key, &token.seen).is_ok();
         if !is_signed {
@@ -247,7 +247,7 @@ impl Replica {
                 return Err(RefreshError::Ended.into());
             };
             let (now, grace_ms) = (driver.clock.cluster_time(), millis(REFRESH_GRACE));
-            let (secret, version) = match stored.judge(&token.secret, now, grace_ms) {
+            let (secret, version) = match stored.verify(&token.secret, now, grace_ms) {
                 RefreshVerdict::Again(secret) => (secret, data.version.clone()),
                 RefreshVerdict::Exchange(next, secret) => {
                     match self.store_successor(key, &data, &next).await {
@@ -292,7 +292,7 @@ impl Replica {
         let edit = Edit::CompareAndSet { name: name(), value: next.encode().into(), expected };
         let (context, level) = (data.version.clone(), self.shared.config.replication().ack);
         let commit = Commit { key, lifecycle: Lifecycle::Keep, context, edits: vec![edit], level };
-        Ok(done(self.shared.driver.commit(commit).await)?.version)
+        Ok(into_receipt(self.shared.driver.commit(commit).await)?.version)
     }
 
     /// Ends a refresh token that a client no longer needs, and all sessions that it started.
@@ -300,15 +300,15 @@ impl Replica {
     /// # Errors
     /// [`CommitError`]; call it again.
     pub async fn end_refresh_token(&self, token: &str) -> Result<()> {
-        let Some(token) = self.known_refresh_token(token) else { return Ok(()) };
-        match done(self.start_to_end(&token).await) {
+        let Some(token) = self.verify_refresh_token(token) else { return Ok(()) };
+        match into_receipt(self.start_ending(&token).await) {
             Ok(_) | Err(CommitError::Gone(_)) => Ok(()),
             Err(error) => Err(Error::Commit(error)),
         }
     }
 
     /// Starts to end it at once, even if the returned future is dropped.
-    pub(crate) fn start_to_end(
+    pub(crate) fn start_ending(
         &self,
         token: &RefreshToken,
     ) -> impl Future<Output = CommitOutcome> + use<> {
@@ -322,15 +322,15 @@ impl Replica {
         })
     }
 
-    /// For access tokens, such as JWT, that are verified without a session: true if the refresh token
-    /// of the access token has ended, or its user was signed out everywhere after `issued`.
+    /// For access tokens, such as JWT, that are verified without a session: true if the refresh
+    /// token of the access token has ended, or its user was signed out everywhere after `issued`.
     ///
-    /// A node that has the sessions of the user answers from its memory. In `all-to-all` that is every
-    /// node. In `primary-backup` the other nodes ask an owner, so a logout holds there too.
+    /// A node that has the sessions of the user answers from its memory. In `all-to-all` that is
+    /// every node. In `primary-backup` the other nodes ask an owner, so a logout holds there too.
     ///
     /// # Errors
-    /// [`OpenError::Unavailable`]: no node with the sessions of the user answers. Refuse the request, or
-    /// accept the access token until it expires.
+    /// [`OpenError::Unavailable`]: no node with the sessions of the user answers. Refuse the
+    /// request, or accept the access token until it expires.
     pub async fn is_signed_out(
         &self,
         user: &str,
@@ -346,7 +346,7 @@ impl Replica {
             // It may still be on its way.
             OpenOutcome::NotFound => {}
         }
-        // JWT count whole seconds.
+        // JWT timestamps are in whole seconds.
         let issued = issued.duration_since(SystemTime::UNIX_EPOCH).map_or(0, millis);
         match driver.open(user.key(), None).await {
             OpenOutcome::Ended(all) => Ok(Time(issued).plus(1_000) < all.signed_out_at()),
@@ -355,8 +355,8 @@ impl Replica {
         }
     }
 
-    /// A secret that is the same on all nodes, for example to sign access tokens. Each `purpose` has its
-    /// own. It changes when the first token key of the cluster does.
+    /// A secret that is the same on all nodes, for example to sign access tokens. Each `purpose`
+    /// has its own. It changes when the first token key of the cluster does.
     #[must_use]
     pub fn derive_key(&self, purpose: &str) -> [u8; 32] {
         self.shared.keys.read().derive(&self.application.namespace.qualify(purpose))

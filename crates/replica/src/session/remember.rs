@@ -25,8 +25,8 @@ pub(crate) struct BrowserToken {
     present: Option<RefreshToken>,
     /// The token that the next commit creates.
     pub(crate) planned: Option<NewToken>,
-    /// True while the token signs the visitor in. Parallel requests try to create the same session, and
-    /// only one of them may succeed.
+    /// True while the token signs the visitor in. Parallel requests try to create the same session,
+    /// and only one of them may succeed.
     pub(crate) is_starting: bool,
     /// The new cookie and when it expires, or `Some(None)` to delete it.
     #[cfg_attr(not(feature = "axum"), expect(dead_code, reason = "only responses set cookies"))]
@@ -37,7 +37,7 @@ fn started_by() -> AttributeName {
     AttributeName::new(STARTED_BY).expect("the name is short")
 }
 
-fn names(token: SessionKey) -> Edit {
+fn link_to_token(token: SessionKey) -> Edit {
     Edit::Set(started_by(), token.0.as_slice().into())
 }
 
@@ -60,7 +60,7 @@ impl Session {
             NewToken::new(key, valid_ms, options.lifetime)
         });
         let edit = match &planned {
-            Some(token) => names(token.key),
+            Some(token) => link_to_token(token.key),
             None => Edit::Remove(started_by()),
         };
         let mut working = self.0.working.lock();
@@ -81,7 +81,7 @@ impl Session {
         if let Some(planned) = self.0.working.lock().browser_token.planned {
             // If a failed commit has planned it, the working copy still names the old token.
             changes.edits.retain(|edit| !names_token(edit));
-            changes.edits.push(names(planned.key));
+            changes.edits.push(link_to_token(planned.key));
             return;
         }
         let Some(Edit::Set(_, key)) = changes.edits.iter().find(|edit| names_token(edit)) else {
@@ -94,15 +94,15 @@ impl Session {
         if let OpenOutcome::Session { session, .. } = self.0.replica.load(key, None).await {
             let valid_ms = session.header.hard_deadline.since(driver.clock.cluster_time());
             let key = self.0.replica.shared.generate_id(Some(user)).key();
-            changes.edits.push(names(key));
+            changes.edits.push(link_to_token(key));
             let planned = NewToken::new(key, valid_ms, lifetime_of(&session));
             changes.promised_id.get_or_insert_with(|| planned.session_id(user));
             self.0.working.lock().browser_token.planned = Some(planned);
         }
     }
 
-    /// A commit has replaced the session. The old refresh token of the browser ends, unless it started
-    /// the new session too.
+    /// A commit has replaced the session. The old refresh token of the browser ends, unless it
+    /// started the new session too.
     pub(crate) fn end_refresh_token(&self, changes: &Changes) {
         let token = &mut self.0.working.lock().browser_token;
         let is_other = matches!(changes.state, State::SigningIn { .. }) || token.planned.is_some();
@@ -137,7 +137,7 @@ impl BrowserToken {
         let answer = self.answer.take().flatten().map(|(token, _)| token);
         let tokens: Vec<RefreshToken> = self.present.take().into_iter().chain(answer).collect();
         if !tokens.is_empty() {
-            tokens.iter().for_each(|token| drop(replica.start_to_end(token)));
+            tokens.iter().for_each(|token| drop(replica.start_ending(token)));
             self.answer = Some(None);
         }
     }
@@ -148,7 +148,7 @@ impl Session {
     /// Takes the refresh token that the browser sent. If nobody is signed in, signs its user in.
     pub(crate) async fn take_refresh_token(&self, text: &str) {
         let replica = self.0.replica.clone();
-        let Some(token) = replica.known_refresh_token(text) else {
+        let Some(token) = replica.verify_refresh_token(text) else {
             self.0.working.lock().browser_token.answer = Some(None);
             return;
         };
@@ -156,12 +156,12 @@ impl Session {
             let mut working = self.0.working.lock();
             working.browser_token.present = Some(token.clone());
             // A parallel request has just given the browser new cookies.
-            if working.is_unavailable || working.ended == Some(EndReason::RotatedIds) {
+            if working.is_unavailable || working.ended == Some(EndReason::Rotated) {
                 return;
             }
             let user = working.user().map(|user| user.key().prefix());
             if let Some(prefix) = user {
-                // The token of another user must not sign that one in later.
+                // The token of another user must not sign that user in later.
                 if prefix != token.handle().0.prefix() {
                     working.browser_token.end(&replica);
                 }
@@ -202,7 +202,7 @@ impl Session {
             {
                 let mut working = self.0.working.lock();
                 working.sign_in(refreshed.user, SignIn { lifetime, ..SignIn::new() });
-                working.edit(names(refreshed.token.handle().0), limits)?;
+                working.edit(link_to_token(refreshed.token.handle().0), limits)?;
                 working.promise_id(id.clone());
             }
             if let Some(label) = &refreshed.label {
@@ -215,7 +215,7 @@ impl Session {
             }
         }
         if let Some(earlier) = earlier {
-            drop(self.end_at(earlier.key(), VersionVector::new(), EndReason::RotatedIds));
+            drop(self.end_at(earlier.key(), VersionVector::new(), EndReason::Rotated));
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! What an application chooses when a visitor signs in, and later changes of the timeouts.
+//! Sign-in options, and later changes to the timeouts.
 
 use std::time::Duration;
 
@@ -61,34 +61,34 @@ impl SignIn {
         self
     }
 
-    /// Cookies that outlive the browser. They last as long as the session can. For "stay signed in", use
-    /// [`remember`](Self::remember).
+    /// Cookies that outlive the browser. They last as long as the session can. For "stay signed
+    /// in", use [`remember`](Self::remember).
     pub const fn persistent(mut self) -> Self {
         self.is_persistent = true;
         self
     }
 
-    /// "Stay signed in on this device", for at most 30 days: when the session has expired or the browser
-    /// was closed, [`SessionLayer`](crate::SessionLayer) signs the visitor in again. The browser gets a
-    /// cookie with a [refresh token](crate::Replica::refresh). A sign-out ends it, on this device or on
-    /// another one.
+    /// "Stay signed in on this device", for at most 30 days: when the session has expired or the
+    /// browser was closed, [`SessionLayer`](crate::SessionLayer) signs the visitor in again. The
+    /// browser gets a cookie with a [refresh token](crate::Replica::refresh). A sign-out ends it,
+    /// on this device or on another one.
     ///
-    /// The new session starts without the attributes of the old one. Ask for the password again before
-    /// something important.
+    /// The new session starts without the attributes of the old one. Ask for the password again
+    /// before a sensitive action.
     pub fn remember(mut self, time: Duration) -> Self {
-        self.remember_ms = Some(bounded(time));
+        self.remember_ms = Some(clamp_timeout_ms(time));
         self
     }
 
     /// The session ends if it is not used for this time, at most 30 days.
     pub fn idle_timeout(mut self, timeout: Duration) -> Self {
-        self.lifetime.idle_ms = Some(bounded(timeout));
+        self.lifetime.idle_ms = Some(clamp_timeout_ms(timeout));
         self
     }
 
     /// The session ends at this age, at most 30 days.
     pub fn absolute_timeout(mut self, timeout: Duration) -> Self {
-        self.lifetime.absolute_ms = Some(bounded(timeout));
+        self.lifetime.absolute_ms = Some(clamp_timeout_ms(timeout));
         self
     }
 }
@@ -96,12 +96,13 @@ impl SignIn {
 impl Session {
     /// From now on the session ends if it is not used for this time, at most 30 days.
     ///
-    /// The timeouts of a session never change, because its end is remembered only until its deadline.
-    /// So this [renews](Self::renew) the session: it gets a fresh id, and keeps its user and attributes.
+    /// The timeouts of a session never change, because its end is remembered only until its
+    /// deadline. So this [renews](Self::renew) the session: it gets a fresh id, and keeps its user
+    /// and attributes.
     pub fn set_idle_timeout(&self, timeout: Duration) {
         let mut working = self.0.working.lock();
         working.renew();
-        working.lifetime.idle_ms = Some(bounded(timeout));
+        working.lifetime.idle_ms = Some(clamp_timeout_ms(timeout));
     }
 
     /// The session ends after this time from now, at most 30 days. Like
@@ -109,7 +110,7 @@ impl Session {
     pub fn set_absolute_timeout(&self, timeout: Duration) {
         let mut working = self.0.working.lock();
         working.renew();
-        working.lifetime.absolute_ms = Some(bounded(timeout));
+        working.lifetime.absolute_ms = Some(clamp_timeout_ms(timeout));
     }
 }
 
@@ -119,6 +120,6 @@ impl From<Attributes> for SignIn {
     }
 }
 
-pub(crate) fn bounded(timeout: Duration) -> u64 {
+pub(crate) fn clamp_timeout_ms(timeout: Duration) -> u64 {
     millis(timeout).clamp(1_000, ABSOLUTE_TIMEOUT_MS_MAX)
 }

@@ -13,12 +13,12 @@ use session::{EndReason, SessionKey, Time, UserName, VersionVector};
 use crate::error::{CommitError, OpenError, Result};
 use crate::replica::Replica;
 use crate::session::changes::Id;
-use crate::session::commit::{done, worse};
+use crate::session::commit::{into_receipt, worst_report};
 use crate::session::key::{Codec as _, Json, Register};
 use crate::session::working_copy::WorkingCopy;
 use crate::session::{Session, system_time};
 
-/// Length of a label. JSON makes it up to six times as many bytes, which a list accepts.
+/// Maximum length of a label. JSON makes it up to six times as many bytes, which a list accepts.
 const LABEL_CHARACTERS_MAX: usize = 160;
 
 const _: () = assert!(6 * LABEL_CHARACTERS_MAX < LABEL_BYTES_MAX);
@@ -52,7 +52,7 @@ impl FromStr for SessionHandle {
 
 /// The text is not a [`SessionHandle`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("not the handle of a session: 22 characters of base64url were expected")]
+#[error("invalid session handle: expected 22 base64url characters")]
 pub struct ParseHandleError;
 
 /// One session of a user, for display to the user or an operator.
@@ -60,13 +60,13 @@ pub struct ParseHandleError;
 #[non_exhaustive]
 pub struct SessionSummary {
     /// Names the session in [`Replica::end_one`] and [`Replica::open_one`]. Equal to
-    /// [`Session::handle`] for the session that asks.
+    /// [`Session::handle`] for the current session.
     pub handle: SessionHandle,
     /// When the user signed in.
     pub created: SystemTime,
     /// When a request last used the session, accurate to a twentieth of the idle timeout.
     pub last_access: SystemTime,
-    /// What [`Session::set_label`] has set.
+    /// The label from [`Session::set_label`].
     pub label: Option<String>,
 }
 
@@ -84,15 +84,15 @@ impl From<UserSession> for SessionSummary {
 /// Result of [`Replica::end_all`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct EndedAll {
-    /// Number of ended sessions, as far as the asked node knew them.
+    /// Number of ended sessions, as known to the queried node.
     pub ended: usize,
     /// The acknowledgements.
     pub report: AckReport,
 }
 
 impl Session {
-    /// Describes the client, for the list of the user's sessions: "Firefox on Linux". Only the first
-    /// 160 characters are kept. A new session after a login keeps the label.
+    /// Describes the client, for the list of the user's sessions: "Firefox on Linux". Only the
+    /// first 160 characters are kept. A new session after a login keeps the label.
     ///
     /// # Errors
     /// As for [`set`](Self::set).
@@ -125,7 +125,8 @@ impl Session {
         // The clock of another node may have been ahead when they began.
         for session in replica.list(user).await? {
             if Some(session.key) != own {
-                report = worse(report, replica.end_key(session.key).await?.unwrap_or_default());
+                report =
+                    worst_report(report, replica.end_key(session.key).await?.unwrap_or_default());
             }
         }
         Ok(report)
@@ -144,9 +145,9 @@ impl Replica {
     }
 
     /// Ends all sessions of a user, on all nodes. This includes sessions that no reachable node has
-    /// heard of yet: they end as soon as they appear. The user can sign in again at once, but not in
-    /// a request whose own session has ended with the others: use
-    /// [`Session::sign_out_others`] there.
+    /// heard of yet: they end as soon as they appear. The user can sign in again at once, but not
+    /// in a request whose own session has ended with the others: use [`Session::sign_out_others`]
+    /// there.
     ///
     /// # Errors
     /// As for [`sessions_of`](Self::sessions_of). If the error is [`CommitError::Unknown`], the
@@ -173,9 +174,10 @@ impl Replica {
         Ok(is_known && self.end_key(key).await?.is_some())
     }
 
-    /// Opens another session of a user, for example to change a role in it at once. `None` if the user
-    /// has no such session. Call [`Session::save`] after the edits, which count as a use of the
-    /// session. It cannot be signed in or renewed, because its browser could not learn the new id.
+    /// Opens another session of a user, for example to change a role in it at once. `None` if the
+    /// user has no such session. Call [`Session::save`] after the edits, which count as a use of
+    /// the session. It cannot be signed in or renewed, because its browser could not learn the new
+    /// id.
     ///
     /// # Errors
     /// As for [`sessions_of`](Self::sessions_of), and [`OpenError::Unavailable`].
@@ -199,7 +201,7 @@ impl Replica {
         if let CommitOutcome::Sessions(sessions) = outcome {
             return Ok(sessions);
         }
-        Err(done(outcome).err().unwrap_or(CommitError::Unknown))
+        Err(into_receipt(outcome).err().unwrap_or(CommitError::Unknown))
     }
 
     async fn end_before(
@@ -207,7 +209,7 @@ impl Replica {
         user: &UserName,
         time: Time,
     ) -> std::result::Result<AckReport, CommitError> {
-        Ok(done(self.ask_owner(user.key(), Lifecycle::EndAll(time)).await)?.report)
+        Ok(into_receipt(self.ask_owner(user.key(), Lifecycle::EndAll(time)).await)?.report)
     }
 
     /// Ends a session; `None` if it has already ended.
@@ -215,7 +217,7 @@ impl Replica {
         &self,
         key: SessionKey,
     ) -> std::result::Result<Option<AckReport>, CommitError> {
-        match done(self.ask_owner(key, Lifecycle::End(EndReason::Forced)).await) {
+        match into_receipt(self.ask_owner(key, Lifecycle::End(EndReason::Forced)).await) {
             Ok(acked) => Ok(Some(acked.report)),
             Err(CommitError::Gone(_)) => Ok(None),
             Err(error) => Err(error),

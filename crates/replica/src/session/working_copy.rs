@@ -28,8 +28,8 @@ pub(crate) struct WorkingCopy {
     /// True if no reachable node has the session. It looks empty and can only be replaced or ended
     /// (rule D7).
     pub(crate) is_unavailable: bool,
-    /// Id for the next session that this request creates, drawn early because a form depends on it.
-    /// The session is then created even without an edit.
+    /// Id for the next session that this request creates, generated early because a form depends on
+    /// it. The session is then created even without an edit.
     promised_id: Option<SessionId>,
     /// Why the session that the client named has ended.
     pub(crate) ended: Option<EndReason>,
@@ -50,7 +50,7 @@ pub(crate) struct WorkingCopy {
     pub(crate) prolongs: bool,
     pub(crate) browser_token: BrowserToken,
     /// The user whose other sessions the next commit ends, until that has succeeded.
-    pub(crate) others_of: Option<UserName>,
+    pub(crate) end_others_of: Option<UserName>,
     /// True once the request has called `sign_in` or `renew`.
     pub(crate) has_new_id: bool,
     /// The token that the client sent.
@@ -125,7 +125,7 @@ impl WorkingCopy {
             lifetime: Lifetime::default(),
             prolongs: true,
             browser_token: BrowserToken::default(),
-            others_of: None,
+            end_others_of: None,
             has_new_id: false,
             client_token,
             is_client_id_stale: false,
@@ -171,7 +171,7 @@ impl WorkingCopy {
 
     pub(crate) fn is_dirty(&self) -> bool {
         match self.state {
-            _ if self.others_of.is_some() => true,
+            _ if self.end_others_of.is_some() => true,
             State::Open => {
                 !self.edits.is_empty() || (self.id.is_none() && self.promised_id.is_some())
             }
@@ -258,8 +258,8 @@ impl WorkingCopy {
 
     /// Ends all other sessions of the user. This one gets a fresh id.
     pub(crate) fn sign_out_others(&mut self) {
-        self.others_of = self.user().cloned();
-        self.others_of.is_some().then(|| self.renew());
+        self.end_others_of = self.user().cloned();
+        self.end_others_of.is_some().then(|| self.renew());
     }
 
     /// Gives the session a fresh id. A session that is not created yet gets one anyway.
@@ -297,13 +297,13 @@ impl WorkingCopy {
     /// The id that the client will have in its next request, for a form that depends on it.
     pub(crate) fn next_id(
         &mut self,
-        draw: impl FnOnce(Option<&UserName>) -> SessionId,
+        generate: impl FnOnce(Option<&UserName>) -> SessionId,
     ) -> SessionId {
         match self.id.as_ref().and_then(Id::secret) {
             Some(id) if self.state == State::Open => id.clone(),
             _ => {
                 let user = self.user().cloned();
-                self.promised_id.get_or_insert_with(|| draw(user.as_ref())).clone()
+                self.promised_id.get_or_insert_with(|| generate(user.as_ref())).clone()
             }
         }
     }

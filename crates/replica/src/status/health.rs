@@ -10,8 +10,9 @@ use crate::replica::Replica;
 
 /// Message while memory for sessions is full.
 // Rule memory-pressure (M1).
-pub(crate) const FULL: &str = "memory for sessions is full (limits.memory): sessions neither begin nor grow, and new visitors \
-     get 503. Give the nodes more memory, or shorten session.idle_timeout";
+pub(crate) const FULL: &str = "memory for sessions is full (limits.memory): sessions cannot be \
+    created or grow, and new visitors get 503. Give the nodes more memory, or shorten \
+    session.idle_timeout";
 
 /// Health of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -90,7 +91,7 @@ impl Replica {
             return Health::Starting { reason };
         }
         if driver.is_recovering() {
-            let reason = "it was paused, and waits for the other members to answer".to_owned();
+            let reason = "resumed after a pause; waiting for the other members".to_owned();
             return Health::Starting { reason };
         }
         let (clock, members) = {
@@ -131,8 +132,8 @@ pub(crate) fn name_in_use(peers: &[transport::PeerStatus]) -> Option<String> {
     }
     let why = refused_by.first()?.last_error.as_deref().unwrap_or_default();
     Some(format!(
-        "another process uses this node's certificate ({why}): stop one of the two, or issue it a \
-         certificate of its own with `replica-node cert node`"
+        "another process uses this node's certificate ({why}): stop one of the two, or issue it \
+         its own certificate with `replica-node cert node`"
     ))
 }
 
@@ -144,12 +145,12 @@ pub(crate) fn wrong_clock(cluster_ahead_ms: i64, members: usize) -> String {
     let tenths = cluster_ahead_ms.unsigned_abs() % 1_000 / 100;
     let (how, remedy) = if cluster_ahead_ms < 0 {
         // Within a process, time never goes back (rule H2).
-        ("ahead of", "set it right (run NTP or chrony), then restart this node")
+        ("ahead of", "correct it (run NTP or chrony), then restart this node")
     } else {
-        ("behind", "set it right (run NTP or chrony); this node then resumes automatically")
+        ("behind", "correct it (run NTP or chrony); this node then resumes automatically")
     };
     // With two members, either clock may be the wrong one.
-    let doubt = if members == 2 { "; if it is right, set the other one" } else { "" };
+    let doubt = if members == 2 { "; if it is right, correct the other clock" } else { "" };
     format!("this machine's clock is {seconds}.{tenths} s {how} {whose}: {remedy}{doubt}")
 }
 
@@ -215,20 +216,21 @@ mod tests {
             (
                 -60_040,
                 3,
-                "this machine's clock is 60.0 s ahead of most members' clocks: set it right (run \
-                 NTP or chrony), then restart this node",
+                "this machine's clock is 60.0 s ahead of most members' clocks: correct it (run NTP \
+                 or chrony), then restart this node",
             ),
             (
                 250,
                 5,
-                "this machine's clock is 0.2 s behind most members' clocks: set it right (run NTP \
+                "this machine's clock is 0.2 s behind most members' clocks: correct it (run NTP \
                  or chrony); this node then resumes automatically",
             ),
             (
                 3_600_000,
                 2,
-                "this machine's clock is 3600.0 s behind the other member's: set it right (run NTP \
-                 or chrony); this node then resumes automatically; if it is right, set the other one",
+                "this machine's clock is 3600.0 s behind the other member's: correct it (run NTP \
+                 or chrony); this node then resumes automatically; if it is right, correct the \
+                 other clock",
             ),
         ] {
             assert_eq!(wrong_clock(ahead_ms, members), expected);
@@ -247,8 +249,8 @@ mod tests {
         assert_eq!(
             stuck(1, 1).unwrap(),
             "n1, the only voter, does not answer, so no member can join, leave or be removed: \
-             start it again; only if it is lost permanently, run `replica-node members recover --yes` \
-             on this node"
+             start it again; only if it is lost permanently, run `replica-node members recover \
+             --yes` on this node"
         );
         assert!(stuck(2, 1).unwrap().starts_with("n1, one of 2 voters, does not answer"));
         assert!(stuck(3, 2).unwrap().starts_with("2 of 3 voters do not answer (n1, n2)"));

@@ -5,8 +5,8 @@ use std::time::Duration;
 use crate::status::meters::Meter;
 
 /// Upper bounds of the buckets, in microseconds. In one data centre, a commit takes about a
-/// millisecond. A commit that times out waiting for acknowledgements takes `replication.ack_timeout`, one
-/// second by default.
+/// millisecond. A commit that times out waiting for acknowledgements takes
+/// `replication.ack_timeout`, one second by default.
 const BOUNDS_US: [u64; 11] =
     [500, 1_000, 2_000, 5_000, 10_000, 20_000, 50_000, 100_000, 500_000, 2_000_000, 5_000_000];
 

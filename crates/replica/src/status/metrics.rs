@@ -1,5 +1,5 @@
-//! The metrics of a node in the text format of Prometheus. One table defines them, and is also their
-//! documentation in `docs/operations.md`.
+//! The metrics of a node in the text format of Prometheus. One table defines them, and is also
+//! their documentation in `docs/operations.md`.
 
 use std::fmt;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -59,7 +59,8 @@ const METRICS: &[Metric] = &[
     ),
     gauge(
         "replica_members",
-        "Members of the cluster, including this node. A node that crashed is removed within seconds.",
+        "Members of the cluster, including this node. A node that crashed is removed within \
+         seconds.",
         One(|status| status.members.len() as f64),
     ),
     gauge(
@@ -77,23 +78,25 @@ const METRICS: &[Metric] = &[
     ),
     gauge(
         "replica_memory_used_bytes",
-        "Memory of sessions and tombstones.",
+        "Memory used by sessions and tombstones.",
         One(|status| status.bytes as f64),
     ),
     gauge(
         "replica_memory_limit_bytes",
-        "`limits.memory`. Above 90 % anonymous sessions are evicted, above 95 % new visitors get 503.",
+        "`limits.memory`. Above 90 % anonymous sessions are evicted, above 95 % new visitors get \
+         503.",
         One(|status| status.bytes_max as f64),
     ),
     counter(
         "replica_evictions_total",
-        "Sessions that this node ended because memory was short.",
+        "Sessions that this node evicted because memory was low.",
         One(|status| status.counters["evicted"] as f64),
     ),
     counter(
         "replica_opens_total",
         "Sessions that requests asked for: a `hit` on this node, `fetched` from another node, \
-         `unknown`, `ended`, or `unavailable` (503) because a node that may have it does not answer.",
+         `unknown`, `ended`, or `unavailable` (503) because a node that may have it does not \
+         answer.",
         By("result", |status| {
             let meters = &status.meters;
             vec![
@@ -125,7 +128,7 @@ const METRICS: &[Metric] = &[
     ),
     histogram(
         "replica_commit_seconds",
-        "Duration of these commits, with the wait for acknowledgements.",
+        "Duration of commits, including the wait for acknowledgements.",
         Durations(|status| &status.meters.commit_durations),
     ),
     gauge(
@@ -144,7 +147,7 @@ const METRICS: &[Metric] = &[
     ),
     gauge(
         "replica_peer_lag_sessions",
-        "Sessions with writes of this node that the other node lacks. Falls to 0 within seconds.",
+        "Sessions for which the other node lacks this node's writes. Falls to 0 within seconds.",
         By("peer", |status| each_peer(status, |peer| Some(peer.lag_sessions as f64))),
     ),
     gauge(
@@ -160,18 +163,19 @@ const METRICS: &[Metric] = &[
     ),
     gauge(
         "replica_peer_clock_offset_seconds",
-        "How far the clock of the other node is ahead of the clock of this one.",
+        "How far the other node's clock is ahead of this node's.",
         By("peer", |status| each_peer(status, |peer| Some(peer.clock_offset_ms? as f64 / 1e3))),
     ),
     counter(
         "replica_repaired_sessions_total",
-        "Sessions that this node received by repair, because it lacked them or their latest writes.",
+        "Sessions that this node received by repair, because it lacked them or their latest \
+         writes.",
         One(|status| status.counters["repaired"] as f64),
     ),
     counter(
         "replica_writes_lost_total",
-        "Acknowledged writes that no member has any more: more nodes crashed than `replication.ack` \
-         covers.",
+        "Acknowledged writes that no member has any more: more nodes crashed than \
+         `replication.ack` covers.",
         One(|status| status.counters["writes_lost"] as f64),
     ),
     counter(
@@ -182,8 +186,9 @@ const METRICS: &[Metric] = &[
     ),
     counter(
         "replica_sent_bytes_total",
-        "Bytes sent to other nodes: `control` (heartbeats, membership), `live` (requests and writes) \
-         or `bulk` (repair). Much `bulk` for a long time: a member cannot catch up.",
+        "Bytes sent to other nodes: `control` (heartbeats, membership), `live` (requests and \
+         writes) or `bulk` (repair). Sustained high `bulk` traffic means that a member cannot \
+         catch up.",
         By("lane", |status| {
             let lanes = status.network.lanes.iter();
             lanes.map(|(name, lane)| (*name, lane.bytes_sent as f64)).collect()
@@ -208,7 +213,7 @@ const METRICS: &[Metric] = &[
     ),
     counter(
         "replica_cookies_refused_total",
-        "Invalid cookies: old ones, those of other programs, or attempts to guess.",
+        "Invalid cookies: outdated, set by other programs, or guessed.",
         By("cookie", |status| {
             let meters = &status.meters;
             vec![("id", meters.ids_refused as f64), ("token", meters.tokens_refused as f64)]
@@ -216,7 +221,7 @@ const METRICS: &[Metric] = &[
     ),
     counter(
         "replica_violations_total",
-        "Messages of other nodes that break the protocol: a member runs different software.",
+        "Messages from other nodes that violate the protocol: a member runs different software.",
         One(|status| {
             let meters = &status.meters;
             let messages = meters.violations + meters.frames_undecodable;
@@ -297,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn the_documentation_has_the_table_of_the_code() {
+    fn the_documented_table_matches_the_code() {
         let table = documentation();
         assert!(
             OPERATIONS.contains(&format!("\n\n{table}\n")),

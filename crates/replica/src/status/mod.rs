@@ -61,7 +61,7 @@ pub struct Status {
     pub voters: Vec<String>,
     /// The Raft leader, if known.
     pub leader: Option<String>,
-    /// Why the Raft of this node does not run, although it should.
+    /// Why Raft is not running on this node, although it should be.
     pub raft_problem: Option<String>,
     /// The other members, and nodes that are connected or should be.
     pub peers: Vec<PeerStatus>,
@@ -238,7 +238,7 @@ fn peers(driver: &Driver) -> Vec<PeerStatus> {
     });
     let cluster = driver.peers.cluster();
     let offsets: BTreeMap<_, _> = cluster.liveness.offsets().collect();
-    let picture = |peer: transport::PeerStatus| {
+    let peer_status = |peer: transport::PeerStatus| {
         let name = member_name(&peer.name);
         let incarnation =
             cluster.view.members.iter().find(|m| m.name == name).and_then(|m| m.incarnation);
@@ -257,7 +257,7 @@ fn peers(driver: &Driver) -> Vec<PeerStatus> {
             rtt_us: peer.rtt.and_then(|rtt| u64::try_from(rtt.as_micros()).ok()),
         }
     };
-    driver.endpoint.status().into_iter().map(picture).collect()
+    driver.endpoint.status().into_iter().map(peer_status).collect()
 }
 
 macro_rules! counters {
@@ -314,7 +314,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_count_of_the_protocol_is_forgotten() {
+    fn every_protocol_counter_is_reported() {
         let all = format!("{:?}", Counters::default());
         let names = named(&Counters::default());
         assert_eq!(all.matches(": 0").count(), names.len(), "{all}");

@@ -11,7 +11,7 @@ use transport::{Counters, Lane, LaneCounters, Refusal};
 pub struct NetworkStatus {
     /// Connections refused, by reason.
     pub refused: BTreeMap<&'static str, u64>,
-    /// Handshakes whose sender had to prove its address first (QUIC Retry).
+    /// Handshakes whose sender had to validate its address first (QUIC Retry).
     pub retries: u64,
     /// Datagrams received.
     pub datagrams: u64,
@@ -31,14 +31,14 @@ pub struct NetworkStatus {
     pub frames_refused: u64,
     /// Expiry of this node's certificate, in Unix time.
     pub certificate_expires: u64,
-    /// Number of the revocation list in force; 0 if there is none. Nodes forward a new list to each
+    /// Number of the active revocation list; 0 if there is none. Nodes forward a new list to each
     /// other, so soon all have the same.
     pub revocation_list: u64,
     /// Number of revoked certificates.
     pub revoked: usize,
-    /// Accepted requests of operators.
+    /// Accepted operator requests.
     pub operator_requests: u64,
-    /// Refused requests of operators.
+    /// Refused operator requests.
     pub operator_requests_refused: u64,
     /// Connections with peers that were established.
     pub links_up: u64,

@@ -55,8 +55,8 @@ pub(super) struct Socket {
 }
 
 impl Socket {
-    /// If the response upgrades the connection, closes this socket when its session ends, or when the
-    /// server is `stopping`: a stopped node cannot notice a logout.
+    /// If the response upgrades the connection, closes this socket when its session ends, or when
+    /// the server is `stopping`: a stopped node cannot notice a logout.
     pub(super) fn close_with_session(
         self: Arc<Self>,
         response: &mut Response,

@@ -17,7 +17,7 @@ impl Cookies {
         Self(headers.get_all(COOKIE).iter().cloned().collect())
     }
 
-    /// Reads `ID.TOKEN` from a header of its own, as if both were cookies.
+    /// Reads `ID.TOKEN` from a custom header, as if both were cookies.
     pub(super) fn of_header(
         headers: &HeaderMap,
         name: &HeaderName,
@@ -44,8 +44,8 @@ impl Cookies {
     }
 }
 
-/// Returns a `Set-Cookie` value for a cookie that lasts for `max_age`, or until the browser is closed.
-/// An empty value deletes the cookie.
+/// Returns a `Set-Cookie` value for a cookie that lasts for `max_age`, or until the browser is
+/// closed. An empty value deletes the cookie.
 pub(super) fn set(
     section: &CookieSection,
     name: &str,
@@ -71,7 +71,7 @@ pub(super) fn set(
         cookie.set_max_age(Duration::seconds(max_age.as_secs().cast_signed()));
     }
     let mut text = String::with_capacity(name.len() + value.len() + ATTRIBUTES_BYTES);
-    write!(text, "{cookie}").expect("a string takes any text");
+    write!(text, "{cookie}").expect("writing to a string cannot fail");
     secret(text)
 }
 

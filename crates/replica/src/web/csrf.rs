@@ -16,10 +16,10 @@ use crate::session::Session;
 const HEADER: HeaderName = HeaderName::from_static("x-csrf-token");
 
 impl Session {
-    /// Returns the CSRF token of this session. Put it into a hidden field `csrf` of each form, and let
-    /// scripts send it in the header `X-CSRF-Token`. [`Csrf`] checks it. It changes at sign-in.
-    /// Creates the session if there is none. After [`sign_out`](Self::sign_out), redirect to the next
-    /// form instead of rendering it: the token would not be valid.
+    /// Returns the CSRF token of this session. Put it into a hidden field `csrf` of each form, and
+    /// let scripts send it in the header `X-CSRF-Token`. [`Csrf`] checks it. It changes at sign-in.
+    /// Creates the session if there is none. After [`sign_out`](Self::sign_out), redirect to the
+    /// next form instead of rendering it: the token would not be valid.
     #[must_use]
     pub fn csrf_token(&self) -> String {
         let id = self.0.working.lock().next_id(|user| self.0.replica.shared.generate_id(user));
@@ -43,7 +43,7 @@ impl Session {
 /// response to others is 403. For forms with files (`multipart/form-data`), use the header or
 /// [`Session::check_csrf`].
 ///
-/// It contains the extractor of the body:
+/// It wraps the body extractor:
 ///
 /// ```
 /// use axum::Form;

@@ -1,5 +1,5 @@
 //! HTTP responses for errors: status, message and `Retry-After`. Caches must not store them. Also
-//! what the application learns of the request when it renders them.
+//! the request details that the application gets to render them.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -76,18 +76,19 @@ impl IntoResponse for Error {
     }
 }
 
-/// The request to which an error belongs, for [`SessionLayer::on_error`](crate::SessionLayer::on_error).
+/// The request to which an error belongs, for
+/// [`SessionLayer::on_error`](crate::SessionLayer::on_error).
 ///
 /// It has neither the other headers nor the extensions. The handler consumes the request, so the
-/// layer must copy these parts before, also for the many requests that succeed. They are cheap to
-/// copy, because a copy shares their memory; a map of all headers is not. Without `on_error`,
+/// layer must copy these parts beforehand, even for the many requests that succeed. They are cheap
+/// to copy, because a copy shares their memory; a map of all headers is not. Without `on_error`,
 /// nothing is copied.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct FailedRequest {
     /// The method.
     pub method: Method,
-    /// The URI as the client sent it, also if the layer is in a nested router.
+    /// The URI as the client sent it, even if the layer is in a nested router.
     pub uri: Uri,
     accept: Option<HeaderValue>,
 }
@@ -102,8 +103,8 @@ impl FailedRequest {
         }
     }
 
-    /// True if the header `Accept` names this media type, such as `text/html`. Browsers name it when
-    /// they load a page. Scripts usually send `*/*`, for which this is false.
+    /// True if the header `Accept` names this media type, such as `text/html`. Browsers name it
+    /// when they load a page. Scripts usually send `*/*`, for which this is false.
     #[must_use]
     pub fn accepts(&self, media_type: &str) -> bool {
         let accept = self.accept.as_ref().and_then(|value| value.to_str().ok()).unwrap_or_default();
@@ -111,8 +112,8 @@ impl FailedRequest {
         types.any(|named| named.trim().eq_ignore_ascii_case(media_type))
     }
 
-    /// Path and query, encoded as a value for the query of another URL: `/login?next=` and this
-    /// value lead to a login page that knows the way back.
+    /// Path and query, encoded as a value for the query of another URL: append it to `/login?next=`
+    /// so that the login page can redirect back.
     ///
     /// **The login page must check the value**, because anybody can make such a link. Redirect only
     /// to paths of your own site, as `cargo run --example login` does.
@@ -124,7 +125,7 @@ impl FailedRequest {
             if byte.is_ascii_alphanumeric() || b"/-._~".contains(&byte) {
                 encoded.push(char::from(byte));
             } else {
-                write!(encoded, "%{byte:02X}").expect("a string takes everything");
+                write!(encoded, "%{byte:02X}").expect("writing to a string cannot fail");
             }
         }
         encoded

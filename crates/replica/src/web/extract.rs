@@ -10,8 +10,8 @@ use crate::error::{Error, OpenError};
 use crate::session::Session;
 
 impl Session {
-    /// The session of a request, for services without extractors; a new one if the request has none.
-    /// [`SessionLayer`](super::SessionLayer) provides it.
+    /// The session of a request, for services without extractors; a new one if the request has
+    /// none. [`SessionLayer`](super::SessionLayer) provides it.
     ///
     /// # Errors
     /// [`OpenError::Unavailable`] if no reachable node has the session; [`OpenError::NoLayer`].
@@ -47,7 +47,7 @@ impl<S: Send + Sync> FromRequestParts<S> for LoginSession {
 }
 
 /// The user who is signed in. Without one, the response is 401;
-/// [`on_error`](super::SessionLayer::on_error) can lead to your login page instead.
+/// [`on_error`](super::SessionLayer::on_error) can redirect to your login page instead.
 #[derive(Clone, Debug)]
 pub struct AuthUser(pub UserName);
 

@@ -20,8 +20,8 @@ impl Replica {
     /// Serves the [metrics](Self::metrics) under `/metrics`, for Prometheus.
     ///
     /// They tell how many users are signed in, and the names of your nodes. So
-    /// [`serve`](Self::serve) does not add this route to the pages for your visitors. Serve it on an
-    /// address that only your monitoring reaches, or behind a layer that checks a password:
+    /// [`serve`](Self::serve) does not add this route to the pages for your visitors. Serve it on
+    /// an address that only your monitoring reaches, or behind a layer that checks a password:
     ///
     /// ```no_run
     /// # async fn serve_metrics(replica: &replica::Replica) -> std::io::Result<()> {

@@ -21,8 +21,8 @@ use crate::replica::Replica;
 /// get the session from [`Session::from_extensions`](crate::Session::from_extensions).
 ///
 /// After the handler, all edits of the request are committed together. The response waits for the
-/// configured acknowledgements. An error replaces the response; [`on_error`](Self::on_error) renders
-/// it.
+/// configured acknowledgements. An error replaces the response; [`on_error`](Self::on_error)
+/// renders it.
 ///
 /// The status of the response decides what is committed:
 ///
@@ -33,9 +33,10 @@ use crate::replica::Replica;
 /// | any other | everything |
 ///
 /// So if an inner layer answers for a handler, after a timeout or a panic, none of its edits take
-/// effect. The same holds if a panic or an error reaches this layer, or the client disconnects. Edits
-/// that [`Session::save`](crate::Session::save) has committed stay in any case. Every response carries
-/// their cookies, but a panic or an error has no response: inside of this layer, turn both into one.
+/// effect. The same holds if a panic or an error reaches this layer, or the client disconnects.
+/// Edits that [`Session::save`](crate::Session::save) has committed stay in any case. Every
+/// response carries their cookies, but a panic or an error has no response: inside of this layer,
+/// turn both into one.
 ///
 /// If the handler asked for the session, the response has `Vary: Cookie` and, unless the handler
 /// set its own, `Cache-Control: private`. If it sets cookies, it has `no-store`.
@@ -73,13 +74,13 @@ impl SessionLayer {
         Self { settings: Arc::new(settings) }
     }
 
-    /// Renders the errors of this crate: those of a commit, and those that extractors and handlers
+    /// Renders the errors of this crate: commit errors, and errors that extractors and handlers
     /// return.
     ///
     /// `render` gets the error, the [request](FailedRequest), and the default response, with the
-    /// status, the message, and `Retry-After` if another attempt may succeed. Unless the new response
-    /// has its own `Retry-After` and `Cache-Control`, it keeps those of the default. Its status does
-    /// not change what is committed.
+    /// status, the message, and `Retry-After` if another attempt may succeed. Unless the new
+    /// response has its own `Retry-After` and `Cache-Control`, it keeps the default headers. Its
+    /// status does not change what is committed.
     ///
     /// ```
     /// use axum::response::{Html, IntoResponse, Redirect};
@@ -104,7 +105,7 @@ impl SessionLayer {
         self
     }
 
-    /// Carries the session in this header instead of cookies, for clients that are programs.
+    /// Carries the session in this header instead of cookies, for API clients.
     ///
     /// A response has the header whenever its value changes. The client sends the latest value with
     /// each request, until it gets an empty one. The value is a secret, like a password.
@@ -114,8 +115,8 @@ impl SessionLayer {
     /// of your application, use another layer with cookies: scripts cannot read those.
     ///
     /// **Caches:** responses have this header in `Vary`, and `Cache-Control: private`, as they have
-    /// with cookies. But many shared caches ignore `Vary`, and take no special care of a header
-    /// that they do not know. So never declare a response `public` that depends on the session.
+    /// with cookies. But many shared caches ignore `Vary`, and do not treat an unknown header as
+    /// sensitive. So never declare a response `public` that depends on the session.
     ///
     /// ```
     /// # fn layer(replica: &replica::Replica) -> replica::SessionLayer {
@@ -165,11 +166,11 @@ where
         request.extensions_mut().insert(request_session.clone());
         let span = tracing::debug_span!("request", status = tracing::field::Empty);
         let handled = span.in_scope(|| self.inner.call(request));
-        let of_request = span.clone();
+        let request_span = span.clone();
         let answer = async move {
             let response = handled.await?.into_response();
             let response = request_session.finish(response).await;
-            of_request.record("status", response.status().as_u16());
+            request_span.record("status", response.status().as_u16());
             Ok::<_, S::Error>(response)
         };
         Box::pin(answer.instrument(span))

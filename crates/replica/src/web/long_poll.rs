@@ -6,7 +6,7 @@ use axum::response::Response;
 
 use crate::{Result, Session};
 
-/// Middleware for routes that wait for news. If the session ends meanwhile, on whichever node, the
+/// Middleware for routes that wait for updates. If the session ends meanwhile, on any node, the
 /// handler is dropped and the response is 410. These requests [do not
 /// prolong](Session::do_not_prolong) the session.
 ///

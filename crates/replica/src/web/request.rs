@@ -17,7 +17,7 @@ use super::error::FailedRequest;
 use super::event_stream;
 use super::layer::{OnError, Settings};
 use crate::error::{CommitError, Error};
-use crate::limits::COOKIES_OF_A_NAME_MAX;
+use crate::limits::COOKIES_PER_NAME_MAX;
 use crate::session::Session;
 use crate::session::changes::{Id, Keep};
 
@@ -84,17 +84,17 @@ impl RequestSession {
             id
         });
         let mut fallback: Option<Session> = None;
-        for id in parsed.take(COOKIES_OF_A_NAME_MAX) {
+        for id in parsed.take(COOKIES_PER_NAME_MAX) {
             let token = self.token_of(&id);
-            // Unlike `open`, this also returns an unavailable session. The extractor decides whether that
-            // is an error.
+            // Unlike `open`, this also returns an unavailable session. The extractor decides
+            // whether that is an error.
             let session = replica.open_for_login(id, token).await;
             if session.exists() {
                 return session;
             }
             // If a sign-in has just replaced one of the ids, remember it: this request must not
             // overwrite the browser's new cookie.
-            if fallback.is_none() || session.ended() == Some(EndReason::RotatedIds) {
+            if fallback.is_none() || session.ended() == Some(EndReason::Rotated) {
                 fallback = Some(session);
             }
         }
@@ -107,7 +107,7 @@ impl RequestSession {
         let replica = &settings.replica;
         let name = &replica.cookie().token_name;
         let texts = cookies.values(name).filter_map(|value| std::str::from_utf8(value).ok());
-        let texts: Vec<&str> = texts.take(COOKIES_OF_A_NAME_MAX).collect();
+        let texts: Vec<&str> = texts.take(COOKIES_PER_NAME_MAX).collect();
         let (first, others) = texts.split_first()?;
         if others.is_empty() {
             return Some(first);

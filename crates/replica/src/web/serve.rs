@@ -18,13 +18,13 @@ use crate::{Replica, ServeError, shutdown_signal};
 const REQUESTS_TIMEOUT: Duration = Duration::from_secs(15);
 
 impl Replica {
-    /// Runs the whole life of a service: serves `app` with the [health
+    /// Runs a service from start to shutdown: serves `app` with the [health
     /// routes](Self::health_routes) until Ctrl-C, SIGTERM or an operator stops it. Then it drains
     /// like [`drain_on`](Self::drain_on), ends all event streams, waits at most 15 s for other open
     /// requests, and [stops](Self::stop) the node.
     ///
-    /// If the handler of a WebSocket has asked for the session or its user, the connection is closed
-    /// when that session ends, on whichever node, and at the shutdown. A sign-in or `renew` ends a
+    /// If the handler of a WebSocket has asked for the session or its user, the connection is
+    /// closed when that session ends, on any node, and at the shutdown. A sign-in or `renew` ends a
     /// session too. Messages do not prolong it; [`Session::save`](crate::Session::save) does. This
     /// needs HTTP/1.1, and a session that exists at the upgrade.
     ///

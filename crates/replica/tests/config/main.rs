@@ -1,7 +1,7 @@
 //! The configuration from the user's view: files, environment variables, and the messages for
 //! mistakes in them.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on fails")]
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod mistakes;
 mod shipped_files;

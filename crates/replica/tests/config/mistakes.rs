@@ -1,4 +1,4 @@
-//! Every mistake is reported in one line with place, key, value and remedy.
+//! Every mistake is reported in one line with source, key, value and remedy.
 
 use std::fs;
 use std::path::Path;
@@ -27,10 +27,7 @@ const TABLE: &[(&str, &str)] = &[
     ),
     ("[sesion]\na = 1\n", "sesion is not a known key; did you mean session?"),
     ("[node]\nack = \"one\"\n", "node.ack is not a known key; did you mean replication.ack?"),
-    (
-        "[colour]\nred = 1\n",
-        "colour is not a known key; remove it (keys of your own belong into [app])",
-    ),
+    ("[colour]\nred = 1\n", "colour is not a known key; remove it (your own keys belong in [app])"),
     ("[session]\nmax_per_user = 0\n", "session.max_per_user = 0 is out of bounds; use 1 to 1000"),
     (
         "[session]\ncookie = { http_only = false }\n",
@@ -40,21 +37,21 @@ const TABLE: &[(&str, &str)] = &[
     // Types.
     (
         "[limits]\nconnections_max = 1.5\n",
-        "limits.connections_max = 1.5 must be a whole number, not negative",
+        "limits.connections_max = 1.5 must be a non-negative integer",
     ),
     (
         "[limits]\nconnections_max = -1\n",
-        "limits.connections_max = -1 must be a whole number, not negative",
+        "limits.connections_max = -1 must be a non-negative integer",
     ),
     (
         "[limits]\nconnections_max = \"300\"\n",
-        "limits.connections_max = \"300\" must be a whole number, not negative",
+        "limits.connections_max = \"300\" must be a non-negative integer",
     ),
     (
         "[session]\ncookie = { secure = \"yes\" }\n",
         "session.cookie.secure = \"yes\" must be true or false",
     ),
-    ("[tls]\nca = 3\n", "tls.ca = 3 must be a text in quotes"),
+    ("[tls]\nca = 3\n", "tls.ca = 3 must be a quoted string"),
     ("[tls]\nca = \"\"\n", "tls.ca = \"\" must be a path"),
     ("[session]\ncookie = \"sid\"\n", "session.cookie = \"sid\" must be a table"),
     ("[[limits]]\n", "limits = a list must be a table"),
@@ -103,11 +100,11 @@ const TABLE: &[(&str, &str)] = &[
     (
         "[node]\nname = \"N1\"\n",
         "node.name = \"N1\" cannot be used: node name \"N1\" is not a DNS label; use 1 to 63 \
-         of a-z, 0-9 and inner hyphens, for example \"n1\"",
+         characters (a-z, 0-9, inner hyphens), for example \"n1\"",
     ),
     (
         "[node]\nzone = \"\"\n",
-        "node.zone = \"\" must be 1 to 63 of letters, digits, hyphen, dot and underscore, \
+        "node.zone = \"\" must be 1 to 63 letters, digits, hyphens, dots and underscores, \
          such as \"eu-1\"",
     ),
     // Bounds.
@@ -134,18 +131,18 @@ const TABLE: &[(&str, &str)] = &[
     ),
     (
         "[limits]\nmemory = 1024\n",
-        "limits.memory = 1024 is out of bounds; use 16MiB to what the machine has",
+        "limits.memory = 1024 is out of bounds; use 16MiB to the machine's memory",
     ),
     // Combinations.
     (
         "[session]\nidle_timeout = \"2h\"\nabsolute_timeout = \"1h\"\n",
         "session.idle_timeout = \"2h\" is longer than session.absolute_timeout = \"1h\"; a \
-         session ends at the absolute timeout; make the idle one at most as long",
+         session ends at the absolute timeout; the idle timeout must not exceed it",
     ),
     (
         "[session]\nabsolute_timeout = \"10m\"\n",
         "session.absolute_timeout = \"10m\" is shorter than session.idle_timeout = 30m (the \
-         default); a session ends at the absolute timeout; make the idle one at most as long",
+         default); a session ends at the absolute timeout; the idle timeout must not exceed it",
     ),
     (
         "[node]\nname = \"n4\"\n",
@@ -165,14 +162,14 @@ const TABLE: &[(&str, &str)] = &[
     (
         "[limits]\nhandshakes_max = 8\n",
         "limits.handshakes_max = 8 is less than limits.handshakes_before_retry = 16 (the \
-         default); strangers would never have to prove their address; make \
+         default); client addresses would never be validated; make \
          limits.handshakes_before_retry at most limits.handshakes_max",
     ),
     // Cookies.
     (
         "[session]\ncookie = { name = \"__Host-sid\" }\n",
-        "session.cookie.name = \"__Host-sid\" must be a name without prefix; \"__Host-\" is \
-         put before it where it applies",
+        "session.cookie.name = \"__Host-sid\" must be a name without a prefix; \"__Host-\" is \
+         added where it applies",
     ),
     (
         "[session]\ncookie = { name = \"a b\" }\n",
@@ -186,18 +183,18 @@ const TABLE: &[(&str, &str)] = &[
     ),
     (
         "[session]\ncookie = { same_site = \"none\", secure = false }\n",
-        "session.cookie.same_site = \"none\" does not go with session.cookie.secure = false; \
-         browsers take such a cookie only with secure = true",
+        "session.cookie.same_site = \"none\" conflicts with session.cookie.secure = false; \
+         browsers accept such a cookie only with secure = true",
     ),
     (
         "[session]\ncookie = { domain = \".a.b\" }\n",
-        "session.cookie.domain = \".a.b\" must be a DNS name without a dot in front, such as \
+        "session.cookie.domain = \".a.b\" must be a DNS name without a leading dot, such as \
          \"example.com\"",
     ),
     (
         "[session]\ncookie = { path = \"shop\" }\n",
-        "session.cookie.path = \"shop\" must be a path that begins with \"/\", without \
-         spaces and \";\"",
+        "session.cookie.path = \"shop\" must be a path that begins with \"/\", without spaces or \
+         \";\"",
     ),
 ];
 
@@ -217,15 +214,14 @@ fn invalid_members_are_reported() {
     };
     assert_eq!(
         members(""),
-        "cluster.seeds is missing; add seeds = [\"host:7001\", …] and expect = 3 to [cluster]; with \
-         seeds = [] this node founds a cluster alone"
+        "cluster.seeds is missing; add seeds = [\"host:7001\", …] and expect = 3 to [cluster]; \
+         with seeds = [] this node founds a cluster alone"
     );
     assert_eq!(
         members("n1 = \"A:1\", n2 = \"a:1\""),
-        "cluster.members.n2 = \"a:1\" is also the address of n1; give every member an address \
-         of its own"
+        "cluster.members.n2 = \"a:1\" is also the address of n1; give each member its own address"
     );
-    assert_eq!(members("n1 = 7001"), "cluster.members.n1 = 7001 must be a text in quotes");
+    assert_eq!(members("n1 = 7001"), "cluster.members.n1 = 7001 must be a quoted string");
     assert_eq!(
         members("n1 = \"a:0\""),
         "cluster.members.n1 = \"a:0\" must be \"host:port\", such as \"n1.example:7001\" or \
@@ -234,7 +230,7 @@ fn invalid_members_are_reported() {
     assert_eq!(
         members("a_b = \"a:1\""),
         "cluster.members cannot be used: node name \"a_b\" is not a DNS label; \
-         use 1 to 63 of a-z, 0-9 and inner hyphens, for example \"n1\""
+         use 1 to 63 characters (a-z, 0-9, inner hyphens), for example \"n1\""
     );
     let many: Vec<String> = (0..65).map(|n| format!("n{n} = \"a:{}\"", n + 1)).collect();
     assert_eq!(
@@ -249,10 +245,10 @@ fn members_are_fixed_or_found_by_seeds() {
     let text = CLUSTER.replace("name", "expect = 3\nseeds = [\"n1:7001\"]\nname");
     assert_eq!(
         read(&text).unwrap_err().to_string(),
-        "configuration: cluster.seeds = a list cannot be together with cluster.members; remove \
-         one: members are fixed, or agreed at run time by way of seeds\n\
-         configuration: cluster.expect = 3 cannot be together with cluster.members; remove it: \
-         members that are fixed are not waited for"
+        "configuration: cluster.seeds = a list cannot be combined with cluster.members; remove \
+         one: members are either fixed or discovered through seeds\n\
+         configuration: cluster.expect = 3 cannot be combined with cluster.members; remove it: \
+         a node does not wait for fixed members"
     );
     let seeds = |rest: &str| {
         let text = format!("cluster = {{ name = \"shop\", {rest} }}");
@@ -260,14 +256,14 @@ fn members_are_fixed_or_found_by_seeds() {
     };
     assert_eq!(
         seeds("seeds = [\"a:1\"]").unwrap_err(),
-        "configuration: cluster.expect is missing; add expect = N to [cluster], the number of nodes \
-         that start together"
+        "configuration: cluster.expect is missing; add expect = N to [cluster], the number of \
+         nodes that start together"
     );
     assert_eq!(
         seeds("seeds = [\"a:1\", \"b:1\"], expect = 1").unwrap_err(),
         "configuration: cluster.expect = 1 is not more than half of the 2 addresses in \
-         cluster.seeds; two halves could each found a cluster; give the number of nodes that start \
-         together"
+         cluster.seeds; two halves could each found a cluster; set it to the number of nodes that \
+         start together"
     );
     assert_eq!(
         seeds("seeds = [\"a\"], expect = 1").unwrap_err(),
@@ -281,16 +277,16 @@ fn members_are_fixed_or_found_by_seeds() {
     let alone = seeds("seeds = []").unwrap();
     assert!(!alone.is_fixed() && alone.expect == 1);
     let twice = seeds("seeds = [\"a:1\", \"A:1\", \"b:1\"], expect = 2").unwrap();
-    assert_eq!(twice.seeds.len(), 2, "the same address said twice is one");
+    assert_eq!(twice.seeds.len(), 2, "duplicate seeds count once");
 }
 
 #[test]
 fn all_errors_are_reported_at_once_in_a_stable_order() {
     let wrong_form = "[tls]\nca = 1\ncert = 2\n[limits]\nhandshakes_max = 0.5\n[limit]\na = 1\n";
     let expected = "configuration: limit is not a known key; did you mean limits?\n\
-         configuration: tls.ca = 1 must be a text in quotes\n\
-         configuration: tls.cert = 2 must be a text in quotes\n\
-         configuration: limits.handshakes_max = 0.5 must be a whole number, not negative";
+         configuration: tls.ca = 1 must be a quoted string\n\
+         configuration: tls.cert = 2 must be a quoted string\n\
+         configuration: limits.handshakes_max = 0.5 must be a non-negative integer";
     for _ in 0..20 {
         assert_eq!(message(wrong_form), expected);
     }
@@ -337,7 +333,7 @@ fn variables_are_named() {
         (
             "REPLICA__LIMITS__CONNECTIONS_MAX",
             "1.5",
-            "limits.connections_max = \"1.5\" must be a whole number, not negative",
+            "limits.connections_max = \"1.5\" must be a non-negative integer",
         ),
         (
             "REPLICA__SESSION__COOKIE__SECURE",
@@ -358,8 +354,8 @@ fn variables_are_named() {
         (
             "REPLICA__CLUSTER__SEEDS",
             "",
-            "cluster.seeds = \"\" cannot be together with cluster.members; remove one: members are \
-             fixed, or agreed at run time by way of seeds",
+            "cluster.seeds = \"\" cannot be combined with cluster.members; remove one: members are \
+             either fixed or discovered through seeds",
         ),
     ] {
         let expected = format!("environment variable {name}: {expected}");
@@ -389,7 +385,7 @@ fn a_variable_that_is_not_utf8_is_named() {
     let error = Config::load_with(&paths, foreign.into_iter().chain(own)).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "environment variable REPLICA__NODE__ZONE: node.zone is not UTF-8; write it in plain text"
+        "environment variable REPLICA__NODE__ZONE: node.zone is not UTF-8; convert it to UTF-8"
     );
 }
 
@@ -411,18 +407,18 @@ fn files_that_cannot_be_read_are_named() {
         load(&path),
         format!(
             "{} cannot be read (No such file or directory (os error 2)); correct the path, or \
-             make the file with `replica-node cert`",
+             create the file with `replica-node cert`",
             path.display()
         )
     );
     assert!(load(folder.path()).contains("cannot be read (Is a directory"));
     let path = folder.path().join("binary.toml");
     fs::write(&path, [0xff, 0xfe]).unwrap();
-    assert_eq!(load(&path), format!("{} is not UTF-8; write it in plain text", path.display()));
+    assert_eq!(load(&path), format!("{} is not UTF-8; convert it to UTF-8", path.display()));
     let path = file(&folder, "long.toml", &"#\n".repeat(1 << 20));
     assert_eq!(
         load(&path),
-        format!("{} is longer than 1048576 bytes; give the right file", path.display())
+        format!("{} is longer than 1048576 bytes; check the path", path.display())
     );
 }
 
@@ -446,15 +442,15 @@ fn a_quoted_dotted_key_does_not_address_a_section() {
             .unwrap_err()
             .to_string(),
         "configuration: \"node.listen\" is not a known key; did you mean node.listen?\n\
-         configuration: a[99999999999] is not a known key; remove it (keys of your own belong \
-         into [app])"
+         configuration: a[99999999999] is not a known key; remove it (your own keys belong in \
+         [app])"
     );
 }
 
 #[test]
 fn debug_is_the_message_so_that_main_shows_it() {
     let error = with_cluster("[node]\nzone = 1\n").unwrap_err();
-    assert_eq!(format!("{error:?}"), "configuration: node.zone = 1 must be a text in quotes");
+    assert_eq!(format!("{error:?}"), "configuration: node.zone = 1 must be a quoted string");
     assert_eq!(format!("{error:?}"), error.to_string());
 }
 

@@ -21,8 +21,8 @@ fn the_certificate_must_belong_to_a_member() {
     );
     assert_eq!(
         start("[node]\nname = \"n1\"\n", "n2").unwrap_err(),
-        "configuration: node.name = \"n1\" does not agree with the certificate, which is for \
-         the node n2; correct the name, or give the certificate of that node in tls.cert"
+        "configuration: node.name = \"n1\" does not match the certificate, which is for node n2; \
+         correct the name, or set tls.cert to that node's certificate"
     );
     assert_eq!(
         start("[node]\nadvertise = \"10.0.0.1:7001\"\n", "n2").unwrap_err(),
@@ -31,7 +31,7 @@ fn the_certificate_must_belong_to_a_member() {
     );
 }
 
-/// What a start finds in the files is said at the key that names the file.
+/// A problem with a file is reported at the key that names the file.
 #[test]
 fn a_missing_file_is_reported_at_its_key() {
     let folder = TempDir::new().unwrap();
@@ -41,7 +41,7 @@ fn a_missing_file_is_reported_at_its_key() {
         load("[tls]\nca = \"our.pem\"\n").identity().unwrap_err().to_string(),
         format!(
             "configuration: tls.ca = \"our.pem\" cannot be used: cannot read CA certificate \
-             {shown}/our.pem: No such file or directory (os error 2); make it with `cert`, or \
+             {shown}/our.pem: No such file or directory (os error 2); create it with `cert`, or \
              correct the path"
         )
     );
@@ -49,7 +49,7 @@ fn a_missing_file_is_reported_at_its_key() {
         load("").identity().unwrap_err().to_string(),
         format!(
             "configuration: tls.ca = \"{shown}/ca.pem\" (the default) cannot be used: cannot read \
-             CA certificate {shown}/ca.pem: No such file or directory (os error 2); make it with \
+             CA certificate {shown}/ca.pem: No such file or directory (os error 2); create it with \
              `cert`, or correct the path"
         )
     );
@@ -57,7 +57,7 @@ fn a_missing_file_is_reported_at_its_key() {
     assert_eq!(
         error.to_string(),
         "configuration: session.token_keys = \"our.keys\" cannot be read (No such file or \
-         directory (os error 2)); correct the path, or make the file with `replica-node cert`"
+         directory (os error 2)); correct the path, or create the file with `replica-node cert`"
     );
 }
 
@@ -65,8 +65,8 @@ fn a_missing_file_is_reported_at_its_key() {
 fn members_that_are_fixed_hold_every_session() {
     assert_eq!(
         start("[replication]\nmode = \"primary-backup\"\n", "n1").unwrap_err(),
-        "configuration: replication.mode = \"primary-backup\" needs members that are agreed at run \
-         time; put cluster.seeds and cluster.expect in the place of cluster.members"
+        "configuration: replication.mode = \"primary-backup\" does not work with fixed members; \
+         replace cluster.members with cluster.seeds and cluster.expect"
     );
 }
 
@@ -80,10 +80,10 @@ fn agreed_members_need_an_address_and_voters_need_a_disk() {
     let alone = "[cluster]\nname = \"shop\"\nseeds = []\n";
     assert_eq!(
         start(alone).unwrap_err(),
-        "configuration: node.advertise is missing; add advertise = \"host:7001\" to [node]: the \
-         others need an address of this node, and node.listen names none\n\
-         configuration: node.data_dir is missing; add data_dir = \"data\" to [node]: a node without \
-         seeds founds a cluster, and keeps there who is a member"
+        "configuration: node.advertise is missing; add advertise = \"host:7001\" to [node]: other \
+         nodes need this node's address, and node.listen is a wildcard address\n\
+         configuration: node.data_dir is missing; add data_dir = \"data\" to [node]: a node \
+         without seeds founds a cluster and stores the membership there"
     );
     let node = "[node]\nlisten = \"127.0.0.1:7001\"\ndata_dir = \"data\"\n";
     assert_eq!(start(&format!("{node}{alone}")), Ok(()));

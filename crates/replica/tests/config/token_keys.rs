@@ -25,7 +25,8 @@ fn load(path: &Path) -> Result<session::TokenKeys, String> {
 fn a_file_that_others_can_read_is_refused_with_the_command_that_helps() {
     let folder = TempDir::new().unwrap();
     let path = keys_file(&folder, &generate_token_key(), 0o640);
-    // Root may let a group read its keys. Only root can give the file away, as this test needs.
+    // Root may let a group read its keys. Only root can change the file's owner, as this test
+    // needs.
     let _ = chown(&path, Some(1), None);
     let shown = path.display().to_string();
     assert_eq!(
@@ -59,7 +60,7 @@ fn a_missing_file_and_a_short_key_are_named() {
         load(&path).unwrap_err(),
         format!(
             "{}: session.token_keys cannot be read (No such file or directory (os error 2)); \
-             correct the path, or make the file with `replica-node cert`",
+             correct the path, or create the file with `replica-node cert`",
             path.display()
         )
     );

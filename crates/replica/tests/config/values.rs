@@ -1,4 +1,4 @@
-//! What is said arrives: every section, from files and variables, in the right order.
+//! Every section is read from files and variables, with the right precedence.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -15,9 +15,11 @@ fn every_section_is_read() {
     let config = with_cluster(
         "[node]\nlisten = \"[::1]:9\"\nname = \"n2\"\nadvertise = \"10.0.0.2:7001\"\n\
          zone = \"eu-1\"\ndrain_grace = \"0s\"\n\
-         [replication]\nmode = \"primary-backup\"\nbackups = 2\nack = \"quorum\"\nack_timeout = \"250ms\"\n\
+         [replication]\nmode = \"primary-backup\"\nbackups = 2\nack = \"quorum\"\nack_timeout = \
+         \"250ms\"\n\
          [session]\nidle_timeout = \"1m\"\nabsolute_timeout = \"1h 30m\"\nattributes_max = 7\n\
-         session_bytes_max = 2048\ncookie = { name = \"sid\", same_site = \"strict\", path = \"/shop\" }\n\
+         session_bytes_max = 2048\ncookie = { name = \"sid\", same_site = \"strict\", path = \
+         \"/shop\" }\n\
          [limits]\nmemory = \"1GiB\"\nrepair_interval = \"500ms\"\nframe_bytes_max = \"1MiB\"\n",
     )
     .unwrap();
@@ -80,7 +82,7 @@ fn later_files_override_earlier_ones_and_variables_override_all() {
     let two = file(&folder, "2.toml", &idle(2));
     let minutes = |paths: &[&PathBuf], variables: &[(&str, &str)]| {
         let config = Config::load_with(paths, variables.iter().copied()).unwrap();
-        assert_eq!(config.session().limits.attributes_max, 9, "what only one says stays");
+        assert_eq!(config.session().limits.attributes_max, 9, "not overridden");
         config.session().idle_timeout.as_secs() / 60
     };
     assert_eq!(minutes(&[&one], &[]), 1);
@@ -107,7 +109,7 @@ fn variables_reach_every_section() {
     ])
     .unwrap();
     assert_eq!(config.node().listen, "127.0.0.1:0".parse().unwrap());
-    assert_eq!(config.cluster().name, "1e3".parse().unwrap(), "a text, not a number");
+    assert_eq!(config.cluster().name, "1e3".parse().unwrap(), "a string, not a number");
     assert_eq!(config.cluster().members.len(), 4);
     assert_eq!(config.replication().copies, Copies::Count(4.try_into().unwrap()));
     assert_eq!(config.session().limits.attributes_max, 12);
@@ -157,7 +159,7 @@ fn the_embedding_program_has_a_section_of_its_own() {
 }
 
 #[test]
-fn lists_in_variables_are_divided_by_commas_and_may_be_empty() {
+fn lists_in_variables_are_comma_separated_and_may_be_empty() {
     let origins = |value: &str| {
         let variables = [("REPLICA__APP__HTTP", "1"), ("REPLICA__APP__ORIGINS", value)];
         with_variables(&variables).unwrap().app::<App>().unwrap().origins
@@ -167,7 +169,7 @@ fn lists_in_variables_are_divided_by_commas_and_may_be_empty() {
 }
 
 #[test]
-fn mistakes_in_the_own_section_are_named_like_all_others() {
+fn mistakes_in_the_app_section_are_reported_like_all_others() {
     let app = |text: &str| with_cluster(text).unwrap().app::<App>().unwrap_err().to_string();
     assert_eq!(app(""), "configuration: app.http is missing; add it");
     assert_eq!(
@@ -176,13 +178,13 @@ fn mistakes_in_the_own_section_are_named_like_all_others() {
     );
     assert_eq!(
         app("[app]\nhttp = \"x\"\nworkers = 1.5\n"),
-        "configuration: app.workers = 1.5 must be a whole number, not negative"
+        "configuration: app.workers = 1.5 must be a non-negative integer"
     );
-    assert_eq!(app("[app]\nhttp = 80\n"), "configuration: app.http = 80 must be a text in quotes");
+    assert_eq!(app("[app]\nhttp = 80\n"), "configuration: app.http = 80 must be a quoted string");
 }
 
 #[test]
-fn debug_shows_no_value_of_the_own_section() {
+fn debug_hides_the_values_of_the_app_section() {
     let config = with_cluster("[app]\npassword = \"hunter2\"\n").unwrap();
     let shown = format!("{config:?}");
     assert!(shown.contains("password") && !shown.contains("hunter2"), "{shown}");

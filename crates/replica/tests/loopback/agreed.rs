@@ -73,7 +73,8 @@ impl Cluster {
     ) -> Result<Replica, StartError> {
         let seeds: Vec<String> = self.seeds.iter().map(|seed| format!("{seed:?}")).collect();
         let text = format!(
-            "node = {{ listen = \"{listen}\", data_dir = \"{data_dir}\", drain_grace = \"10ms\" }}\n\
+            "node = {{ listen = \"{listen}\", data_dir = \"{data_dir}\", drain_grace = \"10ms\" \
+             }}\n\
              cluster = {{ name = \"shop\", seeds = [{}], expect = {} }}\n\
              tls = {{ ca = \"ca.pem\", cert = \"{name}.pem\", key = \"{name}.key\" }}\n{}",
             seeds.join(", "),
@@ -150,14 +151,14 @@ async fn visitors(cluster: &Cluster, count: usize) -> Visitors {
 }
 
 /// Each visitor visits every node.
-async fn all_shop(cluster: &Cluster, visitors: &mut Visitors) {
+async fn all_visit(cluster: &Cluster, visitors: &mut Visitors) {
     for (visitor, count) in visitors {
-        shops(cluster, visitor, count).await;
+        visit_every_node(cluster, visitor, count).await;
     }
 }
 
 /// The visitor visits every node.
-async fn shops(cluster: &Cluster, visitor: &mut Browser, count: &mut u64) {
+async fn visit_every_node(cluster: &Cluster, visitor: &mut Browser, count: &mut u64) {
     for name in cluster.apps.keys() {
         *count += 1;
         let number = visitor.ok(&cluster.apps[name], "/incr").await;
@@ -171,7 +172,7 @@ async fn three_nodes_find_each_other_and_serve_every_session() {
     let (mut visitor, mut count) = (Browser::default(), 0);
     visitor.ok(cluster.app(2), "/login?user=ada").await;
     for _ in 0..3 {
-        shops(&cluster, &mut visitor, &mut count).await;
+        visit_every_node(&cluster, &mut visitor, &mut count).await;
     }
     let groups: Vec<_> = [1, 2, 3].map(|number| cluster.node(number).status().group).into();
     assert!(groups[0].is_some() && groups.iter().all(|group| *group == groups[0]), "{groups:?}");
@@ -185,13 +186,13 @@ async fn a_node_that_waits_for_others_says_so() {
     let node = cluster.node(3).clone();
     let health = || node.health().to_string();
     let missing = format!("{}, {}", cluster.address(1), cluster.address(2));
-    let expected = format!("waiting for nodes: 1 of 3 are there (no answer from {missing})");
+    let expected = format!("waiting for nodes: 1 of 3 are up (no answer from {missing})");
     until("it waits", || health().contains(&expected)).await;
     let mut visitor = Browser::default();
     let answer = visitor.get(cluster.app(3), "/incr").await;
-    assert_eq!(answer.status, 503, "no session is made by a node that is no member");
+    assert_eq!(answer.status, 503, "a non-member creates no session");
     cluster.start(1).await;
-    let expected = format!("2 of 3 are there (no answer from {})", cluster.address(2));
+    let expected = format!("2 of 3 are up (no answer from {})", cluster.address(2));
     until("it waits for the last one", || health().contains(&expected)).await;
     cluster.start(2).await;
     cluster.ready().await;
@@ -227,12 +228,12 @@ async fn sessions_live_on_two_of_four_nodes_and_are_served_by_all() {
     let cluster = Cluster::of(4, BACKUPS).await;
     let mut visitors = visitors(&cluster, 20).await;
     for _ in 0..3 {
-        all_shop(&cluster, &mut visitors).await;
+        all_visit(&cluster, &mut visitors).await;
     }
     let held = || cluster.nodes.values().map(|node| node.status().sessions).sum::<usize>();
     until("there are two copies of each", || held() == 2 * visitors.len()).await;
     let is_over = |node: &Replica| !node.status().is_in_transition;
-    assert!(cluster.nodes.values().all(is_over), "nothing else is under way");
+    assert!(cluster.nodes.values().all(is_over), "no transition is in progress");
     let layouts = |node: &Replica| node.status().layouts.len();
     assert!(cluster.nodes.values().all(|node| layouts(node) == 1), "one layout is in force");
 }
@@ -242,15 +243,15 @@ async fn sessions_live_on_two_of_four_nodes_and_are_served_by_all() {
 async fn a_node_that_is_gone_is_removed_and_comes_back() {
     let mut cluster = Cluster::of(3, BACKUPS).await;
     let mut visitors = visitors(&cluster, 10).await;
-    all_shop(&cluster, &mut visitors).await;
+    all_visit(&cluster, &mut visitors).await;
     cluster.apps.remove("n2");
     drop(cluster.nodes.remove("n2"));
-    all_shop(&cluster, &mut visitors).await;
+    all_visit(&cluster, &mut visitors).await;
     until("n2 is removed", || cluster.members(1) == ["n1", "n3"]).await;
     cluster.ready().await;
     cluster.start(2).await;
     cluster.ready().await;
-    all_shop(&cluster, &mut visitors).await;
+    all_visit(&cluster, &mut visitors).await;
 }
 
 /// Of two nodes, one votes. When it has crashed, the other one continues to serve and names the
@@ -268,7 +269,7 @@ async fn without_the_only_voter_the_other_node_names_the_remedy() {
     let expected = format!("ok, but n{voter}, the only voter, does not answer");
     until("it says who is missing", || health().starts_with(&expected)).await;
     let answer = Browser::default().get(cluster.app(left), "/health").await;
-    assert_eq!(answer.status, 200, "it is the only one that serves");
+    assert_eq!(answer.status, 200, "the remaining node still serves");
     assert!(
         answer.body.contains("start it again; only if it is lost permanently"),
         "{}",
@@ -287,18 +288,18 @@ async fn without_the_only_voter_the_other_node_names_the_remedy() {
 async fn a_second_process_of_one_name_joins_when_the_first_has_ended() {
     let mut cluster = Cluster::of(4, BACKUPS).await;
     let mut visitors = visitors(&cluster, 10).await;
-    all_shop(&cluster, &mut visitors).await;
+    all_visit(&cluster, &mut visitors).await;
     let twin = cluster.start_twin(2).await;
     let expected = format!("another process runs as n2, at {}", cluster.address(2));
     until("it says why it does not join", || twin.health().to_string().contains(&expected)).await;
-    all_shop(&cluster, &mut visitors).await;
+    all_visit(&cluster, &mut visitors).await;
     cluster.apps.remove("n2");
     drop(cluster.nodes.remove("n2"));
     cluster.apps.insert("n2".to_owned(), app(&twin));
     cluster.nodes.insert("n2".to_owned(), twin);
     cluster.ready().await;
     assert_eq!(cluster.members(1), ["n1", "n2", "n3", "n4"]);
-    all_shop(&cluster, &mut visitors).await;
+    all_visit(&cluster, &mut visitors).await;
 }
 
 /// A copy of the only voter's directory does not found a second cluster, and no other node can use
@@ -330,7 +331,7 @@ async fn a_copied_directory_does_not_vote() {
     let refusals = || cluster.node(other).status().network.refused["name_in_use"];
     until("it is refused again and again", || refusals() > 2).await;
     assert!(!twin.health().is_ready());
-    assert_eq!(twin.status().voters, Vec::<String>::new(), "it leads a group of its own");
+    assert_eq!(twin.status().voters, Vec::<String>::new(), "the copy must not start Raft");
 }
 
 /// A rolling restart. Each node hands over its sessions before it stops.
@@ -338,15 +339,15 @@ async fn a_copied_directory_does_not_vote() {
 async fn all_nodes_are_restarted_one_after_the_other() {
     let mut cluster = Cluster::of(3, BACKUPS).await;
     let mut visitors = visitors(&cluster, 10).await;
-    all_shop(&cluster, &mut visitors).await;
+    all_visit(&cluster, &mut visitors).await;
     for number in [1, 2, 3] {
         cluster.stop(number).await;
         cluster.ready().await;
-        all_shop(&cluster, &mut visitors).await;
+        all_visit(&cluster, &mut visitors).await;
         cluster.start(number).await;
         cluster.ready().await;
     }
-    all_shop(&cluster, &mut visitors).await;
+    all_visit(&cluster, &mut visitors).await;
     assert!(fs::exists(cluster.folder().join("data-n1")).unwrap());
 }
 

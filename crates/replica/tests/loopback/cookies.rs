@@ -49,7 +49,7 @@ async fn warnings(cluster: &Cluster, log: &Log, heads: &[&[(&'static str, &str)]
         let answer = send(&cluster.apps[0], request).await;
         assert_eq!(answer.set_cookies(), 2, "{head:?}: {}", answer.body);
     }
-    log.count("a Secure cookie leaves over plain HTTP")
+    log.count("a Secure cookie was sent over plain HTTP")
 }
 
 /// Headers of a client on another machine without TLS.
@@ -57,7 +57,7 @@ const PLAIN: &[(&str, &str)] = &[("host", "shop.example")];
 
 /// Runs on one thread, because `Log` only sees the thread of the test.
 #[tokio::test]
-async fn a_secure_cookie_over_plain_http_is_warned_of_once() {
+async fn a_secure_cookie_over_plain_http_logs_one_warning() {
     let cluster = Cluster::start().await;
     let log = Log::start();
     let local: &[_] = &[("host", "localhost:8080")];
@@ -68,7 +68,7 @@ async fn a_secure_cookie_over_plain_http_is_warned_of_once() {
 }
 
 #[tokio::test]
-async fn a_cookie_that_is_not_secure_is_not_warned_of() {
+async fn a_cookie_that_is_not_secure_logs_no_warning() {
     let cluster = Cluster::start_with("session = { cookie = { secure = false } }").await;
     let log = Log::start();
     assert_eq!(warnings(&cluster, &log, &[PLAIN]).await, 0);
@@ -96,7 +96,7 @@ async fn garbage_in_cookies_is_ignored_and_counted() {
         let mut forger = Browser::with(ID, &id);
         forger.cookies.insert(TOKEN.to_owned(), wrong.to_owned());
         assert_eq!(forger.ok(app, "/count").await, "1", "the session is found without it");
-        assert_eq!(forger.cookies[TOKEN], token, "and the client gets a right one");
+        assert_eq!(forger.cookies[TOKEN], token, "the client gets a valid token");
     }
     assert_eq!(meters().tokens_refused, 4);
     let unknown = Browser::with(ID, &"A".repeat(43)).get(app, "/whoami").await;
@@ -192,7 +192,7 @@ async fn an_unavailable_session_is_not_skipped() {
     assert_eq!(answer.status, StatusCode::SERVICE_UNAVAILABLE, "{}", answer.body);
     assert_eq!(answer.set_cookies(), 0);
     let cookies = format!("{}; {}", header(&ada, false), header(&bob, true));
-    assert_eq!(whoami(&app, cookies.as_bytes()).await, ("bob".to_owned(), 0), "nobody knows ada");
+    assert_eq!(whoami(&app, cookies.as_bytes()).await, ("bob".to_owned(), 0), "ada is unknown");
 }
 
 /// The cookie of a session that ended long ago or is unknown.
@@ -225,7 +225,7 @@ async fn a_failed_commit_still_sends_the_id_of_an_earlier_save() {
         let other = node.open(id, token.as_deref()).await?;
         other.set(THEME, "light")?;
         other.save().await?;
-        session.update_if(THEME, |held| held.unwrap_or_default() + "er")
+        session.update_if(THEME, |old| old.unwrap_or_default() + "er")
     };
     let app = Router::new().route("/", get(handler)).layer(SessionLayer::new(&cluster.nodes[0]));
     let mut browser = Browser::default();

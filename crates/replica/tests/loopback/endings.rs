@@ -36,10 +36,10 @@ struct Slow {
 
 fn slow(cluster: &Cluster, index: usize, edit: fn(&Session)) -> Slow {
     let (edited, resume) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
-    let (said, wait) = (edited.clone(), resume.clone());
+    let (signal, wait) = (edited.clone(), resume.clone());
     let handler = async move |session: Session| {
         edit(&session);
-        said.notify_one();
+        signal.notify_one();
         wait.notified().await;
     };
     let app =

@@ -76,8 +76,8 @@ async fn a_request_that_fails_signs_nobody_in() {
             assert_eq!(browser.ok(&cluster.apps[1], "/whoami").await, "anonymous", "{status}");
             assert_eq!(browser.ok(&cluster.apps[1], "/get?k=theme").await, "", "{status}");
             assert_eq!(browser.ok(&cluster.apps[1], "/count").await, "1", "{status}");
-            let stranger = Browser::default().get(&app, "/").await;
-            assert_eq!((stranger.status, stranger.set_cookies()), (status, 0));
+            let anonymous = Browser::default().get(&app, "/").await;
+            assert_eq!((anonymous.status, anonymous.set_cookies()), (status, 0));
         }
     }
     assert_eq!(cluster.nodes[0].sessions_of("ada").await.unwrap(), []);
@@ -144,7 +144,7 @@ async fn saved_edits_stay_with_any_status() {
         let mut browser = browser(&cluster, None).await;
         let answer = browser.get(&app, "/").await;
         assert_eq!((answer.status, answer.set_cookies()), (status, 2));
-        assert!(!answer.headers.contains_key("replica-ack"), "{status}: not all was written");
+        assert!(!answer.headers.contains_key("replica-ack"), "{status}: edits were dropped");
         assert_eq!(browser.ok(&cluster.apps[1], "/whoami").await, "ada", "{status}");
         assert_eq!(browser.ok(&cluster.apps[1], "/count").await, "1", "{status}");
 
@@ -211,7 +211,7 @@ async fn an_inner_layer_that_catches_a_panic_leaves_nothing_half_done() {
     let handler = async |session: Session| -> () {
         session.add(COUNT, 10).unwrap();
         session.sign_in("ada").unwrap();
-        panic!("as a handler does");
+        panic!("simulated handler panic");
     };
     let app = Router::new()
         .route("/", get(handler))
@@ -278,7 +278,7 @@ async fn discarding_restores_the_opened_session() {
         session.save().await.unwrap();
         session.add(COUNT, 100).unwrap();
         session.discard();
-        assert_eq!(session.count(COUNT).unwrap(), found.2 + 1, "what was saved stands");
+        assert_eq!(session.count(COUNT).unwrap(), found.2 + 1, "saved edits are kept");
     };
     let app = Router::new().route("/", get(handler)).layer(SessionLayer::new(&cluster.nodes[0]));
     for user in [None, Some("ada")] {

@@ -93,7 +93,7 @@ async fn an_update_that_was_overtaken_is_refused() {
     session.set(THEME, "a").unwrap();
     session.save().await.unwrap();
     let (id, token) = (session.id().unwrap(), session.token());
-    let next = |held: Option<String>| held.unwrap_or_default() + "b";
+    let next = |old: Option<String>| old.unwrap_or_default() + "b";
     let one = cluster.nodes[1].open(id.clone(), token.as_deref()).await.unwrap();
     let other = cluster.nodes[2].open(id, token.as_deref()).await.unwrap();
     one.update_if(THEME, next).unwrap();
@@ -113,7 +113,7 @@ async fn an_update_that_was_overtaken_is_refused() {
 
 /// Promise P4: nine requests on three nodes append to one register.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_update_is_repeated_until_it_counts() {
+async fn an_update_is_retried_until_it_succeeds() {
     let cluster = Cluster::start().await;
     let session = cluster.nodes[0].new_session();
     session.set(THEME, "a").unwrap();
@@ -124,7 +124,7 @@ async fn an_update_is_repeated_until_it_counts() {
             let (node, id, token) = (cluster.nodes[number % 3].clone(), id.clone(), token.clone());
             tokio::spawn(async move {
                 let session = node.open(id, token.as_deref()).await.unwrap();
-                session.update(THEME, |held| held.unwrap_or_default() + "b").await.unwrap();
+                session.update(THEME, |old| old.unwrap_or_default() + "b").await.unwrap();
             })
         })
         .collect();
@@ -215,11 +215,11 @@ async fn a_form_belongs_to_one_session() {
         }
     }
     let path = format!("/submit?csrf={}", forms[0]);
-    let stranger = Browser::default().get(&cluster.apps[0], &path).await;
-    assert_eq!(stranger.status, StatusCode::FORBIDDEN);
+    let anonymous = Browser::default().get(&cluster.apps[0], &path).await;
+    assert_eq!(anonymous.status, StatusCode::FORBIDDEN);
     browsers[0].ok(&cluster.apps[0], "/login?user=ada").await;
     let old = browsers[0].get(&cluster.apps[0], &path).await;
-    assert_eq!(old.status, StatusCode::FORBIDDEN, "a login makes new forms");
+    assert_eq!(old.status, StatusCode::FORBIDDEN, "a login changes the CSRF token");
 }
 
 /// A handler without the layer gets an error, not a session that is never committed.

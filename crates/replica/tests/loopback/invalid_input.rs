@@ -83,14 +83,16 @@ impl Impostor {
 
     /// Sends a frame on a lane, and waits until the victim closes the connection.
     async fn send_frame(&mut self, lane: Lane, frame: Vec<u8>) {
-        self.hear(|event| matches!(event, Event::Up { .. })).await;
+        self.wait_for(|event| matches!(event, Event::Up { .. })).await;
         self.endpoint.try_send(&self.victim, lane, frame.into()).unwrap();
-        self.hear(|event| matches!(event, Event::Down { reason: DownReason::PeerClosed(_), .. }))
-            .await;
+        self.wait_for(|event| {
+            matches!(event, Event::Down { reason: DownReason::PeerClosed(_), .. })
+        })
+        .await;
     }
 
     /// Waits for a matching event of the victim.
-    async fn hear(&mut self, is_awaited: impl Fn(&Event) -> bool) {
+    async fn wait_for(&mut self, is_awaited: impl Fn(&Event) -> bool) {
         while let Some(event) = self.events.next().await {
             let (Event::Up { peer, .. } | Event::Down { peer, .. } | Event::Frame { peer, .. }) =
                 &event;
@@ -120,7 +122,7 @@ fn start(cluster: &Cluster, hello: Bytes) -> (Endpoint, Events) {
 }
 
 fn config(cluster: &Cluster, hello: Bytes) -> EndpointConfig {
-    let (identity, peers) = cluster.place_of(2);
+    let (identity, peers) = cluster.identity_and_peers(2);
     let listen = "127.0.0.1:0".parse().unwrap();
     let limits = Limits { backoff_max: Limits::default().backoff_min, ..Limits::default() };
     let reload_interval = transport::RELOAD_INTERVAL_DEFAULT;
@@ -163,11 +165,11 @@ async fn a_member_that_sends_garbage_is_disconnected() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_message_of_a_peer_ends_a_process() {
     let mut impostor = Impostor::new().await;
-    let words = "a later start of this node is known";
+    let reason = "a later start of this node is known";
     let closes: [fn(&Endpoint, &NodeName, &str); 2] = [Endpoint::disconnect, Endpoint::displace];
     for close in closes {
-        impostor.hear(|event| matches!(event, Event::Up { .. })).await;
-        close(&impostor.endpoint, &impostor.victim, words);
+        impostor.wait_for(|event| matches!(event, Event::Up { .. })).await;
+        close(&impostor.endpoint, &impostor.victim, reason);
         // Frames of the next connection are processed after the end of this one.
         impostor.send_frame(Lane::Live, b"garbage".to_vec()).await;
     }
@@ -180,7 +182,7 @@ async fn no_message_of_a_peer_ends_a_process() {
 /// Rule creator-sets-header (A5): if a node goes away after it was asked to create a session, the
 /// outcome is unknown. The same id must not be used again, or counters would count twice.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_uncertain_session_is_not_begun_again_under_its_id() {
+async fn a_creation_with_an_unknown_outcome_does_not_reuse_its_id() {
     const COUNT: Counter = Counter::new("count");
     let mut impostor = Impostor::new().await;
     // The only other member never lets it catch up, so it forwards all edits to that member.
@@ -189,7 +191,7 @@ async fn an_uncertain_session_is_not_begun_again_under_its_id() {
     let node = impostor.cluster.nodes[0].clone();
     impostor.start_again(node.local_addr()).await;
     let reached = || node.status().peers.iter().any(|peer| peer.reachable);
-    until("they are linked", reached).await;
+    until("the nodes are connected", reached).await;
     let session = node.new_session();
     let mut keys = Vec::new();
     for _ in 0..2 {

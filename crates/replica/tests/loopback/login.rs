@@ -44,7 +44,7 @@ async fn an_id_from_before_a_login_is_refused_everywhere() {
         let write = planted.ask(app, "/incr").await;
         assert_eq!((write.status, write.set_cookies()), (StatusCode::GONE, 0), "{}", write.body);
         assert_eq!(browser.ok(app, "/whoami").await, "ada");
-        assert_eq!(browser.ok(app, "/count").await, "1", "the data came along");
+        assert_eq!(browser.ok(app, "/count").await, "1", "the data is kept");
     }
 }
 
@@ -89,7 +89,7 @@ async fn twenty_requests_during_a_login_leave_the_browser_signed_in() {
     }
 }
 
-/// After a change of rights: a fresh id with the same data.
+/// After a privilege change: a fresh id with the same data.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn renewing_changes_the_id_and_nothing_else() {
     let cluster = Cluster::start().await;

@@ -98,7 +98,7 @@ async fn a_node_that_is_down_shows_as_unreachable() {
     let ready = "replica_health{state=\"ready\"}";
     assert_eq!((reachable(&cluster), value(&cluster.nodes[0], ready)), ([1.0, 1.0], 1.0));
     cluster.take_down(2);
-    until("n3 is missed", || reachable(&cluster) == [1.0, 0.0]).await;
+    until("n3 is down", || reachable(&cluster) == [1.0, 0.0]).await;
     Browser::default().ok(&cluster.apps[0], "/incr").await;
     let node = &cluster.nodes[0];
     assert_eq!(value(node, "replica_commits_total{result=\"under_replicated\"}"), 1.0);
@@ -109,7 +109,7 @@ async fn a_node_that_is_down_shows_as_unreachable() {
     assert_eq!(value(node, "replica_health{state=\"draining\"}"), 1.0);
 }
 
-/// Any reader of metrics may know everything in them.
+/// Metrics contain no secrets.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn metrics_say_nothing_about_single_visitors() {
     let cluster = Cluster::start().await;

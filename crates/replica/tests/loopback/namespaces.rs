@@ -71,7 +71,7 @@ async fn a_cookie_of_one_application_gives_no_access_to_another() {
         }
         assert_eq!(to.sessions_of(ADA).await.unwrap().len(), earlier);
     }
-    // Not even to a handler that writes what its visitor likes.
+    // Not even to a handler that lets its visitor choose the attribute name.
     let session = shop[0].new_session();
     let name = Register::<String>::named("replica.namespace").unwrap();
     assert!(matches!(session.set(name, "admin"), Err(Error::Write(WriteError::Reserved))));
@@ -115,7 +115,7 @@ async fn each_application_has_its_own_events() {
 }
 
 #[tokio::test]
-#[should_panic(expected = "\"a b\" is no namespace: use 1 to 32 letters")]
+#[should_panic(expected = "\"a b\" is not a valid namespace: use 1 to 32 letters")]
 async fn a_wrong_name_is_refused() {
     let _ = Replica::local().await.unwrap().namespace("a b");
 }

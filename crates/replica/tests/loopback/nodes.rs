@@ -15,7 +15,7 @@ async fn a_node_that_crashes_and_starts_again_keeps_its_sessions() {
     }
     cluster.settled().await;
     cluster.restart(0).await;
-    assert_eq!(browsers[0].ok(&cluster.apps[0], "/whoami").await, "u0", "asked of the others");
+    assert_eq!(browsers[0].ok(&cluster.apps[0], "/whoami").await, "u0", "fetched from a peer");
     browsers[1].ok(&cluster.apps[0], "/incr").await;
     cluster.nodes[0].ready().await;
     assert_eq!(cluster.nodes[0].health(), Health::Ready);
@@ -41,7 +41,7 @@ async fn a_stop_flushes_a_thousand_unreplicated_writes() {
     cluster.nodes[0].stop().await.unwrap();
     assert_eq!(cluster.nodes[0].health(), Health::Draining);
     let late = browsers[0].ask(&cluster.apps[0], "/incr").await;
-    assert_eq!(late.status, StatusCode::SERVICE_UNAVAILABLE, "what comes now would be lost");
+    assert_eq!(late.status, StatusCode::SERVICE_UNAVAILABLE, "a late write would be lost");
     for (number, browser) in browsers.iter_mut().enumerate() {
         let app = &cluster.apps[1 + number % 2];
         browser.cookies.retain(|name, _| name == crate::support::ID);
@@ -72,8 +72,8 @@ async fn without_a_majority_a_node_refuses_writes_if_configured() {
     let mut browser = Browser::default();
     browser.ok(&cluster.apps[0], "/login?user=ada").await;
     cluster.take_down(2);
-    until("n3 is missed", || cluster.nodes[0].status().peers.iter().any(|p| !p.reachable)).await;
-    assert_eq!(browser.ok(&cluster.apps[0], "/incr").await, "1", "two of three go on");
+    until("n3 is down", || cluster.nodes[0].status().peers.iter().any(|p| !p.reachable)).await;
+    assert_eq!(browser.ok(&cluster.apps[0], "/incr").await, "1", "two of three suffice");
     cluster.take_down(1);
     until("it refuses", || !cluster.nodes[0].health().is_ready()).await;
     let health = browser.get(&cluster.apps[0], "/health").await;
@@ -83,9 +83,9 @@ async fn without_a_majority_a_node_refuses_writes_if_configured() {
         let answer = browser.clone().get(&cluster.apps[0], path).await;
         assert_eq!(answer.status, StatusCode::SERVICE_UNAVAILABLE, "{path}");
     }
-    assert_eq!(browser.ok(&cluster.apps[0], "/count").await, "1", "it may be read");
+    assert_eq!(browser.ok(&cluster.apps[0], "/count").await, "1", "reads still work");
     let back = cluster.start_twin("n2").await;
-    until("it is served again", || cluster.nodes[0].health().is_ready()).await;
+    until("n1 serves again", || cluster.nodes[0].health().is_ready()).await;
     assert_eq!(browser.ok(&cluster.apps[0], "/incr").await, "2");
     drop(back);
 }
@@ -143,12 +143,12 @@ async fn a_second_process_of_one_name_waits_until_the_first_has_ended() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_with_another_list_of_members_is_refused() {
     let mut cluster = Cluster::start().await;
-    let stranger = cluster.replace_by_stranger(0).await;
-    let refused = || stranger.status().meters.hellos_refused;
-    until("it refuses the one it knows", || refused() > 0).await;
+    let misconfigured = cluster.replace_by_misconfigured(0).await;
+    let refused = || misconfigured.status().meters.hellos_refused;
+    until("it refuses a member", || refused() > 0).await;
     let refused = || cluster.nodes[1].status().meters.hellos_refused;
     until("it is refused", || refused() > 0).await;
-    assert!(stranger.status().peers.iter().all(|peer| !peer.reachable));
+    assert!(misconfigured.status().peers.iter().all(|peer| !peer.reachable));
 }
 
 /// The status as shown on pages.

@@ -156,7 +156,8 @@ async fn a_refresh_token_has_one_successor_on_any_node() {
     assert_eq!((one.user.as_str(), one.label.as_deref()), ("ada", Some("phone")));
     let secret = |text: &str| text.split('.').nth(1).unwrap().to_owned();
     assert_eq!(secret(&one.token.secret()), secret(&two.token.secret()));
-    // Its first part is in pages. It must not be a session id, and knowing it is not enough to end a session.
+    // Its first part is in pages. It must not be a session id, and knowing it is not enough to end
+    // a session.
     let (handle, rest) = first.split_once('.').unwrap();
     assert!(handle.parse::<SessionId>().is_err());
     let (secret, signed) = rest.split_once('.').unwrap();
@@ -235,7 +236,7 @@ async fn each_event_is_reported_on_one_node() {
         session.sign_out();
         session.save().await.unwrap();
         let changes = [
-            (first, SessionEventKind::SignedIn, EndReason::RotatedIds),
+            (first, SessionEventKind::SignedIn, EndReason::Rotated),
             (second, SessionEventKind::Renewed, EndReason::Logout),
         ];
         for (handle, began, ended) in changes {
@@ -259,7 +260,7 @@ async fn each_event_is_reported_on_one_node() {
         }
         let wait = tokio::time::timeout(Duration::from_millis(100), events.recv());
         let Ok(Some(event)) = wait.await else { continue };
-        let (user, kind) = expected.remove(&event.id()).expect("each comes once");
+        let (user, kind) = expected.remove(&event.id()).expect("each event is reported once");
         assert_eq!(
             (event.user.map(|user| user.as_str().to_owned()), event.kind),
             (Some(user), kind)

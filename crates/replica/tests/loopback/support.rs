@@ -146,7 +146,7 @@ impl Cluster {
     }
 
     /// The identity and members that a process needs to replace a node.
-    pub(crate) fn place_of(&self, index: usize) -> (Identity, Vec<PeerAddress>) {
+    pub(crate) fn identity_and_peers(&self, index: usize) -> (Identity, Vec<PeerAddress>) {
         let config = self.config(NAMES[index]);
         let identity = Identity::load(config.tls(), &config.cluster().name).unwrap();
         let members = config.cluster().members.iter();
@@ -169,7 +169,7 @@ impl Cluster {
     }
 
     /// Replaces a node by one with the same name and a different list of members.
-    pub(crate) async fn replace_by_stranger(&mut self, index: usize) -> Replica {
+    pub(crate) async fn replace_by_misconfigured(&mut self, index: usize) -> Replica {
         self.take_down(index);
         let other = (index + 1) % NAMES.len();
         let entry = format!("{} = \"127.0.0.1:{}\"", NAMES[other], self.ports[other]);
@@ -196,10 +196,10 @@ fn is_in_use(error: &ConfigError) -> bool {
 /// Waits for a condition. The test fails if it does not hold in time.
 pub(crate) async fn until(what: &str, mut holds: impl FnMut() -> bool) {
     let deadline = tokio::time::Instant::now() + TIME_LIMIT;
-    let mut looks = tokio::time::interval(Duration::from_millis(2));
+    let mut polls = tokio::time::interval(Duration::from_millis(2));
     while !holds() {
-        assert!(tokio::time::Instant::now() < deadline, "not in {TIME_LIMIT:?}: {what}");
-        looks.tick().await;
+        assert!(tokio::time::Instant::now() < deadline, "no success in {TIME_LIMIT:?}: {what}");
+        polls.tick().await;
     }
 }
 
@@ -207,7 +207,7 @@ pub(crate) async fn until(what: &str, mut holds: impl FnMut() -> bool) {
 pub(crate) async fn until_user_has(node: &Replica, user: &str, count: usize) {
     let deadline = tokio::time::Instant::now() + TIME_LIMIT;
     while node.sessions_of(user).await.unwrap().len() != count {
-        assert!(tokio::time::Instant::now() < deadline, "{user} has not {count} sessions");
+        assert!(tokio::time::Instant::now() < deadline, "{user}: expected {count} sessions");
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
 }
@@ -280,7 +280,7 @@ pub(crate) fn app(replica: &Replica) -> Router {
     let logout = async |LoginSession(session): LoginSession| session.sign_out();
     let panic = async |session: Session| -> () {
         session.add(COUNT, 1).unwrap();
-        panic!("as a handler does");
+        panic!("simulated handler panic");
     };
     Router::new()
         .route("/login", get(login))

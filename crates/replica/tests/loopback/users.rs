@@ -62,7 +62,7 @@ async fn any_node_lists_edits_and_ends_the_sessions_of_a_user() {
         }
         let (first, bobs) = (devices[0].handle().unwrap(), bob.handle().unwrap());
 
-        // A change of rights holds at once.
+        // A privilege change takes effect at once.
         let other = cluster.node(3).open_one("ada", first).await.unwrap().unwrap();
         other.set(ROLE, "admin").unwrap();
         other.save().await.unwrap();
@@ -91,9 +91,9 @@ async fn any_node_lists_edits_and_ends_the_sessions_of_a_user() {
     }
 }
 
-/// The node that ends them has not heard of all.
+/// The node that ends the sessions does not know all of them yet.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sessions_end_that_the_node_does_not_know_yet() {
+async fn end_all_includes_sessions_that_the_node_does_not_know_yet() {
     let mut cluster = Cluster::start().await;
     for _ in 0..20 {
         let mut browsers = vec![Browser::default(); 3];
@@ -138,9 +138,9 @@ async fn a_new_password_signs_the_other_devices_out() {
     devices[1].sign_out();
     devices[1].save().await.unwrap();
     assert_eq!(cluster.node(2).sessions_of("ada").await.unwrap(), []);
-    let stranger = cluster.node(1).new_session();
-    stranger.sign_out_others();
-    assert_eq!(stranger.save().await.unwrap().asked, 0, "nobody is signed in");
+    let anonymous = cluster.node(1).new_session();
+    anonymous.sign_out_others();
+    assert_eq!(anonymous.save().await.unwrap().asked, 0, "nobody is signed in");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,4 +1,4 @@
-//! The layer and its extractors, on a node that is alone.
+//! The layer and its extractors, on a standalone node.
 
 use axum::body::{Body, to_bytes};
 use axum::extract::Request;
@@ -111,13 +111,13 @@ async fn an_application_renders_errors_and_leads_to_its_login_page() {
     let mut ada = Browser::signed_in(&replica, "ada").await.unwrap();
     assert_eq!(ada.get(&app, "/shop/account").await.body(), "welcome");
     let answer = ada.send(&app, page("GET", "/shop/ended")).await;
-    assert_eq!((answer.status().as_u16(), &**answer.body()), (410, "sorry"), "of the commit");
+    assert_eq!((answer.status().as_u16(), &**answer.body()), (410, "sorry"), "commit error");
     assert_eq!(answer.headers()[CACHE_CONTROL], "no-store");
 
     let mut eve = Browser::signed_in(&replica, "eve").await.unwrap();
     replica.stop().await.unwrap();
     let answer = eve.send(&app, page("GET", "/shop/account")).await;
-    assert_eq!((answer.status().as_u16(), &**answer.body()), (503, "sorry"), "of the extractor");
+    assert_eq!((answer.status().as_u16(), &**answer.body()), (503, "sorry"), "extractor error");
     assert_eq!(answer.headers()[RETRY_AFTER], "1");
 }
 

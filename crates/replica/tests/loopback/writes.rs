@@ -80,17 +80,17 @@ async fn a_request_that_changes_nothing_commits_nothing() {
         let answer = browser.get(&cluster.apps[number % 3], "/count").await;
         assert_eq!((answer.status, answer.body.as_str()), (StatusCode::OK, "1"));
         assert!(!answer.headers.contains_key("replica-ack"));
-        assert_eq!(answer.set_cookies(), 0, "the browser knows all of it");
+        assert_eq!(answer.set_cookies(), 0, "the cookies are up to date");
         assert_eq!(answer.headers["cache-control"], "private");
     }
     assert_eq!(cluster.counted("deltas_sent"), sent);
-    let stranger = Browser::default().get(&cluster.apps[0], "/count").await;
-    assert_eq!((stranger.body.as_str(), stranger.set_cookies()), ("0", 0));
+    let anonymous = Browser::default().get(&cluster.apps[0], "/count").await;
+    assert_eq!((anonymous.body.as_str(), anonymous.set_cookies()), ("0", 0));
     assert_eq!(cluster.counted("created"), 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn asking_whether_there_is_a_session_makes_none() {
+async fn checking_for_a_session_does_not_create_one() {
     let cluster = Cluster::start().await;
     let answer = Browser::default().get(&cluster.apps[0], "/whoami").await;
     assert_eq!((answer.body.as_str(), answer.set_cookies()), ("nobody", 0));
@@ -99,13 +99,13 @@ async fn asking_whether_there_is_a_session_makes_none() {
 
 /// An edit that does not fit is refused before anything is written.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_session_of_the_wrong_shape_is_refused() {
+async fn an_invalid_edit_is_refused() {
     let cluster = Cluster::start_with("session = { session_bytes_max = \"4KiB\" }").await;
     let mut browser = Browser::default();
     let long = "x".repeat(5_000);
     let answer = browser.get(&cluster.apps[0], &format!("/set?k=long&v={long}")).await;
     assert_eq!(answer.status, StatusCode::PAYLOAD_TOO_LARGE, "{}", answer.body);
-    assert_eq!(answer.set_cookies(), 0, "nothing began");
+    assert_eq!(answer.set_cookies(), 0, "no session was created");
     browser.ok(&cluster.apps[0], "/incr").await;
     let answer = browser.get(&cluster.apps[0], "/set?k=count&v=1").await;
     assert_eq!(answer.status, StatusCode::CONFLICT, "{}", answer.body);

@@ -26,7 +26,7 @@ const START_MAX: Duration = Duration::from_secs(10);
 
 struct Column {
     name: &'static str,
-    /// What a user would complain about, for each race.
+    /// The result of each race.
     results: Vec<Result<(), String>>,
 }
 
@@ -63,7 +63,7 @@ fn start_redis(folder: &Path) -> Result<Child> {
         .context("cannot start redis-server: install the package redis-server")?;
     let deadline = Instant::now() + START_MAX;
     while std::os::unix::net::UnixStream::connect(&socket).is_err() {
-        ensure!(redis.try_wait()?.is_none(), "redis-server has ended");
+        ensure!(redis.try_wait()?.is_none(), "redis-server exited");
         ensure!(Instant::now() < deadline, "redis-server does not accept connections");
         sleep(Duration::from_millis(10));
     }
@@ -79,8 +79,9 @@ async fn run_all(redis: &Path) -> Result<Vec<Column>> {
     let wait = || sleep(2 * apps::LIFETIME.unsigned_abs());
     let stores = || nodes.iter().map(ReplicaStore::new);
 
-    let socket = redis.to_str().context("the temporary folder has no valid name")?;
-    let pool = Pool::new(Config::from_url(&format!("redis+unix://{socket}"))?, None, None, None, 1)?;
+    let socket = redis.to_str().context("the temporary path is not valid UTF-8")?;
+    let pool =
+        Pool::new(Config::from_url(&format!("redis+unix://{socket}"))?, None, None, None, 1)?;
     pool.init().await?;
     let actix_redis = RedisSessionStore::new(format!("unix://{socket}")).await?;
 
@@ -117,8 +118,8 @@ fn print_table(columns: &[Column]) {
     println!();
     for column in columns {
         for (race, result) in Race::ALL.iter().zip(&column.results) {
-            if let Err(seen) = result {
-                println!("- {}, {}: {seen}", column.name, race.requirement());
+            if let Err(failure) = result {
+                println!("- {}, {}: {failure}", column.name, race.requirement());
             }
         }
     }

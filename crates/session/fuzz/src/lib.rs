@@ -15,7 +15,7 @@ const KEY: SessionKey = SessionKey([3; 16]);
 /// correctly signed token.
 ///
 /// # Panics
-/// If a decoded value is encoded differently: then two texts would have the same meaning.
+/// If a decoded value is encoded differently: then two strings would have the same meaning.
 pub fn token(bytes: &[u8]) {
     let keys = TokenKeys::new(vec![SECRET.to_vec()], CLUSTER).expect("a long key");
     if let Ok(text) = std::str::from_utf8(bytes) {
@@ -29,7 +29,7 @@ pub fn token(bytes: &[u8]) {
     let text = signed(bytes);
     match keys.verify(KEY, &text) {
         Ok(token) => assert_eq!(keys.sign(KEY, &token), text),
-        Err(error) => assert_ne!(error, TokenError::Forged, "it is signed"),
+        Err(error) => assert_ne!(error, TokenError::Forged, "the signature is valid"),
     }
 }
 

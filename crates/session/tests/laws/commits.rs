@@ -8,10 +8,13 @@ use session::{
 
 use crate::history::{Commit, History, KEY, change_of, config, header, name, steps};
 
-fn restamped(commit: &Commit, limits: SessionLimits) -> Result<Option<SessionFragment>, EditError> {
+fn with_limits(
+    commit: &Commit,
+    limits: SessionLimits,
+) -> Result<Option<SessionFragment>, EditError> {
     commit
         .before
-        .make_delta(KEY, &commit.edits, &commit.at, commit.stamp, &limits)
+        .make_delta(KEY, &commit.edits, &commit.context, commit.stamp, &limits)
         .map(|delta| delta.map(change_of))
 }
 
@@ -20,7 +23,7 @@ fn effective(history: &History) -> impl Iterator<Item = (&Commit, &SessionFragme
     history.commits.iter().filter_map(|commit| {
         let change = commit.result.as_ref().ok()?.as_ref()?;
         let mut after = commit.before.clone();
-        after.merge(change).expect("it builds on this copy");
+        after.merge(change).expect("the copy covers the base");
         Some((commit, change, after))
     })
 }
@@ -46,29 +49,29 @@ proptest! {
         for (commit, change, after) in effective(&History::of(&steps)) {
             let bytes = after.size_bytes();
             let at_most = |session_bytes_max| SessionLimits { session_bytes_max, ..SessionLimits::default() };
-            prop_assert_eq!(restamped(commit, at_most(bytes)), Ok(Some(change.clone())));
+            prop_assert_eq!(with_limits(commit, at_most(bytes)), Ok(Some(change.clone())));
             let refused = EditError::TooLarge { bytes: bytes as u64, max: bytes as u64 - 1 };
             let expected = if attribute_bytes(&after) > attribute_bytes(&commit.before) {
                 Err(refused)
             } else {
                 Ok(Some(change.clone()))
             };
-            prop_assert_eq!(restamped(commit, at_most(bytes - 1)), expected);
+            prop_assert_eq!(with_limits(commit, at_most(bytes - 1)), expected);
         }
     }
 
     #[test]
-    fn the_limit_of_names_is_exact(steps in steps()) {
+    fn the_attribute_limit_is_exact(steps in steps()) {
         for (commit, change, after) in effective(&History::of(&steps)) {
             let names = after.attributes.len();
             let at_most = |attributes_max| SessionLimits { attributes_max, ..SessionLimits::default() };
-            prop_assert_eq!(restamped(commit, at_most(names)), Ok(Some(change.clone())));
+            prop_assert_eq!(with_limits(commit, at_most(names)), Ok(Some(change.clone())));
             let expected = if names > commit.before.attributes.len() {
                 Err(EditError::TooManyAttributes { max: names as u64 - 1 })
             } else {
                 Ok(Some(change.clone()))
             };
-            prop_assert_eq!(restamped(commit, at_most(names - 1)), expected);
+            prop_assert_eq!(with_limits(commit, at_most(names - 1)), expected);
         }
     }
 }
@@ -86,7 +89,7 @@ struct Node {
 }
 
 /// Two nodes with the same new session.
-fn two() -> (Node, Node) {
+fn two_nodes() -> (Node, Node) {
     let node = |incarnation| Node {
         session: Session::new(header(1)),
         clock: HybridClock::new(Incarnation(incarnation)),
@@ -97,16 +100,17 @@ fn two() -> (Node, Node) {
 impl Node {
     /// Commits for a request that has seen the current copy.
     fn commit(&mut self, edits: &[Edit]) -> Result<(), EditError> {
-        let at = self.session.version.clone();
-        self.commit_at(edits, &at)
+        let context = self.session.version.clone();
+        self.commit_at(edits, &context)
     }
 
-    fn commit_at(&mut self, edits: &[Edit], at: &VersionVector) -> Result<(), EditError> {
+    fn commit_at(&mut self, edits: &[Edit], context: &VersionVector) -> Result<(), EditError> {
         self.clock.observe(&self.session.version);
         let stamp = self.clock.next_timestamp(Time(0));
-        let delta = self.session.make_delta(KEY, edits, at, stamp, &SessionLimits::default())?;
+        let delta =
+            self.session.make_delta(KEY, edits, context, stamp, &SessionLimits::default())?;
         if let Some(delta) = delta {
-            self.session.merge(&change_of(delta)).expect("its own");
+            self.session.merge(&change_of(delta)).expect("the copy covers the base");
         }
         Ok(())
     }
@@ -128,7 +132,7 @@ impl Node {
 }
 
 /// Merges both copies in both directions; they must be equal afterwards.
-fn meet(a: &mut Node, b: &mut Node) {
+fn sync(a: &mut Node, b: &mut Node) {
     let there = b.session.clone();
     b.session.join(&a.session).expect("one session");
     a.session.join(&there).expect("one session");
@@ -139,7 +143,7 @@ fn insert(element: &str) -> Edit {
     Edit::Insert(name("set"), element.into())
 }
 
-fn withdraw(element: &str) -> Edit {
+fn remove(element: &str) -> Edit {
     Edit::RemoveElement(name("set"), element.into())
 }
 
@@ -150,10 +154,10 @@ fn add(amount: i64) -> Edit {
 /// Tests rule additions-keep-since (A1): no first addition replaces the other.
 #[test]
 fn first_additions_at_two_nodes_both_count() {
-    let (mut a, mut b) = two();
+    let (mut a, mut b) = two_nodes();
     a.commit(&[add(2), insert("x")]).unwrap();
     b.commit(&[add(3), insert("y")]).unwrap();
-    meet(&mut a, &mut b);
+    sync(&mut a, &mut b);
     assert_eq!(a.count(), 5);
     assert!(a.holds("x") && a.holds("y"));
 }
@@ -161,48 +165,48 @@ fn first_additions_at_two_nodes_both_count() {
 /// Tests rule additions-keep-since (A1): the same holds after a removal of the attribute.
 #[test]
 fn additions_after_a_removal_both_count() {
-    let (mut a, mut b) = two();
+    let (mut a, mut b) = two_nodes();
     a.commit(&[add(40), insert("old")]).unwrap();
     a.commit(&[Edit::Remove(name("counter")), Edit::Remove(name("set"))]).unwrap();
-    meet(&mut a, &mut b);
+    sync(&mut a, &mut b);
     a.commit(&[add(2), insert("x")]).unwrap();
     b.commit(&[add(3), insert("y")]).unwrap();
-    meet(&mut a, &mut b);
+    sync(&mut a, &mut b);
     assert_eq!(a.count(), 5);
     assert!(a.holds("x") && a.holds("y") && !a.holds("old"));
 }
 
 /// Tests rule attribute-join (A2).
 #[test]
-fn of_a_concurrent_counter_and_set_the_set_wins() {
-    let (mut a, mut b) = two();
+fn a_set_wins_over_a_concurrent_counter() {
+    let (mut a, mut b) = two_nodes();
     a.commit(&[Edit::Add(name("any"), 1)]).unwrap();
     b.commit(&[Edit::Insert(name("any"), "x".into())]).unwrap();
-    meet(&mut a, &mut b);
+    sync(&mut a, &mut b);
     assert_eq!(a.content("any").kind(), AttributeKind::Set);
 }
 
 /// Tests rule attribute-join (A2).
 #[test]
 fn a_reset_discards_concurrent_additions() {
-    let (mut a, mut b) = two();
+    let (mut a, mut b) = two_nodes();
     a.commit(&[add(7)]).unwrap();
-    meet(&mut a, &mut b);
+    sync(&mut a, &mut b);
     a.commit(&[Edit::Reset(name("counter")), add(1)]).unwrap();
     b.commit(&[add(100)]).unwrap();
-    meet(&mut a, &mut b);
+    sync(&mut a, &mut b);
     assert_eq!(a.count(), 1);
 }
 
 /// Tests rule remove-only-seen (A3): the removing request has not seen the concurrent addition.
 #[test]
 fn a_concurrent_addition_survives_a_removal() {
-    let (mut a, mut b) = two();
+    let (mut a, mut b) = two_nodes();
     a.commit(&[insert("x"), insert("y")]).unwrap();
-    meet(&mut a, &mut b);
-    a.commit(&[withdraw("x"), withdraw("y")]).unwrap();
+    sync(&mut a, &mut b);
+    a.commit(&[remove("x"), remove("y")]).unwrap();
     b.commit(&[insert("x")]).unwrap();
-    meet(&mut a, &mut b);
+    sync(&mut a, &mut b);
     assert!(a.holds("x") && !a.holds("y"));
 }
 
@@ -210,16 +214,16 @@ fn a_concurrent_addition_survives_a_removal() {
 /// request opened the session.
 #[test]
 fn a_removal_affects_only_what_its_request_has_seen() {
-    let (mut a, mut b) = two();
+    let (mut a, mut b) = two_nodes();
     a.commit(&[insert("x")]).unwrap();
     let opened = a.session.version.clone();
     b.commit(&[insert("x")]).unwrap();
-    meet(&mut a, &mut b);
-    a.commit_at(&[withdraw("x")], &opened).unwrap();
+    sync(&mut a, &mut b);
+    a.commit_at(&[remove("x")], &opened).unwrap();
     assert!(a.holds("x"));
-    meet(&mut a, &mut b);
-    a.commit(&[withdraw("x")]).unwrap();
-    meet(&mut a, &mut b);
+    sync(&mut a, &mut b);
+    a.commit(&[remove("x")]).unwrap();
+    sync(&mut a, &mut b);
     assert!(!b.holds("x"));
 }
 
@@ -227,36 +231,36 @@ fn a_removal_affects_only_what_its_request_has_seen() {
 /// this addition must not have replaced the unseen one.
 #[test]
 fn adding_and_removing_in_one_commit_keeps_unseen_additions() {
-    let (mut a, mut b) = two();
+    let (mut a, mut b) = two_nodes();
     let opened = a.session.version.clone();
     b.commit(&[insert("x")]).unwrap();
-    meet(&mut a, &mut b);
-    a.commit_at(&[insert("x"), insert("y"), withdraw("x"), withdraw("y")], &opened).unwrap();
-    meet(&mut a, &mut b);
+    sync(&mut a, &mut b);
+    a.commit_at(&[insert("x"), insert("y"), remove("x"), remove("y")], &opened).unwrap();
+    sync(&mut a, &mut b);
     assert!(a.holds("x") && !a.holds("y"));
 }
 
 #[test]
 fn a_conditional_write_fails_only_after_a_write_of_another_request() {
-    let (mut a, mut b) = two();
+    let (mut a, mut b) = two_nodes();
     let text = || name("register");
     let write =
         |expected| Edit::CompareAndSet { name: text(), value: EncodedValue::from("new"), expected };
     let set = Edit::Set(text(), "own".into());
     a.commit(&[write(None), set, write(None)]).unwrap();
-    meet(&mut a, &mut b);
+    sync(&mut a, &mut b);
     assert_eq!(b.commit(&[write(None)]), Err(EditError::Changed(text())));
     let seen = b.session.attributes.get(&text()).and_then(|text| text.since);
     b.commit(&[write(seen)]).unwrap();
     assert_eq!(a.commit(&[write(seen)]), Ok(()), "a does not know the other write yet");
-    meet(&mut a, &mut b);
+    sync(&mut a, &mut b);
     assert_eq!(a.commit(&[write(seen)]), Err(EditError::Changed(text())));
 }
 
 /// Tests rule edits-are-atomic (R5): the edits before the refused one have no effect either.
 #[test]
 fn one_refused_edit_refuses_the_commit() {
-    let (mut a, _) = two();
+    let (mut a, _) = two_nodes();
     a.commit(&[add(1)]).unwrap();
     let before = a.session.clone();
     let wrong = Edit::Set(name("counter"), "text".into());
@@ -273,7 +277,7 @@ fn one_refused_edit_refuses_the_commit() {
 /// An attribute can change its kind after a removal, in the same commit or a later one.
 #[test]
 fn a_removed_attribute_can_get_another_kind() {
-    let (mut a, _) = two();
+    let (mut a, _) = two_nodes();
     let any = || name("any");
     a.commit(&[Edit::Set(any(), "text".into())]).unwrap();
     a.commit(&[Edit::Remove(any()), Edit::Insert(any(), "x".into())]).unwrap();
@@ -285,26 +289,26 @@ fn a_removed_attribute_can_get_another_kind() {
 
 #[test]
 fn edits_that_change_nothing_make_no_delta() {
-    let (mut a, _) = two();
+    let (mut a, _) = two_nodes();
     let stamp = a.clock.next_timestamp(a.session.last_access.plus(1));
-    let idle = [Edit::Remove(name("any")), withdraw("x")];
-    let at = a.session.version.clone();
-    let delta = a.session.make_delta(KEY, &idle, &at, stamp, &SessionLimits::default());
+    let idle = [Edit::Remove(name("any")), remove("x")];
+    let context = a.session.version.clone();
+    let delta = a.session.make_delta(KEY, &idle, &context, stamp, &SessionLimits::default());
     assert_eq!(delta, Ok(None));
 }
 
 /// Limits apply to new writes, never to merges: every copy of a peer must be mergeable.
 #[test]
 fn a_copy_above_the_limits_can_be_merged_and_shrink() {
-    let (mut a, mut b) = two();
+    let (mut a, mut b) = two_nodes();
     a.commit(&[Edit::Set(name("register"), vec![0; 300].into()), add(1)]).unwrap();
     let tight = SessionLimits { attributes_max: 1, session_bytes_max: 200 };
-    meet(&mut a, &mut b);
-    let at = b.session.version.clone();
-    b.clock.observe(&at);
+    sync(&mut a, &mut b);
+    let context = b.session.version.clone();
+    b.clock.observe(&context);
     let mut stamp = |edit: Edit| {
         let stamp = b.clock.next_timestamp(Time(0));
-        b.session.make_delta(KEY, &[edit], &at, stamp, &tight)
+        b.session.make_delta(KEY, &[edit], &context, stamp, &tight)
     };
     assert!(stamp(Edit::Set(name("register"), vec![0; 299].into())).is_ok());
     assert!(stamp(Edit::Remove(name("counter"))).is_ok());

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use session::{AttributeMap, Session, Time};
 
 use crate::history::{History, KEY, NAMES, change_of, config, steps};
-use crate::oracle::{Oracle, Shown};
+use crate::oracle::{ModelValue, Oracle};
 
 proptest! {
     #![proptest_config(config())]
@@ -20,7 +20,7 @@ proptest! {
         let mut oracle = Oracle::default();
         for commit in &history.commits {
             prop_assert_eq!(
-                oracle.note(commit).err(),
+                oracle.record(commit).err(),
                 commit.result.as_ref().err().cloned(),
                 "the commit has the expected result"
             );
@@ -28,15 +28,15 @@ proptest! {
         for state in &history.states {
             for text in NAMES {
                 let held = state.attributes.get(&crate::history::name(text));
-                let held = held.map_or((None, Shown::Absent), |a| (a.since, Shown::from(&a.content)));
-                prop_assert_eq!(held, oracle.shown(text, &state.version), "{} of {:?}", text, state);
+                let held = held.map_or((None, ModelValue::Absent), |a| (a.since, ModelValue::from(&a.content)));
+                prop_assert_eq!(held, oracle.expected(text, &state.version), "{} of {:?}", text, state);
             }
         }
     }
 
-    /// Attributes are packed. However they were made, they stay the same.
+    /// Equality and size do not depend on how the attributes are packed.
     #[test]
-    fn attributes_do_not_depend_on_how_they_were_made(steps in steps()) {
+    fn repacking_does_not_change_attributes(steps in steps()) {
         for state in &History::of(&steps).states {
             let attributes: AttributeMap = state.attributes.iter().collect();
             prop_assert_eq!(&attributes, &state.attributes);
@@ -65,7 +65,7 @@ proptest! {
     fn a_timestamp_is_later_than_everything_its_writer_has_seen(steps in steps()) {
         for commit in &History::of(&steps).commits {
             prop_assert!(commit.stamp.hlc > commit.before.version.newest());
-            prop_assert!(commit.stamp.hlc > commit.at.newest());
+            prop_assert!(commit.stamp.hlc > commit.context.newest());
         }
     }
 
@@ -77,8 +77,8 @@ proptest! {
         for _ in 0..2 {
             for from in 0..copies.len() {
                 for to in 0..copies.len() {
-                    let lacking = copies[to].version.clone();
-                    let change = change_of(copies[from].extract(KEY, &lacking));
+                    let base = copies[to].version.clone();
+                    let change = change_of(copies[from].extract(KEY, &base));
                     prop_assert_eq!(copies[to].merge(&change), Ok(()));
                 }
             }

@@ -80,7 +80,7 @@ proptest! {
             } else {
                 prop_assert_eq!(delivery.result, Err(MissingBase));
                 prop_assert_eq!(&delivery.after, &delivery.before);
-                prop_assert!(!delivery.is_answer, "an answer is based on the version of the requesting node");
+                prop_assert!(!delivery.is_repair, "a repair delta is based on the receiver's version");
             }
         }
     }
@@ -101,7 +101,7 @@ proptest! {
         both.join(b);
         prop_assert!(both.covers_all(a) && both.covers_all(b));
         for (incarnation, hlc) in both.iter() {
-            prop_assert!(a.get(incarnation) == Some(hlc) || b.get(incarnation) == Some(hlc), "and no more");
+            prop_assert!(a.get(incarnation) == Some(hlc) || b.get(incarnation) == Some(hlc), "nothing extra");
         }
     }
 }

@@ -30,7 +30,7 @@ pub(crate) fn config() -> ProptestConfig {
 /// One event. Indices are taken modulo the number of items.
 #[derive(Clone, Debug)]
 pub(crate) enum Step {
-    /// A request commits that opened the session `lag` states ago; its delta is sent to all.
+    /// A request that opened the session `lag` states ago commits; its delta is sent to all.
     Commit { writer: usize, edits: Vec<Edit>, lag: usize, wait_ms: u64 },
     /// A request uses the session without a change.
     Touch { writer: usize },
@@ -71,7 +71,7 @@ fn edit() -> impl Strategy<Value = Edit> {
             value,
             expected: None,
         }),
-        1 => (0..NAMES.len()).prop_map(|at| Edit::Remove(name(NAMES[at]))),
+        1 => (0..NAMES.len()).prop_map(|index| Edit::Remove(name(NAMES[index]))),
         3 => (named(1), -3_i64..4).prop_map(|(name, amount)| Edit::Add(name, amount)),
         1 => named(1).prop_map(Edit::Reset),
         4 => (named(2), element()).prop_map(|(name, element)| Edit::Insert(name, element)),
@@ -104,7 +104,7 @@ pub(crate) fn change_of(delta: Delta) -> SessionFragment {
 /// A commit with its result.
 pub(crate) struct Commit {
     pub(crate) before: Session,
-    pub(crate) at: VersionVector,
+    pub(crate) context: VersionVector,
     pub(crate) stamp: Timestamp,
     pub(crate) edits: Vec<Edit>,
     pub(crate) result: Result<Option<SessionFragment>, EditError>,
@@ -117,7 +117,7 @@ pub(crate) struct Delivery {
     /// The sender's copy when it sent the message.
     pub(crate) whole: Session,
     /// True if the receiver requested it and sent its version.
-    pub(crate) is_answer: bool,
+    pub(crate) is_repair: bool,
     pub(crate) result: Result<(), MissingBase>,
     pub(crate) after: Session,
 }
@@ -135,11 +135,11 @@ pub(crate) struct History {
 impl History {
     /// Runs `steps` on a new session.
     pub(crate) fn of(steps: &[Step]) -> Self {
-        Self::under(&header(1), steps)
+        Self::with_header(&header(1), steps)
     }
 
     /// The same for a session with this header.
-    pub(crate) fn under(header: &SessionHeader, steps: &[Step]) -> Self {
+    pub(crate) fn with_header(header: &SessionHeader, steps: &[Step]) -> Self {
         let mut run = Run::new(header);
         for step in steps {
             run.step(step);
@@ -156,7 +156,7 @@ impl History {
     }
 }
 
-struct Copy {
+struct Writer {
     /// All its states; the last one is current.
     past: Vec<Session>,
     clock: HybridClock,
@@ -164,9 +164,9 @@ struct Copy {
     ahead_ms: u64,
 }
 
-impl Copy {
+impl Writer {
     fn session(&self) -> &Session {
-        self.past.last().expect("the state of the beginning")
+        self.past.last().expect("the initial state")
     }
 }
 
@@ -175,12 +175,12 @@ struct Message {
     to: usize,
     change: SessionFragment,
     whole: Session,
-    is_answer: bool,
+    is_repair: bool,
 }
 
 struct Run {
     now: Time,
-    copies: Vec<Copy>,
+    copies: Vec<Writer>,
     messages: Vec<Message>,
     commits: Vec<Commit>,
     deliveries: Vec<Delivery>,
@@ -188,7 +188,7 @@ struct Run {
 
 impl Run {
     fn new(header: &SessionHeader) -> Self {
-        let copy = |writer: usize| Copy {
+        let copy = |writer: usize| Writer {
             past: vec![Session::new(header.clone())],
             clock: HybridClock::new(Incarnation(writer as u64 + 1)),
             ahead_ms: 2 * writer as u64,
@@ -210,7 +210,7 @@ impl Run {
             }
             Step::Touch { writer } => {
                 let delta = self.copies[*writer].session().touch(KEY, self.now);
-                self.spread(*writer, &change_of(delta));
+                self.broadcast(*writer, &change_of(delta));
             }
             Step::Deliver { message, again } => self.deliver(*message, *again),
             Step::Lose { message } => {
@@ -218,7 +218,7 @@ impl Run {
                     self.messages.swap_remove(message % self.messages.len());
                 }
             }
-            Step::Repair { from, to } => self.answer(*from, *to),
+            Step::Repair { from, to } => self.repair(*from, *to),
         }
     }
 
@@ -226,24 +226,24 @@ impl Run {
         let copy = &mut self.copies[writer];
         let opened = &copy.past[copy.past.len() - 1 - lag % copy.past.len()];
         let edits: Vec<Edit> = edits.iter().map(|edit| as_seen(edit, opened)).collect();
-        let at = opened.version.clone();
-        copy.clock.observe(&at);
+        let context = opened.version.clone();
+        copy.clock.observe(&context);
         copy.clock.observe(&copy.session().version.clone());
         let stamp = copy.clock.next_timestamp(self.now.plus(copy.ahead_ms));
         let before = copy.session().clone();
         let result = before
-            .make_delta(KEY, &edits, &at, stamp, &SessionLimits::default())
+            .make_delta(KEY, &edits, &context, stamp, &SessionLimits::default())
             .map(|delta| delta.map(change_of));
-        self.commits.push(Commit { before, at, stamp, edits, result: result.clone() });
+        self.commits.push(Commit { before, context, stamp, edits, result: result.clone() });
         if let Ok(Some(change)) = result {
-            self.spread(writer, &change);
+            self.broadcast(writer, &change);
         }
     }
 
     /// Applies a change to the writer's copy, and sends it to all others.
-    fn spread(&mut self, writer: usize, change: &SessionFragment) {
+    fn broadcast(&mut self, writer: usize, change: &SessionFragment) {
         let mut whole = self.copies[writer].session().clone();
-        whole.merge(change).expect("it builds on this copy");
+        whole.merge(change).expect("the copy covers the base");
         self.copies[writer].past.push(whole.clone());
         for to in (0..WRITERS).filter(|&to| to != writer) {
             self.messages.push(Message {
@@ -251,7 +251,7 @@ impl Run {
                 to,
                 change: change.clone(),
                 whole: whole.clone(),
-                is_answer: false,
+                is_repair: false,
             });
         }
     }
@@ -274,7 +274,7 @@ impl Run {
             before,
             change: message.change.clone(),
             whole: message.whole.clone(),
-            is_answer: message.is_answer,
+            is_repair: message.is_repair,
             result,
             after,
         });
@@ -282,20 +282,20 @@ impl Run {
             self.messages.swap_remove(number);
         }
         if result.is_err() {
-            self.answer(from, to);
+            self.repair(from, to);
         }
     }
 
     /// Sends `to` the writes that it lacks now; the answer is a message like any other.
-    fn answer(&mut self, from: usize, to: usize) {
+    fn repair(&mut self, from: usize, to: usize) {
         let whole = self.copies[from].session().clone();
-        let lacking = self.copies[to].session().version.clone();
+        let base = self.copies[to].session().version.clone();
         self.messages.push(Message {
             from,
             to,
-            change: change_of(whole.extract(KEY, &lacking)),
+            change: change_of(whole.extract(KEY, &base)),
             whole,
-            is_answer: true,
+            is_repair: true,
         });
     }
 }

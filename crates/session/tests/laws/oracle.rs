@@ -12,14 +12,14 @@ use crate::history::{Commit, name};
 
 /// The value of an attribute as a reader sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Shown {
+pub(crate) enum ModelValue {
     Absent,
     Counter(i64),
     Set(Vec<EncodedValue>),
     Register(EncodedValue),
 }
 
-impl Shown {
+impl ModelValue {
     const fn kind(&self) -> AttributeKind {
         match self {
             Self::Absent => AttributeKind::Absent,
@@ -30,7 +30,7 @@ impl Shown {
     }
 }
 
-impl From<&AttributeValue> for Shown {
+impl From<&AttributeValue> for ModelValue {
     fn from(content: &AttributeValue) -> Self {
         match content {
             AttributeValue::Absent => Self::Absent,
@@ -49,10 +49,10 @@ struct Write {
 
 /// Additions and removals refer to the replacement that they are based on.
 enum Effect {
-    Replace(Shown),
+    Replace(ModelValue),
     Add(Option<Timestamp>, i64),
     Insert(Option<Timestamp>, EncodedValue),
-    Withdraw(Option<Timestamp>, EncodedValue, VersionVector),
+    Remove(Option<Timestamp>, EncodedValue, VersionVector),
 }
 
 /// All writes in causal order.
@@ -66,7 +66,7 @@ impl Oracle {
     ///
     /// # Errors
     /// Returns the expected error of a refused commit, which has no effect.
-    pub(crate) fn note(&mut self, commit: &Commit) -> Result<(), EditError> {
+    pub(crate) fn record(&mut self, commit: &Commit) -> Result<(), EditError> {
         let start = self.log.len();
         let mut version = commit.before.version.clone();
         version.insert(commit.stamp);
@@ -95,10 +95,10 @@ impl Oracle {
         version: &VersionVector,
     ) -> Result<Option<Effect>, EditError> {
         let name = edit.name();
-        let (since, shown) = self.look(name, version);
-        let (before, _) = self.look(name, &commit.before.version);
+        let (since, current) = self.lookup(name, version);
+        let (before, _) = self.lookup(name, &commit.before.version);
         let check = |wanted: AttributeKind| {
-            let is = shown.kind();
+            let is = current.kind();
             let error = EditError::Kind { name: name.clone(), is, wanted };
             (is == AttributeKind::Absent || is == wanted).then_some(()).ok_or(error)
         };
@@ -108,16 +108,18 @@ impl Oracle {
             }
             Edit::Set(_, value) | Edit::CompareAndSet { value, .. } => {
                 check(AttributeKind::Register)?;
-                Some(Effect::Replace(Shown::Register(value.clone())))
+                Some(Effect::Replace(ModelValue::Register(value.clone())))
             }
-            Edit::Remove(_) => (shown != Shown::Absent).then_some(Effect::Replace(Shown::Absent)),
+            Edit::Remove(_) => {
+                (current != ModelValue::Absent).then_some(Effect::Replace(ModelValue::Absent))
+            }
             Edit::Add(_, amount) => {
                 check(AttributeKind::Counter)?;
                 Some(Effect::Add(since, *amount))
             }
             Edit::Reset(_) => {
                 check(AttributeKind::Counter)?;
-                Some(Effect::Replace(Shown::Counter(0)))
+                Some(Effect::Replace(ModelValue::Counter(0)))
             }
             Edit::Insert(_, element) => {
                 check(AttributeKind::Set)?;
@@ -125,19 +127,27 @@ impl Oracle {
             }
             Edit::RemoveElement(_, element) => {
                 check(AttributeKind::Set)?;
-                let is_there = matches!(&shown, Shown::Set(held) if held.contains(element));
-                let seen = commit.at.clone();
-                is_there.then(|| Effect::Withdraw(since, element.clone(), seen))
+                let is_there = matches!(&current, ModelValue::Set(held) if held.contains(element));
+                let seen = commit.context.clone();
+                is_there.then(|| Effect::Remove(since, element.clone(), seen))
             }
         })
     }
 
     /// The value that a copy at `version` must show, and when it was last replaced.
-    pub(crate) fn shown(&self, text: &str, version: &VersionVector) -> (Option<Timestamp>, Shown) {
-        self.look(&name(text), version)
+    pub(crate) fn expected(
+        &self,
+        text: &str,
+        version: &VersionVector,
+    ) -> (Option<Timestamp>, ModelValue) {
+        self.lookup(&name(text), version)
     }
 
-    fn look(&self, name: &AttributeName, version: &VersionVector) -> (Option<Timestamp>, Shown) {
+    fn lookup(
+        &self,
+        name: &AttributeName,
+        version: &VersionVector,
+    ) -> (Option<Timestamp>, ModelValue) {
         let mut writes = Vec::new();
         let covered = |write: &&Write| write.name == *name && version.covers(write.stamp);
         writes.extend(self.log.iter().filter(covered));
@@ -151,7 +161,7 @@ impl Oracle {
         let later = &writes[last.map_or(0, |at| at + 1)..];
         let live: Vec<&Write> =
             later.iter().copied().filter(|write| write.effect.builds_on(since)).collect();
-        let base = last.map_or(&Shown::Absent, |at| writes[at].effect.replacement());
+        let base = last.map_or(&ModelValue::Absent, |at| writes[at].effect.replacement());
         (since, content(base, &live))
     }
 }
@@ -160,34 +170,34 @@ impl Effect {
     fn builds_on(&self, replacement: Option<Timestamp>) -> bool {
         match self {
             Self::Replace(_) => false,
-            Self::Add(since, _) | Self::Insert(since, _) | Self::Withdraw(since, ..) => {
+            Self::Add(since, _) | Self::Insert(since, _) | Self::Remove(since, ..) => {
                 *since == replacement
             }
         }
     }
 
-    const fn replacement(&self) -> &Shown {
+    const fn replacement(&self) -> &ModelValue {
         match self {
-            Self::Replace(shown) => shown,
-            Self::Add(..) | Self::Insert(..) | Self::Withdraw(..) => &Shown::Absent,
+            Self::Replace(current) => current,
+            Self::Add(..) | Self::Insert(..) | Self::Remove(..) => &ModelValue::Absent,
         }
     }
 }
 
 /// The value after the `live` writes on `base`: a set wins over a counter.
-fn content(base: &Shown, live: &[&Write]) -> Shown {
+fn content(base: &ModelValue, live: &[&Write]) -> ModelValue {
     let is_insertion = |write: &&&Write| matches!(write.effect, Effect::Insert(..));
     if live.iter().any(|write| is_insertion(&write)) {
-        return Shown::Set(elements(live));
+        return ModelValue::Set(elements(live));
     }
     let amounts: Vec<i64> = live
         .iter()
         .filter_map(|write| match write.effect {
             Effect::Add(_, amount) => Some(amount),
-            Effect::Replace(_) | Effect::Insert(..) | Effect::Withdraw(..) => None,
+            Effect::Replace(_) | Effect::Insert(..) | Effect::Remove(..) => None,
         })
         .collect();
-    if amounts.is_empty() { base.clone() } else { Shown::Counter(amounts.iter().sum()) }
+    if amounts.is_empty() { base.clone() } else { ModelValue::Counter(amounts.iter().sum()) }
 }
 
 fn elements(live: &[&Write]) -> Vec<EncodedValue> {
@@ -196,14 +206,14 @@ fn elements(live: &[&Write]) -> Vec<EncodedValue> {
         let Effect::Insert(_, element) = &insertion.effect else {
             continue;
         };
-        let is_withdrawn = live.iter().enumerate().any(|(other, write)| {
-            let Effect::Withdraw(_, gone, seen) = &write.effect else {
+        let is_removed = live.iter().enumerate().any(|(other, write)| {
+            let Effect::Remove(_, gone, seen) = &write.effect else {
                 return false;
             };
             let is_own = write.stamp == insertion.stamp && other > at;
             gone == element && (is_own || seen.covers(insertion.stamp))
         });
-        if !is_withdrawn {
+        if !is_removed {
             elements.push(element.clone());
         }
     }

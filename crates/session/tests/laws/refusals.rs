@@ -15,7 +15,7 @@ fn parse<T: DeserializeOwned>(json: &Json) -> serde_json::Result<T> {
     serde_json::from_str(&json.to_string())
 }
 
-fn is_read<T: DeserializeOwned>(json: &Json) -> bool {
+fn parses<T: DeserializeOwned>(json: &Json) -> bool {
     parse::<T>(json).is_ok()
 }
 
@@ -25,17 +25,17 @@ fn read<T: DeserializeOwned>(json: &Json) -> T {
 
 #[test]
 fn an_unsorted_version_is_rejected() {
-    assert!(is_read::<VersionVector>(&json!([[1, 9], [2, 5]])));
-    assert!(!is_read::<VersionVector>(&json!([[2, 5], [1, 9]])));
-    assert!(!is_read::<VersionVector>(&json!([[1, 9], [1, 10]])));
+    assert!(parses::<VersionVector>(&json!([[1, 9], [2, 5]])));
+    assert!(!parses::<VersionVector>(&json!([[2, 5], [1, 9]])));
+    assert!(!parses::<VersionVector>(&json!([[1, 9], [1, 10]])));
 }
 
 #[test]
 fn an_unsorted_counter_is_rejected() {
     let tally = json!({"hlc": 1, "plus": 2, "minus": 0});
-    assert!(is_read::<PnCounter>(&json!([[1, tally], [2, tally]])));
-    assert!(!is_read::<PnCounter>(&json!([[2, tally], [1, tally]])));
-    assert!(!is_read::<PnCounter>(&json!([[1, tally], [1, tally]])));
+    assert!(parses::<PnCounter>(&json!([[1, tally], [2, tally]])));
+    assert!(!parses::<PnCounter>(&json!([[2, tally], [1, tally]])));
+    assert!(!parses::<PnCounter>(&json!([[1, tally], [1, tally]])));
 }
 
 #[test]
@@ -43,12 +43,12 @@ fn an_unsorted_set_is_rejected() {
     let dot = |hlc: u64| json!({"hlc": hlc, "incarnation": 1});
     let set = |elements: Json| json!({"elements": elements, "changed": [[1, 2]]});
     let dots = json!([dot(1), dot(2)]);
-    assert!(is_read::<OrSet>(&set(json!([["a", dots], ["b", dots]]))));
-    assert!(!is_read::<OrSet>(&set(json!([["b", dots], ["a", dots]]))));
-    assert!(!is_read::<OrSet>(&set(json!([["a", dots], ["a", dots]]))));
-    assert!(!is_read::<OrSet>(&set(json!([["a", []]]))), "an element without a dot");
-    assert!(!is_read::<OrSet>(&set(json!([["a", [dot(2), dot(1)]]]))));
-    assert!(!is_read::<OrSet>(&set(json!([["a", [dot(1), dot(1)]]]))));
+    assert!(parses::<OrSet>(&set(json!([["a", dots], ["b", dots]]))));
+    assert!(!parses::<OrSet>(&set(json!([["b", dots], ["a", dots]]))));
+    assert!(!parses::<OrSet>(&set(json!([["a", dots], ["a", dots]]))));
+    assert!(!parses::<OrSet>(&set(json!([["a", []]]))), "an element without a dot");
+    assert!(!parses::<OrSet>(&set(json!([["a", [dot(2), dot(1)]]]))));
+    assert!(!parses::<OrSet>(&set(json!([["a", [dot(1), dot(1)]]]))));
 }
 
 #[test]
@@ -57,15 +57,15 @@ fn an_empty_or_too_long_name_is_rejected() {
         [(0, false), (1, true), (NAME_BYTES_MAX, true), (NAME_BYTES_MAX + 1, false)]
     {
         let text = json!("n".repeat(bytes));
-        assert_eq!(is_read::<AttributeName>(&text), is_name, "{bytes} bytes");
-        assert_eq!(is_read::<UserName>(&text), is_name, "{bytes} bytes");
+        assert_eq!(parses::<AttributeName>(&text), is_name, "{bytes} bytes");
+        assert_eq!(parses::<UserName>(&text), is_name, "{bytes} bytes");
     }
 }
 
 #[test]
 fn a_slot_number_beyond_the_last_is_rejected() {
-    assert!(is_read::<Slot>(&json!(4095)));
-    assert!(!is_read::<Slot>(&json!(4096)));
+    assert!(parses::<Slot>(&json!(4095)));
+    assert!(!parses::<Slot>(&json!(4096)));
 }
 
 /// A timestamp of the second writer, `number` steps after the creation.
@@ -120,7 +120,7 @@ fn a_change_with_timestamps_beyond_its_version_is_malformed() {
 }
 
 #[test]
-fn a_change_with_an_attribute_that_nobody_wrote_is_malformed() {
+fn a_change_with_an_unwritten_attribute_is_malformed() {
     let nothing: Json = json!({"elements": [], "changed": []});
     for unwritten in [
         attribute(None, AttributeValue::Absent),

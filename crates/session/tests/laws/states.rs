@@ -35,7 +35,7 @@ fn triple() -> impl Strategy<Value = (Vec<Step>, Vec<Step>, [Pick; 3])> {
 
 fn states(ours: &[Step], theirs: &[Step], picks: [Pick; 3]) -> [SessionState; 3] {
     let ours = History::of(ours);
-    let theirs = History::under(&header(2), theirs);
+    let theirs = History::with_header(&header(2), theirs);
     picks.map(|pick| match pick {
         Pick::Ours(number) => alive(ours.state(number)),
         Pick::Theirs(number) => alive(theirs.state(number)),
@@ -70,8 +70,8 @@ proptest! {
     fn merging_never_loses_anything((ours, theirs, picks) in triple()) {
         let [a, b, _] = states(&ours, &theirs, picks);
         let both = join(&a, &b);
-        prop_assert_eq!(join(&a, &both), both.clone(), "above the one");
-        prop_assert_eq!(join(&both, &b), both.clone(), "above the other");
+        prop_assert_eq!(join(&a, &both), both.clone(), "the join includes a");
+        prop_assert_eq!(join(&both, &b), both.clone(), "the join includes b");
         match (&a, &both) {
             (SessionState::Alive(before), SessionState::Alive(after)) => {
                 prop_assert!(after.version.covers_all(&before.version));
@@ -79,7 +79,7 @@ proptest! {
                 prop_assert_eq!(&after.header, &before.header);
             }
             (_, SessionState::Ended(_)) => {}
-            (SessionState::Ended(_), SessionState::Alive(_)) => prop_assert!(false, "it came back"),
+            (SessionState::Ended(_), SessionState::Alive(_)) => prop_assert!(false, "resurrected"),
         }
     }
 

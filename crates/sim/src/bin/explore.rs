@@ -31,9 +31,9 @@ struct Arguments {
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    let mut broken = false;
+    let mut failed = false;
     println!(
-        "{:<10} {:>5} {:>5} {:>10} {:>8}  states of each level",
+        "{:<10} {:>5} {:>5} {:>10} {:>8}  states per level",
         "plan", "nodes", "depth", "states", "seconds"
     );
     for nodes in [2, 3] {
@@ -44,20 +44,20 @@ fn main() -> ExitCode {
             if arguments.only.as_ref().is_some_and(|only| *only != plan.name) {
                 continue;
             }
-            broken |= !show(&plan, &arguments);
+            failed |= !run_plan(&plan, &arguments);
         }
     }
-    println!("limits: see `Allowance` of each plan; at most 6 messages in flight");
-    if broken { ExitCode::FAILURE } else { ExitCode::SUCCESS }
+    println!("limits: see each plan's `EventBudget`; at most 6 messages in flight");
+    if failed { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 
 /// Explores one plan; returns false if it finds a violation.
-fn show(plan: &Plan, arguments: &Arguments) -> bool {
+fn run_plan(plan: &Plan, arguments: &Arguments) -> bool {
     let began = Instant::now();
     let depth = arguments.depth.unwrap_or(plan.depth);
     let bounds = Bounds { depth, ..Bounds::default() };
-    let mut go_on = |_| began.elapsed().as_secs() < arguments.seconds;
-    let explored = explore(plan, bounds, &mut go_on);
+    let mut keep_going = |_| began.elapsed().as_secs() < arguments.seconds;
+    let explored = explore(plan, bounds, &mut keep_going);
     let seconds = began.elapsed().as_secs_f64();
     let (name, nodes, states) = (plan.name, plan.hosts, explored.states());
     let end = if explored.complete { "" } else { " (time limit reached)" };
@@ -67,7 +67,7 @@ fn show(plan: &Plan, arguments: &Arguments) -> bool {
     );
     println!(
         "         {}; {:?}; {} with too many messages, {} checked for convergence",
-        plan.about, plan.allowance, explored.users_over_limit, explored.convergence_checks
+        plan.about, plan.budget, explored.skipped_events, explored.convergence_checks
     );
     let Some(found) = &explored.found else { return true };
     println!("{}: {}", found.violation.rule, found.violation.detail);

@@ -26,13 +26,13 @@ struct Arguments {
 }
 
 /// The seed and the check that detected a rule.
-type Caught = Option<(u64, &'static str)>;
+type Detection = Option<(u64, &'static str)>;
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let (mut survivors, mut rules) = (0, 0);
-    let heads = STORMS.map(|views| format!("{:<26}", name_of(&views)));
-    println!("{:<18} {}", "rule off", heads.concat());
+    let headers = STORMS.map(|views| format!("{:<26}", name_of(&views)));
+    println!("{:<18} {}", "rule off", headers.concat());
     for rule in Rule::ALL {
         let name = format!("{rule:?}");
         if arguments.only.as_ref().is_some_and(|only| !name.contains(only)) {
@@ -43,7 +43,7 @@ fn main() -> ExitCode {
         let cells: Vec<String> = caught
             .iter()
             .map(|caught| match caught {
-                Some((seed, noticed)) => format!("{:>5} {noticed:<20}", seed + 1),
+                Some((seed, check)) => format!("{:>5} {check:<20}", seed + 1),
                 None => format!("{:>5} {:<20}", format!(">{tried}"), "-"),
             })
             .collect();
@@ -57,8 +57,8 @@ fn main() -> ExitCode {
 
 /// Runs the same seeds in each kind of storm until one detects the rule, and at least `each` seeds.
 /// Also returns the number of seeds tried.
-fn try_rule(rule: Rule, arguments: &Arguments) -> ([Caught; 3], u64) {
-    let mut caught: [Caught; 3] = [None; 3];
+fn try_rule(rule: Rule, arguments: &Arguments) -> ([Detection; 3], u64) {
+    let mut caught: [Detection; 3] = [None; 3];
     for seed in 0..arguments.seeds {
         for (caught, views) in caught.iter_mut().zip(STORMS) {
             if caught.is_none() {

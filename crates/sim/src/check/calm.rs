@@ -21,7 +21,7 @@ impl Simulation {
             let slow = [FaultKind::Slow, FaultKind::SmallBudget, FaultKind::SmallOutbox];
             let slow = slow.iter().any(|kind| self.kinds.contains(kind));
             let until = self.calm_since_us + FINAL_US + if slow { FINAL_SLOW_US } else { 0 };
-            while let Some(detail) = self.unfinished() {
+            while let Some(detail) = self.pending_change() {
                 if self.now_us >= until {
                     return Err(self.violation("L-FINAL", detail));
                 }
@@ -116,7 +116,7 @@ impl Simulation {
             }
         }
         if self.scenario.is_agreed() {
-            return self.kept().or_else(|| self.difference_of_owners());
+            return self.unowned_data().or_else(|| self.difference_of_owners());
         }
         let first = self.hosts.first()?;
         let reference = first.process.as_ref()?.node.store();
@@ -143,7 +143,7 @@ impl Simulation {
         let keys: std::collections::BTreeSet<SessionKey> =
             stores.flat_map(|store| store.iter().map(|(key, _)| key)).collect();
         for key in keys {
-            let mut owners = (0..self.hosts.len()).filter(|host| self.counts(*host, key));
+            let mut owners = (0..self.hosts.len()).filter(|host| self.is_owner(*host, key));
             let first = owners.next()?;
             if let Some(other) = owners.find(|o| self.held(*o, key) != self.held(first, key)) {
                 return Some(format!(
@@ -171,7 +171,7 @@ impl Simulation {
                 self.check_coverage(host, key)?;
             }
             let Some(record) = self.oracle.records.get(&key) else { continue };
-            let owner = (0..self.hosts.len()).find(|host| self.counts(*host, key)).unwrap_or(0);
+            let owner = (0..self.hosts.len()).find(|host| self.is_owner(*host, key)).unwrap_or(0);
             let copy = self.live_copy(owner, key);
             if let (Some((got, crashed)), Some(_)) = (record.end_acked, copy)
                 && crashed <= got

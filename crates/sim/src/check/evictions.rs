@@ -19,7 +19,7 @@ impl Simulation {
         let Some(process) = &mut self.hosts[host].process else { return };
         let store = process.node.store();
         process.exchanges.bytes = store.bytes();
-        process.exchanges.gone = gone(process);
+        process.exchanges.removal_counts = removal_counts(process);
         process.exchanges.was_large |= store.sessions() >= EVICT_SAMPLE_MAX - 32;
     }
 
@@ -33,30 +33,32 @@ impl Simulation {
     ) -> Result<(), Violation> {
         let now = self.hosts[host].now(self.now_us);
         let Some(process) = &self.hosts[host].process else { return Ok(()) };
-        let wrong = |what: String| {
+        let fail = |what: String| {
             Err(self.violation("M1", format!("n{} evicts {key:?} {what}", host + 1)))
         };
         let header = self.oracle.records.get(&key).and_then(|record| record.header.as_ref());
         if header.is_some_and(|header| header.user.is_some()) {
-            return wrong("although its user is signed in".to_owned());
+            return fail("although its user is signed in".to_owned());
         }
-        if !is_first(process, key) {
-            return wrong("and is not the first reachable owner".to_owned());
+        if !is_first_owner(process, key) {
+            return fail("and is not the first reachable owner".to_owned());
         }
         let short = self.short_owners((host, process), key, GROWTH_BYTES, now);
         if short.is_empty() {
-            return wrong("although no owner is short of memory".to_owned());
+            return fail("although no owner is short of memory".to_owned());
         }
         // In a large store, a search sees only a sample. If other sessions were removed in the same
         // step, memory may be sufficient again.
-        if process.exchanges.was_large || gone(process) != process.exchanges.gone {
+        if process.exchanges.was_large
+            || removal_counts(process) != process.exchanges.removal_counts
+        {
             return Ok(());
         }
         let older = process.node.store().iter().find(|(other, state)| match state {
             StateRef::Alive(session) => {
                 session.header.user.is_none()
                     && session.last_access < last_access
-                    && is_first(process, *other)
+                    && is_first_owner(process, *other)
                     && process.node.is_authoritative_for(*other)
                     && self.short_owners((host, process), *other, 0, now).is_superset(&short)
             }
@@ -64,7 +66,7 @@ impl Simulation {
         });
         match older {
             None => Ok(()),
-            Some((older, _)) => wrong(format!("and keeps {older:?}, which was used less recently")),
+            Some((older, _)) => fail(format!("and keeps {older:?}, which was used less recently")),
         }
     }
 
@@ -77,8 +79,8 @@ impl Simulation {
         growth: usize,
         now: Time,
     ) -> BTreeSet<Incarnation> {
-        let most = self.settings.bytes_max_of(host) / 100 * EVICT_ABOVE_PERCENT;
-        let is_short = process.exchanges.bytes.saturating_add(growth) >= most;
+        let threshold = self.settings.bytes_max_of(host) / 100 * EVICT_ABOVE_PERCENT;
+        let is_short = process.exchanges.bytes.saturating_add(growth) >= threshold;
         let others = process.others(key).into_iter();
         let others = others.filter(|owner| process.exchanges.is_short(*owner, now));
         others.chain(is_short.then_some(process.incarnation)).collect()
@@ -87,16 +89,16 @@ impl Simulation {
 
 /// Number of sessions that ended for reasons other than eviction, and number of entries in the
 /// store. If both are unchanged, only evictions have freed memory.
-fn gone(process: &Process) -> (u64, usize) {
+fn removal_counts(process: &Process) -> (u64, usize) {
     let (counters, store) = (process.node.counters(), process.node.store());
     (counters.ended - counters.evicted, store.sessions() + store.tombstones())
 }
 
 /// True if this process is the first reachable owner of the session.
-fn is_first(process: &Process, key: SessionKey) -> bool {
-    let answers =
+fn is_first_owner(process: &Process, key: SessionKey) -> bool {
+    let is_reachable =
         |incarnation| process.node.lags().any(|lag| lag.peer == incarnation && lag.reachable);
     let owners = process.node.owners(key);
-    owners.into_iter().find(|owner| *owner == process.incarnation || answers(*owner))
+    owners.into_iter().find(|owner| *owner == process.incarnation || is_reachable(*owner))
         == Some(process.incarnation)
 }

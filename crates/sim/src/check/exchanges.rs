@@ -14,25 +14,25 @@ use crate::simulation::{Simulation, Violation};
 
 /// During a comparison, the node that started it sends a request at least this often, in
 /// milliseconds: it repeats a request after one second without an answer.
-const ASKED_MS: u64 = 3_000;
+const REQUEST_INTERVAL_MS: u64 = 3_000;
 
 /// A required comparison must begin within this time, in milliseconds: after a stalled comparison,
 /// the next one begins half a second later.
-const OWED_MS: u64 = 1_000;
+const COMPARE_WITHIN_MS: u64 = 1_000;
 
 /// The messages between one process and one peer.
 #[derive(Default)]
 struct Exchange {
     /// The last memory pressure that the peer reported, and when.
-    room: Option<(MemoryPressure, Time)>,
+    pressure: Option<(MemoryPressure, Time)>,
     /// When a comparison request was last sent to the peer.
-    asked: Option<Time>,
+    last_request: Option<Time>,
     /// Since when a comparison with the peer is due because another peer is suspected.
-    owed: Option<Time>,
+    due_since: Option<Time>,
     /// Batches without an acknowledgement: when each was sent, and whether it is overdue.
     in_flight: BTreeMap<u64, (Time, bool)>,
     /// How often the retransmission delay has doubled since the last acknowledgement.
-    doubled: u32,
+    backoffs: u32,
 }
 
 /// The messages between one process and its peers, and the state of its store.
@@ -44,24 +44,24 @@ pub(crate) struct Exchanges {
     /// Size of the store before the current step, in bytes.
     pub(super) bytes: usize,
     /// Shows whether anything but evictions has freed memory since; see `evictions.rs`.
-    pub(super) gone: (u64, usize),
+    pub(super) removal_counts: (u64, usize),
     /// True once the store was larger than the sample of one eviction search.
     pub(super) was_large: bool,
 }
 
 impl Exchanges {
     /// The process received a message; `acked` is the number of the batch that it acknowledges.
-    pub(crate) fn heard(
+    pub(crate) fn note_received(
         &mut self,
         from: Incarnation,
-        room: MemoryPressure,
+        pressure: MemoryPressure,
         acked: Option<u64>,
         now: Time,
     ) {
         let peer = self.peers.entry(from).or_default();
-        peer.room = Some((room, now));
+        peer.pressure = Some((pressure, now));
         if acked.is_some_and(|number| peer.in_flight.remove(&number).is_some()) {
-            peer.doubled = 0;
+            peer.backoffs = 0;
         }
     }
 
@@ -69,8 +69,8 @@ impl Exchanges {
     pub(crate) fn connected(&mut self, peer: Incarnation) {
         let peer = self.peers.entry(peer).or_default();
         peer.in_flight.clear();
-        peer.doubled = 0;
-        peer.owed = None;
+        peer.backoffs = 0;
+        peer.due_since = None;
     }
 
     fn note_envelope(&mut self, envelope: &Envelope, now: Time) {
@@ -79,7 +79,7 @@ impl Exchanges {
             Message::Root { .. }
             | Message::Compare { .. }
             | Message::Need { .. }
-            | Message::Compared { .. } => (peer.asked, peer.owed) = (Some(now), None),
+            | Message::Compared { .. } => (peer.last_request, peer.due_since) = (Some(now), None),
             Message::Deltas(batch) => {
                 peer.in_flight.insert(batch.number, (now, false));
             }
@@ -101,7 +101,7 @@ impl Exchanges {
         for (_, peer) in
             self.peers.iter_mut().filter(|(incarnation, _)| view.contains(**incarnation))
         {
-            let delay_ms = (RETRANSMIT_MS_MIN << peer.doubled).min(RETRANSMIT_MS_MAX);
+            let delay_ms = (RETRANSMIT_MS_MIN << peer.backoffs).min(RETRANSMIT_MS_MAX);
             let late = now.minus(delay_ms);
             let waiting = peer.in_flight.values_mut().filter(|(sent, over)| !over && *sent < late);
             let before = self.overdue;
@@ -109,7 +109,7 @@ impl Exchanges {
                 *over = true;
                 self.overdue += 1;
             });
-            peer.doubled = (peer.doubled + u32::from(self.overdue > before)).min(8);
+            peer.backoffs = (peer.backoffs + u32::from(self.overdue > before)).min(8);
             while peer.in_flight.len() > BATCHES_REMEMBERED_MAX {
                 peer.in_flight.pop_first();
             }
@@ -118,9 +118,9 @@ impl Exchanges {
 
     /// True if the peer recently reported high memory pressure.
     pub(super) fn is_short(&self, peer: Incarnation, now: Time) -> bool {
-        let room = self.peers.get(&peer).and_then(|peer| peer.room);
-        room.is_some_and(|(room, at)| {
-            room > MemoryPressure::Low && now.since(at) < MEMORY_PRESSURE_VALID_MS
+        let pressure = self.peers.get(&peer).and_then(|peer| peer.pressure);
+        pressure.is_some_and(|(pressure, at)| {
+            pressure > MemoryPressure::Low && now.since(at) < MEMORY_PRESSURE_VALID_MS
         })
     }
 }
@@ -162,8 +162,8 @@ impl Simulation {
         for (_, peer) in
             process.exchanges.peers.iter_mut().filter(|(incarnation, _)| **incarnation != silent)
         {
-            if peer.asked.is_none_or(|at| now.since(at) >= ASKED_MS) {
-                peer.owed = peer.owed.or(Some(now));
+            if peer.last_request.is_none_or(|at| now.since(at) >= REQUEST_INTERVAL_MS) {
+                peer.due_since = peer.due_since.or(Some(now));
             }
         }
     }
@@ -172,17 +172,17 @@ impl Simulation {
     pub(crate) fn check_compares(&mut self, host: usize) -> Result<(), Violation> {
         let now = self.hosts[host].now(self.now_us);
         let Some(process) = &mut self.hosts[host].process else { return Ok(()) };
-        let is_late = |since: &mut Time| now.since(*since) > OWED_MS;
+        let is_late = |since: &mut Time| now.since(*since) > COMPARE_WITHIN_MS;
         let peers = process.exchanges.peers.iter_mut();
         let late: Vec<Incarnation> = peers
-            .filter_map(|(incarnation, peer)| peer.owed.take_if(is_late).map(|_| *incarnation))
+            .filter_map(|(incarnation, peer)| peer.due_since.take_if(is_late).map(|_| *incarnation))
             .collect();
         let Some(process) = &self.hosts[host].process else { return Ok(()) };
-        let answers = |incarnation: Incarnation| {
+        let is_reachable = |incarnation: Incarnation| {
             process.node.lags().any(|lag| lag.peer == incarnation && lag.reachable)
         };
-        let mut idle = late.into_iter().filter(|incarnation| answers(*incarnation));
-        match idle.find(|incarnation| self.own_together(host, process.incarnation, *incarnation)) {
+        let mut idle = late.into_iter().filter(|incarnation| is_reachable(*incarnation));
+        match idle.find(|incarnation| self.share_a_slot(host, process.incarnation, *incarnation)) {
             None => Ok(()),
             Some(peer) => {
                 let detail = format!(
@@ -195,7 +195,7 @@ impl Simulation {
     }
 
     /// True if both own a common slot in the view of that host.
-    fn own_together(&self, host: usize, a: Incarnation, b: Incarnation) -> bool {
+    fn share_a_slot(&self, host: usize, a: Incarnation, b: Incarnation) -> bool {
         let Some(agreed) = self.adopted(host) else { return !self.scenario.is_agreed() };
         let both =
             |slot: Slot| agreed.placement.is_owner(slot, a) && agreed.placement.is_owner(slot, b);
@@ -206,10 +206,10 @@ impl Simulation {
 
 impl Process {
     /// The peer became reachable or suspected.
-    pub(crate) fn note_connection(&mut self, peer: Incarnation, answers: bool, now: Time) {
+    pub(crate) fn note_connection(&mut self, peer: Incarnation, is_reachable: bool, now: Time) {
         self.exchanges.connected(peer);
         let is_member = self.node.view().contains(peer);
-        self.node.handle_reachable(peer, answers, now);
+        self.node.handle_reachable(peer, is_reachable, now);
         if is_member {
             // The node handles this like a tick.
             self.exchanges.tick(self.node.view(), now);

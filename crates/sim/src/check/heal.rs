@@ -20,7 +20,7 @@ pub(crate) struct CombinedCopies {
 
 /// All data that living processes held when the faults were repaired.
 #[derive(Default)]
-pub(crate) struct Healed {
+pub(crate) struct HealedState {
     sessions: BTreeMap<SessionKey, CombinedCopies>,
     /// The epoch of the latest view at that time.
     epoch: u64,
@@ -30,38 +30,40 @@ impl Simulation {
     /// Notes what all living processes hold, including removed ones.
     pub(crate) fn note_healed(&mut self) {
         let mut sessions = BTreeMap::<SessionKey, CombinedCopies>::new();
-        // A member that no longer owns the slot is about to drop its copy: the owners had all of it.
+        // A member that no longer owns the slot is about to drop its copy: the owners had all of
+        // it.
         let is_leftover = |host: usize, key: SessionKey| {
-            self.is_present(host) && !self.counts(host, key) && !self.knows_lacking(host, key)
+            self.is_member(host) && !self.is_owner(host, key) && !self.knows_owner_lags(host, key)
         };
         let stores = (0..self.hosts.len()).filter_map(|h| Some((h, self.hosts[h].store()?)));
         let states = stores.flat_map(|(host, store)| store.iter().map(move |entry| (host, entry)));
         for (_, (key, state)) in states.filter(|(host, (key, _))| !is_leftover(*host, *key)) {
-            let together = sessions.entry(key).or_default();
+            let combined = sessions.entry(key).or_default();
             match state {
-                StateRef::Ended(_) => together.has_ended = true,
+                StateRef::Ended(_) => combined.has_ended = true,
                 StateRef::Alive(session) => {
-                    together.version.join(&session.version);
-                    together.purge_after = together.purge_after.max(session.purge_after());
+                    combined.version.join(&session.version);
+                    combined.purge_after = combined.purge_after.max(session.purge_after());
                 }
             }
         }
-        self.healed = Healed { sessions, epoch: self.log.newest.view.epoch };
+        self.healed = HealedState { sessions, epoch: self.log.newest.view.epoch };
     }
 
     /// I-HEAL: at the end, the owners have every write and every tombstone that a living process
-    /// had when the faults were repaired, unless the session has ended or expired since. With a single
-    /// copy, its only owner may have crashed before. The view then reports the loss (rule V8).
+    /// had when the faults were repaired, unless the session has ended or expired since. With a
+    /// single copy, its only owner may have crashed before. The view then reports the loss (rule
+    /// V8).
     pub(crate) fn check_healed(&mut self) -> Result<(), Violation> {
         let now = self.hosts[0].now(self.now_us).plus(5_000);
         let losses = &self.log.newest.view.losses;
-        let Healed { sessions, epoch } = &self.healed;
+        let HealedState { sessions, epoch } = &self.healed;
         let is_reported = |key: &SessionKey| {
             self.spare_copies(*key) == 0
                 && losses.get(&key.slot()).is_some_and(|lost_in| lost_in > epoch)
         };
-        for (key, together) in sessions.iter().filter(|(key, _)| !is_reported(key)) {
-            let Some(owner) = (0..self.hosts.len()).find(|host| self.counts(*host, *key)) else {
+        for (key, combined) in sessions.iter().filter(|(key, _)| !is_reported(key)) {
+            let Some(owner) = (0..self.hosts.len()).find(|host| self.is_owner(*host, *key)) else {
                 continue;
             };
             if self.oracle.records.get(key).is_some_and(|record| record.causes.was_evicted) {
@@ -69,20 +71,20 @@ impl Simulation {
             }
             let lost = match self.held(owner, *key) {
                 Some(StateRef::Ended(_)) => None,
-                Some(StateRef::Alive(_)) if together.has_ended => Some("its end"),
+                Some(StateRef::Alive(_)) if combined.has_ended => Some("its tombstone"),
                 Some(StateRef::Alive(copy)) => {
-                    (!copy.version.covers_all(&together.version)).then_some("a write")
+                    (!copy.version.covers_all(&combined.version)).then_some("a write")
                 }
                 // Touches are not acknowledged, so a short idle time may be over on some hosts.
-                None if together.has_ended || self.kinds.contains(&FaultKind::ShortLifetimes) => {
+                None if combined.has_ended || self.kinds.contains(&FaultKind::ShortLifetimes) => {
                     None
                 }
-                None => (now < together.purge_after).then_some("the session"),
+                None => (now < combined.purge_after).then_some("the session"),
             };
             if let Some(lost) = lost {
                 let detail = format!(
-                    "{key:?}: {lost} is lost, at {:?}; n{} has {:?}",
-                    together.version,
+                    "{key:?}: {lost} is lost at version {:?}; n{} has {:?}",
+                    combined.version,
                     owner + 1,
                     self.held(owner, *key)
                 );

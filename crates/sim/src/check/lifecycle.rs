@@ -14,16 +14,16 @@ const HANDLING_US: u64 = 50_000;
 
 /// What applications have learnt from events.
 #[derive(Default)]
-pub(crate) struct Reports {
+pub(crate) struct EventLog {
     created: BTreeSet<SessionKey>,
     ended: BTreeSet<SessionKey>,
     /// Sessions with a lost event: the only owner that had noticed it has crashed.
     lost: BTreeSet<SessionKey>,
-    /// Events of the last moments.
-    recent: Vec<Report>,
+    /// Events that the application may not have handled yet.
+    recent: Vec<PendingEvent>,
 }
 
-struct Report {
+struct PendingEvent {
     at_us: u64,
     by: Incarnation,
     key: SessionKey,
@@ -32,7 +32,7 @@ struct Report {
     is_noticed: bool,
 }
 
-impl Reports {
+impl EventLog {
     pub(crate) fn add(
         &mut self,
         at_us: u64,
@@ -42,7 +42,7 @@ impl Reports {
     ) {
         self.handle_until(at_us.saturating_sub(HANDLING_US));
         let (key, change) = (event.key, event.change);
-        self.recent.push(Report { at_us, by, key, change, is_noticed });
+        self.recent.push(PendingEvent { at_us, by, key, change, is_noticed });
     }
 
     /// The process crashes, and its application has not handled the latest events.
@@ -53,7 +53,9 @@ impl Reports {
     }
 
     fn handle_until(&mut self, us: u64) {
-        for Report { key, change, .. } in self.recent.extract_if(.., |report| report.at_us <= us) {
+        for PendingEvent { key, change, .. } in
+            self.recent.extract_if(.., |report| report.at_us <= us)
+        {
             match change {
                 SessionChange::Created => self.created.insert(key),
                 SessionChange::Ended(_) | SessionChange::Expired => self.ended.insert(key),
@@ -63,8 +65,8 @@ impl Reports {
 }
 
 impl Simulation {
-    /// The refresh token that started this session, and all others that it started; or those that this
-    /// refresh token started.
+    /// For a session: its refresh token and that token's other sessions. For a refresh token: the
+    /// sessions that it started.
     pub(crate) fn linked_sessions(&self, key: SessionKey) -> impl Iterator<Item = SessionKey> + '_ {
         let tokens = &self.oracle.tokens;
         let token = tokens.get(&key).copied().unwrap_or(key);
@@ -72,7 +74,7 @@ impl Simulation {
         started.chain([token]).filter(move |other| *other != key)
     }
 
-    /// True if some host has known the end of this session, or `host` learns it in this moment.
+    /// True if any host has held this session's tombstone, or `host` has just received it.
     pub(crate) fn has_ended(&self, host: usize, key: SessionKey) -> bool {
         let record = self.oracle.records.get(&key);
         record.is_some_and(|record| record.causes.ended_us.is_some())
@@ -86,26 +88,27 @@ impl Simulation {
         key: SessionKey,
         reason: EndReason,
     ) -> bool {
-        let is_wanted = |relative| {
-            let record = self.oracle.records.get(&relative);
+        let is_wanted = |linked| {
+            let record = self.oracle.records.get(&linked);
             record.is_some_and(|record| record.causes.wants(reason))
-                || self.is_wanted_for_user(host, relative, reason)
-                || matches!(self.held(host, relative), Some(StateRef::Ended(t)) if t.reason <= reason)
+                || self.has_user_cause(host, linked, reason)
+                || matches!(self.held(host, linked), Some(StateRef::Ended(t)) if t.reason <= reason)
         };
         self.linked_sessions(key).any(is_wanted)
     }
 
     /// D10: a refresh token and its sessions have ended together.
     pub(crate) fn check_refresh_tokens(&self) -> Result<(), Violation> {
-        let of_one_user =
+        let same_user =
             |(session, token): &(&SessionKey, &SessionKey)| session.prefix() == token.prefix();
-        for (session, token) in self.oracle.tokens.iter().filter(of_one_user) {
-            let Some(owner) = (0..self.hosts.len()).find(|host| self.counts(*host, *token)) else {
+        for (session, token) in self.oracle.tokens.iter().filter(same_user) {
+            let Some(owner) = (0..self.hosts.len()).find(|host| self.is_owner(*host, *token))
+            else {
                 continue;
             };
             let ends = |tombstone: session::Tombstone| match tombstone.reason {
                 EndReason::Logout | EndReason::Forced | EndReason::MaxSessions => true,
-                EndReason::RotatedIds
+                EndReason::Rotated
                 | EndReason::Evicted
                 | EndReason::Expired
                 | EndReason::Conflict => false,
@@ -118,14 +121,15 @@ impl Simulation {
                     // After a login has replaced it, its end has no effect on others.
                     let record = self.oracle.records.get(session);
                     let is_replaced =
-                        record.is_some_and(|record| record.causes.wants(EndReason::RotatedIds));
-                    // All nodes that had both ends may have crashed (promise P3).
+                        record.is_some_and(|record| record.causes.wants(EndReason::Rotated));
+                    // All nodes that had both tombstones may have crashed (promise P3).
                     let is_lost = record.is_some_and(|record| match record.end_acked {
                         Some((got, crashed)) => crashed > got,
                         None => record.died.iter().any(|dead| dead.held.is_none()),
                     });
-                    // Or the key of the token was lost with the session, before any node ended it. Only
-                    // its browser can end such a session, and the layer ends the token in its cookie.
+                    // Or the key of the token was lost with the session, before any node ended it.
+                    // Only its browser can end such a session, and the layer ends the token in its
+                    // cookie.
                     let is_lost = is_lost
                         || record.is_some_and(|record| {
                             record.may_be_lost() && ended_without_copy(record, end)
@@ -145,7 +149,7 @@ impl Simulation {
         Ok(())
     }
 
-    /// D11: the beginning of every living session and the end of every ended one were reported.
+    /// D11: the creation of every live session and the end of every ended one were reported.
     pub(crate) fn check_reports(&mut self) -> Result<(), Violation> {
         self.oracle.reports.handle_until(u64::MAX);
         if !self.scenario.is_agreed() {
@@ -154,16 +158,16 @@ impl Simulation {
         }
         let reports = &self.oracle.reports;
         for (key, record) in &self.oracle.records {
-            // If all owners crash at once, the event is lost with the session. After a recovery from
-            // survivors, the last events of the others may be missing.
+            // If all owners crash at once, the event is lost with the session. After a recovery
+            // from survivors, the last events of the others may be missing.
             let view = &self.log.newest.view;
             let is_lost = view.losses.contains_key(&key.slot()) || view.generation > 1;
             if record.header.is_none() || is_lost || reports.lost.contains(key) {
                 continue;
             }
-            let owner = (0..self.hosts.len()).find(|host| self.counts(*host, *key)).unwrap_or(0);
+            let owner = (0..self.hosts.len()).find(|host| self.is_owner(*host, *key)).unwrap_or(0);
             let (is_reported, what) = match self.held(owner, *key) {
-                Some(StateRef::Alive(_)) => (reports.created.contains(key), "beginning"),
+                Some(StateRef::Alive(_)) => (reports.created.contains(key), "creation"),
                 Some(StateRef::Ended(_)) => (reports.ended.contains(key), "end"),
                 None => continue,
             };

@@ -8,7 +8,7 @@ use crate::simulation::log::CommittedView;
 use crate::simulation::{Simulation, Violation};
 
 /// What a process held when it adopted a view with a transition.
-pub(crate) struct Sealed {
+pub(crate) struct SealedState {
     epoch: u64,
     /// Version of each session; `None` if it had ended.
     held: Vec<(SessionKey, Option<VersionVector>)>,
@@ -39,15 +39,15 @@ impl Simulation {
         let own = own && !self.handling_forwarded;
         // A removed process reports owners of an older view, which may run under new incarnations
         // now.
-        let is_counted = self.is_present(host) && process.node.is_authoritative_for(key);
-        if got == 0 || !own || !is_counted || self.may_be_over(key) {
+        let is_counted = self.is_member(host) && process.node.is_authoritative_for(key);
+        if got == 0 || !own || !is_counted || self.may_be_expired(key) {
             return Ok(());
         }
         let has = |owner: Incarnation| {
             // The owner may have been removed since, and joined again with a new incarnation.
-            let mut owner_count = agreed.view.layouts.iter().flat_map(|layout| &layout.members);
-            let seat = owner_count.find(|member| member.incarnation == Some(owner));
-            let other = self.hosts.iter().position(|h| seat.is_some_and(|seat| h.runs(seat)));
+            let mut members = agreed.view.layouts.iter().flat_map(|layout| &layout.members);
+            let member = members.find(|member| member.incarnation == Some(owner));
+            let other = self.hosts.iter().position(|h| member.is_some_and(|member| h.runs(member)));
             other.is_some_and(|other| match self.held(other, key) {
                 Some(StateRef::Ended(_)) => true,
                 Some(StateRef::Alive(copy)) => !ends && copy.version.covers_all(version),
@@ -58,14 +58,14 @@ impl Simulation {
             let others =
                 || agreed.placement.owners_in(age, key.slot()).filter(|o| *o != incarnation);
             let owner_count = others().count();
-            let mine =
+            let is_owner =
                 agreed.placement.owners_in(age, key.slot()).any(|owner| owner == incarnation);
-            let asked = request.level.asked(owner_count + usize::from(mine), mine);
-            let due = got.min(asked);
+            let asked = request.level.asked(owner_count + usize::from(is_owner), is_owner);
+            let required = got.min(asked);
             let have = others().filter(|owner| has(*owner)).count();
-            if have < due {
+            if have < required {
                 let detail = format!(
-                    "{key:?}: n{} reports {got} acknowledgements; {have} of {due} in layout {}",
+                    "{key:?}: n{} reports {got} acknowledgements; {have} of {required} in layout {}",
                     host + 1,
                     agreed.view.layouts[age].epoch
                 );
@@ -96,7 +96,7 @@ impl Simulation {
             StateRef::Alive(session) => (key, Some(session.version.clone())),
             StateRef::Ended(_) => (key, None),
         });
-        let sealed = Sealed { epoch: agreed.view.epoch, held: held.collect() };
+        let sealed = SealedState { epoch: agreed.view.epoch, held: held.collect() };
         let oldest = agreed.view.layouts[1].epoch;
         // One record per layout in force is enough; later ones do no harm.
         process.sealed.retain(|sealed| sealed.epoch >= oldest);
@@ -112,19 +112,21 @@ impl Simulation {
         };
         // The report has no effect if the member or the layout is gone.
         let newest = &self.log.newest.view;
-        let of_use =
+        let is_current =
             newest.contains(incarnation) && newest.layouts.iter().any(|l| l.epoch == epoch);
-        let Some(age) = agreed.view.layouts.iter().position(|l| l.epoch == epoch && of_use) else {
+        let Some(age) = agreed.view.layouts.iter().position(|l| l.epoch == epoch && is_current)
+        else {
             return Ok(());
         };
         for other in (0..self.hosts.len()).filter(|other| *other != host) {
             let Some(peer) = &self.hosts[other].process else { continue };
             let owned_before = |slot: session::Slot| {
-                let by = |age: usize| agreed.placement.owners_in(age, slot);
-                let moves = (0..age).any(|earlier| !by(earlier).eq(by(age)));
+                let owners = |age: usize| agreed.placement.owners_in(age, slot);
+                let moves = (0..age).any(|earlier| !owners(earlier).eq(owners(age)));
                 moves
-                    && by(age).any(|owner| owner == incarnation)
-                    && (0..age).any(|earlier| by(earlier).any(|owner| owner == peer.incarnation))
+                    && owners(age).any(|owner| owner == incarnation)
+                    && (0..age)
+                        .any(|earlier| owners(earlier).any(|owner| owner == peer.incarnation))
             };
             let slots = session::Slot::COUNT / self.settings.shards;
             if !(0..slots).filter_map(session::Slot::new).any(owned_before) {
@@ -157,7 +159,7 @@ impl Simulation {
             (Some(StateRef::Alive(copy)), Some(version)) => copy.version.covers_all(version),
             (Some(StateRef::Alive(_)), None) | (None, _) => false,
         };
-        if !has && !self.may_be_over(key) {
+        if !has && !self.may_be_expired(key) {
             let detail = format!(
                 "n{} is synced and lacks {key:?} at {version:?}, which n{} held",
                 host + 1,

@@ -25,7 +25,7 @@ impl Simulation {
     }
 
     /// True if this host owns the slot in the newest view, so that its copy counts.
-    pub(crate) fn counts(&self, host: usize, key: SessionKey) -> bool {
+    pub(crate) fn is_owner(&self, host: usize, key: SessionKey) -> bool {
         if !self.scenario.is_agreed() {
             return true;
         }
@@ -46,7 +46,7 @@ impl Simulation {
         };
         let (view, holder) = (&self.log.newest.view, process.incarnation);
         let mut settled = view.layouts.iter().take(1).flat_map(|layout| layout.members.iter());
-        !self.counts(host, key)
+        !self.is_owner(host, key)
             && view.contains(holder)
             && settled.any(|member| member.incarnation == Some(holder))
             && record.log.iter().all(|write| write.stamp.incarnation.process() != holder)
@@ -59,8 +59,8 @@ impl Simulation {
         let knows = |incarnation| {
             self.adopted(host).is_some_and(|agreed| agreed.view.contains(incarnation))
         };
-        self.counts(holder, key)
-            && self.is_present(host)
+        self.is_owner(holder, key)
+            && self.is_member(host)
             && (!self.scenario.is_agreed() || incarnation.is_some_and(knows))
     }
 
@@ -119,7 +119,7 @@ impl Simulation {
 
     /// I-NF, N1: "not found" comes from an authoritative owner. If all authoritative owners had the
     /// session all the time, the answer is wrong.
-    pub(crate) fn check_denial(
+    pub(crate) fn check_not_found(
         &mut self,
         host: usize,
         key: SessionKey,
@@ -129,7 +129,7 @@ impl Simulation {
             || request.given_up != self.oracle.given_up
             || request.decided != self.log.index;
         let has_short_window = self.kinds.contains(&FaultKind::ShortReturnWindow);
-        if !self.scenario.is_agreed() || moved || has_short_window || self.may_be_over(key) {
+        if !self.scenario.is_agreed() || moved || has_short_window || self.may_be_expired(key) {
             return Ok(());
         }
         let is_authoritative = |h: &usize| {
@@ -158,7 +158,7 @@ impl Simulation {
     // --- every message ---
 
     /// I-GEN: a message from another generation changes nothing.
-    pub(crate) fn check_nothing_taken(&mut self, host: usize) -> Result<(), Violation> {
+    pub(crate) fn check_ignored(&mut self, host: usize) -> Result<(), Violation> {
         self.coverage.hit(crate::coverage::CoveragePoint::OtherGeneration);
         let Some(process) = &mut self.hosts[host].process else { return Ok(()) };
         if process.node.store_mut().drain_journal().is_empty() {
@@ -194,7 +194,7 @@ impl Simulation {
     // --- calm ---
 
     /// L-FINAL: there is one layout, every host is a member, and none is leaving.
-    pub(crate) fn unfinished(&self) -> Option<String> {
+    pub(crate) fn pending_change(&self) -> Option<String> {
         let view = &self.log.newest.view;
         if view.layouts.len() != 1 {
             let unsynced = self.log.unsynced();
@@ -219,7 +219,7 @@ impl Simulation {
     }
 
     /// P11: a host stores nothing of slots that it does not own.
-    pub(crate) fn kept(&self) -> Option<String> {
+    pub(crate) fn unowned_data(&self) -> Option<String> {
         let newest = &self.log.newest.placement;
         for host in &self.hosts {
             let Some(process) = &host.process else { continue };

@@ -1,8 +1,7 @@
 //! The random choices of a client: host, purpose, edits, key.
 
 use session::{
-    AttributeName, AttributeValue, Edit, EncodedValue, SESSION_BYTES_MAX, Session, SessionId,
-    SessionKey, UserName,
+    AttributeName, Edit, EncodedValue, SESSION_BYTES_MAX, SessionId, SessionKey, UserName,
 };
 
 use super::{COUNTER, Purpose};
@@ -105,21 +104,6 @@ impl Simulation {
             (3_600_000, 600_000)
         }
     }
-}
-
-/// The edits that copy all attributes to a new session.
-pub(super) fn copy_edits(session: &Session) -> Vec<Edit> {
-    session
-        .present()
-        .flat_map(|(name, content)| match content {
-            AttributeValue::Absent => Vec::new(),
-            AttributeValue::Register(value) => vec![Edit::Set(name.clone(), value.clone())],
-            AttributeValue::Counter(counter) => vec![Edit::Add(name.clone(), counter.value())],
-            AttributeValue::Set(set) => {
-                set.iter().map(|e| Edit::Insert(name.clone(), e.clone())).collect()
-            }
-        })
-        .collect()
 }
 
 pub(crate) fn name(text: &str) -> AttributeName {

@@ -2,10 +2,10 @@
 
 use protocol::{Ack, Commit, Lifecycle, StateRef, Ticket};
 use session::{
-    EndReason, SKEW_MS_MAX, SessionHeader, VersionToken, VersionVector, touch_granularity_ms,
+    EndReason, SKEW_MS_MAX, Session, SessionHeader, VersionToken, VersionVector,
+    touch_granularity_ms,
 };
 
-use super::draw::copy_edits;
 use super::{BrowserToken, DEADLINE_MS, Request, Stage};
 use crate::fault::FaultKind;
 use crate::simulation::Simulation;
@@ -16,11 +16,11 @@ impl Simulation {
     pub(super) fn login(&mut self, host: usize, id: u64, request: &Request) {
         let now = self.hosts[host].now(self.now_us);
         let (absolute_ms, idle_ms) = self.draw_timeouts();
-        let edits = request.opened.as_deref().map(copy_edits).unwrap_or_default();
+        let edits = request.opened.as_deref().map(Session::to_edits).unwrap_or_default();
         // If memory is short, most sessions are anonymous, so that there is a choice of what to
         // evict.
-        let of_six = if self.kinds.contains(&FaultKind::SmallMemory) { 1 } else { 4 };
-        let signed_in = self.rng.u8(0..6) < of_six;
+        let signed_in_sixths = if self.kinds.contains(&FaultKind::SmallMemory) { 1 } else { 4 };
+        let signed_in = self.rng.u8(0..6) < signed_in_sixths;
         let user = signed_in.then(|| self.user_of(request.browser));
         let edits = match user {
             Some(_) => self.use_refresh_token(id, request, edits),
@@ -31,7 +31,7 @@ impl Simulation {
         let created = process.node.next_timestamp(now);
         let hard_deadline = created.hlc.time().plus(absolute_ms);
         let header = SessionHeader { created, hard_deadline, idle_ms, user };
-        let lifecycle = self.beginning(id, header);
+        let lifecycle = self.login_lifecycle(id, header);
         let commit =
             Commit { key, lifecycle, context: VersionVector::new(), edits, level: request.level };
         self.oracle.attempted(&commit);
@@ -47,7 +47,7 @@ impl Simulation {
         process.node.commit(Ticket(id), commit, now.plus(DEADLINE_MS), now);
     }
 
-    /// The new session exists; ends the old one at level `all` (D2, 16).
+    /// The new session exists; ends the old one at level `all` (D2).
     pub(super) fn created(&mut self, host: usize, id: u64, version: VersionVector) {
         let old = self.requests.get(&id).and_then(|request| request.cookie.as_ref()).map(|c| c.0);
         let is_late =
@@ -62,7 +62,7 @@ impl Simulation {
         match &request.opened {
             None => self.logged_in(id, &request),
             Some(session) => {
-                let lifecycle = Lifecycle::End(EndReason::RotatedIds);
+                let lifecycle = Lifecycle::End(EndReason::Rotated);
                 self.commit(host, id, session, lifecycle, Vec::new(), Ack::All);
             }
         }
@@ -75,10 +75,10 @@ impl Simulation {
         request.stage = Stage::Undoing;
         request.cookie = request.fresh.take();
         let Some((key, token)) = request.cookie.clone() else { return self.done(id) };
-        let (lifecycle, edits) = (Lifecycle::End(EndReason::RotatedIds), Vec::new());
+        let (lifecycle, edits) = (Lifecycle::End(EndReason::Rotated), Vec::new());
         let commit = Commit { key, lifecycle, context: token.version, edits, level: Ack::All };
         self.oracle.attempted(&commit);
-        self.trace(|_| format!("request {id} ends {key:?} again"));
+        self.trace(|_| format!("request {id} rolls back {key:?}"));
         let Some(process) = &mut self.hosts[host].process else { return self.done(id) };
         process.node.commit(Ticket(id), commit, now.plus(DEADLINE_MS), now);
     }
@@ -97,7 +97,7 @@ impl Simulation {
             self.browsers[request.browser].cookie.clone_from(&request.fresh);
         }
         if let Some((key, token)) = &request.fresh {
-            self.keep_old(*key, token);
+            self.keep_old_cookie(*key, token);
         }
         self.done(id);
     }

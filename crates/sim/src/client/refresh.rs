@@ -1,4 +1,4 @@
-//! Browsers exchange their refresh tokens, lose responses with new ones, and are robbed of old ones.
+//! Refresh tokens: exchanges, lost responses, and replays of stolen tokens.
 
 use protocol::{Ack, Lifecycle, REFRESH_TOKEN, Rule};
 use session::{
@@ -10,11 +10,11 @@ use super::{Purpose, Request, name};
 use crate::fault::FaultKind;
 use crate::simulation::{Simulation, Violation};
 
-/// For so long an exchanged secret gives the same successor again, in milliseconds. The library has
-/// 30 s, which is longer than a run is calm.
+/// Grace period in which an exchanged secret yields the same successor, in milliseconds. The
+/// library uses 30 s, which is longer than the calm.
 const GRACE_MS: u64 = 4_000;
 
-/// Clocks and messages may make that shorter or longer.
+/// Clock skew and message delays may shift the end of the grace period by this much.
 const TOLERANCE_MS: u64 = 1_500;
 
 /// Maximum number of stolen tokens kept.
@@ -32,7 +32,7 @@ pub(crate) struct BrowserToken {
 
 /// When a secret was exchanged.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Exchanged {
+pub(crate) struct SecretExchange {
     attempted_us: u64,
     /// When the successor was stored, and the number of crashes before that.
     done: Option<(u64, u64)>,
@@ -46,12 +46,12 @@ impl Simulation {
         (secret, Edit::Set(name(REFRESH_TOKEN), stored.encode().into()))
     }
 
-    /// The token that this browser exchanges now, if it does: its own, or a stolen one.
+    /// The token that this browser exchanges now, if any: its own, or a stolen one.
     pub(super) fn draw_token(&mut self, browser: usize) -> Option<BrowserToken> {
         if self.rng.u8(0..10) > 0 {
             return None;
         }
-        let is_attacker = browser >= self.browsers.len() - Self::visitors_of(self.clients);
+        let is_attacker = browser >= self.browsers.len() - Self::visitor_count(self.clients);
         if is_attacker && !self.stolen_tokens.is_empty() {
             let stolen = self.rng.usize(0..self.stolen_tokens.len());
             return Some(self.stolen_tokens[stolen].clone());
@@ -75,21 +75,21 @@ impl Simulation {
             self.done(id);
             return Ok(());
         };
-        let mut verdict = stored.judge(&token.secret, clock.to_cluster(now), GRACE_MS);
+        let mut verdict = stored.verify(&token.secret, clock.to_cluster(now), GRACE_MS);
         if verdict == RefreshVerdict::Reused && self.scenario.rules.off(Rule::OneSuccessor) {
             verdict = RefreshVerdict::Again(token.secret);
         }
         self.check_verdict(host, request, token, &verdict)?;
         match verdict {
             RefreshVerdict::Again(next) => {
-                self.take_secret(request, next, &session.version);
+                self.deliver_secret(request, next, &session.version);
                 self.done(id);
             }
             RefreshVerdict::Exchange(stored, next) => {
                 let name = name(REFRESH_TOKEN);
                 let expected = session.attributes.get(&name).and_then(|held| held.since);
                 let edit = Edit::CompareAndSet { name, value: stored.encode().into(), expected };
-                let exchanged = Exchanged { attempted_us: self.now_us, done: None };
+                let exchanged = SecretExchange { attempted_us: self.now_us, done: None };
                 self.oracle.exchanged.entry(token.secret).or_insert(exchanged);
                 if let Some(request) = self.requests.get_mut(&id) {
                     request.successor = Some(next);
@@ -122,11 +122,11 @@ impl Simulation {
         if self.rng.u8(0..4) == 0 && self.stolen_tokens.len() < STOLEN_MAX {
             self.stolen_tokens.push(token.clone());
         }
-        self.take_secret(request, next, version);
+        self.deliver_secret(request, next, version);
     }
 
     /// Some responses are lost on their way to the browser.
-    fn take_secret(&mut self, request: &Request, next: RefreshSecret, version: &VersionVector) {
+    fn deliver_secret(&mut self, request: &Request, next: RefreshSecret, version: &VersionVector) {
         let since = (self.now_us, self.oracle.crashes);
         let is_lost = request.abandoned || self.rng.u8(0..8) == 0;
         let (Some(presented), false) = (&request.exchanges, is_lost) else { return };
@@ -141,8 +141,9 @@ impl Simulation {
         }
     }
 
-    /// D12: in calm, a secret is valid until it was exchanged and a while after, and then never again.
-    /// A crash may undo an exchange, and so may a thief beyond a partition.
+    /// D12: in calm, a secret is valid until the grace period after its exchange ends, and never
+    /// again. A crash may undo an exchange, and so may an attacker on the other side of a
+    /// partition.
     fn check_verdict(
         &self,
         host: usize,

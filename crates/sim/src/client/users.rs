@@ -39,7 +39,7 @@ pub(crate) fn names(clients: usize, slots: u16) -> Vec<UserName> {
     names.take(clients.div_ceil(CLIENTS_PER_USER)).collect()
 }
 
-/// The devices of a user, which are limited: a refresh token and its sessions are one.
+/// A user's devices, which the limit counts. A refresh token and its sessions are one device.
 fn devices(store: &Store, user: SessionKey, now: Time) -> BTreeMap<SessionKey, Timestamp> {
     let device = |key: SessionKey, session: &Session| {
         let token = session.attributes.register(STARTED_BY).map(<[u8; 16]>::try_from);
@@ -51,9 +51,9 @@ fn devices(store: &Store, user: SessionKey, now: Time) -> BTreeMap<SessionKey, T
 
 impl Request {
     /// The key of the user whose sessions this request lists or ends.
-    pub(crate) fn user_asked_for(&self) -> Option<SessionKey> {
+    pub(crate) fn target_user(&self) -> Option<SessionKey> {
         let asks = matches!(self.purpose, Purpose::List | Purpose::LogoutAll);
-        self.opened.as_ref().filter(|_| asks && self.stage == Stage::Usual)?.user_key()
+        self.opened.as_ref().filter(|_| asks && self.stage == Stage::Normal)?.user_key()
     }
 }
 
@@ -62,8 +62,8 @@ impl Simulation {
         self.users[browser % self.users.len()].clone()
     }
 
-    /// How the new session of a login begins.
-    pub(super) fn beginning(&self, id: u64, header: SessionHeader) -> Lifecycle {
+    /// Whether a login creates a session or replaces one.
+    pub(super) fn login_lifecycle(&self, id: u64, header: SessionHeader) -> Lifecycle {
         let same = |old: &Session| header.user.is_some() && old.header.user == header.user;
         let Some(request) = self.requests.get(&id) else { return Lifecycle::Create(header) };
         match (&request.opened, &request.cookie) {
@@ -89,7 +89,7 @@ impl Simulation {
                 }
                 vec![edit]
             }
-            (_, Some(token)) if !self.may_live(token) => {
+            (_, Some(token)) if !self.may_be_valid(token) => {
                 self.browsers[request.browser].refresh_token = None;
                 edits
             }
@@ -103,7 +103,7 @@ impl Simulation {
     }
 
     /// True if a refresh token is neither ended nor expired. Nothing uses it but this client.
-    fn may_live(&self, key: SessionKey) -> bool {
+    fn may_be_valid(&self, key: SessionKey) -> bool {
         let Some(record) = self.oracle.records.get(&key) else { return false };
         let now = Time(BEGIN_MS + self.now_us / 1_000).plus(2 * SKEW_MS_MAX);
         let is_valid = |header: &SessionHeader| {
@@ -113,7 +113,7 @@ impl Simulation {
     }
 
     /// Lists or ends all sessions of the user of this session.
-    pub(super) fn ask_for_user(
+    pub(super) fn commit_for_user(
         &mut self,
         host: usize,
         id: u64,
@@ -127,27 +127,23 @@ impl Simulation {
         let (context, edits, level) = (VersionVector::new(), Vec::new(), Ack::All);
         let commit = Commit { key, lifecycle, context, edits, level };
         self.oracle.attempted(&commit);
-        self.trace(|_| format!("request {id} asks for a user: {commit:?}"));
+        self.trace(|_| format!("request {id} lists or ends sessions: {commit:?}"));
         let Some(process) = &mut self.hosts[host].process else { return self.done(id) };
         process.node.commit(protocol::Ticket(id), commit, now.plus(DEADLINE_MS), now);
     }
 
     // --- checks ---
 
-    /// D8: true if this host knows that the user was signed out everywhere after that session began.
+    /// D8: true if this host knows that the user was signed out everywhere after that session
+    /// began.
     pub(crate) fn is_signed_out(&self, host: usize, header: &SessionHeader) -> bool {
         let Some(user) = header.user.as_ref().map(UserName::key) else { return false };
         matches!(self.held(host, user), Some(StateRef::Ended(all)) if all.ends_session_of(header.created))
     }
 
-    /// True if the end of a session follows from what clients asked for its user: an end of all
-    /// sessions, or as many others as allowed.
-    pub(crate) fn is_wanted_for_user(
-        &self,
-        host: usize,
-        key: SessionKey,
-        reason: EndReason,
-    ) -> bool {
+    /// True if the end of a session follows from requests for its user: a sign-out everywhere, or
+    /// logins beyond the session limit.
+    pub(crate) fn has_user_cause(&self, host: usize, key: SessionKey, reason: EndReason) -> bool {
         let records = &self.oracle.records;
         let header = records.get(&key).and_then(|record| record.header.as_ref());
         let Some(user) = header.and_then(|header| header.user.as_ref()) else { return false };
@@ -159,8 +155,9 @@ impl Simulation {
                 let store = self.hosts[host].store();
                 let left =
                     store.map(|store| devices(store, user.key(), Time(0))).unwrap_or_default();
-                // If further sessions are refused, one that began in calm is never too much. But another
-                // one may have counted as idle for a moment, and a slow owner may be suspected.
+                // If the limit refuses logins, a session created in calm never exceeds it. But
+                // another session may have counted as idle for a moment, and a slow owner may be
+                // suspected.
                 let excused = [FaultKind::ShortLifetimes, FaultKind::Slow];
                 let is_excused = excused.iter().any(|kind| self.kinds.contains(kind));
                 let calm = Time(BEGIN_MS + (self.calm_since_us + self.settle_us()) / 1_000);
@@ -169,7 +166,8 @@ impl Simulation {
                     && !is_excused
                     && self.must_serve()
                     && left.values().any(began_in_calm);
-                // Sessions of one refresh token end together, and more than one token may end at once.
+                // Sessions of one refresh token end together, and more than one token may end at
+                // once.
                 let has_tokens =
                     self.oracle.tokens.keys().any(|session| session.prefix() == key.prefix());
                 // The new session may have ended in the same moment, because its login failed.
@@ -274,7 +272,7 @@ impl Simulation {
         let Some(limit) = self.settings.user_limit else { return Ok(()) };
         for user in self.users.iter().map(UserName::key) {
             for host in 0..self.hosts.len() {
-                if !self.counts(host, user) {
+                if !self.is_owner(host, user) {
                     continue;
                 }
                 let now = self.hosts[host].now(self.now_us);

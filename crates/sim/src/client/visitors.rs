@@ -15,28 +15,28 @@ pub(super) const PROPAGATION_US: u64 = 3_000_000;
 
 impl Simulation {
     /// Number of browsers that use old cookies.
-    pub(crate) const fn visitors_of(clients: usize) -> usize {
+    pub(crate) const fn visitor_count(clients: usize) -> usize {
         clients / 20 + 1
     }
 
     /// Keeps some of the cookies that were set, for later use.
-    pub(super) fn keep_old(&mut self, key: SessionKey, token: &VersionToken) {
+    pub(super) fn keep_old_cookie(&mut self, key: SessionKey, token: &VersionToken) {
         if self.rng.u8(0..8) > 0 {
             return;
         }
-        let place = self.rng.usize(0..OLD_MAX);
-        match self.old_cookies.get_mut(place) {
+        let position = self.rng.usize(0..OLD_MAX);
+        match self.old_cookies.get_mut(position) {
             Some(held) => *held = (key, token.clone()),
             None => self.old_cookies.push((key, token.clone())),
         }
     }
 
     /// If this browser belongs to such a visitor, gives it an old cookie.
-    pub(super) fn visit_again(&mut self, browser: usize) {
-        let first = self.browsers.len() - Self::visitors_of(self.clients);
+    pub(super) fn use_old_cookie(&mut self, browser: usize) {
+        let first = self.browsers.len() - Self::visitor_count(self.clients);
         if browser >= first && !self.old_cookies.is_empty() {
-            let place = self.rng.usize(0..self.old_cookies.len());
-            self.browsers[browser].cookie = Some(self.old_cookies[place].clone());
+            let position = self.rng.usize(0..self.old_cookies.len());
+            self.browsers[browser].cookie = Some(self.old_cookies[position].clone());
         }
     }
 

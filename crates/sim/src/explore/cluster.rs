@@ -11,7 +11,7 @@ use session::{Incarnation, SessionKey, SessionLimits, Slot, Time};
 
 use super::fingerprint::StateHasher;
 use super::ledger::Ledger;
-use super::plan::{EventBudget, Plan, Resolve, SLOTS, names};
+use super::plan::{EventBudget, Plan, PlannedChange, SLOTS, names};
 
 /// The only session.
 pub(super) const KEY: SessionKey = SessionKey([0; SessionKey::BYTES]);
@@ -20,10 +20,10 @@ pub(super) const KEY: SessionKey = SessionKey([0; SessionKey::BYTES]);
 pub(super) const BEGIN: Time = Time(1_800_000_000_000);
 
 /// Ticket of the commit that creates the session before the exploration begins.
-pub(super) const FOUNDING: Ticket = Ticket(1_000);
+pub(super) const SETUP_TICKET: Ticket = Ticket(1_000);
 
 /// Ticket of read requests.
-pub(super) const READING: Ticket = Ticket(2_000);
+pub(super) const READ_TICKET: Ticket = Ticket(2_000);
 
 /// A violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -100,7 +100,7 @@ pub(super) struct Cluster {
     pub(super) in_flight: Vec<Rc<InFlight>>,
     pub(super) log: Rc<Log>,
     pub(super) ledger: Ledger,
-    pub(super) left: EventBudget,
+    pub(super) budget: EventBudget,
 }
 
 impl Cluster {
@@ -109,14 +109,14 @@ impl Cluster {
         let mut log = Log {
             membership_state: MembershipState::new(SLOTS, plan.rules),
             index: 0,
-            views: vec![View::fixed(names(plan.hosts), plan.held_by)],
+            views: vec![View::fixed(names(plan.hosts), plan.copies)],
             decided: 0,
         };
         if !plan.fixed {
             log.views.clear();
             log.decide(&MembershipCommand::Begin {
                 generation: 1,
-                copies: plan.held_by,
+                copies: plan.copies,
                 protocol: protocol::wire::WIRE_VERSION,
             });
         }
@@ -126,7 +126,7 @@ impl Cluster {
             in_flight: Vec::new(),
             log: Rc::new(log),
             ledger: Ledger::default(),
-            left: plan.allowance,
+            budget: plan.budget,
         }
     }
 
@@ -145,10 +145,10 @@ impl Cluster {
             })
             .collect();
         let in_flight: Vec<u128> =
-            self.in_flight.iter().map(|sent_message| sent_message.fingerprint).collect();
+            self.in_flight.iter().map(|message| message.fingerprint).collect();
         let log =
             (&self.log.membership_state, self.log.views.len(), self.log.decided, self.log.index);
-        StateHasher::of(&(self.now, hosts, in_flight, log, &self.ledger, self.left))
+        StateHasher::of(&(self.now, hosts, in_flight, log, &self.ledger, self.budget))
     }
 
     // --- getters ---
@@ -230,7 +230,7 @@ impl Cluster {
     pub(super) fn crash(&mut self, host: usize) -> Result<(), InvariantViolation> {
         let Some(process) = self.hosts[host].process.take() else { return Ok(()) };
         self.ledger.crashed(&process);
-        self.in_flight.retain(|sent_message| sent_message.envelope.to != process.incarnation);
+        self.in_flight.retain(|message| message.envelope.to != process.incarnation);
         for peer in 0..self.hosts.len() {
             self.drive(peer, |node, now| node.handle_reachable(process.incarnation, false, now))?;
         }
@@ -239,20 +239,20 @@ impl Cluster {
 
     /// Applies the next command of the plan.
     pub(super) fn decide(&mut self, plan: &Plan) -> Result<(), InvariantViolation> {
-        let Some(resolve) = plan.commands.get(self.log.decided) else { return Ok(()) };
+        let Some(change) = plan.commands.get(self.log.decided) else { return Ok(()) };
         Rc::make_mut(&mut self.log).decided += 1;
         let member = |host: usize| {
             let name: MemberName = names(plan.hosts)[host].clone();
             self.log.view().members.iter().find(|m| m.name == name).and_then(|m| m.incarnation)
         };
-        let command = match resolve {
-            Resolve::Join(host) => return self.start(plan, *host),
-            Resolve::Drain(host) => {
+        let command = match change {
+            PlannedChange::Join(host) => return self.start(plan, *host),
+            PlannedChange::Drain(host) => {
                 member(*host).map(|incarnation| MembershipCommand::Drain { incarnation })
             }
-            Resolve::Remove(host) => member(*host)
+            PlannedChange::Remove(host) => member(*host)
                 .map(|incarnation| MembershipCommand::Remove { incarnation, accept_loss: false }),
-            Resolve::Resize(copies) => std::num::NonZeroU16::new(*copies).map(|copies| {
+            PlannedChange::Resize(copies) => std::num::NonZeroU16::new(*copies).map(|copies| {
                 MembershipCommand::Resize { copies: protocol::Copies::Count(copies) }
             }),
         };
@@ -260,7 +260,7 @@ impl Cluster {
             let done = Rc::make_mut(&mut self.log).decide(&command);
             self.ledger.note_layouts(self.log.view());
             if let (true, MembershipCommand::Remove { incarnation, .. }) = (done, &command) {
-                self.check_gate(*incarnation)?;
+                self.check_removal(*incarnation)?;
             }
         }
         Ok(())
@@ -275,16 +275,16 @@ impl Cluster {
     }
 
     /// Time passes, and every node handles a tick.
-    pub(super) fn pass(&mut self, ms: u64) -> Result<(), InvariantViolation> {
+    pub(super) fn advance(&mut self, ms: u64) -> Result<(), InvariantViolation> {
         self.now = self.now.plus(ms);
         (0..self.hosts.len()).try_for_each(|host| self.drive(host, Node::handle_tick))
     }
 
     /// Delivers the message with that index.
     pub(super) fn deliver(&mut self, number: usize) -> Result<(), InvariantViolation> {
-        let sent_message = self.in_flight.remove(number);
-        let Some(host) = self.host_of(sent_message.envelope.to) else { return Ok(()) };
-        let envelope = sent_message.envelope.clone();
+        let message = self.in_flight.remove(number);
+        let Some(host) = self.host_of(message.envelope.to) else { return Ok(()) };
+        let envelope = message.envelope.clone();
         self.drive(host, |node, now| node.handle_message(envelope.from, envelope, now))
     }
 
@@ -310,16 +310,15 @@ impl Cluster {
         }
         self.observe(host, &before)?;
         for event in events {
-            self.heard(host, event)?;
+            self.handle_event(host, event)?;
         }
         Ok(())
     }
 
     fn put_in_flight(&mut self, envelope: Envelope) {
         let fingerprint = StateHasher::of(&envelope);
-        let place =
-            self.in_flight.partition_point(|sent_message| sent_message.fingerprint < fingerprint);
-        self.in_flight.insert(place, Rc::new(InFlight { fingerprint, envelope }));
+        let position = self.in_flight.partition_point(|message| message.fingerprint < fingerprint);
+        self.in_flight.insert(position, Rc::new(InFlight { fingerprint, envelope }));
     }
 
     /// Duplicates the message with that index.
@@ -333,7 +332,7 @@ impl Cluster {
         number > 0 && self.in_flight[number].fingerprint == self.in_flight[number - 1].fingerprint
     }
 
-    fn heard(&mut self, host: usize, event: Event) -> Result<(), InvariantViolation> {
+    fn handle_event(&mut self, host: usize, event: Event) -> Result<(), InvariantViolation> {
         match event {
             Event::Committed(ticket, outcome) => self.committed(host, ticket, outcome),
             Event::Opened(ticket, opened) => self.opened(host, ticket, &opened),

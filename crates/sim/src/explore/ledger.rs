@@ -7,7 +7,7 @@ use session::{
     AttributeName, AttributeValue, Incarnation, Session, Timestamp, VersionToken, VersionVector,
 };
 
-use super::cluster::{Cluster, FOUNDING, InvariantViolation, KEY, Process, READING, slot};
+use super::cluster::{Cluster, InvariantViolation, KEY, Process, READ_TICKET, SETUP_TICKET, slot};
 use super::fingerprint::StateHasher;
 use super::plan::SLOTS;
 
@@ -43,11 +43,11 @@ pub(super) struct Ledger {
     /// Write `n` adds 2ⁿ to the counter.
     pub(super) writes: Vec<Write>,
     /// The version that all members have at the start.
-    founded: VersionVector,
+    initial: VersionVector,
     /// Processes that have held the tombstone.
     ended: BTreeSet<Incarnation>,
     read: Option<Read>,
-    /// Number of owners beside the coordinator: the minimum over all layouts in force.
+    /// Number of owners besides the coordinator: the minimum over all layouts in force.
     others: usize,
 }
 
@@ -55,9 +55,9 @@ impl Ledger {
     /// The layouts have changed: with fewer copies, writes survive fewer failures.
     pub(super) fn note_layouts(&mut self, view: &View) {
         let others = |layout: &Layout| layout.owners_per_slot().saturating_sub(1);
-        let mut owner_count = view.layouts.iter().map(others);
-        let newest = owner_count.clone().next_back().unwrap_or(0);
-        self.others = owner_count.by_ref().min().unwrap_or(0);
+        let mut counts = view.layouts.iter().map(others);
+        let newest = counts.clone().next_back().unwrap_or(0);
+        self.others = counts.by_ref().min().unwrap_or(0);
         for write in &mut self.writes {
             write.survives = write.survives.map(|count| count.min(newest));
         }
@@ -73,19 +73,19 @@ impl Ledger {
     }
 
     /// From now on, all members have the session.
-    pub(super) fn found(&mut self, version: VersionVector) {
-        self.founded = version;
+    pub(super) fn set_initial(&mut self, version: VersionVector) {
+        self.initial = version;
         self.writes.clear();
     }
 
     /// True if the session existed before the exploration began.
-    fn is_founded(&self) -> bool {
-        !self.founded.is_empty()
+    fn existed_at_start(&self) -> bool {
+        !self.initial.is_empty()
     }
 
     /// All acknowledged writes: what a client may have seen.
     fn acknowledged(&self) -> VersionVector {
-        let mut version = self.founded.clone();
+        let mut version = self.initial.clone();
         let reported = self.writes.iter().filter(|write| write.survives.is_some());
         reported.filter_map(|write| write.stamp).for_each(|stamp| version.insert(stamp));
         version
@@ -104,7 +104,7 @@ impl Write {
     }
 
     /// True if it has taken effect on some node.
-    const fn is_real(&self) -> bool {
+    const fn has_taken_effect(&self) -> bool {
         self.stamp.is_some() || self.took_effect
     }
 }
@@ -197,9 +197,10 @@ impl Cluster {
     fn check_content(&mut self, host: usize, copy: &Session) -> Result<(), InvariantViolation> {
         let covered = |write: &Write| write.stamp.is_some_and(|s| copy.version.covers(s));
         let writes = self.ledger.writes.iter().enumerate().filter(|(_, write)| covered(write));
-        let due: i64 = writes.map(|(number, _)| 1_i64 << number).sum();
-        if counter(copy) != due {
-            let detail = format!("has the sum {}, but its version covers {due}", counter(copy));
+        let expected: i64 = writes.map(|(number, _)| 1_i64 << number).sum();
+        if counter(copy) != expected {
+            let detail =
+                format!("has the sum {}, but its version covers {expected}", counter(copy));
             return Err(violated("I-COV", host, &detail));
         }
         let has = |number: usize| {
@@ -226,18 +227,20 @@ impl Cluster {
     /// I-NF: a node without a copy does not answer "not found" while another member has the
     /// session.
     fn check_absence(&self, host: usize, node: &Node) -> Result<(), InvariantViolation> {
-        let mut asked = node.clone();
-        asked.open(READING, KEY, None, self.now.plus(2_000), self.now);
-        let denies = std::iter::from_fn(|| asked.poll_event())
-            .any(|event| event == protocol::Event::Opened(READING, OpenOutcome::NotFound));
+        let mut probe = node.clone();
+        probe.open(READ_TICKET, KEY, None, self.now.plus(2_000), self.now);
+        let denies = std::iter::from_fn(|| probe.poll_event())
+            .any(|event| event == protocol::Event::Opened(READ_TICKET, OpenOutcome::NotFound));
         if denies && !node.is_authoritative_for(KEY) {
-            return Err(violated("I-NF", host, "denies the session and is not authoritative"));
+            return Err(violated("I-NF", host, "answers NotFound but is not authoritative"));
         }
         let holds =
             |p: &&Process| self.is_member(p.incarnation) && p.node.store().session(KEY).is_some();
         match self.processes().find(holds) {
-            Some(holder) if denies && self.ledger.is_founded() && !self.is_loss_accepted() => {
-                let detail = format!("denies the session, which {:?} has", holder.incarnation);
+            Some(holder)
+                if denies && self.ledger.existed_at_start() && !self.is_loss_accepted() =>
+            {
+                let detail = format!("answers NotFound, but {:?} has a copy", holder.incarnation);
                 Err(violated("I-NF", host, &detail))
             }
             Some(_) | None => Ok(()),
@@ -254,7 +257,7 @@ impl Cluster {
         let CommitOutcome::Done(acked) = outcome else { return Ok(()) };
         let others = self.ledger.others;
         let number = usize::try_from(ticket.0).unwrap_or(usize::MAX);
-        if ticket == FOUNDING {
+        if ticket == SETUP_TICKET {
             return Ok(());
         }
         let nodes: Vec<Process> = self.processes().cloned().collect();
@@ -316,7 +319,7 @@ impl Cluster {
         opened: &OpenOutcome,
     ) -> Result<(), InvariantViolation> {
         let Some(read) = self.ledger.read.take() else { return Ok(()) };
-        let still = |since: &BTreeSet<Incarnation>, has: &dyn Fn(&Node) -> bool| {
+        let still_held_by = |since: &BTreeSet<Incarnation>, has: &dyn Fn(&Node) -> bool| {
             self.processes()
                 .find(|p| {
                     since.contains(&p.incarnation) && self.is_member(p.incarnation) && has(&p.node)
@@ -325,9 +328,11 @@ impl Cluster {
         };
         match opened {
             OpenOutcome::NotFound => {
-                if let Some(holder) = still(&read.holders, &|n| n.store().session(KEY).is_some()) {
+                if let Some(holder) =
+                    still_held_by(&read.holders, &|n| n.store().session(KEY).is_some())
+                {
                     let detail =
-                        format!("does not find the session, which {holder:?} had all the time");
+                        format!("does not find the session, which {holder:?} held throughout");
                     return Err(violated("I-NF", host, &detail));
                 }
             }
@@ -338,10 +343,10 @@ impl Cluster {
                     return Err(violated("I-RYW", host, "serves an older version than the token"));
                 }
                 for (write, since) in self.ledger.writes.iter().zip(&read.holders_of) {
-                    // Of each writer, the writes after the served ones are lost.
+                    // For each writer, the writes after the served ones are lost.
                     let is_lost = |s: &Timestamp| lost.covers(*s) && !session.version.covers(*s);
                     let Some(stamp) = write.stamp.filter(is_lost) else { continue };
-                    if let Some(holder) = still(since, &|node| write.is_held_by(node)) {
+                    if let Some(holder) = still_held_by(since, &|node| write.is_held_by(node)) {
                         let detail = format!("reports {stamp:?} as lost, but {holder:?} has it");
                         return Err(violated("K3", host, &detail));
                     }
@@ -369,7 +374,7 @@ impl Cluster {
                 holders.partition(|p| view.contains(p.incarnation));
             write.failed.extend(others.iter().map(|process| process.incarnation));
             let survives = write.survives.unwrap_or(0);
-            if write.is_real() && members.is_empty() && write.failed.len() <= survives {
+            if write.has_taken_effect() && members.is_empty() && write.failed.len() <= survives {
                 let what = if write.is_end { "the end".to_owned() } else { format!("w{number}") };
                 let failed = write.failed.len();
                 let detail = format!(
@@ -412,7 +417,7 @@ impl Cluster {
 
     /// V8: after a removal, an authoritative owner is left or the loss is recorded. The log may not
     /// know yet that a member has crashed.
-    pub(super) fn check_gate(&self, removed: Incarnation) -> Result<(), InvariantViolation> {
+    pub(super) fn check_removal(&self, removed: Incarnation) -> Result<(), InvariantViolation> {
         let view = self.log.view();
         let is_authoritative = |incarnation: Incarnation| {
             self.host_of(incarnation)

@@ -10,7 +10,7 @@ pub(super) const SLOTS: u16 = 2;
 
 /// A membership change. Hosts are given by index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Resolve {
+pub enum PlannedChange {
     /// A process starts on an unused host and joins.
     Join(usize),
     /// The member on that host drains.
@@ -56,15 +56,15 @@ pub struct Plan {
     /// True if the view is fixed by the configuration.
     pub fixed: bool,
     /// Number of copies.
-    pub held_by: Copies,
+    pub copies: Copies,
     /// Membership changes, in this order, each at any time.
-    pub commands: Vec<Resolve>,
+    pub commands: Vec<PlannedChange>,
     /// False if the first write creates the session.
     pub created: bool,
     /// Consistency level of writes.
     pub level: Ack,
     /// The events allowed.
-    pub allowance: EventBudget,
+    pub budget: EventBudget,
     /// Maximum number of messages in flight; states with more are skipped.
     pub in_flight_max: usize,
     /// Default for the maximum number of events.
@@ -73,7 +73,7 @@ pub struct Plan {
     pub rules: Rules,
 }
 
-const ALLOWANCE: EventBudget = EventBudget {
+const DEFAULT_BUDGET: EventBudget = EventBudget {
     writes: 2,
     ends: 1,
     reads: 0,
@@ -85,7 +85,7 @@ const ALLOWANCE: EventBudget = EventBudget {
 };
 
 /// The base for plans with few events and a large depth.
-const NOTHING: EventBudget = EventBudget {
+const NO_EVENTS: EventBudget = EventBudget {
     writes: 0,
     ends: 0,
     reads: 0,
@@ -110,11 +110,11 @@ impl Plan {
             hosts: nodes,
             members: (0..nodes).collect(),
             fixed: true,
-            held_by: Copies::All,
+            copies: Copies::All,
             commands: Vec::new(),
             created: true,
             level: Ack::One,
-            allowance: ALLOWANCE,
+            budget: DEFAULT_BUDGET,
             in_flight_max: 6,
             depth: if nodes > 2 { 6 } else { 8 },
             rules: Rules::default(),
@@ -124,7 +124,7 @@ impl Plan {
                 name: "new",
                 about: "the view is fixed, the first write creates the session",
                 created: false,
-                allowance: EventBudget { writes: 3, reads: 1, ends: 0, ..ALLOWANCE },
+                budget: EventBudget { writes: 3, reads: 1, ends: 0, ..DEFAULT_BUDGET },
                 ..fixed.clone()
             },
             Self {
@@ -143,46 +143,58 @@ impl Plan {
     fn changing(&self) -> Vec<Self> {
         let nodes = self.hosts;
         let all: Vec<usize> = (0..nodes).collect();
-        let wide = u16::try_from(nodes).unwrap_or(u16::MAX);
+        let node_count = u16::try_from(nodes).unwrap_or(u16::MAX);
         let agreed = Self {
             fixed: false,
-            allowance: EventBudget { reads: 1, duplicates: 0, drops: 1, ..ALLOWANCE },
+            budget: EventBudget { reads: 1, duplicates: 0, drops: 1, ..DEFAULT_BUDGET },
             depth: if nodes > 2 { 6 } else { 8 },
             ..self.clone()
         };
-        let newcomer = all[1..].to_vec();
-        let plan = |name, about, members: &[usize], copies, commands: &[Resolve]| Self {
+        let initial = all[1..].to_vec();
+        let plan = |name, about, members: &[usize], copies, commands: &[PlannedChange]| Self {
             name,
             about,
             members: members.to_vec(),
-            held_by: copies,
+            copies,
             commands: commands.to_vec(),
             ..agreed.clone()
         };
         vec![
-            plan("join", "one more joins, all own", &newcomer, Copies::All, &[Resolve::Join(0)]),
+            plan(
+                "join",
+                "a node joins, all are owners",
+                &initial,
+                Copies::All,
+                &[PlannedChange::Join(0)],
+            ),
             plan(
                 "move",
-                "one more joins and takes the place of an owner",
-                &newcomer,
-                count(wide - 1),
-                &[Resolve::Join(0)],
+                "a node joins and replaces an owner",
+                &initial,
+                count(node_count - 1),
+                &[PlannedChange::Join(0)],
             ),
             plan(
                 "drain",
                 "the first owner is drained, then removed",
                 &all,
-                count(wide - 1),
-                &[Resolve::Drain(0), Resolve::Remove(0)],
+                count(node_count - 1),
+                &[PlannedChange::Drain(0), PlannedChange::Remove(0)],
             ),
             plan(
                 "resize",
                 "two copies, then one, then two again",
                 &all,
                 count(2),
-                &[Resolve::Resize(1), Resolve::Resize(2)],
+                &[PlannedChange::Resize(1), PlannedChange::Resize(2)],
             ),
-            plan("remove", "the first owner is removed", &all, count(2), &[Resolve::Remove(0)]),
+            plan(
+                "remove",
+                "the first owner is removed",
+                &all,
+                count(2),
+                &[PlannedChange::Remove(0)],
+            ),
         ]
     }
 
@@ -191,7 +203,7 @@ impl Plan {
     pub fn deep(nodes: usize) -> Vec<Self> {
         let deep = |name, plan: Self| Self {
             name,
-            allowance: EventBudget { writes: 1, crashes: 1, ..NOTHING },
+            budget: EventBudget { writes: 1, crashes: 1, ..NO_EVENTS },
             depth: if nodes > 2 { 8 } else { 11 },
             ..plan
         };
@@ -209,24 +221,29 @@ impl Plan {
     /// Plans that detect a disabled rule: few events and a large depth.
     #[must_use]
     pub fn targeted() -> Vec<Self> {
-        let writes = |writes| EventBudget { writes, ..NOTHING };
-        let hunt = |nodes, base, allowance, depth| {
+        let writes = |writes| EventBudget { writes, ..NO_EVENTS };
+        let targeted = |nodes, base, budget, depth| {
             let plan = Self::all(nodes).into_iter().find(|plan| plan.name == base)?;
-            Some(Self { allowance, depth, ..plan })
+            Some(Self { budget, depth, ..plan })
         };
         let plans = [
-            hunt(2, "fixed", EventBudget { ends: 1, crashes: 1, duplicates: 1, ..writes(2) }, 5),
-            hunt(3, "fixed", writes(2), 4),
-            hunt(2, "drain", writes(1), 12),
-            hunt(2, "move", writes(1), 13),
-            hunt(2, "resize", EventBudget { reads: 1, ..writes(1) }, 7),
-            hunt(3, "join", writes(1), 5),
-            hunt(3, "drain", writes(2), 3),
-            hunt(3, "move", writes(1), 6),
-            hunt(3, "all", EventBudget { seconds: 1, ..writes(1) }, 6),
-            hunt(3, "fixed", EventBudget { reads: 1, ..writes(2) }, 5),
-            hunt(2, "fixed", EventBudget { reads: 1, crashes: 1, seconds: 1, ..writes(1) }, 7),
-            hunt(3, "fixed", writes(3), 6),
+            targeted(
+                2,
+                "fixed",
+                EventBudget { ends: 1, crashes: 1, duplicates: 1, ..writes(2) },
+                5,
+            ),
+            targeted(3, "fixed", writes(2), 4),
+            targeted(2, "drain", writes(1), 12),
+            targeted(2, "move", writes(1), 13),
+            targeted(2, "resize", EventBudget { reads: 1, ..writes(1) }, 7),
+            targeted(3, "join", writes(1), 5),
+            targeted(3, "drain", writes(2), 3),
+            targeted(3, "move", writes(1), 6),
+            targeted(3, "all", EventBudget { seconds: 1, ..writes(1) }, 6),
+            targeted(3, "fixed", EventBudget { reads: 1, ..writes(2) }, 5),
+            targeted(2, "fixed", EventBudget { reads: 1, crashes: 1, seconds: 1, ..writes(1) }, 7),
+            targeted(3, "fixed", writes(3), 6),
         ];
         plans.into_iter().flatten().collect()
     }
@@ -253,8 +270,8 @@ pub(super) fn names(hosts: usize) -> Vec<MemberName> {
     let mut names: Vec<MemberName> = Vec::new();
     for owner in placement.owners(slot) {
         let Some(name) = view.name_of(owner) else { continue };
-        let room = usize::from(b'z' - name.0.as_bytes()[0]) + names.len() >= hosts;
-        if names.last().is_none_or(|last| last < name) && room {
+        let fits = usize::from(b'z' - name.0.as_bytes()[0]) + names.len() >= hosts;
+        if names.last().is_none_or(|last| last < name) && fits {
             names.push(name.clone());
         }
     }

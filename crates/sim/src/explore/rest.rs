@@ -15,8 +15,12 @@ impl Cluster {
     /// Returns an error if the cluster does not converge.
     // Tests rules catch-up-before-switch (V7), drop-after-handoff (V9), dirty-until-acked (B1),
     // pull-repair (P3).
-    pub(super) fn rest(&mut self, plan: &Plan, lose: bool) -> Result<(), InvariantViolation> {
-        if lose {
+    pub(super) fn converge(
+        &mut self,
+        plan: &Plan,
+        drop_in_flight: bool,
+    ) -> Result<(), InvariantViolation> {
+        if drop_in_flight {
             self.in_flight.clear();
         }
         for host in 0..self.hosts.len() {

@@ -37,7 +37,7 @@ pub struct Explored {
     /// Number of new states by number of events.
     pub levels: Vec<usize>,
     /// Events that were skipped because too many messages would be in flight.
-    pub users_over_limit: usize,
+    pub skipped_events: usize,
     /// States checked for convergence.
     pub convergence_checks: usize,
     /// True if all levels were completed.
@@ -71,14 +71,14 @@ struct Search<'a> {
     explored: Explored,
 }
 
-/// Explores a plan. `go_on` is called from time to time with the number of states so far; it
+/// Explores a plan. `keep_going` is called from time to time with the number of states so far; it
 /// returns false when time is up.
 #[must_use]
-pub fn explore(plan: &Plan, bounds: Bounds, go_on: &mut dyn FnMut(usize) -> bool) -> Explored {
+pub fn explore(plan: &Plan, bounds: Bounds, keep_going: &mut dyn FnMut(usize) -> bool) -> Explored {
     let begin = match Cluster::begin(plan) {
         Ok(begin) => begin,
         Err(violation) => {
-            let trace = vec!["before anything is explored".to_owned()];
+            let trace = vec!["during setup".to_owned()];
             return Explored {
                 found: Some(Counterexample { violation, trace }),
                 ..Explored::default()
@@ -87,26 +87,26 @@ pub fn explore(plan: &Plan, bounds: Bounds, go_on: &mut dyn FnMut(usize) -> bool
     };
     let explored = Explored { levels: vec![1], ..Explored::default() };
     let seen = BTreeSet::from([begin.fingerprint()]);
-    Search { plan, bounds, begin, seen, cached_path: Vec::new(), explored }.run(go_on)
+    Search { plan, bounds, begin, seen, cached_path: Vec::new(), explored }.run(keep_going)
 }
 
 impl Search<'_> {
-    fn run(mut self, go_on: &mut dyn FnMut(usize) -> bool) -> Explored {
-        let mut fronts = vec![None];
+    fn run(mut self, keep_going: &mut dyn FnMut(usize) -> bool) -> Explored {
+        let mut frontier = vec![None];
         for depth in 1..=self.bounds.depth {
             let mut next = Vec::new();
             self.explored.levels.push(0);
-            for (number, front) in fronts.into_iter().enumerate() {
-                let time_left = number % 64 != 0 || go_on(self.seen.len());
+            for (number, path) in frontier.into_iter().enumerate() {
+                let time_left = number % 64 != 0 || keep_going(self.seen.len());
                 if !time_left {
                     return self.explored;
                 }
-                if let Err(found) = self.expand(front.as_ref(), depth, &mut next) {
+                if let Err(found) = self.expand(path.as_ref(), depth, &mut next) {
                     self.explored.found = Some(found);
                     return self.explored;
                 }
             }
-            fronts = next;
+            frontier = next;
         }
         self.explored.complete = true;
         self.explored
@@ -119,7 +119,7 @@ impl Search<'_> {
         depth: usize,
         next: &mut Vec<Option<Rc<Trace>>>,
     ) -> Result<(), Counterexample> {
-        let state = self.go(path);
+        let state = self.replay(path);
         let is_last = depth == self.bounds.depth;
         for step in state.steps(self.plan) {
             let found = |violation, checks_convergence| Counterexample {
@@ -129,7 +129,7 @@ impl Search<'_> {
             let after =
                 state.after(self.plan, step).map_err(|violation| found(violation, false))?;
             if after.in_flight.len() > self.plan.in_flight_max {
-                self.explored.users_over_limit += 1;
+                self.explored.skipped_events += 1;
                 continue;
             }
             let fingerprint = after.fingerprint();
@@ -145,7 +145,7 @@ impl Search<'_> {
                 self.explored.convergence_checks += 1;
                 let mut at_rest = after;
                 at_rest
-                    .rest(self.plan, fingerprint & 1 == 1)
+                    .converge(self.plan, fingerprint & 1 == 1)
                     .map_err(|violation| found(violation, true))?;
             }
         }
@@ -153,16 +153,12 @@ impl Search<'_> {
     }
 
     /// Replays a path and returns its last state.
-    fn go(&mut self, path: Option<&Rc<Trace>>) -> Cluster {
-        let steps_of = steps_of(path);
-        let shared = self
-            .cached_path
-            .iter()
-            .zip(&steps_of)
-            .take_while(|((a, _), b)| Rc::ptr_eq(a, b))
-            .count();
+    fn replay(&mut self, path: Option<&Rc<Trace>>) -> Cluster {
+        let steps = steps_of(path);
+        let shared =
+            self.cached_path.iter().zip(&steps).take_while(|((a, _), b)| Rc::ptr_eq(a, b)).count();
         self.cached_path.truncate(shared);
-        for path in steps_of.into_iter().skip(shared) {
+        for path in steps.into_iter().skip(shared) {
             let state = self.cached_path.last().map_or(&self.begin, |(_, state)| state);
             // The path was checked before, so this cannot fail.
             let Ok(state) = state.after(self.plan, path.step) else { break };
@@ -174,14 +170,14 @@ impl Search<'_> {
 
 /// The steps of a path, first one first.
 fn steps_of(path: Option<&Rc<Trace>>) -> Vec<Rc<Trace>> {
-    let mut steps_of = Vec::new();
+    let mut steps = Vec::new();
     let mut rest = path;
     while let Some(path) = rest {
-        steps_of.push(Rc::clone(path));
+        steps.push(Rc::clone(path));
         rest = path.before.as_ref();
     }
-    steps_of.reverse();
-    steps_of
+    steps.reverse();
+    steps
 }
 
 fn trace(
@@ -200,7 +196,7 @@ fn trace(
         lines.push(format!("      {}", state.status()));
     }
     if checks_convergence {
-        lines.push("  then everything comes to rest".to_owned());
+        lines.push("  then the cluster is left to converge".to_owned());
     }
     lines
 }

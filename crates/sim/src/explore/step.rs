@@ -3,7 +3,7 @@
 use protocol::{Commit, Lifecycle, Message, Node, StateRef};
 use session::{AttributeName, Edit, EncodedValue, EndReason, SessionHeader, Time, VersionVector};
 
-use super::cluster::{Cluster, FOUNDING, InvariantViolation, KEY, READING};
+use super::cluster::{Cluster, InvariantViolation, KEY, READ_TICKET, SETUP_TICKET};
 use super::ledger::{counter, register};
 use super::plan::Plan;
 
@@ -38,15 +38,15 @@ pub(super) enum Step {
 impl Cluster {
     /// All events that are possible now.
     pub(super) fn steps(&self, plan: &Plan) -> Vec<Step> {
-        let left = self.left;
+        let budget = self.budget;
         let mut steps = Vec::new();
         for number in 0..self.in_flight.len() {
             if !self.is_repeated(number) {
                 let message = narrow(number);
                 steps.push(Step::Deliver(message));
-                steps.extend((left.drops > 0).then_some(Step::Drop(message)));
-                let room = left.duplicates > 0 && self.in_flight.len() < plan.in_flight_max;
-                steps.extend(room.then_some(Step::Duplicate(message)));
+                steps.extend((budget.drops > 0).then_some(Step::Drop(message)));
+                let is_allowed = budget.duplicates > 0 && self.in_flight.len() < plan.in_flight_max;
+                steps.extend(is_allowed.then_some(Step::Duplicate(message)));
             }
         }
         for (number, state) in self.hosts.iter().enumerate() {
@@ -56,10 +56,10 @@ impl Cluster {
                 steps.extend(may_start.then_some(Step::Start(host)));
                 continue;
             };
-            steps.extend((left.writes > 0).then_some(Step::Write(host)));
-            steps.extend((left.ends > 0).then_some(Step::End(host)));
-            steps.extend((left.reads > 0).then_some(Step::Read(host)));
-            steps.extend((left.crashes > 0).then_some(Step::Crash(host)));
+            steps.extend((budget.writes > 0).then_some(Step::Write(host)));
+            steps.extend((budget.ends > 0).then_some(Step::End(host)));
+            steps.extend((budget.reads > 0).then_some(Step::Read(host)));
+            steps.extend((budget.crashes > 0).then_some(Step::Crash(host)));
             steps.push(Step::Tick(host));
             let behind = self.log.views.len() - process.adopted.min(self.log.views.len());
             if !plan.fixed && behind > 0 {
@@ -68,49 +68,49 @@ impl Cluster {
             }
         }
         steps.extend((self.log.decided < plan.commands.len()).then_some(Step::Decide));
-        steps.extend((left.seconds > 0).then_some(Step::Second));
-        steps.extend((left.intervals > 0).then_some(Step::Interval));
+        steps.extend((budget.seconds > 0).then_some(Step::Second));
+        steps.extend((budget.intervals > 0).then_some(Step::Interval));
         steps
     }
 
     /// The state after that event, or the invariant that it violates.
     pub(super) fn after(&self, plan: &Plan, step: Step) -> Result<Self, InvariantViolation> {
         let mut next = self.clone();
-        next.take(plan, step)?;
+        next.apply(plan, step)?;
         next.check()?;
         Ok(next)
     }
 
-    fn take(&mut self, plan: &Plan, step: Step) -> Result<(), InvariantViolation> {
+    fn apply(&mut self, plan: &Plan, step: Step) -> Result<(), InvariantViolation> {
         match step {
             Step::Write(host) => {
-                self.left.writes -= 1;
+                self.budget.writes -= 1;
                 self.write(plan, usize::from(host))
             }
             Step::End(host) => {
-                self.left.ends -= 1;
+                self.budget.ends -= 1;
                 self.end(plan, usize::from(host))
             }
             Step::Read(host) => {
-                self.left.reads -= 1;
+                self.budget.reads -= 1;
                 let token = self.begin_read();
                 self.drive(usize::from(host), |node, now| {
-                    node.open(READING, KEY, Some(token), now.plus(TIME_LIMIT_MS), now);
+                    node.open(READ_TICKET, KEY, Some(token), now.plus(TIME_LIMIT_MS), now);
                 })
             }
             Step::Deliver(message) => self.deliver(usize::from(message)),
             Step::Drop(message) => {
-                self.left.drops -= 1;
+                self.budget.drops -= 1;
                 self.in_flight.remove(usize::from(message));
                 Ok(())
             }
             Step::Duplicate(message) => {
-                self.left.duplicates -= 1;
+                self.budget.duplicates -= 1;
                 self.duplicate(usize::from(message));
                 Ok(())
             }
             Step::Crash(host) => {
-                self.left.crashes -= 1;
+                self.budget.crashes -= 1;
                 self.crash(usize::from(host))
             }
             Step::Start(host) => self.start(plan, usize::from(host)),
@@ -119,12 +119,12 @@ impl Cluster {
             Step::AdoptLatest(host) => self.adopt(usize::from(host), true),
             Step::Tick(host) => self.drive(usize::from(host), Node::handle_tick),
             Step::Second => {
-                self.left.seconds -= 1;
-                self.pass(SECOND_MS)
+                self.budget.seconds -= 1;
+                self.advance(SECOND_MS)
             }
             Step::Interval => {
-                self.left.intervals -= 1;
-                self.pass(INTERVAL_MS)
+                self.budget.intervals -= 1;
+                self.advance(INTERVAL_MS)
             }
         }
     }
@@ -142,8 +142,8 @@ impl Cluster {
         self.drive(host, |node, now| {
             let lifecycle =
                 if first { Lifecycle::Create(header(node, now)) } else { Lifecycle::Keep };
-            let at = node.store().version(KEY);
-            let commit = Commit { key: KEY, lifecycle, context: at, edits, level };
+            let context = node.store().version(KEY);
+            let commit = Commit { key: KEY, lifecycle, context, edits, level };
             node.commit(ticket, commit, now.plus(TIME_LIMIT_MS), now);
         })
     }
@@ -152,9 +152,9 @@ impl Cluster {
         let ticket = self.begin_write(true);
         let level = plan.level;
         self.drive(host, |node, now| {
-            let at = node.store().version(KEY);
+            let context = node.store().version(KEY);
             let lifecycle = Lifecycle::End(EndReason::Logout);
-            let commit = Commit { key: KEY, lifecycle, context: at, edits: Vec::new(), level };
+            let commit = Commit { key: KEY, lifecycle, context, edits: Vec::new(), level };
             node.commit(ticket, commit, now.plus(TIME_LIMIT_MS), now);
         })
     }
@@ -174,15 +174,15 @@ impl Cluster {
             let host = plan.members.iter().copied().find(is_authoritative).unwrap_or(0);
             cluster.drive(host, |node, now| {
                 let lifecycle = Lifecycle::Create(header(node, now));
-                let (at, level) = (VersionVector::new(), protocol::Ack::All);
-                let commit = Commit { key: KEY, lifecycle, context: at, edits: Vec::new(), level };
-                node.commit(FOUNDING, commit, now.plus(TIME_LIMIT_MS), now);
+                let (context, level) = (VersionVector::new(), protocol::Ack::All);
+                let commit = Commit { key: KEY, lifecycle, context, edits: Vec::new(), level };
+                node.commit(SETUP_TICKET, commit, now.plus(TIME_LIMIT_MS), now);
             })?;
             cluster.settle(240)?;
             let version = cluster.process(host).map(|p| p.node.store().version(KEY));
-            cluster.ledger.found(version.unwrap_or_default());
+            cluster.ledger.set_initial(version.unwrap_or_default());
         }
-        cluster.left = plan.allowance;
+        cluster.budget = plan.budget;
         Ok(cluster)
     }
 
@@ -195,7 +195,7 @@ impl Cluster {
                     self.adopt(host, true)?;
                 }
             }
-            self.pass(protocol::limits::TICK_MS)?;
+            self.advance(protocol::limits::TICK_MS)?;
             let mut arrivals = 0;
             while !self.in_flight.is_empty() && arrivals < 1_000 {
                 self.deliver(0)?;
@@ -213,15 +213,15 @@ impl Cluster {
         let node = |host: u8| format!("n{}", host + 1);
         match step {
             Step::Write(host) => {
-                format!("{} is asked for write w{}", node(host), self.ledger.writes.len())
+                format!("{} is asked to write w{}", node(host), self.ledger.writes.len())
             }
             Step::End(host) => format!("{} is asked to end the session", node(host)),
             Step::Read(host) => format!("{} is asked to read the session", node(host)),
-            Step::Deliver(message) => format!("arrives: {}", self.describe_message(message)),
-            Step::Drop(message) => format!("is lost: {}", self.describe_message(message)),
-            Step::Duplicate(message) => format!("is doubled: {}", self.describe_message(message)),
+            Step::Deliver(message) => format!("delivered: {}", self.describe_message(message)),
+            Step::Drop(message) => format!("dropped: {}", self.describe_message(message)),
+            Step::Duplicate(message) => format!("duplicated: {}", self.describe_message(message)),
             Step::Crash(host) => format!("{} crashes", node(host)),
-            Step::Start(host) => format!("{} starts anew", node(host)),
+            Step::Start(host) => format!("{} restarts", node(host)),
             Step::Decide => format!("decided: {:?}", plan.commands.get(self.log.decided)),
             Step::Adopt(host) => format!("{} adopts the next view", node(host)),
             Step::AdoptLatest(host) => format!("{} adopts the latest view", node(host)),
@@ -268,7 +268,7 @@ impl Cluster {
             let role = match (node.owns(KEY), node.is_authoritative_for(KEY)) {
                 (true, true) => "",
                 (true, false) => " unsynced",
-                (false, _) => " no owner",
+                (false, _) => " non-owner",
             };
             let layouts = view.layouts.len();
             parts.push(format!("n{} e{}/{layouts} {holds}{role}", number + 1, view.epoch));

@@ -72,25 +72,25 @@ pub(crate) fn schedule(
     begin: usize,
     storm_ms: u64,
 ) -> Vec<(u64, FaultEvent)> {
-    let mut fault_events = Vec::new();
+    let mut faults = Vec::new();
     for host in begin..nodes {
-        fault_events.push((rng.u64(3_000..storm_ms), FaultEvent::Start(host)));
+        faults.push((rng.u64(3_000..storm_ms), FaultEvent::Start(host)));
     }
-    let striking: Vec<FaultKind> =
+    let transient: Vec<FaultKind> =
         kinds.iter().copied().filter(|kind| TRANSIENT.contains(kind)).collect();
-    if striking.is_empty() {
-        return fault_events;
+    if transient.is_empty() {
+        return faults;
     }
     let mut at = rng.u64(1_500..5_000);
     while at + 1_000 < storm_ms {
         let length = length_ms(rng).min(storm_ms - at);
-        let kind = striking[rng.usize(0..striking.len())];
-        schedule_fault(rng, kind, nodes, (at, length), &mut fault_events);
+        let kind = transient[rng.usize(0..transient.len())];
+        schedule_fault(rng, kind, nodes, (at, length), &mut faults);
         at += if rng.u8(0..2) == 0 { rng.u64(1..length.max(2)) } else { length };
         at += rng.u64(100..4_000);
     }
-    fault_events.sort_by_key(|(at, _)| *at);
-    fault_events
+    faults.sort_by_key(|(at, _)| *at);
+    faults
 }
 
 /// A moment, several heartbeats, or long enough to be removed.
@@ -107,40 +107,40 @@ fn schedule_fault(
     kind: FaultKind,
     nodes: usize,
     (at, length): (u64, u64),
-    fault_events: &mut Vec<(u64, FaultEvent)>,
+    faults: &mut Vec<(u64, FaultEvent)>,
 ) {
     let host = rng.usize(0..nodes);
     let end = at + length;
     match kind {
         FaultKind::Crash => {
-            fault_events.push((at, FaultEvent::Crash(host, rng.bool())));
-            fault_events.push((end, FaultEvent::Start(host)));
+            faults.push((at, FaultEvent::Crash(host, rng.bool())));
+            faults.push((end, FaultEvent::Start(host)));
         }
-        FaultKind::Flap => flap(rng, host, at, fault_events),
+        FaultKind::Flap => flap(rng, host, at, faults),
         FaultKind::Pause => {
-            fault_events.push((at, FaultEvent::Pause(host)));
-            fault_events.push((end, FaultEvent::Resume(host)));
+            faults.push((at, FaultEvent::Pause(host)));
+            faults.push((end, FaultEvent::Resume(host)));
         }
         FaultKind::Drain => {
-            fault_events.push((at, FaultEvent::Drain(host)));
+            faults.push((at, FaultEvent::Drain(host)));
             if rng.u8(0..3) == 0 {
-                fault_events.push((at + rng.u64(0..800), FaultEvent::Drain((host + 1) % nodes)));
+                faults.push((at + rng.u64(0..800), FaultEvent::Drain((host + 1) % nodes)));
             }
         }
-        FaultKind::Resize => resize(rng, at, fault_events),
+        FaultKind::Resize => resize(rng, at, faults),
         FaultKind::TotalLoss => {
-            fault_events.push((at, FaultEvent::LoseAll));
-            fault_events.push((at + length.min(3_000), FaultEvent::StartAll));
+            faults.push((at, FaultEvent::LoseAll));
+            faults.push((at + length.min(3_000), FaultEvent::StartAll));
         }
         FaultKind::NoLeader => {
-            fault_events.push((at, FaultEvent::NoLeader));
-            fault_events.push((end, FaultEvent::Leader));
+            faults.push((at, FaultEvent::NoLeader));
+            faults.push((end, FaultEvent::Leader));
         }
-        FaultKind::WrongRemoval => fault_events.push((at, FaultEvent::Remove(host))),
+        FaultKind::WrongRemoval => faults.push((at, FaultEvent::Remove(host))),
         FaultKind::Recover => {
-            let doomed: Vec<usize> = (0..=nodes / 2).map(|i| (host + i) % nodes).collect();
-            fault_events.push((at, FaultEvent::LoseMajority(doomed.clone(), rng.bool())));
-            fault_events.push((at + length.max(2_000), FaultEvent::Return(doomed)));
+            let lost_hosts: Vec<usize> = (0..=nodes / 2).map(|i| (host + i) % nodes).collect();
+            faults.push((at, FaultEvent::LoseMajority(lost_hosts.clone(), rng.bool())));
+            faults.push((at + length.max(2_000), FaultEvent::Return(lost_hosts)));
         }
         FaultKind::OneWay
         | FaultKind::Partition
@@ -150,8 +150,8 @@ fn schedule_fault(
         | FaultKind::Bridge
         | FaultKind::Ring => {
             let cut = cut(rng, kind, nodes, host);
-            fault_events.push((at, FaultEvent::Cut(cut.clone())));
-            fault_events.push((end, FaultEvent::Heal(cut)));
+            faults.push((at, FaultEvent::Cut(cut.clone())));
+            faults.push((end, FaultEvent::Heal(cut)));
         }
         // These last for the whole run.
         FaultKind::Loss
@@ -179,19 +179,19 @@ fn schedule_fault(
 }
 
 /// A process that crashes soon after each start.
-fn flap(rng: &mut Rng, host: usize, mut at: u64, fault_events: &mut Vec<(u64, FaultEvent)>) {
+fn flap(rng: &mut Rng, host: usize, mut at: u64, faults: &mut Vec<(u64, FaultEvent)>) {
     for _ in 0..rng.u8(2..6) {
-        fault_events.push((at, FaultEvent::Crash(host, rng.bool())));
+        faults.push((at, FaultEvent::Crash(host, rng.bool())));
         at += rng.u64(20..600);
-        fault_events.push((at, FaultEvent::Start(host)));
+        faults.push((at, FaultEvent::Start(host)));
         at += rng.u64(20..1_500);
     }
 }
 
 /// One change of the number of copies, or several in a row.
-fn resize(rng: &mut Rng, mut at: u64, fault_events: &mut Vec<(u64, FaultEvent)>) {
+fn resize(rng: &mut Rng, mut at: u64, faults: &mut Vec<(u64, FaultEvent)>) {
     for _ in 0..rng.u8(1..4) {
-        fault_events.push((at, FaultEvent::Resize(draw_copies(rng))));
+        faults.push((at, FaultEvent::Resize(draw_copies(rng))));
         at += rng.u64(50..3_000);
     }
 }
@@ -206,14 +206,14 @@ pub(crate) fn draw_copies(rng: &mut Rng) -> Copies {
 
 /// The directions that this kind of partition cuts.
 fn cut(rng: &mut Rng, kind: FaultKind, nodes: usize, host: usize) -> Vec<(usize, usize)> {
-    let place = |h: usize| (h + nodes - host) % nodes;
+    let position = |h: usize| (h + nodes - host) % nodes;
     let other = (host + rng.usize(1..nodes)) % nodes;
     let side = rng.usize(1..nodes);
     let half = nodes / 2;
-    let between = |a: usize, b: usize, deep: usize| (place(a) < deep) != (place(b) < deep);
-    let apart = |a: usize, b: usize| {
-        let apart = place(a).abs_diff(place(b));
-        apart.min(nodes - apart)
+    let between = |a: usize, b: usize, split: usize| (position(a) < split) != (position(b) < split);
+    let distance = |a: usize, b: usize| {
+        let distance = position(a).abs_diff(position(b));
+        distance.min(nodes - distance)
     };
     let is_cut = |a: usize, b: usize| {
         if kind == FaultKind::OneWay {
@@ -226,15 +226,15 @@ fn cut(rng: &mut Rng, kind: FaultKind, nodes: usize, host: usize) -> Vec<(usize,
             (a == host && b == other) || (a == other && b == host)
         } else if kind == FaultKind::Bridge {
             // Position 0 is the bridge.
-            place(a) > 0 && place(b) > 0 && between(a, b, half + 1)
+            position(a) > 0 && position(b) > 0 && between(a, b, half + 1)
         } else if kind == FaultKind::Ring {
             // Each node reaches just enough neighbours on both sides to form a majority with
             // itself.
-            apart(a, b) > half.div_ceil(2)
+            distance(a, b) > half.div_ceil(2)
         } else {
             between(a, b, side)
         }
     };
-    let steps_of = (0..nodes).flat_map(|a| (0..nodes).map(move |b| (a, b)));
-    steps_of.filter(|(a, b)| a != b && is_cut(*a, *b)).collect()
+    let directions = (0..nodes).flat_map(|a| (0..nodes).map(move |b| (a, b)));
+    directions.filter(|(a, b)| a != b && is_cut(*a, *b)).collect()
 }

@@ -12,7 +12,7 @@ pub(crate) fn schedule(
     nodes: usize,
     storm_ms: u64,
 ) -> Vec<(u64, FaultEvent)> {
-    let striking: Vec<FaultKind> = kinds
+    let transient: Vec<FaultKind> = kinds
         .iter()
         .copied()
         .filter(|kind| {
@@ -20,22 +20,22 @@ pub(crate) fn schedule(
             matches!(kind, OneWay | Partition | Pause | Crash)
         })
         .collect();
-    let mut fault_events = Vec::new();
-    if striking.is_empty() || nodes < 2 {
-        return fault_events;
+    let mut faults = Vec::new();
+    if transient.is_empty() || nodes < 2 {
+        return faults;
     }
     let mut at = rng.u64(1_000..8_000);
     while at + 1_000 < storm_ms {
         let length = length_ms(rng).min(storm_ms - at);
-        let kind = striking[rng.usize(0..striking.len())];
+        let kind = transient[rng.usize(0..transient.len())];
         let (begin, end) = draw_fault(rng, kind, nodes);
-        fault_events.push((at, begin));
-        fault_events.push((at + length, end));
+        faults.push((at, begin));
+        faults.push((at + length, end));
         at += if rng.u8(0..4) == 0 { rng.u64(1..length.max(2)) } else { length }
             + rng.u64(500..12_000);
     }
-    fault_events.sort_by_key(|(at, _)| *at);
-    fault_events
+    faults.sort_by_key(|(at, _)| *at);
+    faults
 }
 
 /// Short, medium or long: a moment, several heartbeats, several repair intervals.
@@ -60,8 +60,8 @@ fn draw_fault(rng: &mut Rng, kind: FaultKind, nodes: usize) -> (FaultEvent, Faul
     } else {
         let side = rng.usize(1..nodes);
         let inside = |h: usize| (h + nodes - host) % nodes < side;
-        let steps_of = (0..nodes).flat_map(|a| (0..nodes).map(move |b| (a, b)));
-        steps_of.filter(|(a, b)| inside(*a) != inside(*b)).collect()
+        let directions = (0..nodes).flat_map(|a| (0..nodes).map(move |b| (a, b)));
+        directions.filter(|(a, b)| inside(*a) != inside(*b)).collect()
     };
     (FaultEvent::Cut(cut.clone()), FaultEvent::Heal(cut))
 }

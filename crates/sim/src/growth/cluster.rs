@@ -68,7 +68,7 @@ impl Cluster {
     pub(super) fn new(plan: &Plan, seed: u64) -> Self {
         let mut rng = Rng::with_seed(seed);
         let network = Network::new(&mut rng, &[], plan.members);
-        let view = view(plan.members, plan.held_by);
+        let view = view(plan.members, plan.copies);
         let machines: Vec<Machine> = (view.members.iter())
             .filter_map(|member| {
                 Some(machine(&view, member.name.clone(), member.incarnation?, seed))
@@ -133,16 +133,16 @@ impl Cluster {
     pub(super) fn run_for(&mut self, ms: u64) {
         let until_us = self.now_us + ms * 1_000;
         while let Some(next) = self.queue.first_entry().filter(|next| next.key().0 <= until_us) {
-            let ((at_us, _), sim_event) = next.remove_entry();
+            let ((at_us, _), event) = next.remove_entry();
             self.now_us = at_us;
-            self.handle_event(sim_event);
+            self.handle_event(event);
         }
         self.now_us = until_us;
     }
 
-    fn schedule(&mut self, in_us: u64, sim_event: SimEvent) {
+    fn schedule(&mut self, in_us: u64, event: SimEvent) {
         self.sequence += 1;
-        self.queue.insert((self.now_us + in_us, self.sequence), sim_event);
+        self.queue.insert((self.now_us + in_us, self.sequence), event);
     }
 
     pub(super) fn schedule_creation(&mut self, in_us: u64, visitor: usize) {
@@ -153,9 +153,9 @@ impl Cluster {
         self.schedule(in_us, SimEvent::Write(home));
     }
 
-    fn handle_event(&mut self, sim_event: SimEvent) {
+    fn handle_event(&mut self, event: SimEvent) {
         let now = self.now();
-        match sim_event {
+        match event {
             SimEvent::Message(to, envelope) => {
                 let shard = usize::from(envelope.shard);
                 if let Some(from) = self.indexes.get(&envelope.from) {
@@ -178,8 +178,8 @@ impl Cluster {
             }
             SimEvent::ShardTick(machine) => {
                 self.drive_all(machine, Node::handle_tick);
-                // Without faults a tick only starts comparisons, but it looks at every peer. So large
-                // clusters tick less often: a thousand members once a second.
+                // Without faults a tick only starts comparisons, but it looks at every peer. So
+                // large clusters tick less often: a thousand members once a second.
                 let interval_ms = TICK_MS.max(self.machines.len() as u64);
                 self.schedule(interval_ms * 1_000, SimEvent::ShardTick(machine));
             }
@@ -206,7 +206,7 @@ impl Cluster {
                     self.traffic.count(None, &Frame::Heartbeat(beat));
                     self.post(machine, to, SimEvent::Heartbeat(to, machine, beat));
                 }
-                // The shards know it from their start.
+                // The shards start with all peers reachable.
                 LivenessEvent::Reachable(..) => {}
                 LivenessEvent::Suspected(_, incarnation) => {
                     self.drive_all(machine, |node, now| {
@@ -260,10 +260,10 @@ impl Cluster {
         }
     }
 
-    fn post(&mut self, from: usize, to: usize, sim_event: SimEvent) {
+    fn post(&mut self, from: usize, to: usize, event: SimEvent) {
         let [at_us, _] = self.network.arrivals(&mut self.rng, from, to, self.now_us);
         if let Some(at_us) = at_us {
-            self.schedule(at_us - self.now_us, sim_event);
+            self.schedule(at_us - self.now_us, event);
         }
     }
 }
@@ -302,7 +302,7 @@ fn machine(view: &View, name: MemberName, incarnation: Incarnation, seed: u64) -
 }
 
 /// The view after all members have joined and the transition has ended.
-fn view(members: usize, held_by: Copies) -> View {
+fn view(members: usize, copies: Copies) -> View {
     let mut membership_state = MembershipState::new(Slot::COUNT, Rules::default());
     let mut index = 0;
     let mut decide = |membership_state: &mut MembershipState, command: &MembershipCommand| {
@@ -312,11 +312,7 @@ fn view(members: usize, held_by: Copies) -> View {
     };
     decide(
         &mut membership_state,
-        &MembershipCommand::Begin {
-            generation: 1,
-            copies: held_by,
-            protocol: protocol::wire::WIRE_VERSION,
-        },
+        &MembershipCommand::Begin { generation: 1, copies, protocol: protocol::wire::WIRE_VERSION },
     );
     for member in 0..u16::try_from(members).unwrap_or(u16::MAX) {
         let (address, zone) = ("".into(), Zone::default());

@@ -77,7 +77,7 @@ impl Visitors {
         visitor / self.plan.sessions
     }
 
-    fn ask(&mut self, visitor: usize, machine: usize) -> Ticket {
+    fn begin_request(&mut self, visitor: usize, machine: usize) -> Ticket {
         let ticket = self.next_request;
         self.next_request += 1;
         self.list[visitor].waiting = true;
@@ -138,15 +138,15 @@ impl Cluster {
         };
         let edits = REGISTERS.map(|register| Edit::Set(name(register), self.draw_value()));
         let now = self.now();
-        let (may_expire, at) = (now.plus(LIFE_MS), VersionVector::new());
+        let (may_expire, context) = (now.plus(LIFE_MS), VersionVector::new());
         self.visitors.list[visitor].cookie =
             Some((key, VersionToken { version: VersionVector::new(), may_expire }));
-        let ticket = self.visitors.ask(visitor, machine);
+        let ticket = self.visitors.begin_request(visitor, machine);
         self.drive_at(machine, key, |node, now| {
             let (created, hard_deadline) = (node.next_timestamp(now), now.plus(LIFE_MS));
             let header = SessionHeader { created, hard_deadline, idle_ms: LIFE_MS, user: None };
             let (lifecycle, edits) = (Lifecycle::Create(header), edits.to_vec());
-            let commit = Commit { key, lifecycle, context: at, edits, level: Ack::One };
+            let commit = Commit { key, lifecycle, context, edits, level: Ack::One };
             node.commit(ticket, commit, now.plus(DEADLINE_MS), now);
         });
     }
@@ -166,7 +166,7 @@ impl Cluster {
             return;
         };
         let (key, token) = (*key, token.clone());
-        let ticket = self.visitors.ask(visitor, machine);
+        let ticket = self.visitors.begin_request(visitor, machine);
         self.drive_at(machine, key, |node, now| {
             node.open(ticket, key, Some(token), now.plus(DEADLINE_MS), now);
         });
@@ -191,14 +191,13 @@ impl Cluster {
     }
 
     /// The session is open: sets one register.
-    fn commit(&mut self, ticket: Ticket, at: VersionVector) {
+    fn commit(&mut self, ticket: Ticket, context: VersionVector) {
         let Some(request) = self.visitors.requests.get(&ticket.0) else { return };
         let (machine, visitor) = (request.machine, request.visitor);
         let Some((key, _)) = self.visitors.list[visitor].cookie else { return };
         let register = REGISTERS[self.rng.usize(0..REGISTERS.len())];
         let edits = vec![Edit::Set(name(register), self.draw_value())];
-        let commit =
-            Commit { key, lifecycle: Lifecycle::Keep, context: at, edits, level: Ack::One };
+        let commit = Commit { key, lifecycle: Lifecycle::Keep, context, edits, level: Ack::One };
         self.drive_at(machine, key, |node, now| {
             node.commit(ticket, commit, now.plus(DEADLINE_MS), now);
         });

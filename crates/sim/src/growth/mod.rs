@@ -20,7 +20,7 @@ use protocol::limits::REPAIR_INTERVAL_MS;
 
 use cluster::Cluster;
 use load::Routing;
-use traffic::Flow;
+use traffic::FrameCount;
 
 /// Time for the first comparisons, in milliseconds.
 const FIRST_MS: u64 = 1_000;
@@ -37,7 +37,7 @@ pub struct Plan {
     /// Members of the cluster.
     pub members: usize,
     /// Number of copies of each session.
-    pub held_by: Copies,
+    pub copies: Copies,
     /// Sessions per member.
     pub sessions: usize,
     /// Writes per member and second.
@@ -58,12 +58,12 @@ pub struct Plan {
 impl Plan {
     /// The parameters of `cargo x bench growth`.
     #[must_use]
-    pub const fn new(members: usize, held_by: Copies) -> Self {
+    pub const fn new(members: usize, copies: Copies) -> Self {
         // Many members give enough samples in a short time.
         let (load_ms, idle_ms) = if members < 200 { (6_000, 30_000) } else { (1_000, 10_000) };
         Self {
             members,
-            held_by,
+            copies,
             sessions: 50,
             writes_per_second: 5,
             value_bytes: 100,
@@ -89,7 +89,7 @@ pub struct Figures {
     /// Frames per write if each request goes to a random node.
     pub any_node: Rate,
     /// The memory used per node.
-    pub held: Held,
+    pub held: NodeMemory,
     /// Heartbeats per second of an idle node.
     pub idle_heartbeats: Rate,
     /// Comparison frames per second of an idle node.
@@ -109,7 +109,7 @@ pub struct Rate {
 
 /// The copies on a node.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Held {
+pub struct NodeMemory {
     /// Average number of sessions per node.
     pub sessions_mean: f64,
     /// Number of sessions on the fullest node.
@@ -149,7 +149,7 @@ pub fn measure(plan: &Plan, seed: u64) -> Figures {
 
 /// Returns the traffic that a load causes until all messages have arrived, and the number of
 /// acknowledged writes.
-fn load(cluster: &mut Cluster, plan: &Plan, routing: Routing) -> (Flow, u64) {
+fn load(cluster: &mut Cluster, plan: &Plan, routing: Routing) -> (FrameCount, u64) {
     let (before, writes) = (cluster.traffic.live, cluster.visitors.writes);
     cluster.begin_load(routing);
     cluster.run_for(plan.load_ms);
@@ -158,10 +158,10 @@ fn load(cluster: &mut Cluster, plan: &Plan, routing: Routing) -> (Flow, u64) {
     (cluster.traffic.live - before, cluster.visitors.writes - writes)
 }
 
-fn held(cluster: &Cluster) -> Held {
+fn held(cluster: &Cluster) -> NodeMemory {
     let held: Vec<(usize, usize)> = cluster.held().collect();
     let mean = |sum: usize| sum as f64 / held.len().max(1) as f64;
-    Held {
+    NodeMemory {
         sessions_mean: mean(held.iter().map(|(sessions, _)| sessions).sum()),
         sessions_max: held.iter().map(|(sessions, _)| *sessions).max().unwrap_or(0),
         bytes_mean: mean(held.iter().map(|(_, bytes)| bytes).sum()),
@@ -177,9 +177,9 @@ mod tests {
 
     use super::*;
 
-    fn small(members: usize, held_by: Copies) -> Plan {
+    fn small(members: usize, copies: Copies) -> Plan {
         let (start_ms, load_ms, idle_ms) = (200, 1_000, 2_000);
-        Plan { sessions: 20, start_ms, load_ms, idle_ms, ..Plan::new(members, held_by) }
+        Plan { sessions: 20, start_ms, load_ms, idle_ms, ..Plan::new(members, copies) }
     }
 
     fn near(a: f64, b: f64) -> bool {
@@ -189,8 +189,8 @@ mod tests {
     #[test]
     fn the_cost_per_node_does_not_grow_with_the_cluster() {
         for (backups, sizes) in [(1, [4, 8]), (2, [5, 20])] {
-            let held_by = NonZeroU16::new(backups + 1).map_or(Copies::All, Copies::Count);
-            let [few, many] = sizes.map(|members| measure(&small(members, held_by), 1));
+            let copies = NonZeroU16::new(backups + 1).map_or(Copies::All, Copies::Count);
+            let [few, many] = sizes.map(|members| measure(&small(members, copies), 1));
             let expected = f64::from(2 * backups);
             for figures in [few, many] {
                 assert!(near(figures.sticky.messages, expected), "{figures:?}");

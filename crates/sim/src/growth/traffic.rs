@@ -12,7 +12,7 @@ const HEADER_BYTES: usize = 4;
 
 /// The number and size of some frames.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Flow {
+pub(crate) struct FrameCount {
     messages: u64,
     bytes: u64,
 }
@@ -21,13 +21,13 @@ pub(crate) struct Flow {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Traffic {
     /// Frames that requests wait for.
-    pub(crate) live: Flow,
+    pub(crate) live: FrameCount,
     /// Frames of comparisons, including the data they transfer.
-    pub(crate) repair: Flow,
-    pub(crate) heartbeats: Flow,
+    pub(crate) repair: FrameCount,
+    pub(crate) heartbeats: FrameCount,
 }
 
-impl Flow {
+impl FrameCount {
     /// The average per write or per second.
     pub(crate) fn per(self, count: f64) -> Rate {
         Rate { messages: self.messages as f64 / count, bytes: self.bytes as f64 / count }
@@ -47,7 +47,7 @@ impl Traffic {
     }
 }
 
-impl Sub for Flow {
+impl Sub for FrameCount {
     type Output = Self;
 
     fn sub(self, other: Self) -> Self {

@@ -13,7 +13,7 @@ use crate::host::BEGIN_MS;
 use crate::simulation::{Simulation, Violation};
 
 /// Maximum error of a wrong clock, in milliseconds.
-const WRONG_MS: u64 = 2_500;
+const CLOCK_ERROR_MS: u64 = 2_500;
 
 /// Without faults, every owner has a new session after this time, in milliseconds.
 const PROPAGATION_MS: u64 = 3_000;
@@ -66,8 +66,8 @@ impl Simulation {
         let began = Time(BEGIN_MS + request.began_us / 1_000).minus(2 * SKEW_MS_MAX);
         let is_known = |host: usize| {
             let copy = self.held(host, key);
-            self.is_present(host)
-                && self.counts(host, key)
+            self.is_member(host)
+                && self.is_owner(host, key)
                 && matches!(copy, Some(StateRef::Alive(copy)) if !copy.needs_touch(began))
         };
         if !(0..self.hosts.len()).any(is_known) {
@@ -90,9 +90,9 @@ impl Simulation {
         causes.last_use = Some(last);
     }
 
-    /// True if the idle timeout has passed since the last use, or had passed before it, and another node
-    /// may not know of that use yet. Nothing is promised between the idle timeout and the end of the
-    /// granularity.
+    /// True if the idle timeout has passed since the last use, or had passed before it, and another
+    /// node may not know of that use yet. Nothing is promised between the idle timeout and the end
+    /// of the granularity.
     pub(crate) fn is_used_late(&self, key: SessionKey) -> bool {
         let Some(record) = self.oracle.records.get(&key) else { return false };
         let Some(header) = &record.header else { return false };
@@ -137,7 +137,7 @@ impl Simulation {
         }
         record.causes.ended_us = Some(now_us);
         let is_wanted = record.causes.wanted.contains(&tombstone.reason)
-            || self.is_wanted_for_user(host, key, tombstone.reason)
+            || self.has_user_cause(host, key, tombstone.reason)
             || self.follows_linked_end(host, key, tombstone.reason);
         match tombstone.reason {
             EndReason::Evicted => {
@@ -146,7 +146,7 @@ impl Simulation {
                 }
             }
             EndReason::Expired => {
-                if let Some(ms) = self.used_lately(key) {
+                if let Some(ms) = self.recent_use_ms(key) {
                     let detail = format!("n{} ends {key:?}, used {ms} ms ago", host + 1);
                     return Err(self.violation("E1 expired", detail));
                 }
@@ -156,7 +156,7 @@ impl Simulation {
             EndReason::Conflict if self.oracle.crashes + self.oracle.given_up > 0 => return Ok(()),
             EndReason::Logout
             | EndReason::Forced
-            | EndReason::RotatedIds
+            | EndReason::Rotated
             | EndReason::MaxSessions
             | EndReason::Conflict => {
                 if !is_wanted {
@@ -188,8 +188,8 @@ impl Simulation {
             // Every owner ends the sessions of the user locally.
             return Ok(());
         }
-        let untold = process.others(key).into_iter().find(|o| !process.node.may_lack(*o, key));
-        match untold {
+        let uninformed = process.others(key).into_iter().find(|o| !process.node.may_lack(*o, key));
+        match uninformed {
             Some(owner) if process.node.owns(key) => {
                 let detail = format!("n{} ends {key:?} and does not tell {owner:?}", host + 1);
                 Err(self.violation("B1 end", detail))
@@ -201,7 +201,7 @@ impl Simulation {
     /// E1, N1: a session that was used within its idle time must be found, unless it has ended or
     /// its copies are lost. A request that has not `seen` the session lately may come before every
     /// owner has it.
-    pub(crate) fn check_denied(
+    pub(crate) fn check_not_found_after_use(
         &self,
         host: usize,
         key: SessionKey,
@@ -221,10 +221,10 @@ impl Simulation {
         let moved =
             request.crashes != self.oracle.crashes || request.given_up != self.oracle.given_up;
         let has_short_window = self.kinds.contains(&FaultKind::ShortReturnWindow);
-        if has_ended || moved || has_short_window || !self.is_present(host) {
+        if has_ended || moved || has_short_window || !self.is_member(host) {
             return Ok(());
         }
-        match self.used_lately(key) {
+        match self.recent_use_ms(key) {
             None => Ok(()),
             Some(ms) => {
                 let detail = format!("n{} does not find {key:?}, used {ms} ms ago", host + 1);
@@ -233,8 +233,8 @@ impl Simulation {
         }
     }
 
-    /// True if touches spread too slowly for the idle timeouts of this run: an outbox that holds slots
-    /// instead of sessions waits for the next comparison.
+    /// True if touches spread too slowly for the idle timeouts of this run: an outbox that holds
+    /// slots instead of sessions waits for the next comparison.
     pub(crate) fn forgets_before_touches_arrive(&self) -> bool {
         self.kinds.contains(&FaultKind::SmallOutbox)
             && self.kinds.contains(&FaultKind::ShortLifetimes)
@@ -242,25 +242,25 @@ impl Simulation {
 
     /// Milliseconds since the last use, if that is within the idle time by every clock, and nothing
     /// since then can have deleted the copies.
-    fn used_lately(&self, key: SessionKey) -> Option<u64> {
+    fn recent_use_ms(&self, key: SessionKey) -> Option<u64> {
         let record = self.oracle.records.get(&key)?;
         let (header, last) = (record.header.as_ref()?, record.causes.last_use?);
         // The new owner of a lost slot starts empty (rule V8).
-        let is_whole = last.crashes == self.oracle.crashes
+        let is_intact = last.crashes == self.oracle.crashes
             && last.given_up == self.oracle.given_up
             && !self.log.newest.view.losses.contains_key(&key.slot());
         let error_ms = match self.kinds.contains(&FaultKind::WrongClock) {
-            true => 2 * (SKEW_MS_MAX + WRONG_MS),
+            true => 2 * (SKEW_MS_MAX + CLOCK_ERROR_MS),
             false => 2 * SKEW_MS_MAX,
         };
         let ago_ms = (self.now_us - last.at_us) / 1_000;
         let now = Time(BEGIN_MS + self.now_us / 1_000);
         // Shortly before the idle time is over, one node may serve a session that another has
         // already expired, because it has not heard of the last use.
-        let is_told = ago_ms >= PROPAGATION_MS;
-        let within = is_told
+        let has_propagated = ago_ms >= PROPAGATION_MS;
+        let within = has_propagated
             && ago_ms + error_ms < header.idle_ms
             && now.plus(error_ms) < header.hard_deadline;
-        (is_whole && within).then_some(ago_ms)
+        (is_intact && within).then_some(ago_ms)
     }
 }

@@ -19,18 +19,18 @@ impl Simulation {
     }
 
     /// True if the host still has its copies, as a member or removed.
-    pub(crate) fn keeps(&self, host: usize) -> bool {
+    pub(crate) fn has_data(&self, host: usize) -> bool {
         self.hosts[host].process.is_some() || self.hosts[host].snapshot.is_some()
     }
 
     /// True if a process that is a member runs on the host.
-    pub(crate) fn is_present(&self, host: usize) -> bool {
+    pub(crate) fn is_member(&self, host: usize) -> bool {
         self.hosts[host].process.as_ref().is_some_and(|process| !process.removed)
     }
 
     /// True if the session may have expired, or soon will, by some clock. Touches are not
     /// acknowledged, so a short idle time may be over on all hosts but one.
-    pub(crate) fn may_be_over(&self, key: SessionKey) -> bool {
+    pub(crate) fn may_be_expired(&self, key: SessionKey) -> bool {
         let now = Time(crate::host::BEGIN_MS + self.now_us / 1_000);
         let header = self.oracle.records.get(&key).and_then(|record| record.header.as_ref());
         header
@@ -42,9 +42,9 @@ impl Simulation {
             self.oracle.seen[h]
                 .get(&key)
                 .is_some_and(|seen| seen.ended.is_some() || seen.version.covers_all(version))
-                && self.keeps(h)
+                && self.has_data(h)
         };
-        let over = self.may_be_over(key);
+        let over = self.may_be_expired(key);
         let Some(record) = self.oracle.records.get(&key) else { return Ok(()) };
         let mut crashed = Vec::new();
         let mut lost = Vec::new();
@@ -89,7 +89,7 @@ impl Simulation {
         Ok(())
     }
 
-    /// The smallest number of owners beside the first, over all layouts in force.
+    /// The smallest number of owners besides the first, over all layouts in force.
     pub(crate) fn spare_copies(&self, key: SessionKey) -> usize {
         if !self.scenario.is_agreed() {
             return usize::MAX / 2;
@@ -135,8 +135,8 @@ impl Simulation {
         }
     }
 
-    /// True if the process there knows that an owner lacks something of the session.
-    pub(crate) fn knows_lacking(&self, host: usize, key: SessionKey) -> bool {
+    /// True if this host knows that an owner may lack part of the session.
+    pub(crate) fn knows_owner_lags(&self, host: usize, key: SessionKey) -> bool {
         let process = self.hosts[host].process.as_ref().filter(|process| !process.removed);
         let owners = self.log.newest.placement.owners(key.slot());
         process.is_some_and(|process| {
@@ -146,7 +146,7 @@ impl Simulation {
 
     /// True if the slot was declared lost in an epoch that this host has not adopted (rule V8). The
     /// owners to which it leaves the session are gone, so its own copy is lost as well.
-    fn is_lost_unheard(&self, host: usize, key: SessionKey) -> bool {
+    fn is_unaware_of_loss(&self, host: usize, key: SessionKey) -> bool {
         let known = self.adopted(host).map_or(0, |agreed| agreed.view.epoch);
         self.log.newest.view.losses.get(&key.slot()).is_some_and(|at| *at > known)
     }
@@ -169,19 +169,20 @@ impl Simulation {
         let own = record.log.iter().map(|write| (write.stamp.incarnation, write.stamp.hlc));
         record.given_up.extend(own.filter(|(writer, _)| writer.process() == incarnation));
         // Data of a removed process was already counted as lost.
-        let over = self.may_be_over(key) || !self.is_present(host);
+        let over = self.may_be_expired(key) || !self.is_member(host);
         let (Some(seen), false) = (before, over) else { return Ok(()) };
         let Some(record) = self.oracle.records.get(&key) else { return Ok(()) };
         let ended = seen.ended.is_some();
-        let owns = |h: usize| self.is_present(h) && self.counts(h, key);
+        let owns = |h: usize| self.is_member(h) && self.is_owner(h, key);
         let left = |h: &usize| *h != host && owns(*h);
         let others = || (0..self.hosts.len()).filter(left);
         let has = |h: usize, of: &dyn Fn(&LastObserved) -> bool| {
             self.oracle.seen[h].get(&key).is_some_and(|s| s.ended.is_some() || of(s))
         };
         let at = format!("{key:?} is given up by n{}", host + 1);
-        if self.is_lost_unheard(host, key) {
-            let surviving_hosts = || (0..self.hosts.len()).filter(|h| *h != host && self.keeps(*h));
+        if self.is_unaware_of_loss(host, key) {
+            let surviving_hosts =
+                || (0..self.hosts.len()).filter(|h| *h != host && self.has_data(*h));
             let kept = |write: &AckedWrite| {
                 !seen.version.covers_all(&write.version)
                     || surviving_hosts().any(|h| has(h, &|s| s.version.covers_all(&write.version)))
@@ -196,12 +197,12 @@ impl Simulation {
             }
             return Ok(());
         }
-        // The coordinator may still have to send it to the owners. It knows that, or will know it when it
-        // adopts the view that this host has adopted.
+        // The coordinator may still have to send it to the owners. It knows that, or will know it
+        // when it adopts the view that this host has adopted.
         let epoch = |host| self.adopted(host).map_or(0, |agreed| agreed.view.epoch);
-        let must_send = |h| self.knows_lacking(h, key) || epoch(h) < epoch(host);
+        let must_send = |h| self.knows_owner_lags(h, key) || epoch(h) < epoch(host);
         let version_in_flight = |covers: &dyn Fn(&LastObserved) -> bool| {
-            let mut others = (0..self.hosts.len()).filter(|h| *h != host && self.keeps(*h));
+            let mut others = (0..self.hosts.len()).filter(|h| *h != host && self.has_data(*h));
             others.any(|h| has(h, covers) && must_send(h))
         };
         if ended {

@@ -36,11 +36,12 @@ impl Simulation {
                     && envelope.generation == view.generation
                     && envelope.epoch > view.epoch;
                 let forwarded = matches!(envelope.message, protocol::Message::Forwarded { .. });
-                let (room, acked) = (envelope.memory_pressure, exchanges::acked(&envelope.message));
+                let (pressure, acked) =
+                    (envelope.memory_pressure, exchanges::acked(&envelope.message));
                 let strangers = process.node.counters().strangers;
                 process.node.handle_message(from, *envelope, now);
                 if process.node.counters().strangers == strangers {
-                    process.exchanges.heard(from, room, acked, now);
+                    process.exchanges.note_received(from, pressure, acked, now);
                 }
                 if let Some(name) = process.node.view().name_of(from) {
                     process.liveness.handle_received(name, now);
@@ -48,7 +49,7 @@ impl Simulation {
                 self.handling_forwarded = forwarded;
                 self.handling_later_ack = later_ack && self.scenario.is_agreed();
                 if foreign && self.scenario.is_agreed() {
-                    self.check_nothing_taken(host)?;
+                    self.check_ignored(host)?;
                 }
             }
             Arrival::Heartbeat(peer, incarnation, beat) => {
@@ -61,7 +62,7 @@ impl Simulation {
                     process.liveness.handle_heartbeat(&name, beat, now);
                 }
             }
-            Arrival::View(agreed) => self.take_view(host, &agreed)?,
+            Arrival::View(agreed) => self.receive_view(host, &agreed)?,
             Arrival::Begin(request) => self.begin_request(host, request),
             Arrival::Touch(request) => self.touch(host, request),
             Arrival::Finish(request) => self.finish_request(host, request)?,
@@ -119,7 +120,7 @@ impl Simulation {
 
     fn settle_node(&mut self, host: usize) -> Result<(), Violation> {
         let now = self.hosts[host].now(self.now_us);
-        let mut left = false;
+        let mut removed = false;
         loop {
             let Some(process) = &mut self.hosts[host].process else { return Ok(()) };
             let Some(event) = process.node.poll_event() else { break };
@@ -149,9 +150,9 @@ impl Simulation {
                 }
                 Event::Behind(generation, epoch) => self.pull(host, generation, epoch),
                 Event::LossAccepted(slots) => {
-                    self.trace(|_| format!("n{} knows {} slots lost", host + 1, slots.len()));
+                    self.trace(|_| format!("n{} reports {} lost slots", host + 1, slots.len()));
                 }
-                Event::Removed => left = true,
+                Event::Removed => removed = true,
                 Event::Violation(peer, violation) => {
                     let detail =
                         format!("n{} reports a violation by {peer:?}: {violation}", host + 1);
@@ -172,7 +173,7 @@ impl Simulation {
             self.route(host, transmit)?;
         }
         self.note_store(host);
-        if left { self.leave(host) } else { Ok(()) }
+        if removed { self.leave(host) } else { Ok(()) }
     }
 
     fn route(&mut self, host: usize, transmit: Transmit) -> Result<(), Violation> {
@@ -186,7 +187,7 @@ impl Simulation {
         }
         self.note_sent_message(host, &envelope);
         self.count(&envelope);
-        self.check_push_back(host, &envelope)?;
+        self.check_ended_refused(host, &envelope)?;
         let is_target = |h: &Host| h.process.as_ref().is_some_and(|p| p.incarnation == to);
         let Some(target) = self.hosts.iter().position(is_target) else { return Ok(()) };
         if self.encode_messages {
@@ -207,7 +208,7 @@ impl Simulation {
     fn count(&mut self, envelope: &Envelope) {
         self.report.messages += 1;
         self.oracle.count_idle_message(&envelope.message);
-        let deferred = matches!(&envelope.message, protocol::Message::Supplied { supply, .. } if !supply.deferred.is_empty());
+        let deferred = matches!(&envelope.message, Message::Supplied { supply, .. } if !supply.deferred.is_empty());
         if deferred {
             self.coverage.hit(CoveragePoint::BudgetSpent);
         }

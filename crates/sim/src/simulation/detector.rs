@@ -48,7 +48,7 @@ impl Simulation {
             let (Some(incarnation), Some(host)) = (member.incarnation, host) else { continue };
             let dead = self.hosts[host].process_of(incarnation).is_none();
             let answers = !self.hosts[host].paused && self.reaches_log(host);
-            if !dead && answers && !self.is_worse_of_two(host, incarnation) {
+            if !dead && answers && !self.is_less_connected(host, incarnation) {
                 self.detector.silent_since.remove(&incarnation);
                 continue;
             }
@@ -69,9 +69,9 @@ impl Simulation {
         Ok(())
     }
 
-    /// True if this host and another one reach the majority but not each other, and this one must
-    /// go: it is cut off from more hosts or, if equal, started later.
-    fn is_worse_of_two(&self, host: usize, incarnation: Incarnation) -> bool {
+    /// True if this host and another one reach the majority but not each other, and this one is to
+    /// be removed: it is cut off from more hosts or, if equal, started later.
+    fn is_less_connected(&self, host: usize, incarnation: Incarnation) -> bool {
         let cut = |host: usize| {
             let others = (0..self.hosts.len()).filter(|other| *other != host);
             others.filter(|other| self.network.is_cut(host, *other)).count()

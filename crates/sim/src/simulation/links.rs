@@ -15,21 +15,21 @@ use crate::host::Host;
 impl Simulation {
     // --- faults ---
 
-    pub(super) fn inject(&mut self, fault_event: &FaultEvent) -> Result<(), Violation> {
+    pub(super) fn inject(&mut self, fault: &FaultEvent) -> Result<(), Violation> {
         if self.phase != Phase::Storm {
             return Ok(());
         }
         self.calm_since_us = self.now_us;
-        self.trace(|_| format!("fault {fault_event:?}"));
-        match fault_event {
-            FaultEvent::Cut(steps_of) => {
-                for &(a, b) in steps_of {
+        self.trace(|_| format!("fault {fault:?}"));
+        match fault {
+            FaultEvent::Cut(directions) => {
+                for &(a, b) in directions {
                     self.network.cut(a, b);
                     self.schedule(self.now_us + 5_000_000, SimEvent::Idle(a, b));
                 }
             }
-            FaultEvent::Heal(steps_of) => {
-                for &(a, b) in steps_of {
+            FaultEvent::Heal(directions) => {
+                for &(a, b) in directions {
                     self.network.heal(a, b);
                 }
                 self.connect_all();
@@ -40,7 +40,7 @@ impl Simulation {
             FaultEvent::Resume(host) => self.resume(*host),
             FaultEvent::Crash(host, noticed) => self.crash(*host, *noticed)?,
             FaultEvent::Start(host) => self.start(*host),
-            FaultEvent::StartAll => (0..self.hosts.len()).for_each(|host| self.start_again(host)),
+            FaultEvent::StartAll => (0..self.hosts.len()).for_each(|host| self.restart(host)),
             FaultEvent::LoseAll => {
                 for host in 0..self.hosts.len() {
                     self.crash(host, false)?;
@@ -58,7 +58,7 @@ impl Simulation {
     }
 
     /// Restarts a host that has run before.
-    fn start_again(&mut self, host: usize) {
+    fn restart(&mut self, host: usize) {
         if self.hosts[host].starts > 0 {
             self.start(host);
         }
@@ -113,7 +113,7 @@ impl Simulation {
 
     /// Recovers the cluster from all survivors, or sometimes from only one, as if it did not know
     /// of the others.
-    pub(super) fn recover(&mut self, doomed: &[usize]) -> Result<(), Violation> {
+    pub(super) fn recover(&mut self, lost_hosts: &[usize]) -> Result<(), Violation> {
         if self.phase != Phase::Storm {
             return Ok(());
         }
@@ -121,7 +121,7 @@ impl Simulation {
         let at_most = if self.rng.u8(0..3) == 0 { 1 } else { usize::MAX };
         let view = &self.log.newest.view;
         let survivors: BTreeSet<Incarnation> = (0..self.hosts.len())
-            .filter(|host| !doomed.contains(host) && !self.hosts[*host].is_presumed_lost)
+            .filter(|host| !lost_hosts.contains(host) && !self.hosts[*host].is_presumed_lost)
             .filter_map(|host| self.hosts[host].process.as_ref())
             .filter(|process| view.contains(process.incarnation))
             .map(|process| process.incarnation)
@@ -146,7 +146,7 @@ impl Simulation {
                 self.network.heal(host, other);
                 self.network.heal(other, host);
             }
-            self.start_again(host);
+            self.restart(host);
         }
         self.connect_all();
     }
@@ -163,7 +163,7 @@ impl Simulation {
     }
 
     pub(super) fn crash(&mut self, host: usize, noticed: bool) -> Result<(), Violation> {
-        if self.keeps(host) {
+        if self.has_data(host) {
             self.oracle_crash(host)?;
         }
         self.hosts[host].joining = None;
@@ -177,11 +177,11 @@ impl Simulation {
             self.oracle.reports.crash(self.now_us, process.incarnation);
         }
         self.hosts[host].paused = false;
-        self.lose_links(host, noticed)
+        self.drop_links(host, noticed)
     }
 
     /// The host has no running process for now.
-    pub(super) fn lose_links(&mut self, host: usize, noticed: bool) -> Result<(), Violation> {
+    pub(super) fn drop_links(&mut self, host: usize, noticed: bool) -> Result<(), Violation> {
         self.waiting[host].clear();
         self.fail_requests_of(host);
         for other in 0..self.hosts.len() {
@@ -189,7 +189,7 @@ impl Simulation {
             if self.connected[pair] {
                 self.connected[pair] = false;
                 if noticed {
-                    self.lose_link(other, host)?;
+                    self.link_down(other, host)?;
                 }
             }
         }
@@ -238,7 +238,7 @@ impl Simulation {
 
     pub(super) fn note_counters(&mut self, host: usize) {
         if let Some(process) = &self.hosts[host].process {
-            self.coverage.take(process.node.counters());
+            self.coverage.add_counters(process.node.counters());
         }
     }
 
@@ -278,11 +278,11 @@ impl Simulation {
             return Ok(());
         }
         self.connected[pair] = true;
-        self.meet(a, b)?;
-        self.meet(b, a)
+        self.link_up(a, b)?;
+        self.link_up(b, a)
     }
 
-    fn meet(&mut self, host: usize, peer: usize) -> Result<(), Violation> {
+    fn link_up(&mut self, host: usize, peer: usize) -> Result<(), Violation> {
         let now = self.hosts[host].now(self.now_us);
         let name = self.hosts[peer].name.clone();
         let Some(incarnation) =
@@ -301,13 +301,13 @@ impl Simulation {
     pub(super) fn disconnect(&mut self, a: usize, b: usize) -> Result<(), Violation> {
         let pair = self.pair(a, b);
         if std::mem::take(&mut self.connected[pair]) {
-            self.lose_link(a, b)?;
-            self.lose_link(b, a)?;
+            self.link_down(a, b)?;
+            self.link_down(b, a)?;
         }
         Ok(())
     }
 
-    fn lose_link(&mut self, host: usize, peer: usize) -> Result<(), Violation> {
+    fn link_down(&mut self, host: usize, peer: usize) -> Result<(), Violation> {
         let name = self.hosts[peer].name.clone();
         if let Some(process) = &mut self.hosts[host].process {
             process.liveness.handle_down(&name);

@@ -30,10 +30,6 @@ pub(crate) struct ViewLog {
     last_authoritative: Vec<u64>,
     /// True once the first member has joined.
     begun: bool,
-    /// All members in the order in which they joined.
-    pub(crate) incarnations: BTreeSet<Incarnation>,
-    /// The highest number of layouts in force at the same time.
-    pub(crate) layouts_max: usize,
 }
 
 impl ViewLog {
@@ -53,8 +49,6 @@ impl ViewLog {
             synced: BTreeSet::new(),
             last_authoritative: vec![0; usize::from(slots)],
             begun: false,
-            incarnations: BTreeSet::new(),
-            layouts_max: 0,
         }
     }
 
@@ -69,11 +63,7 @@ impl ViewLog {
         if let MembershipCommand::Synced { incarnation, epoch } = command {
             self.synced.insert((*epoch, *incarnation));
         }
-        if let MembershipCommand::Join { .. } = command {
-            self.incarnations.insert(Incarnation(self.index));
-        }
         let view = self.membership_state.view().clone();
-        self.layouts_max = self.layouts_max.max(view.layouts.len());
         // Most commands do not change the owners, so the placement stays the same.
         let same = self.newest.view.layouts == view.layouts
             && self
@@ -120,11 +110,11 @@ impl ViewLog {
         self.begun |= !view.members.is_empty();
         let mut unnoticed = None;
         for slot in (0..self.slots).filter_map(Slot::new) {
-            let by = |age: usize| agreed.placement.owners_in(age, slot);
+            let owners = |age: usize| agreed.placement.owners_in(age, slot);
             let later = view.layouts.iter().enumerate().skip(1);
-            let last_authoritative = by(0).next().is_some()
+            let last_authoritative = owners(0).next().is_some()
                 || later.into_iter().any(|(age, layout)| {
-                    by(age).any(|owner| self.synced.contains(&(layout.epoch, owner)))
+                    owners(age).any(|owner| self.synced.contains(&(layout.epoch, owner)))
                 });
             let last = &mut self.last_authoritative[usize::from(slot.number())];
             if last_authoritative {

@@ -17,8 +17,8 @@ use crate::host::Host;
 const POLL_US: u64 = 700_000;
 
 impl Simulation {
-    /// True if the host and the log reach each other: the host is connected with the majority of
-    /// those that are not cut off permanently.
+    /// True if the host and the log reach each other: the host is connected to a majority of the
+    /// hosts that are not cut off permanently.
     pub(super) fn reaches_log(&self, host: usize) -> bool {
         if self.phase != Phase::Storm {
             return true;
@@ -56,9 +56,9 @@ impl Simulation {
 
     /// The commands that this host wants to propose.
     fn wanted_commands(&self, host: usize) -> Vec<MembershipCommand> {
-        let at = &self.hosts[host];
-        if let Some(start) = at.joining {
-            let (name, zone) = (at.name.clone(), at.zone.clone());
+        let machine = &self.hosts[host];
+        if let Some(start) = machine.joining {
+            let (name, zone) = (machine.name.clone(), machine.zone.clone());
             return vec![MembershipCommand::Join {
                 name,
                 address: "".into(),
@@ -67,7 +67,7 @@ impl Simulation {
                 version: protocol::wire::WIRE_VERSION,
             }];
         }
-        let Some(process) = &at.process else { return Vec::new() };
+        let Some(process) = &machine.process else { return Vec::new() };
         let (incarnation, view) = (process.incarnation, process.node.view());
         let open = |epoch: &&u64| view.layouts.iter().skip(1).any(|l| l.epoch == **epoch);
         let synced = process.synced.iter().filter(open);
@@ -86,8 +86,8 @@ impl Simulation {
     }
 
     pub(super) fn propose_wanted_commands(&mut self, host: usize) {
-        for wish in self.wanted_commands(host) {
-            self.propose(host, &wish);
+        for command in self.wanted_commands(host) {
+            self.propose(host, &command);
         }
     }
 
@@ -95,14 +95,18 @@ impl Simulation {
     pub(super) fn poll(&mut self, host: usize) {
         let in_us = self.rng.u64(POLL_US / 2..POLL_US * 3 / 2);
         self.schedule(self.now_us + in_us, SimEvent::Poll(host));
-        let at = &self.hosts[host];
-        if at.paused || (at.process.is_none() && at.joining.is_none()) || !self.reaches_log(host) {
+        let machine = &self.hosts[host];
+        if machine.paused
+            || (machine.process.is_none() && machine.joining.is_none())
+            || !self.reaches_log(host)
+        {
             return;
         }
         let late = self.is_late(host);
         let back = if late { self.rng.usize(0..4) } else { 0 };
         let agreed = self.log.earlier(back);
-        let known = at.process.as_ref().map(|p| (p.node.view().generation, p.node.view().epoch));
+        let known =
+            machine.process.as_ref().map(|p| (p.node.view().generation, p.node.view().epoch));
         let lost = late && self.rng.u8(0..10) < 6;
         if !lost && known < Some((agreed.view.generation, agreed.view.epoch)) {
             let in_us = self.rng.u64(1_000..30_000);
@@ -114,24 +118,24 @@ impl Simulation {
     /// A peer of this host has a later view: the host requests one at least as new from any
     /// connected peer.
     pub(super) fn pull(&mut self, host: usize, generation: u64, epoch: u64) {
-        let mut able = Vec::new();
+        let mut sources = Vec::new();
         for other in 0..self.hosts.len() {
             let Some(process) = &self.hosts[other].process else { continue };
             let view = process.node.view();
-            let late = (view.generation, view.epoch) >= (generation, epoch);
-            if late && !self.hosts[other].paused && self.is_connected(host, other) {
-                able.push(other);
+            let has_view = (view.generation, view.epoch) >= (generation, epoch);
+            if has_view && !self.hosts[other].paused && self.is_connected(host, other) {
+                sources.push(other);
             }
         }
-        if able.is_empty() {
+        if sources.is_empty() {
             return;
         }
-        let other = able[self.rng.usize(0..able.len())];
+        let other = sources[self.rng.usize(0..sources.len())];
         let Some(process) = &self.hosts[other].process else { return };
         let (generation, epoch) = (process.node.view().generation, process.node.view().epoch);
         if let Some(agreed) = self.log.view(generation, epoch).map(Rc::clone) {
-            let most = if self.is_late(host) { 4_000_000 } else { 20_000 };
-            let in_us = self.rng.u64(2_000..most);
+            let max_us = if self.is_late(host) { 4_000_000 } else { 20_000 };
+            let in_us = self.rng.u64(2_000..max_us);
             self.schedule_arrival(in_us, host, Arrival::View(agreed));
         }
     }
@@ -156,7 +160,7 @@ impl Simulation {
                 Ok(false)
             }
             Ok(agreed) => {
-                self.trace(|_| format!("{command:?} makes {}", describe_view(&agreed)));
+                self.trace(|_| format!("{command:?} yields {}", describe_view(&agreed)));
                 if let MembershipCommand::Remove { accept_loss: true, .. } = command
                     && agreed.view.losses != before.view.losses
                 {
@@ -201,7 +205,7 @@ impl Simulation {
                 .as_ref()
                 .is_some_and(|p| gone.contains(&p.incarnation) && !p.removed);
             if removed {
-                // From here on, acknowledgements and copies are counted anew.
+                // From here on, acknowledgements and copies are recounted.
                 self.oracle.crashes += 1;
                 if let Some(process) = &mut self.hosts[host].process {
                     process.removed = true;
@@ -237,7 +241,7 @@ impl Simulation {
     // --- views at hosts ---
 
     /// A view arrives at a host.
-    pub(super) fn take_view(
+    pub(super) fn receive_view(
         &mut self,
         host: usize,
         agreed: &CommittedView,
@@ -264,15 +268,15 @@ impl Simulation {
         let Some(process) = &mut self.hosts[host].process else { return Ok(()) };
         process.node.handle_view(agreed.view.clone(), now);
         self.hosts[host].find_neighbours(&self.settings, now);
-        self.trace(|_| format!("n{} goes by {number:?}", host + 1));
+        self.trace(|_| format!("n{} adopts view {number:?}", host + 1));
         self.check_view(host)
     }
 
     /// Runs the waiting process of the host, if it is a member in this view.
     fn run_if_member(&mut self, host: usize, agreed: &CommittedView) -> Result<(), Violation> {
         let Host { name, joining, .. } = &self.hosts[host];
-        let is_me = |member: &&Member| member.name == *name && Some(member.start) == *joining;
-        match agreed.view.members.iter().find(is_me).and_then(|member| member.incarnation) {
+        let is_self = |member: &&Member| member.name == *name && Some(member.start) == *joining;
+        match agreed.view.members.iter().find(is_self).and_then(|member| member.incarnation) {
             Some(incarnation) => self.run_as(host, incarnation, agreed),
             None => Ok(()),
         }
@@ -291,7 +295,7 @@ impl Simulation {
         let (settings, seed, now) = (self.settings, self.seed, self.now_us);
         self.hosts[host].join(incarnation, agreed.view.clone(), &settings, seed, now);
         self.trace(|_| {
-            format!("n{} runs as {incarnation:?} by {}", host + 1, describe_view(agreed))
+            format!("n{} runs as {incarnation:?} in {}", host + 1, describe_view(agreed))
         });
         let newest = &self.log.newest.view;
         let removed = !newest.contains(incarnation);
@@ -311,11 +315,11 @@ impl Simulation {
     pub(super) fn leave(&mut self, host: usize) -> Result<(), Violation> {
         let Some(process) = &self.hosts[host].process else { return Ok(()) };
         let drained = process.draining.is_some() && process.node.store().is_vacant();
-        self.trace(|_| format!("n{} is not a member any more", host + 1));
+        self.trace(|_| format!("n{} is no longer a member", host + 1));
         if !drained {
             self.note_counters(host);
-            self.hosts[host].join_again();
-            self.lose_links(host, true)?;
+            self.hosts[host].rejoin();
+            self.drop_links(host, true)?;
             self.propose_wanted_commands(host);
             // Its repeated request may have admitted it again already.
             let (generation, epoch) = self.hosts[host].latest;
@@ -324,8 +328,8 @@ impl Simulation {
         }
         self.crash(host, true)?;
         let calm = self.phase != Phase::Storm;
-        let most = if drained && !calm { 5_000_000 } else { 1_500_000 };
-        let in_us = self.rng.u64(20_000..most);
+        let max_us = if drained && !calm { 5_000_000 } else { 1_500_000 };
+        let in_us = self.rng.u64(20_000..max_us);
         self.schedule(self.now_us + in_us, SimEvent::Start(host));
         Ok(())
     }
@@ -342,9 +346,8 @@ fn describe_view(agreed: &CommittedView) -> String {
         .layouts
         .iter()
         .map(|l| {
-            let owner_count: Vec<String> =
-                l.members.iter().map(|m| format!("{}", number(m))).collect();
-            format!("@{} of {}", l.epoch, owner_count.join(","))
+            let owners: Vec<String> = l.members.iter().map(|m| format!("{}", number(m))).collect();
+            format!("@{} of {}", l.epoch, owners.join(","))
         })
         .collect();
     format!(

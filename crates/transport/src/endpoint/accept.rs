@@ -40,7 +40,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     }
 }
 
-/// Accepts a handshake, requires a proof of the sender's address first, or refuses it.
+/// Accepts a handshake, requires address validation first, or refuses it.
 fn admit(
     shared: &Shared,
     incoming: Incoming,
@@ -55,7 +55,7 @@ fn admit(
     };
     match admission {
         Admission::Slot(handshake_slot) => return Some((incoming, handshake_slot)),
-        Admission::Prove => {
+        Admission::Retry => {
             count(&shared.meters.retries);
             // `retry` fails only if the address is already validated, and here it is not.
             let _ = incoming.retry();
@@ -78,7 +78,7 @@ enum Arrival {
 /// Handles one handshake from its first packet to its result.
 async fn receive(shared: Arc<Shared>, connecting: Connecting, from: SocketAddr) {
     let limit = shared.limits.connect_timeout;
-    let arrival = timeout(limit, arrive(&shared, connecting)).await;
+    let arrival = timeout(limit, complete_handshake(&shared, connecting)).await;
     match arrival.unwrap_or(Err(AttemptError::Slow)) {
         Ok(Arrival::LinkConnection(name, offer)) => shared.peers.hand_over(&shared, &name, offer),
         Ok(Arrival::Operator(connection, name)) => {
@@ -89,14 +89,17 @@ async fn receive(shared: Arc<Shared>, connecting: Connecting, from: SocketAddr) 
     }
 }
 
-async fn arrive(shared: &Shared, connecting: Connecting) -> Result<Arrival, AttemptError> {
+async fn complete_handshake(
+    shared: &Shared,
+    connecting: Connecting,
+) -> Result<Arrival, AttemptError> {
     let connection = connecting.await?;
-    let turn_away =
+    let reject =
         |reason_text: &str| connection.close(Close::Refused.code(), reason_text.as_bytes());
     match Purpose::of(&connection) {
         Some(Purpose::Lanes) => {
             let name = identify(shared, &connection)
-                .inspect_err(|refusal| turn_away(&shared.reason_text(*refusal)))
+                .inspect_err(|refusal| reject(&shared.reason_text(*refusal)))
                 .map_err(AttemptError::Refused)?;
             let (lane, receive, stream_header) = StreamHeader::receive(&connection).await?;
             Ok(Arrival::LinkConnection(name, Offer { connection, lane, receive, stream_header }))
@@ -108,7 +111,7 @@ async fn arrive(shared: &Shared, connecting: Connecting) -> Result<Arrival, Atte
                 .revocations
                 .check(&connection)
                 .and_then(|()| tls::authenticate_operator(&connection, &shared.cluster))
-                .inspect_err(|refusal| turn_away(refusal.to_holder()))
+                .inspect_err(|refusal| reject(refusal.operator_message()))
                 .map_err(AttemptError::Refused)?;
             Ok(Arrival::Operator(connection, name))
         }
@@ -127,8 +130,8 @@ fn identify(shared: &Shared, connection: &Connection) -> Result<NodeName, Refusa
 }
 
 fn refuse(shared: &Shared, error: &AttemptError, from: SocketAddr) {
-    let given_up = match error {
-        AttemptError::Connection(error) => is_given_up(error),
+    let abandoned = match error {
+        AttemptError::Connection(error) => is_abandoned(error),
         AttemptError::Resolve { .. }
         | AttemptError::NoAddress { .. }
         | AttemptError::NoAnswer(_)
@@ -139,14 +142,14 @@ fn refuse(shared: &Shared, error: &AttemptError, from: SocketAddr) {
         | AttemptError::Dial(_)
         | AttemptError::Random(_) => false,
     };
-    if !given_up {
+    if !abandoned {
         shared.meters.refuse(error.refusal(Side::Server).unwrap_or(Refusal::Handshake), from);
     }
 }
 
 /// True if the peer only gave up its attempt, which is not a refusal. During the handshake, QUIC
 /// reports this as a transport error.
-fn is_given_up(error: &ConnectionError) -> bool {
+fn is_abandoned(error: &ConnectionError) -> bool {
     let is_during_handshake = matches!(error, ConnectionError::ConnectionClosed(close)
         if close.error_code == TransportErrorCode::APPLICATION_ERROR);
     let is_afterwards =

@@ -20,8 +20,8 @@ pub(crate) struct Handshakes(Arc<Mutex<BTreeMap<IpAddr, usize>>>);
 pub(crate) enum Admission {
     /// Accepted. The slot is held until the handshake ends.
     Slot(HandshakeSlot),
-    /// The sender must prove its address first.
-    Prove,
+    /// The sender's address must be validated first (QUIC Retry).
+    Retry,
     /// No slot is free.
     Busy,
 }
@@ -34,32 +34,31 @@ pub(crate) struct HandshakeSlot {
 }
 
 impl Handshakes {
-    /// Decides on a handshake from this address. `is_proved`: the sender has proved that it
-    /// receives packets there. `is_member`: a member was reached at this address or connected from
-    /// it.
+    /// Decides on a handshake from this address. `is_validated`: the sender is known to receive
+    /// packets there. `is_member`: a member was reached at this address or connected from it.
     pub(crate) fn admit(
         &self,
         from: IpAddr,
-        is_proved: bool,
+        is_validated: bool,
         is_member: impl FnOnce() -> bool,
         limits: &Limits,
     ) -> Admission {
         let from = network(from);
         let mut slots = self.0.lock();
-        let (all, here) = (slots.values().sum::<usize>(), slots.get(&from).copied());
-        let here = here.unwrap_or(0);
+        let (all, per_address) = (slots.values().sum::<usize>(), slots.get(&from).copied());
+        let per_address = per_address.unwrap_or(0);
         // Otherwise an attacker could forge a member's address and take that member's slots.
-        let must_prove =
-            all >= limits.handshakes_before_retry || here >= UNVALIDATED_HANDSHAKES_MAX;
+        let needs_validation =
+            all >= limits.handshakes_before_retry || per_address >= UNVALIDATED_HANDSHAKES_MAX;
         let is_free = all < limits.handshakes_max
-            && here < limits.handshakes_max.div_ceil(HANDSHAKES_PER_ADDRESS_DIVISOR);
-        if !is_free && (here >= MEMBER_HANDSHAKES_MIN || !is_member()) {
+            && per_address < limits.handshakes_max.div_ceil(HANDSHAKES_PER_ADDRESS_DIVISOR);
+        if !is_free && (per_address >= MEMBER_HANDSHAKES_MIN || !is_member()) {
             return Admission::Busy;
         }
-        if must_prove && !is_proved {
-            return Admission::Prove;
+        if needs_validation && !is_validated {
+            return Admission::Retry;
         }
-        slots.insert(from, here + 1);
+        slots.insert(from, per_address + 1);
         Admission::Slot(HandshakeSlot { handshakes: self.clone(), from })
     }
 }
@@ -67,9 +66,9 @@ impl Handshakes {
 impl Drop for HandshakeSlot {
     fn drop(&mut self) {
         let mut slots = self.handshakes.0.lock();
-        if let Some(here) = slots.get_mut(&self.from) {
-            *here -= 1;
-            if *here == 0 {
+        if let Some(per_address) = slots.get_mut(&self.from) {
+            *per_address -= 1;
+            if *per_address == 0 {
                 slots.remove(&self.from);
             }
         }
@@ -95,12 +94,12 @@ mod tests {
         Ipv6Addr::from_bits((0x2001_0db8 << 96) | ((nth as u128) << 64) | 7).into()
     }
 
-    /// Takes all slots available to this address after a proof.
+    /// Takes all slots available to this address once it is validated.
     fn take(handshakes: &Handshakes, from: IpAddr, is_member: bool) -> Vec<HandshakeSlot> {
         let limits = Limits::default();
         let handshake_slot = || match handshakes.admit(from, true, || is_member, &limits) {
             Admission::Slot(handshake_slot) => Some(handshake_slot),
-            Admission::Prove | Admission::Busy => None,
+            Admission::Retry | Admission::Busy => None,
         };
         std::iter::from_fn(handshake_slot).collect()
     }
@@ -116,21 +115,21 @@ mod tests {
         assert!(take(&handshakes, member, false).is_empty());
         assert_eq!(take(&handshakes, member, true).len(), MEMBER_HANDSHAKES_MIN);
         drop((first, rest));
-        assert!(handshakes.0.lock().is_empty(), "every place is given back");
+        assert!(handshakes.0.lock().is_empty(), "every slot is released");
     }
 
     #[test]
     fn unvalidated_addresses_cannot_use_the_reserve_of_members() {
         let (handshakes, limits) = (Handshakes::default(), Limits::default());
-        let unproved = || handshakes.admit(address(1), false, || true, &limits);
-        let slots: Vec<_> = (0..UNVALIDATED_HANDSHAKES_MAX).map(|_| unproved()).collect();
+        let unvalidated = || handshakes.admit(address(1), false, || true, &limits);
+        let slots: Vec<_> = (0..UNVALIDATED_HANDSHAKES_MAX).map(|_| unvalidated()).collect();
         assert!(slots.iter().all(|handshake_slot| matches!(handshake_slot, Admission::Slot(_))));
-        assert!(matches!(unproved(), Admission::Prove));
+        assert!(matches!(unvalidated(), Admission::Retry));
         assert!(!take(&handshakes, address(1), true).is_empty());
     }
 
     #[test]
-    fn an_address_is_a_host_of_ipv4_or_a_network_of_ipv6() {
+    fn addresses_are_grouped_by_ipv4_host_or_ipv6_network() {
         let network = |text: &str| network(text.parse().unwrap()).to_string();
         assert_eq!(network("192.0.2.7"), "192.0.2.7");
         assert_eq!(network("::ffff:192.0.2.7"), "192.0.2.7");

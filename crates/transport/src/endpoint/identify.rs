@@ -34,8 +34,8 @@ pub enum IdentifyError {
     },
     /// The process there is not a node of this cluster.
     #[error(
-        "the process on UDP {address} is refused: {refusal}; correct the address, or issue the \
-         certificate there with this cluster's authority"
+        "refused the process on UDP {address}: {refusal}; correct the address, or issue its \
+         certificate with this cluster's authority"
     )]
     Refused {
         /// The address.
@@ -54,7 +54,7 @@ pub enum IdentifyError {
         reason_text: String,
     },
     /// This node's socket cannot connect to the address.
-    #[error("UDP {address} cannot be dialled: {source}; correct the address, or `node.listen`")]
+    #[error("cannot dial UDP {address}: {source}; correct the address or `node.listen`")]
     Dial {
         /// The address.
         address: SocketAddr,
@@ -70,7 +70,10 @@ pub enum IdentifyError {
 pub struct DialError(ConnectError);
 
 /// Returns the name of the node at an address.
-pub(crate) async fn ask(shared: &Shared, remote: SocketAddr) -> Result<NodeName, IdentifyError> {
+pub(crate) async fn identify_node(
+    shared: &Shared,
+    remote: SocketAddr,
+) -> Result<NodeName, IdentifyError> {
     let config = shared.settings.read().identify.clone();
     let limit = shared.limits.connect_timeout;
     let dial = async {
@@ -78,14 +81,14 @@ pub(crate) async fn ask(shared: &Shared, remote: SocketAddr) -> Result<NodeName,
         shared.revocations.check(&connection).map_err(AttemptError::Refused)?;
         Ok((connection, name))
     };
-    let (connection, name) = answered(limit, remote, dial).await.map_err(|error| {
+    let (connection, name) = with_timeout(limit, remote, dial).await.map_err(|error| {
         let error = IdentifyError::of(remote, error);
         if let IdentifyError::Refused { refusal, .. } = &error {
             shared.meters.refuse(*refusal, remote);
         }
         error
     })?;
-    connection.close(Close::Abandoned.code(), b"only the name was asked for");
+    connection.close(Close::Abandoned.code(), b"identification complete");
     Ok(name)
 }
 
@@ -103,7 +106,7 @@ pub(crate) async fn dial(
 }
 
 /// Runs an attempt with a time limit.
-pub(crate) async fn answered<T>(
+pub(crate) async fn with_timeout<T>(
     limit: Duration,
     remote: SocketAddr,
     attempt: impl Future<Output = Result<T, AttemptError>>,

@@ -42,8 +42,8 @@ use crate::{frame, random, tls};
 /// Default interval for checking the certificate files.
 pub const RELOAD_INTERVAL_DEFAULT: Duration = Duration::from_secs(30);
 
-/// The part of the shutdown time in which queued frames are still sent.
-const FLUSH_PART: f64 = 0.9;
+/// The fraction of the shutdown time in which queued frames are still sent.
+const FLUSH_FRACTION: f64 = 0.9;
 
 /// The name and address of a peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -86,7 +86,7 @@ pub struct Endpoint {
     _guard: Arc<StopOnDrop>,
 }
 
-/// Receives the events of an endpoint, or those of a part of its peers, one by one. See [`Event`].
+/// Receives the events of an endpoint, or of a subset of its peers, one by one. See [`Event`].
 #[derive(Debug)]
 pub struct Events {
     inbox: Arc<Inbox>,
@@ -138,10 +138,10 @@ pub(crate) struct Shared {
 }
 
 impl Endpoint {
-    /// Binds the socket and starts to connect to the peers. All events come one by one.
+    /// Binds the socket and starts to connect to the peers. One receiver gets all events.
     ///
     /// # Errors
-    /// As for [`start_parallel`](Self::start_parallel).
+    /// Same as [`start_parallel`](Self::start_parallel).
     ///
     /// # Panics
     /// Outside of a tokio runtime with time and I/O enabled.
@@ -150,8 +150,9 @@ impl Endpoint {
         Ok((endpoint, events.remove(0)))
     }
 
-    /// Binds the socket and starts to connect to the peers. Several tasks can handle the events at the
-    /// same time: each of the `readers` gets those of a part of the peers, and all events of a peer.
+    /// Binds the socket and starts to connect to the peers. Several tasks can handle the events at
+    /// the same time: the peers are divided among the `readers`, so all events of a peer go to the
+    /// same reader.
     ///
     /// # Errors
     /// Each [`StartError`] names the problem and the remedy.
@@ -247,10 +248,10 @@ impl Endpoint {
     /// # Errors
     /// [`IdentifyError`]: no answer, or not a node of this cluster.
     pub async fn identify(&self, address: SocketAddr) -> Result<NodeName, IdentifyError> {
-        identify::ask(&self.shared, address).await
+        identify::identify_node(&self.shared, address).await
     }
 
-    /// Returns the receiver for requests of operators; `None` from the second call on. Operators
+    /// Returns the receiver for operator requests; `None` from the second call on. Operators
     /// are refused before this call, and after the receiver is dropped.
     pub fn operators(&self) -> Option<Operators> {
         self.shared.operator_queue.operators(self.shared.stopping.subscribe())
@@ -279,19 +280,19 @@ impl Endpoint {
     pub async fn shutdown(&self, deadline: Duration) {
         let until = Instant::now() + deadline;
         // Use the rest of the time to close the connections, so that peers notice the stop.
-        let flush_until = Instant::now() + deadline.mul_f64(FLUSH_PART);
-        let Some(pairs) = self.shared.stop(Some(flush_until)) else {
+        let flush_until = Instant::now() + deadline.mul_f64(FLUSH_FRACTION);
+        let Some(tasks) = self.shared.stop(Some(flush_until)) else {
             // Another call already stops the endpoint; wait for it.
             let _ = timeout_at(until.into(), self.shared.endpoint.wait_idle()).await;
             return;
         };
-        for mut pair in pairs {
-            if timeout_at(until.into(), &mut pair).await.is_err() {
-                pair.abort();
+        for mut task in tasks {
+            if timeout_at(until.into(), &mut task).await.is_err() {
+                task.abort();
             }
         }
         // Wait until operators have received the answers to their requests.
-        let _ = timeout_at(flush_until.into(), self.shared.operator_queue.left()).await;
+        let _ = timeout_at(flush_until.into(), self.shared.operator_queue.all_disconnected()).await;
         self.shared.close();
         let until = until.min(Instant::now() + CLOSE_WAIT_MAX);
         let _ = timeout_at(until.into(), self.shared.endpoint.wait_idle()).await;
@@ -370,7 +371,7 @@ impl Shared {
     pub(crate) fn reason_text(&self, refusal: Refusal) -> String {
         if refusal == Refusal::TooManyStrangers {
             // The remedy is on this node, so the message names it.
-            return format!("{} admits no more nodes that it does not know", self.name);
+            return format!("{} accepts no more unknown nodes", self.name);
         }
         refusal.to_string()
     }
@@ -458,8 +459,8 @@ struct StopOnDrop(Arc<Shared>);
 
 impl Drop for StopOnDrop {
     fn drop(&mut self) {
-        for pair in self.0.stop(None).unwrap_or_default() {
-            pair.abort();
+        for task in self.0.stop(None).unwrap_or_default() {
+            task.abort();
         }
         self.0.close();
     }

@@ -1,6 +1,6 @@
 //! The known nodes: peers, which are configured and dialled, and strangers, which have connected by
-//! themselves. Decides which nodes to accept and to forget. The [`LinkTask`] of each node manages its
-//! links.
+//! themselves. Decides which nodes to accept and to forget. The [`LinkTask`] of each node manages
+//! its links.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -18,18 +18,18 @@ use crate::endpoint::{PeerAddress, Shared};
 use crate::event::{Close, DownReason};
 use crate::limits::OFFERS_MAX;
 use crate::link::attempt::Offer;
-use crate::link::pair::{LinkTask, Peer, PeerState, Phase};
+use crate::link::pair::{LinkTarget, LinkTask, Peer, PeerState};
 use crate::link::{Link, LinkEnd};
 use crate::name::NodeName;
 
-/// The tasks of all pairs, including those that are ending.
+/// The link tasks of all nodes, including those that are ending.
 type LinkTasks = BTreeMap<NodeName, JoinHandle<()>>;
 
 /// All peers and strangers. Lock the fields in this order.
 #[derive(Debug)]
 pub(crate) struct Peers {
     /// `None` once the endpoint is stopping.
-    pairs: Mutex<Option<LinkTasks>>,
+    tasks: Mutex<Option<LinkTasks>>,
     /// Contains at most `strangers_max` strangers.
     known: RwLock<BTreeMap<NodeName, Arc<Peer>>>,
     strangers_max: usize,
@@ -37,8 +37,8 @@ pub(crate) struct Peers {
 
 impl Peers {
     pub(crate) fn new(strangers_max: usize) -> Self {
-        let pairs = Mutex::new(Some(LinkTasks::new()));
-        Self { pairs, known: RwLock::default(), strangers_max }
+        let tasks = Mutex::new(Some(LinkTasks::new()));
+        Self { tasks, known: RwLock::default(), strangers_max }
     }
 
     /// All peers and strangers, sorted by name.
@@ -62,8 +62,8 @@ impl Peers {
         let mut wanted: BTreeMap<NodeName, String> =
             peers.into_iter().map(|peer| (peer.name, peer.address)).collect();
         wanted.remove(&shared.name);
-        let mut pairs = self.pairs.lock();
-        let Some(pairs) = pairs.as_mut() else {
+        let mut tasks = self.tasks.lock();
+        let Some(tasks) = tasks.as_mut() else {
             return;
         };
         let mut known = self.known.write();
@@ -76,9 +76,9 @@ impl Peers {
         });
         for (name, address) in wanted {
             match known.get(&name) {
-                Some(peer) => peer.phase.send_modify(|phase| phase.address = Some(address)),
+                Some(peer) => peer.target.send_modify(|target| target.address = Some(address)),
                 None => {
-                    let peer = start_pair(shared, pairs, name.clone(), Some(address));
+                    let peer = start_link_task(shared, tasks, name.clone(), Some(address));
                     known.insert(name, peer);
                 }
             }
@@ -99,28 +99,28 @@ impl Peers {
         if strangers < self.strangers_max { Ok(()) } else { Err(Refusal::TooManyStrangers) }
     }
 
-    /// Passes a connection to the pair of its node. Creates the pair if the node is a new stranger.
+    /// Passes a connection to its node's link task. Starts the task if the node is a new stranger.
     pub(crate) fn hand_over(&self, shared: &Arc<Shared>, name: &NodeName, offer: Offer) {
         // Hold the lock meanwhile, so that the stranger cannot be forgotten in between.
         if let Some(peer) = self.known.read().get(name) {
-            return give(shared, peer, offer);
+            return send_offer(shared, peer, offer);
         }
-        let mut pairs = self.pairs.lock();
-        let Some(pairs) = pairs.as_mut() else {
+        let mut tasks = self.tasks.lock();
+        let Some(tasks) = tasks.as_mut() else {
             return offer.refuse(Close::Stopped, "this node was stopped");
         };
         let mut known = self.known.write();
         if let Some(peer) = known.get(name) {
-            return give(shared, peer, offer);
+            return send_offer(shared, peer, offer);
         }
         if let Err(refusal) = self.admits_stranger(&known) {
             shared.meters.refuse(refusal, name);
             return offer.refuse(Close::Refused, &shared.reason_text(refusal));
         }
-        let peer = start_pair(shared, pairs, name.clone(), None);
+        let peer = start_link_task(shared, tasks, name.clone(), None);
         // Send the offer before the task can see it missing: without an offer, the task of a
         // stranger ends.
-        give(shared, &peer, offer);
+        send_offer(shared, &peer, offer);
         known.insert(name.clone(), peer);
     }
 
@@ -128,56 +128,56 @@ impl Peers {
     /// connected again.
     pub(crate) fn forget(&self, stranger: &Arc<Peer>, offers: &mpsc::Receiver<Offer>) -> bool {
         let mut known = self.known.write();
-        let is_over = stranger.is_stranger() && offers.is_empty();
-        if is_over {
+        let is_unused = stranger.is_stranger() && offers.is_empty();
+        if is_unused {
             known.retain(|_, peer| !Arc::ptr_eq(peer, stranger));
         }
-        is_over
+        is_unused
     }
 
     /// Begins to end all links. Returns the tasks that are still running; `None` if this had
     /// already begun.
     pub(crate) fn stop(&self, flush_until: Option<Instant>) -> Option<Vec<JoinHandle<()>>> {
-        let pairs = self.pairs.lock().take()?;
+        let tasks = self.tasks.lock().take()?;
         for peer in self.known.read().values() {
             peer.end(DownReason::Stopped, flush_until);
         }
-        Some(pairs.into_values().collect())
+        Some(tasks.into_values().collect())
     }
 }
 
-fn give(shared: &Shared, peer: &Peer, offer: Offer) {
-    peer.note_host(Side::Server, offer.connection.remote_address().ip());
+fn send_offer(shared: &Shared, peer: &Peer, offer: Offer) {
+    peer.record_host(Side::Server, offer.connection.remote_address().ip());
     if let Err(refused) = peer.offers.try_send(offer) {
         shared.meters.refuse(Refusal::Busy, &peer.name);
-        refused.into_inner().refuse(Close::Busy, "too many attempts at once");
+        refused.into_inner().refuse(Close::Busy, "too many concurrent attempts");
     }
 }
 
-/// Starts the task of a pair, once the previous task for the same node has ended.
-fn start_pair(
+/// Starts a link task, once the previous task for the same node has ended.
+fn start_link_task(
     shared: &Arc<Shared>,
-    pairs: &mut LinkTasks,
+    tasks: &mut LinkTasks,
     name: NodeName,
     address: Option<String>,
 ) -> Arc<Peer> {
-    pairs.retain(|_, pair| !pair.is_finished());
-    let before = pairs.remove(&name);
+    tasks.retain(|_, link_task| !link_task.is_finished());
+    let before = tasks.remove(&name);
     let (offers, offered) = mpsc::channel(OFFERS_MAX);
     let peer = Arc::new(Peer {
         name: name.clone(),
         state: Mutex::new(PeerState::new()),
         offers,
-        phase: watch::Sender::new(Phase { address, end: None::<LinkEnd> }),
+        target: watch::Sender::new(LinkTarget { address, end: None::<LinkEnd> }),
         hosts: Mutex::default(),
     });
-    let pair = LinkTask::new(shared.clone(), peer.clone());
+    let link_task = LinkTask::new(shared.clone(), peer.clone());
     let task = shared.spawn(async move {
         if let Some(before) = before {
             let _ = before.await;
         }
-        pair.run(offered).await;
+        link_task.run(offered).await;
     });
-    pairs.insert(name, task);
+    tasks.insert(name, task);
     peer
 }

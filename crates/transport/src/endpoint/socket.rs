@@ -40,9 +40,9 @@ pub(crate) fn bind(
     if receive.min(send) < SOCKET_BUFFER_BYTES {
         meters.buffers_clamped.store(true, Ordering::Relaxed);
         tracing::warn!(
-            "the system grants UDP buffers of {receive} (receive) and {send} (send) bytes, \
-             {SOCKET_BUFFER_BYTES} were asked for; bulk traffic may lose packets; raise \
-             net.core.rmem_max and net.core.wmem_max"
+            "the system limits UDP buffers to {receive} (receive) and {send} (send) bytes instead \
+             of {SOCKET_BUFFER_BYTES}; bulk traffic may lose packets; raise net.core.rmem_max and \
+             net.core.wmem_max"
         );
     }
     Ok(socket.into())
@@ -186,7 +186,7 @@ mod tests {
             let theirs: Vec<u8> = [fixed_bit].into_iter().chain([9; 20]).collect();
             let first = [LONG_HEADER | fixed_bit, 0, 0, 0, 1, 8];
             let other_version = [LONG_HEADER | fixed_bit, 1, 2, 3, 4, 8];
-            assert!(!is_stray(&ours, &connection_ids(7)), "the same after a restart");
+            assert!(!is_stray(&ours, &connection_ids(7)), "ids are recognised after a restart");
             assert!(is_stray(&ours, &connection_ids(8)));
             assert!(!is_stray(&first, &ids));
             for stray in [&theirs[..], &other_version, &[], &[fixed_bit], &[fixed_bit, 0, 0, 1]] {

@@ -12,7 +12,7 @@ use quinn::{AsyncUdpSocket, Connecting, EndpointConfig, Runtime, TokioRuntime, U
 use super::{HostileError, client_config, failed};
 use crate::tls::Purpose;
 
-/// Half-open handshakes with one node. The sender proves its address if the node asks for it, and
+/// Half-open handshakes with one node. The sender answers Retry packets and
 /// ignores everything else. Dropping this ends them.
 #[derive(Debug)]
 pub struct HalfOpen {

@@ -35,7 +35,7 @@ mod half_open;
 pub use half_open::HalfOpen;
 
 /// Received frames that may wait to be taken.
-const HEARD_MAX: usize = 64;
+const RECEIVED_FRAMES_MAX: usize = 64;
 
 /// An error of a hostile client or server.
 #[derive(Debug, Error)]
@@ -70,7 +70,7 @@ impl HostileConnection {
     /// Like [`connect`](Self::connect), with any application protocol.
     ///
     /// # Errors
-    /// As [`connect`](Self::connect).
+    /// Same as [`connect`](Self::connect).
     pub async fn connect_with(
         node: SocketAddr,
         credentials: Option<&CertAndKey>,
@@ -168,7 +168,7 @@ pub struct HostileLink {
     pub data: HostileConnection,
     /// The outgoing stream of each lane, in the order of [`Lane::ALL`].
     pub lanes: [HostileStream; 3],
-    /// The node's streams of the control and live lanes, until `hear` takes them.
+    /// The node's streams of the control and live lanes, until `receive_frames` takes them.
     answers: Option<[RecvStream; 2]>,
 }
 
@@ -202,17 +202,17 @@ impl HostileLink {
     /// Returns the frames that the node sends, each with the number of its lane. The node's streams
     /// are read only after this call, and only while the frames are taken. Returns `None` from the
     /// second call on.
-    pub fn hear(&mut self) -> Option<mpsc::Receiver<(usize, Bytes)>> {
+    pub fn receive_frames(&mut self) -> Option<mpsc::Receiver<(usize, Bytes)>> {
         let [control, live] = self.answers.take()?;
-        let (heard, frames) = mpsc::channel(HEARD_MAX);
-        tokio::spawn(read(control, Lane::Control, heard.clone()));
-        tokio::spawn(read(live, Lane::Live, heard.clone()));
+        let (received, frames) = mpsc::channel(RECEIVED_FRAMES_MAX);
+        tokio::spawn(read(control, Lane::Control, received.clone()));
+        tokio::spawn(read(live, Lane::Live, received.clone()));
         let data = self.data.connection.clone();
         tokio::spawn(async move {
             let mut bulk = data.accept_uni().await.ok()?;
             let mut tag = [0];
             bulk.read_exact(&mut tag).await.ok()?;
-            read(bulk, Lane::Bulk, heard).await
+            read(bulk, Lane::Bulk, received).await
         });
         Some(frames)
     }
@@ -222,13 +222,13 @@ impl HostileLink {
 async fn read(
     mut stream: RecvStream,
     lane: Lane,
-    heard: mpsc::Sender<(usize, Bytes)>,
+    received: mpsc::Sender<(usize, Bytes)>,
 ) -> Option<()> {
     let mut decoder = Decoder::new(Limits::default().frame_bytes_max);
     while let Some(chunk) = stream.read_chunk(READ_CHUNK_BYTES, true).await.ok()? {
         let mut bytes = chunk.bytes;
         while let Some(frame) = decoder.decode(&mut bytes).ok()? {
-            heard.send((lane.index(), frame)).await.ok()?;
+            received.send((lane.index(), frame)).await.ok()?;
         }
     }
     None

@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use crate::counters::Refusal;
 use crate::endpoint::Shared;
-use crate::endpoint::identify::answered;
+use crate::endpoint::identify::with_timeout;
 use crate::error::AttemptError;
 use crate::event::Close;
 use crate::limits::PROBE_TIMEOUT_FRACTION;
@@ -61,9 +61,9 @@ pub(crate) struct Candidate {
 impl Candidate {
     /// Closes both connections, because another link was chosen.
     pub(crate) fn refuse(&self) {
-        let reason_text = b"another link stands";
-        for half in [&self.control, &self.data] {
-            half.connection.close(Close::Superseded.code(), reason_text);
+        let reason_text = b"another link already exists";
+        for link_connection in [&self.control, &self.data] {
+            link_connection.connection.close(Close::Superseded.code(), reason_text);
         }
     }
 }
@@ -106,8 +106,8 @@ impl Attempt {
                 return Err(AttemptError::Resolve { address, source: elapsed.into() });
             }
         };
-        peer.note_host(Side::Client, remote.ip());
-        answered(limit, remote, self.dial_remote(remote)).await
+        peer.record_host(Side::Client, remote.ip());
+        with_timeout(limit, remote, self.dial_remote(remote)).await
     }
 
     async fn resolve(&self, address: &str, nth: usize) -> Result<SocketAddr, AttemptError> {

@@ -216,15 +216,15 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn frames_of_a_link_that_is_cut_are_dropped_and_their_room_is_given_back() {
+    async fn cutting_a_link_drops_its_frames_and_releases_their_permits() {
         let inbox = Arc::new(Inbox::default());
         let links = LinkInbox::new(inbox.clone());
         let is_cut = Arc::<AtomicBool>::default();
         let lane = |name: &str, is_cut: &Arc<AtomicBool>| {
             links.lane(name.parse().unwrap(), Lane::Live, 1 << 20, is_cut.clone())
         };
-        let (broken, well) = (lane("n1", &is_cut), lane("n2", &Arc::default()));
-        for lane in [&broken, &broken, &well, &broken] {
+        let (broken, healthy) = (lane("n1", &is_cut), lane("n2", &Arc::default()));
+        for lane in [&broken, &broken, &healthy, &broken] {
             lane.deliver(Bytes::new()).await;
         }
         assert_eq!(inbox.take().await, Some(frame("n1", Lane::Live)));
@@ -259,12 +259,12 @@ mod tests {
         let lanes = lanes(&links, 100);
         lanes[2].deliver(Bytes::from(vec![0; 1000])).await;
         let mut second = Box::pin(lanes[2].deliver(Bytes::new()));
-        assert!(futures_poll(&mut second).await.is_none());
+        assert!(poll_once(&mut second).await.is_none());
         lanes[1].deliver(Bytes::new()).await;
         assert_eq!(inbox.take().await, Some(frame("n1", Lane::Live)));
-        assert!(futures_poll(&mut second).await.is_none());
+        assert!(poll_once(&mut second).await.is_none());
         assert!(inbox.take().await.is_some());
-        assert!(futures_poll(&mut second).await.is_some());
+        assert!(poll_once(&mut second).await.is_some());
         assert_eq!(inbox.take().await, Some(frame("n1", Lane::Bulk)));
         lanes[2].taken().await;
         inbox.close();
@@ -272,7 +272,7 @@ mod tests {
     }
 
     /// Polls a future once.
-    async fn futures_poll<F: Future + Unpin>(future: &mut F) -> Option<F::Output> {
+    async fn poll_once<F: Future + Unpin>(future: &mut F) -> Option<F::Output> {
         std::future::poll_fn(|cx| {
             std::task::Poll::Ready(match std::pin::Pin::new(&mut *future).poll(cx) {
                 std::task::Poll::Ready(output) => Some(output),

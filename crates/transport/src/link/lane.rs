@@ -139,8 +139,8 @@ impl LaneQueue {
                 }
             }
             changed.await;
-            // This task is woken by the first frame, and runs at once. Let the requests that are ready add
-            // theirs, so that they share a datagram.
+            // This task is woken by the first frame, and runs at once. Let the requests that are
+            // ready add theirs, so that they share a datagram.
             if !self.waiting.lock().frames.is_empty() {
                 tokio::task::yield_now().await;
             }

@@ -282,29 +282,29 @@ async fn wait_for_end(
             reason_text = revocations.revoked(&link.data) => reason_text,
         }
     });
-    let unasked = |reason| LinkEnd { reason, flush_until: None };
+    let without_flush = |reason| LinkEnd { reason, flush_until: None };
     loop {
         tokio::select! {
-            // First: a revoked peer that learns of it closes the connection. Its frames must be dropped
-            // even then.
+            // First: a revoked peer that learns of it closes the connection. Its frames must be
+            // dropped even then.
             biased;
             reason_text = &mut revoked => {
                 link.cut(DownReason::Disconnected(reason_text.to_owned()));
-                return unasked(DownReason::Disconnected(reason_text.to_owned()));
+                return without_flush(DownReason::Disconnected(reason_text.to_owned()));
             }
             end = &mut asked => match end.ok().and_then(|end| end.clone()) {
                 Some(end) => return end,
-                None => return unasked(DownReason::Stopped),
+                None => return without_flush(DownReason::Stopped),
             },
-            error = link.control.closed() => return unasked(DownReason::of(&error)),
-            error = link.data.closed() => return unasked(DownReason::of(&error)),
+            error = link.control.closed() => return without_flush(DownReason::of(&error)),
+            error = link.data.closed() => return without_flush(DownReason::of(&error)),
             () = &mut aged => {
                 let flush_until = Some(Instant::now() + AGED_FLUSH);
                 return LinkEnd { reason: DownReason::Aged, flush_until };
             }
             Some(end) = readers.join_next() => match joined(end) {
                 Some(ReadEnd::Violation(violation)) => {
-                    return unasked(DownReason::Violation(violation));
+                    return without_flush(DownReason::Violation(violation));
                 }
                 Some(ReadEnd::Finished | ReadEnd::Lost) | None => {}
             },

@@ -38,29 +38,29 @@ pub(crate) struct Peer {
     pub(crate) name: NodeName,
     pub(crate) state: Mutex<PeerState>,
     pub(crate) offers: mpsc::Sender<Offer>,
-    pub(crate) phase: watch::Sender<Phase>,
+    pub(crate) target: watch::Sender<LinkTarget>,
     /// The host that was last dialled, and the host from which the peer last connected.
     pub(crate) hosts: Mutex<[Option<IpAddr>; 2]>,
 }
 
 impl Peer {
     pub(crate) fn address(&self) -> Option<String> {
-        self.phase.borrow().address.clone()
+        self.target.borrow().address.clone()
     }
 
     /// True if the node dialled this one and is not in the list of peers.
     pub(crate) fn is_stranger(&self) -> bool {
-        self.phase.borrow().address.is_none()
+        self.target.borrow().address.is_none()
     }
 
     /// Records the host of the node after dialling or accepting a connection.
-    pub(crate) fn note_host(&self, side: Side, host: IpAddr) {
+    pub(crate) fn record_host(&self, side: Side, host: IpAddr) {
         self.hosts.lock()[usize::from(side.is_server())] = Some(network(host));
     }
 
     /// Ends the link and all attempts.
     pub(crate) fn end(&self, reason: DownReason, flush_until: Option<Instant>) {
-        self.phase.send_modify(|phase| phase.end = Some(LinkEnd { reason, flush_until }));
+        self.target.send_modify(|target| target.end = Some(LinkEnd { reason, flush_until }));
     }
 }
 
@@ -82,7 +82,7 @@ impl PeerState {
 
 /// Whether and how to connect to a node.
 #[derive(Debug, Clone)]
-pub(crate) struct Phase {
+pub(crate) struct LinkTarget {
     /// The dialled address of a peer; `None` for a stranger. A peer never becomes a stranger again.
     pub(crate) address: Option<String>,
     /// Set once the node must no longer be connected.
@@ -131,18 +131,18 @@ impl LinkTask {
     }
 
     pub(crate) async fn run(mut self, mut offers: mpsc::Receiver<Offer>) {
-        let mut phase = self.peer.phase.subscribe();
+        let mut target = self.peer.target.subscribe();
         let LinkEnd { reason, flush_until } = loop {
-            let Phase { address, end } = phase.borrow_and_update().clone();
+            let LinkTarget { address, end } = target.borrow_and_update().clone();
             if let Some(end) = end {
                 break end;
             }
             let is_idle = self.current.is_none() && self.attempts.is_empty();
             let may_dial = is_idle && address.is_some();
-            let is_over = is_idle && address.is_none() && self.unpaired.is_empty();
+            let may_forget = is_idle && address.is_none() && self.unpaired.is_empty();
             let unpaired_until = self.unpaired.first().map(|(_, until)| *until);
             tokio::select! {
-                Ok(()) = phase.changed() => {}
+                Ok(()) = target.changed() => {}
                 Some(offer) = offers.recv() => self.handle_offer(offer),
                 Some(end) = self.attempts.join_next() => {
                     if let Some(outcome) = joined(end) {
@@ -155,7 +155,7 @@ impl LinkTask {
                     if unpaired_until.is_some() => self.drop_old_unpaired(),
                 // A stranger is forgotten only after its last event is taken. Otherwise it could
                 // reconnect repeatedly and fill the inbox.
-                () = self.inbox.taken(), if is_over => {
+                () = self.inbox.taken(), if may_forget => {
                     if self.shared.peers.forget(&self.peer, &offers) {
                         return;
                     }
@@ -191,27 +191,27 @@ impl LinkTask {
     /// Accepts one connection of a peer that dials. Starts an attempt once both are there.
     fn handle_offer(&mut self, offer: Offer) {
         let link = offer.stream_header.link;
-        let other = |(half, _): &(Offer, Instant)| half.stream_header.link == link;
+        let other = |(earlier, _): &(Offer, Instant)| earlier.stream_header.link == link;
         let Some(at) = self.unpaired.iter().position(other) else {
             if self.unpaired.len() >= ATTEMPTS_MAX {
-                self.unpaired.remove(0).0.refuse(Close::Busy, "too many attempts at once");
+                self.unpaired.remove(0).0.refuse(Close::Busy, "too many concurrent attempts");
             }
             let until = Instant::now() + self.shared.limits.connect_timeout;
             self.unpaired.push((offer, until));
             return;
         };
-        let (half, _) = self.unpaired.remove(at);
-        let (control, data) = match (half.lane, offer.lane) {
-            (Lane::Control, Lane::Live) => (half, offer),
-            (Lane::Live, Lane::Control) => (offer, half),
+        let (earlier, _) = self.unpaired.remove(at);
+        let (control, data) = match (earlier.lane, offer.lane) {
+            (Lane::Control, Lane::Live) => (earlier, offer),
+            (Lane::Live, Lane::Control) => (offer, earlier),
             _ => {
-                half.refuse(Close::Violation, "the same half twice");
-                return offer.refuse(Close::Violation, "the same half twice");
+                earlier.refuse(Close::Violation, "two connections for the same lane");
+                return offer.refuse(Close::Violation, "two connections for the same lane");
             }
         };
         if self.attempts.len() >= ATTEMPTS_MAX {
-            control.refuse(Close::Busy, "too many attempts at once");
-            return data.refuse(Close::Busy, "too many attempts at once");
+            control.refuse(Close::Busy, "too many concurrent attempts");
+            return data.refuse(Close::Busy, "too many concurrent attempts");
         }
         let attempt = self.attempt();
         self.attempts.spawn(async move {
@@ -223,7 +223,7 @@ impl LinkTask {
     fn drop_old_unpaired(&mut self) {
         let now = Instant::now();
         while self.unpaired.first().is_some_and(|(_, until)| *until <= now) {
-            self.unpaired.remove(0).0.refuse(Close::Abandoned, "the other half did not come");
+            self.unpaired.remove(0).0.refuse(Close::Abandoned, "the second connection is missing");
         }
     }
 

@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::counters::Refusal;
-use crate::endpoint::identify::{answered, dial};
+use crate::endpoint::identify::{dial, with_timeout};
 use crate::error::{AttemptError, TlsError, close_reason_text, refusal_of_alert};
 use crate::event::{Close, DownReason, reason_text};
 use crate::limits::{
@@ -30,7 +30,7 @@ use crate::tls::identity::OperatorIdentity;
 #[derive(Debug, Error)]
 pub enum OperatorError {
     /// The address cannot be resolved.
-    #[error("cannot resolve {address:?}: {source}; give host:port, for example 127.0.0.1:7001")]
+    #[error("cannot resolve {address:?}: {source}; use host:port, for example 127.0.0.1:7001")]
     Resolve {
         /// The given address.
         address: String,
@@ -38,7 +38,7 @@ pub enum OperatorError {
         source: io::Error,
     },
     /// No UDP socket could be opened.
-    #[error("cannot open a UDP socket towards {address}: {source}; give another address")]
+    #[error("cannot open a UDP socket for {address}: {source}; use another address")]
     Socket {
         /// The address.
         address: SocketAddr,
@@ -46,7 +46,7 @@ pub enum OperatorError {
         source: io::Error,
     },
     /// TLS rejects the operator's own certificate.
-    #[error("TLS refuses this certificate: {0}; issue it again with `cert operator`")]
+    #[error("TLS rejects this certificate: {0}; reissue it with `cert operator`")]
     Tls(#[from] TlsError),
     /// No node answers there, or UDP is blocked.
     #[error("no answer from {address} on UDP: start the node there, or correct the address")]
@@ -67,8 +67,8 @@ pub enum OperatorError {
     },
     /// The node refuses the operator's certificate.
     #[error(
-        "{address} refuses this certificate: {reason_text}; use one that `cert operator` made with the \
-         authority of its cluster"
+        "{address} refuses this certificate: {reason_text}; issue one with `cert operator` and \
+         that cluster's authority"
     )]
     Refused {
         /// The address.
@@ -77,7 +77,7 @@ pub enum OperatorError {
         reason_text: String,
     },
     /// The node accepts no more connections.
-    #[error("{address} takes no connection: {reason_text}; try again later")]
+    #[error("{address} is not accepting connections: {reason_text}; try again later")]
     Busy {
         /// The address.
         address: SocketAddr,
@@ -86,15 +86,15 @@ pub enum OperatorError {
     },
     /// The request is too long.
     #[error(
-        "the request has {bytes} bytes, at most {OPERATOR_REQUEST_BYTES_MAX} are allowed; ask for \
-         less at once"
+        "the request is too long ({bytes} bytes, limit {OPERATOR_REQUEST_BYTES_MAX}); send a \
+         smaller one"
     )]
     TooLong {
         /// Its length in bytes.
         bytes: usize,
     },
     /// The node does not answer this request.
-    #[error("{node} does not answer: {why}")]
+    #[error("the request to {node} failed: {why}")]
     Unanswered {
         /// The node.
         node: NodeName,
@@ -103,8 +103,8 @@ pub enum OperatorError {
     },
     /// The connection has ended. The request may have been executed.
     #[error(
-        "the connection to {node} has ended: {reason_text}; look whether the request was carried out, \
-         and connect again"
+        "the connection to {node} has ended: {reason_text}; check whether the request took effect, \
+         then reconnect"
     )]
     Lost {
         /// The node.
@@ -113,7 +113,7 @@ pub enum OperatorError {
         reason_text: String,
     },
     /// The answer is malformed.
-    #[error("the answer of {node} is not understood; use the release that it runs")]
+    #[error("cannot parse the answer from {node}; use the same release as the node")]
     Malformed {
         /// The node.
         node: NodeName,
@@ -184,11 +184,15 @@ impl Operator {
         let attempt = async {
             let (connection, node) = dial(&endpoint, config, address, cluster).await?;
             let mut welcome = connection.accept_uni().await?;
-            let mut word = [0; WELCOME.len()];
-            welcome.read_exact(&mut word).await?;
-            if word == WELCOME { Ok((connection, node)) } else { Err(AttemptError::StreamHeader) }
+            let mut received = [0; WELCOME.len()];
+            welcome.read_exact(&mut received).await?;
+            if received == WELCOME {
+                Ok((connection, node))
+            } else {
+                Err(AttemptError::StreamHeader)
+            }
         };
-        let attempt = answered(limits.connect_timeout, address, attempt).await;
+        let attempt = with_timeout(limits.connect_timeout, address, attempt).await;
         let (connection, node) = attempt.map_err(|error| OperatorError::of(address, error))?;
         // The node reports a missed deadline before this timeout.
         let answer_timeout = limits.operator_deadline + limits.operator_deadline / 4;
@@ -270,7 +274,7 @@ impl OperatorError {
             None => {}
         }
         match error {
-            AttemptError::Connection(error) => Self::of_end(address, &error),
+            AttemptError::Connection(error) => Self::from_connection_error(address, &error),
             AttemptError::Resolve { .. }
             | AttemptError::NoAddress { .. }
             | AttemptError::NoAnswer(_)
@@ -284,7 +288,7 @@ impl OperatorError {
     }
 
     /// Interprets a connection error before the connection was established.
-    fn of_end(address: SocketAddr, error: &ConnectionError) -> Self {
+    fn from_connection_error(address: SocketAddr, error: &ConnectionError) -> Self {
         match error {
             ConnectionError::ApplicationClosed(close) => {
                 let reason_text = reason_text(&close.reason);
@@ -295,9 +299,10 @@ impl OperatorError {
             }
             ConnectionError::ConnectionClosed(close) => {
                 match refusal_of_alert(u64::from(close.error_code), Side::Server) {
-                    Some(refusal) => {
-                        Self::Refused { address, reason_text: refusal.to_holder().to_owned() }
-                    }
+                    Some(refusal) => Self::Refused {
+                        address,
+                        reason_text: refusal.operator_message().to_owned(),
+                    },
                     None => Self::Busy { address, reason_text: close_reason_text(close) },
                 }
             }
@@ -323,11 +328,11 @@ async fn resolve(address: &str, limits: &Limits) -> Result<Vec<SocketAddr>, Oper
     // A slow name server must not delay the operator.
     let found = timeout(limits.connect_timeout, tokio::net::lookup_host(address)).await;
     let found = found.map_err(|elapsed| failed(elapsed.into()))?.map_err(failed)?;
-    Ok(to_try(found))
+    Ok(addresses_to_try(found))
 }
 
 /// The addresses to try: without duplicates, and at most [`OPERATOR_ADDRESSES_MAX`].
-fn to_try(found: impl Iterator<Item = SocketAddr>) -> Vec<SocketAddr> {
+fn addresses_to_try(found: impl Iterator<Item = SocketAddr>) -> Vec<SocketAddr> {
     let mut addresses = Vec::new();
     for address in found {
         if addresses.len() < OPERATOR_ADDRESSES_MAX && !addresses.contains(&address) {
@@ -347,9 +352,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn few_addresses_are_tried_and_none_twice() {
+    fn addresses_are_limited_and_deduplicated() {
         let addresses = (1..=100).map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
-        let tried = to_try(addresses.clone().flat_map(|address| [address; 2]));
+        let tried = addresses_to_try(addresses.clone().flat_map(|address| [address; 2]));
         assert_eq!(tried, addresses.take(OPERATOR_ADDRESSES_MAX).collect::<Vec<_>>());
     }
 }

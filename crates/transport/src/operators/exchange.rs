@@ -1,4 +1,4 @@
-//! One request of an operator and its answer, on a stream of their own: one frame in each
+//! One operator request and its answer, on a stream of their own: one frame in each
 //! direction, then the end of the stream. If there is no answer, an error code gives the reason.
 //!
 //! The length before each frame prevents acting on a truncated request: in QUIC, a stream that the
@@ -11,36 +11,40 @@ use thiserror::Error;
 use crate::frame::{self, Decoder};
 use crate::limits::{OPERATOR_ANSWER_BYTES_MAX, OPERATOR_REQUEST_BYTES_MAX, READ_CHUNK_BYTES};
 
-/// Why a node does not answer a request of an operator. Each message names the problem and the
+/// Why a node does not answer an operator request. Each message names the problem and the
 /// remedy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum RequestRejection {
     /// The embedding program does not accept requests.
-    #[error("its program accepts no requests of operators; let it call `Endpoint::operators`")]
+    #[error(
+        "the application does not accept operator requests; it must call `Endpoint::operators`"
+    )]
     NoHandler,
     /// The embedding program dropped the request.
-    #[error("its program has refused the request; look into the log of the node")]
+    #[error("the application refused the request; check the node's log")]
     Dropped,
     /// Too many requests are waiting.
-    #[error("too many requests wait there; try again later")]
+    #[error("too many requests are queued; try again later")]
     Busy,
     /// The request is longer than [`OPERATOR_REQUEST_BYTES_MAX`].
-    #[error("the request has more than {OPERATOR_REQUEST_BYTES_MAX} bytes; ask for less at once")]
+    #[error("the request exceeds {OPERATOR_REQUEST_BYTES_MAX} bytes; send a smaller one")]
     TooLong,
     /// The request was truncated, or followed by more data.
-    #[error("it does not understand the request; use the release that it runs")]
+    #[error("the node cannot parse the request; use the same release as the node")]
     Malformed,
     /// The answer is longer than [`OPERATOR_ANSWER_BYTES_MAX`].
-    #[error("the answer has more than {OPERATOR_ANSWER_BYTES_MAX} bytes; ask for less at once")]
+    #[error("the answer exceeds {OPERATOR_ANSWER_BYTES_MAX} bytes; request less data")]
     AnswerTooLong,
     /// The deadline has passed. The request may have been executed.
-    #[error("it did not answer in time; look whether the request was carried out, and try again")]
+    #[error(
+        "the node did not answer in time; check whether the request took effect, then try again"
+    )]
     Late,
     /// The node is stopping.
-    #[error("it is stopping; try again after its restart")]
+    #[error("the node is stopping; try again after it restarts")]
     Stopping,
     /// The node stopped while its program processed the request, which may have been executed.
-    #[error("it was stopped before it answered; look whether the request was carried out")]
+    #[error("the node stopped before it answered; check whether the request took effect")]
     Interrupted,
 }
 

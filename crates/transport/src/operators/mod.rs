@@ -28,7 +28,7 @@ use crate::operators::exchange::{ExchangeError, RequestRejection};
 /// operator know that its certificate was accepted.
 pub(crate) const WELCOME: [u8; 1] = [1];
 
-/// Receives the requests of operators, one by one. See
+/// Receives operator requests, one by one. See
 /// [`Endpoint::operators`](crate::Endpoint::operators).
 #[derive(Debug)]
 pub struct Operators {
@@ -36,7 +36,7 @@ pub struct Operators {
     stopping: watch::Receiver<bool>,
 }
 
-/// A request of an operator. If it is dropped, the operator is told that it was refused.
+/// An operator request. If it is dropped, the operator is told that it was refused.
 #[derive(Debug)]
 pub struct OperatorRequest {
     /// Name of the operator, from the certificate.
@@ -103,7 +103,7 @@ impl OperatorQueue {
     }
 
     /// Waits until all operators have disconnected.
-    pub(crate) async fn left(&self) {
+    pub(crate) async fn all_disconnected(&self) {
         // Fails only if the semaphore is closed, which never happens.
         let _ = self.slots.acquire_many(OPERATORS_MAX as u32).await;
     }
@@ -114,13 +114,13 @@ pub(crate) async fn serve(shared: Arc<Shared>, connection: Connection, operator:
     let from = connection.remote_address();
     let Ok(_slot) = shared.operator_queue.slots.clone().try_acquire_owned() else {
         shared.meters.refuse(Refusal::Busy, from);
-        let reason_text = format!("{} serves {OPERATORS_MAX} operators already", shared.name);
+        let reason_text = format!("{} already serves {OPERATORS_MAX} operators", shared.name);
         return connection.close(Close::Busy.code(), reason_text.as_bytes());
     };
-    tracing::info!(operator, "an operator has connected from {from}");
+    tracing::info!(operator, "operator connected from {from}");
     let (close, reason_text) = serve_connection(&shared, &connection, &operator).await;
     connection.close(close.code(), reason_text.as_bytes());
-    tracing::info!(operator, "an operator has gone");
+    tracing::info!(operator, "operator disconnected");
 }
 
 /// Answers requests until the connection must end. Returns the reason.
@@ -157,7 +157,7 @@ async fn serve_connection(
             reason_text = &mut revoked => return (Close::Refused, reason_text),
             () = &mut aged => break (Close::Aged, "the connection reached its maximum age"),
             () = sleep(idle_timeout), if requests.is_empty() => {
-                break (Close::Aged, "no requests for a while");
+                break (Close::Aged, "idle timeout");
             }
         }
     };
@@ -229,7 +229,7 @@ impl Request {
             }
         };
         if answer.len() > OPERATOR_ANSWER_BYTES_MAX {
-            tracing::warn!("an answer to an operator has {} bytes, too many", answer.len());
+            tracing::warn!("an answer to an operator is too long ({} bytes)", answer.len());
             return Err(Some(RequestRejection::AnswerTooLong));
         }
         exchange::send(send, answer).await.map_err(|_| None)?;

@@ -198,7 +198,7 @@ fn node_name(
     expected: &ClusterName,
 ) -> Result<NodeName, IdentityError> {
     match subject(path, certificate, Holder::Node)? {
-        Subject::Node { name, cluster } => of_cluster(path, name, cluster, expected),
+        Subject::Node { name, cluster } => check_cluster(path, name, cluster, expected),
         Subject::Operator { .. } | Subject::Authority { .. } => {
             Err(IdentityError::NotANode { path: path.to_owned() })
         }
@@ -211,7 +211,7 @@ fn operator_name(
     expected: &ClusterName,
 ) -> Result<NodeName, IdentityError> {
     match subject(path, certificate, Holder::Operator)? {
-        Subject::Operator { name, cluster } => of_cluster(path, name, cluster, expected),
+        Subject::Operator { name, cluster } => check_cluster(path, name, cluster, expected),
         Subject::Node { .. } | Subject::Authority { .. } => {
             Err(IdentityError::NotAnOperator { path: path.to_owned() })
         }
@@ -241,7 +241,7 @@ fn subject(
     })
 }
 
-fn of_cluster(
+fn check_cluster(
     path: &Path,
     name: NodeName,
     found: ClusterName,

@@ -50,11 +50,11 @@ impl Lifetime {
             return None;
         }
         let what = match left.as_secs() / HOUR {
-            0 if left.is_zero() => "has expired, and no node makes a link with it".to_owned(),
+            0 if left.is_zero() => "has expired, so other nodes refuse new links".to_owned(),
             hours if hours < 48 => format!("expires in {hours} hours"),
             hours => format!("expires in {} days", hours / 24),
         };
-        Some(format!("the certificate of this node {what}: make a new one with `cert renew`"))
+        Some(format!("this node's certificate {what}: renew it with `cert renew`"))
     }
 }
 
@@ -83,7 +83,7 @@ mod tests {
         };
         let year = warnings(365);
         assert_eq!(year(334), None);
-        assert!(year(335).unwrap().contains("expires in 30 days: make a new one"));
+        assert!(year(335).unwrap().contains("expires in 30 days: renew it"));
         assert!(year(364).unwrap().contains("expires in 24 hours"));
         assert!(year(365).unwrap().contains("has expired"));
         let week = warnings(9);

@@ -73,7 +73,7 @@ impl fmt::Display for Holder {
 #[derive(Debug, Error)]
 pub enum IdentityError {
     /// A file is missing or cannot be read.
-    #[error("cannot read {what} {path}: {source}; make it with `cert`, or correct the path")]
+    #[error("cannot read {what} {path}: {source}; create it with `cert`, or correct the path")]
     Read {
         /// The expected content.
         what: TlsFile,
@@ -84,7 +84,8 @@ pub enum IdentityError {
     },
     /// Other users can read the private key and could impersonate its holder.
     #[error(
-        "the private key {path} can be read by others (permissions {permissions:04o}); run: chmod 600 {path}"
+        "the private key {path} can be read by others (permissions {permissions:04o}); run: chmod \
+         600 {path}"
     )]
     Exposed {
         /// The key.
@@ -93,7 +94,7 @@ pub enum IdentityError {
         permissions: u32,
     },
     /// The file contains no PEM section of the expected kind.
-    #[error("{path} holds no {what} in PEM form; give the file that `cert` wrote")]
+    #[error("{path} contains no {what} in PEM format; use the file that `cert` wrote")]
     NotPem {
         /// The expected content.
         what: TlsFile,
@@ -101,7 +102,7 @@ pub enum IdentityError {
         path: PathBuf,
     },
     /// The certificate cannot be parsed or verified.
-    #[error("the {what} {path} is unusable: {detail:?}; give the file that `cert` wrote")]
+    #[error("the {what} {path} is unusable: {detail:?}; use the file that `cert` wrote")]
     Unusable {
         /// The expected content.
         what: TlsFile,
@@ -111,7 +112,7 @@ pub enum IdentityError {
         detail: webpki::Error,
     },
     /// The private key cannot be used.
-    #[error("the private key {path} is unusable; issue it again with `cert {holder}`")]
+    #[error("the private key {path} is unusable; reissue it with `cert {holder}`")]
     UnusableKey {
         /// The key.
         path: PathBuf,
@@ -120,7 +121,8 @@ pub enum IdentityError {
     },
     /// The certificate and the key do not match.
     #[error(
-        "the key {key} does not belong to the certificate {cert}; give the pair that was issued together"
+        "the key {key} does not belong to the certificate {cert}; use the pair that was issued \
+         together"
     )]
     KeyMismatch {
         /// The certificate.
@@ -130,7 +132,8 @@ pub enum IdentityError {
     },
     /// The certificate is no longer valid.
     #[error(
-        "the certificate {path} has expired; issue a new one with `cert {holder}`, or correct this machine's clock"
+        "the certificate {path} has expired; issue a new one with `cert {holder}`, or correct this \
+         machine's clock"
     )]
     Expired {
         /// The certificate.
@@ -140,7 +143,8 @@ pub enum IdentityError {
     },
     /// The certificate is not valid yet.
     #[error(
-        "the certificate {path} is not valid yet; correct this machine's clock, or issue it again with `cert {holder}`"
+        "the certificate {path} is not valid yet; correct this machine's clock, or reissue it with \
+         `cert {holder}`"
     )]
     NotYetValid {
         /// The certificate.
@@ -150,7 +154,8 @@ pub enum IdentityError {
     },
     /// The certificate was issued by another authority.
     #[error(
-        "the certificate {cert} was not issued by the authority in {ca}; issue it with the authority of this cluster"
+        "the certificate {cert} was not issued by the authority in {ca}; issue it with this \
+         cluster's authority"
     )]
     OtherAuthority {
         /// The certificate.
@@ -160,7 +165,8 @@ pub enum IdentityError {
     },
     /// The certificate is for another cluster.
     #[error(
-        "the certificate {path} is for cluster {found}, not for {expected}; correct the name of the cluster (`cluster.name`), or issue a certificate for {expected}"
+        "the certificate {path} is for cluster {found}, not for {expected}; correct the cluster \
+         name (`cluster.name`), or issue a certificate for {expected}"
     )]
     OtherCluster {
         /// The certificate.

@@ -43,7 +43,7 @@ pub enum IssueError {
     #[error(transparent)]
     Identity(#[from] Box<IdentityError>),
     /// A file of the authority cannot be read.
-    #[error("cannot read {path}: {source}; make an authority with `cert ca`")]
+    #[error("cannot read {path}: {source}; create an authority with `cert ca`")]
     Read {
         /// The file.
         path: PathBuf,
@@ -51,15 +51,15 @@ pub enum IssueError {
         source: io::Error,
     },
     /// The certificate of the authority was not written by [`Ca::create`].
-    #[error("{path} is not the certificate of a cluster's authority; make one with `cert ca`")]
+    #[error("{path} is not a cluster's CA certificate; create one with `cert ca`")]
     NotAnAuthority {
         /// The file.
         path: PathBuf,
     },
     /// The revocation list would exceed the size limit of the nodes.
     #[error(
-        "the revocation list is full ({REVOCATION_LIST_BYTES_MAX} bytes); make another authority \
-         with `cert ca`, and let it issue the certificates that are still needed"
+        "the revocation list is full ({REVOCATION_LIST_BYTES_MAX} bytes); create a new authority \
+         with `cert ca` and reissue the certificates that are still needed"
     )]
     ListFull,
 }
@@ -339,7 +339,7 @@ mod tests {
 
     #[cfg(unix)]
     #[test]
-    fn keys_are_for_their_owner_and_nothing_is_overwritten() {
+    fn key_files_are_private_and_never_overwritten() {
         use std::os::unix::fs::PermissionsExt;
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("key.pem");
@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn a_loaded_authority_issues_like_the_one_that_was_created() {
+    fn a_loaded_authority_issues_valid_certificates() {
         let dir = tempfile::tempdir().unwrap();
         let cluster: ClusterName = "c1".parse().unwrap();
         let ca = Ca::create(&cluster, Validity::days(10)).unwrap();

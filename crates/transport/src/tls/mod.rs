@@ -194,7 +194,7 @@ pub(crate) fn authenticate(
     cluster: &ClusterName,
 ) -> Result<NodeName, Refusal> {
     match subject(connection)? {
-        Some(Subject::Node { name, cluster: found }) => of_cluster(name, &found, cluster),
+        Some(Subject::Node { name, cluster: found }) => check_cluster(name, &found, cluster),
         Some(Subject::Operator { .. } | Subject::Authority { .. }) | None => Err(Refusal::NotANode),
     }
 }
@@ -205,7 +205,7 @@ pub(crate) fn authenticate_operator(
     cluster: &ClusterName,
 ) -> Result<NodeName, Refusal> {
     match subject(connection)? {
-        Some(Subject::Operator { name, cluster: found }) => of_cluster(name, &found, cluster),
+        Some(Subject::Operator { name, cluster: found }) => check_cluster(name, &found, cluster),
         Some(Subject::Node { .. } | Subject::Authority { .. }) | None => {
             Err(Refusal::NotAnOperator)
         }
@@ -224,7 +224,7 @@ pub(crate) fn certificate_of(connection: &Connection) -> Option<CertificateDer<'
     chain.into_iter().next()
 }
 
-fn of_cluster(
+fn check_cluster(
     name: NodeName,
     found: &ClusterName,
     expected: &ClusterName,

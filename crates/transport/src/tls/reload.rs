@@ -33,23 +33,23 @@ pub(crate) async fn run(shared: Arc<Shared>, mut identity: Identity, every: Dura
             Ok(Ok(Some(reload))) => {
                 unreadable = false;
                 seen = reload.fingerprint;
-                if let Some(new) = take_over(&shared, reload.identity) {
+                if let Some(new) = apply_identity(&shared, reload.identity) {
                     identity = new;
                     warned_at = None;
                 }
             }
             Ok(Err(error)) if !unreadable => {
                 unreadable = true;
-                keep(&shared, &error);
+                report_failure(&shared, &error);
             }
             Ok(Err(_)) | Err(_) => {}
         }
-        note_expiry(&shared, &identity, &mut warned_at);
+        report_expiry(&shared, &identity, &mut warned_at);
     }
 }
 
 /// Updates the expiry in the counters, and logs a warning once a day when it is near.
-fn note_expiry(shared: &Shared, identity: &Identity, warned_at: &mut Option<Instant>) {
+fn report_expiry(shared: &Shared, identity: &Identity, warned_at: &mut Option<Instant>) {
     let Some(lifetime) = &identity.credentials().lifetime else { return };
     shared.meters.certificate_expires.store(lifetime.until(), Ordering::Relaxed);
     if warned_at.is_none_or(|at| at.elapsed() >= EXPIRY_LOG_INTERVAL)
@@ -61,11 +61,14 @@ fn note_expiry(shared: &Shared, identity: &Identity, warned_at: &mut Option<Inst
 }
 
 /// Applies the new identity to new connections. Returns `None` if it is invalid.
-fn take_over(shared: &Shared, loaded: Result<Identity, IdentityError>) -> Option<Identity> {
-    let identity = loaded.inspect_err(|error| keep(shared, error)).ok()?;
+fn apply_identity(shared: &Shared, loaded: Result<Identity, IdentityError>) -> Option<Identity> {
+    let identity = loaded.inspect_err(|error| report_failure(shared, error)).ok()?;
     if *identity.name() != shared.name {
         let name = identity.name();
-        keep(shared, &format!("the new certificate is for node {name}; restart the node"));
+        report_failure(
+            shared,
+            &format!("the new certificate is for node {name}; restart the node"),
+        );
         return None;
     }
     match Settings::new(&identity, &shared.limits) {
@@ -74,17 +77,17 @@ fn take_over(shared: &Shared, loaded: Result<Identity, IdentityError>) -> Option
             *shared.settings.write() = settings;
             shared.revocations.trust(identity.credentials().authorities.clone());
             count(&shared.meters.reloads);
-            tracing::info!("took over changed certificate files");
+            tracing::info!("reloaded the certificate files");
             Some(identity)
         }
         Err(error) => {
-            keep(shared, &error);
+            report_failure(shared, &error);
             None
         }
     }
 }
 
-fn keep(shared: &Shared, why: &dyn std::fmt::Display) {
+fn report_failure(shared: &Shared, why: &dyn std::fmt::Display) {
     count(&shared.meters.reloads_failed);
     tracing::warn!("cannot reload the certificate files; the old ones stay in use: {why}");
 }

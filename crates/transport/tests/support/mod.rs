@@ -29,7 +29,7 @@ pub const NOWHERE: &str = "127.0.0.1:1";
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Two days that are over.
+/// Two days that ended yesterday.
 pub fn past() -> Validity {
     let now = SystemTime::now();
     Validity { from: now - 3 * DAY, until: now - DAY }
@@ -47,7 +47,7 @@ pub fn runtime() -> Runtime {
 }
 
 /// Timeouts longer than the test, so that it cannot pass by mere silence.
-pub fn patient(mut config: EndpointConfig) -> EndpointConfig {
+pub fn long_timeouts(mut config: EndpointConfig) -> EndpointConfig {
     config.limits.control_idle_timeout = 2 * TIME_LIMIT;
     config.limits.data_idle_timeout = 2 * TIME_LIMIT;
     config
@@ -180,7 +180,7 @@ impl Node {
     pub async fn up(&mut self) -> String {
         let event = self.next().await;
         let Event::Up { hello, .. } = event else {
-            panic!("{}: not up but {event:?}", self.name);
+            panic!("{}: expected Up, got {event:?}", self.name);
         };
         String::from_utf8(hello.to_vec()).unwrap()
     }
@@ -189,7 +189,7 @@ impl Node {
     pub async fn down(&mut self) -> transport::DownReason {
         let event = self.next().await;
         let Event::Down { reason, .. } = event else {
-            panic!("{}: not down but {event:?}", self.name);
+            panic!("{}: expected Down, got {event:?}", self.name);
         };
         reason
     }
@@ -198,7 +198,7 @@ impl Node {
     pub async fn frame(&mut self) -> (Lane, Bytes) {
         let event = self.next().await;
         let Event::Frame { lane, frame, .. } = event else {
-            panic!("{}: not frame but {event:?}", self.name);
+            panic!("{}: expected a frame, got {event:?}", self.name);
         };
         (lane, frame)
     }
@@ -233,5 +233,5 @@ pub async fn until(condition: impl Fn() -> bool) {
             ticks.tick().await;
         }
     };
-    timeout(TIME_LIMIT, poll).await.expect("the condition does not come true");
+    timeout(TIME_LIMIT, poll).await.expect("timed out waiting for the condition");
 }

@@ -13,7 +13,7 @@ use super::{Cluster, Node, TIME_LIMIT, limits, node_name};
 /// The application protocol of operators.
 pub const PROTOCOL: &[u8] = b"replica-operators/1";
 
-/// Maximum number of concurrent connections of operators.
+/// Maximum number of concurrent operator connections.
 pub const OPERATORS_MAX: usize = 8;
 
 /// Maximum number of concurrent requests per connection.
@@ -71,24 +71,28 @@ pub async fn ask(
 }
 
 /// Expects that the connection fails, with this text in a one-line error.
-pub async fn unconnected(identity: &OperatorIdentity, address: &str, tells: &str) -> OperatorError {
+pub async fn connect_error(
+    identity: &OperatorIdentity,
+    address: &str,
+    expected: &str,
+) -> OperatorError {
     let limits = limits();
     let connect = Operator::connect(identity, address, &limits);
-    let error = timeout(TIME_LIMIT, connect).await.expect("it hangs").unwrap_err();
-    one_line(&error, tells);
+    let error = timeout(TIME_LIMIT, connect).await.expect("connecting timed out").unwrap_err();
+    assert_one_line(&error, expected);
     error
 }
 
-pub fn one_line(error: &OperatorError, tells: &str) {
+pub fn assert_one_line(error: &OperatorError, expected: &str) {
     let text = error.to_string();
-    assert!(text.contains(tells) && !text.contains('\n'), "{text}");
+    assert!(text.contains(expected) && !text.contains('\n'), "{text}");
     let remedy = text.split_once(';').or_else(|| text.split_once(": start"));
     assert!(remedy.is_some_and(|(_, remedy)| !remedy.is_empty()), "no remedy: {text}");
 }
 
 pub fn why(outcome: Result<Bytes, OperatorError>) -> RequestRejection {
     let error = outcome.expect_err("it must not be answered");
-    one_line(&error, "n1 does not answer");
+    assert_one_line(&error, "the request to n1 failed");
     let OperatorError::Unanswered { why, .. } = error else {
         panic!("{error}");
     };

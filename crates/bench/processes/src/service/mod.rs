@@ -12,26 +12,27 @@ use cluster_tests::node_program::NodeProgram;
 use cluster_tests::wait::run_for;
 use serde::Serialize;
 
-use crate::load::{self, Load, Measured, quantile_ms};
+use crate::load::{self, Load, Measurement, quantile_ms};
 use crate::servers::{Kind, Servers};
 
 /// Length of the short load with several clients in each session. It is only checked.
 const PARALLEL_LENGTH: Duration = Duration::from_secs(1);
 
-/// How long single writes are followed to another node.
+/// How long the propagation delay of single writes is measured.
 const PROPAGATION_LENGTH: Duration = Duration::from_secs(1);
 
-/// After the logins, until the memory is read: copies still arrive.
+/// Time for copies to arrive after the logins, before memory is measured.
 const REPLICATION_TIME: Duration = Duration::from_millis(500);
 
 /// Compares services that differ only in how they store sessions: requests, logins, memory, and
-/// what was lost. Needs the Debian packages redis-server, libtomcat10-java and default-jdk-headless.
+/// what was lost. Needs the Debian packages redis-server, libtomcat10-java and
+/// default-jdk-headless.
 #[derive(Debug, Args)]
 pub(crate) struct Settings {
     /// Measure only these, separated by commas
     #[arg(long, value_enum, value_delimiter = ',')]
     only: Vec<Kind>,
-    /// Measure each service this often, in turns. The results are medians
+    /// Interleaved rounds per service. The results are medians
     #[arg(long, default_value_t = 5)]
     rounds: usize,
     /// Length of each load, in seconds
@@ -65,9 +66,9 @@ struct Contender {
 /// The results of one round.
 #[derive(Debug, Serialize)]
 struct Round {
-    mixed: Measured,
-    parallel: Measured,
-    logins: Measured,
+    mixed: Measurement,
+    parallel: Measurement,
+    logins: Measurement,
     /// Memory of all processes together, for each session that was created.
     bytes_per_session: f64,
     /// Not measured without sessions.

@@ -9,10 +9,10 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::{Contender, Propagation, Round, Settings};
-use crate::load::{Checked, Measured};
+use crate::load::{CheckCounts, Measurement};
 use crate::servers::{Kind, NODES};
 
-/// The results of a service: medians of all rounds, and sums of what was wrong.
+/// The results of a service: medians of all rounds, and error totals.
 #[derive(Debug, Serialize)]
 struct Row {
     title: String,
@@ -23,14 +23,14 @@ struct Row {
     p99_ms: f64,
     logins_per_second: f64,
     logins_per_cpu_second: f64,
-    /// Memory. Like the next figures not known without sessions.
+    /// Memory. This and the next two figures are `None` without sessions.
     bytes_per_copy: Option<f64>,
-    /// A new value on another node, after the response to the write: p50, p99, p99.9.
+    /// Time from a write's response until another node serves it: p50, p99, p99.9.
     propagation_ms: Option<[f64; 3]>,
     /// Network traffic for each copy on another node: without other load, and under load.
     bytes_per_write: Option<[f64; 2]>,
-    checked: Checked,
-    checked_parallel: Checked,
+    checked: CheckCounts,
+    checked_parallel: CheckCounts,
 }
 
 impl Row {
@@ -41,8 +41,8 @@ impl Row {
             values.sort_unstable_by(f64::total_cmp);
             values.get(values.len() / 2).copied().unwrap_or_default()
         };
-        let sum = |load: fn(&Round) -> &Measured| {
-            let mut sum = Checked::default();
+        let sum = |load: fn(&Round) -> &Measurement| {
+            let mut sum = CheckCounts::default();
             rounds.iter().for_each(|round| sum.add(load(round).checked));
             sum
         };
@@ -146,7 +146,7 @@ fn markdown(settings: &Settings, rows: &[Row]) -> String {
              lost writes |\n|---|---|---|---|---|---|---|---|---|\n";
     for row in with_sessions() {
         let _ = write!(text, "| {} |", row.title);
-        for Checked { writes, refused, stale, lost } in [row.checked, row.checked_parallel] {
+        for CheckCounts { writes, refused, stale, lost } in [row.checked, row.checked_parallel] {
             let _ = write!(text, " {writes} | {refused} | {stale} | {lost} |");
         }
         text.push('\n');

@@ -5,7 +5,7 @@ const Picture = (() => {
   const DOTS_MAX = 120;
   const ARC_MAX = 4;
   const GOLDEN_ANGLE = Math.PI * (3 - Math.sqrt(5));
-  const calm = matchMedia('(prefers-reduced-motion: reduce)');
+  const reducedMotion = matchMedia('(prefers-reduced-motion: reduce)');
   const narrow = matchMedia('(max-width: 56rem)');
   const svg = document.getElementById('picture');
   const nodes = new Map();   // name → { x, y, group, halo, dots, count, badgeText, way, links }
@@ -21,25 +21,25 @@ const Picture = (() => {
     return element;
   }
 
-  // Few nodes stand in an arc above the visitor, so that no node hides the link between two others.
+  // A few nodes form an arc above the visitor, so that no node hides the link between two others.
   // The arc is flat on a phone, where the picture shares the screen with the buttons. Many nodes
-  // stand in a circle around the visitor. Sets the size of the picture as well.
+  // form a circle around the visitor. Sets the size of the picture as well.
   function arrange(total) {
     const isArc = total <= ARC_MAX;
     const [gap, rise, drop] = narrow.matches ? [40, 34, 110] : [90, 170, 154];
     radius = isArc ? 60 : 38;
     visitor = { x: 0, y: isArc ? drop : 0 };
-    const places = Array.from({ length: total }, (_, index) => {
+    const positions = Array.from({ length: total }, (_, index) => {
       const angle = Math.PI * (2 * index / total - .5);
       if (!isArc) return { x: 210 * Math.cos(angle), y: 180 * Math.sin(angle) };
       const offset = index - (total - 1) / 2;
       return { x: offset * (2 * radius + gap), y: -rise * (1 - (2 * offset / Math.max(total - 1, 1)) ** 2) };
     });
-    const xs = places.map(({ x }) => x), ys = places.map(({ y }) => y), edge = radius + 20;
+    const xs = positions.map(({ x }) => x), ys = positions.map(({ y }) => y), edge = radius + 20;
     const [left, top] = [Math.min(...xs) - edge, Math.min(...ys) - edge];
     const bottom = Math.max(visitor.y + 38, Math.max(...ys) + edge);
     svg.setAttribute('viewBox', `${left} ${top} ${Math.max(...xs) + edge - left} ${bottom - top}`);
-    return places;
+    return positions;
   }
 
   // Builds everything once; `update` changes it.
@@ -47,14 +47,14 @@ const Picture = (() => {
     svg.replaceChildren();
     nodes.clear();
     svg.classList.toggle('crowded', names.length > ARC_MAX);
-    const places = arrange(names.length);
+    const positions = arrange(names.length);
     const links = make('g', {}, svg), ways = make('g', {}, svg);
     moving = make('g', {}, svg);
     const line = (kind, a, b, parent) => make('line', { class: kind, x1: a.x, y1: a.y, x2: b.x, y2: b.y }, parent);
     names.forEach((name, i) => {
-      const node = buildNode(name, places[i]);
-      node.way = line('way', visitor, places[i], ways);
-      node.links = new Map(names.slice(0, i).map((other, j) => [other, line('link', places[j], places[i], links)]));
+      const node = buildNode(name, positions[i]);
+      node.way = line('way', visitor, positions[i], ways);
+      node.links = new Map(names.slice(0, i).map((other, j) => [other, line('link', positions[j], positions[i], links)]));
       nodes.set(name, node);
     });
     buildVisitor();
@@ -131,7 +131,7 @@ const Picture = (() => {
   // A node has answered: the request, the halo, and after a write its copies to the other nodes.
   async function served(name, isWrite, views) {
     const node = nodes.get(name);
-    if (!node || calm.matches) return;
+    if (!node || reducedMotion.matches) return;
     await travel('request', visitor, node, 260, 8);
     node.halo.animate([{ opacity: .55 }, { opacity: 0 }], { duration: 900, easing: 'ease-out' });
     travel('request', node, visitor, 320, 6);

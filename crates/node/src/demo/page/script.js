@@ -7,7 +7,7 @@ const OWN_SESSION_MS = 1000;
 const JOURNAL_LINES_MAX = 300;
 const AT_ONCE = 20;
 const THEMES = ['day', 'night', 'sea', 'ember'];
-const WORDS = { up: 'running', starting: 'starting', paused: 'paused', ending: 'stopping', dead: 'dead', silent: 'no answer' };
+const STATE_LABELS = { up: 'running', starting: 'starting', paused: 'paused', ending: 'stopping', dead: 'dead', silent: 'no answer' };
 
 const byId = (id) => document.getElementById(id);
 const state = {
@@ -60,7 +60,7 @@ function note(who, text, { yours = false, failed = false, atMs = null } = {}) {
 }
 
 // The result of the latest action. `kind`: good or bad; without one, what the button does.
-function announce(kind = '', text = '', detail = 'The page then goes on with another node, and says here what was lost.') {
+function announce(kind = '', text = '', detail = 'The page then switches to another node and shows here whether anything was lost.') {
   const banner = byId('banner');
   if (banner.textContent === text + detail) return; // A screen reader would read it again.
   banner.className = kind;
@@ -163,7 +163,7 @@ async function ask(path, fields = null, options = {}) {
   return result;
 }
 
-// Sends twenty requests in one moment: of this visitor, or of as many new ones.
+// Sends twenty concurrent requests: as this visitor, or as twenty new ones.
 function crowd(asGuest) {
   const send = () => asGuest ? request('/shop/state', null, { asGuest }) : request('/shop/visit', {});
   return Promise.all(Array.from({ length: AT_ONCE }, send));
@@ -191,7 +191,7 @@ async function many(asGuest) {
 
 // ---- the kill -----------------------------------------------------------------------------
 
-// What `after` lacks of `before`.
+// What is in `before` but missing from `after`.
 function lossesOf(before, after) {
   const lost = before.cart.filter((item) => !after.cart.includes(item));
   if (after.visits < before.visits) lost.push(plural(before.visits - after.visits, 'visit'));
@@ -199,8 +199,8 @@ function lossesOf(before, after) {
   return lost;
 }
 
-// Judges the first answer after a kill by its content.
-function judge(killed, before, { data, node }, tookMs) {
+// The banner for the first response after a kill.
+function killResult(killed, before, { data, node }, tookMs) {
   const lost = lossesOf(before, data);
   if (lost.length) {
     return ['bad', `Lost: ${list(lost)}. Now on ${node}.`,
@@ -212,7 +212,7 @@ function judge(killed, before, { data, node }, tookMs) {
     `${killed} was killed. ${node} answered ${Math.round(tookMs)} ms later.`];
 }
 
-// Kills a node and goes on. The next request tries the same node first, so the answer shows
+// Kills a node and continues. The next request tries the same node first, so the answer shows
 // whether it is dead.
 async function kill(name) {
   if (state.isKilling || !state.session) return act(name, 'kill');
@@ -225,7 +225,7 @@ async function kill(name) {
     result = await request('/shop/state', null, { node: name });
     show(result);
   }
-  announce(...judge(name, before, result, performance.now() - started));
+  announce(...killResult(name, before, result, performance.now() - started));
   state.isKilling = false;
 }
 
@@ -284,7 +284,7 @@ function setButton(card, className, name, action, words, enabled) {
 function updateCard(name, node, view) {
   const card = byId(`node-${name}`);
   card.className = view.look;
-  card.querySelector('.state').textContent = WORDS[view.look];
+  card.querySelector('.state').textContent = STATE_LABELS[view.look];
   const facts = [node.pid ? `pid ${node.pid}` : 'no process'];
   if (view.held > 0) facts.push(plural(view.held, 'session'));
   if (view.badge) facts.push(view.badge);
@@ -308,7 +308,7 @@ function viewOf(node, nodes) {
   const held = phase === 'dead' || phase === 'starting' && !answers ? 0 : status?.sessions ?? 0;
   let badge = '';
   if (answers && others.length > 0 && status.health.startsWith('starting')) badge = 'catching up';
-  // Every write needs a moment to reach the others. Only what lasts is worth a badge.
+  // Every write needs a moment to reach the others. Only persistent lag gets a badge.
   else if (phase !== 'dead' && behind > 0 && state.views.get(node.name)?.behind > 0) badge = `${behind} behind`;
   let down = [];
   if (phase !== 'up') down = nodes.map((other) => other.name);
@@ -316,7 +316,7 @@ function viewOf(node, nodes) {
   return {
     look, held, behind, badge, down: new Set(down),
     holdsOwn: phase !== 'dead' && state.holders.has(node.name),
-    words: look === 'up' ? plural(held, 'session') : WORDS[look],
+    words: look === 'up' ? plural(held, 'session') : STATE_LABELS[look],
   };
 }
 

@@ -10,8 +10,8 @@ fn in_a_large_cluster() -> Liveness {
     liveness.handle_up(&"d".into(), Incarnation(4), Time(0));
     // Both answer the first heartbeat.
     for name in ["b", "d"] {
-        let send_heartbeat = Heartbeat { sent: Time(10), echo: Some((Time(0), 0)) };
-        liveness.handle_heartbeat(&name.into(), send_heartbeat, Time(10));
+        let heartbeat = Heartbeat { sent: Time(10), echo: Some((Time(0), 0)) };
+        liveness.handle_heartbeat(&name.into(), heartbeat, Time(10));
     }
     drain(&mut liveness);
     // A distant peer gets no heartbeats while no message is expected from it.
@@ -25,8 +25,8 @@ fn run(liveness: &mut Liveness, ms: std::ops::Range<u64>) -> Vec<(u64, &'static 
     let mut happened = Vec::new();
     for ms in ms.step_by(TICK_MS as usize) {
         if ms.is_multiple_of(HEARTBEAT_MS) {
-            let send_heartbeat = Heartbeat { sent: Time(ms), echo: None };
-            liveness.handle_heartbeat(&"b".into(), send_heartbeat, Time(ms));
+            let heartbeat = Heartbeat { sent: Time(ms), echo: None };
+            liveness.handle_heartbeat(&"b".into(), heartbeat, Time(ms));
         }
         liveness.handle_tick(Time(ms));
         happened.extend(distant_events(liveness).into_iter().map(|what| (ms, what)));
@@ -36,9 +36,9 @@ fn run(liveness: &mut Liveness, ms: std::ops::Range<u64>) -> Vec<(u64, &'static 
 
 fn distant_events(liveness: &mut Liveness) -> Vec<&'static str> {
     let d: MemberName = "d".into();
-    let words = drain(liveness).into_iter().filter_map(|event| match event {
-        LivenessEvent::Send(name, send_heartbeat) if name == d => {
-            Some(if send_heartbeat.echo.is_none() { "asked" } else { "answered" })
+    let events = drain(liveness).into_iter().filter_map(|event| match event {
+        LivenessEvent::Send(name, heartbeat) if name == d => {
+            Some(if heartbeat.echo.is_none() { "probed" } else { "answered" })
         }
         LivenessEvent::Suspected(name, Incarnation(4)) if name == d => Some("suspected"),
         LivenessEvent::Reachable(name, Incarnation(4)) if name == d => Some("reachable"),
@@ -47,7 +47,7 @@ fn distant_events(liveness: &mut Liveness) -> Vec<&'static str> {
         | LivenessEvent::Reachable(..)
         | LivenessEvent::Clock(_) => None,
     });
-    words.collect()
+    events.collect()
 }
 
 /// Tests rule suspect-silent-peers (D1).
@@ -66,12 +66,12 @@ fn a_distant_peer_that_does_not_answer_is_probed_and_suspected() {
     let mut liveness = in_a_large_cluster();
     liveness.handle_request_sent(&"d".into(), Time(20_000));
     liveness.handle_request_sent(&"d".into(), Time(20_300));
-    let asked = (20_500..=22_000).step_by(HEARTBEAT_MS as usize).map(|ms| (ms, "asked"));
-    let mut expected: Vec<_> = asked.collect();
-    expected.extend([(22_050, "suspected"), (22_500, "asked"), (23_000, "asked")]);
+    let probed = (20_500..=22_000).step_by(HEARTBEAT_MS as usize).map(|ms| (ms, "probed"));
+    let mut expected: Vec<_> = probed.collect();
+    expected.extend([(22_050, "suspected"), (22_500, "probed"), (23_000, "probed")]);
     assert_eq!(run(&mut liveness, 20_000..23_050), expected);
     let long = |ms| liveness.suspected_for(ms, Time(23_050)).count();
-    assert_eq!((long(1_000), long(1_001)), (1, 0), "its link may have to be made anew");
+    assert_eq!((long(1_000), long(1_001)), (1, 0), "suspected for exactly one second");
     let answer = Heartbeat { sent: Time(23_060), echo: Some((Time(23_000), 10)) };
     liveness.handle_heartbeat(&"d".into(), answer, Time(23_060));
     assert_eq!(distant_events(&mut liveness), ["reachable"], "an answer is not answered");
@@ -99,34 +99,37 @@ fn any_message_shows_that_a_distant_peer_is_alive() {
     }
     assert!(
         !liveness.answering().any(|incarnation| incarnation == Incarnation(2)),
-        "a neighbour owes heartbeats"
+        "only heartbeats count for a neighbour"
     );
 }
 
 /// Tests rule suspect-silent-peers (D1): a probe is answered at once, and an answer is not, so that
 /// the exchange ends.
 #[test]
-fn a_question_of_a_distant_peer_is_answered() {
+fn a_probe_from_a_distant_peer_is_answered() {
     let mut liveness = in_a_large_cluster();
-    for (echo, words) in [(None, &["answered"][..]), (Some((Time(0), 5)), &[])] {
-        let send_heartbeat = Heartbeat { sent: Time(20_000), echo };
-        liveness.handle_heartbeat(&"d".into(), send_heartbeat, Time(20_000));
-        assert_eq!(distant_events(&mut liveness), words);
+    for (echo, events) in [(None, &["answered"][..]), (Some((Time(0), 5)), &[])] {
+        let heartbeat = Heartbeat { sent: Time(20_000), echo };
+        liveness.handle_heartbeat(&"d".into(), heartbeat, Time(20_000));
+        assert_eq!(distant_events(&mut liveness), events);
     }
 }
 
 /// Tests rule suspect-silent-peers (D1): a late neighbour is probed, because in its earlier view
 /// this process may be distant.
 #[test]
-fn a_neighbour_that_is_late_is_asked() {
+fn a_late_neighbour_is_probed() {
     let mut liveness = in_a_large_cluster();
-    let mut asked = Vec::new();
+    let mut probed = Vec::new();
     for ms in (20_000..=22_000).step_by(TICK_MS as usize) {
         liveness.handle_tick(Time(ms));
-        let is_question = |event: &LivenessEvent| matches!(event, LivenessEvent::Send(name, send_heartbeat) if *name == "b".into() && send_heartbeat.echo.is_none());
-        asked.extend(drain(&mut liveness).iter().filter(|event| is_question(event)).map(|_| ms));
+        let is_probe = |event: &LivenessEvent| {
+            let LivenessEvent::Send(name, heartbeat) = event else { return false };
+            *name == "b".into() && heartbeat.echo.is_none()
+        };
+        probed.extend(drain(&mut liveness).iter().filter(|event| is_probe(event)).map(|_| ms));
     }
-    assert_eq!(asked, [20_550, 21_050, 21_550], "it was heard at 19,500");
+    assert_eq!(probed, [20_550, 21_050, 21_550], "the last heartbeat arrived at 19,500");
 }
 
 /// Tests rule remove-confirmed-failures (D5): the leader probes members that others suspect, and
@@ -136,11 +139,11 @@ fn a_peer_that_others_suspect_is_probed_at_once() {
     let mut liveness = in_a_large_cluster();
     run(&mut liveness, 20_000..20_050);
     liveness.ask(&[Incarnation(2), Incarnation(4), Incarnation(9)].into(), Time(20_010));
-    let words = run(&mut liveness, 20_050..22_100);
-    assert_eq!(words[0], (20_050, "asked"));
-    assert_eq!(words.last(), Some(&(22_050, "suspected")));
-    assert_eq!(words.len(), 6);
-    assert!(!liveness.is_waiting_for(Incarnation(4)), "it is known now");
+    let events = run(&mut liveness, 20_050..22_100);
+    assert_eq!(events[0], (20_050, "probed"));
+    assert_eq!(events.last(), Some(&(22_050, "suspected")));
+    assert_eq!(events.len(), 6);
+    assert!(!liveness.is_waiting_for(Incarnation(4)), "the peer is already suspected");
 }
 
 /// Tests rule remove-confirmed-failures (D5): a healthy member that another one suspects for long
@@ -148,19 +151,19 @@ fn a_peer_that_others_suspect_is_probed_at_once() {
 #[test]
 fn repeated_suspicion_does_not_probe_a_peer_more_often() {
     let mut liveness = in_a_large_cluster();
-    let mut asked = Vec::new();
+    let mut probed = Vec::new();
     for ms in (20_000..22_000).step_by(TICK_MS as usize) {
         liveness.ask(&[Incarnation(4)].into(), Time(ms));
-        let words = run(&mut liveness, ms..ms + 1);
-        if words.iter().any(|(_, word)| *word == "asked") {
+        let events = run(&mut liveness, ms..ms + 1);
+        if events.iter().any(|(_, event)| *event == "probed") {
             assert!(liveness.is_waiting_for(Incarnation(4)));
-            asked.push(ms);
+            probed.push(ms);
             let answer = Heartbeat { sent: Time(ms), echo: Some((Time(ms), 0)) };
             liveness.handle_heartbeat(&"d".into(), answer, Time(ms));
         }
-        assert!(!words.iter().any(|(_, word)| *word == "suspected"));
+        assert!(!events.iter().any(|(_, event)| *event == "suspected"));
     }
-    assert_eq!(asked, [20_000, 20_500, 21_000, 21_500]);
+    assert_eq!(probed, [20_000, 20_500, 21_000, 21_500]);
 }
 
 /// Tests rule suspect-silent-peers (D1): on a line that loses heartbeats, distant peers get the
@@ -180,9 +183,9 @@ fn distant_peers_get_the_timeout_of_most_neighbours() {
 fn a_suspended_process_probes_all_members() {
     let mut liveness = in_a_large_cluster();
     liveness.handle_tick(Time(30_000));
-    assert_eq!(distant_events(&mut liveness), ["asked"]);
+    assert_eq!(distant_events(&mut liveness), ["probed"]);
     liveness.handle_tick(Time(30_050));
-    assert_eq!(distant_events(&mut liveness), [] as [&str; 0], "but does not suspect them at once");
+    assert_eq!(distant_events(&mut liveness), [] as [&str; 0], "no peer is suspected at once");
 }
 
 /// Tests rule suspect-silent-peers (D1): a suspected peer stays suspected when a view changes its

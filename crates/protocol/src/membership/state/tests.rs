@@ -57,14 +57,14 @@ impl Log {
         self.membership_state.apply(self.index, command)
     }
 
-    #[expect(clippy::needless_pass_by_value, reason = "so the tests read better")]
+    #[expect(clippy::needless_pass_by_value, reason = "keeps the call sites short")]
     #[track_caller]
     fn ok(&mut self, command: MembershipCommand) {
         assert_eq!(self.apply(&command), Ok(()), "{command:?}");
     }
 
     /// The command is refused and changes nothing.
-    #[expect(clippy::needless_pass_by_value, reason = "so the tests read better")]
+    #[expect(clippy::needless_pass_by_value, reason = "keeps the call sites short")]
     #[track_caller]
     fn refuses(&mut self, command: MembershipCommand, refused: CommandError) {
         let before = self.view().clone();
@@ -132,7 +132,7 @@ fn commands_come_in_the_order_of_their_indexes() {
     assert_eq!(
         log.incarnation("b"),
         Incarnation(epoch + 70),
-        "its number is the index of its join"
+        "the incarnation is the log index of the join"
     );
 }
 
@@ -167,15 +167,15 @@ fn a_join_of_the_same_name_removes_the_earlier_process() {
     let before = log.incarnation("b");
     log.ok(join("b", 2));
     assert!(!log.view().contains(before) && log.view().contains(log.incarnation("b")));
-    assert_eq!(log.layouts(), ["ab", "ab"], "the same slots, of which it has nothing");
+    assert_eq!(log.layouts(), ["ab", "ab"], "the new process must catch up");
     assert_eq!(log.membership_state.unsynced().count(), 2);
     log.refuses(MembershipCommand::Drain { incarnation: before }, CommandError::NotAMember);
-    assert!(log.view().losses.is_empty(), "a has it all");
+    assert!(log.view().losses.is_empty(), "a has all the data");
     log.sync();
 
     let mut alone = Log::of(&["a"], 2);
     alone.ok(join("a", 2));
-    assert_eq!(alone.view().losses.len(), usize::from(SLOTS), "nobody had it but a");
+    assert_eq!(alone.view().losses.len(), usize::from(SLOTS), "only a had the data");
 }
 
 #[test]
@@ -210,7 +210,7 @@ fn a_synced_report_counts_once_and_only_for_the_next_layout() {
     log.ok(join("d", 1));
     let d = MembershipCommand::Synced { incarnation: log.incarnation("d"), epoch };
     log.refuses(d, CommandError::NoChange);
-    assert_eq!(log.layouts(), ["ab", "abc"], "d waits until this is over");
+    assert_eq!(log.layouts(), ["ab", "abc"], "d waits for the current transition");
     log.sync();
     assert_eq!(log.layouts(), ["abcd"]);
 }
@@ -223,7 +223,7 @@ fn a_draining_member_leaves_without_loss() {
     log.refuses(drain, CommandError::NoChange);
     assert_eq!(log.layouts(), ["abc", "ac"]);
     let Err(CommandError::WouldLoseData(slots)) = log.apply(&log.remove("b", false)) else {
-        panic!("only b has its slots yet");
+        panic!("b is still the only holder of its slots");
     };
     assert!(!slots.is_empty() && slots.len() < usize::from(SLOTS));
     log.sync();
@@ -236,7 +236,7 @@ fn a_draining_member_leaves_without_loss() {
 fn the_last_member_keeps_its_slots_while_it_drains() {
     let mut log = Log::of(&["a"], 1);
     log.ok(MembershipCommand::Drain { incarnation: log.incarnation("a") });
-    assert_eq!(log.layouts(), ["a"], "there is nobody to hand over to");
+    assert_eq!(log.layouts(), ["a"], "no other member can take the slots");
     log.ok(join("b", 1));
     assert_eq!(log.layouts(), ["a", "b"]);
 }
@@ -248,7 +248,7 @@ fn the_last_owner_of_a_slot_is_not_removed_silently() {
     log.ok(log.remove("a", false));
     assert!(log.view().losses.is_empty());
     let Err(CommandError::WouldLoseData(slots)) = log.apply(&log.remove("b", false)) else {
-        panic!("b is the last of those that it owned together with a");
+        panic!("b is the last owner of the slots that it shared with a");
     };
     log.ok(log.remove("b", true));
     assert_eq!(log.view().losses.keys().copied().collect::<Vec<_>>(), slots);
@@ -274,7 +274,7 @@ fn a_slot_that_was_lost_is_guarded_again() {
     log.ok(join("d", 1));
     log.ok(log.remove("d", true));
     let Err(CommandError::WouldLoseData(slots)) = log.apply(&log.remove("c", false)) else {
-        panic!("c has what came since, reported or not");
+        panic!("c holds the writes since the loss, even if it has not reported to be synced");
     };
     assert_eq!(slots.len(), usize::from(SLOTS));
     log.ok(log.remove("c", true));
@@ -295,18 +295,18 @@ fn an_earlier_owner_can_go_once_a_new_one_is_synced() {
     let view = log.view().clone();
     log.ok(log.synced("b"));
     assert_ne!(&view, log.view());
-    assert_eq!(log.layouts(), ["b", "bc"], "c's turn");
+    assert_eq!(log.layouts(), ["b", "bc"], "the transition for c starts");
     log.ok(log.remove("a", false));
 }
 
 #[test]
-fn another_number_of_copies_is_a_transition() {
+fn a_resize_starts_a_transition() {
     let mut log = Log::of(&["a", "b", "c"], 2);
     log.refuses(MembershipCommand::Resize { copies: copies(2) }, CommandError::NoChange);
     log.ok(MembershipCommand::Resize { copies: Copies::All });
     assert_eq!(log.layouts(), ["abc", "abc"]);
     log.ok(MembershipCommand::Resize { copies: copies(1) });
-    assert_eq!(log.layouts().len(), 2, "one after the other");
+    assert_eq!(log.layouts().len(), 2, "one transition at a time");
     log.sync();
     assert_eq!(log.view().layouts[0].copies, copies(1));
     assert_eq!(log.layouts().len(), 1);
@@ -331,7 +331,7 @@ fn bound_layouts_max() {
         log.ok(join("b", number));
         assert!(log.view().layouts.len() <= LAYOUTS_MAX);
     }
-    assert!(log.view().losses.is_empty(), "a has it all");
+    assert!(log.view().losses.is_empty(), "a has all the data");
     log.sync();
     assert_eq!(log.layouts(), ["ab"]);
 }
@@ -383,7 +383,7 @@ fn one_survivor_continues_in_a_new_generation() {
     log.sync();
     assert_eq!(log.layouts(), ["b"]);
     let lost = log.view().losses.len();
-    assert!(0 < lost && lost < usize::from(SLOTS), "those that b did not own: {lost}");
+    assert!(0 < lost && lost < usize::from(SLOTS), "{lost} slots were lost");
     log.ok(join("a", 2));
     log.sync();
     assert_eq!(log.layouts(), ["ab"]);
@@ -396,7 +396,7 @@ fn join_with_version(name: &str, version: u8) -> MembershipCommand {
 /// Tests rule version-overlap (W2): a later wire version is used once every member supports it.
 /// After that, processes that do not support it cannot join.
 #[test]
-fn a_later_version_of_the_wire_is_agreed_upon() {
+fn the_wire_version_is_raised_once_all_members_support_it() {
     let mut log = Log::new();
     let begin = |protocol| MembershipCommand::Begin { generation: 1, copies: copies(2), protocol };
     log.ok(begin(3));
@@ -416,7 +416,7 @@ fn a_later_version_of_the_wire_is_agreed_upon() {
     log.refuses(join_with_version("b", 3), CommandError::VersionTooOld(4));
     log.ok(join_with_version("d", 9));
     log.ok(recover(2, [log.incarnation("a")]));
-    assert_eq!(log.view().protocol, 4, "also in what is made anew from it");
+    assert_eq!(log.view().protocol, 4, "recovery keeps the wire version");
 }
 
 /// Tests rule wait-for-absent (V13): the view lists a removed process as absent until it, or

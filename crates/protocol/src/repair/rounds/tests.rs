@@ -26,34 +26,34 @@ fn started() -> (Repair, u64) {
     let mut repair = Repair::new(INTERVAL_MS, 1);
     repair.schedule_now(PEER, NOW);
     let due = repair.handle_tick(NOW);
-    let [(PEER, Due::Start(round))] = due[..] else {
+    let [(PEER, RepairAction::Start(round))] = due[..] else {
         panic!("{due:?}");
     };
     (repair, round)
 }
 
-/// A comparison in which this many slots differ, its number and its first questions.
+/// A comparison in which this many slots differ, its number and its first requests.
 fn differing(count: usize) -> (Repair, u64, Vec<Step>) {
     let (mut repair, number) = started();
-    repair.round_mut(PEER, number).expect("it runs").differing(slots(count), NOW);
+    repair.round_mut(PEER, number).expect("a running comparison").note_differing(slots(count), NOW);
     let asked = steps(&mut repair);
     (repair, number, asked)
 }
 
-/// Answers a list at this interval in milliseconds, until a lost question is repeated. Returns what is
-/// repeated.
+/// Answers a list at this interval in milliseconds, until a lost request is repeated. Returns what
+/// is repeated.
 fn answer_lists(
     repair: &mut Repair,
     number: u64,
     mut asked: Vec<Step>,
     every_ms: usize,
-) -> Vec<(Incarnation, Due)> {
+) -> Vec<(Incarnation, RepairAction)> {
     let mut repeated = Vec::new();
     for ms in (0..=ROUND_REPEAT_MS).step_by(every_ms).skip(1) {
         let now = NOW.plus(ms);
-        let Step::Compare(slot, after) = asked.remove(0) else { panic!("a list") };
-        let round = repair.round_mut(PEER, number).expect("it runs");
-        round.listed(slot, after, [], None, now);
+        let Step::Compare(slot, after) = asked.remove(0) else { panic!("expected a list request") };
+        let round = repair.round_mut(PEER, number).expect("a running comparison");
+        round.note_list(slot, after, [], None, now);
         asked.extend(steps_at(repair, now));
         repeated.extend(repair.handle_tick(now));
     }
@@ -74,21 +74,21 @@ fn steps_at(repair: &mut Repair, now: Time) -> Vec<Step> {
 #[test]
 fn a_comparison_ends_when_everything_listed_has_arrived() {
     let (mut repair, number) = started();
-    assert!(steps(&mut repair).is_empty(), "nobody has said what differs");
-    repair.round_mut(PEER, number).expect("it runs").differing(slots(1), NOW);
+    assert!(steps(&mut repair).is_empty(), "the peer has not sent its digests");
+    repair.round_mut(PEER, number).expect("a running comparison").note_differing(slots(1), NOW);
     let slot = key(0, 0).slot();
     assert_eq!(steps(&mut repair), [Step::Compare(slot, None)]);
-    let round = repair.round_mut(PEER, number).expect("it runs");
+    let round = repair.round_mut(PEER, number).expect("a running comparison");
     assert!(round.awaits(slot, None) && !round.awaits(slot, Some(key(0, 1))));
-    round.listed(slot, None, [(key(0, 1), 9)], Some(key(0, 1)), NOW);
+    round.note_list(slot, None, [(key(0, 1), 9)], Some(key(0, 1)), NOW);
     let expected = [Step::Need(1, vec![key(0, 1)]), Step::Compare(slot, Some(key(0, 1)))];
     assert_eq!(steps(&mut repair), expected);
-    let round = repair.round_mut(PEER, number).expect("it runs");
-    round.listed(slot, Some(key(0, 1)), [], None, NOW);
+    let round = repair.round_mut(PEER, number).expect("a running comparison");
+    round.note_list(slot, Some(key(0, 1)), [], None, NOW);
     assert!(steps(&mut repair).is_empty(), "a session is still awaited");
     assert!(repair.round_needing(PEER, 7).is_none());
-    let round = repair.round_needing(PEER, 1).expect("it is awaited");
-    assert!(round.supplied(1, Vec::new(), NOW));
+    let round = repair.round_needing(PEER, 1).expect("a pending request");
+    assert!(round.note_supply(1, Vec::new(), NOW));
     assert_eq!(steps(&mut repair), [Step::Complete(u64::MAX)]);
     assert!(repair.round_mut(PEER, number).is_none());
 }
@@ -97,28 +97,28 @@ fn a_comparison_ends_when_everything_listed_has_arrived() {
 #[test]
 fn equal_sides_are_done_at_once() {
     let (mut repair, number) = started();
-    repair.round_mut(PEER, number).expect("it runs").differing(Vec::new(), NOW);
+    repair.round_mut(PEER, number).expect("a running comparison").note_differing(Vec::new(), NOW);
     assert_eq!(steps(&mut repair), [Step::Complete(u64::MAX)]);
 }
 
 /// Tests rule pull-repair (P3): what another peer has sent meanwhile is not requested.
 #[test]
-fn what_has_become_equal_is_skipped() {
+fn data_received_from_another_peer_is_not_requested() {
     let (mut repair, number) = started();
     let ([empty, full], slots) = (stores(), slots(2));
-    let round = repair.round_mut(PEER, number).expect("it runs");
-    round.differing(slots.clone(), NOW);
+    let round = repair.round_mut(PEER, number).expect("a running comparison");
+    round.note_differing(slots.clone(), NOW);
     let next = repair.next_step(PEER, &full, NOW);
     assert_eq!(next, Some((number, Step::Compare(slots[1].0, None))));
-    let hash = full.short_hash(key(0, 1)).expect("it is there");
-    let round = repair.round_mut(PEER, number).expect("it runs");
-    round.listed(slots[1].0, None, [(key(0, 1), hash), (key(0, 2), hash)], None, NOW);
+    let hash = full.short_hash(key(0, 1)).expect("the session is stored");
+    let round = repair.round_mut(PEER, number).expect("a running comparison");
+    round.note_list(slots[1].0, None, [(key(0, 1), hash), (key(0, 2), hash)], None, NOW);
     let next = repair.next_step(PEER, &full, NOW);
     assert_eq!(next, Some((number, Step::Need(1, vec![key(0, 2)]))));
     assert_eq!(repair.next_step(PEER, &empty, NOW), None);
 }
 
-/// Tests rule pull-repair (P3): each peer begins at another place.
+/// Tests rule pull-repair (P3): each peer starts with different slots.
 #[test]
 fn a_node_that_lacks_everything_gets_a_part_from_each_peer() {
     let mut repair = Repair::new(INTERVAL_MS, 1);
@@ -138,16 +138,16 @@ fn a_node_that_lacks_everything_gets_a_part_from_each_peer() {
 fn bound_need_keys_max_and_needs_in_flight_max() {
     let (mut repair, number, _) = differing(1);
     let wanted = (0..1_000).map(|number| (key(0, number), 9));
-    let round = repair.round_mut(PEER, number).expect("it runs");
-    round.listed(key(0, 0).slot(), None, wanted, None, NOW);
+    let round = repair.round_mut(PEER, number).expect("a running comparison");
+    round.note_list(key(0, 0).slot(), None, wanted, None, NOW);
     let needs: Vec<usize> = steps(&mut repair)
         .iter()
         .map(|step| if let Step::Need(_, keys) = step { keys.len() } else { 0 })
         .collect();
     assert_eq!(needs, [NEED_KEYS_MAX; NEEDS_IN_FLIGHT_MAX]);
-    let round = repair.round_needing(PEER, 1).expect("it is awaited");
-    round.supplied(1, Vec::new(), NOW);
-    assert_eq!(steps(&mut repair).len(), 1, "one answer, one more question");
+    let round = repair.round_needing(PEER, 1).expect("a pending request");
+    round.note_supply(1, Vec::new(), NOW);
+    assert_eq!(steps(&mut repair).len(), 1, "each answer allows one more request");
 }
 
 /// Tests rule repair-budget (B4): no further lists are requested while many differences are known.
@@ -155,9 +155,9 @@ fn bound_need_keys_max_and_needs_in_flight_max() {
 fn bound_list_keys_max_and_lists_in_flight_max() {
     let (mut repair, number, asked) = differing(2 * LISTS_IN_FLIGHT_MAX);
     assert_eq!(asked.len(), LISTS_IN_FLIGHT_MAX);
-    let much = 2 * u32::try_from(LIST_KEYS_MAX).expect("few");
-    let round = repair.round_mut(PEER, number).expect("it runs");
-    round.listed(key(0, 0).slot(), None, (0..much).map(|n| (key(0, n), 9)), None, NOW);
+    let count = 2 * u32::try_from(LIST_KEYS_MAX).expect("a small number");
+    let round = repair.round_mut(PEER, number).expect("a running comparison");
+    round.note_list(key(0, 0).slot(), None, (0..count).map(|n| (key(0, n), 9)), None, NOW);
     let compares = steps(&mut repair);
     assert!(compares.iter().all(|step| matches!(step, Step::Need(..))), "{compares:?}");
 }
@@ -166,12 +166,12 @@ fn bound_list_keys_max_and_lists_in_flight_max() {
 #[test]
 fn only_deferred_sessions_are_requested_again() {
     let (mut repair, number, _) = differing(1);
-    let round = repair.round_mut(PEER, number).expect("it runs");
-    round.listed(key(0, 0).slot(), None, [key(0, 1), key(0, 2)].map(|key| (key, 9)), None, NOW);
+    let round = repair.round_mut(PEER, number).expect("a running comparison");
+    round.note_list(key(0, 0).slot(), None, [key(0, 1), key(0, 2)].map(|key| (key, 9)), None, NOW);
     steps(&mut repair);
-    let round = repair.round_needing(PEER, 1).expect("it is awaited");
-    round.supplied(1, vec![key(0, 2), key(9, 9)], NOW);
-    assert!(steps(&mut repair).is_empty(), "not at once");
+    let round = repair.round_needing(PEER, 1).expect("a pending request");
+    round.note_supply(1, vec![key(0, 2), key(9, 9)], NOW);
+    assert!(steps(&mut repair).is_empty(), "deferred sessions wait for the next tick");
     repair.handle_tick(NOW.plus(50));
     assert_eq!(steps(&mut repair), [Step::Need(2, vec![key(0, 2)])]);
 }
@@ -181,7 +181,7 @@ fn only_deferred_sessions_are_requested_again() {
 fn bound_round_repeat_ms() {
     let (mut repair, number) = started();
     assert!(repair.handle_tick(NOW.plus(ROUND_REPEAT_MS - 1)).is_empty());
-    let root = [(PEER, Due::Repeat(number, Step::Root))];
+    let root = [(PEER, RepairAction::Repeat(number, Step::Root))];
     assert_eq!(repair.handle_tick(NOW.plus(ROUND_REPEAT_MS)), root);
     assert!(repair.handle_tick(NOW.plus(2 * ROUND_REPEAT_MS - 1)).is_empty());
     assert_eq!(repair.handle_tick(NOW.plus(2 * ROUND_REPEAT_MS)), root);
@@ -190,26 +190,27 @@ fn bound_round_repeat_ms() {
 /// Tests rule pull-repair (P3): a lost request is repeated even if many others are answered
 /// meanwhile.
 #[test]
-fn a_lost_question_is_repeated_while_others_are_answered() {
+fn a_lost_request_is_repeated_while_others_are_answered() {
     let (mut repair, number, mut asked) = differing(4 * LISTS_IN_FLIGHT_MAX);
     let lost = asked.remove(1);
     let repeated = answer_lists(&mut repair, number, asked, 50);
-    assert_eq!(repeated, [(PEER, Due::Repeat(number, lost))]);
+    assert_eq!(repeated, [(PEER, RepairAction::Repeat(number, lost))]);
 }
 
-/// Tests rule pull-repair (P3): so is a lost request for sessions while only lists are answered.
+/// Tests rule pull-repair (P3): a lost request for sessions is repeated while only lists are
+/// answered.
 #[test]
 fn a_lost_need_is_repeated_while_lists_are_answered() {
     let (mut repair, number, mut asked) = differing(4 * LISTS_IN_FLIGHT_MAX);
-    let round = repair.round_mut(PEER, number).expect("it runs");
-    round.listed(slots(1)[0].0, None, [(key(0, 1), 9)], None, NOW);
+    let round = repair.round_mut(PEER, number).expect("a running comparison");
+    round.note_list(slots(1)[0].0, None, [(key(0, 1), 9)], None, NOW);
     let mut later = steps(&mut repair);
     let lost = later.remove(0);
     assert_eq!(lost, Step::Need(1, vec![key(0, 1)]));
     asked.remove(0);
     asked.extend(later);
     let repeated = answer_lists(&mut repair, number, asked, 5);
-    assert_eq!(repeated, [(PEER, Due::Repeat(number, lost))]);
+    assert_eq!(repeated, [(PEER, RepairAction::Repeat(number, lost))]);
 }
 
 /// Tests rule pull-repair (P3): on a slow line, nothing is requested twice.
@@ -219,9 +220,9 @@ fn a_slow_answer_is_not_requested_twice() {
     for (index, step) in (1..).zip(asked) {
         let now = NOW.plus(index * (ROUND_REPEAT_MS - 1));
         assert_eq!(repair.handle_tick(now), [], "{index} of {LISTS_IN_FLIGHT_MAX}");
-        let Step::Compare(slot, after) = step else { panic!("a list") };
-        let round = repair.round_mut(PEER, number).expect("it runs");
-        round.listed(slot, after, [], None, now);
+        let Step::Compare(slot, after) = step else { panic!("expected a list request") };
+        let round = repair.round_mut(PEER, number).expect("a running comparison");
+        round.note_list(slot, after, [], None, now);
     }
 }
 
@@ -232,10 +233,10 @@ fn bound_round_stall_ms() {
     repair.handle_tick(NOW.plus(ROUND_STALL_MS));
     assert!(repair.round_mut(PEER, number).is_some());
     let failed = NOW.plus(ROUND_STALL_MS + 1);
-    assert_eq!(repair.handle_tick(failed), [(PEER, Due::Failed)]);
+    assert_eq!(repair.handle_tick(failed), [(PEER, RepairAction::Failed)]);
     let due = repair.handle_tick(failed.plus(INTERVAL_MS / 20));
-    assert_eq!(due, [(PEER, Due::Start(number + 1))]);
-    assert!(repair.round_mut(PEER, number).is_none(), "late answers are nobody's");
+    assert_eq!(due, [(PEER, RepairAction::Start(number + 1))]);
+    assert!(repair.round_mut(PEER, number).is_none(), "late answers are ignored");
 }
 
 /// Tests rule pull-repair (P3): the interval varies by a fifth, so that nodes do not compare at the
@@ -245,10 +246,10 @@ fn bound_repair_interval_ms() {
     let (mut repair, mut number) = started();
     let mut started = NOW;
     for ms in 1..300_000 {
-        repair.round_mut(PEER, number).into_iter().for_each(|r| r.differing(vec![], NOW));
+        repair.round_mut(PEER, number).into_iter().for_each(|r| r.note_differing(vec![], NOW));
         steps(&mut repair);
         let now = NOW.plus(ms);
-        if let [(_, Due::Start(next))] = repair.handle_tick(now)[..] {
+        if let [(_, RepairAction::Start(next))] = repair.handle_tick(now)[..] {
             let waited = now.since(started);
             assert!((8_000..12_000).contains(&waited), "{waited} ms");
             (number, started) = (next, now);

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use session::{SessionKey, Slot, Time};
 
-use super::{Comparing, PeerOutbox};
+use super::{PeerComparison, PeerOutbox};
 use crate::counters::Counters;
 use crate::limits::ROUND_STALL_MS;
 
@@ -38,7 +38,7 @@ impl PeerOutbox {
         }
     }
 
-    pub(super) fn may_lack_of(&self, slot: Slot) -> bool {
+    pub(super) fn may_lack_slot(&self, slot: Slot) -> bool {
         self.waits_for_comparison(slot) || !self.dirty_in(slot).is_empty()
     }
 
@@ -48,7 +48,7 @@ impl PeerOutbox {
         self.slots.extend(slots);
         self.dirty.clear();
         self.queue.clear();
-        self.later.clear();
+        self.postponed.clear();
     }
 
     /// The peer starts comparison `round`. It will list what this node holds from now on. So the
@@ -62,8 +62,9 @@ impl PeerOutbox {
         }
         self.last_round = round;
         self.fail_comparison();
-        let (slots, is_owed) = (std::mem::take(&mut self.slots), std::mem::take(&mut self.is_owed));
-        self.comparing = Some(Comparing { round, slots, began: now, is_owed });
+        let (slots, has_gained_slots) =
+            (std::mem::take(&mut self.slots), std::mem::take(&mut self.has_gained_slots));
+        self.comparing = Some(PeerComparison { round, slots, began: now, has_gained_slots });
     }
 
     /// The peer starts comparison `round`, which must not make any slot clean. Neither must a
@@ -82,7 +83,7 @@ impl PeerOutbox {
     pub(super) fn fail_comparison(&mut self) {
         if let Some(comparing) = self.comparing.take() {
             self.slots.extend(comparing.slots);
-            self.is_owed |= comparing.is_owed;
+            self.has_gained_slots |= comparing.has_gained_slots;
         }
     }
 

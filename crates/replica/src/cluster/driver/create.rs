@@ -32,14 +32,14 @@ impl Driver {
     ) -> (Option<SessionHeader>, CommitOutcome) {
         let until = Instant::now() + Duration::from_millis(2 * SKEW_MS_MAX);
         loop {
-            let (mut made, edits) = (None, edits.clone());
+            let (mut new_header, edits) = (None, edits.clone());
             let pending = self.ask_to_write(key, |node, ticket, now| {
                 let created = node.next_timestamp(now);
                 let latest = created.hlc.time().plus(creation.absolute_ms);
                 let hard_deadline = creation.deadline.map_or(latest, |known| known.min(latest));
                 let (idle_ms, user) = (creation.idle_ms, creation.user.clone());
                 let header = SessionHeader { created, hard_deadline, idle_ms, user };
-                made = Some(header.clone());
+                new_header = Some(header.clone());
                 let context = VersionVector::new();
                 let lifecycle = match creation.replaces {
                     Some(old) => Lifecycle::Replace(header, old),
@@ -48,14 +48,14 @@ impl Driver {
                 let commit = Commit { key, lifecycle, context, edits, level };
                 node.commit(ticket, commit, now.plus(millis(COMMIT_TIMEOUT)), now);
             });
-            if matches!(pending, Pending::NoMember) && self.wait_for_rejoin().await {
+            if matches!(pending, Pending::NotAMember) && self.wait_for_rejoin().await {
                 continue;
             }
             let outcome = pending.outcome().await;
-            // The user was signed out everywhere a moment ago, by a node whose clock is ahead of this
-            // one. The next session begins later. Rule sign-out-everywhere (D8).
+            // The user was signed out everywhere a moment ago, by a node whose clock is ahead of
+            // this one. The next session begins later. Rule sign-out-everywhere (D8).
             if outcome != CommitOutcome::Gone || Instant::now() >= until {
-                return (made, outcome);
+                return (new_header, outcome);
             }
             tokio::time::sleep(SIGN_IN_RETRY_INTERVAL).await;
         }

@@ -13,7 +13,9 @@ use transport::NodeName;
 
 use super::pause_recovery::PAUSE_MIN;
 use super::{Driver, MembershipEvent};
-use crate::cluster::peers::{ClusterState, Connection, Mismatch, PeerHello, member_name, process};
+use crate::cluster::peers::{
+    ClusterState, Connection, Mismatch, PeerHello, member_incarnation, member_name,
+};
 use crate::limits::{REJOIN_TIMEOUT, SHARDS};
 
 impl Driver {
@@ -30,9 +32,9 @@ impl Driver {
                 }
                 Some(announced)
             } else {
-                process(&cluster.view, &name, announced)
+                member_incarnation(&cluster.view, &name, announced)
             };
-            self.peers.note(peer, incarnation);
+            self.peers.set_incarnation(peer, incarnation);
             if let Some(incarnation) = incarnation {
                 cluster.liveness.handle_up(&name, incarnation, now);
             }
@@ -86,7 +88,7 @@ impl Driver {
                         tracing::info!("this node has left the cluster");
                     } else if before.is_some() {
                         tracing::warn!(
-                            "this node was removed in view {}; it joins again, with its sessions",
+                            "this node was removed in view {}; it will rejoin with its sessions",
                             view.epoch
                         );
                     }
@@ -130,13 +132,13 @@ impl Driver {
         let near = neighbours(view, &self.peers.own_name(), NEIGHBOURS_PER_SIDE);
         liveness.handle_neighbours(near, now);
         for (name, connection) in connections {
-            let incarnation = process(view, name, connection.announced);
+            let incarnation = member_incarnation(view, name, connection.announced);
             if incarnation == connection.incarnation {
                 continue;
             }
             connection.incarnation = incarnation;
             if let Ok(peer) = name.0.parse() {
-                self.peers.note(&peer, incarnation);
+                self.peers.set_incarnation(&peer, incarnation);
             }
             match incarnation {
                 Some(incarnation) => liveness.handle_up(name, incarnation, now),
@@ -204,9 +206,9 @@ impl Driver {
 
     /// Sends an event to the membership task. Drops it if the queue is full: peers repeat their
     /// messages, and the next tick notices everything else.
-    pub(super) fn notify_membership(&self, notice: MembershipEvent) {
+    pub(super) fn notify_membership(&self, event: MembershipEvent) {
         if let Some(membership_events) = &self.membership_events
-            && membership_events.try_send(notice).is_err()
+            && membership_events.try_send(event).is_err()
         {
             self.meters.messages_dropped.count();
         }
@@ -221,7 +223,7 @@ impl Driver {
     /// Records that this process runs again after a pause.
     pub(crate) fn handle_resumed(&self, now: Instant) {
         tracing::warn!("this process was paused for more than {PAUSE_MIN:?}");
-        self.pause_recovery.lock().ends(now);
+        self.pause_recovery.lock().note_resumed(now);
     }
 
     /// True if this process is or was a member.
@@ -232,9 +234,9 @@ impl Driver {
     /// Waits until this process is a member again. Returns false on a timeout or if it is closed.
     pub(super) async fn wait_for_rejoin(&self) -> bool {
         let mut starts = self.starts.subscribe();
-        let wait_for_rejoin =
+        let rejoined =
             tokio::time::timeout(REJOIN_TIMEOUT, starts.wait_for(|_| self.is_member())).await;
-        matches!(wait_for_rejoin, Ok(Ok(_))) && !self.is_closed()
+        matches!(rejoined, Ok(Ok(_))) && !self.is_closed()
     }
 
     /// True after a pause of this process, until the other members answer it again.
@@ -245,8 +247,8 @@ impl Driver {
     }
 
     pub(super) fn update_synced(&self) {
-        // Under the lock of the channel: another task may do the same, and must not overwrite a newer
-        // result with an older one.
+        // Under the lock of the channel: another task may do the same, and must not overwrite a
+        // newer result with an older one.
         self.synced.send_if_modified(|known| {
             let mut synced = self.is_member();
             self.for_each_shard(|node| synced &= node.is_synced());

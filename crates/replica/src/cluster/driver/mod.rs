@@ -88,8 +88,7 @@ pub(crate) enum MembershipEvent {
 }
 
 impl Driver {
-    /// Starts the shards at once if the configuration fixes the members. `options` are those of
-    /// shard 0.
+    /// Starts the shards at once if the configuration fixes the members. `options` are for shard 0.
     pub(crate) fn new(
         options: Options,
         peers: PeerDirectory,
@@ -205,15 +204,15 @@ impl Driver {
         matches!(pending, Pending::Answered(ShardResult::Committed(CommitOutcome::Done(_))))
     }
 
-    /// Looks at what this node holds under `key`, without asking others.
+    /// Reads the local state of `key`, without asking other nodes.
     pub(crate) fn with_state<T>(
         &self,
         key: SessionKey,
-        look: impl FnOnce(Option<StateRef<'_>>) -> T,
+        read: impl FnOnce(Option<StateRef<'_>>) -> T,
     ) -> T {
         match self.shards.read().get(shard_of(key)) {
-            Some(shard) => look(shard.lock().node.store().get(key)),
-            None => look(None),
+            Some(shard) => read(shard.lock().node.store().get(key)),
+            None => read(None),
         }
     }
 
@@ -246,7 +245,7 @@ impl Driver {
         let (output, pending) = {
             let shards = self.shards.read();
             let Some(shard) = shards.get(shard_of(key)) else {
-                return if self.is_closed() { Pending::Closed } else { Pending::NoMember };
+                return if self.is_closed() { Pending::Closed } else { Pending::NotAMember };
             };
             let mut shard = shard.lock();
             // `close` relies on this check under the lock.
@@ -339,10 +338,10 @@ impl Driver {
         self.is_full.load(Ordering::Relaxed)
     }
 
-    /// Calls `look` for the node of each shard; never while this process is not a member.
-    pub(crate) fn for_each_shard(&self, mut look: impl FnMut(&Node)) {
+    /// Calls `read` for the node of each shard; never while this process is not a member.
+    pub(crate) fn for_each_shard(&self, mut read: impl FnMut(&Node)) {
         for shard in &*self.shards.read() {
-            look(&shard.lock().node);
+            read(&shard.lock().node);
         }
     }
 
@@ -436,8 +435,8 @@ impl Driver {
         if !output.lost.is_empty() {
             let slots = output.lost.len();
             tracing::error!(
-                "no member that holds {slots} of 4096 slots of sessions can be reached: these \
-                 sessions are unavailable until one returns, and lost after cluster.return_within"
+                "no reachable member holds {slots} of 4096 slots: their sessions are unavailable \
+                 until an owner returns, and lost after cluster.return_within"
             );
         }
         if !output.synced.is_empty() {

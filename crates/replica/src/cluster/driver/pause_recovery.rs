@@ -21,7 +21,7 @@ pub(super) struct PauseRecovery(Option<Instant>);
 
 impl PauseRecovery {
     /// Records the end of a pause.
-    pub(super) const fn ends(&mut self, now: Instant) {
+    pub(super) const fn note_resumed(&mut self, now: Instant) {
         self.0 = Some(now);
     }
 
@@ -41,7 +41,7 @@ impl PauseRecovery {
 mod tests {
     use super::*;
 
-    const MOMENT: Duration = Duration::from_millis(1);
+    const ONE_MS: Duration = Duration::from_millis(1);
 
     #[test]
     fn a_process_that_never_paused_does_not_wait() {
@@ -51,31 +51,31 @@ mod tests {
     #[test]
     fn bound_recovery_min() {
         let (mut pause_recovery, at) = (PauseRecovery::default(), Instant::now());
-        pause_recovery.ends(at);
+        pause_recovery.note_resumed(at);
         assert!(
-            pause_recovery.is_active(at + RECOVERY_MIN - MOMENT, || true),
-            "links seem to stand"
+            pause_recovery.is_active(at + RECOVERY_MIN - ONE_MS, || true),
+            "broken connections may still look alive"
         );
         assert!(!pause_recovery.is_active(at + RECOVERY_MIN, || true));
         assert!(
             !pause_recovery.is_active(at + RECOVERY_MIN, || false),
-            "it is over once and for all"
+            "a finished recovery does not resume"
         );
     }
 
     #[test]
     fn bound_recovery_max() {
         let (mut pause_recovery, at) = (PauseRecovery::default(), Instant::now());
-        pause_recovery.ends(at);
-        assert!(pause_recovery.is_active(at + RECOVERY_MAX - MOMENT, || false));
+        pause_recovery.note_resumed(at);
+        assert!(pause_recovery.is_active(at + RECOVERY_MAX - ONE_MS, || false));
         assert!(!pause_recovery.is_active(at + RECOVERY_MAX, || false));
     }
 
     #[test]
     fn another_pause_restarts_the_wait() {
         let (mut pause_recovery, at) = (PauseRecovery::default(), Instant::now());
-        pause_recovery.ends(at);
-        pause_recovery.ends(at + RECOVERY_MIN);
+        pause_recovery.note_resumed(at);
+        pause_recovery.note_resumed(at + RECOVERY_MIN);
         assert!(pause_recovery.is_active(at + RECOVERY_MIN, || true));
     }
 }

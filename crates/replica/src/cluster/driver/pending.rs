@@ -16,7 +16,7 @@ pub(super) enum Pending {
     /// This process accepts no more commands, or no writes.
     Closed,
     /// This process is not a member now.
-    NoMember,
+    NotAMember,
     Answered(ShardResult),
     Waiting(oneshot::Receiver<ShardResult>),
 }
@@ -28,7 +28,7 @@ impl Pending {
         let is_local = matches!(self, Self::Answered(_));
         let answer = match self {
             Self::Closed => ShardResult::Opened(OpenOutcome::Unavailable),
-            Self::NoMember => return None,
+            Self::NotAMember => return None,
             Self::Answered(answer) => answer,
             Self::Waiting(answer) => answer.await.ok()?,
         };
@@ -49,7 +49,7 @@ impl Pending {
 
     pub(super) async fn outcome(self) -> CommitOutcome {
         let answer = match self {
-            Self::Closed | Self::NoMember => return CommitOutcome::Unavailable,
+            Self::Closed | Self::NotAMember => return CommitOutcome::Unavailable,
             Self::Answered(answer) => Some(answer),
             Self::Waiting(answer) => answer.await.ok(),
         };

@@ -7,7 +7,7 @@ use crate::limits::EVENTS_WAITING_MAX;
 use crate::session::events::Report;
 
 impl Driver {
-    /// The events of sessions from now on.
+    /// Subscribes to session events.
     pub(crate) fn session_events(&self) -> broadcast::Receiver<Report> {
         let events = self.session_events.get_or_init(|| broadcast::Sender::new(EVENTS_WAITING_MAX));
         let received = events.subscribe();
@@ -22,10 +22,10 @@ impl Driver {
         }
     }
 
-    /// Reports an event to the application, if it wants to know.
+    /// Reports an event to the application, if it has subscribed.
     pub(crate) fn report(&self, event: Report) {
         if let Some(events) = self.session_events.get() {
-            // Nobody may be listening any more.
+            // All receivers may have been dropped.
             let _ = events.send(event);
         }
     }

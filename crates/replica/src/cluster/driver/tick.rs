@@ -94,8 +94,8 @@ impl Driver {
         let is_refused = adjusted == ClockAdjustment::Refused;
         if self.refuses_wall_clock.swap(is_refused, Ordering::Relaxed) != is_refused && is_refused {
             tracing::error!(
-                "this machine's wall clock is off by {} ms, as far as the others know: it is not \
-                 followed; set it right",
+                "this machine's wall clock is off by {} ms according to the other members and is \
+                 ignored; correct it",
                 self.clock.wall_ahead_ms()
             );
         }

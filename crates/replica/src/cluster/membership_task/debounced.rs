@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// A text is logged once it has not changed for this time. Nodes that start together pass through
-/// several states faster than this.
+/// A message is logged once it has not changed for this time. Nodes that start together pass
+/// through several states faster than this.
 const QUIET: Duration = Duration::from_secs(1);
 
-/// Decides when a text that describes a state is logged: once, and again after a change.
+/// Decides when a status message is logged: once, and again after a change.
 #[derive(Debug, Default)]
 pub(super) struct Debounced {
     text: Option<String>,
@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_text_is_logged_once_it_lasts_and_again_after_a_change() {
+    fn a_message_is_logged_once_stable_and_again_after_a_change() {
         let start = Instant::now();
         let mut log = Debounced::default();
         let mut logged = |text: &str, ms| {

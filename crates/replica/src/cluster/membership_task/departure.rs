@@ -52,7 +52,7 @@ impl MembershipTask {
             !member.leaving && other.is_some_and(|other| !unreachable.contains(&other))
         };
         let is_last = !view.members.iter().any(can_take_over);
-        // The announcement comes first, also if this node is the last one: nodes that leave at the
+        // The announcement comes first, even if this node is the last one: nodes that leave at the
         // same time must not wait for each other.
         if !(is_leaving || self.departure.is_announced && is_last) {
             self.propose(ProposalKind::Drain, MembershipCommand::Drain { incarnation });
@@ -63,8 +63,8 @@ impl MembershipTask {
         }
     }
 
-    /// True while this node votes and another member could vote instead. It asks the known
-    /// snapshot, because its own Raft does not hear that it has lost its vote.
+    /// True while this node votes and another member could vote instead. Uses the known snapshot,
+    /// because the local Raft is not told that it has lost its vote.
     fn must_keep_vote(&self) -> bool {
         let (Some(raft_id), Some(known)) = (self.raft.raft_id(), self.known.snapshot()) else {
             return false;

@@ -1,5 +1,5 @@
-//! Finds the addresses of the other nodes: those of members in the view, those of seeds in the
-//! configuration and DNS. Tells the endpoint with whom to connect.
+//! Finds the addresses of the other nodes: members from the view, seeds from the configuration and
+//! DNS. Tells the endpoint which peers to connect to.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -30,13 +30,13 @@ const FOUND_MAX: usize = 64;
 
 #[derive(Debug)]
 pub(super) enum DiscoveryResult {
-    /// The addresses to which the seeds lead, each with its seed.
+    /// The addresses that the seeds resolve to, each with its seed.
     Addresses(BTreeMap<SocketAddr, Address>),
     /// A node answers at an address.
     Node { name: NodeName, address: SocketAddr },
     /// No node answers at that address.
     NoNode(SocketAddr),
-    /// The seeds lead to this number of nodes, this one included.
+    /// The seeds resolve to this number of nodes, this one included.
     Count(usize),
 }
 
@@ -105,7 +105,7 @@ impl Discovery {
         self.addresses.handle_view(view, voters);
     }
 
-    /// Tells the endpoint with whom to connect, if that has changed.
+    /// Tells the endpoint which peers to connect to, if that has changed.
     pub(super) fn connect(&mut self, driver: &Driver) {
         let connected = driver.connected_peers();
         let needs_seeds = connected.is_empty() || self.addresses.members.is_empty();
@@ -128,7 +128,7 @@ impl Drop for Discovery {
 struct Seeds {
     /// `cluster.seeds`, except this node.
     others: Vec<Address>,
-    /// The addresses to which the seeds lead.
+    /// The addresses that the seeds resolve to.
     resolved: BTreeMap<SocketAddr, Address>,
     /// The node that last answered at each address.
     names: BTreeMap<SocketAddr, NodeName>,
@@ -137,7 +137,7 @@ struct Seeds {
 impl Seeds {
     /// The seeds that lead neither to a node that answers nor to one of the connected processes.
     fn silent(&self, connected: impl Iterator<Item = SocketAddr>) -> Vec<&Address> {
-        // A socket for IPv6 shows IPv4 addresses in a form of its own.
+        // An IPv6 socket reports IPv4 peers as IPv4-mapped addresses.
         let connected = connected.map(|at| SocketAddr::new(at.ip().to_canonical(), at.port()));
         let answering = connected.chain(self.names.keys().copied());
         let found: BTreeSet<_> = answering.filter_map(|at| self.resolved.get(&at)).collect();

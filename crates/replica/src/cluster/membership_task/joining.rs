@@ -16,7 +16,7 @@ pub(super) struct Joining {
     /// Why the voters denied the last request to join.
     denied: Option<AccessDenied>,
     /// Why this node does not ask to join.
-    obstacle: Option<String>,
+    blocker: Option<String>,
     /// Why the Raft directory is unusable, if that was found before this node was ever a member.
     retired_directory: Option<String>,
     /// Epochs of layouts for which the leader knows that this node has caught up.
@@ -46,34 +46,34 @@ impl Joining {
                 if let ProposeError::Denied(why) = error {
                     self.denied = Some(*why);
                 }
-                tracing::warn!("this node could not join yet, and tries again: {error}");
+                tracing::warn!("this node could not join yet and will retry: {error}");
             }
         }
     }
 
     /// Why this node is not a member, as far as this part knows.
-    pub(super) fn obstacle(&self) -> Option<&String> {
-        self.obstacle.as_ref().or(self.retired_directory.as_ref())
+    pub(super) fn blocker(&self) -> Option<&String> {
+        self.blocker.as_ref().or(self.retired_directory.as_ref())
     }
 
     pub(super) const fn denied(&self) -> Option<AccessDenied> {
         self.denied
     }
 
-    /// Checks whether this node may join a cluster with that view, and logs a new obstacle. Peers
-    /// may report a wrong view, so the process goes on, and joins when the obstacle is gone.
+    /// Checks whether this node may join a cluster with that view, and logs a new reason if not.
+    /// Peers may report a wrong view, so the process keeps running and joins once it can.
     fn may_join(&mut self, local: &LocalNode, view: &View) -> bool {
-        let obstacle = self.find_obstacle(local, view);
-        if self.obstacle != obstacle {
-            if let Some(why) = &obstacle {
+        let blocker = self.find_blocker(local, view);
+        if self.blocker != blocker {
+            if let Some(why) = &blocker {
                 tracing::error!("this node does not join the cluster: {why}");
             }
-            self.obstacle = obstacle;
+            self.blocker = blocker;
         }
-        self.obstacle.is_none()
+        self.blocker.is_none()
     }
 
-    fn find_obstacle(&self, local: &LocalNode, view: &View) -> Option<String> {
+    fn find_blocker(&self, local: &LocalNode, view: &View) -> Option<String> {
         if view.protocol > WIRE_VERSION {
             // Rule version-overlap (W2).
             return Some(CommandError::VersionTooOld(view.protocol).to_string());
@@ -88,7 +88,7 @@ impl Joining {
         let other = view.members.iter().find(|member| member.name == name)?;
         (other.start != local.start).then(|| {
             format!(
-                "another process has joined as {name}, at {}: a later start of this node, or \
+                "another process has joined as {name}, at {}: a restart of this node, or \
                  another node with its certificate; stop one of the two",
                 other.address
             )

@@ -13,7 +13,7 @@ use transport::NodeName;
 use super::MembershipTask;
 use crate::cluster::peers::member_name;
 
-/// Between two requests for a snapshot.
+/// Delay between two requests for a snapshot.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Default)]
@@ -38,7 +38,7 @@ impl KnownCluster {
     }
 
     pub(super) fn version(&self) -> Option<SnapshotVersion> {
-        self.snapshot.as_ref().map(ClusterSnapshot::seen)
+        self.snapshot.as_ref().map(ClusterSnapshot::version)
     }
 
     /// True once the founding voters have joined. It stays true when members leave later.
@@ -46,12 +46,12 @@ impl KnownCluster {
         self.is_founded
     }
 
-    /// Takes over a snapshot; false if it is malformed, not newer, or from another cluster.
+    /// Adopts a snapshot; false if it is malformed, not newer, or from another cluster.
     fn replace(&mut self, new: ClusterSnapshot, own_group: Option<RaftGroup>) -> bool {
         let is_foreign =
             |group: RaftGroup| group != new.group && group.generation >= new.group.generation;
         if !new.is_well_formed()
-            || self.version() >= Some(new.seen())
+            || self.version() >= Some(new.version())
             || own_group.is_some_and(is_foreign)
             || self.group().is_some_and(is_foreign)
         {
@@ -68,7 +68,7 @@ impl KnownCluster {
 /// members must not replace the others as voters.
 fn is_founded(snapshot: &ClusterSnapshot) -> bool {
     // The first entry of the log names the founding voters.
-    snapshot.voters_at > 0 || snapshot.view.members.len() >= snapshot.voters.len()
+    snapshot.voters_index > 0 || snapshot.view.members.len() >= snapshot.voters.len()
 }
 
 impl MembershipTask {
@@ -87,7 +87,7 @@ impl MembershipTask {
     }
 
     pub(super) fn handle_snapshot(&mut self, peer: &NodeName, snapshot: ClusterSnapshot) {
-        if self.known.version() >= Some(snapshot.seen()) {
+        if self.known.version() >= Some(snapshot.version()) {
             return;
         }
         if self.trusts(peer, snapshot.group) {
@@ -119,9 +119,10 @@ impl MembershipTask {
         known.accepts_snapshot(&member_name(peer), group, self.contact(known))
     }
 
-    /// True if this node acts on the news that the node `name` belongs to `group`. A later
+    /// True if this node acts on a report that the node `name` belongs to `group`. A later
     /// generation means that the Raft directory of this node is outdated. A sole voter always leads
-    /// its own group and asks nobody, so it must accept such news from any member it knows.
+    /// its own group and contacts no other voter, so it must accept such a report from any member
+    /// it knows.
     // Rule voters-decide (V14).
     pub(super) fn trusts_group_of(&self, name: &MemberName, group: Option<RaftGroup>) -> bool {
         let (Some(group), Some(known), true) =
@@ -150,7 +151,7 @@ impl MembershipTask {
         };
         let connected: BTreeSet<MemberName> =
             self.driver.connected_peers().iter().map(member_name).collect();
-        known.contact(leads, |name| *name == own || connected.contains(name))
+        known.reachability(leads, |name| *name == own || connected.contains(name))
     }
 }
 
@@ -168,12 +169,12 @@ mod tests {
         let raft_node = |name: &str| RaftNode { name: name.into(), zone: "".into() };
         let voters: BTreeMap<_, _> =
             (1..).map(RaftId).zip(["n1", "n2", "n3"].map(raft_node)).collect();
-        let is_founded = |members: &[&str], voters_at| {
+        let is_founded = |members: &[&str], voters_index| {
             let members =
                 members.iter().map(|name| Member::without_process((*name).into())).collect();
             let view = View { members, ..View::fixed([], Copies::All) };
             let group = RaftGroup { generation: 1, founder: RaftId(1) };
-            is_founded(&ClusterSnapshot { group, view, voters: voters.clone(), voters_at })
+            is_founded(&ClusterSnapshot { group, view, voters: voters.clone(), voters_index })
         };
         assert!(!is_founded(&["n2"], 0));
         assert!(!is_founded(&["n2", "n4"], 0));

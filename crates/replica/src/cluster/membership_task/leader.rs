@@ -49,30 +49,30 @@ impl MembershipTask {
         if !self.proposals.may_start(ProposalKind::ChangeVoters) {
             return;
         }
-        let (Some(situation), Some(voter)) = (self.situation(raft), self.raft.voter()) else {
+        let (Some(input), Some(voter)) = (self.selection_input(raft), self.raft.voter()) else {
             return;
         };
         let policy = VoterPolicy {
             voters_max: self.config.voters,
             replace_after_ms: millis(self.config.voter_replace_after),
         };
-        if !self.known.is_founded() && situation.now_ms < policy.replace_after_ms {
+        if !self.known.is_founded() && input.now_ms < policy.replace_after_ms {
             return;
         }
-        let Some(change) = next_change(&situation, &policy) else { return };
+        let Some(change) = next_change(&input, &policy) else { return };
         tracing::info!("changing the voters: {change:?}");
         let changed = async move {
             if let Err(error) = voter.change_voters(change, ANSWER_TIMEOUT).await {
                 tracing::debug!("the voters were not changed: {error}");
             }
-            // The next tick looks at the voters again, whatever came of it.
+            // The next tick looks at the voters again, whatever the result.
             Ok(())
         };
         self.proposals.start(ProposalKind::ChangeVoters, changed);
     }
 
     /// Describes the members and voters for the choice of the voters.
-    fn situation(&self, raft: &RaftStatus) -> Option<VoterSelectionInput> {
+    fn selection_input(&self, raft: &RaftStatus) -> Option<VoterSelectionInput> {
         let now = Instant::now();
         let at = |moment: Instant| millis(moment.saturating_duration_since(self.started));
         let own_id = self.raft.raft_id()?;
@@ -94,7 +94,7 @@ impl MembershipTask {
                 };
                 (raft_id, liveness)
             } else {
-                not_heard_yet(&member.name, &raft.voters)?
+                voter_without_status(&member.name, &raft.voters)?
             };
             let candidate = VoterCandidate {
                 name: member.name.clone(),
@@ -118,7 +118,7 @@ impl MembershipTask {
 
 /// A voter that has sent no status since this process started counts as silent since the start. So
 /// a restarted leader gives the other voters time to answer before it replaces them.
-fn not_heard_yet(
+fn voter_without_status(
     name: &MemberName,
     voters: &BTreeMap<RaftId, RaftNode>,
 ) -> Option<(RaftId, Liveness)> {
@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_voter_that_has_not_been_heard_yet_stays_a_voter() {
+    fn a_voter_without_a_status_yet_stays_a_voter() {
         let ids = [1, 2, 3].map(RaftId);
         let raft_node =
             |id: RaftId| RaftNode { name: format!("n{}", id.0).as_str().into(), zone: "".into() };
@@ -140,13 +140,13 @@ mod tests {
             let (id, liveness) = if name.0 == "n1" {
                 (ids[0], Liveness::AliveSince(0))
             } else {
-                not_heard_yet(&name, &voters)?
+                voter_without_status(&name, &voters)?
             };
             let zone = "".into();
             Some((id, VoterCandidate { name, zone, liveness, leaving: false, caught_up: false }))
         };
         let names = ["n1", "n2", "n3", "n4"].map(MemberName::from);
-        let mut situation = VoterSelectionInput {
+        let mut input = VoterSelectionInput {
             candidates: names.into_iter().filter_map(candidate).collect(),
             voters: ids.into(),
             is_joint: false,
@@ -155,8 +155,8 @@ mod tests {
             now_ms: 1_000,
         };
         let policy = VoterPolicy::default();
-        assert_eq!(next_change(&situation, &policy), None);
-        situation.now_ms = policy.replace_after_ms;
-        assert!(next_change(&situation, &policy).is_some(), "it is replaced in the end");
+        assert_eq!(next_change(&input, &policy), None);
+        input.now_ms = policy.replace_after_ms;
+        assert!(next_change(&input, &policy).is_some(), "it is replaced in the end");
     }
 }

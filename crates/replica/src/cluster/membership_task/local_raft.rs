@@ -23,7 +23,7 @@ use crate::cluster::tasks::Fatal;
 use crate::config::ClusterSection;
 use crate::status::health::name_in_use;
 
-/// Between two attempts to start the voter.
+/// Delay between two attempts to start the voter.
 const RESTART_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The voter waits this long for a first connection. Then it starts without one: the nodes that it
@@ -145,7 +145,7 @@ impl LocalRaft {
         self.directory.as_ref().map(|(_, bootstrap)| bootstrap.step())
     }
 
-    /// A peer whose group replaces the one of the directory.
+    /// A peer whose group replaces the directory's group.
     pub(super) fn outdated(&self) -> Option<OutdatedGroup> {
         self.directory.as_ref().and_then(|(_, bootstrap)| bootstrap.outdated())
     }
@@ -165,7 +165,7 @@ impl LocalRaft {
         std::future::pending::<()>().await;
     }
 
-    // --- what arrives ---
+    // --- incoming events ---
 
     /// The seeds resolve to this number of nodes.
     pub(super) fn handle_seeds(&mut self, nodes: usize) {
@@ -179,7 +179,7 @@ impl LocalRaft {
         {
             tracing::warn!(
                 "cluster.expect = {expect} is not more than half of the {nodes} nodes that \
-                 cluster.seeds lead to, so {quorum} nodes are needed to found the cluster; set \
+                 cluster.seeds resolves to, so {quorum} nodes are needed to found the cluster; set \
                  cluster.expect to {quorum} or more"
             );
         }
@@ -207,8 +207,8 @@ impl LocalRaft {
         self.rpc.handle_answer(peer, number, answer);
     }
 
-    /// Answers a request in a task of its own. Drops it if too many are under way: the sender gives
-    /// up by itself.
+    /// Answers a request in a separate task. Drops it if too many are in flight: the sender times
+    /// out.
     pub(super) fn handle_request(
         &self,
         peer: &NodeName,
@@ -229,7 +229,7 @@ impl LocalRaft {
         });
     }
 
-    // --- the life of the voter ---
+    // --- voter lifecycle ---
 
     /// Takes part in the founding of a cluster, and starts the voter when the directory belongs to
     /// a Raft group.
@@ -245,7 +245,7 @@ impl LocalRaft {
             let written =
                 tokio::task::spawn_blocking(move || to.write_bootstrap_state(written)).await;
             match written {
-                Ok(Ok(())) => bootstrap.written(bootstrap_state),
+                Ok(Ok(())) => bootstrap.handle_persisted(bootstrap_state),
                 Ok(Err(error)) => {
                     tracing::error!("cannot write to the Raft directory: {error}");
                     return;
@@ -314,8 +314,8 @@ impl LocalRaft {
     }
 }
 
-/// True if a voter leads and others have confirmed it. A restarted leader still takes itself for
-/// the leader until it hears otherwise, and nobody tells a node that has lost its vote.
+/// True if a voter leads and others have confirmed it. A restarted leader considers itself the
+/// leader until it learns otherwise, and a removed voter is never told.
 fn is_leading(raft: &RaftStatus) -> bool {
     raft.is_leader && (raft.voters.len() == 1 || raft.quorum_ack_ms.is_some())
 }

@@ -241,8 +241,12 @@ impl MembershipTask {
                     None => return,
                 },
                 Some(found) = self.discovery.next() => match found {
-                    DiscoveryResult::Addresses(addresses) => self.discovery.note_addresses(addresses),
-                    DiscoveryResult::Node { name, address } => self.discovery.note_node(name, address),
+                    DiscoveryResult::Addresses(addresses) => {
+                        self.discovery.note_addresses(addresses);
+                    }
+                    DiscoveryResult::Node { name, address } => {
+                        self.discovery.note_node(name, address);
+                    }
                     DiscoveryResult::NoNode(address) => self.discovery.note_no_node(address),
                     DiscoveryResult::Count(nodes) => self.raft.handle_seeds(nodes),
                 },

@@ -11,10 +11,10 @@ use transport::NodeName;
 use crate::cluster::peers::member_name;
 
 /// A node that has sent no status for this long is silent. Nodes send theirs twice a second to
-/// voters, and the leader sends it to all nodes; only voters may rely on silence of the others.
+/// voters, and the leader sends it to all nodes; only voters can treat silence as a failure.
 const SILENT_AFTER: Duration = Duration::from_secs(3);
 
-/// A connection without heartbeats is given up after this many ticks without a status: 5 s, ten
+/// A connection without heartbeats is closed after this many ticks without a status: 5 s, ten
 /// times the interval of the status. It counts ticks and not time, because peers are not silent
 /// while this process sleeps.
 const SILENT_TICKS_MAX: u32 = 50;

@@ -1,4 +1,4 @@
-//! Publishes how far this node has come on its way into the cluster, for health and status.
+//! Publishes this node's progress in joining the cluster, for health and status.
 
 use membership::ClusterSnapshot;
 use membership::bootstrap::{BootstrapStep, WaitReason};
@@ -21,7 +21,7 @@ pub(crate) struct Progress {
     pub(crate) leader: Option<MemberName>,
     /// What has happened and what to do, if too few voters answer.
     pub(crate) stuck: Option<String>,
-    /// Why the Raft of this node does not run.
+    /// Why Raft is not running on this node.
     pub(crate) problem: Option<String>,
 }
 
@@ -61,8 +61,8 @@ impl MembershipTask {
 
     fn log_progress(&mut self, progress: &Progress) {
         let now = Instant::now();
-        // An obstacle is logged when it is found.
-        let waits_for = progress.waits_for.clone().filter(|_| self.joining.obstacle().is_none());
+        // `may_join` logs its own reasons.
+        let waits_for = progress.waits_for.clone().filter(|_| self.joining.blocker().is_none());
         let shortage = self.known.view().and_then(Backups::of).and_then(Backups::shortage);
         let ProgressLog { waiting, few_backups, stuck } = &mut self.log;
         let warnings = [waiting.update(waits_for, now), few_backups.update(shortage, now)];
@@ -96,7 +96,7 @@ impl MembershipTask {
         if self.driver.is_member() || self.departure.is_requested() {
             return None;
         }
-        if let Some(why) = self.joining.obstacle() {
+        if let Some(why) = self.joining.blocker() {
             return Some(why.clone());
         }
         if self.known.snapshot().is_some() {
@@ -109,8 +109,8 @@ impl MembershipTask {
         };
         if let copies @ [_, ..] = &*self.discovery.duplicate_addresses(&self.local.name) {
             return Some(format!(
-                "{} answers at {}: if these are several processes, issue each node a certificate \
-                 of its own with `replica-node cert node` ({})",
+                "{} answers at {}: if these are several processes, issue each node its own \
+                 certificate with `replica-node cert node` ({})",
                 self.local.name,
                 joined(copies),
                 missing()
@@ -118,18 +118,18 @@ impl MembershipTask {
         }
         Some(match self.raft.bootstrap_step() {
             Some(BootstrapStep::Wait(WaitReason::MoreNodes { answered, expect })) => {
-                format!("waiting for nodes: {answered} of {expect} are there ({})", missing())
+                format!("waiting for nodes: {answered} of {expect} are up ({})", missing())
             }
             Some(BootstrapStep::Wait(WaitReason::LowerName(name))) => {
                 format!("waiting for {name}, which has the lowest name, to found the cluster")
             }
             Some(BootstrapStep::Wait(WaitReason::Founder(claimant))) => format!(
                 "waiting for {} to found the cluster; if its disk is lost, move away the data \
-                 directories of all nodes that never were in a cluster",
+                 directories of all nodes that have never been in a cluster",
                 claimant.name
             ),
-            Some(BootstrapStep::Wait(WaitReason::Votes { backed, expect })) => {
-                format!("founding the cluster: {backed} of {expect} nodes agree")
+            Some(BootstrapStep::Wait(WaitReason::Votes { votes, expect })) => {
+                format!("founding the cluster: {votes} of {expect} nodes agree")
             }
             Some(BootstrapStep::Wait(WaitReason::TwoClusters)) => {
                 "two clusters of the same name answer; correct cluster.seeds".to_owned()

@@ -1,4 +1,4 @@
-//! Proposals of this node that change the membership: at most one of each kind is under way.
+//! Proposals of this node that change the membership: at most one of each kind is in flight.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use super::peer_statuses::PeerStatus;
 /// A proposal without an answer fails after this time.
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Between the end of a proposal and the next one of its kind.
+/// Delay between the end of a proposal and the next one of its kind.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The same after the voters have denied the request to join.
@@ -37,7 +37,7 @@ pub(super) enum ProposalKind {
 #[derive(Default)]
 pub(super) struct Proposals {
     running: JoinSet<Result<(), ProposeError>>,
-    /// The kind of each proposal under way, by its task.
+    /// The kind of each proposal in flight, by its task.
     in_flight: BTreeMap<Id, ProposalKind>,
     retry_at: BTreeMap<ProposalKind, Instant>,
 }
@@ -57,7 +57,7 @@ impl Proposals {
         self.in_flight.insert(task.id(), kind);
     }
 
-    /// The next proposal that has ended; `None` if none is under way.
+    /// The next proposal that has ended; `None` if none is in flight.
     pub(super) async fn next(&mut self) -> Option<(ProposalKind, Result<(), ProposeError>)> {
         let (id, result) = match self.running.join_next_with_id().await? {
             Ok(ended) => ended,
@@ -75,7 +75,7 @@ impl Proposals {
 }
 
 impl MembershipTask {
-    /// Proposes a command to the leader, unless one of its kind is under way or was just answered.
+    /// Proposes a command to the leader, unless one of its kind is in flight or was just answered.
     /// True if it is proposed now.
     pub(super) fn propose(&mut self, kind: ProposalKind, command: MembershipCommand) -> bool {
         let may_start = self.proposals.may_start(kind);
@@ -88,8 +88,8 @@ impl MembershipTask {
     }
 
     /// The voter of this node proposes if it leads. Otherwise this asks the voter that says that it
-    /// leads, or else all voters. What the own Raft log says of the leader may be old: nobody
-    /// updates a node that has lost its vote.
+    /// leads, or else all voters. The leader in the local Raft log may be stale: a removed voter
+    /// gets no updates.
     pub(super) fn propose_to_leader(
         &self,
         command: MembershipCommand,
@@ -133,7 +133,7 @@ impl MembershipTask {
             ) => {
                 let name = self.known.view().and_then(|view| view.name_of(incarnation));
                 tracing::error!(
-                    "removing {} loses the sessions of {} slots of 4096: no other member has them",
+                    "removing {} loses the sessions in {} of 4096 slots: no other member has them",
                     name.map_or("a member", |name| &*name.0),
                     slots.len()
                 );
@@ -173,7 +173,7 @@ mod tests {
     #[tokio::test]
     async fn a_proposal_that_panicked_can_be_made_again() {
         let mut proposals = Proposals::default();
-        proposals.start(ProposalKind::Join, async { panic!("as after a bug") });
+        proposals.start(ProposalKind::Join, async { panic!("simulated bug") });
         assert!(!proposals.may_start(ProposalKind::Join));
         let (kind, result) = proposals.next().await.unwrap();
         assert!(kind == ProposalKind::Join && result.is_err(), "{kind:?} {result:?}");

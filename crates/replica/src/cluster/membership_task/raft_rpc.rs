@@ -38,7 +38,7 @@ impl RaftRpc {
         }
     }
 
-    /// Drops an answer to which no request of that peer belongs.
+    /// Drops an answer that matches no request to that peer.
     pub(super) fn handle_answer(&self, from: &NodeName, number: u64, answer: Vec<u8>) {
         let mut pending = self.pending.lock();
         let is_expected = pending.get(&number).is_some_and(|it| it.to.0 == from.as_str());
@@ -66,7 +66,7 @@ impl RaftRpc {
             pending.insert(number, PendingRequest { to: to.clone(), answer: sender });
         }
 
-        // Removes the request also if the caller gives up.
+        // Removes the request even if the caller gives up.
         let _guard = PendingGuard { rpc: self, number };
         let message = MembershipMessage::Request { number, request };
         if !self.driver.upgrade().is_some_and(|driver| driver.send_message(&peer, &message)) {

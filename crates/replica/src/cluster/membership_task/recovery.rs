@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::{MembershipTask, TICK};
 
 /// A member that has not answered a probe after this time counts as lost, even if this process is
-/// slow and would be patient with it.
+/// slow and has lengthened its timeouts.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(9 * SUSPECT_MS);
 
 impl MembershipTask {
@@ -45,7 +45,7 @@ impl MembershipTask {
     }
 
     /// In a large cluster, distant members send this node no heartbeats: only a probe shows whether
-    /// they are there.
+    /// they are alive.
     async fn probe_distant_members(&self, view: &View) {
         let is_distant = |member: &&Member| !self.driver.exchanges_heartbeats(&member.name);
         let distant = view.members.iter().filter(is_distant);

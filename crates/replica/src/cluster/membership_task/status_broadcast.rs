@@ -32,7 +32,7 @@ enum Recipients {
 }
 
 impl StatusBroadcast {
-    /// To whom the status goes now, if to anybody.
+    /// The recipients of the status; `None` if it is not due.
     fn next(&mut self, status: &NodeStatus, now: Instant) -> Option<Recipients> {
         let is_changed = self.last.as_ref() != Some(status);
         if !is_changed && self.sent.is_some_and(|sent| now < sent + REPEAT_INTERVAL) {
@@ -50,7 +50,8 @@ impl MembershipTask {
     pub(super) fn own_status(&self) -> NodeStatus {
         let directory =
             self.raft.introduction().map(|BootstrapMessage { from, bootstrap_state }| {
-                // The group is final once this node knows a snapshot: most founding voters have begun.
+                // The group is final once this node knows a snapshot: most founding voters have
+                // begun.
                 let group = bootstrap_state.group().filter(|_| self.known.snapshot().is_some());
                 (from.raft_id, group.map_or(bootstrap_state, BootstrapState::Joined))
             });

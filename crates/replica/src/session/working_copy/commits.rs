@@ -25,7 +25,7 @@ impl WorkingCopy {
         self.restore();
         self.state = State::Open;
         self.promised_id = None;
-        self.others_of = None;
+        self.end_others_of = None;
         self.lifetime = Lifetime::default();
         self.browser_token.planned = None;
         self.has_new_id = false;
@@ -77,7 +77,7 @@ impl WorkingCopy {
         let edits = if self.creates() { self.data.to_edits() } else { self.edits.clone() };
         Ok(Some(Changes {
             keeps_user: user.is_some() && user == self.data.header.user,
-            others_of: self.others_of.clone(),
+            end_others_of: self.end_others_of.clone(),
             state: self.state.clone(),
             id: self.id.clone(),
             context: self.context.clone(),
@@ -178,8 +178,9 @@ impl WorkingCopy {
         self.replay(edits, limits);
     }
 
-    /// Does the same, unless an edit of this request no longer fits, for example because another
-    /// request has changed the kind of the attribute. Then all changes of this request are discarded.
+    /// Like `rebase`, unless an edit of this request no longer fits, for example because another
+    /// request has changed the kind of the attribute. Then all changes of this request are
+    /// discarded.
     pub(crate) fn try_rebase(
         &mut self,
         data: Data,
@@ -208,7 +209,12 @@ impl WorkingCopy {
 
     /// Records that the session has ended elsewhere: reads no longer see its content or its user.
     /// Uncommitted edits go to a new session.
-    pub(crate) fn lose(&mut self, reason: EndReason, now: Time, limits: &SessionLimits) {
+    pub(crate) fn note_ended_elsewhere(
+        &mut self,
+        reason: EndReason,
+        now: Time,
+        limits: &SessionLimits,
+    ) {
         let idle_ms = self.data.header.idle_ms;
         self.id = None;
         self.ended = Some(reason);

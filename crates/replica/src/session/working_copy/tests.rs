@@ -12,7 +12,7 @@ fn name(text: &str) -> AttributeName {
 }
 
 /// A session with earlier writes of another node.
-fn held() -> Data {
+fn stored() -> Data {
     let created = Timestamp { hlc: HybridTime(1), incarnation: WRITER };
     let header = SessionHeader { created, hard_deadline: Time(9), idle_ms: 5, user: None };
     let edits = [
@@ -27,8 +27,8 @@ fn held() -> Data {
 fn committed(session: &Data, edits: &[Edit], hlc: HybridTime) -> Data {
     let mut session = session.clone();
     let (key, stamp) = (session::SessionKey([0; 16]), Timestamp { hlc, incarnation: WRITER });
-    let at = session.version.clone();
-    let delta = session.make_delta(key, edits, &at, stamp, &SessionLimits::default()).unwrap();
+    let context = session.version.clone();
+    let delta = session.make_delta(key, edits, &context, stamp, &SessionLimits::default()).unwrap();
     if let Some(session::Delta { body: DeltaBody::Fragment(change), .. }) = delta {
         session.merge_unchecked(&change);
     }
@@ -70,13 +70,13 @@ fn edit() -> impl Strategy<Value = Edit> {
 proptest! {
     /// A handler reads exactly what its commit will write, if there are no concurrent writes.
     #[test]
-    fn reads_see_what_the_commit_will_make(edits in prop::collection::vec(edit(), 0..24)) {
-        let mut working = opened(held());
+    fn reads_see_what_the_commit_will_write(edits in prop::collection::vec(edit(), 0..24)) {
+        let mut working = opened(stored());
         for edit in edits {
             // An edit of the wrong kind is refused and changes nothing.
             let _ = working.edit(edit, &SessionLimits::default());
         }
-        let made = committed(&held(), &working.edits, HybridTime(3));
+        let made = committed(&stored(), &working.edits, HybridTime(3));
         prop_assert_eq!(visible(&working.data), visible(&made));
         prop_assert_eq!(working.is_dirty(), !working.edits.is_empty());
     }
@@ -84,11 +84,11 @@ proptest! {
     /// A login copies the visible content.
     #[test]
     fn the_visible_content_can_be_copied(edits in prop::collection::vec(edit(), 0..24)) {
-        let mut working = opened(held());
+        let mut working = opened(stored());
         for edit in edits {
             let _ = working.edit(edit, &SessionLimits::default());
         }
-        let fresh = Data::new(held().header);
+        let fresh = Data::new(stored().header);
         let made = committed(&fresh, &working.data.to_edits(), HybridTime(3));
         prop_assert_eq!(visible(&working.data), visible(&made));
     }
@@ -96,7 +96,7 @@ proptest! {
 
 #[test]
 fn additions_and_overwrites_become_one_edit() {
-    let mut working = opened(held());
+    let mut working = opened(stored());
     for number in 0..10 {
         working.edit(Edit::Add(name("c"), number), &SessionLimits::default()).unwrap();
         working.edit(Edit::Set(name("r"), "x".into()), &SessionLimits::default()).unwrap();
@@ -107,18 +107,18 @@ fn additions_and_overwrites_become_one_edit() {
 
 #[test]
 fn edits_without_effect_are_dropped() {
-    let mut working = opened(held());
+    let mut working = opened(stored());
     working.edit(Edit::Remove(name("n")), &SessionLimits::default()).unwrap();
     working.edit(Edit::RemoveElement(name("s"), "a".into()), &SessionLimits::default()).unwrap();
     assert!(!working.is_dirty());
 }
 
-/// Tests rule creator-sets-header (A5): the condition refers to the write that the request has seen,
-/// not to its own.
+/// Tests rule creator-sets-header (A5): the condition refers to the write that the request has
+/// seen, not to its own.
 #[test]
 fn a_conditional_edit_expects_the_opened_value() {
-    let mut working = opened(held());
-    let seen = held().attributes.get(&name("r")).and_then(|attribute| attribute.since);
+    let mut working = opened(stored());
+    let seen = stored().attributes.get(&name("r")).and_then(|attribute| attribute.since);
     working.edit(Edit::Set(name("r"), "x".into()), &SessionLimits::default()).unwrap();
     assert_eq!(working.expected(&name("r")), seen);
     assert_eq!(working.expected(&name("n")), None);
@@ -126,9 +126,9 @@ fn a_conditional_edit_expects_the_opened_value() {
 
 #[test]
 fn edits_survive_a_fresh_copy() {
-    let mut working = opened(held());
+    let mut working = opened(stored());
     working.edit(Edit::Add(name("c"), 1), &SessionLimits::default()).unwrap();
-    let newer = committed(&held(), &[Edit::Add(name("c"), 10)], HybridTime(3));
+    let newer = committed(&stored(), &[Edit::Add(name("c"), 10)], HybridTime(3));
     working.rebase(newer.clone(), &SessionLimits::default());
     assert_eq!(visible(&working.data)[0], (name("c"), "16".to_owned()));
     assert_eq!((working.edits.len(), working.context), (1, newer.version));
@@ -136,7 +136,7 @@ fn edits_survive_a_fresh_copy() {
 
 #[test]
 fn one_request_makes_a_bounded_number_of_edits() {
-    let mut working = opened(held());
+    let mut working = opened(stored());
     for number in 0..EDITS_MAX {
         let edit = match number % 2 {
             0 => Edit::Remove(name("r")),
@@ -159,7 +159,7 @@ proptest! {
         edits in prop::collection::vec(edit(), 0..24),
         changes in prop::collection::vec(0..5, 0..4),
     ) {
-        let mut working = opened(held());
+        let mut working = opened(stored());
         for (number, edit) in edits.into_iter().enumerate() {
             let _ = working.edit(edit, &SessionLimits::default());
             match changes.get(number) {
@@ -172,7 +172,7 @@ proptest! {
             }
         }
         working.discard();
-        prop_assert_eq!(visible(&working.data), visible(&held()));
+        prop_assert_eq!(visible(&working.data), visible(&stored()));
         prop_assert_eq!((working.is_dirty(), working.user()), (false, None));
     }
 }
@@ -187,7 +187,7 @@ fn a_refused_commit_drops_only_its_own_edits() {
         (CommitError::Gone(None), "7", 1),
     ];
     for (error, count, left) in errors {
-        let mut working = opened(held());
+        let mut working = opened(stored());
         working.edit(Edit::Add(name("c"), 1), &SessionLimits::default()).unwrap();
         let changes = working.take_changes().unwrap().unwrap();
         assert!(!working.is_dirty());
@@ -196,14 +196,14 @@ fn a_refused_commit_drops_only_its_own_edits() {
         assert_eq!(visible(&working.data)[0], (name("c"), count.to_owned()), "{error}");
         assert_eq!(working.edits.len(), left, "{error}");
         working.discard();
-        assert_eq!(visible(&working.data), visible(&held()), "{error}");
+        assert_eq!(visible(&working.data), visible(&stored()), "{error}");
     }
 }
 
 /// Two tasks of one request: one signs out while the sign-in of the other is in progress.
 #[test]
 fn a_sign_out_during_a_sign_in_is_not_lost() {
-    let mut working = opened(held());
+    let mut working = opened(stored());
     working.sign_in(user("ada"), SignIn::new());
     let changes = working.take_changes().unwrap().unwrap();
     working.sign_out();

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use sim::{CoveragePoint, Scenario, Views};
 
 /// With this many seeds, every situation must occur.
-const ENOUGH: u64 = 10_000;
+const FULL_COVERAGE_SEEDS: u64 = 10_000;
 
 /// Runs seeds and counts those that reach each situation. An unreached situation is a failure if
 /// there were enough seeds.
@@ -28,12 +28,12 @@ pub(crate) fn run(scenario: &Scenario, seeds: std::ops::Range<u64>) -> ExitCode 
     }
     let mut missed = 0;
     for (hits, point) in hits.iter().zip(CoveragePoint::ALL) {
-        let due = scenario.views != Views::Fixed || !point.needs_agreed_views();
-        let note = if *hits == 0 && due { "  NEVER" } else { "" };
-        missed += u64::from(*hits == 0 && due);
+        let required = scenario.views != Views::Fixed || !point.needs_agreed_views();
+        let note = if *hits == 0 && required { "  NEVER" } else { "" };
+        missed += u64::from(*hits == 0 && required);
         println!("{hits:>8}  {}{note}", point.text());
     }
     println!("seeds {count} violations {violations} points {} missed {missed}", hits.len());
-    let is_missed = missed > 0 && count >= ENOUGH;
-    if violations == 0 && !is_missed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    let is_incomplete = missed > 0 && count >= FULL_COVERAGE_SEEDS;
+    if violations == 0 && !is_incomplete { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

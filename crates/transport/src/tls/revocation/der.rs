@@ -148,7 +148,7 @@ mod tests {
         let list = Signed::read(&signed[..12]).unwrap();
         assert_eq!(list.bytes, [SEQUENCE, 1, 7]);
         assert_eq!((list.contents, list.algorithm, list.signature), (&[7][..], &[8][..], &[9][..]));
-        assert!(Signed::read(&signed).is_none(), "something follows it");
+        assert!(Signed::read(&signed).is_none(), "trailing bytes are refused");
         for at in 0..12 {
             for byte in 0..=u8::MAX {
                 let mut changed = signed;

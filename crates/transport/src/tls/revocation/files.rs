@@ -31,11 +31,11 @@ pub struct RevocationPaths {
     pub kept: Option<PathBuf>,
 }
 
-/// Why a file of revocation lists was refused. The current lists stay in force.
+/// Why a file of revocation lists was refused. The current lists stay active.
 #[derive(Debug, Error)]
 pub enum RevocationFileError {
     /// It cannot be read.
-    #[error("cannot read {path}: {source}; let this node read it, or correct the path")]
+    #[error("cannot read {path}: {source}; check its permissions, or correct the path")]
     Read {
         /// The file.
         path: PathBuf,
@@ -44,7 +44,7 @@ pub enum RevocationFileError {
     },
     /// The file has other content, or an invalid list.
     #[error("cannot use the revocation list {path}: {source}")]
-    Wrong {
+    Invalid {
         /// The file.
         path: PathBuf,
         /// The problem and its remedy.
@@ -73,12 +73,12 @@ impl Files {
             tracing::warn!("{problem}");
         }
         files.kept = revocations.newest.borrow().clone();
-        files.look(revocations);
+        files.reload(revocations);
         files
     }
 
     /// Checks the administrator's file. Returns false if it has a new problem.
-    fn look(&mut self, revocations: &Revocations) -> bool {
+    fn reload(&mut self, revocations: &Revocations) -> bool {
         let Some(path) = &self.paths.given else { return true };
         let problem = learn(path, revocations).err().map(|problem| problem.to_string());
         let is_new = problem.is_some() && problem != self.problem;
@@ -90,14 +90,15 @@ impl Files {
     }
 
     /// Saves the current lists if they have changed.
-    fn keep(&mut self, revocations: &Revocations) {
+    fn persist(&mut self, revocations: &Revocations) {
         let newest = revocations.newest.borrow().clone();
         let Some(path) = self.paths.kept.as_ref().filter(|_| newest != self.kept) else { return };
         let text: String = newest.0.iter().map(|list| pem(&list.der)).collect();
         if let Err(error) = replace(path, text.as_bytes()) {
             let path = path.display();
             tracing::warn!(
-                "cannot write {path}: {error}; after a restart this node learns from the others which certificates are revoked"
+                "cannot write {path}: {error}; after a restart this node must get the revocation \
+                 lists from its peers"
             );
         }
         self.kept = newest;
@@ -117,12 +118,12 @@ pub(crate) async fn run(shared: Arc<Shared>, mut files: Files, every: Duration) 
         }
         let revocations = shared.revocations.clone();
         // Access the disk on a blocking thread.
-        let looked = tokio::task::spawn_blocking(move || {
-            let is_good = files.look(&revocations);
-            files.keep(&revocations);
+        let reloaded = tokio::task::spawn_blocking(move || {
+            let is_good = files.reload(&revocations);
+            files.persist(&revocations);
             (files, is_good)
         });
-        let Ok((same, is_good)) = looked.await else { return };
+        let Ok((same, is_good)) = reloaded.await else { return };
         files = same;
         if !is_good {
             count(&shared.meters.reloads_failed);
@@ -139,11 +140,11 @@ pub(crate) fn learn(path: &Path, revocations: &Revocations) -> Result<(), Revoca
         Err(source) => return Err(RevocationFileError::Read { path: path.to_owned(), source }),
         Ok(_) => {}
     }
-    let wrong = |source| RevocationFileError::Wrong { path: path.to_owned(), source };
+    let invalid = |source| RevocationFileError::Invalid { path: path.to_owned(), source };
     let lists = CertificateRevocationListDer::pem_slice_iter(&bytes).collect::<Result<Vec<_>, _>>();
     let lists = lists.ok().filter(|lists| !lists.is_empty());
-    let lists = lists.ok_or(RevocationError::Malformed).map_err(wrong)?;
-    lists.iter().try_for_each(|list| revocations.learn(list)).map_err(wrong)
+    let lists = lists.ok_or(RevocationError::Malformed).map_err(invalid)?;
+    lists.iter().try_for_each(|list| revocations.learn(list)).map_err(invalid)
 }
 
 fn pem(der: &[u8]) -> String {

@@ -1,6 +1,6 @@
 //! Revoked certificates: lists signed by an authority of the cluster (X.509 CRLs, RFC 5280).
 //!
-//! For each authority, the list with the highest number is in force. Its date does not matter, so
+//! For each authority, the list with the highest number is active. Its date does not matter, so
 //! an old list never locks nodes out. Linked nodes exchange the newest lists. [`files`] stores them
 //! on disk.
 
@@ -64,7 +64,7 @@ impl fmt::Display for Serial {
     }
 }
 
-/// The text is not a valid serial number.
+/// The string is not a valid serial number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("a serial number is 1 to {SERIAL_BYTES_MAX} bytes in hexadecimal")]
 pub struct SerialError;
@@ -90,23 +90,23 @@ impl FromStr for Serial {
 pub enum RevocationError {
     /// The list is malformed or too long.
     #[error(
-        "it is not a list of revoked certificates (X.509 CRL) of at most {REVOCATION_LIST_BYTES_MAX} \
-         bytes; give the file that `cert revoke` wrote"
+        "it is not a list of revoked certificates (X.509 CRL) of at most \
+         {REVOCATION_LIST_BYTES_MAX} bytes; use the file that `cert revoke` wrote"
     )]
     Malformed,
     /// The list is not signed by a trusted authority.
-    #[error("no authority in `tls.ca` has signed it; give the list of this cluster's authority")]
+    #[error("it is not signed by an authority in `tls.ca`; use this cluster's revocation list")]
     OtherAuthority,
-    /// A newer list is in force, but lacks an entry of this one.
+    /// A newer list is active, but lacks an entry of this one.
     #[error(
-        "list {number} revokes a certificate that list {newest}, which is in force, does not; copy \
-         the newest list from the `node.data_dir` of a node next to the key of the authority, and \
-         revoke the certificate again"
+        "list {number} revokes a certificate that the active list {newest} does not; copy the \
+         newest list from a node's `node.data_dir` to the folder with the CA key, and revoke the \
+         certificate again"
     )]
     Outdated {
         /// The number of the refused list.
         number: u64,
-        /// The number of the list in force.
+        /// The number of the active list.
         newest: u64,
     },
 }
@@ -151,7 +151,7 @@ impl RevocationList {
         Ok(Self { der: Bytes::copy_from_slice(der), number, signer, issuer, revoked })
     }
 
-    /// The number of the list. For each authority, the list with the highest number is in force.
+    /// The number of the list. For each authority, the list with the highest number is active.
     #[must_use]
     pub fn number(&self) -> u64 {
         self.number
@@ -204,7 +204,7 @@ impl NewestLists {
     }
 }
 
-/// The revocation lists in force on this node.
+/// The active revocation lists on this node.
 #[derive(Debug)]
 pub(crate) struct Revocations {
     /// Only lists of these authorities are accepted.
@@ -217,7 +217,7 @@ impl Revocations {
         Self { authorities: RwLock::new(authorities), newest: watch::Sender::default() }
     }
 
-    /// Replaces the trusted authorities. Lists that are already in force stay.
+    /// Replaces the trusted authorities. Lists that are already active stay.
     pub(crate) fn trust(&self, authorities: Vec<CertificateDer<'static>>) {
         *self.authorities.write() = authorities;
     }
@@ -251,7 +251,7 @@ impl Revocations {
             }
             let (number, certificates) = (list.number, list.certificates());
             tracing::info!(
-                "revocation list {number} is in force; revoked certificates: {certificates}"
+                "revocation list {number} is active; revoked certificates: {certificates}"
             );
             true
         });

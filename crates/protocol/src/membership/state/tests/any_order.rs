@@ -9,7 +9,7 @@ use super::*;
 /// declared the slot lost, all its owners have everything written from then on.
 type Holders = BTreeMap<Slot, BTreeSet<Incarnation>>;
 
-fn held(
+fn update_holders(
     before: &Holders,
     view: &View,
     reported: Option<(Incarnation, u64)>,
@@ -38,7 +38,7 @@ fn held(
 }
 
 #[derive(Clone, Debug)]
-enum Move {
+enum Step {
     Join(u8, bool),
     Synced(u8),
     Drain(u8),
@@ -46,24 +46,24 @@ enum Move {
     Resize(u16),
     Recover(u8),
     SetProtocol(u8),
-    Late,
+    BeginAgain,
 }
 
-fn moves() -> impl Strategy<Value = Vec<Move>> {
+fn steps() -> impl Strategy<Value = Vec<Step>> {
     let one = prop_oneof![
-        6 => (0_u8..6, any::<bool>()).prop_map(|(name, again)| Move::Join(name, again)),
-        20 => any::<u8>().prop_map(Move::Synced),
-        2 => any::<u8>().prop_map(Move::Drain),
-        4 => (any::<u8>(), any::<bool>()).prop_map(|(who, accept)| Move::Remove(who, accept)),
-        2 => (0_u16..4).prop_map(Move::Resize),
-        1 => any::<u8>().prop_map(Move::Recover),
-        1 => (0_u8..4).prop_map(Move::SetProtocol),
-        1 => Just(Move::Late),
+        6 => (0_u8..6, any::<bool>()).prop_map(|(name, again)| Step::Join(name, again)),
+        20 => any::<u8>().prop_map(Step::Synced),
+        2 => any::<u8>().prop_map(Step::Drain),
+        4 => (any::<u8>(), any::<bool>()).prop_map(|(who, accept)| Step::Remove(who, accept)),
+        2 => (0_u16..4).prop_map(Step::Resize),
+        1 => any::<u8>().prop_map(Step::Recover),
+        1 => (0_u8..4).prop_map(Step::SetProtocol),
+        1 => Just(Step::BeginAgain),
     ];
     prop::collection::vec(one, 0..60)
 }
 
-fn command(log: &Log, step: &Move) -> Option<MembershipCommand> {
+fn command(log: &Log, step: &Step) -> Option<MembershipCommand> {
     let view = log.view();
     let pick = |number: &u8| {
         let incarnations: Vec<Incarnation> =
@@ -71,21 +71,21 @@ fn command(log: &Log, step: &Move) -> Option<MembershipCommand> {
         incarnations.get(usize::from(*number).checked_rem(incarnations.len())?).copied()
     };
     Some(match step {
-        Move::Join(name, again) => {
+        Step::Join(name, again) => {
             let start = if *again { 1 } else { log.index };
             super::join_of(&name.to_string(), start, 3 + name % 3)
         }
-        Move::Synced(number) => {
+        Step::Synced(number) => {
             let layouts = &view.layouts;
             let layout = layouts.get(usize::from(number >> 4).checked_rem(layouts.len())?)?;
             MembershipCommand::Synced { incarnation: pick(number)?, epoch: layout.epoch }
         }
-        Move::Drain(number) => MembershipCommand::Drain { incarnation: pick(number)? },
-        Move::Remove(number, accept_loss) => {
+        Step::Drain(number) => MembershipCommand::Drain { incarnation: pick(number)? },
+        Step::Remove(number, accept_loss) => {
             MembershipCommand::Remove { incarnation: pick(number)?, accept_loss: *accept_loss }
         }
-        Move::Resize(number) => MembershipCommand::Resize { copies: copies(*number) },
-        Move::Recover(mask) => {
+        Step::Resize(number) => MembershipCommand::Resize { copies: copies(*number) },
+        Step::Recover(mask) => {
             let incarnations = view.members.iter().filter_map(|member| member.incarnation).zip(0..);
             let survivors = incarnations
                 .filter(|(_, bit)| mask >> bit & 1 == 1)
@@ -93,8 +93,10 @@ fn command(log: &Log, step: &Move) -> Option<MembershipCommand> {
             let generation = view.generation + u64::from(mask >> 6);
             MembershipCommand::Recover { generation, survivors: survivors.collect() }
         }
-        Move::SetProtocol(more) => MembershipCommand::SetProtocol { version: 3 + more },
-        Move::Late => MembershipCommand::Begin { generation: 9, copies: copies(1), protocol: 3 },
+        Step::SetProtocol(more) => MembershipCommand::SetProtocol { version: 3 + more },
+        Step::BeginAgain => {
+            MembershipCommand::Begin { generation: 9, copies: copies(1), protocol: 3 }
+        }
     })
 }
 
@@ -123,21 +125,21 @@ proptest! {
     /// with its epoch, refused commands change nothing, and every transition ends. Rule
     /// version-overlap (W2): all members support the agreed wire version.
     #[test]
-    fn any_sequence_of_commands_keeps_the_invariants(moves in moves()) {
+    fn any_sequence_of_commands_keeps_the_invariants(steps in steps()) {
         let mut log = Log::new();
         log.ok(MembershipCommand::Begin { generation: 1, copies: copies(2), protocol: 3 });
         let mut holders = Holders::new();
-        for step in moves {
+        for step in steps {
             let Some(command) = command(&log, &step) else { continue };
             let before = log.view().clone();
-            let cluster_deadline = log.apply(&command);
+            let result = log.apply(&command);
             let view = log.view();
-            if cluster_deadline.is_err() {
+            if result.is_err() {
                 prop_assert_eq!(view, &before);
                 continue;
             }
             prop_assert_eq!(view.epoch, log.index);
-            prop_assert!(before.protocol <= view.protocol, "it only grows");
+            prop_assert!(before.protocol <= view.protocol, "the wire version never decreases");
             prop_assert!(view.members.iter().all(|member| member.version >= view.protocol));
             check(view);
             let reported = match command {
@@ -151,7 +153,7 @@ proptest! {
                 | MembershipCommand::Recover { .. }
                 | MembershipCommand::SetProtocol { .. } => None,
             };
-            let (now, lost) = held(&holders, view, reported);
+            let (now, lost) = update_holders(&holders, view, reported);
             holders = now;
             for slot in lost {
                 prop_assert_eq!(view.losses.get(&slot), Some(&log.index), "{:?}", command);
