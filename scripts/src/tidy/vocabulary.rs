@@ -47,7 +47,11 @@ const FENCES: [Fence; 11] = [
     Fence {
         word: "copies",
         is_match: reads_copies,
-        places: &["crates/protocol/src/membership/placement", "crates/replica/src/config"],
+        places: &[
+            "crates/protocol/src/membership/placement",
+            "crates/replica/src/config",
+            "crates/sim/",
+        ],
         is_free_in_tests: true,
     },
 ];

@@ -34,8 +34,10 @@ impl Simulation {
         // Writes that another host coordinated are reported by that host's view.
         let newest = version.newest();
         let log = self.oracle.records.get(&key).map_or(&[][..], |record| &record.log);
-        let own =
-            ends || log.iter().any(|w| w.stamp.incarnation == incarnation && w.stamp.hlc == newest);
+        let own = ends
+            || log
+                .iter()
+                .any(|w| w.stamp.incarnation.process() == incarnation && w.stamp.hlc == newest);
         let own = own && !self.handling_forwarded;
         // A removed process reports owners of an older view, which may run under new incarnations
         // now.

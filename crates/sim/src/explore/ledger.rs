@@ -277,7 +277,8 @@ impl Cluster {
         let incarnation =
             nodes.iter().find(|p| self.host_of(p.incarnation) == Some(host)).map(|p| p.incarnation);
         let stamped_here =
-            self.ledger.writes[number].stamp.map(|stamp| stamp.incarnation) == incarnation;
+            self.ledger.writes[number].stamp.map(|stamp| stamp.incarnation.process())
+                == incarnation;
         if got == 0 || acked.report.got < acked.report.asked || !stamped_here {
             return Ok(());
         }

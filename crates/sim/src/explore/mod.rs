@@ -2,12 +2,12 @@
 //! with one session, up to a number of events.
 //!
 //! ```text
-//! plan     the scenario, and the maximum number of events of each kind
-//! cluster  one state: real nodes, messages in flight, the membership log
-//! step     the events and their effects
-//! ledger   the history of a state, and the invariants
-//! rest     the cluster must converge if nothing more happens
-//! search   breadth-first over hashed states, so that traces are as short as possible
+//! plan      the scenario, and the maximum number of events of each kind
+//! cluster   one state: real nodes, messages in flight, the membership log
+//! step      the events and their effects
+//! ledger    the history of a state, and the invariants
+//! converge  the cluster must converge if nothing more happens
+//! search    breadth-first over hashed states, so that traces are as short as possible
 //! ```
 //!
 //! Storms ([`crate::Simulation`]) reach distant states but miss many near ones; the exploration
@@ -15,10 +15,10 @@
 //! Dropping it only makes room for another message.
 
 mod cluster;
+mod converge;
 mod fingerprint;
 mod ledger;
 mod plan;
-mod rest;
 mod search;
 mod step;
 

@@ -226,9 +226,8 @@ impl Simulation {
         for write in record.log.iter().filter(|write| seen.version.covers(write.stamp)) {
             let covers = |s: &LastObserved| s.version.covers(write.stamp);
             // Writes of a process that does not know of its own removal may be lost.
-            let counts = self.log.newest.view.contains(write.stamp.incarnation);
             if write.crashes == self.oracle.crashes
-                && counts
+                && self.log.newest.view.contains(write.stamp.incarnation.process())
                 && !others().any(|h| has(h, &covers))
                 && !version_in_flight(&covers)
             {

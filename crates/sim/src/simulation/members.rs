@@ -327,8 +327,7 @@ impl Simulation {
             return latest.map_or(Ok(()), |agreed| self.run_if_member(host, &agreed));
         }
         self.crash(host, true)?;
-        let calm = self.phase != Phase::Storm;
-        let max_us = if drained && !calm { 5_000_000 } else { 1_500_000 };
+        let max_us = if self.phase == Phase::Storm { 5_000_000 } else { 1_500_000 };
         let in_us = self.rng.u64(20_000..max_us);
         self.schedule(self.now_us + in_us, SimEvent::Start(host));
         Ok(())

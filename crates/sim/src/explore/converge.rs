@@ -1,9 +1,8 @@
 //! The cluster must converge if nothing more happens.
 
-use super::cluster::{Cluster, InvariantViolation, KEY, Process};
+use super::cluster::{Cluster, InvariantViolation, KEY};
 use super::ledger::violated;
 use super::plan::Plan;
-use protocol::StateRef;
 
 /// Ticks in 30 seconds: two comparisons with every peer.
 const TICKS: usize = 600;
@@ -32,10 +31,10 @@ impl Cluster {
         if self.log.view().layouts.len() > 1 {
             return Err(InvariantViolation::new("V7", "a transition does not end".to_owned()));
         }
-        let members: Vec<&Process> =
-            self.processes().filter(|p| self.is_member(p.incarnation)).collect();
-        let mut first: Option<StateRef<'_>> = None;
-        for (number, process) in members.iter().enumerate() {
+        let mut first_state = None;
+        for (number, host) in self.hosts.iter().enumerate() {
+            let member = host.process.as_ref().filter(|p| self.is_member(p.incarnation));
+            let Some(process) = member else { continue };
             let (node, state) = (&process.node, process.node.store().get(KEY));
             if !node.owns(KEY) {
                 if state.is_some() {
@@ -53,11 +52,8 @@ impl Cluster {
                     "still has pending requests or a non-empty outbox",
                 ));
             }
-            match (first, state) {
-                (None, Some(state)) if number == 0 || first.is_none() => first = Some(state),
-                (Some(one), Some(other)) if one == other => {}
-                (None, None) => {}
-                _ => return Err(violated("L-CONV", number, "differs from the other owners")),
+            if *first_state.get_or_insert(state) != state {
+                return Err(violated("L-CONV", number, "differs from the other owners"));
             }
         }
         Ok(())
