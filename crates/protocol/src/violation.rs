@@ -3,7 +3,7 @@
 /// A peer broke the protocol. Its message had no effect; the driver closes the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Violation {
-    /// A count in the message exceeds its limit.
+    /// A count exceeds its limit, or a repair list is unsorted or names a slot of another shard.
     LimitExceeded,
     /// The parts of a delta contradict each other or the time limits.
     MalformedDelta,

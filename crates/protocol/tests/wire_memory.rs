@@ -23,9 +23,20 @@ fn length(number: u64) -> Vec<u8> {
     [&[253][..], &number.to_le_bytes()].concat()
 }
 
+/// A frame up to the first item of a list: the envelope, `head` and the number of items.
+fn frame_start(head: &[u8], count: u64) -> Vec<u8> {
+    [&[WIRE_VERSION, 1, 0, 1, 1, 2, 0, 0][..], head, &length(count)].concat()
+}
+
+/// True if a list of only this item is valid when the remaining fields are empty.
+fn is_valid(head: &[u8], item: &[u8]) -> bool {
+    let frame = |fields| [&frame_start(head, 1), item, &vec![0; fields]].concat();
+    (0..4).any(|fields| Frame::decode(&frame(fields)).is_ok())
+}
+
 /// A frame of the largest size: `head`, a count, and as many copies of `item` as fit.
 fn filled(head: &[u8], item: &[u8], count: u64) -> Vec<u8> {
-    let head = [&[WIRE_VERSION, 1, 0, 1, 1, 2, 0][..], head, &length(count)].concat();
+    let head = frame_start(head, count);
     let items = item.iter().copied().cycle().take(FRAME_BYTES_MAX - head.len());
     head.into_iter().chain(items).collect()
 }
@@ -56,11 +67,14 @@ fn bombs() -> Vec<(&'static str, Vec<u8>)> {
         ("digests", vec![8, 1], [&[0][..], &[7; 16]].concat()),
         ("entries of a list", vec![10, 1, 1, 0], [&key[..], &[0]].concat()),
         ("wants", vec![11, 1], [&key[..], &[0]].concat()),
-        ("absent keys", vec![12, 1, 0], vec![1]),
+        ("absent keys", vec![12, 1, 0], key.to_vec()),
         ("supplied deltas", vec![12, 1], end),
     ]
     .into_iter()
     .flat_map(|(label, head, item)| {
+        // Otherwise the decoder stops early, and the test measures nothing. Elements without a
+        // stamp are invalid, but are refused only after the whole list is decoded.
+        assert!(is_valid(&head, &item) || label == "elements", "{label}: outdated encoding");
         let fits = (FRAME_BYTES_MAX / item.len()) as u64;
         [fits - 16, 1 << 40].map(|count| (label, filled(&head, &item, count)))
     })

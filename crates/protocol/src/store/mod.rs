@@ -106,7 +106,7 @@ impl SlotState {
 
 /// The sessions of one shard.
 ///
-/// Only [`apply`](Self::apply) adds or changes data, and only [`sweep`](Self::sweep) removes it.
+/// Only [`apply`](Self::apply) adds or changes data, and only `sweep` and `drop_slots` remove it.
 /// Invariants: the digest of a slot combines the hashes of its sessions and tombstones, and `root`
 /// combines those of the slots; every live session is in `due` once, no later than it expires; no
 /// tombstone has a deadline before `tombstones_due`.
