@@ -65,7 +65,7 @@ pub(crate) enum ProposalResult {
 /// Why a voter rejected a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub(crate) enum RequestRejection {
-    #[error("it does not support wire versions {WIRE_VERSION_MIN} to {WIRE_VERSION}")]
+    #[error("it does not support the wire version of the request")]
     UnsupportedVersion,
     #[error("it could not decode the request")]
     Undecodable,

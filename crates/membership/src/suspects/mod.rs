@@ -111,7 +111,6 @@ pub struct SuspectTracker {
     split_ms: Option<u64>,
     /// Removals within the window, oldest first; none is empty.
     recent_removals: VecDeque<RemovalBatch>,
-    blocked_removals: BTreeSet<Incarnation>,
     quarantine: Quarantine,
 }
 
@@ -130,7 +129,6 @@ impl SuspectTracker {
             confirmed_failed: BTreeMap::new(),
             split_ms: None,
             recent_removals: VecDeque::new(),
-            blocked_removals: BTreeSet::new(),
             quarantine: Quarantine::new(),
         }
     }
@@ -166,7 +164,6 @@ impl SuspectTracker {
         self.reports.retain(|reporter, _| is_member(reporter));
         self.reports.values_mut().for_each(|report| report.suspects.retain(is_member));
         self.confirmed_failed.retain(|incarnation, _| is_member(incarnation));
-        self.blocked_removals.retain(is_member);
     }
 
     /// Replaces the list of members that `reporter` suspects. The leader reports its own list in
@@ -225,13 +222,6 @@ impl SuspectTracker {
     #[must_use]
     pub fn reported_suspects(&self) -> BTreeSet<Incarnation> {
         self.reports.values().flat_map(|report| &report.suspects).copied().collect()
-    }
-
-    /// Failed members that are not removed because they are not a minority of the members, now or
-    /// within the window. An operator may remove them.
-    #[must_use]
-    pub const fn blocked_removals(&self) -> &BTreeSet<Incarnation> {
-        &self.blocked_removals
     }
 
     /// How long this node must wait before it may join, in milliseconds; `None` if it may join now.
@@ -356,8 +346,7 @@ impl SuspectTracker {
         }
         let is_healing = self.split_ms.is_some_and(|at_ms| now_ms - at_ms < self.policy.heal_ms);
         let may_remove = if is_split || is_healing { 0 } else { self.removal_budget() };
-        let (removed, blocked_removals) = due.split_at(due.len().min(may_remove));
-        self.blocked_removals = blocked_removals.iter().copied().collect();
+        let removed = &due[..due.len().min(may_remove)];
         if !removed.is_empty() {
             self.record_removals(self.members.len(), removed.iter().copied().collect(), now_ms);
         }

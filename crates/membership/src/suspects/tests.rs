@@ -235,7 +235,6 @@ fn bound_window_ms() {
     let second = run(&mut suspects, &three, &[(1, &[3])], 2_500, 40_000);
     let last_proposed_ms = 2_250;
     assert_eq!(second, [(last_proposed_ms + POLICY.window_ms, 3)], "a third in the next window");
-    assert_eq!(suspects.blocked_removals(), &BTreeSet::new());
 }
 
 /// In a partition, members are suspected one after another.
@@ -246,11 +245,9 @@ fn half_of_the_members_is_not_removed_even_if_they_fail_one_by_one() {
     assert_eq!(run(&mut suspects, &view, &[(1, &[4])], 0, 500), []);
     assert_eq!(run(&mut suspects, &view, &[(1, &[4, 5])], 750, 1_000), []);
     assert_eq!(run(&mut suspects, &view, &[(1, &[4, 5, 6])], 1_250, 90_000), []);
-    assert_eq!(suspects.blocked_removals(), &incarnations(&[4, 5, 6]));
     // One is back: the others are now a minority, but may also come back soon.
     let rest = run(&mut suspects, &view, &[(1, &[5, 6])], 90_250, 96_000);
     assert_eq!(rest, [(96_000, 5), (96_000, 6)]);
-    assert_eq!(suspects.blocked_removals(), &BTreeSet::new());
 }
 
 /// After a partition, connections recover one after another.
@@ -277,7 +274,6 @@ fn removals_of_an_earlier_leader_count() {
     let five = without(&without(&seven, &[5, 6]), &[]);
     let one_more = run(&mut suspects, &five, &[(1, &[3, 4])], 1_250, 9_000);
     assert_eq!(one_more, [(3_250, 3)], "three of seven");
-    assert_eq!(suspects.blocked_removals(), &incarnations(&[4]));
     let mut draining = seven.clone();
     draining.members[5].leaving = true;
     let mut suspects = fresh(&draining);
@@ -466,7 +462,6 @@ proptest! {
                     let leader = members[0].incarnation.unwrap();
                     let gone = suspects.decide(&view(epoch, members.clone()), leader, term, clock);
                     prop_assert!(!gone.contains(&leader));
-                    prop_assert!(gone.iter().all(|it| !suspects.blocked_removals().contains(it)));
                     for incarnation in gone.iter().filter(|_| commits) {
                         let present = members.len();
                         members.retain(|member| member.incarnation != Some(*incarnation));

@@ -418,7 +418,7 @@ impl TestCluster {
         let command = join_command(name, self.starts);
         let voter = self.voter(via);
         let mut result = voter.propose(command.clone(), TIME_LIMIT).await;
-        // On a busy machine the leader may be unreachable for a while; then proposals fail at once.
+        // On a busy machine the response may be late. Repeat until the outcome is known.
         let begin = Instant::now();
         while begin.elapsed() < WAIT_TIMEOUT {
             match result {
