@@ -230,8 +230,8 @@ impl Replica {
         }
     }
 
-    /// Completes with a reason if this node cannot continue: another process runs under its name,
-    /// or one of its tasks has failed. End the process then.
+    /// Completes with a reason if this node cannot continue: a task or its network endpoint has
+    /// failed, or it cannot start the bootstrap. End the process then.
     pub async fn failed(&self) -> String {
         let mut fatal = self.shared.fatal.clone();
         match fatal.wait_for(Option::is_some).await {

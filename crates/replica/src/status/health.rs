@@ -79,7 +79,7 @@ impl Replica {
             return Health::Draining;
         }
         if let Some(reason) = self.shared.fatal.borrow().clone() {
-            return Health::Starting { reason };
+            return Health::Unhealthy { reason };
         }
         if let Some(reason) = name_in_use(&driver.endpoint.status()) {
             return Health::Unhealthy { reason };
@@ -182,6 +182,15 @@ pub(crate) fn stuck_membership(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[cfg(feature = "local")]
+    #[tokio::test]
+    async fn a_node_whose_endpoint_has_failed_is_unhealthy() {
+        let replica = Replica::local().await.unwrap();
+        replica.shared.driver.endpoint.shutdown(std::time::Duration::ZERO).await;
+        let reason = replica.failed().await;
+        assert_eq!(replica.health(), Health::Unhealthy { reason });
+    }
 
     #[test]
     fn a_name_is_in_use_if_most_nodes_say_so() {
