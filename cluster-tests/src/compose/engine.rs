@@ -60,7 +60,7 @@ impl Engine {
         run(&[self.compose, args].concat(), variables)
     }
 
-    /// Ends all commands of this process, and removes everything whose name contains `name`.
+    /// Blocks new commands, waits for running ones, and removes everything with `name` in its name.
     pub fn interrupt(&self, name: &str) -> Result<usize> {
         IS_INTERRUPTED.store(true, Ordering::Relaxed);
         let (mut removed, mut empty_searches) = (0, 0);

@@ -4,9 +4,7 @@
 //! ```text
 //! cli       command line
 //! cert      certificates, token keys and configuration files
-//! run       the service, from start to drain
-//! contract  plain HTTP endpoints for any client
-//! shop      pages for browsers
+//! run       starts and drains a node; its HTTP routes are in the crate `service`
 //! demo      a local cluster: processes, a web page, a load balancer
 //! operate   operator commands over the QUIC port
 //! client    HTTP requests to a node
@@ -15,20 +13,14 @@
 mod cert;
 mod cli;
 mod client;
-mod contract;
 mod demo;
-mod host;
-mod memory;
 mod operate;
 mod run;
-mod shop;
 
 use std::io::{self, Write as _};
 use std::process::ExitCode;
 
 use clap::Parser as _;
-
-pub use memory::mem;
 
 /// Runs the program with the arguments of this process. Errors are written to standard error, one
 /// per line, with exit status 1. Invalid arguments cause status 2.

@@ -169,7 +169,7 @@ async fn an_operator_is_told_why_the_certificate_is_refused() {
         format!("{address} refuses this certificate: it was issued by another authority");
     let error = connect_error(&identity, &address, &expected).await;
     assert!(matches!(error, OperatorError::Refused { .. }), "{error}");
-    // A certificate that is not valid for clients.
+    // The node's own authority is accepted, also if another tool has issued the certificate.
     let forged = cluster.ca.forge(&["ann.operator.c1.replica.internal"], Validity::days(1));
     let paths = cluster.write("bob", &forged.unwrap());
     let identity = OperatorIdentity::load(&paths, cluster.ca.cluster()).unwrap();

@@ -8,7 +8,7 @@ use super::tree::{File, Tree};
 
 /// Each crate of the workspace with the workspace crates that it may use, including tests and
 /// builds. Add a new edge in a separate commit that explains it.
-const EDGES: [(&str, &[&str]); 14] = [
+const EDGES: [(&str, &[&str]); 15] = [
     ("session", &[]),
     ("protocol", &["session"]),
     ("transport", &[]),
@@ -18,21 +18,23 @@ const EDGES: [(&str, &[&str]); 14] = [
     ("replica-stores", &["replica", "session-conformance"]),
     ("session-conformance", &[]),
     ("races", &["replica", "replica-stores", "session-conformance"]),
-    ("node", &["replica", "sim", "transport"]),
+    ("service", &["replica"]),
+    ("node", &["replica", "service", "transport"]),
     ("cluster-tests", &["session", "protocol", "membership", "replica", "node", "transport"]),
     ("bench", &["session", "protocol", "sim"]),
-    ("processes", &["bench", "cluster-tests", "node", "replica"]),
+    ("processes", &["bench", "cluster-tests", "replica", "service"]),
     ("scripts", &[]),
 ];
 
 /// Folders of crates whose names were taken on crates.io, or are too general for it, and the names of
 /// their packages. The libraries are named as the folders.
-const PACKAGES: [(&str, &str); 6] = [
+const PACKAGES: [(&str, &str); 7] = [
     ("session", "replica-session"),
     ("protocol", "replica-protocol"),
     ("transport", "replica-transport"),
     ("membership", "replica-membership"),
     ("replica", "replica-sessions"),
+    ("service", "replica-service"),
     ("node", "replica-node"),
 ];
 

@@ -51,7 +51,7 @@ pub(crate) async fn run(redis: Option<SocketAddr>) -> Result<()> {
     };
     let listener = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
     println!("ready http={}", listener.local_addr()?);
-    axum::serve(listener, app.route("/mem", get(node::mem))).await?;
+    axum::serve(listener, app.route("/mem", get(replica_service::mem))).await?;
     Ok(())
 }
 

@@ -3,7 +3,6 @@
 
 mod app;
 mod log;
-mod serve;
 mod stop;
 
 use std::io;
@@ -78,16 +77,13 @@ async fn run_node(file: &Path, config: Config, app: &App) -> Result<ExitCode, Ru
     let (listener, http) = listen(file, app).await?;
     let replica = Replica::start(config).await?;
     tracing::info!("{} serves http://{http}/", replica.name());
-    if !http.ip().is_loopback() {
-        serve::warn_beyond_loopback(http, app.is_open());
-    }
-    let router = serve::router(&replica, http, app.is_open());
     let (closing, closed) = oneshot::channel();
     let drained = replica.drain_on(signalled);
-    let server = axum::serve(listener, router).with_graceful_shutdown(async {
+    let shutdown = Box::pin(async {
         drained.await;
         let _ = closing.send(());
     });
+    let server = service::serve(replica.clone(), listener, app.is_open(), shutdown);
     let ready = tokio::spawn(print_when_ready(replica.clone(), http));
     tokio::select! {
         served = server => served.map_err(RunError::Serve)?,

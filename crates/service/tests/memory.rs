@@ -1,7 +1,7 @@
 //! `/mem`. The test has a process of its own, so that nothing else allocates.
 
 async fn allocated() -> usize {
-    node::mem().await.expect("statistics").parse().expect("a number")
+    service::mem().await.expect("statistics").parse().expect("a number")
 }
 
 /// Repeats the request, because a worker that gets no processor time can miss one.

@@ -1,5 +1,21 @@
-//! The HTTP routes of a node.
+//! The web service that `replica-node` runs. It uses only the public API of `replica`.
+//!
+//! It is a separate crate so that release builds need not optimise the commands of `replica-node`.
+//! It sets the global allocator, so do not depend on it from your own service.
+//!
+//! ```text
+//! contract  plain HTTP endpoints for any client
+//! shop      pages for browsers
+//! host      the check of the `Host` header on loopback
+//! memory    the allocator, and `/mem`
+//! ```
 
+mod contract;
+mod host;
+mod memory;
+mod shop;
+
+use std::io;
 use std::net::SocketAddr;
 
 use axum::extract::State;
@@ -7,18 +23,37 @@ use axum::http::{HeaderName, HeaderValue};
 use axum::response::Response;
 use axum::routing::get;
 use axum::{Json, Router};
+use futures_util::future::BoxFuture;
 use replica::{Replica, Status};
+use tokio::net::TcpListener;
 use tower::layer::layer_fn;
 use tower::util::MapResponseLayer;
 
 use crate::host::OnlyLoopback;
-use crate::{contract, shop};
+pub use crate::memory::mem;
 
 /// Header with the name of the node that answered.
 const NODE: HeaderName = HeaderName::from_static("replica-node");
 
-/// All routes, or only `/health` if the address is not open.
-pub(super) fn router(replica: &Replica, http: SocketAddr, is_open: bool) -> Router {
+/// Serves HTTP until `shutdown` completes and all requests have finished. Unless `is_open`, the
+/// only route is `/health`. The futures are boxed so that the server is compiled in this crate.
+pub fn serve(
+    replica: Replica,
+    listener: TcpListener,
+    is_open: bool,
+    shutdown: BoxFuture<'static, ()>,
+) -> BoxFuture<'static, io::Result<()>> {
+    Box::pin(async move {
+        let http = listener.local_addr()?;
+        if !http.ip().is_loopback() {
+            warn_beyond_loopback(http, is_open);
+        }
+        let router = router(&replica, http, is_open);
+        axum::serve(listener, router).with_graceful_shutdown(shutdown).await
+    })
+}
+
+fn router(replica: &Replica, http: SocketAddr, is_open: bool) -> Router {
     if !is_open {
         return replica.health_routes();
     }
@@ -41,7 +76,7 @@ pub(super) fn router(replica: &Replica, http: SocketAddr, is_open: bool) -> Rout
 }
 
 /// Warns in the log about routes that are reachable beyond loopback, or missing there.
-pub(super) fn warn_beyond_loopback(http: SocketAddr, is_open: bool) {
+fn warn_beyond_loopback(http: SocketAddr, is_open: bool) {
     if is_open {
         tracing::warn!(
             "app.contract = true: endpoints without a password are served on {http}, beyond \
