@@ -144,7 +144,7 @@ pub(crate) fn key(number: u32) -> SessionKey {
 /// Writes a register.
 pub(crate) fn set(name: &str, bytes: usize) -> Edit {
     let name = AttributeName::new(name).expect("a short name");
-    Edit::Set(name, EncodedValue::from(vec![b'x'; bytes]))
+    Edit::SetRegister(name, EncodedValue::from(vec![b'x'; bytes]))
 }
 
 /// Three registers with 200 bytes: what most sessions have.

@@ -38,7 +38,7 @@ pub(crate) fn written(mut session: Session, incarnation: u64, at: Time, bytes: u
     let mut clock = HybridClock::new(Incarnation(incarnation));
     clock.observe(&session.version);
     let name = AttributeName::new(format!("of{incarnation}")).expect("a name");
-    let edit = Edit::Set(name, EncodedValue::from(vec![7; bytes]));
+    let edit = Edit::SetRegister(name, EncodedValue::from(vec![7; bytes]));
     let (seen, stamp) = (session.version.clone(), clock.next_timestamp(at));
     let delta = session.make_delta(key(0, 0), &[edit], &seen, stamp, &SessionLimits::default());
     if let Some(Delta { body: DeltaBody::Fragment(change), .. }) = delta.expect("within limits") {

@@ -128,7 +128,7 @@ impl FloodedNode {
 }
 
 fn cart(value: &str) -> Edit {
-    Edit::Set(
+    Edit::SetRegister(
         AttributeName::new("cart").expect("a short name"),
         EncodedValue::from(value.as_bytes().to_vec()),
     )

@@ -213,7 +213,7 @@ fn wire_errors_name_the_cause() {
 fn sessions_at_their_limit_fit_a_frame() {
     let text = |i: u32| EncodedValue::from(i.to_be_bytes().to_vec());
     let elements = (0..8_000).map(|i| Edit::Insert(values::name("set"), text(i))).collect();
-    let large = Edit::Set(values::name("register"), EncodedValue::from(vec![7; 250_000]));
+    let large = Edit::SetRegister(values::name("register"), EncodedValue::from(vec![7; 250_000]));
     for edits in [elements, vec![large]] {
         let edits: Vec<Edit> = edits;
         let mut session = values::session();

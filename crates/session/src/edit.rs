@@ -15,7 +15,7 @@ use crate::{
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Edit {
     /// Writes a register.
-    Set(AttributeName, EncodedValue),
+    SetRegister(AttributeName, EncodedValue),
     /// Writes a register, unless it changed since the client read it.
     CompareAndSet {
         /// Which register.
@@ -42,7 +42,7 @@ impl Edit {
     #[must_use]
     pub const fn name(&self) -> &AttributeName {
         match self {
-            Self::Set(name, _)
+            Self::SetRegister(name, _)
             | Self::CompareAndSet { name, .. }
             | Self::Remove(name)
             | Self::Add(name, _)
@@ -63,7 +63,9 @@ impl Edit {
     pub fn size_bytes(&self) -> usize {
         16 + self.name().as_str().len()
             + match self {
-                Self::Set(_, v) | Self::Insert(_, v) | Self::RemoveElement(_, v) => v.bytes().len(),
+                Self::SetRegister(_, v) | Self::Insert(_, v) | Self::RemoveElement(_, v) => {
+                    v.bytes().len()
+                }
                 Self::CompareAndSet { value, .. } => 24 + value.bytes().len(),
                 Self::Remove(_) | Self::Add(..) | Self::Reset(_) => 0,
             }
@@ -209,7 +211,7 @@ impl<'a> Draft<'a> {
     fn apply(&mut self, edit: &'a Edit) -> Result<(), EditError> {
         let (stamp, context) = (self.stamp, self.context);
         match edit {
-            Edit::Set(name, value) => self.set(name, value)?,
+            Edit::SetRegister(name, value) => self.set_register(name, value)?,
             Edit::CompareAndSet { name, value, expected } => {
                 // Compare with the session and not with the draft: earlier edits of this commit are
                 // the client's own.
@@ -217,7 +219,7 @@ impl<'a> Draft<'a> {
                 if held.and_then(|a| a.since) != *expected {
                     return Err(EditError::Changed(name.clone()));
                 }
-                self.set(name, value)?;
+                self.set_register(name, value)?;
             }
             Edit::Remove(name) => {
                 let draft = self.attribute(name);
@@ -238,13 +240,13 @@ impl<'a> Draft<'a> {
             }
             Edit::Insert(name, element) => {
                 let draft = self.attribute(name);
-                let mut set = draft.set()?;
+                let mut set = draft.to_set()?;
                 set.insert(element, stamp, context);
                 draft.extend(ValueRef::Set(Cow::Owned(set)));
             }
             Edit::RemoveElement(name, element) => {
                 let draft = self.attribute(name);
-                let mut set = draft.set()?;
+                let mut set = draft.to_set()?;
                 if set.remove(element, stamp, context) {
                     draft.extend(ValueRef::Set(Cow::Owned(set)));
                 }
@@ -253,7 +255,11 @@ impl<'a> Draft<'a> {
         Ok(())
     }
 
-    fn set(&mut self, name: &'a AttributeName, value: &'a EncodedValue) -> Result<(), EditError> {
+    fn set_register(
+        &mut self,
+        name: &'a AttributeName,
+        value: &'a EncodedValue,
+    ) -> Result<(), EditError> {
         let stamp = self.stamp;
         let draft = self.attribute(name);
         match draft.attribute.content {
@@ -309,7 +315,7 @@ impl<'a> AttributeDraft<'a> {
         }
     }
 
-    fn set(&self) -> Result<OrSet, EditError> {
+    fn to_set(&self) -> Result<OrSet, EditError> {
         match &self.attribute.content {
             ValueRef::Absent => Ok(OrSet::default()),
             ValueRef::Set(set) => Ok(set.clone().into_owned()),

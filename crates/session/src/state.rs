@@ -148,7 +148,7 @@ impl Session {
         for (name, content) in self.present() {
             match content {
                 AttributeValue::Absent => {}
-                AttributeValue::Register(value) => edits.push(Edit::Set(name, value)),
+                AttributeValue::Register(value) => edits.push(Edit::SetRegister(name, value)),
                 AttributeValue::Counter(counter) => edits.push(Edit::Add(name, counter.value())),
                 AttributeValue::Set(set) => {
                     edits.extend(set.iter().map(|item| Edit::Insert(name.clone(), item.clone())));

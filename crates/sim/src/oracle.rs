@@ -191,7 +191,7 @@ impl Oracle {
         }
         for edit in &commit.edits {
             match edit {
-                Edit::Set(name, value) => {
+                Edit::SetRegister(name, value) => {
                     if name.as_str() == STARTED_BY
                         && let Ok(token) = value.bytes().try_into()
                     {

@@ -92,7 +92,7 @@ impl<'a> FuzzedCluster<'a> {
         let name = name(["x", "y", "z"][usize::from(choice % 3)]);
         let value = bytes(usize::from(choice >> 2));
         match kind % 7 {
-            0 => Edit::Set(name, value),
+            0 => Edit::SetRegister(name, value),
             1 => Edit::CompareAndSet { name, value, expected: None },
             2 => Edit::Remove(name),
             3 => Edit::Add(name, i64::from(choice) - 100),

@@ -419,7 +419,7 @@ fn unfinished_comparisons_leave_slots_dirty() {
 fn bound_supply_bytes_max() {
     let mut net = Net::synced(2);
     for number in 0..40 {
-        let edits = vec![session::Edit::Set(name("large"), bytes(10_000))];
+        let edits = vec![session::Edit::SetRegister(name("large"), bytes(10_000))];
         net.create_with(0, key(number), edits);
     }
     net.run_until_converged();

@@ -228,7 +228,7 @@ fn edits_for_a_slot_that_a_node_does_not_own_are_refused() {
 fn a_flood_of_needs_gets_no_more_than_the_budget() {
     let mut net = Net::agreed(2, 0, 0);
     let large = |number: u16| {
-        session::Edit::Set(crate::support::name("large"), {
+        session::Edit::SetRegister(crate::support::name("large"), {
             crate::support::bytes(10_000 + usize::from(number))
         })
     };

@@ -30,7 +30,7 @@ fn creation_of(net: &mut Net, host: usize, user: &UserName, number: u8) -> Commi
         0 => (REFRESH_TOKEN, b"a hash".as_slice().into()),
         _ => (STARTED_BY, key_of(user, 0).0.as_slice().into()),
     };
-    let edit = Edit::Set(AttributeName::new(name).expect("a short name"), value);
+    let edit = Edit::SetRegister(AttributeName::new(name).expect("a short name"), value);
     let mut creation = net.creation(host, key_of(user, number), vec![edit]);
     if let Lifecycle::Create(header) = &mut creation.lifecycle {
         header.user = Some(user.clone());

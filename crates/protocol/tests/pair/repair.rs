@@ -125,7 +125,7 @@ fn repair_keeps_to_its_rate_and_delays_no_delta() {
 }
 
 fn large(number: u16) -> session::Edit {
-    session::Edit::Set(name(&format!("large{number}")), bytes(10_000))
+    session::Edit::SetRegister(name(&format!("large{number}")), bytes(10_000))
 }
 
 /// Tests rule catch-up-on-start (S1): a new node does not skip a member that answers heartbeats but

@@ -103,7 +103,7 @@ pub(crate) fn name(text: &str) -> AttributeName {
 }
 
 pub(crate) fn set(text: &str, value: &str) -> Edit {
-    Edit::Set(name(text), value.into())
+    Edit::SetRegister(name(text), value.into())
 }
 
 /// A key; different numbers are in different slots.

@@ -45,7 +45,7 @@ fn header() -> SessionHeader {
 /// Every kind of edit.
 pub(crate) fn edits() -> Vec<Edit> {
     vec![
-        Edit::Set(name("theme"), "dark".into()),
+        Edit::SetRegister(name("theme"), "dark".into()),
         Edit::CompareAndSet {
             name: name("cart"),
             value: "tea".into(),
@@ -69,8 +69,8 @@ pub(crate) fn session() -> Session {
     let mut session = Session::new(header());
     let mut clock = HybridClock::new(Incarnation(2));
     let written = [
-        Edit::Set(name("theme"), "dark".into()),
-        Edit::Set(name("old"), "x".into()),
+        Edit::SetRegister(name("theme"), "dark".into()),
+        Edit::SetRegister(name("old"), "x".into()),
         Edit::Remove(name("old")),
         Edit::Add(name("visits"), 5),
         Edit::Add(name("visits"), -2),

@@ -351,7 +351,7 @@ impl Session {
             data.attributes.len() < limits.attributes_max
                 && data.size_bytes() + RENEWED_BYTES <= limits.session_bytes_max
         };
-        let renewal = is_renewal.then(|| Edit::Set(renewed, "".into()));
+        let renewal = is_renewal.then(|| Edit::SetRegister(renewed, "".into()));
         let mut edits: Vec<Edit> =
             mark.into_iter().chain(renewal).chain(std::mem::take(&mut changes.edits)).collect();
         let is_starting = self.0.working.lock().browser_token.is_starting;

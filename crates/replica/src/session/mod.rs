@@ -154,7 +154,7 @@ impl Session {
     pub fn set<T, C: Codec<T>>(&self, key: Register<T, C>, value: impl IntoValue<T>) -> Result<()> {
         let name = key.into_name();
         let value = encode::<T, C>(&name, value)?;
-        self.edit(Edit::Set(name, value))
+        self.edit(Edit::SetRegister(name, value))
     }
 
     /// Replaces the value of a register by the result of `change`. If another request writes the

@@ -66,7 +66,7 @@ impl Namespace {
     /// Marks a new session.
     pub(crate) fn mark(&self) -> Option<Edit> {
         let name = AttributeName::new(NAMESPACE).expect("the name is short");
-        (!self.0.is_empty()).then(|| Edit::Set(name, self.0.as_bytes().into()))
+        (!self.0.is_empty()).then(|| Edit::SetRegister(name, self.0.as_bytes().into()))
     }
 
     /// The namespace in this register.

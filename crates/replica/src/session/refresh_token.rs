@@ -182,9 +182,9 @@ impl Replica {
         label: Option<EncodedValue>,
     ) -> Result<RefreshToken> {
         let driver = &self.shared.driver;
-        let mut edits = vec![Edit::Set(name(), stored.encode().into())];
+        let mut edits = vec![Edit::SetRegister(name(), stored.encode().into())];
         let label_name = AttributeName::new(LABEL)?;
-        edits.extend(label.map(|label| Edit::Set(label_name, label)));
+        edits.extend(label.map(|label| Edit::SetRegister(label_name, label)));
         edits.extend(self.application.namespace.mark());
         let creation = Creation {
             user: Some(user.clone()),

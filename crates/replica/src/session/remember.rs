@@ -38,12 +38,12 @@ fn started_by() -> AttributeName {
 }
 
 fn link_to_token(token: SessionKey) -> Edit {
-    Edit::Set(started_by(), token.0.as_slice().into())
+    Edit::SetRegister(started_by(), token.0.as_slice().into())
 }
 
 /// Makes a creation fail if the session exists, and sends it to the one node that can know.
 pub(super) fn start_once(edit: &mut Edit) {
-    if let Edit::Set(name, value) = edit
+    if let Edit::SetRegister(name, value) = edit
         && *name == started_by()
     {
         let (name, value) = (name.clone(), value.clone());
@@ -84,7 +84,8 @@ impl Session {
             changes.edits.push(link_to_token(planned.key));
             return;
         }
-        let Some(Edit::Set(_, key)) = changes.edits.iter().find(|edit| names_token(edit)) else {
+        let Some(Edit::SetRegister(_, key)) = changes.edits.iter().find(|edit| names_token(edit))
+        else {
             return;
         };
         let key = key.bytes().try_into().map(SessionKey);

@@ -203,8 +203,10 @@ impl WorkingCopy {
     fn apply(&mut self, edit: &Edit, limits: &SessionLimits) -> Result<bool, session::EditError> {
         // The committing node checks for concurrent writes.
         let plain = match edit {
-            Edit::CompareAndSet { name, value, .. } => &Edit::Set(name.clone(), value.clone()),
-            Edit::Set(..)
+            Edit::CompareAndSet { name, value, .. } => {
+                &Edit::SetRegister(name.clone(), value.clone())
+            }
+            Edit::SetRegister(..)
             | Edit::Remove(_)
             | Edit::Add(..)
             | Edit::Reset(_)
@@ -229,7 +231,9 @@ impl WorkingCopy {
     fn record(&mut self, edit: Edit) {
         let last = self.edits.iter_mut().rfind(|earlier| earlier.name() == edit.name());
         match (last, &edit) {
-            (Some(Edit::Set(_, earlier)), Edit::Set(_, value)) => *earlier = value.clone(),
+            (Some(Edit::SetRegister(_, earlier)), Edit::SetRegister(_, value)) => {
+                *earlier = value.clone()
+            }
             (Some(Edit::Add(_, sum)), Edit::Add(_, amount))
                 if sum.checked_add(*amount).is_some() =>
             {

@@ -246,7 +246,7 @@ fn a_conditional_write_fails_only_after_a_write_of_another_request() {
     let text = || name("register");
     let write =
         |expected| Edit::CompareAndSet { name: text(), value: EncodedValue::from("new"), expected };
-    let set = Edit::Set(text(), "own".into());
+    let set = Edit::SetRegister(text(), "own".into());
     a.commit(&[write(None), set, write(None)]).unwrap();
     sync(&mut a, &mut b);
     assert_eq!(b.commit(&[write(None)]), Err(EditError::Changed(text())));
@@ -263,7 +263,7 @@ fn one_refused_edit_refuses_the_commit() {
     let (mut a, _) = two_nodes();
     a.commit(&[add(1)]).unwrap();
     let before = a.session.clone();
-    let wrong = Edit::Set(name("counter"), "text".into());
+    let wrong = Edit::SetRegister(name("counter"), "text".into());
     let error = a.commit(&[add(1), insert("x"), wrong]).unwrap_err();
     let expected = EditError::Kind {
         name: name("counter"),
@@ -279,7 +279,7 @@ fn one_refused_edit_refuses_the_commit() {
 fn a_removed_attribute_can_get_another_kind() {
     let (mut a, _) = two_nodes();
     let any = || name("any");
-    a.commit(&[Edit::Set(any(), "text".into())]).unwrap();
+    a.commit(&[Edit::SetRegister(any(), "text".into())]).unwrap();
     a.commit(&[Edit::Remove(any()), Edit::Insert(any(), "x".into())]).unwrap();
     assert_eq!(a.content("any").kind(), AttributeKind::Set);
     a.commit(&[Edit::Remove(any())]).unwrap();
@@ -301,7 +301,7 @@ fn edits_that_change_nothing_make_no_delta() {
 #[test]
 fn a_copy_above_the_limits_can_be_merged_and_shrink() {
     let (mut a, mut b) = two_nodes();
-    a.commit(&[Edit::Set(name("register"), vec![0; 300].into()), add(1)]).unwrap();
+    a.commit(&[Edit::SetRegister(name("register"), vec![0; 300].into()), add(1)]).unwrap();
     let tight = SessionLimits { attributes_max: 1, session_bytes_max: 200 };
     sync(&mut a, &mut b);
     let context = b.session.version.clone();
@@ -310,10 +310,10 @@ fn a_copy_above_the_limits_can_be_merged_and_shrink() {
         let stamp = b.clock.next_timestamp(Time(0));
         b.session.make_delta(KEY, &[edit], &context, stamp, &tight)
     };
-    assert!(stamp(Edit::Set(name("register"), vec![0; 299].into())).is_ok());
+    assert!(stamp(Edit::SetRegister(name("register"), vec![0; 299].into())).is_ok());
     assert!(stamp(Edit::Remove(name("counter"))).is_ok());
     assert!(matches!(
-        stamp(Edit::Set(name("register"), vec![0; 301].into())),
+        stamp(Edit::SetRegister(name("register"), vec![0; 301].into())),
         Err(EditError::TooLarge { max: 200, .. })
     ));
     assert_eq!(stamp(insert("x")), Err(EditError::TooManyAttributes { max: 1 }));

@@ -65,7 +65,7 @@ fn edit() -> impl Strategy<Value = Edit> {
     let value = || (0_u8..8).prop_map(|byte| EncodedValue::from(vec![byte]));
     let element = || (0_u8..3).prop_map(|byte| EncodedValue::from(vec![byte]));
     prop_oneof![
-        2 => (named(0), value()).prop_map(|(name, value)| Edit::Set(name, value)),
+        2 => (named(0), value()).prop_map(|(name, value)| Edit::SetRegister(name, value)),
         1 => (named(0), value()).prop_map(|(name, value)| Edit::CompareAndSet {
             name,
             value,
@@ -308,7 +308,7 @@ fn as_seen(edit: &Edit, opened: &Session) -> Edit {
             value: value.clone(),
             expected: opened.attributes.get(name).and_then(|a| a.since),
         },
-        Edit::Set(..)
+        Edit::SetRegister(..)
         | Edit::Remove(_)
         | Edit::Add(..)
         | Edit::Reset(_)

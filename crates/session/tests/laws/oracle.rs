@@ -106,7 +106,7 @@ impl Oracle {
             Edit::CompareAndSet { expected, .. } if *expected != before => {
                 return Err(EditError::Changed(name.clone()));
             }
-            Edit::Set(_, value) | Edit::CompareAndSet { value, .. } => {
+            Edit::SetRegister(_, value) | Edit::CompareAndSet { value, .. } => {
                 check(AttributeKind::Register)?;
                 Some(Effect::Replace(ModelValue::Register(value.clone())))
             }

@@ -45,7 +45,7 @@ impl Simulation {
         let register = name(["a", "b", "c"][self.rng.usize(0..3)]);
         let element = EncodedValue::from(["w", "x", "y", "z"][self.rng.usize(0..4)]);
         match self.rng.u8(0..20) {
-            0..6 => Edit::Set(register, self.serial()),
+            0..6 => Edit::SetRegister(register, self.serial()),
             6..7 => Edit::Remove(register),
             7..12 => Edit::Add(name(COUNTER), self.rng.i64(1..4)),
             12..13 => Edit::Add(name("r"), 1),

@@ -43,7 +43,7 @@ impl Simulation {
     pub(super) fn new_secret(&mut self) -> (RefreshSecret, Edit) {
         let [secret, salt] = [(); 2].map(|()| std::array::from_fn(|_| self.rng.u8(..)));
         let stored = StoredRefreshToken::new(&secret, salt, [None; 2]);
-        (secret, Edit::Set(name(REFRESH_TOKEN), stored.encode().into()))
+        (secret, Edit::SetRegister(name(REFRESH_TOKEN), stored.encode().into()))
     }
 
     /// The token that this browser exchanges now, if any: its own, or a stolen one.

@@ -95,7 +95,7 @@ impl Simulation {
             }
             (_, Some(token)) => {
                 edits.retain(|edit| *edit.name() != name(STARTED_BY));
-                edits.push(Edit::Set(name(STARTED_BY), token.0.as_slice().into()));
+                edits.push(Edit::SetRegister(name(STARTED_BY), token.0.as_slice().into()));
                 edits
             }
             (_, None) => edits,

@@ -137,7 +137,8 @@ impl Cluster {
         let (Ok(sum), Ok(own)) = (AttributeName::new("sum"), register(ticket.0)) else {
             return Ok(());
         };
-        let edits = vec![Edit::Add(sum, 1 << number), Edit::Set(own, EncodedValue::from(""))];
+        let edits =
+            vec![Edit::Add(sum, 1 << number), Edit::SetRegister(own, EncodedValue::from(""))];
         let level = plan.level;
         self.drive(host, |node, now| {
             let lifecycle =

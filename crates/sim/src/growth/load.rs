@@ -136,7 +136,7 @@ impl Cluster {
                 break key;
             }
         };
-        let edits = REGISTERS.map(|register| Edit::Set(name(register), self.draw_value()));
+        let edits = REGISTERS.map(|register| Edit::SetRegister(name(register), self.draw_value()));
         let now = self.now();
         let (may_expire, context) = (now.plus(LIFE_MS), VersionVector::new());
         self.visitors.list[visitor].cookie =
@@ -196,7 +196,7 @@ impl Cluster {
         let (machine, visitor) = (request.machine, request.visitor);
         let Some((key, _)) = self.visitors.list[visitor].cookie else { return };
         let register = REGISTERS[self.rng.usize(0..REGISTERS.len())];
-        let edits = vec![Edit::Set(name(register), self.draw_value())];
+        let edits = vec![Edit::SetRegister(name(register), self.draw_value())];
         let commit = Commit { key, lifecycle: Lifecycle::Keep, context, edits, level: Ack::One };
         self.drive_at(machine, key, |node, now| {
             node.commit(ticket, commit, now.plus(DEADLINE_MS), now);

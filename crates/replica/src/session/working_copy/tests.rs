@@ -16,7 +16,7 @@ fn stored() -> Data {
     let created = Timestamp { hlc: HybridTime(1), incarnation: WRITER };
     let header = SessionHeader { created, hard_deadline: Time(9), idle_ms: 5, user: None };
     let edits = [
-        Edit::Set(name("r"), "old".into()),
+        Edit::SetRegister(name("r"), "old".into()),
         Edit::Add(name("c"), 5),
         Edit::Insert(name("s"), "old".into()),
     ];
@@ -58,7 +58,7 @@ fn edit() -> impl Strategy<Value = Edit> {
     let text = || prop_oneof!["old", "a", "b"];
     let name = || prop_oneof!["r", "c", "s", "n"].prop_map(|text| name(&text));
     prop_oneof![
-        (name(), text()).prop_map(|(name, value)| Edit::Set(name, value.as_str().into())),
+        (name(), text()).prop_map(|(name, value)| Edit::SetRegister(name, value.as_str().into())),
         name().prop_map(Edit::Remove),
         (name(), -3i64..4).prop_map(|(name, amount)| Edit::Add(name, amount)),
         name().prop_map(Edit::Reset),
@@ -99,9 +99,9 @@ fn additions_and_overwrites_become_one_edit() {
     let mut working = opened(stored());
     for number in 0..10 {
         working.edit(Edit::Add(name("c"), number), &SessionLimits::default()).unwrap();
-        working.edit(Edit::Set(name("r"), "x".into()), &SessionLimits::default()).unwrap();
+        working.edit(Edit::SetRegister(name("r"), "x".into()), &SessionLimits::default()).unwrap();
     }
-    let expected = [Edit::Add(name("c"), 45), Edit::Set(name("r"), "x".into())];
+    let expected = [Edit::Add(name("c"), 45), Edit::SetRegister(name("r"), "x".into())];
     assert_eq!(working.edits, expected);
 }
 
@@ -119,7 +119,7 @@ fn edits_without_effect_are_dropped() {
 fn a_conditional_edit_expects_the_opened_value() {
     let mut working = opened(stored());
     let seen = stored().attributes.get(&name("r")).and_then(|attribute| attribute.since);
-    working.edit(Edit::Set(name("r"), "x".into()), &SessionLimits::default()).unwrap();
+    working.edit(Edit::SetRegister(name("r"), "x".into()), &SessionLimits::default()).unwrap();
     assert_eq!(working.expected(&name("r")), seen);
     assert_eq!(working.expected(&name("n")), None);
 }
@@ -140,7 +140,7 @@ fn one_request_makes_a_bounded_number_of_edits() {
     for number in 0..EDITS_MAX {
         let edit = match number % 2 {
             0 => Edit::Remove(name("r")),
-            _ => Edit::Set(name("r"), "x".into()),
+            _ => Edit::SetRegister(name("r"), "x".into()),
         };
         working.edit(edit, &SessionLimits::default()).unwrap();
     }
