@@ -47,7 +47,7 @@ pub enum Rule {
     /// P3: sessions that differ are requested at once. Off: not while their slot is being written.
     NeedAtOnce,
     /// V2: an acknowledgement from a later epoch counts once this node adopts that epoch.
-    Fence,
+    AckAfterAdopting,
     /// V3: only acknowledgements from owners count.
     OwnersOnly,
     /// V5: a level must be reached in each layout in force. Off: only in the newest.
@@ -138,7 +138,7 @@ mod switched {
             Self::AskAll,
             Self::DigestLastAccess,
             Self::NeedAtOnce,
-            Self::Fence,
+            Self::AckAfterAdopting,
             Self::OwnersOnly,
             Self::EachLayout,
             Self::OneEachLayout,

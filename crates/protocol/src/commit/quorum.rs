@@ -43,7 +43,8 @@ impl Quorum<'_> {
         acks: &[(Incarnation, u64)],
     ) -> AckProgress {
         let counts = |(incarnation, ack_epoch): &(Incarnation, u64)| {
-            (*ack_epoch <= self.epoch || self.rules.off(Rule::Fence)).then_some(*incarnation)
+            (*ack_epoch <= self.epoch || self.rules.off(Rule::AckAfterAdopting))
+                .then_some(*incarnation)
         };
         let acks: Vec<Incarnation> = acks.iter().filter_map(counts).collect();
         let (placement, slot) = (self.placement, key.slot());
