@@ -428,7 +428,7 @@ impl Node {
     }
 
     /// Executes the edits of one request, here or at another owner. [`Event::Committed`] answers,
-    /// at once or by `deadline`.
+    /// at the latest by `deadline` plus the timeout for acknowledgements.
     pub fn commit(&mut self, ticket: Ticket, commit: Commit, deadline: Time, now: Time) {
         self.start_commit(ticket, commit, deadline, now);
     }

@@ -24,7 +24,7 @@ pub(crate) const REJOIN_TIMEOUT: Duration =
     Duration::from_millis(protocol::limits::RECONNECT_GRACE_MS);
 
 /// How long a commit waits for a node that can execute it. The wait for acknowledgements has its
-/// own limit, `replication.ack_timeout`.
+/// own limit, `replication.ack_timeout`. For a forwarded commit, this timeout covers both waits.
 pub const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A request that runs longer than this counts as a use of its session before it ends. The handler

@@ -150,8 +150,10 @@ impl<'a> AttributeRef<'a> {
             REGISTER => ValueRef::Register(packed.bytes),
             COUNTER => ValueRef::Counter(Cow::Owned(PnCounter::unpack(packed))),
             SET => ValueRef::Set(Cow::Owned(OrSet::unpack(packed))),
-            // Absent. A new kind needs its own arm above, or its content is lost.
-            _ => ValueRef::Absent,
+            _ => {
+                debug_assert_eq!(kind, AttributeKind::Absent as u8, "a new kind needs its own arm");
+                ValueRef::Absent
+            }
         };
         Self { since, content }
     }

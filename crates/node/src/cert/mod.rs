@@ -38,7 +38,7 @@ pub(crate) enum CertError {
     #[error("cannot write {}: {source}; choose another --out", path.display())]
     Write { path: PathBuf, source: std::io::Error },
     #[error(
-        "cannot read {}: {source}; use the folder to which `cert ca` or `cert node` wrote it",
+        "cannot read {}: {source}; use the folder that `cert` wrote (for the authority: --ca)",
         path.display()
     )]
     Read { path: PathBuf, source: std::io::Error },

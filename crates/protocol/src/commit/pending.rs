@@ -110,6 +110,7 @@ impl PendingCommits {
         quorum: Quorum<'_>,
     ) -> Vec<(Requester, CommitOutcome)> {
         let distinct = !self.rules.off(Rule::DistinctAcks);
+        // The closure only records the acknowledgement; `resolve` then checks the level.
         self.resolve(key, quorum, |pending_commit| {
             if !pending_commit.is_reached_by(version) {
                 return false;

@@ -407,7 +407,7 @@ impl MembershipState {
 
     /// Members that have all data of a slot: its owners in the oldest layout, and those in a later
     /// one that have reported that they are synced. If there are none, earlier data is already
-    /// lost, and the owners in the oldest layout that still has any have everything written since.
+    /// lost. Then use the oldest layout that still has an owner: it has all later writes.
     fn authoritative_members<'a>(
         &'a self,
         placement: &'a Placement,
