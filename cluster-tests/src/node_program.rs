@@ -34,8 +34,7 @@ impl NodeProgram {
     pub(crate) fn next_release() -> Result<Self> {
         const PROGRAM: &str = "replica-node-next";
         let path = Self::this()?.path.with_file_name(PROGRAM);
-        let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-        let mut build = Command::new(cargo);
+        let mut build = cargo();
         build.args([
             "build",
             "--quiet",
@@ -76,6 +75,19 @@ impl NodeProgram {
         ensure!(output.status.success(), "the node program failed ({}): {errors}", output.status);
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
+}
+
+/// The command that starts cargo from a test or from `cargo x`.
+pub fn cargo() -> Command {
+    let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    // ring watches these variables, so a nested cargo would rebuild it and its dependents.
+    for (name, _) in std::env::vars_os() {
+        let text = name.to_string_lossy();
+        if text.starts_with("CARGO_PKG_") || text == "CARGO_MANIFEST_DIR" {
+            cargo.env_remove(name);
+        }
+    }
+    cargo
 }
 
 /// The `main` of a program that also runs as a node. Prints the error of `run`.

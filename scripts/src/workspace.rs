@@ -34,6 +34,13 @@ impl Workspace {
     pub(crate) fn command(&self, program: &str, arguments: &[&str]) -> Command {
         let mut command = Command::new(program);
         command.args(arguments).current_dir(&self.root);
+        // ring watches these variables, so a nested cargo would rebuild it and its dependents.
+        for (name, _) in env::vars_os() {
+            let text = name.to_string_lossy();
+            if text.starts_with("CARGO_PKG_") || text == "CARGO_MANIFEST_DIR" {
+                command.env_remove(name);
+            }
+        }
         command
     }
 

@@ -1,11 +1,11 @@
 //! Builds the container image: two static programs from this source and nothing else.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 
 use super::engine::Engine;
+use crate::node_program::cargo;
 
 /// The name in `compose.yaml`.
 const IMAGE: &str = "replica-node:compose";
@@ -71,7 +71,7 @@ pub fn build_image(engine: &Engine, folders: &BuildFolders) -> Result<()> {
 }
 
 fn compile(folders: &BuildFolders, package: &str, program: &str) -> Result<PathBuf> {
-    let mut command = Command::new("cargo");
+    let mut command = cargo();
     command.args(["rustc", "-q", "-p", package, "--bin", program]).args(STATIC);
     command.current_dir(&folders.package).env("CARGO_TARGET_DIR", &folders.target);
     let status = command.status().context("cannot start cargo")?;

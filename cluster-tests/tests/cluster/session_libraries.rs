@@ -3,7 +3,6 @@
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::LazyLock;
 
 use cluster_tests::client::{Client, Response};
@@ -18,7 +17,7 @@ use super::program;
 /// The folder with the programs. Builds them, so that the tests never run an outdated build. With
 /// the features of the whole workspace, `cargo test --workspace` has built them already.
 static EXAMPLES: LazyLock<PathBuf> = LazyLock::new(|| {
-    let build = Command::new(env!("CARGO"))
+    let build = cluster_tests::node_program::cargo()
         .args(["build", "--quiet", "--offline", "--workspace"])
         .args(["--example=axum_login", "--example=actix_identity"])
         .status();

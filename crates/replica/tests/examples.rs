@@ -318,7 +318,15 @@ fn the_example_says_what_is_missing() {
 /// The folder with the programs. Builds them, so that the tests never run an outdated build. With
 /// the features of the whole workspace, `cargo test --workspace` has built them already.
 static EXAMPLES: LazyLock<PathBuf> = LazyLock::new(|| {
-    let build = Command::new(env!("CARGO"))
+    let mut cargo = Command::new(env!("CARGO"));
+    // ring watches these variables, so a nested cargo would rebuild it and its dependents.
+    for (name, _) in std::env::vars_os() {
+        let text = name.to_string_lossy();
+        if text.starts_with("CARGO_PKG_") || text == "CARGO_MANIFEST_DIR" {
+            cargo.env_remove(name);
+        }
+    }
+    let build = cargo
         .args(["build", "--quiet", "--offline", "--workspace"])
         .args(
             ["counter", "login", "cart", "job", "devices", "chat", "jwt"]

@@ -229,13 +229,13 @@ impl<'a> Draft<'a> {
             }
             Edit::Add(name, amount) => {
                 let draft = self.attribute(name);
-                let counter = draft.counter()?.with(stamp, *amount);
+                let counter = draft.to_counter()?.with(stamp, *amount);
                 let counter = counter.ok_or_else(|| EditError::Overflow(name.clone()))?;
                 draft.extend(ValueRef::Counter(Cow::Owned(counter)));
             }
             Edit::Reset(name) => {
                 let draft = self.attribute(name);
-                draft.counter()?;
+                draft.to_counter()?;
                 draft.replace(stamp, ValueRef::Counter(Cow::Owned(PnCounter::default())));
             }
             Edit::Insert(name, element) => {
@@ -305,7 +305,7 @@ impl<'a> AttributeDraft<'a> {
         self.is_changed = true;
     }
 
-    fn counter(&self) -> Result<PnCounter, EditError> {
+    fn to_counter(&self) -> Result<PnCounter, EditError> {
         match &self.attribute.content {
             ValueRef::Absent => Ok(PnCounter::default()),
             ValueRef::Counter(counter) => Ok(counter.clone().into_owned()),

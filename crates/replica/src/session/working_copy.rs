@@ -232,7 +232,7 @@ impl WorkingCopy {
         let last = self.edits.iter_mut().rfind(|earlier| earlier.name() == edit.name());
         match (last, &edit) {
             (Some(Edit::SetRegister(_, earlier)), Edit::SetRegister(_, value)) => {
-                *earlier = value.clone()
+                *earlier = value.clone();
             }
             (Some(Edit::Add(_, sum)), Edit::Add(_, amount))
                 if sum.checked_add(*amount).is_some() =>
