@@ -1,18 +1,14 @@
 //! Web sessions that are replicated to every node of a service. Embed this crate, and any node can
 //! answer any request.
-#![cfg_attr(feature = "axum", doc = "\n```no_run")]
+//!
+//! - [`Replica`] is your node. [`Replica::start`] joins the cluster that a [`Config`] describes.
+//! - A [`Session`] holds [registers](Register), [counters](Counter) and [sets](Set). A request
+//!   edits its own copy without waiting, and commits all edits at once.
+//! - Programs without HTTP use [`Replica::open`] and [`Session::save`].
+#![cfg_attr(feature = "axum", doc = include_str!("web/extractors.md"))]
+#![cfg_attr(feature = "axum", doc = "\n# Example\n\n```no_run")]
 #![cfg_attr(feature = "axum", doc = include_str!("../examples/counter.rs"))]
 #![cfg_attr(feature = "axum", doc = "```")]
-#![cfg_attr(feature = "axum", doc = include_str!("web/extractors.md"))]
-//!
-//! ```text
-//!  handler ── reads, edits ──► Session      a copy of its own; no waiting, no contention
-//!                                 │ one commit per request
-//!  layer ──── cookies ──────► Replica ──► Driver ──► 16 shards ──► peers
-//! ```
-//!
-//! Only the types for axum depend on HTTP. Programs of any kind can use [`Replica::open`] and
-//! [`Session::save`].
 
 mod cluster;
 pub mod config;
