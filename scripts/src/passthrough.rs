@@ -86,7 +86,8 @@ pub(crate) fn run(workspace: &Workspace, words: &[OsString]) -> Result<ExitCode>
     };
     let mut command = match program {
         Program::Sim(program, feature) => {
-            let run = ["run", "--release", "-q", "-p", "sim", "--features", feature, "--bin"];
+            let run =
+                ["run", "--release", "-q", "-p", "replica-sim", "--features", feature, "--bin"];
             workspace.command("cargo", &[&run[..], &[program, "--"]].concat())
         }
         Program::Bench => {

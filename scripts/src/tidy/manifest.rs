@@ -28,12 +28,13 @@ const EDGES: [(&str, &[&str]); 15] = [
 
 /// Folders of crates whose names were taken on crates.io, or are too general for it, and the names of
 /// their packages. The libraries are named as the folders.
-const PACKAGES: [(&str, &str); 7] = [
+const PACKAGES: [(&str, &str); 8] = [
     ("session", "replica-session"),
     ("protocol", "replica-protocol"),
     ("transport", "replica-transport"),
     ("membership", "replica-membership"),
     ("replica", "replica-sessions"),
+    ("sim", "replica-sim"),
     ("service", "replica-service"),
     ("node", "replica-node"),
 ];
