@@ -5,6 +5,7 @@
 //! - A [`Session`] holds [registers](Register), [counters](Counter) and [sets](Set). A request
 //!   edits its own copy without waiting, and commits all edits at once.
 //! - Programs without HTTP use [`Replica::open`] and [`Session::save`].
+//!
 #![cfg_attr(feature = "axum", doc = include_str!("web/extractors.md"))]
 #![cfg_attr(feature = "axum", doc = "\n# Example\n\n```no_run")]
 #![cfg_attr(feature = "axum", doc = include_str!("../examples/counter.rs"))]
