@@ -107,6 +107,10 @@ fn an_operator_can_drain_a_node() {
 fn one_survivor_can_recover_the_cluster() {
     let mut cluster = Cluster::start(&program(), 3).unwrap();
     let mut clients = log_in(&cluster, 10);
+    // The level `one` covers only one crash. A read makes sure that the survivor has each session.
+    for client in &mut clients {
+        client.get_ok(cluster.http(2), "/count").unwrap();
+    }
     cluster.kill(0).unwrap();
     cluster.kill(1).unwrap();
     // Sessions need no majority.
