@@ -143,7 +143,7 @@ impl AttackContext {
     /// A known session, or a random key.
     fn key(&self, random: &mut fastrand::Rng) -> SessionKey {
         if self.sessions.is_empty() || random.bool() {
-            return SessionKey(std::array::from_fn(|_| random.u8(..)));
+            return random_session_key(random);
         }
         self.sessions[random.usize(..self.sessions.len())]
     }
@@ -155,7 +155,7 @@ impl AttackContext {
         let known = self.sessions.iter().copied().filter(|key| self.shard_of(*key) == shard);
         let mut keys: Vec<SessionKey> = known.collect();
         keys.resize_with(NEED_KEYS_MAX, || {
-            let mut key = SessionKey(std::array::from_fn(|_| random.u8(..)));
+            let mut key = random_session_key(random);
             key.0[..2].copy_from_slice(&first.0[..2]);
             key
         });
@@ -375,6 +375,16 @@ impl AttackContext {
     pub(super) fn heartbeat(&self) -> Vec<u8> {
         let heartbeat = Heartbeat { sent: self.now(), echo: None };
         frame(&Frame::Heartbeat(heartbeat).encode(WIRE_VERSION))
+    }
+}
+
+/// Never the key of a user: nodes would refuse a session under it before the intended check.
+fn random_session_key(random: &mut fastrand::Rng) -> SessionKey {
+    loop {
+        let key = SessionKey(std::array::from_fn(|_| random.u8(..)));
+        if !key.is_user() {
+            return key;
+        }
     }
 }
 
