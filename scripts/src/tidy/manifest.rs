@@ -235,7 +235,7 @@ mod tests {
             messages("crates/session/Cargo.toml", "sessions", ""),
             ["the package must be named `replica-session`"]
         );
-        let tree = planted(&[("crates/sim/Cargo.toml", "[package]\nname = \"sim\"\n")]);
+        let tree = planted(&[("crates/sim/Cargo.toml", "[package]\nname = \"replica-sim\"\n")]);
         assert_eq!(check(&tree)[0].message, "`[lints] workspace = true` is missing");
     }
 
