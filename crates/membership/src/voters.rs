@@ -263,8 +263,8 @@ impl VoterSelection<'_> {
         }
     }
 
-    /// A voter that is not wanted: silent ones first, then ineligible ones, the leader last. Two
-    /// voters of which one is silent could never change again.
+    /// A voter that is not wanted: silent ones first, then ineligible ones, the leader last. A
+    /// group of two voters has no quorum if one is silent.
     fn unwanted_voter(&self, wanted: &BTreeSet<RaftId>) -> Option<RaftId> {
         let out = self.input.voters.difference(wanted).copied();
         out.min_by_key(|id| {
