@@ -31,7 +31,7 @@ const FOREIGN_ACK_INTERVAL: u64 = 100;
 const RANDOM_BYTES_MAX: usize = 2_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Attack {
+pub enum Attack {
     /// Random bytes, frames on the wrong lane, and invalid membership messages.
     RandomBytes,
     /// Length prefixes above every limit.

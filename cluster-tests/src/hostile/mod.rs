@@ -15,10 +15,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
-pub(crate) use attack::Attack;
+pub use attack::Attack;
 pub(crate) use lossy_relay::LossyRelay;
-pub use stolen_identity::StolenIdentity;
-pub(crate) use stolen_identity::{AttackCounters, RunningAttack};
+pub(crate) use stolen_identity::AttackCounters;
+pub use stolen_identity::{RunningAttack, StolenIdentity};
 pub(crate) use unauthenticated::{ConnectionAttempts, UnauthenticatedClient};
 
 /// Length of a datagram that can start a connection. Shorter ones are ignored.

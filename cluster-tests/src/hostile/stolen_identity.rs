@@ -73,7 +73,7 @@ fn increment(counter: &AtomicU64) {
 
 /// An attack on several nodes. Dropping this stops it.
 #[derive(Debug)]
-pub(crate) struct RunningAttack {
+pub struct RunningAttack {
     /// The counters of each node, in the order in which the nodes were given.
     pub(crate) counters: Vec<Arc<AttackCounters>>,
     tasks: Vec<JoinHandle<()>>,
@@ -109,7 +109,7 @@ pub struct StolenIdentity {
 impl StolenIdentity {
     /// Steals the identity of a running member. `unused` is a node that does not run; the member
     /// introduces itself to it.
-    pub(crate) async fn of_member(cluster: &Cluster, member: usize, unused: usize) -> Result<Self> {
+    pub async fn of_member(cluster: &Cluster, member: usize, unused: usize) -> Result<Self> {
         let introduction = introduction_of(cluster, member, unused).await?;
         let own = Incarnation(cluster.counter(member, "incarnation")?);
         Self::new(cluster, member, introduction, own)
@@ -151,7 +151,7 @@ impl StolenIdentity {
 
     /// Attacks nodes until a given time, each at the given address. Without an attack, only keeps
     /// the links open like a correct member. Call this within a tokio runtime.
-    pub(crate) fn attack(
+    pub fn attack(
         self: &Arc<Self>,
         cluster: &Cluster,
         victims: &[(usize, SocketAddr)],

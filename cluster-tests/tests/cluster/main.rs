@@ -7,6 +7,7 @@ mod certificates;
 mod cookies;
 mod drain;
 mod ending;
+mod forged_snapshots;
 mod hostile;
 mod load;
 mod operators;

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use cluster_tests::client::Client;
-use cluster_tests::cluster::{Cluster, Nodes as _, node_name, voters};
+use cluster_tests::cluster::{Cluster, Nodes as _, Setup, node_name, voters};
 use cluster_tests::wait::wait_until;
 
 use super::program;
@@ -133,4 +133,47 @@ fn one_survivor_can_recover_the_cluster() {
     for (node, expected) in [(0, 3), (1, 4), (2, 5)] {
         increment(&cluster, &mut clients, node, expected);
     }
+}
+
+fn wait_for_voters(cluster: &Cluster, count: usize) {
+    let are_settled = || cluster.has_full_copies() && cluster.all(|it| voters(it).len() == count);
+    cluster.wait_until(&format!("{count} nodes vote"), are_settled).unwrap();
+}
+
+/// Two of three voters are lost, and the operator recovers on the node that does not vote.
+#[test]
+fn every_survivor_of_a_recovery_can_vote_again() {
+    let setup = Setup { joining_later: 2, ..Setup::default() };
+    let mut cluster = Cluster::prepare(&program(), 3, setup).unwrap();
+    cluster.start_nodes(0..3).unwrap();
+    wait_for_voters(&cluster, 3);
+    cluster.start_node(3).unwrap();
+    wait_for_voters(&cluster, 3);
+    cluster.kill(0).unwrap();
+    cluster.kill(1).unwrap();
+    let errors = || cluster.process(3).unwrap().errors();
+    wait_until("n4 says what to do", || errors().contains("members recover")).unwrap();
+    let output = cluster.operate(3, &["members", "recover", "--yes"]).unwrap();
+    assert!(output.contains("members now: n3, n4"), "{output}");
+    wait_for_voters(&cluster, 1);
+    cluster.start_node(4).unwrap();
+    wait_for_voters(&cluster, 3);
+}
+
+/// The sole voter of two nodes hangs, and the operator recovers on the other node.
+#[test]
+fn a_sole_voter_that_returns_after_a_recovery_forms_no_second_cluster() {
+    let cluster = Cluster::start(&program(), 2).unwrap();
+    let voter = usize::from(voters(&cluster.status(0).unwrap()).contains("n2"));
+    let survivor = 1 - voter;
+    let mut clients = log_in(&cluster, 4);
+    cluster.pause(voter).unwrap();
+    let errors = || cluster.process(survivor).unwrap().errors();
+    wait_until("the survivor says what to do", || errors().contains("members recover")).unwrap();
+    cluster.operate(survivor, &["members", "recover", "--yes"]).unwrap();
+    increment(&cluster, &mut clients, survivor, 1);
+    cluster.resume(voter).unwrap();
+    let is_one_cluster = || cluster.has_full_copies() && cluster.all(|it| it["generation"] == 2);
+    cluster.wait_until("both are members of generation 2", is_one_cluster).unwrap();
+    increment(&cluster, &mut clients, voter, 2);
 }

@@ -8,6 +8,7 @@
 //! bootstrap        founds a cluster exactly once (pure)
 //! voters           chooses the voters (pure)
 //! suspects         decides which failed members to remove (pure)
+//! trust            decides whose cluster snapshots a node accepts (pure)
 //! message          membership messages between nodes
 //! proposal_client  proposals from nodes that do not vote
 //! voter            proposals, views and status of a voter
@@ -33,14 +34,13 @@ mod raft_types;
 mod settings;
 mod store;
 pub mod suspects;
+pub mod trust;
 mod voter;
 pub mod voters;
 mod wire;
 
 pub use link::{RaftTransport, RaftTransportError, ResponseFuture};
-pub use message::{
-    ClusterSnapshot, MembershipMessage, NodeStatus, SnapshotVersion, VoterReachability,
-};
+pub use message::{ClusterSnapshot, MembershipMessage, NodeStatus, SnapshotVersion};
 pub use proposal_client::ProposalClient;
 pub use raft_types::{CommandResult, RaftGroup, RaftId, RaftNode};
 pub use settings::RaftSettings;

@@ -85,18 +85,6 @@ pub struct ClusterSnapshot {
     pub voters_index: u64,
 }
 
-/// Which of the voters in its cluster snapshot a node can reach.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum VoterReachability {
-    /// The leader.
-    Leader,
-    /// No leader, but a majority. Each change of the voters needs a majority of the previous ones,
-    /// so one of these knows the latest voters.
-    Quorum,
-    /// Neither; all current voters may be different nodes.
-    NoQuorum,
-}
-
 impl ClusterSnapshot {
     /// Version of this snapshot.
     #[must_use]
@@ -106,50 +94,6 @@ impl ClusterSnapshot {
             epoch: self.view.epoch,
             voters_index: self.voters_index,
         }
-    }
-
-    /// Which of these voters the node can reach, given for each whether it leads this group and
-    /// whether it answers.
-    #[must_use]
-    pub fn reachability(
-        &self,
-        leads: impl Fn(&MemberName) -> bool,
-        answers: impl Fn(&MemberName) -> bool,
-    ) -> VoterReachability {
-        let voters: BTreeSet<&MemberName> =
-            self.voters.values().map(|raft_node| &raft_node.name).collect();
-        let answering = voters.iter().filter(|name| answers(name)).count();
-        if voters.iter().any(|name| leads(name)) {
-            VoterReachability::Leader
-        } else if 2 * answering > voters.len() {
-            VoterReachability::Quorum
-        } else {
-            VoterReachability::NoQuorum
-        }
-    }
-
-    /// Whether a node with this snapshot accepts another one of `group` from this sender.
-    // Rule voters-decide (V14).
-    #[must_use]
-    pub fn accepts_snapshot(
-        &self,
-        sent_by: &MemberName,
-        group: RaftGroup,
-        reachability: VoterReachability,
-    ) -> bool {
-        match reachability {
-            VoterReachability::Leader => group == self.group && self.is_voter(sent_by),
-            VoterReachability::Quorum => self.knows(sent_by),
-            VoterReachability::NoQuorum => true,
-        }
-    }
-
-    /// Whether this node is a voter, a member, or a former member that may return.
-    fn knows(&self, name: &MemberName) -> bool {
-        let View { members, absent, .. } = &self.view;
-        self.is_voter(name)
-            || members.iter().any(|member| member.name == *name)
-            || absent.iter().any(|member| member.name == *name)
     }
 
     /// Whether this node is a voter.
@@ -256,63 +200,6 @@ mod tests {
             }
             assert_eq!(MembershipMessage::from_bytes(&[&bytes[..], &[0]].concat()), None);
         }
-    }
-
-    /// Tests rule voters-decide (V14).
-    #[test]
-    fn a_node_accepts_fewer_senders_the_more_voters_it_reaches() {
-        let later = RaftGroup { generation: 2, ..GROUP };
-        let accepted = |reachability| {
-            let senders = ["a", "b", "x"].map(MemberName::from);
-            let pairs = senders.iter().flat_map(|sent_by| [(sent_by, GROUP), (sent_by, later)]);
-            let accepted = pairs.filter(|(sent_by, group)| {
-                cluster_snapshot().accepts_snapshot(sent_by, *group, reachability)
-            });
-            accepted
-                .map(|(sent_by, group)| format!("{sent_by}{}", group.generation))
-                .collect::<Vec<_>>()
-        };
-        // a is a voter, b a member, x is unknown.
-        assert_eq!(accepted(VoterReachability::Leader), ["a1"]);
-        assert_eq!(accepted(VoterReachability::Quorum), ["a1", "a2", "b1", "b2"]);
-        assert_eq!(accepted(VoterReachability::NoQuorum), ["a1", "a2", "b1", "b2", "x1", "x2"]);
-    }
-
-    /// Tests rule voters-decide (V14): a removed member that returns with a later generation is
-    /// known.
-    #[test]
-    fn a_member_that_was_removed_is_still_known() {
-        let mut cluster_snapshot = cluster_snapshot();
-        let gone = cluster_snapshot.view.members.pop().unwrap();
-        assert!(!cluster_snapshot.accepts_snapshot(&gone.name, GROUP, VoterReachability::Quorum));
-        let (name, start) = (gone.name.clone(), gone.start);
-        cluster_snapshot.view.absent.push(protocol::AbsentMember {
-            name,
-            incarnation: gone.incarnation.unwrap(),
-            start,
-        });
-        assert!(cluster_snapshot.accepts_snapshot(&gone.name, GROUP, VoterReachability::Quorum));
-    }
-
-    /// Tests rule voters-decide (V14).
-    #[test]
-    fn a_quorum_of_voters_is_counted_by_node() {
-        let mut cluster_snapshot = cluster_snapshot();
-        // Node a lost its disk and has two voters until the old one is replaced.
-        for (id, name) in (8..).zip(["a", "b", "c"]) {
-            cluster_snapshot
-                .voters
-                .insert(RaftId(id), RaftNode { name: name.into(), zone: "z".into() });
-        }
-        let reachability = |leader: &str, answering: &[&str]| {
-            cluster_snapshot.reachability(
-                |name| *name.0 == *leader,
-                |name| answering.contains(&name.0.as_str()),
-            )
-        };
-        assert_eq!(reachability("c", &["c"]), VoterReachability::Leader);
-        assert_eq!(reachability("x", &["a", "b", "x"]), VoterReachability::Quorum);
-        assert_eq!(reachability("x", &["a", "x"]), VoterReachability::NoQuorum);
     }
 
     #[test]

@@ -6,9 +6,8 @@ use std::sync::OnceLock;
 
 use membership::bootstrap::{Bootstrap, BootstrapState, FoundingCandidate};
 use membership::suspects::{RemovalPolicy, SuspectTracker};
-use membership::{
-    ClusterSnapshot, MembershipMessage, NodeStatus, RaftGroup, RaftId, RaftNode, VoterReachability,
-};
+use membership::trust::SnapshotTrust;
+use membership::{ClusterSnapshot, MembershipMessage, NodeStatus, RaftGroup, RaftId, RaftNode};
 use protocol::limits::RETURN_WITHIN_MS;
 use protocol::wire::WIRE_VERSION;
 use protocol::{Copies, MemberName, MembershipCommand, MembershipState, Node, Options, Rules};
@@ -92,16 +91,14 @@ impl Receiver {
         match message {
             MembershipMessage::NodeStatus(status) => self.handle_status(status),
             MembershipMessage::ClusterSnapshot(snapshot) => {
-                for reachability in [
-                    VoterReachability::Leader,
-                    VoterReachability::Quorum,
-                    VoterReachability::NoQuorum,
-                ] {
-                    let known = self.known.as_ref();
-                    let _ = known.is_none_or(|known| {
-                        known.accepts_snapshot(&NAMES[1].into(), snapshot.group, reachability)
-                    });
-                }
+                let trust = SnapshotTrust {
+                    local: NAMES[0].into(),
+                    known: self.known.as_ref(),
+                    logged: None,
+                    reachable: BTreeMap::new(),
+                    is_starting: false,
+                };
+                let _ = trust.accepts(&NAMES[1].into(), snapshot.group);
                 let is_later = self.known.as_ref().is_none_or(|k| k.version() < snapshot.version());
                 if is_later && snapshot.is_well_formed() {
                     self.adopt(snapshot);
@@ -118,7 +115,7 @@ impl Receiver {
         if let Some(introduction) = status.introduction(NAMES[1].into()) {
             self.bootstrap.handle_introduction(introduction);
         }
-        let _ = (self.bootstrap.step(), self.bootstrap.outdated());
+        let _ = self.bootstrap.step();
         self.suspects.handle_report(Incarnation(3), status.suspects.clone(), self.now.0);
         self.decide();
     }

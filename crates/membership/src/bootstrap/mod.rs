@@ -148,27 +148,6 @@ pub enum WaitReason {
     TwoClusters,
 }
 
-/// The Raft directory of this node belongs to an earlier generation: an operator recovered the
-/// cluster without it.
-///
-/// The node must not run as its old voter. It does not discard the directory automatically either
-/// (decision 018).
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "this node's Raft directory is from generation {}, but {via} reports that the cluster was \
-     recovered as generation {1}; move the directory away and restart: the node then joins as a \
-     new voter",
-    ours.generation, theirs.generation
-)]
-pub struct OutdatedGroup {
-    /// The group of this node's directory.
-    pub ours: RaftGroup,
-    /// The current group.
-    pub theirs: RaftGroup,
-    /// A node in the current group.
-    pub via: MemberName,
-}
-
 /// Bootstrap of one node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Bootstrap {
@@ -265,16 +244,6 @@ impl Bootstrap {
             Some(candidate) => self.follow(candidate),
             None => self.choose(),
         }
-    }
-
-    /// Whether the cluster was recovered without this node's Raft group. Check this before starting
-    /// the voter.
-    #[must_use]
-    pub fn outdated(&self) -> Option<OutdatedGroup> {
-        let ours = self.bootstrap_state.group()?;
-        let (via, theirs) = self.joined_nodes().max_by_key(|(_, group)| group.generation)?;
-        let is_later = theirs.generation > ours.generation;
-        is_later.then(|| OutdatedGroup { ours, theirs, via: via.clone() })
     }
 
     /// Other nodes that are in a group.

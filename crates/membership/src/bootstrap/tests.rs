@@ -314,20 +314,19 @@ fn a_node_that_hears_of_a_cluster_joins_it() {
 }
 
 /// Messages of two nodes; the second one has a later generation.
-fn of_two_generations() -> (RaftGroup, RaftGroup, [BootstrapMessage; 2]) {
+fn of_two_generations() -> [BootstrapMessage; 2] {
     let (first, second) = (candidate(0, 0), candidate(1, 0));
     let old = RaftGroup { generation: 1, founder: first.raft_id };
     let new = RaftGroup { generation: 2, founder: second.raft_id };
-    let introductions = [(first, old), (second, new)].map(|(from, group)| BootstrapMessage {
+    [(first, old), (second, new)].map(|(from, group)| BootstrapMessage {
         from,
         bootstrap_state: BootstrapState::Joined(group),
-    });
-    (old, new, introductions)
+    })
 }
 
 #[test]
 fn a_new_node_joins_the_latest_generation() {
-    let (_, group, introductions) = of_two_generations();
+    let introductions = of_two_generations();
     let mut node = fresh(2, 0, 3, 2);
     for (received, via, generation) in
         [(&introductions[0], "a", 1), (&introductions[1], "b", 2), (&introductions[0], "b", 2)]
@@ -339,28 +338,6 @@ fn a_new_node_joins_the_latest_generation() {
         let actual = (actual, bootstrap_state.group().map(|group| group.generation));
         assert_eq!(actual, (via.into(), Some(generation)));
     }
-    node.handle_persisted(BootstrapState::Joined(group));
-    assert_eq!(node.outdated(), None);
-}
-
-#[test]
-fn a_node_of_an_earlier_generation_reports_the_remedy() {
-    let (ours, theirs, introductions) = of_two_generations();
-    let joined =
-        |group| Bootstrap::new(candidate(2, 0), BootstrapState::Joined(group), 3, 2, 3).unwrap();
-    let mut old = joined(ours);
-    old.handle_introduction(introductions[0].clone());
-    assert_eq!(old.outdated(), None);
-    old.handle_introduction(introductions[1].clone());
-    let outdated = OutdatedGroup { ours, theirs, via: "b".into() };
-    assert_eq!(old.outdated(), Some(outdated.clone()));
-    assert!(outdated.to_string().contains("move the directory away"));
-    let mut new = joined(theirs);
-    introductions.iter().for_each(|message| new.handle_introduction(message.clone()));
-    assert_eq!(new.outdated(), None, "only the other node is outdated");
-    let mut not_joined = fresh(2, 0, 3, 2);
-    introductions.iter().for_each(|message| not_joined.handle_introduction(message.clone()));
-    assert_eq!(not_joined.outdated(), None);
 }
 
 #[test]

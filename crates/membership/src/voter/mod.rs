@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::error::{ChangeMembershipError, ClientWriteError, RaftError};
-use openraft::{ChangeMembers, ServerState};
+use openraft::{ChangeMembers, RaftMetrics, ServerState};
 use parking_lot::Mutex;
 use protocol::{CommandError, Copies, MembershipCommand, View};
 use smol_str::SmolStr;
@@ -34,6 +34,7 @@ use crate::message::ClusterSnapshot;
 use crate::raft_types::{CommandResult, RaftGroup, RaftId, RaftNode, TypeConfig};
 use crate::settings::RaftSettings;
 use crate::store::RaftStore;
+use crate::trust::VoterConfig;
 use crate::voter::access::AccessDenied;
 use crate::voter::network::{VoterClient, VoterClients};
 use crate::voter::supervisor::{Raft, RaftStartError, VoterShared};
@@ -203,21 +204,33 @@ impl Voter {
     pub fn cluster_snapshot(&self) -> Option<ClusterSnapshot> {
         let metrics = self.shared.raft()?.metrics().borrow().clone();
         let view = View::clone(&self.shared.views.borrow());
-        let config = &metrics.membership_config;
-        let membership = config.membership();
-        let raft_node = |id: RaftId| Some((id, membership.get_node(&id)?.clone()));
-        let voters: BTreeMap<RaftId, RaftNode> =
-            membership.voter_ids().filter_map(raft_node).collect();
-        let voters_index = config.log_id().map_or(0, |log| log.index);
+        let VoterConfig { group, index: voters_index, voters } = self.config_in(&metrics);
         if metrics.last_applied.is_none_or(|applied| applied.index < voters_index) {
             return None;
         }
-        let cluster_snapshot =
-            ClusterSnapshot { group: self.shared.group, view, voters, voters_index };
+        let cluster_snapshot = ClusterSnapshot { group, view, voters, voters_index };
         cluster_snapshot.is_well_formed().then_some(cluster_snapshot)
     }
 
-    /// Takes a cluster snapshot from any node. It tells this voter whose requests to accept and
+    /// The latest voters in the log, committed or not. `None` while Raft is not running, and if the
+    /// log is empty.
+    #[must_use]
+    pub fn logged_voters(&self) -> Option<VoterConfig> {
+        let config = self.config_in(&self.shared.raft()?.metrics().borrow());
+        (!config.voters.is_empty()).then_some(config)
+    }
+
+    fn config_in(&self, metrics: &RaftMetrics<RaftId, RaftNode>) -> VoterConfig {
+        let membership = metrics.membership_config.membership();
+        let raft_node = |id: RaftId| Some((id, membership.get_node(&id)?.clone()));
+        VoterConfig {
+            group: self.shared.group,
+            index: metrics.membership_config.log_id().map_or(0, |log| log.index),
+            voters: membership.voter_ids().filter_map(raft_node).collect(),
+        }
+    }
+
+    /// Takes an accepted cluster snapshot. It tells this voter whose requests to accept and
     /// whether it still votes: Raft itself sends nothing to a replaced voter.
     pub fn observe(&self, cluster_snapshot: &ClusterSnapshot) {
         if cluster_snapshot.group == self.shared.group {

@@ -170,6 +170,9 @@ impl VoterShared {
         let machine = StateMachine::load(store.clone(), self.settings.slots, views)?;
         let log = Log::new(store);
         let raft = Raft::new(self.raft_id, config, self.network.clone(), log, machine).await?;
+        // Raft publishes its first metrics before it answers this. Without them, this node would
+        // know no voters and accept the snapshot of any node.
+        raft.is_initialized().await?;
         // Only the founder starts an election at once; otherwise the first voters would depose each
         // other.
         if is_new && self.group.founder == self.raft_id {

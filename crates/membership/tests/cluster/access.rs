@@ -149,3 +149,13 @@ async fn a_node_with_an_outdated_view_can_rejoin() {
         harness.proposal_client(away, 7).propose(&voters, &join_command(away, 7), TIME_LIMIT).await;
     assert!(returned.is_ok(), "{returned:?}");
 }
+
+/// Tests rule voters-decide (V14). With one thread, Raft runs only while the start waits for it.
+#[tokio::test]
+async fn a_restarted_voter_knows_the_voters_at_once() {
+    let mut harness = TestCluster::of(1, 1, SETTINGS).await;
+    let before = harness.voter("a").logged_voters().expect("the founder votes");
+    harness.stop("a").await;
+    harness.start("a").await;
+    assert_eq!(harness.voter("a").logged_voters(), Some(before));
+}

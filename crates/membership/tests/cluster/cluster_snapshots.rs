@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use membership::trust::{ReachableNode, SnapshotTrust};
 use membership::{ClusterSnapshot, Voter};
 use protocol::MemberName;
 
@@ -23,20 +24,34 @@ pub(crate) fn gossip(
             keep_latest(cluster_snapshots, name, cluster_snapshot);
         }
     }
-    let leads = |voter: &Voter| voter.status().raft.is_some_and(|raft| raft.is_leader);
-    let leaders = voters.iter().filter(|(_, voter)| leads(voter));
-    let leaders: BTreeSet<&MemberName> = leaders.map(|(name, _)| name).collect();
+    let report = |(name, voter): (&MemberName, &Arc<Voter>)| {
+        let status = voter.status();
+        let node = ReachableNode {
+            raft_id: Some(status.raft_id),
+            group: cluster_snapshots.get(name).map(|known| known.group),
+            leads: status.raft.is_some_and(|raft| raft.is_leader),
+        };
+        (name.clone(), node)
+    };
+    let running: BTreeMap<_, _> = voters.iter().map(report).collect();
     for (name, voter) in voters.iter().filter(|(name, _)| !blocked.contains(*name)) {
-        let reaches = |other: &MemberName| voters.contains_key(other) && !is_cut(name, other);
-        for (sent_by, received) in
-            cluster_snapshots.clone().into_iter().filter(|(sent_by, _)| reaches(sent_by))
-        {
-            let is_accepted = cluster_snapshots.get(name).is_none_or(|known| {
-                let reachability =
-                    known.reachability(|it| reaches(it) && leaders.contains(it), reaches);
-                known.accepts_snapshot(&sent_by, received.group, reachability)
-            });
-            if is_accepted {
+        let mut reachable = running.clone();
+        reachable.retain(|other, _| !is_cut(name, other));
+        for sender in reachable.keys() {
+            let known = cluster_snapshots.get(name);
+            let is_newer =
+                |it: &&ClusterSnapshot| known.is_none_or(|known| known.version() < it.version());
+            let Some(received) = cluster_snapshots.get(sender).filter(is_newer).cloned() else {
+                continue;
+            };
+            let trust = SnapshotTrust {
+                local: name.clone(),
+                known,
+                logged: voter.logged_voters(),
+                reachable: reachable.clone(),
+                is_starting: false,
+            };
+            if trust.accepts(sender, received.group) {
                 keep_latest(cluster_snapshots, name, received);
             }
         }

@@ -81,8 +81,8 @@ meters! {
     frames_of_strangers,
     /// Membership messages dropped because the queue was full. Peers repeat them.
     messages_dropped,
-    /// Refused cluster snapshots: from a node that does not vote, or of another generation, while a
-    /// leader was known. One or two during an election are harmless.
+    /// Cluster snapshots that were refused because this node does not trust their sender. One or two
+    /// during an election are harmless.
     cluster_snapshots_refused,
     /// Denied requests to change the cluster. A few right after a change of the voters are
     /// harmless. The log names the senders.

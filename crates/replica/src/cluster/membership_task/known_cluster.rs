@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use membership::{
-    ClusterSnapshot, MembershipMessage, RaftGroup, SnapshotVersion, VoterReachability,
-};
+use membership::trust::{ReachableNode, SnapshotTrust};
+use membership::{ClusterSnapshot, MembershipMessage, NodeStatus, RaftGroup, SnapshotVersion};
 use protocol::{MemberName, View};
 use tokio::time::Instant;
 use transport::NodeName;
@@ -15,6 +14,10 @@ use crate::cluster::peers::member_name;
 
 /// Delay between two requests for a snapshot.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Time for the voters to connect with a new process. Before it is over, an attacker that connects
+/// first does not count as the only node that is left.
+const START_GRACE: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(super) struct KnownCluster {
@@ -72,17 +75,32 @@ fn is_founded(snapshot: &ClusterSnapshot) -> bool {
 }
 
 impl MembershipTask {
-    /// Requests the snapshot of a peer that knows a newer one, if this node would trust it.
-    pub(super) fn request_newer_snapshot(&mut self, peer: &NodeName, version: SnapshotVersion) {
+    /// Requests a newer snapshot from a trusted peer. It asks the peer whose status arrived last,
+    /// so that one peer cannot keep this node from asking others.
+    pub(super) fn request_newer_snapshot(&mut self) {
         let now = Instant::now();
         let is_requested =
             self.known.requested.is_some_and(|at| now.duration_since(at) < REQUEST_INTERVAL);
-        if self.known.version() < Some(version)
-            && !is_requested
-            && self.trusts(peer, version.group)
-            && self.driver.send_message(peer, &MembershipMessage::SnapshotRequest)
-        {
+        let offers = self.peers.newer_snapshots(self.known.version());
+        if is_requested || offers.is_empty() {
+            return;
+        }
+        let Some(trust) = self.trust() else { return };
+        let trusted = offers.into_iter().filter(|(name, group)| trust.accepts(name, *group));
+        let mut peers = trusted.filter_map(|(name, _)| name.0.parse().ok());
+        if peers.any(|peer| self.driver.send_message(&peer, &MembershipMessage::SnapshotRequest)) {
             self.known.requested = Some(now);
+        }
+    }
+
+    /// While a peer has a newer snapshot, finds out whether the voters still answer. In a large
+    /// cluster, most of them send this node no heartbeats.
+    pub(super) fn probe_voters(&self) {
+        if let Some(known) = self.known.snapshot()
+            && !self.peers.newer_snapshots(Some(known.version())).is_empty()
+        {
+            let voters = known.view.members.iter().filter(|member| known.is_voter(&member.name));
+            self.driver.probe(&voters.filter_map(|voter| voter.incarnation).collect());
         }
     }
 
@@ -90,7 +108,7 @@ impl MembershipTask {
         if self.known.version() >= Some(snapshot.version()) {
             return;
         }
-        if self.trusts(peer, snapshot.group) {
+        if self.trust().is_some_and(|trust| trust.accepts(&member_name(peer), snapshot.group)) {
             self.adopt_snapshot(snapshot);
         } else {
             self.driver.meters.cluster_snapshots_refused.count();
@@ -112,46 +130,42 @@ impl MembershipTask {
         }
     }
 
-    /// True if this node accepts a snapshot of `group` from that peer.
+    /// The facts that decide whose snapshots this node accepts. `None` while a restarted node has
+    /// yet to read its voters from the Raft log.
     // Rule voters-decide (V14).
-    fn trusts(&self, peer: &NodeName, group: RaftGroup) -> bool {
-        let Some(known) = self.known.snapshot() else { return true };
-        known.accepts_snapshot(&member_name(peer), group, self.contact(known))
+    fn trust(&self) -> Option<SnapshotTrust<'_>> {
+        let is_starting = self.started.elapsed() < START_GRACE;
+        let voter = self.raft.voter();
+        if is_starting && voter.is_none() && self.raft.group().is_some() {
+            return None;
+        }
+        let node = |status: &NodeStatus, leads| ReachableNode {
+            raft_id: status.directory.as_ref().map(|(raft_id, _)| *raft_id),
+            group: status.seen.map(|version| version.group),
+            leads,
+        };
+        let (now, answering) = (Instant::now(), self.answering_peers());
+        let peers = self.peers.iter();
+        let peers = peers.filter(|(name, peer)| answering.contains(name) || !peer.is_silent(now));
+        let peers = peers.map(|(name, peer)| (name.clone(), node(&peer.status, peer.leads())));
+        let (local, status) = (self.local.member_name(), self.own_status());
+        Some(SnapshotTrust {
+            reachable: peers.chain([(local.clone(), node(&status, status.leads))]).collect(),
+            local,
+            known: self.known.snapshot(),
+            logged: voter.and_then(|voter| voter.logged_voters()),
+            is_starting,
+        })
     }
 
-    /// True if this node acts on a report that the node `name` belongs to `group`. A later
-    /// generation means that the Raft directory of this node is outdated. A sole voter always leads
-    /// its own group and contacts no other voter, so it must accept such a report from any member
-    /// it knows.
-    // Rule voters-decide (V14).
-    pub(super) fn trusts_group_of(&self, name: &MemberName, group: Option<RaftGroup>) -> bool {
-        let (Some(group), Some(known), true) =
-            (group, self.known.snapshot(), self.raft.has_voter())
-        else {
-            return true;
+    /// Connected peers that the failure detector does not suspect. It works even while this task is
+    /// too busy to read their statuses.
+    fn answering_peers(&self) -> BTreeSet<MemberName> {
+        let unreachable = self.driver.unreachable_members();
+        let answers = |peer: &&NodeName| {
+            self.driver.peers.incarnation_of(peer).is_none_or(|it| !unreachable.contains(&it))
         };
-        if Some(group) == self.raft.group() {
-            return true;
-        }
-        let mut contact = self.contact(known);
-        if contact == VoterReachability::Leader && known.voters.len() == 1 {
-            contact = VoterReachability::Quorum;
-        }
-        known.accepts_snapshot(name, group, contact)
-    }
-
-    /// Whether this node reaches the leader, a majority of the voters, or neither.
-    fn contact(&self, known: &ClusterSnapshot) -> VoterReachability {
-        let own = self.local.member_name();
-        let leads = |name: &MemberName| {
-            let peer = self.peers.get(name).filter(|peer| peer.leads());
-            let version = peer.and_then(|peer| peer.status.seen);
-            (*name == own && self.raft.leads())
-                || version.is_some_and(|version| version.group == known.group)
-        };
-        let connected: BTreeSet<MemberName> =
-            self.driver.connected_peers().iter().map(member_name).collect();
-        known.reachability(leads, |name| *name == own || connected.contains(name))
+        self.driver.connected_peers().iter().filter(answers).map(member_name).collect()
     }
 }
 

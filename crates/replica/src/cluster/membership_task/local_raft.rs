@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use membership::bootstrap::{
-    Bootstrap, BootstrapError, BootstrapMessage, BootstrapStep, FoundingCandidate, OutdatedGroup,
+    Bootstrap, BootstrapError, BootstrapMessage, BootstrapStep, FoundingCandidate,
 };
 use membership::{
     ClusterSnapshot, MembershipMessage, RaftGroup, RaftId, RaftNode, RaftSettings, RaftStatus,
@@ -98,10 +98,6 @@ impl LocalRaft {
         self.directory.is_some()
     }
 
-    pub(super) const fn has_voter(&self) -> bool {
-        self.voter.is_some()
-    }
-
     pub(super) fn voter(&self) -> Option<Arc<Voter>> {
         self.voter.clone()
     }
@@ -143,11 +139,6 @@ impl LocalRaft {
 
     pub(super) fn bootstrap_step(&self) -> Option<BootstrapStep> {
         self.directory.as_ref().map(|(_, bootstrap)| bootstrap.step())
-    }
-
-    /// A peer whose group replaces the directory's group.
-    pub(super) fn outdated(&self) -> Option<OutdatedGroup> {
-        self.directory.as_ref().and_then(|(_, bootstrap)| bootstrap.outdated())
     }
 
     pub(super) fn cluster_snapshot(&self) -> Option<ClusterSnapshot> {

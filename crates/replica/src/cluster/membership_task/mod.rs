@@ -270,6 +270,7 @@ impl MembershipTask {
         if let Some(snapshot) = self.known.snapshot() {
             self.raft.note_snapshot(snapshot);
         }
+        self.request_newer_snapshot();
         self.advance_member();
         self.discovery.connect(&self.driver);
         self.broadcast_status();
@@ -280,6 +281,7 @@ impl MembershipTask {
         let unreachable = self.driver.unreachable_members();
         self.suspected.update(self.known.view(), unreachable, Instant::now());
         self.disconnect_silent_peers();
+        self.probe_voters();
         self.lead();
         self.peers.forget_silent(self.known.view());
     }
@@ -336,18 +338,12 @@ impl MembershipTask {
     }
 
     fn handle_status(&mut self, peer: &NodeName, status: NodeStatus) {
-        let introduction = status.introduction(member_name(peer));
-        if let Some(introduction) = introduction.filter(|introduced| {
-            self.trusts_group_of(&introduced.from.name, introduced.bootstrap_state.group())
-        }) {
+        if let Some(introduction) = status.introduction(member_name(peer)) {
             self.raft.handle_introduction(introduction);
         }
         if let Some(incarnation) = self.driver.peers.incarnation_of(peer) {
             let now_ms = self.now_ms();
             self.suspected.handle_report(incarnation, status.suspects.clone(), now_ms);
-        }
-        if let Some(version) = status.seen {
-            self.request_newer_snapshot(peer, version);
         }
         self.peers.handle_status(peer, status, Instant::now());
     }

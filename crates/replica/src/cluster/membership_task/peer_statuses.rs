@@ -1,9 +1,10 @@
 //! The latest status of every other node, and when it arrived.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use membership::NodeStatus;
+use membership::{NodeStatus, RaftGroup, SnapshotVersion};
 use protocol::{MemberName, View};
 use tokio::time::Instant;
 use transport::NodeName;
@@ -46,6 +47,21 @@ pub(super) struct PeerStatuses {
 impl PeerStatuses {
     pub(super) fn get(&self, name: &MemberName) -> Option<&PeerStatus> {
         self.peers.get(name)
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&MemberName, &PeerStatus)> {
+        self.peers.iter()
+    }
+
+    /// The peers that report a snapshot newer than `known`, each with its group. The latest report
+    /// comes first.
+    pub(super) fn newer_snapshots(
+        &self,
+        known: Option<SnapshotVersion>,
+    ) -> Vec<(&MemberName, RaftGroup)> {
+        let mut newer: Vec<_> = self.iter().filter(|(_, peer)| peer.status.seen > known).collect();
+        newer.sort_by_key(|(_, peer)| Reverse(peer.received));
+        newer.into_iter().filter_map(|(name, peer)| Some((name, peer.status.seen?.group))).collect()
     }
 
     /// The node that says that it leads, if `accept` agrees.

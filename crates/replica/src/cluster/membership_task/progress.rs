@@ -30,6 +30,7 @@ pub(crate) struct Progress {
 pub(super) struct ProgressLog {
     waiting: Debounced,
     few_backups: Debounced,
+    recovery: Debounced,
     stuck: Debounced,
 }
 
@@ -64,8 +65,13 @@ impl MembershipTask {
         // `may_join` logs its own reasons.
         let waits_for = progress.waits_for.clone().filter(|_| self.joining.blocker().is_none());
         let shortage = self.known.view().and_then(Backups::of).and_then(Backups::shortage);
-        let ProgressLog { waiting, few_backups, stuck } = &mut self.log;
-        let warnings = [waiting.update(waits_for, now), few_backups.update(shortage, now)];
+        let unconfirmed = self.unconfirmed_recovery();
+        let ProgressLog { waiting, few_backups, recovery, stuck } = &mut self.log;
+        let warnings = [
+            waiting.update(waits_for, now),
+            few_backups.update(shortage, now),
+            recovery.update(unconfirmed, now),
+        ];
         warnings.into_iter().flatten().for_each(|text| tracing::warn!("{text}"));
         let was_stuck = stuck.is_logged();
         match stuck.update(progress.stuck.clone(), now) {

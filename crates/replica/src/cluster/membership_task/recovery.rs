@@ -71,18 +71,31 @@ impl MembershipTask {
             }
             return;
         }
+        // A follower waits for the new snapshot, which may name it as a survivor. A leader must stop
+        // first, because no node accepts that snapshot while it leads.
         let is_outdated = self.raft.status().is_some_and(|status| status.is_outdated);
-        let why = self.raft.outdated().filter(|it| self.trusts_group_of(&it.via, Some(it.theirs)));
-        let why = why.map(|outdated| outdated.to_string());
-        if successor.is_some() || is_outdated || why.is_some() {
-            let why = why.unwrap_or_else(|| {
-                "the cluster has a new Raft group without this node's Raft directory, so this node \
-                 does not vote; move the directory away before the next start"
-                    .to_owned()
-            });
+        if successor.is_some() || is_outdated && self.raft.leads() {
+            let why = format!(
+                "this node's Raft directory is from generation {}, but the cluster was recovered \
+                 without it; move the directory away and restart: the node then joins as a new \
+                 voter",
+                own.generation
+            );
             tracing::error!("{why}");
             self.joining.note_retired_directory(&why);
             self.raft.retire().await;
         }
+    }
+
+    /// A warning if a peer reports a recovery that this node has not accepted.
+    pub(super) fn unconfirmed_recovery(&self) -> Option<String> {
+        let known = self.known.version()?;
+        let offers = self.peers.newer_snapshots(Some(known)).into_iter();
+        let (name, _) = offers.filter(|(_, it)| it.generation > known.group.generation).min()?;
+        Some(format!(
+            "{name} reports that the cluster was recovered, but the old voters still answer. If an \
+             operator recovered it, stop the old voters and move their Raft directories away. If \
+             not, revoke the certificate of {name}: replica-node cert revoke"
+        ))
     }
 }
