@@ -5,6 +5,7 @@ pub(crate) mod clock;
 pub(crate) mod driver;
 pub(crate) mod majority;
 pub(crate) mod membership_task;
+mod peer_quota;
 pub(crate) mod peers;
 pub(crate) mod tasks;
 pub(crate) mod uptime;

@@ -79,7 +79,7 @@ meters! {
     hellos_refused,
     /// Frames from peers that are not members of the view.
     frames_of_strangers,
-    /// Membership messages dropped because the queue was full. Peers repeat them.
+    /// Membership messages dropped because too many were waiting. Peers repeat them.
     messages_dropped,
     /// Cluster snapshots that were refused because this node does not trust their sender. One or two
     /// during an election are harmless.

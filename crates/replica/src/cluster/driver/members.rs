@@ -214,6 +214,16 @@ impl Driver {
         }
     }
 
+    /// Passes a message to the membership task, unless too many of that peer are waiting.
+    pub(super) fn queue_membership_message(&self, peer: &NodeName, message: Vec<u8>) {
+        match self.queued_messages.acquire(peer, message.len()) {
+            Some(permit) => {
+                self.notify_membership(MembershipEvent::Message(peer.clone(), message, permit));
+            }
+            None => self.meters.messages_dropped.count(),
+        }
+    }
+
     /// Returns false if the message was dropped.
     pub(crate) fn send_message(&self, peer: &NodeName, message: &MembershipMessage) -> bool {
         let message = message.to_bytes(self.peers.version_for(peer));

@@ -24,7 +24,7 @@ use protocol::{
     StateRef, Ticket, Transmit, View,
 };
 use session::{Incarnation, SessionKey, Slot, Time, VersionToken};
-use tokio::sync::{broadcast, mpsc, watch};
+use tokio::sync::{OwnedSemaphorePermit, broadcast, mpsc, watch};
 use transport::{Endpoint, NodeName, SendError};
 
 pub(crate) use self::create::Creation;
@@ -34,6 +34,7 @@ use self::pending::{Pending, ShardResult};
 use self::shard::{Output, Shard};
 use crate::cluster::clock::Clock;
 use crate::cluster::majority::Majority;
+use crate::cluster::peer_quota::PeerQuota;
 use crate::cluster::peers::{ClusterState, PeerDirectory, member_name};
 use crate::config::ClusterSection;
 use crate::limits::{COMMIT_TIMEOUT, OPEN_TIMEOUT, SHARDS};
@@ -63,6 +64,7 @@ pub(crate) struct Driver {
     pause_recovery: Mutex<PauseRecovery>,
     /// To the membership task; `None` if the configuration fixes the members.
     membership_events: Option<mpsc::Sender<MembershipEvent>>,
+    queued_messages: PeerQuota,
     /// True once this process accepts no more commands, so that it can flush its writes and stop.
     is_closed: AtomicBool,
     /// True while the wall clock is too far off to follow.
@@ -81,8 +83,8 @@ pub(crate) struct Driver {
 pub(crate) enum MembershipEvent {
     Connected(NodeName),
     Disconnected(NodeName),
-    /// An encoded membership message of that peer.
-    Message(NodeName, Vec<u8>),
+    /// An encoded membership message of that peer, with its part of the [`PeerQuota`].
+    Message(NodeName, Vec<u8>, OwnedSemaphorePermit),
     /// A shard has caught up, or a peer knows a newer view.
     Changed,
 }
@@ -111,6 +113,7 @@ impl Driver {
             synced_in: Mutex::default(),
             pause_recovery: Mutex::default(),
             membership_events,
+            queued_messages: PeerQuota::default(),
             is_closed: AtomicBool::new(false),
             refuses_wall_clock: AtomicBool::new(false),
             is_full: AtomicBool::new(false),
@@ -309,7 +312,7 @@ impl Driver {
             {
                 // Counts as a sign of life if the peer is a member.
                 let _ = self.peers.sender(peer);
-                self.notify_membership(MembershipEvent::Message(peer.clone(), message));
+                self.queue_membership_message(peer, message);
             }
             #[cfg(feature = "next")]
             (Ok(Frame::Trial(_)), _) => self.trials.count(),

@@ -12,13 +12,14 @@ use membership::{
     RaftStore, RequestSender, Voter, VoterResponse, VoterStatus,
 };
 use protocol::View;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio::time::Instant;
 use transport::NodeName;
 
 use super::LocalNode;
 use super::raft_rpc::RaftRpc;
 use crate::cluster::driver::Driver;
+use crate::cluster::peer_quota::PeerQuota;
 use crate::cluster::tasks::Fatal;
 use crate::config::ClusterSection;
 use crate::status::health::name_in_use;
@@ -29,10 +30,6 @@ const RESTART_INTERVAL: Duration = Duration::from_secs(1);
 /// The voter waits this long for a first connection. Then it starts without one: the nodes that it
 /// knows may all be down.
 const FIRST_CONNECTION_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// Requests of peers that the voter handles at once. Most come from Raft, one from each other
-/// voter.
-const REQUESTS_MAX: usize = 256;
 
 pub(super) struct LocalRaft {
     driver: Arc<Driver>,
@@ -48,7 +45,9 @@ pub(super) struct LocalRaft {
     created: Instant,
     /// The voter does not start earlier.
     start_at: Instant,
-    requests: Arc<Semaphore>,
+    /// Separate from the quota of the queue: requests that wait for a slow disk must not keep the
+    /// leader's status out.
+    requests: PeerQuota,
 }
 
 impl LocalRaft {
@@ -72,7 +71,7 @@ impl LocalRaft {
             views: None,
             created: now,
             start_at: now,
-            requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
+            requests: PeerQuota::default(),
         };
         if let Some(store) = store {
             match raft.bootstrap(&store) {
@@ -198,8 +197,8 @@ impl LocalRaft {
         self.rpc.handle_answer(peer, number, answer);
     }
 
-    /// Answers a request in a separate task. Drops it if too many are in flight: the sender times
-    /// out.
+    /// Answers a request in a separate task. Drops it if too many of that peer are in flight: the
+    /// sender times out.
     pub(super) fn handle_request(
         &self,
         peer: &NodeName,
@@ -208,7 +207,9 @@ impl LocalRaft {
         request: Vec<u8>,
     ) {
         let Some(voter) = self.voter.clone() else { return };
-        let Ok(permit) = self.requests.clone().try_acquire_owned() else { return };
+        let Some(permit) = self.requests.acquire(peer, request.len()) else {
+            return self.driver.meters.messages_dropped.count();
+        };
         let (driver, peer) = (self.driver.clone(), peer.clone());
         tokio::spawn(async move {
             let VoterResponse { answer, is_denied } = voter.handle_request(&sender, &request).await;

@@ -302,13 +302,17 @@ impl MembershipTask {
                 self.peers.handle_disconnected(&peer);
             }
             MembershipEvent::Changed => {}
-            MembershipEvent::Message(peer, bytes) => match MembershipMessage::from_bytes(&bytes) {
-                Some(message) => return self.handle_message(&peer, message),
-                None => {
-                    self.driver.meters.frames_undecodable.count();
-                    self.driver.endpoint.disconnect(&peer, "cannot decode a membership message");
+            MembershipEvent::Message(peer, bytes, _permit) => {
+                match MembershipMessage::from_bytes(&bytes) {
+                    Some(message) => return self.handle_message(&peer, message),
+                    None => {
+                        self.driver.meters.frames_undecodable.count();
+                        self.driver
+                            .endpoint
+                            .disconnect(&peer, "cannot decode a membership message");
+                    }
                 }
-            },
+            }
         }
         true
     }
