@@ -74,6 +74,8 @@ pub(crate) enum ForwardState {
 
 #[derive(Clone, Hash)]
 struct IncomingCommit {
+    /// When the sender stops waiting.
+    deadline: Time,
     /// `Some` once answered. Refusals are remembered too: by then the sender may have asked another
     /// node, and a late copy of the same message must not be executed here.
     answer: Option<Option<CommitOutcome>>,
@@ -178,11 +180,16 @@ impl ForwardedCommits {
             return ForwardState::Dropped;
         }
         self.incoming_per_peer.insert(from, own + 1);
-        self.incoming.insert((from, number), IncomingCommit { answer: None });
+        self.incoming.insert((from, number), IncomingCommit { deadline, answer: None });
         // The sender repeats the request until the deadline on its own clock, which may be behind
         // ours.
         self.expiries.insert((deadline.plus(2 * SKEW_MS_MAX), from, number));
         ForwardState::New
+    }
+
+    /// The latest time for an answer that should arrive before its sender stops waiting.
+    pub(crate) fn answer_by(&self, from: Incarnation, number: u64) -> Option<Time> {
+        Some(self.incoming.get(&(from, number))?.deadline.minus(FORWARD_RETRY_MS))
     }
 
     /// Keeps the answer for repetitions.

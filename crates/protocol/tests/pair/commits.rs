@@ -254,6 +254,18 @@ fn a_commit_waits_no_longer_than_its_timeout_and_reports_what_it_got() {
     }
 }
 
+/// Tests rule ack-level (C1): the sender of a forwarded commit gets an answer before it gives up.
+#[test]
+fn a_forwarded_commit_succeeds_even_if_the_ack_timeout_is_longer_than_its_deadline() {
+    let mut net = Net::synced_with(3, |options| options.ack_timeout_ms = 2 * REQUEST_MS);
+    net.create_everywhere(0, key(1));
+    net.restart(2);
+    net.lose(|e| is_repair(e) || matches!(e.message, Message::Ack { .. }));
+    let commit = net.end(0, key(1), Ack::One);
+    assert_eq!(net.commit(2, commit).report, AckReport { asked: 1, got: 0 });
+    assert!(net.count(is_forward) > 0);
+}
+
 /// Tests rule ack-level (C1): a commit does not wait for a suspected owner.
 #[test]
 fn a_commit_does_not_wait_for_a_suspected_owner() {
