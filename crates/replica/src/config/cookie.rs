@@ -1,10 +1,9 @@
-//! Checks `session.cookie`: names, scope, and the prefix that browsers enforce.
+//! Reads `session.cookie`: names, scope, and the prefix that browsers enforce.
 
 use std::net::IpAddr;
 
 use super::check::Checker;
 use super::error::Fault;
-use super::raw;
 use super::section::{CookieSection, SameSite};
 
 /// Longest cookie name, in bytes, without the prefix.
@@ -23,88 +22,71 @@ const TOKEN_SUFFIX: &str = "-token";
 /// Suffix for the name of the cookie with the refresh token.
 const REFRESH_TOKEN_SUFFIX: &str = "-refresh";
 
-/// Returns `None` if a value was refused.
-pub(super) fn check(checker: &mut Checker<'_>, raw: &raw::Cookie) -> Option<CookieSection> {
-    let before = checker.problem_count();
-    let default = format!("{}{TOKEN_SUFFIX}", raw.name);
-    let token_name = raw.token_name.as_ref().unwrap_or(&default);
-    check_name(checker, "session.cookie.name", &raw.name);
-    if raw.token_name.is_some() {
-        check_name(checker, "session.cookie.token_name", token_name);
-    }
-    if *token_name == raw.name {
+pub(super) fn read(checker: &mut Checker<'_>) -> CookieSection {
+    let (name_key, token_key) = ("session.cookie.name", "session.cookie.token_name");
+    let name = checker.parse(name_key, cookie_name).unwrap_or_else(|| "session".to_owned());
+    let token_name = checker.parse(token_key, cookie_name);
+    let token_name = token_name.unwrap_or_else(|| format!("{name}{TOKEN_SUFFIX}"));
+    if token_name == name {
         checker.contradict(
-            ("session.cookie.token_name", &quoted(token_name), "is the same as"),
-            ("session.cookie.name", &quoted(&raw.name), "is the same as"),
+            (token_key, &format!("{name:?}"), "is the same as"),
+            (name_key, &format!("{name:?}"), "is the same as"),
             "give the two cookies different names",
         );
     }
-    check_scope(checker, raw);
-    if raw.same_site == raw::SameSite::None && !raw.secure {
+    let path = checker.parse("session.cookie.path", path).unwrap_or_else(|| "/".to_owned());
+    let domain = checker.parse("session.cookie.domain", domain);
+    let secure = checker.get("session.cookie.secure").unwrap_or(true);
+    let same_site = checker.get("session.cookie.same_site").unwrap_or(SameSite::Lax);
+    if same_site == SameSite::None && !secure {
         checker.contradict(
             ("session.cookie.same_site", &"\"none\"", "conflicts with"),
             ("session.cookie.secure", &false, "conflicts with"),
             "browsers accept such a cookie only with secure = true",
         );
     }
-    let is_bound = raw.host_prefix && raw.secure && raw.path == "/" && raw.domain.is_none();
+    let host_prefix = checker.get("session.cookie.host_prefix").unwrap_or(true);
+    let is_bound = host_prefix && secure && path == "/" && domain.is_none();
     let prefix = if is_bound { HOST_PREFIX } else { "" };
-    (checker.problem_count() == before).then(|| CookieSection {
-        name: format!("{prefix}{}", raw.name),
+    CookieSection {
+        name: format!("{prefix}{name}"),
         token_name: format!("{prefix}{token_name}"),
-        refresh_token_name: format!("{prefix}{}{REFRESH_TOKEN_SUFFIX}", raw.name),
-        domain: raw.domain.clone(),
-        path: raw.path.clone(),
-        secure: raw.secure,
-        same_site: match raw.same_site {
-            raw::SameSite::Lax => SameSite::Lax,
-            raw::SameSite::Strict => SameSite::Strict,
-            raw::SameSite::None => SameSite::None,
-        },
-    })
+        refresh_token_name: format!("{prefix}{name}{REFRESH_TOKEN_SUFFIX}"),
+        domain,
+        path,
+        secure,
+        same_site,
+    }
 }
 
-fn quoted(text: &str) -> String {
-    format!("{text:?}")
-}
-
-fn check_name(checker: &mut Checker<'_>, key: &str, name: &str) {
+fn cookie_name(name: &str) -> Result<String, Fault> {
     // Browsers ignore the case of these prefixes.
     let lower = name.to_ascii_lowercase();
     if lower.starts_with("__host-") || lower.starts_with("__secure-") {
         let expected = "a name without a prefix; \"__Host-\" is added where it applies";
-        checker.refuse(key, Fault::Type { expected: expected.to_owned() });
-    } else if !is_token(name) || name.len() > NAME_BYTES_MAX {
-        let expected = "1 to 64 letters, digits, hyphens and underscores, such as \"session\"";
-        checker.refuse(key, Fault::Type { expected: expected.to_owned() });
+        return Err(Fault::must_be(expected));
     }
-}
-
-/// A subset of RFC 6265 that every proxy passes unchanged.
-fn is_token(name: &str) -> bool {
+    // A subset of RFC 6265 that every proxy passes unchanged.
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
-    !name.is_empty() && name.bytes().all(allowed)
+    if (1..=NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(allowed) {
+        return Ok(name.to_owned());
+    }
+    Err(Fault::must_be("1 to 64 letters, digits, hyphens and underscores, such as \"session\""))
 }
 
-fn check_scope(checker: &mut Checker<'_>, raw: &raw::Cookie) {
+fn path(path: &str) -> Result<String, Fault> {
     let allowed = |byte: u8| byte.is_ascii_graphic() && byte != b';';
-    let path = &raw.path;
-    if !path.starts_with('/') || path.len() > SCOPE_BYTES_MAX || !path.bytes().all(allowed) {
-        let expected = "a path that begins with \"/\", without spaces or \";\"".to_owned();
-        checker.refuse("session.cookie.path", Fault::Type { expected });
+    if path.starts_with('/') && path.len() <= SCOPE_BYTES_MAX && path.bytes().all(allowed) {
+        return Ok(path.to_owned());
     }
-    if raw.domain.as_deref().is_some_and(|domain| !is_domain(domain)) {
-        let expected = "a DNS name without a leading dot, such as \"example.com\"".to_owned();
-        checker.refuse("session.cookie.domain", Fault::Type { expected });
-    }
+    Err(Fault::must_be("a path that begins with \"/\", without spaces or \";\""))
 }
 
-fn is_domain(domain: &str) -> bool {
-    let is_label = |label: &str| {
-        let allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
-        !label.is_empty() && label.bytes().all(allowed)
-    };
-    domain.len() <= SCOPE_BYTES_MAX
-        && domain.split('.').all(is_label)
-        && domain.parse::<IpAddr>().is_err()
+fn domain(domain: &str) -> Result<String, Fault> {
+    let allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
+    let is_name = domain.split('.').all(|label| !label.is_empty() && label.bytes().all(allowed));
+    if is_name && domain.len() <= SCOPE_BYTES_MAX && domain.parse::<IpAddr>().is_err() {
+        return Ok(domain.to_owned());
+    }
+    Err(Fault::must_be("a DNS name without a leading dot, such as \"example.com\""))
 }

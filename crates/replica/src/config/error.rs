@@ -15,10 +15,9 @@ pub struct ConfigError {
 }
 
 impl ConfigError {
-    /// `problems` must not be empty.
-    pub(super) fn new(problems: Vec<Problem>) -> Self {
-        debug_assert!(!problems.is_empty());
-        Self { problems }
+    /// Fails if there are problems.
+    pub(super) fn check(problems: Vec<Problem>) -> Result<(), Self> {
+        if problems.is_empty() { Ok(()) } else { Err(Self { problems }) }
     }
 
     /// All problems; at least one.
@@ -29,7 +28,7 @@ impl ConfigError {
 
 impl From<Problem> for ConfigError {
     fn from(problem: Problem) -> Self {
-        Self::new(vec![problem])
+        Self { problems: vec![problem] }
     }
 }
 
@@ -95,8 +94,6 @@ pub(super) enum ValueSource {
     File(String),
     /// In an environment variable.
     Variable(String),
-    /// Not set: the default applies.
-    Default,
 }
 
 impl fmt::Display for ValueSource {
@@ -104,7 +101,6 @@ impl fmt::Display for ValueSource {
         match self {
             Self::File(label) => f.write_str(label),
             Self::Variable(name) => write!(f, "environment variable {name}"),
-            Self::Default => f.write_str("default"),
         }
     }
 }
@@ -283,6 +279,16 @@ pub enum Fault {
     /// The embedding program refuses its section.
     #[error("cannot be used: {0}")]
     App(String),
+}
+
+impl Fault {
+    pub(super) fn must_be(expected: &str) -> Self {
+        Self::Type { expected: expected.to_owned() }
+    }
+
+    pub(super) fn out_of_bounds(min: impl fmt::Display, max: impl fmt::Display) -> Self {
+        Self::OutOfBounds { min: min.to_string(), max: max.to_string() }
+    }
 }
 
 fn did_you_mean(nearest: Option<&str>) -> String {

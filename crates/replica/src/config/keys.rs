@@ -1,76 +1,62 @@
-//! The known keys, and errors for unknown ones.
+//! The tables of the configuration, and errors for unknown keys.
 
-use ::config::{Value, ValueKind};
+use std::collections::BTreeSet;
+
+use ::config::Value;
 
 use super::error::{Fault, Problem};
 use super::nearest::nearest;
-use super::raw::{APP, MEMBERS, REFUSED, tables as tables_with_keys};
-use super::source::{Layers, truncate};
+use super::source::{Layers, table_of, truncate};
 
-/// All keys that can be set, with their section, sorted.
-pub(super) fn all() -> Vec<String> {
-    let tables = tables();
-    let mut keys: Vec<String> = tables_with_keys()
-        .into_iter()
-        .flat_map(|(table, keys)| keys.iter().map(move |key| format!("{table}.{key}")))
-        .filter(|key| key == MEMBERS || !tables.contains(key))
-        .chain([APP.to_owned()])
-        .collect();
-    keys.sort();
-    keys
-}
+/// The section of the embedding program; accepts any key.
+pub(super) const APP: &str = "app";
+
+/// The only table whose keys are names.
+pub(super) const MEMBERS: &str = "cluster.members";
 
 /// Keys that are tables and cannot be set as a whole.
-pub(super) fn tables() -> Vec<String> {
-    let named = tables_with_keys().into_iter().map(|(table, _)| table);
-    named.chain([APP, MEMBERS]).map(str::to_owned).collect()
-}
+pub(super) const TABLES: [&str; 9] =
+    ["node", "cluster", MEMBERS, "replication", "session", "session.cookie", "tls", "limits", APP];
 
-/// Removes unknown keys from the tree and returns a problem for each.
-pub(super) fn take_unknown(layers: &mut Layers) -> Vec<Problem> {
-    let known = KnownKeys { keys: all(), tables: tables() };
-    let mut unknown = Vec::new();
-    known.take_others(layers.root_mut(), "", &mut unknown);
-    unknown.sort_by(|(key, _), (other, _)| key.cmp(other));
-    let problem = |(key, value): (String, Value)| {
-        let (value_source, fault) = (layers.source_of(&key, &value), known.fault(&key));
-        Problem { value_source, key, value: None, fault }
-    };
-    unknown.into_iter().map(problem).collect()
-}
-
-struct KnownKeys {
-    keys: Vec<String>,
-    tables: Vec<String>,
-}
-
-impl KnownKeys {
-    fn take_others(&self, value: &mut Value, table: &str, unknown: &mut Vec<(String, Value)>) {
-        let ValueKind::Table(entries) = &mut value.kind else { return };
-        entries.retain(|name, value| {
-            let key = key_of(table, name);
-            let is_table = self.tables.contains(&key);
-            let is_known = is_table || self.keys.contains(&key);
-            if !is_known {
-                unknown.push((key, value.clone()));
-            } else if is_table && !self.keys.contains(&key) {
-                self.take_others(value, &key, unknown);
-            }
-            is_known
-        });
-    }
-
-    fn fault(&self, key: &str) -> Fault {
-        if let Some((_, reason)) = REFUSED.iter().find(|(refused, _)| *refused == key) {
-            return Fault::Refused(reason);
+/// A problem for each key that is not `known`, and for each section that is not a table.
+pub(super) fn unknown(layers: &Layers, known: &BTreeSet<&str>) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    let mut pending = entries("", layers.root());
+    while let Some((key, value)) = pending.pop() {
+        if known.contains(&*key) {
+            continue;
         }
-        let known = self.keys.iter().chain(&self.tables).map(String::as_str);
-        Fault::UnknownKey { nearest: nearest(key, known).map(str::to_owned) }
+        if !TABLES.contains(&&*key) {
+            // The value is not shown, because it may be a secret.
+            let (value_source, fault) = (layers.source_of(&key, value), fault(&key, known));
+            problems.push(Problem { value_source, key, value: None, fault });
+        } else if table_of(value).is_some() {
+            pending.extend(entries(&key, value));
+        } else {
+            problems.push(layers.problem(&key, layers.shown(&key), Fault::must_be("a table")));
+        }
     }
+    problems.sort_by(|one, other| one.key.cmp(&other.key));
+    problems
 }
 
-/// A name that contains a dot or a line break is still one name; it is shown in quotes.
-fn key_of(table: &str, name: &str) -> String {
+/// The full keys and values in a table.
+fn entries<'a>(key: &str, table: &'a Value) -> Vec<(String, &'a Value)> {
+    let entries = table_of(table).into_iter().flatten();
+    entries.map(|(name, value)| (join(key, name), value)).collect()
+}
+
+fn fault(key: &str, known: &BTreeSet<&str>) -> Fault {
+    if key == "session.cookie.http_only" {
+        return Fault::Refused("it is always on, so that no script can read the session's id");
+    }
+    let nearest = nearest(key, known.iter().copied().chain(TABLES));
+    Fault::UnknownKey { nearest: nearest.map(str::to_owned) }
+}
+
+/// The full key of `name` in `table`. A name that contains a dot or a line break is still one name;
+/// it is shown in quotes.
+pub(super) fn join(table: &str, name: &str) -> String {
     let is_plain = !name.contains(|letter: char| letter == '.' || letter.is_control());
     let name = if is_plain { truncate(name) } else { truncate(&format!("{name:?}")) };
     if table.is_empty() { name } else { format!("{table}.{name}") }

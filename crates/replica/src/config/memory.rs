@@ -1,13 +1,12 @@
 //! Memory limit for the sessions of this process: as configured, or a share of the memory that the
 //! system grants to the process.
 
-use std::fmt;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use serde::de::{self, Deserialize, Deserializer, Unexpected, Visitor};
+use serde::{Deserialize, Deserializer};
 
-use super::units::ByteSize;
+use super::units::{ByteSize, SizeVisitor};
 
 /// Divides the granted memory by default. The other half is for the embedding program, connections
 /// and allocator overhead.
@@ -37,34 +36,13 @@ impl Memory {
 
 impl<'de> Deserialize<'de> for Memory {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(MemoryVisitor)
-    }
-}
-
-struct MemoryVisitor;
-
-impl Visitor<'_> for MemoryVisitor {
-    type Value = Memory;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("\"auto\" or a number of bytes such as \"512MiB\"")
-    }
-
-    fn visit_u64<E: de::Error>(self, number: u64) -> Result<Memory, E> {
-        Ok(Memory::Bytes(number))
-    }
-
-    fn visit_i64<E: de::Error>(self, number: i64) -> Result<Memory, E> {
-        let wrong = |_| E::invalid_value(Unexpected::Signed(number), &self);
-        u64::try_from(number).map(Memory::Bytes).map_err(wrong)
-    }
-
-    fn visit_str<E: de::Error>(self, text: &str) -> Result<Memory, E> {
-        match text.parse::<ByteSize>() {
-            Ok(ByteSize(bytes)) => Ok(Memory::Bytes(bytes)),
-            Err(()) if text == "auto" => Ok(Memory::Auto),
-            Err(()) => Err(E::invalid_value(Unexpected::Str(text), &self)),
-        }
+        deserializer.deserialize_any(SizeVisitor {
+            expected: "\"auto\" or a number of bytes such as \"512MiB\"",
+            parse: |text| match text {
+                "auto" => Some(Self::Auto),
+                _ => text.parse().ok().map(|ByteSize(bytes)| Self::Bytes(bytes)),
+            },
+        })
     }
 }
 
@@ -72,13 +50,15 @@ impl Visitor<'_> for MemoryVisitor {
 /// memory and the limits of its control group and all parent groups. `root` is `/`, except in
 /// tests.
 fn granted(root: &Path) -> Option<u64> {
-    let text = |path: &str| fs::read_to_string(root.join(path)).ok();
-    let machine = text("proc/meminfo").and_then(|text| total_of(&text));
-    let groups = text("proc/self/cgroup").unwrap_or_default();
+    let text = |path: &Path| fs::read_to_string(root.join(path)).ok();
+    let machine = text("proc/meminfo".as_ref()).and_then(|text| total_of(&text));
+    let groups = text("proc/self/cgroup".as_ref()).unwrap_or_default();
     groups
         .lines()
-        .filter_map(Hierarchy::of)
-        .flat_map(|hierarchy| hierarchy.limits(root))
+        .filter_map(limit_files)
+        .flatten()
+        // "No limit" is "max" in version 2, and a huge number in version 1.
+        .filter_map(|file| text(&file)?.trim().parse().ok())
         .chain(machine)
         .min()
 }
@@ -90,42 +70,23 @@ fn total_of(meminfo: &str) -> Option<u64> {
     kibibytes.checked_mul(1024)
 }
 
-/// One line of `/proc/self/cgroup`: mount point of the hierarchy, name of the limit file, and the
-/// group of this process.
-#[derive(Debug, PartialEq, Eq)]
-struct Hierarchy<'a> {
-    mount: &'static str,
-    file: &'static str,
-    group: &'a str,
-}
-
-impl<'a> Hierarchy<'a> {
-    /// Parses `0::/system.slice/a.service` (version 2) or `9:memory:/docker/c0ffee` (version 1).
-    fn of(line: &'a str) -> Option<Self> {
-        let mut parts = line.splitn(3, ':');
-        let (number, controllers, group) = (parts.next()?, parts.next()?, parts.next()?);
-        let group = group.trim_start_matches('/');
-        if number == "0" && controllers.is_empty() {
-            Some(Self { mount: "sys/fs/cgroup", file: "memory.max", group })
-        } else if controllers.split(',').any(|name| name == "memory") {
-            Some(Self { mount: "sys/fs/cgroup/memory", file: "memory.limit_in_bytes", group })
-        } else {
-            None
-        }
-    }
-
-    /// The limits of the group and its parents. Inside a container, the group path may belong to
-    /// the host. Its files are then missing, and only the limit at the mount point counts.
-    fn limits(&self, root: &Path) -> Vec<u64> {
-        let mount = root.join(self.mount);
-        Path::new(self.group)
-            .ancestors()
-            .map(|group| mount.join(group).join(self.file))
-            .filter_map(|file| fs::read_to_string(file).ok())
-            // "No limit" is "max" in version 2, and a huge number in version 1.
-            .filter_map(|text| text.trim().parse().ok())
-            .collect()
-    }
+/// The files with the limits of a group and its parents. `line` is a line of `/proc/self/cgroup`:
+/// `0::/system.slice/a.service` (version 2) or `9:memory:/docker/c0ffee` (version 1).
+///
+/// Inside a container, the group path may belong to the host. Its files are then missing, and only
+/// the limit at the mount point counts.
+fn limit_files(line: &str) -> Option<Vec<PathBuf>> {
+    let mut parts = line.splitn(3, ':');
+    let (number, controllers, group) = (parts.next()?, parts.next()?, parts.next()?);
+    let (mount, file) = if number == "0" && controllers.is_empty() {
+        ("sys/fs/cgroup", "memory.max")
+    } else if controllers.split(',').any(|name| name == "memory") {
+        ("sys/fs/cgroup/memory", "memory.limit_in_bytes")
+    } else {
+        return None;
+    };
+    let groups = Path::new(group.trim_start_matches('/')).ancestors();
+    Some(groups.map(|group| Path::new(mount).join(group).join(file)).collect())
 }
 
 #[cfg(test)]
@@ -195,7 +156,7 @@ mod tests {
     #[test]
     fn other_hierarchies_and_invalid_lines_are_skipped() {
         for line in ["", "1", "4:cpu:/a", "1:name=systemd:/a", "x:y"] {
-            assert_eq!(Hierarchy::of(line), None, "{line:?}");
+            assert_eq!(limit_files(line), None, "{line:?}");
         }
     }
 

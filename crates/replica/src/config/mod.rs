@@ -4,10 +4,10 @@
 //!  defaults < files in order < environment     source   one tree; knows the origin of each value
 //!                  │
 //!                  ▼
-//!             known keys? right types?         keys, strict, raw
-//!                  │
+//!    each key: type, default, bounds           node, cluster, replication, session, cookie, limits
+//!                  │                           (they read with check and strict)
 //!                  ▼
-//!          bounds and combinations             check, cookie, limits
+//!            any other keys?                   keys
 //!                  │
 //!                  ▼
 //!               Config                         section   valid, needs no further checks
@@ -17,13 +17,15 @@
 //! word; all others use the number.
 
 mod check;
+mod cluster;
 mod cookie;
 mod error;
 mod keys;
 mod limits;
 mod memory;
 mod nearest;
-mod raw;
+mod node;
+mod replication;
 mod section;
 mod session;
 mod source;
@@ -48,6 +50,7 @@ pub use error::{ConfigError, Fault, Problem};
 // The types in `Fault`.
 pub use ::membership::OpenStoreError;
 pub use memory::Memory;
+pub use replication::copies;
 pub use section::{
     ClusterSection, CookieSection, LimitsSection, NodeSection, ReplicationSection, SameSite,
     SessionSection, WithoutMajority,
@@ -57,8 +60,6 @@ pub use transport::{
     IdentityError, NameError as NodeNameError, NodeName, StartError as EndpointError,
 };
 pub use units::{Address, AddressError};
-
-pub use check::copies;
 
 use check::Checker;
 pub(crate) use section::Backups;
@@ -148,44 +149,42 @@ impl Config {
     /// further keys with any name.
     #[must_use]
     pub fn keys() -> Vec<String> {
-        keys::all()
+        let layers = Layers::default();
+        let mut checker = Checker::new(&layers);
+        Self::read_sections(&mut checker, &layers);
+        checker.known_keys().iter().map(|key| (*key).to_owned()).collect()
     }
 
     fn read(
         texts: &[Text],
         variables: impl IntoIterator<Item = (OsString, OsString)>,
     ) -> Result<Self, ConfigError> {
-        let mut layers = Layers::new(texts, variables, &keys::tables())?;
-        let unknown = keys::take_unknown(&mut layers);
-        let (raw, wrong) = raw_of(&layers);
-        let problems: Vec<Problem> = unknown.into_iter().chain(wrong).collect();
-        if !problems.is_empty() {
-            return Err(ConfigError::new(problems));
-        }
-        Self::check(&raw, layers).map_err(ConfigError::new)
+        let layers = Layers::new(texts, variables)?;
+        let mut checker = Checker::new(&layers);
+        let config = Self::read_sections(&mut checker, &layers);
+        checker.finish()?;
+        Ok(config.expect("a section is missing only after a problem"))
     }
 
-    fn check(raw: &raw::RawConfig, layers: Layers) -> Result<Self, Vec<Problem>> {
-        let mut checker = Checker::new(&layers);
-        let node = check::node(&mut checker, &raw.node);
-        let cluster = check::cluster(&mut checker, &raw.cluster);
+    /// The result is valid only if `checker` has found no problem.
+    fn read_sections(checker: &mut Checker<'_>, layers: &Layers) -> Option<Self> {
+        let node = node::read(checker);
+        let cluster = cluster::read(checker);
         let members = cluster.as_ref().map_or(0, |cluster| cluster.members.len());
-        let replication = check::replication(&mut checker, &raw.replication, members);
-        let session = session::check(&mut checker, &raw.session);
-        let (tls, revoked) = check::tls(&mut checker, &raw.tls);
-        let limits = limits::check(&mut checker, &raw.limits);
-        if let (Some(node), Some(cluster)) = (&node, &cluster)
-            && let Some(name) = &node.name
-        {
-            check::own_member(&mut checker, "node.name", name, node, cluster);
+        let replication = replication::read(checker, members);
+        let session = session::read(checker);
+        let tls = TlsPaths {
+            ca: checker.path("tls.ca", "ca.pem"),
+            cert: checker.path("tls.cert", "node.pem"),
+            key: checker.path("tls.key", "node.key"),
+        };
+        let revoked = checker.path("tls.revoked", "revoked.pem");
+        let limits = limits::read(checker);
+        let (cluster, layers) = (cluster?, layers.clone());
+        if let Some(name) = &node.name {
+            cluster::check_own_member(checker, "node.name", name, &node, &cluster);
         }
-        let problems = checker.into_problems();
-        match (node, cluster, session) {
-            (Some(node), Some(cluster), Some(session)) if problems.is_empty() => {
-                Ok(Self { node, cluster, replication, session, tls, revoked, limits, layers })
-            }
-            _ => Err(problems),
-        }
+        Some(Self { node, cluster, replication, session, tls, revoked, limits, layers })
     }
 
     /// The section `[app]` of the embedding program. Give `T` the attribute
@@ -195,11 +194,8 @@ impl Config {
     /// A value is missing or has the wrong type.
     pub fn app<T: DeserializeOwned>(&self) -> Result<T, ConfigError> {
         let empty = Value::new(None, Map::<String, Value>::new());
-        let value = self.layers.find(raw::APP).unwrap_or(&empty);
-        strict::read(value, raw::APP).map_err(|error| {
-            let (key, fault) = error.into_parts();
-            problem_at(&self.layers, key, fault).into()
-        })
+        let value = self.layers.find(keys::APP).unwrap_or(&empty);
+        strict::read(&self.layers, keys::APP, value).map_err(|problem| (*problem).into())
     }
 
     /// `[node]`
@@ -249,7 +245,7 @@ impl Config {
 
 impl fmt::Debug for Config {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let app = self.layers.find(raw::APP).and_then(source::table_of);
+        let app = self.layers.find(keys::APP).and_then(source::table_of);
         let app_keys = app.map(|table| source::sorted(table).into_iter().map(|(key, _)| key));
         let app_keys: Vec<&String> = app_keys.into_iter().flatten().collect();
         f.debug_struct("Config")
@@ -263,52 +259,4 @@ impl fmt::Debug for Config {
             .field("app", &app_keys)
             .finish()
     }
-}
-
-/// Reads all sections. A value of the wrong type is reported and then treated as absent, so that
-/// one run finds all problems.
-fn raw_of(layers: &Layers) -> (raw::RawConfig, Vec<Problem>) {
-    let mut problems = Vec::new();
-    let raw = raw::RawConfig {
-        node: section(layers, "node", &mut problems),
-        cluster: section(layers, "cluster", &mut problems),
-        replication: section(layers, "replication", &mut problems),
-        session: section(layers, "session", &mut problems),
-        tls: section(layers, "tls", &mut problems),
-        limits: section(layers, "limits", &mut problems),
-    };
-    (raw, problems)
-}
-
-fn section<T: DeserializeOwned + Default>(
-    layers: &Layers,
-    name: &str,
-    problems: &mut Vec<Problem>,
-) -> T {
-    let mut rest = layers.clone();
-    while let Some(value) = rest.find(name) {
-        match strict::read(value, name) {
-            Ok(section) => return section,
-            Err(error) => {
-                let (key, fault) = error.into_parts();
-                let is_present = rest.find(&key).is_some();
-                rest.remove(&key);
-                problems.push(problem_at(layers, key, fault));
-                if !is_present {
-                    break;
-                }
-            }
-        }
-    }
-    T::default()
-}
-
-fn problem_at(layers: &Layers, key: String, fault: Fault) -> Problem {
-    let is_unknown = matches!(fault, Fault::UnknownKey { .. });
-    let value = if is_unknown { None } else { layers.shown(&key) };
-    let value_source = match layers.find(&key) {
-        Some(value) => layers.source_of(&key, value),
-        None => layers.file_source(),
-    };
-    Problem { value_source, key, value, fault }
 }

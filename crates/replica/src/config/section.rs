@@ -10,8 +10,8 @@ use protocol::{Ack, Copies, MembershipCommand, UserLimit, View};
 use serde::Deserialize;
 use transport::{ClusterName, NodeName};
 
-use super::check::describe_copies;
 use super::memory::Memory;
+use super::replication::describe_copies;
 use super::units::Address;
 
 /// `[node]`: settings of this node.
@@ -208,7 +208,8 @@ pub struct CookieSection {
 }
 
 /// Which cross-site requests carry the cookies.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub enum SameSite {
     /// Links do; forms and scripts do not.
     Lax,

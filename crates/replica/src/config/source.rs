@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
+use std::fmt::Display;
 use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -9,6 +10,7 @@ use std::path::{Path, PathBuf};
 use ::config::{Environment, FileFormat, Format, Map, Source, Value, ValueKind};
 
 use super::error::{ConfigError, Fault, Problem, ValueSource};
+use super::keys::TABLES;
 
 /// Prefix of the environment variables that set keys: `REPLICA__SESSION__IDLE_TIMEOUT`.
 const PREFIX: &str = "REPLICA";
@@ -46,8 +48,9 @@ impl Text {
 
     pub(super) fn read(path: &Path) -> Result<Self, ConfigError> {
         let label = path.display().to_string();
+        let folder = path.parent().map(Path::to_owned).unwrap_or_default();
         match read_bounded(path, FILE_BYTES_MAX) {
-            Ok(toml) => Ok(Self { label, folder: folder_of(path), toml }),
+            Ok(toml) => Ok(Self { label, folder, toml }),
             Err(fault) => Err(file_problem(label, fault).into()),
         }
     }
@@ -100,10 +103,6 @@ pub(super) fn read_bounded(path: &Path, bytes_max: u64) -> Result<String, Fault>
     String::from_utf8(bytes).map_err(|_| Fault::NotUtf8)
 }
 
-fn folder_of(path: &Path) -> PathBuf {
-    path.parent().map(Path::to_owned).unwrap_or_default()
-}
-
 fn file_problem(label: String, fault: Fault) -> Problem {
     Problem { value_source: ValueSource::File(label), key: String::new(), value: None, fault }
 }
@@ -135,7 +134,7 @@ fn merge(into: &mut Value, from: &Map<String, Value>) {
 }
 
 /// All values from files and the environment. Later files win, and the environment wins over all.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(super) struct Layers {
     root: Value,
     /// Label and folder of each text, in order.
@@ -143,11 +142,9 @@ pub(super) struct Layers {
 }
 
 impl Layers {
-    /// `tables` are the keys that cannot be set as a whole by a variable.
     pub(super) fn new(
         texts: &[Text],
         variables: impl IntoIterator<Item = (OsString, OsString)>,
-        tables: &[String],
     ) -> Result<Self, ConfigError> {
         let mut root = Value::new(None, Map::<String, Value>::new());
         let mut problems = Vec::new();
@@ -157,7 +154,7 @@ impl Layers {
                 Err(fault) => problems.push(file_problem(text.label.clone(), fault)),
             }
         }
-        let variables = own_variables(variables, tables, &mut problems);
+        let variables = own_variables(variables, &mut problems);
         let environment = Environment::with_prefix(PREFIX)
             .prefix_separator(SEPARATOR)
             .separator(SEPARATOR)
@@ -169,15 +166,13 @@ impl Layers {
                 problems.push(file_problem(ENVIRONMENT.to_owned(), fault));
             }
         }
-        if !problems.is_empty() {
-            return Err(ConfigError::new(problems));
-        }
+        ConfigError::check(problems)?;
         let files = texts.iter().map(|text| (text.label.clone(), text.folder.clone())).collect();
         Ok(Self { root, files })
     }
 
-    pub(super) fn root_mut(&mut self) -> &mut Value {
-        &mut self.root
+    pub(super) fn root(&self) -> &Value {
+        &self.root
     }
 
     /// The value of a full key.
@@ -185,24 +180,14 @@ impl Layers {
         key.split('.').try_fold(&self.root, |value, part| table_of(value)?.get(part))
     }
 
-    /// Removes a value, so that the rest can be read without it.
-    pub(super) fn remove(&mut self, key: &str) {
-        let (path, last) = key.rsplit_once('.').unwrap_or(("", key));
-        let parts = path.split('.').filter(|part| !part.is_empty());
-        let mut table = &mut self.root;
-        for part in parts {
-            let ValueKind::Table(inner) = &mut table.kind else { return };
-            let Some(next) = inner.get_mut(part) else { return };
-            table = next;
-        }
-        if let ValueKind::Table(inner) = &mut table.kind {
-            inner.remove(last);
-        }
-    }
-
-    /// Where a key was set.
-    pub(super) fn value_source(&self, key: &str) -> ValueSource {
-        self.find(key).map_or(ValueSource::Default, |value| self.source_of(key, value))
+    /// A problem at the place where `key` was set. If it is not set, the remedy is to set it in a
+    /// file.
+    pub(super) fn problem(&self, key: &str, value: Option<String>, fault: Fault) -> Problem {
+        let value_source = match self.find(key) {
+            Some(value) => self.source_of(key, value),
+            None => self.file_source(),
+        };
+        Problem { value_source, key: key.to_owned(), value, fault }
     }
 
     /// Where the value of `key` was set; for a table, where its first value was set.
@@ -220,7 +205,7 @@ impl Layers {
     }
 
     /// The files that could contain a missing key.
-    pub(super) fn file_source(&self) -> ValueSource {
+    fn file_source(&self) -> ValueSource {
         if self.files.is_empty() {
             return ValueSource::File(ENVIRONMENT.to_owned());
         }
@@ -233,13 +218,17 @@ impl Layers {
         self.find(key).map(shown)
     }
 
+    /// The value of a key as written, or its default.
+    pub(super) fn shown_or(&self, key: &str, default: impl Display) -> String {
+        self.shown(key).unwrap_or_else(|| format!("{default} (the default)"))
+    }
+
     /// Resolves a relative path. It starts from the folder of the file that contains it; a default,
     /// from the folder of the first file; a path from a variable, from the working directory.
     pub(super) fn resolve(&self, key: &str, path: &str) -> PathBuf {
-        let folder = match self.value_source(key) {
-            ValueSource::File(label) => self.files.iter().find(|(known, _)| *known == label),
-            ValueSource::Default => self.files.first(),
-            ValueSource::Variable(_) => None,
+        let folder = match self.find(key) {
+            Some(value) => self.files.iter().find(|(label, _)| value.origin() == Some(label)),
+            None => self.files.first(),
         };
         folder.map_or_else(|| PathBuf::from(path), |(_, folder)| folder.join(path))
     }
@@ -301,14 +290,13 @@ pub(super) fn truncate(text: &str) -> String {
 }
 
 /// The environment variable that sets a key.
-pub(super) fn variable(key: &str) -> String {
+fn variable(key: &str) -> String {
     format!("{PREFIX}{SEPARATOR}{}", key.replace('.', SEPARATOR).to_uppercase())
 }
 
 /// The variables with our prefix, by name. Unreadable ones are added to `problems`.
 fn own_variables(
     variables: impl IntoIterator<Item = (OsString, OsString)>,
-    tables: &[String],
     problems: &mut Vec<Problem>,
 ) -> BTreeMap<String, String> {
     let mut own = BTreeMap::new();
@@ -328,7 +316,7 @@ fn own_variables(
     // A variable for a table and one for a key in it would overwrite each other in random order.
     for (name, (key, _)) in &own {
         let inner = own.values().find(|(other, _)| is_within(other, key)).map(|(other, _)| other);
-        if tables.contains(key) || inner.is_some() {
+        if TABLES.contains(&key.as_str()) || inner.is_some() {
             let example =
                 inner.map_or_else(|| format!("{name}{SEPARATOR}KEY"), |key| variable(key));
             problems.push(variable_problem(name.clone(), key.clone(), Fault::Table { example }));

@@ -9,7 +9,8 @@ use session::TokenKeys;
 use transport::{Identity, IdentityError, NodeName, TlsFile};
 
 use super::Config;
-use super::check::{self, Checker};
+use super::check::Checker;
+use super::cluster::check_own_member;
 use super::error::{ConfigError, Fault};
 use super::token_keys::{self, TokenKeyFile};
 use crate::error::StartError;
@@ -76,26 +77,23 @@ impl Config {
             }
             Some(_) => {} // Already checked with the rest.
             None => {
-                check::own_member(&mut checker, TLS_CERT, certificate, &self.node, &self.cluster);
+                check_own_member(&mut checker, TLS_CERT, certificate, &self.node, &self.cluster);
             }
         }
-        match checker.into_problems() {
-            problems if problems.is_empty() => Ok(()),
-            problems => Err(ConfigError::new(problems)),
-        }
+        ConfigError::check(checker.into_problems())
     }
 
     /// Checks the settings of a node whose members are agreed at run time.
     fn check_agreed(&self, checker: &mut Checker<'_>) {
-        if self.node.advertise.is_none() && self.node.listen.ip().is_unspecified() {
+        if self.node.listen.ip().is_unspecified() {
             let example = "advertise = \"host:7001\" to [node]: other nodes need this node's \
              address, and node.listen is a wildcard address";
-            checker.refuse("node.advertise", Fault::Missing { example });
+            checker.require("node.advertise", example);
         }
-        if self.cluster.seeds.is_empty() && self.node.data_dir.is_none() {
+        if self.cluster.seeds.is_empty() {
             let example = "data_dir = \"data\" to [node]: a node without seeds founds a cluster \
              and stores the membership there";
-            checker.refuse("node.data_dir", Fault::Missing { example });
+            checker.require("node.data_dir", example);
         }
     }
 
@@ -124,8 +122,6 @@ impl Config {
 
     /// `default` is shown if the key is not set.
     fn refused(&self, key: &str, default: impl Display, fault: Fault) -> ConfigError {
-        let mut checker = Checker::new(&self.layers);
-        checker.refuse_with_default(key, default, fault);
-        ConfigError::new(checker.into_problems())
+        self.layers.problem(key, Some(self.layers.shown_or(key, default)), fault).into()
     }
 }

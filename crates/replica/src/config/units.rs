@@ -1,11 +1,19 @@
-//! Values with a syntax of their own: byte sizes and addresses.
+//! Values with a syntax of their own: durations, byte sizes and addresses.
 
 use std::fmt;
 use std::net::Ipv6Addr;
 use std::str::FromStr;
+use std::time::Duration;
 
 use serde::de::{self, Deserialize, Deserializer, Unexpected, Visitor};
 use thiserror::Error;
+
+use super::error::Fault;
+
+pub(super) const MILLISECOND: Duration = Duration::from_millis(1);
+pub(super) const SECOND: Duration = Duration::from_secs(1);
+pub(super) const MINUTE: Duration = Duration::from_secs(60);
+pub(super) const HOUR: Duration = Duration::from_secs(60 * 60);
 
 const UNITS: [(&str, u64); 4] = [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
 
@@ -43,30 +51,36 @@ impl fmt::Display for ByteSize {
 
 impl<'de> Deserialize<'de> for ByteSize {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(ByteSizeVisitor)
+        deserializer.deserialize_any(SizeVisitor {
+            expected: "a number of bytes such as 4096, \"64KiB\", \"32MiB\" or \"1GiB\"",
+            parse: |text| text.parse().ok(),
+        })
     }
 }
 
-struct ByteSizeVisitor;
+/// Parses a string, or the digits of an integer.
+pub(super) struct SizeVisitor<T> {
+    pub(super) expected: &'static str,
+    pub(super) parse: fn(&str) -> Option<T>,
+}
 
-impl Visitor<'_> for ByteSizeVisitor {
-    type Value = ByteSize;
+impl<T> Visitor<'_> for SizeVisitor<T> {
+    type Value = T;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a number of bytes such as 4096, \"64KiB\", \"32MiB\" or \"1GiB\"")
+        f.write_str(self.expected)
     }
 
-    fn visit_u64<E: de::Error>(self, number: u64) -> Result<ByteSize, E> {
-        Ok(ByteSize(number))
+    fn visit_u64<E: de::Error>(self, number: u64) -> Result<T, E> {
+        self.visit_str(&number.to_string())
     }
 
-    fn visit_i64<E: de::Error>(self, number: i64) -> Result<ByteSize, E> {
-        let wrong = |_| E::invalid_value(Unexpected::Signed(number), &self);
-        u64::try_from(number).map(ByteSize).map_err(wrong)
+    fn visit_i64<E: de::Error>(self, number: i64) -> Result<T, E> {
+        self.visit_str(&number.to_string())
     }
 
-    fn visit_str<E: de::Error>(self, text: &str) -> Result<ByteSize, E> {
-        text.parse().map_err(|()| E::invalid_value(Unexpected::Str(text), &self))
+    fn visit_str<E: de::Error>(self, text: &str) -> Result<T, E> {
+        (self.parse)(text).ok_or_else(|| E::invalid_value(Unexpected::Str(text), &self))
     }
 }
 
@@ -81,6 +95,12 @@ pub struct Address {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("an address is \"host:port\", for example \"n1.example:7001\" or \"[2001:db8::1]:7001\"")]
 pub struct AddressError;
+
+impl From<AddressError> for Fault {
+    fn from(_: AddressError) -> Self {
+        Self::must_be("\"host:port\", such as \"n1.example:7001\" or \"[2001:db8::1]:7001\"")
+    }
+}
 
 impl Address {
     /// Longest host name, in bytes (RFC 1035).
@@ -141,7 +161,6 @@ impl fmt::Debug for Address {
 }
 
 /// Addresses as text: a list, or one comma-separated string, as in an environment variable.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Addresses(pub(super) Vec<String>);
 
 impl<'de> Deserialize<'de> for Addresses {
@@ -164,12 +183,8 @@ impl<'de> Visitor<'de> for AddressesVisitor {
         Ok(Addresses(parts.map(str::to_owned).collect()))
     }
 
-    fn visit_seq<A: de::SeqAccess<'de>>(self, mut items: A) -> Result<Addresses, A::Error> {
-        let mut texts = Vec::new();
-        while let Some(text) = items.next_element()? {
-            texts.push(text);
-        }
-        Ok(Addresses(texts))
+    fn visit_seq<A: de::SeqAccess<'de>>(self, items: A) -> Result<Addresses, A::Error> {
+        Vec::deserialize(de::value::SeqAccessDeserializer::new(items)).map(Addresses)
     }
 }
 

@@ -21,6 +21,10 @@ fn node_toml_equals_the_defaults() {
     let mut node = written.node().clone();
     (node.advertise, node.data_dir) = (None, None);
     assert_eq!(node, *defaults.node());
+    let (mut cluster, name) = (written.cluster().clone(), defaults.cluster().name.clone());
+    (cluster.name, cluster.seeds, cluster.expect) = (name, Vec::new(), 1);
+    cluster.members = defaults.cluster().members.clone();
+    assert_eq!(cluster, *defaults.cluster());
     assert_eq!(written.replication(), defaults.replication());
     assert_eq!(written.session(), defaults.session());
     assert_eq!(written.tls(), defaults.tls());
@@ -62,26 +66,14 @@ fn every_value_of_node_toml_is_explained() {
 
 #[test]
 fn the_two_ways_to_replicate_differ_in_one_line() {
-    let (all, primary) = (shipped("all-to-all.toml"), shipped("primary-backup.toml"));
-    let differing: Vec<_> = all.lines().zip(primary.lines()).filter(|(a, b)| a != b).collect();
-    assert_eq!(differing, [("mode = \"all-to-all\"", "mode = \"primary-backup\"")]);
-    assert_eq!(all.lines().count(), primary.lines().count());
-    assert_eq!(read(&all).unwrap().replication().copies, Copies::All);
-    let two = Copies::Count(2.try_into().unwrap());
-    assert_eq!(read(&primary).unwrap().replication().copies, two);
-}
-
-#[test]
-fn the_container_files_differ_in_one_line() {
-    let [all, primary] =
-        ["all-to-all", "primary-backup"].map(|name| shipped(&format!("compose/{name}.toml")));
-    let differing: Vec<_> = all.lines().zip(primary.lines()).filter(|(a, b)| a != b).collect();
-    assert_eq!(differing, [("mode = \"all-to-all\"", "mode = \"primary-backup\"")]);
-    assert_eq!(all.lines().count(), primary.lines().count());
-    // Each container sets its own address.
-    let advertised =
-        |text: &str| text.replace("[node]\n", "[node]\nadvertise = \"n1-cluster:7001\"\n");
-    assert_eq!(read(&advertised(&all)).unwrap().replication().copies, Copies::All);
-    let three = Copies::Count(3.try_into().unwrap());
-    assert_eq!(read(&advertised(&primary)).unwrap().replication().copies, three);
+    for (folder, copies) in [(".", 2), ("compose", 3)] {
+        let [all, primary] =
+            ["all-to-all", "primary-backup"].map(|name| shipped(&format!("{folder}/{name}.toml")));
+        let differing: Vec<_> = all.lines().zip(primary.lines()).filter(|(a, b)| a != b).collect();
+        assert_eq!(differing, [("mode = \"all-to-all\"", "mode = \"primary-backup\"")]);
+        assert_eq!(all.lines().count(), primary.lines().count());
+        assert_eq!(read(&all).unwrap().replication().copies, Copies::All);
+        let copies = Copies::Count(copies.try_into().unwrap());
+        assert_eq!(read(&primary).unwrap().replication().copies, copies);
+    }
 }

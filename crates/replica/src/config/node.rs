@@ -1,0 +1,43 @@
+//! Reads `[node]`.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::time::Duration;
+
+use super::check::Checker;
+use super::error::Fault;
+use super::section::NodeSection;
+use super::units::{HOUR, MILLISECOND, MINUTE, SECOND};
+
+/// Longest name of a zone, in bytes.
+const ZONE_BYTES_MAX: usize = 63;
+
+pub(super) fn read(checker: &mut Checker<'_>) -> NodeSection {
+    let listen = checker.parse("node.listen", listen);
+    NodeSection {
+        listen: listen.unwrap_or_else(|| (Ipv4Addr::UNSPECIFIED, 7001).into()),
+        advertise: checker.parse("node.advertise", str::parse),
+        name: checker.parse("node.name", str::parse),
+        zone: checker.parse("node.zone", zone),
+        data_dir: checker.optional_path("node.data_dir"),
+        drain_grace: checker.duration("node.drain_grace", 3 * SECOND, Duration::ZERO..=5 * MINUTE),
+        drain_timeout: checker.duration("node.drain_timeout", MINUTE, SECOND..=HOUR),
+        reload_interval: checker.duration(
+            "node.reload_interval",
+            transport::RELOAD_INTERVAL_DEFAULT,
+            100 * MILLISECOND..=HOUR,
+        ),
+    }
+}
+
+fn listen(text: &str) -> Result<SocketAddr, Fault> {
+    let expected = "an IP address and a port, such as \"0.0.0.0:7001\" or \"[::]:7001\"";
+    text.parse().map_err(|_| Fault::must_be(expected))
+}
+
+fn zone(text: &str) -> Result<String, Fault> {
+    let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    if (1..=ZONE_BYTES_MAX).contains(&text.len()) && text.bytes().all(allowed) {
+        return Ok(text.to_owned());
+    }
+    Err(Fault::must_be("1 to 63 letters, digits, hyphens, dots and underscores, such as \"eu-1\""))
+}
