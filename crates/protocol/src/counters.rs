@@ -1,8 +1,24 @@
 //! Counters for metrics and for the coverage of the simulator.
 
-/// Counters of one shard since its start. They never decrease.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Counters {
+/// Defines the struct and its list of names together, so that the status reports every counter.
+macro_rules! counters {
+    ($($(#[$doc:meta])* pub $name:ident: u64,)+) => {
+        /// Counters of one shard since its start. They never decrease.
+        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+        pub struct Counters {
+            $($(#[$doc])* pub $name: u64,)+
+        }
+
+        impl Counters {
+            /// The name and value of each counter.
+            pub fn named(&self) -> impl Iterator<Item = (&'static str, u64)> {
+                [$((stringify!($name), self.$name)),+].into_iter()
+            }
+        }
+    };
+}
+
+counters! {
     /// Batches of deltas sent.
     pub batches_sent: u64,
     /// Deltas sent in them.

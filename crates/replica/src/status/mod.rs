@@ -143,7 +143,8 @@ impl Replica {
     #[must_use]
     pub fn status(&self) -> Status {
         let driver = &self.shared.driver;
-        let mut counters = Counters::default();
+        // A process that is not a member has no shards, and reports zeros.
+        let mut counters: BTreeMap<_, _> = Counters::default().named().collect();
         let (mut sessions, mut signed_in, mut tombstones, mut bytes) = (0, 0, 0, 0);
         let mut waiting = [0; 3];
         driver.for_each_shard(|node| {
@@ -151,9 +152,11 @@ impl Replica {
             signed_in += node.store().signed_in();
             tombstones += node.store().tombstones();
             bytes += node.store().bytes();
-            let (loads, commits, forwards) = node.waiting();
-            waiting = [waiting[0] + loads, waiting[1] + commits, waiting[2] + forwards];
-            add(&mut counters, node.counters());
+            let (reads, commits, forwards) = node.waiting();
+            waiting = [waiting[0] + reads, waiting[1] + commits, waiting[2] + forwards];
+            for (name, count) in node.counters().named() {
+                *counters.entry(name).or_default() += count;
+            }
         });
         let progress =
             self.shared.membership.as_ref().map(MembershipHandle::progress).unwrap_or_default();
@@ -192,7 +195,7 @@ impl Replica {
             local_health,
             clock_fault,
             wall_ahead_ms: driver.clock.wall_ahead_ms(),
-            counters: named(&counters),
+            counters,
             meters: driver.meters.snapshot(),
             network: NetworkStatus::of(&driver.endpoint.counters()),
             #[cfg(feature = "next")]
@@ -258,65 +261,4 @@ fn peers(driver: &Driver) -> Vec<PeerStatus> {
         }
     };
     driver.endpoint.status().into_iter().map(peer_status).collect()
-}
-
-macro_rules! counters {
-    ($($name:ident),+ $(,)?) => {
-        fn add(sum: &mut Counters, shard: &Counters) {
-            $(sum.$name += shard.$name;)+
-        }
-
-        fn named(sum: &Counters) -> BTreeMap<&'static str, u64> {
-            [$((stringify!($name), sum.$name)),+].into()
-        }
-    };
-}
-
-counters!(
-    batches_sent,
-    deltas_sent,
-    deltas_applied,
-    batches_resent,
-    gaps,
-    tombstones_sent_back,
-    dead_on_arrival,
-    skew_refused,
-    slots_degraded,
-    slots_recovered,
-    fetches,
-    fetches_repeated,
-    unavailable,
-    writes_lost,
-    forwarded,
-    forwards_repeated,
-    forwards_refused,
-    rounds,
-    rounds_failed,
-    repaired,
-    expired,
-    evicted,
-    ended,
-    created,
-    violations,
-    answers_dropped,
-    strangers,
-    views,
-    not_owned,
-    fenced,
-    unsealed,
-    handed_over,
-    losses_accepted,
-    repair_bytes,
-);
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_protocol_counter_is_reported() {
-        let all = format!("{:?}", Counters::default());
-        let names = named(&Counters::default());
-        assert_eq!(all.matches(": 0").count(), names.len(), "{all}");
-    }
 }
