@@ -1,5 +1,5 @@
 //! Runs the fuzz targets on their committed inputs, without a fuzzer, on any toolchain.
-#![cfg(feature = "axum")]
+#![cfg(all(feature = "axum", feature = "local"))]
 
 #[allow(unreachable_pub, reason = "it is the root of a crate as well")]
 #[path = "../fuzz/src/lib.rs"]

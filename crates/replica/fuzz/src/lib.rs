@@ -5,7 +5,7 @@ mod service;
 
 use replica::{Config, SessionId};
 
-use service::Service;
+use service::SERVICE;
 
 /// The required keys.
 const NEEDED: &str = "cluster.name = \"shop\"\n\
@@ -33,7 +33,7 @@ fn read(text: &str) {
     assert!(!error.problems().is_empty(), "refused for no reason");
     for problem in error.problems() {
         let line = problem.to_string();
-        let is_placed = ["configuration", "default"].iter().any(|place| line.starts_with(place));
+        let is_placed = line.starts_with("configuration");
         assert!(
             is_placed && (!problem.key().is_empty() || line.len() > 20),
             "uninformative message: {line}"
@@ -48,17 +48,16 @@ fn read(text: &str) {
 /// The response is an error, a cookie in it does not parse back to the value that was written, or
 /// the content of a token hides the session.
 pub fn cookies(bytes: &[u8]) {
-    let service = Service::shared();
-    service.ask(bytes);
-    service.ask(&[service.id_name().as_bytes(), b"=", bytes].concat());
-    let (id, count) = service.known();
-    let text = [service.id_name(), "=", &id, "; ", service.token_name(), "="].concat();
-    let header = [text.as_bytes(), bytes].concat();
-    let Some(answer) = service.ask(&header) else {
+    let (id_name, token_name) =
+        (&SERVICE.replica.cookie().name, &SERVICE.replica.cookie().token_name);
+    SERVICE.ask(bytes);
+    SERVICE.ask(&[id_name.as_bytes(), b"=", bytes].concat());
+    let text = format!("{id_name}={}; {token_name}=", SERVICE.known_id);
+    let Some(answer) = SERVICE.ask(&[text.as_bytes(), bytes].concat()) else {
         return;
     };
-    assert_eq!(answer.body, count, "the session is found whatever the token is");
-    if let Some(text) = answer.cookies.get(service.id_name()) {
+    assert_eq!(answer.body, "1", "the session is found whatever the token is");
+    if let Some(text) = answer.cookies.get(id_name) {
         let id: SessionId = text.parse().expect("the id cookie is valid");
         assert_eq!(id.to_cookie(), *text);
     }
