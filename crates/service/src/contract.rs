@@ -81,57 +81,35 @@ struct Pair {
 async fn login(
     LoginSession(session): LoginSession,
     Query(pairs): Query<Vec<(String, String)>>,
-) -> Response {
-    sign_in(&session, &pairs, SignIn::new()).into_response()
+) -> Result<Response, Error> {
+    sign_in(&session, &pairs, SignIn::new())
 }
 
 /// Like `login`, and the browser stays signed in.
 async fn remember(
     LoginSession(session): LoginSession,
     Query(pairs): Query<Vec<(String, String)>>,
-) -> Response {
-    sign_in(&session, &pairs, SignIn::new().remember(REMEMBERED)).into_response()
+) -> Result<Response, Error> {
+    sign_in(&session, &pairs, SignIn::new().remember(REMEMBERED))
 }
 
 fn sign_in(
     session: &Session,
     pairs: &[(String, String)],
     options: SignIn,
-) -> Result<&'static str, LoginRejection> {
-    let user = pairs.iter().find(|(name, _)| name == "user");
-    let (_, user) = user.ok_or(LoginRejection::NoUser)?;
+) -> Result<Response, Error> {
+    let Some((_, user)) = pairs.iter().find(|(name, _)| name == "user") else {
+        return Ok((StatusCode::BAD_REQUEST, "the user is missing: /login?user=U").into_response());
+    };
     session.sign_in_with(user, options.attributes(Attributes::Keep))?;
     for (name, value) in pairs.iter().filter(|(name, _)| name != "user") {
-        session.set(register(name)?, value.clone())?;
+        session.set(Register::<String>::named(name)?, value.clone())?;
     }
-    Ok(OK)
-}
-
-/// Why a login was rejected.
-enum LoginRejection {
-    NoUser,
-    Session(Error),
-}
-
-impl<E: Into<Error>> From<E> for LoginRejection {
-    fn from(error: E) -> Self {
-        Self::Session(error.into())
-    }
-}
-
-impl IntoResponse for LoginRejection {
-    fn into_response(self) -> Response {
-        match self {
-            Self::NoUser => {
-                (StatusCode::BAD_REQUEST, "the user is missing: /login?user=U").into_response()
-            }
-            Self::Session(error) => error.into_response(),
-        }
-    }
+    Ok(OK.into_response())
 }
 
 async fn set(Existing(session): Existing, Query(pair): Query<Pair>) -> Result<&'static str, Error> {
-    session.set(register(&pair.k)?, pair.v)?;
+    session.set(Register::<String>::named(&pair.k)?, pair.v)?;
     Ok(OK)
 }
 
@@ -139,7 +117,7 @@ async fn value(
     Existing(session): Existing,
     Query(Key { k }): Query<Key>,
 ) -> Result<Response, Error> {
-    let value = session.get(register(&k)?)?;
+    let value = session.get(Register::<String>::named(&k)?)?;
     let answer = value.map_or_else(
         || (StatusCode::NOT_FOUND, "not set").into_response(),
         IntoResponse::into_response,
@@ -156,13 +134,13 @@ async fn count(Existing(session): Existing) -> Result<String, Error> {
 }
 
 async fn add(Existing(session): Existing, Query(pair): Query<Pair>) -> Result<&'static str, Error> {
-    session.insert(set_of(&pair.k)?, pair.v)?;
+    session.insert(Set::<String>::named(&pair.k)?, pair.v)?;
     Ok(OK)
 }
 
 /// One item per line, sorted by bytes.
 async fn items(Existing(session): Existing, Query(Key { k }): Query<Key>) -> Result<String, Error> {
-    let mut items = session.items(set_of(&k)?)?;
+    let mut items = session.items(Set::<String>::named(&k)?)?;
     items.sort_unstable();
     Ok(items.iter().map(|item| format!("{item}\n")).collect())
 }
@@ -193,12 +171,4 @@ async fn logout_user(
         response.headers_mut().insert(ACK, HeaderValue::try_from(ack).expect("digits"));
     }
     Ok(response)
-}
-
-fn register(name: &str) -> Result<Register<String>, Error> {
-    Ok(Register::named(name)?)
-}
-
-fn set_of(name: &str) -> Result<Set<String>, Error> {
-    Ok(Set::named(name)?)
 }

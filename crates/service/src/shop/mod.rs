@@ -36,13 +36,9 @@ pub(crate) fn routes(replica: &Replica) -> Router {
         .route("/shop/add", post(add))
         .route("/shop/remove", post(remove))
         .layer(SessionLayer::new(replica))
-        .with_state(Node(replica.name().into()))
-        .merge(Router::new().route("/shop/held", get(is_held)).with_state(replica.clone()))
+        .route("/shop/held", get(is_held))
+        .with_state(replica.clone())
 }
-
-/// The name of this node.
-#[derive(Clone)]
-struct Node(std::sync::Arc<str>);
 
 /// The state of the shop as the page shows it.
 #[derive(Serialize)]
@@ -58,11 +54,11 @@ struct Shop {
 
 impl Shop {
     /// The state of a session, including the changes of this request.
-    fn of(session: &Session, node: &Node) -> Result<Self, Error> {
+    fn of(session: &Session, replica: &Replica) -> Result<Self, Error> {
         let mut cart = session.items(CART)?;
         cart.sort_unstable();
         Ok(Self {
-            node: node.0.to_string(),
+            node: replica.name().to_owned(),
             user: session.user().map(|user| user.as_str().to_owned()),
             visits: session.count(VISITS)?,
             theme: session.get(THEME)?,
@@ -72,53 +68,29 @@ impl Shop {
     }
 }
 
-/// Why a form was rejected.
-enum FormRejection {
-    Form(&'static str),
-    Session(Error),
-}
-
-impl<E: Into<Error>> From<E> for FormRejection {
-    fn from(error: E) -> Self {
-        Self::Session(error.into())
-    }
-}
-
-impl IntoResponse for FormRejection {
-    fn into_response(self) -> Response {
-        match self {
-            Self::Form(reason) => (StatusCode::UNPROCESSABLE_ENTITY, reason).into_response(),
-            Self::Session(error) => error.into_response(),
-        }
-    }
-}
-
-type Answer = Result<Response, FormRejection>;
+type Answer = Result<Response, Error>;
 
 /// A submitted form with a valid CSRF token.
 struct CheckedForm<T> {
+    replica: Replica,
     session: Session,
     fields: T,
     wants_json: bool,
 }
 
-impl<T, S> FromRequest<S> for CheckedForm<T>
-where
-    T: DeserializeOwned,
-    S: Send + Sync,
-{
+impl<T: DeserializeOwned> FromRequest<Replica> for CheckedForm<T> {
     type Rejection = Response;
 
-    async fn from_request(request: Request, state: &S) -> Result<Self, Response> {
+    async fn from_request(request: Request, replica: &Replica) -> Result<Self, Response> {
         let wants_json = wants_json(request.headers());
         let (mut parts, body) = request.into_parts();
         // `LoginSession` also accepts an unavailable session, so that a login or logout need not
         // wait for it. Other edits are then refused at the end of the request.
-        let session = LoginSession::from_request_parts(&mut parts, state).await;
+        let session = LoginSession::from_request_parts(&mut parts, replica).await;
         let LoginSession(session) = session.map_err(IntoResponse::into_response)?;
-        let form = Csrf::<Form<T>>::from_request(Request::from_parts(parts, body), state);
+        let form = Csrf::<Form<T>>::from_request(Request::from_parts(parts, body), replica);
         let Csrf(Form(fields)) = form.await?;
-        Ok(Self { session, fields, wants_json })
+        Ok(Self { replica: replica.clone(), session, fields, wants_json })
     }
 }
 
@@ -129,9 +101,9 @@ fn wants_json(headers: &HeaderMap) -> bool {
 
 impl<T> CheckedForm<T> {
     /// The response to an accepted form.
-    fn done(&self, node: &Node) -> Answer {
+    fn done(&self) -> Answer {
         if self.wants_json {
-            return Ok(Json(Shop::of(&self.session, node)?).into_response());
+            return Ok(Json(Shop::of(&self.session, &self.replica)?).into_response());
         }
         Ok(Redirect::to("/").into_response())
     }
@@ -170,17 +142,17 @@ struct Item {
     item: Text,
 }
 
-async fn page(State(node): State<Node>, session: Session) -> Answer {
-    Ok(html::page(&Shop::of(&session, &node)?).into_response())
+async fn page(State(replica): State<Replica>, session: Session) -> Answer {
+    Ok(html::page(&Shop::of(&session, &replica)?).into_response())
 }
 
-async fn state(State(node): State<Node>, session: Session) -> Answer {
-    Ok(Json(Shop::of(&session, &node)?).into_response())
+async fn state(State(replica): State<Replica>, session: Session) -> Answer {
+    Ok(Json(Shop::of(&session, &replica)?).into_response())
 }
 
-async fn login(State(node): State<Node>, form: CheckedForm<User>) -> Answer {
+async fn login(form: CheckedForm<User>) -> Answer {
     form.session.sign_in(&form.fields.user.0)?;
-    form.done(&node)
+    form.done()
 }
 
 /// Whether this node holds the visitor's session. The page of the demo marks these nodes. An
@@ -203,25 +175,25 @@ async fn logout(form: CheckedForm<EmptyForm>) -> Answer {
     Ok(Redirect::to("/").into_response())
 }
 
-async fn visit(State(node): State<Node>, form: CheckedForm<EmptyForm>) -> Answer {
+async fn visit(form: CheckedForm<EmptyForm>) -> Answer {
     form.session.add(VISITS, 1)?;
-    form.done(&node)
+    form.done()
 }
 
-async fn theme(State(node): State<Node>, form: CheckedForm<Theme>) -> Answer {
+async fn theme(form: CheckedForm<Theme>) -> Answer {
     form.session.set(THEME, form.fields.theme.0.clone())?;
-    form.done(&node)
+    form.done()
 }
 
-async fn add(State(node): State<Node>, form: CheckedForm<Item>) -> Answer {
+async fn add(form: CheckedForm<Item>) -> Answer {
     if form.session.items(CART)?.len() >= ITEMS_MAX {
-        return Err(FormRejection::Form("the cart is full"));
+        return Ok((StatusCode::UNPROCESSABLE_ENTITY, "the cart is full").into_response());
     }
     form.session.insert(CART, form.fields.item.0.clone())?;
-    form.done(&node)
+    form.done()
 }
 
-async fn remove(State(node): State<Node>, form: CheckedForm<Item>) -> Answer {
+async fn remove(form: CheckedForm<Item>) -> Answer {
     form.session.withdraw(CART, form.fields.item.0.clone())?;
-    form.done(&node)
+    form.done()
 }
