@@ -7,13 +7,10 @@ use std::sync::LazyLock;
 
 use clap::{Args, CommandFactory as _, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
-use thiserror::Error;
 use transport::{ClusterName, NodeName};
 
-use crate::cert::{self, CertError, MemberAddress};
-use crate::demo::{self, DemoError};
-use crate::operate::{self, OperateError};
-use crate::run::{self, RunError};
+use crate::cert::{self, MemberAddress};
+use crate::{Result, demo, operate, run};
 
 /// Default validity of certificates in days: of a CA, and of issued certificates.
 const AUTHORITY_DAYS: u16 = 3650;
@@ -288,31 +285,18 @@ pub(crate) struct RevokeArgs {
     pub(crate) ca: PathBuf,
 }
 
-/// Why a command failed.
-#[derive(Debug, Error)]
-pub(crate) enum Failure {
-    #[error(transparent)]
-    Cert(#[from] CertError),
-    #[error(transparent)]
-    Run(#[from] RunError),
-    #[error(transparent)]
-    Demo(#[from] DemoError),
-    #[error(transparent)]
-    Operate(#[from] OperateError),
-}
-
 impl Cli {
-    pub(crate) fn run(self) -> Result<ExitCode, Failure> {
+    pub(crate) fn run(self) -> Result<ExitCode> {
         match self.command {
-            Command::Demo(args) => Ok(demo::demo(&args)?),
-            Command::Run(args) => Ok(run::run(&args)?),
-            Command::Check(args) => Ok(run::check(&args.path)?),
-            Command::Health(args) => Ok(run::health(&args)?),
-            Command::Status(args) => Ok(operate::status(&args)?),
-            Command::Members(args) => Ok(operate::members(&args.operate, args.command.as_ref())?),
-            Command::Mode(args) => Ok(operate::set_mode(&args)?),
-            Command::Drain(args) => Ok(operate::drain(&args)?),
-            Command::Upgrade(args) => Ok(operate::upgrade(&args)?),
+            Command::Demo(args) => demo::demo(&args),
+            Command::Run(args) => run::run(&args),
+            Command::Check(args) => run::check(&args.path),
+            Command::Health(args) => run::health(&args),
+            Command::Status(args) => operate::status(&args),
+            Command::Members(args) => operate::members(&args.operate, args.command.as_ref()),
+            Command::Mode(args) => operate::set_mode(&args),
+            Command::Drain(args) => operate::drain(&args),
+            Command::Upgrade(args) => operate::upgrade(&args),
             Command::Cert(command) => {
                 crate::print_line(command.run()?.trim_end());
                 Ok(ExitCode::SUCCESS)
@@ -329,7 +313,7 @@ impl Cli {
 
 impl CertCommand {
     /// Returns the message for the user.
-    fn run(&self) -> Result<String, CertError> {
+    fn run(&self) -> Result<String> {
         match self {
             Self::Ca(args) => cert::authority(args),
             Self::Node(args) => cert::node(args),

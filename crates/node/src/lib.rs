@@ -21,6 +21,10 @@ use std::io::{self, Write as _};
 use std::process::ExitCode;
 
 use clap::Parser as _;
+use tokio::runtime::{Builder, Runtime};
+
+/// Errors are only printed, so they are messages: what happened, then what to do.
+type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
 /// Runs the program with the arguments of this process. Errors are written to standard error, one
 /// per line, with exit status 1. Invalid arguments cause status 2.
@@ -32,6 +36,10 @@ pub fn main() -> ExitCode {
         }
         ExitCode::FAILURE
     })
+}
+
+fn runtime(mut builder: Builder) -> Result<Runtime> {
+    Ok(builder.enable_all().build().map_err(|error| format!("cannot start: {error}"))?)
 }
 
 /// Writes a line to standard output. Errors are ignored: the reader may be gone.

@@ -1,82 +1,44 @@
 //! Operator commands: `status`, `members`, `mode`, `drain`, `upgrade`. They connect to the QUIC
 //! port of a node with a certificate from `cert operator`.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use replica::config::{ConfigError, copies};
+use replica::config::copies;
 use replica::operate::{Request, read_answer};
 use serde_json::Value;
-use thiserror::Error;
+use tokio::runtime::Builder;
 use tokio::time::Instant;
-use transport::{
-    ClusterName, IdentityError, Limits, NodeName, Operator, OperatorError, OperatorIdentity,
-    TlsPaths,
-};
+use transport::{ClusterName, Limits, Operator, OperatorIdentity, TlsPaths};
 
 use crate::cli::{MembersCommand, ModeArgs, OperateArgs};
-use crate::print_line;
+use crate::{Result, print_line, runtime};
 
 /// Polling interval while a change is in progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Why an operator command failed.
-#[derive(Debug, Error)]
-pub(crate) enum OperateError {
-    #[error(transparent)]
-    Identity(#[from] IdentityError),
-    #[error(transparent)]
-    Operator(#[from] OperatorError),
-    #[error("{node}: {why}")]
-    Node { node: NodeName, why: String },
-    #[error(transparent)]
-    Config(#[from] ConfigError),
-    #[error(
-        "--as {}: there is no operator certificate; create one: replica-node cert operator NAME \
-         --ca DIR --out {}",
-        .0.display(), .0.display()
-    )]
-    NoCertificate(PathBuf),
-    #[error("cannot start: {0}")]
-    Runtime(std::io::Error),
+async fn connect(args: &OperateArgs, address: &str) -> Result<Operator> {
+    let identity = identity(&args.certificate, args.cluster.as_ref())?;
+    Ok(Operator::connect(&identity, address, &Limits::default()).await?)
 }
 
-/// A connection to one node.
-struct Connection {
-    operator: Operator,
-}
-
-impl Connection {
-    async fn open(args: &OperateArgs) -> Result<Self, OperateError> {
-        Self::open_at(args, &args.node).await
-    }
-
-    async fn open_at(args: &OperateArgs, address: &str) -> Result<Self, OperateError> {
-        let (paths, cluster) = certificate(&args.certificate, args.cluster.as_ref())?;
-        let identity = OperatorIdentity::load(&paths, &cluster)?;
-        let operator = Operator::connect(&identity, address, &Limits::default()).await?;
-        Ok(Self { operator })
-    }
-
-    /// Connects to a voter, because only voters change the cluster: the given node, or a voter that
-    /// it knows.
-    async fn open_voter(args: &OperateArgs) -> Result<Self, OperateError> {
-        let named = Self::open(args).await?;
-        for address in voters_to_try(&named.ask(&Request::Status).await?) {
-            if let Ok(voter) = Self::open_at(args, &address).await {
-                named.operator.close().await;
-                return Ok(voter);
-            }
+/// Connects to a voter, because only voters change the cluster: the given node, or a voter that it
+/// knows.
+async fn connect_to_voter(args: &OperateArgs) -> Result<Operator> {
+    let named = connect(args, &args.node).await?;
+    for address in voters_to_try(&ask(&named, &Request::Status).await?) {
+        if let Ok(voter) = connect(args, &address).await {
+            named.close().await;
+            return Ok(voter);
         }
-        Ok(named)
     }
+    Ok(named)
+}
 
-    async fn ask(&self, request: &Request) -> Result<Value, OperateError> {
-        let answer = self.operator.request(request.to_bytes()).await?;
-        let node = self.operator.node().clone();
-        read_answer(&answer).map_err(|why| OperateError::Node { node, why })
-    }
+async fn ask(operator: &Operator, request: &Request) -> Result<Value> {
+    let answer = operator.request(request.to_bytes()).await?;
+    Ok(read_answer(&answer).map_err(|why| format!("{}: {why}", operator.node()))?)
 }
 
 /// Addresses of the voters; empty if the node with this status is one.
@@ -90,74 +52,68 @@ fn voters_to_try(status: &Value) -> Vec<String> {
     voters.map(|voter| text(&voter["address"])).collect()
 }
 
-/// Finds the operator's files in the folder: `NAME.pem` and its key, next to the CA certificate.
-fn certificate(
-    folder: &Path,
-    cluster: Option<&ClusterName>,
-) -> Result<(TlsPaths, ClusterName), OperateError> {
-    let missing = || OperateError::NoCertificate(folder.to_owned());
+/// Loads the operator's files in the folder: `NAME.pem` and its key, next to the CA certificate.
+fn identity(folder: &Path, cluster: Option<&ClusterName>) -> Result<OperatorIdentity> {
+    let missing = || {
+        format!(
+            "--as {0}: there is no operator certificate; create one: replica-node cert operator \
+             NAME --ca DIR --out {0}",
+            folder.display()
+        )
+    };
     let entries = std::fs::read_dir(folder).map_err(|_| missing())?;
-    let mut keys: Vec<PathBuf> = entries
+    let key = entries
         .filter_map(|entry| Some(entry.ok()?.path()))
         .filter(|path| path.extension().is_some_and(|extension| extension == "key"))
         .filter(|path| path.with_extension("pem").exists())
         .filter(|path| path.file_stem().is_some_and(|stem| stem != "ca"))
-        .collect();
-    keys.sort();
-    let key = keys.into_iter().next().ok_or_else(missing)?;
+        .min()
+        .ok_or_else(missing)?;
     let paths = TlsPaths { ca: folder.join("ca.pem"), cert: key.with_extension("pem"), key };
     let cluster = match cluster {
         Some(cluster) => cluster.clone(),
         None => OperatorIdentity::cluster_of(&paths.cert)?,
     };
-    Ok((paths, cluster))
+    Ok(OperatorIdentity::load(&paths, &cluster)?)
 }
 
 /// Opens a connection and runs a command on it. Closes the connection afterwards, because a node
 /// serves few operators at once, and would notice the end of this process only after a timeout.
 fn run(
-    open: impl Future<Output = Result<Connection, OperateError>>,
-    command: impl AsyncFnOnce(&Connection) -> Result<ExitCode, OperateError>,
-) -> Result<ExitCode, OperateError> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.map_err(OperateError::Runtime)?.block_on(async {
-        let connection = open.await?;
-        let done = command(&connection).await;
-        connection.operator.close().await;
+    open: impl Future<Output = Result<Operator>>,
+    command: impl AsyncFnOnce(&Operator) -> Result<ExitCode>,
+) -> Result<ExitCode> {
+    runtime(Builder::new_current_thread())?.block_on(async {
+        let operator = open.await?;
+        let done = command(&operator).await;
+        operator.close().await;
         done
     })
 }
 
 /// `status`
-pub(crate) fn status(args: &OperateArgs) -> Result<ExitCode, OperateError> {
-    run(Connection::open(args), async |connection| {
-        let status = connection.ask(&Request::Status).await?;
-        if args.json {
-            print_line(&status.to_string());
-        } else {
-            print_line(&status_text(&status));
-        }
+pub(crate) fn status(args: &OperateArgs) -> Result<ExitCode> {
+    run(connect(args, &args.node), async |operator| {
+        let status = ask(operator, &Request::Status).await?;
+        print_line(&if args.json { status.to_string() } else { status_text(&status) });
         Ok(ExitCode::SUCCESS)
     })
 }
 
 /// `members` and its subcommands
-pub(crate) fn members(
-    args: &OperateArgs,
-    command: Option<&MembersCommand>,
-) -> Result<ExitCode, OperateError> {
+pub(crate) fn members(args: &OperateArgs, command: Option<&MembersCommand>) -> Result<ExitCode> {
     let open = async {
         match command {
-            Some(MembersCommand::Remove { .. }) => Connection::open_voter(args).await,
-            Some(MembersCommand::Recover { .. }) | None => Connection::open(args).await,
+            Some(MembersCommand::Remove { .. }) => connect_to_voter(args).await,
+            Some(MembersCommand::Recover { .. }) | None => connect(args, &args.node).await,
         }
     };
-    run(open, async |connection| {
+    run(open, async |operator| {
         match command {
             None => {}
             Some(MembersCommand::Remove { name, accept_loss }) => {
                 let (name, accept_loss) = (name.to_string(), *accept_loss);
-                connection.ask(&Request::Remove { name: name.clone(), accept_loss }).await?;
+                ask(operator, &Request::Remove { name: name.clone(), accept_loss }).await?;
                 print_line(&format!("{name} was removed"));
             }
             Some(MembersCommand::Recover { yes: false }) => {
@@ -170,32 +126,28 @@ pub(crate) fn members(
                 return Ok(ExitCode::FAILURE);
             }
             Some(MembersCommand::Recover { yes: true }) => {
-                let kept = connection.ask(&Request::Recover).await?;
+                let kept = ask(operator, &Request::Recover).await?;
                 print_line(&format!(
                     "the cluster was recovered; members now: {}",
                     comma_list(&kept["members"])
                 ));
             }
         }
-        let status = connection.ask(&Request::Status).await?;
-        if args.json {
-            print_line(&status["members"].to_string());
-        } else {
-            print_line(members_table(&status).trim_end());
-        }
+        let status = ask(operator, &Request::Status).await?;
+        print_line(&if args.json { status["members"].to_string() } else { members_table(&status) });
         Ok(ExitCode::SUCCESS)
     })
 }
 
 /// `mode`
-pub(crate) fn set_mode(args: &ModeArgs) -> Result<ExitCode, OperateError> {
+pub(crate) fn set_mode(args: &ModeArgs) -> Result<ExitCode> {
     let copies = copies(&args.word, args.backups)?;
     let backups = serde_json::json!((args.word == "primary-backup").then_some(args.backups));
-    run(Connection::open_voter(&args.operate), async |connection| {
-        connection.ask(&Request::Resize { copies }).await?;
+    run(connect_to_voter(&args.operate), async |operator| {
+        ask(operator, &Request::Resize { copies }).await?;
         let began = Instant::now();
         let status = loop {
-            let status = connection.ask(&Request::Status).await?;
+            let status = ask(operator, &Request::Status).await?;
             // The node may not have heard of the change yet.
             if status["backups"] == backups && status["is_in_transition"] == false {
                 break status;
@@ -215,15 +167,15 @@ pub(crate) fn set_mode(args: &ModeArgs) -> Result<ExitCode, OperateError> {
 }
 
 /// `drain`
-pub(crate) fn drain(args: &OperateArgs) -> Result<ExitCode, OperateError> {
-    run(Connection::open(args), async |connection| {
-        connection.ask(&Request::Drain).await?;
-        let node = connection.operator.node().clone();
+pub(crate) fn drain(args: &OperateArgs) -> Result<ExitCode> {
+    run(connect(args, &args.node), async |operator| {
+        ask(operator, &Request::Drain).await?;
+        let node = operator.node();
         print_line(&format!(
             "{node} is draining: it hands over its data, leaves the cluster and exits"
         ));
         // The node answers until it closes its connections.
-        while connection.ask(&Request::Status).await.is_ok() {
+        while ask(operator, &Request::Status).await.is_ok() {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         print_line(&format!("{node} has stopped"));
@@ -232,14 +184,10 @@ pub(crate) fn drain(args: &OperateArgs) -> Result<ExitCode, OperateError> {
 }
 
 /// `upgrade`
-pub(crate) fn upgrade(args: &OperateArgs) -> Result<ExitCode, OperateError> {
-    run(Connection::open_voter(args), async |connection| {
-        let done = connection.ask(&Request::Upgrade).await?;
-        if args.json {
-            print_line(&done.to_string());
-        } else {
-            print_line(&upgrade_text(&done));
-        }
+pub(crate) fn upgrade(args: &OperateArgs) -> Result<ExitCode> {
+    run(connect_to_voter(args), async |operator| {
+        let done = ask(operator, &Request::Upgrade).await?;
+        print_line(&if args.json { done.to_string() } else { upgrade_text(&done) });
         let is_held_back =
             done["protocol"] == done["was"] && !comma_list(&done["behind"]).is_empty();
         Ok(if is_held_back { ExitCode::FAILURE } else { ExitCode::SUCCESS })

@@ -6,7 +6,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use transport::{ClusterName, NodeName};
 
-use super::{CA_CERT, CertError, MemberAddress, NODE_CERT, NODE_KEY, TOKEN_KEYS};
+use super::{CA_CERT, MemberAddress, NODE_CERT, NODE_KEY, TOKEN_KEYS};
+use crate::Result;
 use crate::cli::NodeArgs;
 use crate::run::HTTP_PORT;
 
@@ -25,15 +26,11 @@ pub(super) struct NodeConfig {
 
 impl NodeConfig {
     /// Derives missing settings from the others.
-    pub(super) fn new(
-        cluster: &ClusterName,
-        own_name: &NodeName,
-        args: &NodeArgs,
-    ) -> Result<Self, CertError> {
+    pub(super) fn new(cluster: &ClusterName, own_name: &NodeName, args: &NodeArgs) -> Result<Self> {
         let mut members = BTreeMap::new();
         for MemberAddress { name, address } in &args.members {
             if members.insert(name.clone(), address.clone()).is_some() {
-                return Err(CertError::MemberTwice(name.clone()));
+                return Err(format!("--member {name} is given twice; list each node once").into());
             }
         }
         let own = members.get(own_name).cloned();
@@ -47,7 +44,10 @@ impl NodeConfig {
             // Other nodes cannot connect to a wildcard address, and cannot guess a missing one.
             let is_reachable = args.listen.is_some_and(|listen| !listen.ip().is_unspecified());
             if !is_alone && !is_reachable {
-                return Err(CertError::NoAddress(own_name.clone()));
+                let remedy = format!("add --member {own_name}=HOST:PORT");
+                return Err(
+                    format!("other nodes need an address to reach {own_name}; {remedy}").into()
+                );
             }
             members.insert(own_name.clone(), listen.to_string());
         }

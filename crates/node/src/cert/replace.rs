@@ -7,19 +7,21 @@ use std::path::Path;
 use transport::issue::{Ca, FileAccess, Issued, Validity, write_new};
 use transport::{Holder, RevocationList, Serial};
 
-use super::{CA_CERT, CA_KEY, CertError, NODE_CERT, NODE_KEY, read};
+use super::files::cannot_write;
+use super::{CA_CERT, CA_KEY, NODE_CERT, NODE_KEY, cannot_read, read};
+use crate::Result;
 use crate::cli::{RenewArgs, RevokeArgs};
 
 /// The revocation list, stored next to the CA. Nodes look for a file with the same name.
 const REVOKED: &str = "revoked.pem";
 
 /// `cert renew`
-pub(crate) fn renew(args: &RenewArgs) -> Result<String, CertError> {
+pub(crate) fn renew(args: &RenewArgs) -> Result<String> {
     let ca = Ca::load(&args.ca.join(CA_CERT), &args.ca.join(CA_KEY))?;
     let (cert, key) = (args.folder.join(NODE_CERT), args.folder.join(NODE_KEY));
     let old = ca.recognize(&read(&cert)?).filter(|old| old.holder == Holder::Node);
     let Some(Issued { serial, name, .. }) = old else {
-        return Err(no_certificate(&ca, &cert.display().to_string()));
+        return Err(no_certificate(&ca, &cert.display().to_string()).into());
     };
     let issued = ca.node(&name, Validity::days(args.days))?;
     replace(&key, &issued.key_pem, FileAccess::Secret)?;
@@ -37,7 +39,7 @@ pub(crate) fn renew(args: &RenewArgs) -> Result<String, CertError> {
 }
 
 /// `cert revoke`
-pub(crate) fn revoke(args: &RevokeArgs) -> Result<String, CertError> {
+pub(crate) fn revoke(args: &RevokeArgs) -> Result<String> {
     let ca = Ca::load(&args.ca.join(CA_CERT), &args.ca.join(CA_KEY))?;
     let path = args.ca.join(REVOKED);
     let (serial, holder) = find(&ca, &args.certificate)?;
@@ -61,7 +63,7 @@ pub(crate) fn revoke(args: &RevokeArgs) -> Result<String, CertError> {
 }
 
 /// Finds the certificate by file, folder or serial number. Also returns its owner, if known.
-fn find(ca: &Ca, certificate: &str) -> Result<(Serial, String), CertError> {
+fn find(ca: &Ca, certificate: &str) -> Result<(Serial, String)> {
     let path = Path::new(certificate);
     let path = if path.is_dir() { path.join(NODE_CERT) } else { path.to_owned() };
     if !path.exists() {
@@ -72,31 +74,33 @@ fn find(ca: &Ca, certificate: &str) -> Result<(Serial, String), CertError> {
     Ok((issued.serial, format!(" of {} {}", issued.holder, issued.name)))
 }
 
-fn no_certificate(ca: &Ca, certificate: &str) -> CertError {
-    let (certificate, cluster) = (certificate.to_owned(), ca.cluster().clone());
-    CertError::NoCertificate { certificate, cluster }
+fn no_certificate(ca: &Ca, certificate: &str) -> String {
+    format!(
+        "{certificate} is not a certificate of cluster {}; pass a certificate file, the folder \
+         that `cert node` wrote, or a serial number",
+        ca.cluster()
+    )
 }
 
 /// The latest revocation list of a CA; `None` if nothing was revoked.
-fn newest(ca: &Ca, path: &Path) -> Result<Option<RevocationList>, CertError> {
+fn newest(ca: &Ca, path: &Path) -> Result<Option<RevocationList>> {
     match fs::read_to_string(path) {
         Ok(text) => read_list(ca, path, &text).map(Some),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(source) => Err(CertError::Read { path: path.to_owned(), source }),
+        Err(error) => Err(cannot_read(path, &error).into()),
     }
 }
 
-fn read_list(ca: &Ca, path: &Path, text: &str) -> Result<RevocationList, CertError> {
-    let failed = |source| CertError::RevocationList { path: path.to_owned(), source };
-    ca.revocation_list(text).map_err(failed)
+fn read_list(ca: &Ca, path: &Path, text: &str) -> Result<RevocationList> {
+    Ok(ca.revocation_list(text).map_err(|error| format!("{}: {error}", path.display()))?)
 }
 
 /// Replaces a file atomically.
-fn replace(path: &Path, text: &str, readers: FileAccess) -> Result<(), CertError> {
+fn replace(path: &Path, text: &str, readers: FileAccess) -> Result<()> {
     let new = path.with_extension("new");
     // Remove the file of an interrupted attempt.
     let _ = fs::remove_file(&new);
     let written = write_new(&new, text.as_bytes(), readers);
     let replaced = written.and_then(|()| fs::rename(&new, path));
-    replaced.map_err(|source| CertError::Write { path: path.to_owned(), source })
+    Ok(replaced.map_err(|error| cannot_write(path, &error))?)
 }

@@ -13,7 +13,8 @@ use axum::http::{
     HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, header,
 };
 
-use super::fleet::{Fleet, Node};
+use super::fleet::Fleet;
+use super::node::Node;
 use crate::client::{self, ClientError};
 
 /// Timeout of a node: longer than the node itself waits for others.
@@ -42,45 +43,55 @@ impl Balancer {
     }
 
     /// Returns the response of the node that served the request, or 502 or 503.
-    pub(super) async fn forward(&self, mut request: Request<Bytes>) -> Response<Bytes> {
+    pub(super) async fn forward(&self, request: Request<Bytes>) -> Response<Bytes> {
+        let mut skipped = Vec::new();
+        let mut answer = self.try_nodes(request, &mut skipped).await;
+        remove_hop_headers(answer.headers_mut());
+        if let (false, Ok(value)) = (skipped.is_empty(), HeaderValue::try_from(skipped.join("; ")))
+        {
+            answer.headers_mut().insert(SKIPPED, value);
+        }
+        answer
+    }
+
+    async fn try_nodes(
+        &self,
+        mut request: Request<Bytes>,
+        skipped: &mut Vec<String>,
+    ) -> Response<Bytes> {
         let choice = request.headers_mut().remove(CHOICE);
         remove_hop_headers(request.headers_mut());
-        let mut skipped = Vec::new();
         let chosen = choice.as_ref().and_then(|choice| choice.to_str().ok());
         for node in self.order(chosen) {
-            let name = node.process.name();
+            let name = node.name();
             if let Some(reason) = node.unavailable_reason() {
                 skipped.push(format!("{name} {reason}"));
                 continue;
             }
-            let error = match client::send(node.process.http(), request.clone(), TIME_LIMIT).await {
-                Ok(answer) => return delivered(answer, &skipped),
+            let error = match client::send(node.http(), request.clone(), TIME_LIMIT).await {
+                Ok(answer) => return answer,
                 Err(error) => error,
             };
             skipped.push(format!("{name} {error}"));
             if !may_retry(request.method(), &error) {
                 let text = format!("{name} {error}; the request may have been handled\n");
-                return refused(StatusCode::BAD_GATEWAY, text, &skipped);
+                return refused(StatusCode::BAD_GATEWAY, text);
             }
         }
-        refused(
-            StatusCode::SERVICE_UNAVAILABLE,
-            "no node is available: restart one\n".to_owned(),
-            &skipped,
-        )
+        refused(StatusCode::SERVICE_UNAVAILABLE, "no node is available: restart one\n".to_owned())
     }
 
     /// All nodes, in the order in which to try them.
     fn order(&self, choice: Option<&str>) -> impl Iterator<Item = &Node> {
-        let nodes = self.fleet.nodes();
-        let chosen = nodes.iter().position(|node| choice == Some(node.process.name()));
+        let nodes = &self.fleet.nodes;
+        let chosen = nodes.iter().position(|node| choice == Some(node.name()));
         let first = chosen.unwrap_or_else(|| self.next_turn());
-        (0..nodes.len()).map(move |offset| &nodes[(first + offset) % nodes.len()])
+        (0..nodes.len()).map(move |offset| &*nodes[(first + offset) % nodes.len()])
     }
 
     /// The next node that can serve. Skipping others here keeps the load even.
     fn next_turn(&self) -> usize {
-        let nodes = self.fleet.nodes();
+        let nodes = &self.fleet.nodes;
         for _ in nodes {
             let turn = self.turn.fetch_add(1, Ordering::Relaxed) % nodes.len();
             if nodes[turn].unavailable_reason().is_none() {
@@ -95,23 +106,10 @@ fn may_retry(method: &Method, error: &ClientError) -> bool {
     error.is_unsent() || *method == Method::GET
 }
 
-fn delivered(mut answer: Response<Bytes>, skipped: &[String]) -> Response<Bytes> {
-    remove_hop_headers(answer.headers_mut());
-    add_skipped_nodes(&mut answer, skipped);
-    answer
-}
-
-fn refused(status: StatusCode, text: String, skipped: &[String]) -> Response<Bytes> {
+fn refused(status: StatusCode, text: String) -> Response<Bytes> {
     let mut answer = Response::new(Bytes::from(text));
     *answer.status_mut() = status;
-    add_skipped_nodes(&mut answer, skipped);
     answer
-}
-
-fn add_skipped_nodes(answer: &mut Response<Bytes>, skipped: &[String]) {
-    if let (false, Ok(value)) = (skipped.is_empty(), HeaderValue::try_from(skipped.join("; "))) {
-        answer.headers_mut().insert(SKIPPED, value);
-    }
 }
 
 fn remove_hop_headers(headers: &mut HeaderMap) {

@@ -24,7 +24,7 @@ pub(super) struct Event {
 /// The latest events.
 pub(super) struct Journal {
     start: Instant,
-    events: Mutex<(u64, VecDeque<Event>)>,
+    events: Mutex<VecDeque<Event>>,
 }
 
 impl Journal {
@@ -35,18 +35,16 @@ impl Journal {
     pub(super) fn add(&self, node: &str, text: impl Into<String>) {
         let (at_ms, node, text) = (self.now_ms(), node.to_owned(), text.into());
         let mut events = self.events.lock();
-        events.0 += 1;
-        let number = events.0;
-        if events.1.len() == EVENTS_MAX {
-            events.1.pop_front();
+        let number = events.back().map_or(1, |last| last.number + 1);
+        if events.len() == EVENTS_MAX {
+            events.pop_front();
         }
-        events.1.push_back(Event { number, at_ms, node, text });
+        events.push_back(Event { number, at_ms, node, text });
     }
 
     /// Events after `number`, oldest first.
     pub(super) fn after(&self, number: u64) -> Vec<Event> {
-        let events = self.events.lock();
-        events.1.iter().filter(|event| event.number > number).cloned().collect()
+        self.events.lock().iter().filter(|event| event.number > number).cloned().collect()
     }
 
     /// Milliseconds since the demo started.

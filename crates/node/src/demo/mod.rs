@@ -12,8 +12,8 @@
 mod balancer;
 mod fleet;
 mod journal;
+mod node;
 mod page;
-mod process;
 mod serve;
 mod setup;
 mod token;
@@ -25,14 +25,12 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use replica::config::ConfigError;
-use thiserror::Error;
 use tokio::net::TcpListener;
+use tokio::runtime::Builder;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::cert::CertError;
 use crate::cli::DemoArgs;
-use crate::print_line;
+use crate::{Result, print_line, runtime};
 use fleet::Fleet;
 use setup::Setup;
 
@@ -45,50 +43,26 @@ const PAGE_PORT: u16 = 8080;
 /// How long the nodes may take to end.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Why the demo did not start.
-#[derive(Debug, Error)]
-pub(crate) enum DemoError {
-    #[error("--http {port}: cannot listen on 127.0.0.1:{port}: {source}; choose another --http")]
-    Page { port: u16, source: io::Error },
-    #[error("--http {0}: there are not enough ports after it for the nodes; choose a lower one")]
-    Ports(u16),
-    #[error("cannot listen on 127.0.0.1: {0}; the demo needs free ports on loopback")]
-    Loopback(io::Error),
-    #[error("cannot prepare the temporary folder: {0}; set TMPDIR to a writable folder")]
-    Folder(io::Error),
-    #[error("cannot start processes: {0}")]
-    Process(io::Error),
-    #[error(transparent)]
-    Certificates(#[from] CertError),
-    /// The arguments do not form a valid configuration.
-    #[error("--mode {replication}: {source}")]
-    Config { replication: String, source: ConfigError },
-    #[error("cannot start: {0}")]
-    Runtime(io::Error),
-}
-
 /// Runs the demo until a signal ends it.
 ///
 /// # Errors
 /// Returns an error if the demo cannot start.
-pub(crate) fn demo(args: &DemoArgs) -> Result<ExitCode, DemoError> {
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-    runtime.map_err(DemoError::Runtime)?.block_on(run(args))
+pub(crate) fn demo(args: &DemoArgs) -> Result<ExitCode> {
+    runtime(Builder::new_multi_thread())?.block_on(run(args))
 }
 
-async fn run(args: &DemoArgs) -> Result<ExitCode, DemoError> {
+async fn run(args: &DemoArgs) -> Result<ExitCode> {
+    let cannot_start = |error| format!("cannot start processes: {error}");
     // First, so that no signal is missed while the nodes start.
-    let mut signals = StopSignals::listen().map_err(DemoError::Process)?;
+    let mut signals = StopSignals::listen().map_err(cannot_start)?;
     let listener = listen(args.http).await?;
-    let page = listener.local_addr().map_err(DemoError::Loopback)?;
+    let page = listener.local_addr()?;
     let setup = Setup::make(args)?;
-    let fleet = Arc::new(Fleet::start(&setup).map_err(DemoError::Process)?);
+    let fleet = Arc::new(Fleet::start(&setup).map_err(cannot_start)?);
     print_welcome(args, page);
     tokio::select! {
-        result = serve::serve(listener, page, Arc::clone(&fleet)) => {
-            result.map_err(DemoError::Loopback)?;
-        }
-        () = watch::watch(Arc::clone(&fleet)) => {}
+        result = serve::serve(listener, page, Arc::clone(&fleet)) => result?,
+        () = watch::watch(&fleet) => {}
         () = signals.recv() => {}
     }
     print_line("\nStopping the nodes …");
@@ -124,15 +98,20 @@ impl StopSignals {
     }
 }
 
-async fn listen(asked: Option<u16>) -> Result<TcpListener, DemoError> {
+async fn listen(asked: Option<u16>) -> Result<TcpListener> {
     let bind = |port: u16| TcpListener::bind(SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
-    match asked {
-        Some(port) => bind(port).await.map_err(|source| DemoError::Page { port, source }),
-        None => match bind(PAGE_PORT).await {
-            Ok(listener) => Ok(listener),
-            Err(_) => bind(0).await.map_err(DemoError::Loopback),
-        },
-    }
+    let listener = match (asked, bind(asked.unwrap_or(PAGE_PORT)).await) {
+        (_, Ok(listener)) => Ok(listener),
+        (None, Err(_)) => bind(0).await.map_err(|error| no_free_port(&error)),
+        (Some(port), Err(error)) => Err(format!(
+            "--http {port}: cannot listen on 127.0.0.1:{port}: {error}; choose another --http"
+        )),
+    };
+    Ok(listener?)
+}
+
+fn no_free_port(error: &io::Error) -> String {
+    format!("cannot listen on 127.0.0.1: {error}; the demo needs free ports on loopback")
 }
 
 fn print_welcome(args: &DemoArgs, page: SocketAddr) {

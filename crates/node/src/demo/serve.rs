@@ -19,8 +19,8 @@ use tokio::net::TcpListener;
 
 use super::balancer::Balancer;
 use super::fleet::{Fleet, FleetView};
+use super::node::Action;
 use super::page;
-use super::process::Action;
 use super::token::Token;
 
 /// Maximum size of a forwarded form, in bytes.
@@ -110,11 +110,11 @@ async fn act(
         return (StatusCode::FORBIDDEN, "the demo was restarted: reload the page\n")
             .into_response();
     }
-    let node = state.fleet.node(&name);
+    let node = state.fleet.nodes.iter().find(|node| node.name() == name);
     let (Some(node), Some(action)) = (node, Action::parse(&action)) else {
         return (StatusCode::NOT_FOUND, "there is no such node or action\n").into_response();
     };
-    match node.process.act(action) {
+    match node.act(action) {
         Ok(done) => (StatusCode::OK, format!("{name} {done}\n")).into_response(),
         Err(reason) => (StatusCode::CONFLICT, format!("{name}: {reason}\n")).into_response(),
     }

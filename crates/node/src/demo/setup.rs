@@ -10,7 +10,8 @@ use replica::Config;
 use tempfile::TempDir;
 use transport::NodeName;
 
-use super::DemoError;
+use super::no_free_port;
+use crate::Result;
 use crate::cert::{self, MemberAddress};
 use crate::cli::{AuthorityArgs, DemoArgs, IssueArgs, NodeArgs};
 
@@ -42,13 +43,15 @@ pub(super) struct NodeSetup {
 }
 
 impl Setup {
-    pub(super) fn make(args: &DemoArgs) -> Result<Self, DemoError> {
+    pub(super) fn make(args: &DemoArgs) -> Result<Self> {
         let folder = tempfile::Builder::new().prefix("replica-demo-").tempdir();
-        let folder = folder.map_err(DemoError::Folder)?;
-        let members = members(args.nodes).map_err(DemoError::Loopback)?;
+        let folder = folder.map_err(|error| {
+            format!("cannot prepare the temporary folder: {error}; set TMPDIR to a writable folder")
+        })?;
+        let members = members(args.nodes)?;
         let http = http_addresses(args)?;
         let ca = folder.path().join("ca");
-        let cluster = CLUSTER.parse().map_err(invalid).map_err(DemoError::Folder)?;
+        let cluster = CLUSTER.parse()?;
         cert::authority(&AuthorityArgs { cluster, out: ca.clone(), days: DAYS })?;
         let mut nodes = Vec::new();
         for (member, http) in members.iter().zip(http) {
@@ -62,28 +65,31 @@ impl Setup {
 
 /// Names and addresses. The system chooses the ports. They stay bound until all are known, and are
 /// free again when the nodes start.
-fn members(count: u8) -> io::Result<Vec<MemberAddress>> {
+fn members(count: u8) -> Result<Vec<MemberAddress>> {
     let bind = |_| UdpSocket::bind((Ipv4Addr::LOCALHOST, 0));
     let sockets: io::Result<Vec<UdpSocket>> = (0..count).map(bind).collect();
     let mut members = Vec::new();
-    for (number, socket) in (1..).zip(&sockets?) {
-        let name = format!("n{number}").parse().map_err(invalid)?;
+    for (number, socket) in (1..).zip(&sockets.map_err(|error| no_free_port(&error))?) {
+        let name = format!("n{number}").parse()?;
         members.push(MemberAddress { name, address: socket.local_addr()?.to_string() });
     }
     Ok(members)
 }
 
 /// Addresses of the nodes: the ports after the page's, or any free ones, chosen as in [`members`].
-fn http_addresses(args: &DemoArgs) -> Result<Vec<SocketAddr>, DemoError> {
+fn http_addresses(args: &DemoArgs) -> Result<Vec<SocketAddr>> {
     if let Some(page) = args.http {
-        let port = |number| page.checked_add(number).ok_or(DemoError::Ports(page));
+        let too_high = format!(
+            "--http {page}: there are not enough ports after it for the nodes; choose a lower one"
+        );
+        let port = |number| page.checked_add(number).ok_or(too_high.as_str());
         let address = |number| Ok((Ipv4Addr::LOCALHOST, port(number)?).into());
         return (1..=args.nodes.into()).map(address).collect();
     }
     let bind = |_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0));
     let listeners: io::Result<Vec<TcpListener>> = (0..args.nodes).map(bind).collect();
     let addresses = listeners.and_then(|all| all.iter().map(TcpListener::local_addr).collect());
-    addresses.map_err(DemoError::Loopback)
+    addresses.map_err(|error| no_free_port(&error).into())
 }
 
 fn make_node(
@@ -92,7 +98,7 @@ fn make_node(
     members: &[MemberAddress],
     issue: IssueArgs,
     http: SocketAddr,
-) -> Result<NodeSetup, DemoError> {
+) -> Result<NodeSetup> {
     let config = issue.out.join(cert::NODE_CONFIG);
     let name = member.name.clone();
     let args = NodeArgs {
@@ -116,13 +122,8 @@ fn make_node(
     // Check here, so that an error is reported once instead of once per node.
     Config::load_with(&[&config], &variables)
         .and_then(|config| config.check_start(&name))
-        .map_err(|source| DemoError::Config { replication: demo.replication.clone(), source })?;
+        .map_err(|error| format!("--mode {}: {error}", demo.replication))?;
     Ok(NodeSetup { name, http, config, variables })
-}
-
-/// The names of the demo are always valid.
-fn invalid(error: transport::NameError) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidInput, error)
 }
 
 #[cfg(test)]

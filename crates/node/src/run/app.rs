@@ -1,10 +1,9 @@
 //! The settings of this program in the `[app]` section.
 
-use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
 
 use serde::Deserialize;
-use serde::de::{Deserializer, Error, Visitor};
+use serde::de::{Deserializer, Error as _, Unexpected};
 
 /// Default port of `app.http`.
 pub(crate) const HTTP_PORT: u16 = 8080;
@@ -34,19 +33,7 @@ impl App {
 }
 
 fn address<'de, D: Deserializer<'de>>(deserializer: D) -> Result<SocketAddr, D::Error> {
-    struct Address;
-
-    impl Visitor<'_> for Address {
-        type Value = SocketAddr;
-
-        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-            f.write_str("an IP address and a port, such as \"127.0.0.1:8080\" or \"[::1]:8080\"")
-        }
-
-        fn visit_str<E: Error>(self, text: &str) -> Result<SocketAddr, E> {
-            text.parse().map_err(|_| E::invalid_value(serde::de::Unexpected::Str(text), &self))
-        }
-    }
-
-    deserializer.deserialize_str(Address)
+    let expected = "an IP address and a port, such as \"127.0.0.1:8080\" or \"[::1]:8080\"";
+    SocketAddr::deserialize(deserializer)
+        .map_err(|_| D::Error::invalid_value(Unexpected::Other("another value"), &expected))
 }

@@ -1,6 +1,6 @@
 //! Shutdown: what a draining node waits for.
 
-use std::io::{self, Read as _};
+use std::io;
 use std::process;
 use std::time::{Duration, Instant};
 
@@ -23,16 +23,9 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// gone.
 pub(super) fn end_with_stdin() {
     std::thread::spawn(|| {
-        let mut bytes = [0; 1024];
-        let mut stdin = io::stdin().lock();
-        loop {
-            match stdin.read(&mut bytes) {
-                Ok(0) => process::exit(STATUS_ABANDONED),
-                Ok(_) => {}
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(_) => process::exit(STATUS_ABANDONED),
-            }
-        }
+        // An error also means that the input is gone.
+        let _ = io::copy(&mut io::stdin().lock(), &mut io::sink());
+        process::exit(STATUS_ABANDONED)
     });
 }
 

@@ -1,4 +1,4 @@
-//! One node of the demo: its process, across restarts, and the actions on it.
+//! One node of the demo: its process across restarts, its status, and the actions on it.
 
 use std::net::SocketAddr;
 use std::process::{ExitStatus, Stdio};
@@ -8,6 +8,7 @@ use std::time::Instant;
 use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, kill_process};
 use serde::Serialize;
+use serde_json::Value;
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, BufReader};
 use tokio::process::{Child, ChildStdin, Command};
 
@@ -19,7 +20,7 @@ use crate::print_line;
 const LINE_CHARS_MAX: usize = 300;
 
 /// State of a process.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Phase {
     /// Started, but not ready yet.
@@ -31,6 +32,7 @@ pub(super) enum Phase {
     /// Asked to end.
     Ending,
     /// There is no process.
+    #[default]
     Dead,
 }
 
@@ -56,12 +58,13 @@ impl Action {
 }
 
 /// A node and its process.
-pub(super) struct Process {
+pub(super) struct Node {
     setup: NodeSetup,
     journal: Arc<Journal>,
     state: Mutex<State>,
 }
 
+#[derive(Default)]
 struct State {
     phase: Phase,
     /// `None` if there is no process.
@@ -70,29 +73,27 @@ struct State {
     stdin: Option<ChildStdin>,
     /// Restart the process once it has ended.
     start_again: bool,
-    started: Instant,
     /// The last line on its standard error.
     last_line: String,
+    /// Whether it answered the last request for its status.
+    answers: bool,
+    /// The last response to `/status.json`.
+    status: Option<Value>,
 }
 
-/// The state of a process as the page shows it.
-#[derive(Debug, Clone, Serialize)]
-pub(super) struct ProcessView {
-    pub(super) phase: Phase,
-    pub(super) pid: Option<i32>,
+/// The state of a node as the page shows it.
+#[derive(Serialize)]
+pub(super) struct NodeView {
+    name: String,
+    phase: Phase,
+    pid: Option<i32>,
+    answers: bool,
+    status: Option<Value>,
 }
 
-impl Process {
+impl Node {
     pub(super) fn new(setup: NodeSetup, journal: Arc<Journal>) -> Arc<Self> {
-        let state = State {
-            phase: Phase::Dead,
-            pid: None,
-            stdin: None,
-            start_again: false,
-            started: Instant::now(),
-            last_line: String::new(),
-        };
-        Arc::new(Self { setup, journal, state: Mutex::new(state) })
+        Arc::new(Self { setup, journal, state: Mutex::default() })
     }
 
     pub(super) fn name(&self) -> &str {
@@ -103,10 +104,34 @@ impl Process {
         self.setup.http
     }
 
-    pub(super) fn view(&self) -> ProcessView {
+    pub(super) fn phase(&self) -> Phase {
+        self.state.lock().phase
+    }
+
+    pub(super) fn view(&self) -> NodeView {
+        let State { phase, pid, answers, ref status, .. } = *self.state.lock();
+        let pid = pid.map(|pid| pid.as_raw_nonzero().get());
+        NodeView { name: self.name().to_owned(), phase, pid, answers, status: status.clone() }
+    }
+
+    /// Stores the response to the last status request; `None` if there was none.
+    pub(super) fn record_status(&self, status: Option<Value>) {
+        let mut state = self.state.lock();
+        state.answers = status.is_some();
+        state.status = status.or_else(|| state.status.take());
+    }
+
+    /// Why the node cannot serve requests; `None` if it can.
+    pub(super) fn unavailable_reason(&self) -> Option<&'static str> {
         let state = self.state.lock();
-        let pid = state.pid.map(|pid| pid.as_raw_nonzero().get());
-        ProcessView { phase: state.phase, pid }
+        match state.phase {
+            Phase::Up if state.answers => None,
+            Phase::Up => Some("does not answer"),
+            Phase::Starting => Some("is starting"),
+            Phase::Paused => Some("is paused"),
+            Phase::Ending => Some("is stopping"),
+            Phase::Dead => Some("is dead"),
+        }
     }
 
     /// Starts the process if there is none. A task follows it until it ends.
@@ -119,7 +144,6 @@ impl Process {
         state.pid = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
         state.phase = Phase::Starting;
         state.stdin = child.stdin.take();
-        state.started = Instant::now();
         state.start_again = false;
         state.last_line.clear();
         drop(state);
@@ -194,11 +218,12 @@ impl Process {
     }
 
     async fn follow(self: Arc<Self>, mut child: Child) {
+        let started = Instant::now();
         let lines = (child.stdout.take(), child.stderr.take());
         let (status, (), ()) = tokio::join!(
             child.wait(),
-            self.read(lines.0, Self::handle_line),
-            self.read(lines.1, Self::handle_log_line)
+            read_lines(lines.0, |line| self.handle_line(line, started)),
+            read_lines(lines.1, |line| self.handle_log_line(line))
         );
         let start_again = self.handle_end(status.ok());
         if start_again && let Err(error) = self.start() {
@@ -206,15 +231,7 @@ impl Process {
         }
     }
 
-    async fn read(&self, stream: Option<impl AsyncRead + Unpin>, handle: fn(&Self, &str)) {
-        let Some(stream) = stream else { return };
-        let mut lines = BufReader::new(stream).lines();
-        while let Ok(Some(line)) = lines.next_line().await {
-            handle(self, &line);
-        }
-    }
-
-    fn handle_line(&self, line: &str) {
+    fn handle_line(&self, line: &str, started: Instant) {
         if !line.starts_with("ready ") {
             return;
         }
@@ -222,9 +239,8 @@ impl Process {
         if state.phase == Phase::Starting {
             state.phase = Phase::Up;
         }
-        let took = state.started.elapsed().as_millis();
         drop(state);
-        self.journal.add(self.name(), format!("ready after {took} ms"));
+        self.journal.add(self.name(), format!("ready after {} ms", started.elapsed().as_millis()));
     }
 
     fn handle_log_line(&self, line: &str) {
@@ -253,5 +269,13 @@ impl Process {
         }
         self.journal.add(self.name(), text);
         start_again
+    }
+}
+
+async fn read_lines(stream: Option<impl AsyncRead + Unpin>, handle: impl Fn(&str)) {
+    let Some(stream) = stream else { return };
+    let mut lines = BufReader::new(stream).lines();
+    while let Ok(Some(line)) = lines.next_line().await {
+        handle(&line);
     }
 }
