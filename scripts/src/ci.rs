@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 
 use crate::tidy;
-use crate::workspace::{Workspace, is_strict, status};
+use crate::workspace::{Workspace, status};
 
 /// Result of a step.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,24 +21,15 @@ enum Outcome {
     NotChecked(&'static str),
 }
 
-struct Step {
-    name: &'static str,
-    run: fn(&Workspace) -> Result<Outcome>,
-}
+type Step = fn(&Workspace) -> Result<Outcome>;
 
-struct Report {
-    name: &'static str,
-    outcome: Outcome,
-    took: Duration,
-}
-
-const STEPS: [Step; 6] = [
-    Step { name: "fmt", run: format },
-    Step { name: "clippy", run: clippy },
-    Step { name: "tidy", run: tidy },
-    Step { name: "docs", run: docs },
-    Step { name: "licences", run: licences },
-    Step { name: "advisories", run: advisories },
+const STEPS: [(&str, Step); 6] = [
+    ("fmt", |workspace| cargo(workspace, "fmt --all --check")),
+    ("clippy", |workspace| cargo(workspace, "clippy --workspace --all-targets -- -D warnings")),
+    ("tidy", |workspace| Ok(passed_if(tidy::run(workspace)? == ExitCode::SUCCESS))),
+    ("docs", docs),
+    ("licences", |workspace| cargo_deny(workspace, "check licenses bans sources")),
+    ("advisories", advisories),
 ];
 
 /// Runs all steps, even after a failure, and prints a table of the results.
@@ -46,18 +37,19 @@ const STEPS: [Step; 6] = [
 /// # Errors
 /// Returns an error if a standard Rust tool cannot be started.
 pub(crate) fn check(workspace: &Workspace) -> Result<ExitCode> {
-    let mut reports = Vec::new();
-    for step in STEPS {
-        println!("--- {}", step.name);
+    let mut table = format!("{:<12}{:<13}{:>8}\n", "step", "result", "seconds");
+    let mut failed = false;
+    for (name, step) in STEPS {
+        println!("--- {name}");
         let started = Instant::now();
-        let outcome = (step.run)(workspace)?;
+        let outcome = step(workspace)?;
         if let Outcome::NotChecked(reason) = outcome {
-            println!("{} NOT checked\n  {reason}", step.name);
+            println!("{name} NOT checked\n  {reason}");
         }
-        reports.push(Report { name: step.name, outcome, took: started.elapsed() });
+        failed |= outcome == Outcome::Failed;
+        table += &row(name, &outcome, started.elapsed());
     }
-    print!("\n{}", table(&reports));
-    let failed = reports.iter().any(|report| report.outcome == Outcome::Failed);
+    print!("\n{table}");
     Ok(if failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
@@ -66,24 +58,10 @@ pub(crate) fn check(workspace: &Workspace) -> Result<ExitCode> {
 /// # Errors
 /// Returns an error if cargo cannot be started.
 pub(crate) fn fix(workspace: &Workspace) -> Result<ExitCode> {
-    let clippy =
-        ["clippy", "--fix", "--allow-dirty", "--allow-staged", "--workspace", "--all-targets"];
-    let fixed = cargo(workspace, &clippy)?;
-    let formatted = cargo(workspace, &["fmt", "--all"])?;
+    let clippy = "clippy --fix --allow-dirty --allow-staged --workspace --all-targets";
+    let (fixed, formatted) = (cargo(workspace, clippy)?, cargo(workspace, "fmt --all")?);
     let passed = [fixed, formatted].iter().all(|outcome| *outcome == Outcome::Passed);
     Ok(if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
-}
-
-fn format(workspace: &Workspace) -> Result<Outcome> {
-    cargo(workspace, &["fmt", "--all", "--check"])
-}
-
-fn clippy(workspace: &Workspace) -> Result<Outcome> {
-    cargo(workspace, &["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"])
-}
-
-fn tidy(workspace: &Workspace) -> Result<Outcome> {
-    Ok(passed_if(tidy::run(workspace)? == ExitCode::SUCCESS))
 }
 
 fn docs(workspace: &Workspace) -> Result<Outcome> {
@@ -91,22 +69,12 @@ fn docs(workspace: &Workspace) -> Result<Outcome> {
     Ok(passed_if(status(command.env("RUSTDOCFLAGS", "-D warnings"))?.success()))
 }
 
-fn licences(workspace: &Workspace) -> Result<Outcome> {
-    if !has_cargo_deny(workspace) {
-        return Ok(without_cargo_deny());
-    }
-    cargo(workspace, &["deny", "check", "licenses", "bans", "sources"])
-}
-
 /// Does not download the database, so the result depends on the local copy.
 fn advisories(workspace: &Workspace) -> Result<Outcome> {
-    if !has_cargo_deny(workspace) {
-        return Ok(without_cargo_deny());
-    }
-    if !has_advisory_database() {
+    if has_cargo_deny(workspace) && !has_advisory_database() {
         return Ok(Outcome::NotChecked("no advisory database here; `cargo deny fetch db` gets it"));
     }
-    cargo(workspace, &["deny", "--offline", "check", "advisories"])
+    cargo_deny(workspace, "--offline check advisories")
 }
 
 fn has_cargo_deny(workspace: &Workspace) -> bool {
@@ -114,12 +82,15 @@ fn has_cargo_deny(workspace: &Workspace) -> bool {
 }
 
 /// In continuous integration, a missing tool is a failure.
-fn without_cargo_deny() -> Outcome {
-    if is_strict() {
-        println!("cargo-deny is not installed, which CI=true demands");
-        return Outcome::Failed;
+fn cargo_deny(workspace: &Workspace, arguments: &str) -> Result<Outcome> {
+    if has_cargo_deny(workspace) {
+        return cargo(workspace, &format!("deny {arguments}"));
     }
-    Outcome::NotChecked("cargo-deny is not installed: `cargo install --locked cargo-deny`")
+    if env::var_os("CI").is_some_and(|value| value == "true") {
+        println!("cargo-deny is not installed, which CI=true demands");
+        return Ok(Outcome::Failed);
+    }
+    Ok(Outcome::NotChecked("cargo-deny is not installed: `cargo install --locked cargo-deny`"))
 }
 
 /// True if cargo-deny has a database in its default folder. A failed download leaves an empty
@@ -135,25 +106,21 @@ fn has_advisory_database() -> bool {
     })
 }
 
-fn cargo(workspace: &Workspace, arguments: &[&str]) -> Result<Outcome> {
-    Ok(passed_if(status(&mut workspace.command("cargo", arguments))?.success()))
+fn cargo(workspace: &Workspace, arguments: &str) -> Result<Outcome> {
+    Ok(passed_if(status(workspace.command("cargo", &[]).args(arguments.split(' ')))?.success()))
 }
 
 fn passed_if(passed: bool) -> Outcome {
     if passed { Outcome::Passed } else { Outcome::Failed }
 }
 
-fn table(reports: &[Report]) -> String {
-    let mut text = format!("{:<12}{:<13}{:>8}\n", "step", "result", "seconds");
-    for report in reports {
-        let result = match report.outcome {
-            Outcome::Passed => "ok",
-            Outcome::Failed => "FAILED",
-            Outcome::NotChecked(_) => "not checked",
-        };
-        text += &format!("{:<12}{result:<13}{:>8.1}\n", report.name, report.took.as_secs_f64());
-    }
-    text
+fn row(name: &str, outcome: &Outcome, took: Duration) -> String {
+    let result = match outcome {
+        Outcome::Passed => "ok",
+        Outcome::Failed => "FAILED",
+        Outcome::NotChecked(_) => "not checked",
+    };
+    format!("{name:<12}{result:<13}{:>8.1}\n", took.as_secs_f64())
 }
 
 #[cfg(test)]
@@ -162,16 +129,9 @@ mod tests {
 
     #[test]
     fn the_table_distinguishes_not_checked_from_passed() {
-        let report = |name, outcome| Report { name, outcome, took: Duration::from_millis(1_250) };
-        let reports = [
-            report("fmt", Outcome::Passed),
-            report("docs", Outcome::Failed),
-            report("advisories", Outcome::NotChecked("no database")),
-        ];
-        let text = table(&reports);
-        let lines: Vec<&str> = text.lines().collect();
-        assert_eq!(lines[1], "fmt         ok                1.2");
-        assert_eq!(lines[2], "docs        FAILED            1.2");
-        assert_eq!(lines[3], "advisories  not checked       1.2");
+        let row = |outcome| row("docs", &outcome, Duration::from_millis(1_250));
+        assert_eq!(row(Outcome::Passed), "docs        ok                1.2\n");
+        assert_eq!(row(Outcome::Failed), "docs        FAILED            1.2\n");
+        assert_eq!(row(Outcome::NotChecked("no database")), "docs        not checked       1.2\n");
     }
 }

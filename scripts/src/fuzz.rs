@@ -12,6 +12,7 @@ use crate::workspace::{Workspace, status};
 /// Limit of `--minutes` against typing errors: one day.
 const MINUTES_MAX: u64 = 24 * 60;
 
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Target {
     folder: PathBuf,
     name: String,
@@ -26,7 +27,7 @@ pub(crate) fn run(workspace: &Workspace, minutes: u64, only: Option<&str>) -> Re
     ensure!((1..=MINUTES_MAX).contains(&minutes), "--minutes takes 1 to {MINUTES_MAX}");
     let mut targets = targets(workspace.root())?;
     targets.retain(|target| only.is_none_or(|name| target.name == name));
-    ensure!(!targets.is_empty(), "no such fuzz target in crates/*/fuzz/Cargo.toml");
+    ensure!(!targets.is_empty(), "no such fuzz target in crates/*/fuzz/fuzz_targets");
     demand_tools(workspace)?;
     let mut failed = Vec::new();
     for target in &targets {
@@ -68,35 +69,19 @@ fn run_target(workspace: &Workspace, target: &Target, minutes: u64) -> Result<bo
     Ok(status(&mut command)?.success())
 }
 
-/// All `[[bin]]` entries of `crates/*/fuzz/Cargo.toml`, ordered by folder.
+/// All files `crates/*/fuzz/fuzz_targets/NAME.rs`, ordered by folder.
 fn targets(root: &Path) -> Result<Vec<Target>> {
-    let crates = root.join("crates");
-    let entries =
-        fs::read_dir(&crates).with_context(|| format!("cannot list {}", crates.display()))?;
-    let mut folders = Vec::new();
-    for entry in entries {
-        let folder = entry?.path().join("fuzz");
-        if folder.join("Cargo.toml").is_file() {
-            folders.push(folder);
+    let mut targets = Vec::new();
+    for package in fs::read_dir(root.join("crates")).context("cannot list crates/")? {
+        let folder = package?.path().join("fuzz");
+        for file in fs::read_dir(folder.join("fuzz_targets")).into_iter().flatten() {
+            if let Some(name) = file?.file_name().to_string_lossy().strip_suffix(".rs") {
+                targets.push(Target { folder: folder.clone(), name: name.to_owned() });
+            }
         }
     }
-    folders.sort();
-    let mut targets = Vec::new();
-    for folder in folders {
-        let names = target_names(&folder.join("Cargo.toml"))?;
-        targets.extend(names.into_iter().map(|name| Target { folder: folder.clone(), name }));
-    }
+    targets.sort();
     Ok(targets)
-}
-
-fn target_names(manifest: &Path) -> Result<Vec<String>> {
-    let text = fs::read_to_string(manifest)
-        .with_context(|| format!("cannot read {}", manifest.display()))?;
-    let table: toml::Table =
-        text.parse().with_context(|| format!("cannot parse {}", manifest.display()))?;
-    let programs = table.get("bin").and_then(toml::Value::as_array);
-    let names = programs.into_iter().flatten().filter_map(|program| program.get("name")?.as_str());
-    Ok(names.map(str::to_owned).collect())
 }
 
 #[cfg(test)]
@@ -106,11 +91,10 @@ mod tests {
     #[test]
     fn targets_are_found_in_every_fuzz_folder() {
         let root = tempfile::tempdir().unwrap();
-        for (name, programs) in [("b", "[[bin]]\nname = \"two\""), ("a", "[[bin]]\nname = \"one\"")]
-        {
-            let folder = root.path().join("crates").join(name).join("fuzz");
+        for (package, file) in [("b", "two.rs"), ("a", "one.rs")] {
+            let folder = root.path().join("crates").join(package).join("fuzz/fuzz_targets");
             fs::create_dir_all(&folder).unwrap();
-            fs::write(folder.join("Cargo.toml"), programs).unwrap();
+            fs::write(folder.join(file), "").unwrap();
         }
         fs::create_dir_all(root.path().join("crates/plain")).unwrap();
         let found = targets(root.path()).unwrap();

@@ -65,8 +65,3 @@ pub(crate) fn exit_code(status: ExitStatus) -> ExitCode {
     let code = status.code().and_then(|code| u8::try_from(code).ok());
     code.map_or(ExitCode::FAILURE, ExitCode::from)
 }
-
-/// True in continuous integration, where a missing tool is a failure.
-pub(crate) fn is_strict() -> bool {
-    env::var_os("CI").is_some_and(|value| value == "true")
-}
