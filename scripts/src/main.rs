@@ -62,7 +62,7 @@ fn run(task: &Task) -> Result<ExitCode> {
         Task::Fix => ci::fix(&workspace),
         Task::Tidy { bless } => {
             if *bless {
-                tidy::bless(&workspace)?;
+                tidy::bless(workspace.root())?;
             }
             tidy::run(&workspace)
         }

@@ -20,6 +20,7 @@ use std::process::ExitCode;
 use anyhow::Result;
 
 use crate::workspace::Workspace;
+pub(crate) use message_hash::bless;
 use tree::Tree;
 
 /// A violation of a rule.
@@ -46,28 +47,20 @@ impl Display for Finding {
     }
 }
 
-struct Check {
-    name: &'static str,
-    run: fn(&Tree) -> Vec<Finding>,
-}
+type Check = fn(&Tree) -> Vec<Finding>;
 
-const CHECKS: [Check; 9] = [
-    Check { name: "crate edges", run: manifest::check },
-    Check { name: "determinism fence", run: fence::check },
-    Check { name: "fenced words", run: vocabulary::check },
-    Check { name: "file layout", run: layout::check },
-    Check { name: "rule citations", run: rules::check },
-    Check { name: "hash of message.rs", run: message_hash::check },
-    Check { name: "named tests", run: named_tests::check },
-    Check { name: "paths and markers", run: paths_and_markers },
-    Check { name: "test switches", run: switches::check },
+const CHECKS: [(&str, Check); 10] = [
+    ("crate edges", manifest::check),
+    ("determinism fence", fence::check),
+    ("fenced words", vocabulary::check),
+    ("file layout", layout::check),
+    ("rule citations", rules::check),
+    ("hash of message.rs", message_hash::check),
+    ("named tests", named_tests::check),
+    ("paths", paths::check),
+    ("markers", markers::check),
+    ("test switches", switches::check),
 ];
-
-fn paths_and_markers(tree: &Tree) -> Vec<Finding> {
-    let mut findings = paths::check(tree);
-    findings.extend(markers::check(tree));
-    findings
-}
 
 /// Prints all findings, and a summary for each check.
 ///
@@ -76,22 +69,14 @@ fn paths_and_markers(tree: &Tree) -> Vec<Finding> {
 pub(crate) fn run(workspace: &Workspace) -> Result<ExitCode> {
     let tree = Tree::load(workspace.root())?;
     let mut total = 0;
-    for check in CHECKS {
-        let mut findings = (check.run)(&tree);
+    for (name, check) in CHECKS {
+        let mut findings = check(&tree);
         findings.sort();
         for finding in &findings {
             println!("{finding}");
         }
-        println!("tidy: {}: {} findings", check.name, findings.len());
+        println!("tidy: {name}: {} findings", findings.len());
         total += findings.len();
     }
     Ok(if total == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
-}
-
-/// Writes the current hash of message.rs to the document.
-///
-/// # Errors
-/// Returns an error if a file is missing, or if the document has no line for the hash.
-pub(crate) fn bless(workspace: &Workspace) -> Result<()> {
-    message_hash::bless(workspace.root())
 }

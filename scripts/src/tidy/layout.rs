@@ -13,7 +13,7 @@ pub(super) fn check(tree: &Tree) -> Vec<Finding> {
             let message = "the first line says what the file is for: `//! …`";
             findings.push(Finding::new(&file.path, 1, message));
         }
-        let lines = rust.lines_without_tests();
+        let lines = file.numbered().filter(|(line, _)| !rust.is_test_line(*line)).count();
         if lines > LINES_MAX {
             let message = format!("{lines} lines without tests, at most {LINES_MAX}");
             findings.push(Finding::new(&file.path, 0, message));

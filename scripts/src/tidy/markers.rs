@@ -1,8 +1,7 @@
 //! Checks that there are no markers of unfinished work; open work belongs into issues.
 
 use super::Finding;
-use super::rust_source::RustSource;
-use super::tree::{File, Tree};
+use super::tree::Tree;
 
 const MACROS: [&str; 2] = ["todo", "unimplemented"];
 const MARKERS: [&str; 3] = ["FIXME", "XXX", "TODO"];
@@ -10,38 +9,27 @@ const MARKERS: [&str; 3] = ["FIXME", "XXX", "TODO"];
 pub(super) fn check(tree: &Tree) -> Vec<Finding> {
     let mut findings = Vec::new();
     for file in tree.files() {
-        match &file.rust {
-            Some(rust) => findings.extend(check_rust(file, rust)),
-            None => findings.extend(check_text(file)),
+        let left_over =
+            |line, word: &str| Finding::new(&file.path, line, format!("`{word}` is left over"));
+        let marked = |(line, text): (usize, &str)| {
+            let mut words = text.split(|character: char| !character.is_alphanumeric());
+            Some(left_over(line, words.find(|word| MARKERS.contains(word))?))
+        };
+        if let Some(rust) = &file.rust {
+            let macros = rust
+                .words()
+                .filter(|word| MACROS.contains(&word.text) && word.after.starts_with('!'));
+            findings.extend(macros.map(|word| left_over(word.line, &format!("{}!", word.text))));
+            findings.extend(
+                rust.comments.iter().filter_map(|comment| marked((comment.line, &comment.text))),
+            );
+        } else {
+            // Markdown may mention a marker in a code span.
+            let has_span = |line: &str| file.path.ends_with(".md") && line.contains('`');
+            findings.extend(file.numbered().filter(|(_, line)| !has_span(line)).filter_map(marked));
         }
     }
     findings
-}
-
-fn check_rust(file: &File, rust: &RustSource) -> Vec<Finding> {
-    let words = rust.words();
-    let macros =
-        words.iter().filter(|word| MACROS.contains(&word.text) && word.after.starts_with('!'));
-    let mut findings: Vec<Finding> = macros
-        .map(|word| Finding::new(&file.path, word.line, format!("`{}!` is left over", word.text)))
-        .collect();
-    for comment in rust.comments() {
-        findings.extend(marked(file, comment.line, &comment.text));
-    }
-    findings
-}
-
-/// Markdown may mention a marker in a code span.
-fn check_text(file: &File) -> Vec<Finding> {
-    let has_spans = file.path.ends_with(".md");
-    let lines = file.numbered().filter(|(_, line)| !(has_spans && line.contains('`')));
-    lines.filter_map(|(number, line)| marked(file, number, line)).collect()
-}
-
-fn marked(file: &File, number: usize, line: &str) -> Option<Finding> {
-    let mut words = line.split(|character: char| !character.is_alphanumeric());
-    let word = words.find(|word| MARKERS.contains(word))?;
-    Some(Finding::new(&file.path, number, format!("`{word}` is left over")))
 }
 
 #[cfg(test)]

@@ -37,7 +37,7 @@ pub(super) fn check(tree: &Tree) -> Vec<Finding> {
 /// # Errors
 /// Returns an error if a file cannot be read or written, or if the document has no line for the
 /// hash.
-pub(super) fn bless(root: &Path) -> Result<()> {
+pub(crate) fn bless(root: &Path) -> Result<()> {
     let read = |path: &str| {
         fs::read_to_string(root.join(path)).with_context(|| format!("cannot read {path}"))
     };

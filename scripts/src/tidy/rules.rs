@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Finding;
-use super::rust_source::{Comment, RustSource};
+use super::rust_source::RustSource;
 use super::tree::{File, Tree};
 
 const DOCUMENT: &str = "docs/protocol.md";
@@ -40,7 +40,8 @@ pub(super) fn check(tree: &Tree) -> Vec<Finding> {
         return Vec::new();
     };
     let (rules, mut findings) = rules(document);
-    let citations: Vec<Citation<'_>> = tree.files().iter().flat_map(citations).collect();
+    let files = tree.rust().filter(|(file, _)| !file.path.starts_with("scripts/"));
+    let citations: Vec<_> = files.flat_map(|(file, rust)| citations(file, rust)).collect();
     for Citation { path, line, id, name, .. } in &citations {
         let message = match (rules.get(id), name) {
             (None, _) => format!("{DOCUMENT} has no rule {id}"),
@@ -101,71 +102,51 @@ fn is_name(text: &str) -> bool {
     words.len() > 1 && words.iter().all(is_word)
 }
 
-fn citations(file: &File) -> Vec<Citation<'_>> {
-    let texts: Vec<(usize, &str, bool)> = match &file.rust {
-        _ if file.path.starts_with("scripts/") => return Vec::new(),
-        Some(rust) => rust_comments(file, rust),
-        None => return Vec::new(),
-    };
+fn citations<'a>(file: &'a File, rust: &'a RustSource) -> Vec<Citation<'a>> {
+    // The checks of the simulator are tests of the protocol, although they are not test code.
     let is_checker = file.path.starts_with("crates/sim/");
-    let side = |says_tests, is_test| match (says_tests, is_test) {
-        (true, true) => Side::Test,
-        // The checks of the simulator are tests of the protocol, although they are not test code.
-        (true, false) if is_checker => Side::Test,
-        (false, false) => Side::Code,
-        (true, false) | (false, true) => Side::Neither,
-    };
-    // A citation may continue on the next line of the comment.
     let mut citations = Vec::new();
-    for block in texts.chunk_by(|(before, ..), (line, ..)| before + 1 == *line) {
-        let is_test = block.first().is_some_and(|(_, _, is_test)| *is_test);
+    // A citation may continue on the next line of the comment.
+    for block in rust.comments.chunk_by(|before, comment| before.line + 1 == comment.line) {
+        let is_test = file.is_test() || rust.is_test_line(block[0].line);
         let words: Vec<(usize, &str)> = block
             .iter()
-            .flat_map(|(line, text, _)| text.split_whitespace().map(move |word| (*line, word)))
+            .flat_map(|comment| comment.text.split_whitespace().map(|word| (comment.line, word)))
             .filter(|(_, word)| !matches!(*word, "//" | "///" | "//!"))
             .collect();
-        for (line, id, name, says_tests) in cited(&words) {
-            citations.push(Citation {
-                path: &file.path,
-                line,
-                id,
-                name,
-                side: side(says_tests, is_test),
-            });
+        for (position, &(line, word)) in words.iter().enumerate() {
+            let word = word.trim_start_matches(|character: char| !character.is_alphanumeric());
+            if !matches!(word, "Rule" | "rule" | "Rules" | "rules") {
+                continue;
+            }
+            let says_tests = position > 0 && words[position - 1].1.ends_with("Tests");
+            let side = match says_tests {
+                true if is_test || is_checker => Side::Test,
+                false if !is_test => Side::Code,
+                _ => Side::Neither,
+            };
+            for (id, name) in listed_rules(&words[position + 1..]) {
+                citations.push(Citation { path: &file.path, line, id, name, side });
+            }
         }
     }
     citations
 }
 
-fn rust_comments<'a>(file: &File, rust: &'a RustSource) -> Vec<(usize, &'a str, bool)> {
-    let is_test = |line| file.is_test() || rust.is_test_line(line);
-    let text = |Comment { line, text }: &'a Comment| (*line, text.as_str(), is_test(*line));
-    rust.comments().iter().map(text).collect()
-}
-
-/// Line, id and name of each rule after `Rule` or `Rules` (upper or lower case), and whether
-/// `Tests` precedes it. Lists may contain `,`, `and` and `or`.
-fn cited<'a>(words: &[(usize, &'a str)]) -> Vec<(usize, &'a str, Option<&'a str>, bool)> {
-    let mut found = Vec::new();
-    for (position, (line, word)) in words.iter().enumerate() {
-        let word = word.trim_start_matches(|character: char| !character.is_alphanumeric());
-        if !matches!(word, "Rule" | "rule" | "Rules" | "rules") {
-            continue;
+/// Id and name of each rule at the start of `words`. Lists may contain `,`, `and` and `or`.
+fn listed_rules<'a>(words: &[(usize, &'a str)]) -> Vec<(&'a str, Option<&'a str>)> {
+    let (mut found, mut name) = (Vec::new(), None);
+    for (_, word) in words {
+        let (core, tail) = core_and_tail(word);
+        if is_id(core) {
+            found.push((core, name.take()));
+        } else if is_name(core) {
+            name = Some(core);
+        } else if !matches!(core, "and" | "or") {
+            break;
         }
-        let says_tests = position > 0 && words[position - 1].1.ends_with("Tests");
-        let mut name = None;
-        for (_, word) in &words[position + 1..] {
-            let (core, tail) = core_and_tail(word);
-            if is_id(core) {
-                found.push((*line, core, name.take(), says_tests));
-            } else if is_name(core) {
-                name = Some(core);
-            } else if !matches!(core, "and" | "or") {
-                break;
-            }
-            if tail.starts_with(['.', ':', ';', ')']) {
-                break;
-            }
+        if tail.starts_with(['.', ':', ';', ')']) {
+            break;
         }
     }
     found

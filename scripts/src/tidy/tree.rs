@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 
 use super::rust_source::RustSource;
 
@@ -28,7 +28,7 @@ impl Tree {
     /// Reads all text files that are tracked, or new and not ignored.
     ///
     /// # Errors
-    /// Returns an error if `root` cannot be listed or a file cannot be read.
+    /// Returns an error if `root` cannot be listed or a file cannot be read or split into tokens.
     pub(crate) fn load(root: &Path) -> Result<Self> {
         let mut paths = if root.join(".git").exists() { list_git(root)? } else { list_all(root)? };
         paths.sort();
@@ -72,7 +72,9 @@ impl File {
         let Ok(text) = String::from_utf8(bytes) else {
             return Ok(None);
         };
-        let rust = path.ends_with(".rs").then(|| RustSource::parse(&text));
+        let rust = path.ends_with(".rs").then(|| RustSource::parse(&text)).transpose();
+        let rust =
+            rust.map_err(|error| anyhow!("{path}:{}: {error}", error.span().start().line))?;
         Ok(Some(Self { path, text, rust }))
     }
 

@@ -2,8 +2,8 @@
 //! of the replication modes. Comments are ignored.
 
 use super::Finding;
-use super::rust_source::{RustSource, Word};
-use super::tree::{File, Tree};
+use super::rust_source::Word;
+use super::tree::Tree;
 
 struct Fence {
     /// Name in the finding.
@@ -61,27 +61,17 @@ const fn named(word: &'static str, places: &'static [&'static str]) -> Fence {
 }
 
 pub(super) fn check(tree: &Tree) -> Vec<Finding> {
-    let ours = |file: &File| !file.path.starts_with("scripts/");
-    tree.rust()
-        .filter(|(file, _)| ours(file))
-        .flat_map(|(file, rust)| check_file(file, rust))
-        .collect()
-}
-
-fn check_file(file: &File, rust: &RustSource) -> Vec<Finding> {
-    let strangers = FENCES.iter().filter(|fence| {
-        let is_home = fence.places.iter().any(|place| file.path.starts_with(place));
-        !(is_home || fence.is_free_in_tests && file.is_test())
-    });
-    let strangers: Vec<&Fence> = strangers.collect();
     let mut findings = Vec::new();
-    for word in rust.words() {
-        let is_test = rust.is_test_line(word.line);
-        for fence in &strangers {
-            if !(fence.is_free_in_tests && is_test) && (fence.is_match)(&word, fence.word) {
-                let message =
-                    format!("`{}` belongs to {} only", fence.word, fence.places.join(", "));
-                findings.push(Finding::new(&file.path, word.line, message));
+    for (file, rust) in tree.rust().filter(|(file, _)| !file.path.starts_with("scripts/")) {
+        for fence in &FENCES {
+            if fence.places.iter().any(|place| file.path.starts_with(place)) {
+                continue;
+            }
+            let message = format!("`{}` belongs to {} only", fence.word, fence.places.join(", "));
+            for word in rust.words().filter(|word| (fence.is_match)(word, fence.word)) {
+                if !(fence.is_free_in_tests && (file.is_test() || rust.is_test_line(word.line))) {
+                    findings.push(Finding::new(&file.path, word.line, &message));
+                }
             }
         }
     }
