@@ -2,7 +2,7 @@
 //! rate, so these log lines are rate limited.
 
 use std::fmt;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use parking_lot::Mutex;
@@ -112,54 +112,48 @@ impl fmt::Display for Refusal {
     }
 }
 
-/// Counters since the start of the endpoint.
+/// Counters since the start of the endpoint. `N` is atomic while the endpoint counts.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Counters {
+pub struct Counters<N = u64> {
     /// Refused connections by reason, in the order of [`Refusal::ALL`].
-    pub refused: [u64; Refusal::ALL.len()],
+    pub refused: [N; Refusal::ALL.len()],
     /// Handshakes that required address validation (QUIC Retry).
-    pub retries: u64,
+    pub retries: N,
     /// Datagrams received.
-    pub datagrams: u64,
+    pub datagrams: N,
     /// Received datagrams that neither belong to a connection nor start one.
-    pub datagrams_stray: u64,
+    pub datagrams_stray: N,
     /// Received bytes, without UDP and IP headers.
-    pub bytes_received: u64,
+    pub bytes_received: N,
     /// Datagrams sent.
-    pub datagrams_sent: u64,
+    pub datagrams_sent: N,
     /// Sent bytes, without UDP and IP headers.
-    pub bytes_sent: u64,
+    pub bytes_sent: N,
     /// Peers that violated the framing: an oversize or truncated frame, or an unexpected stream.
-    pub frames_refused: u64,
+    pub frames_refused: N,
     /// Counters per lane, in the order of [`Lane::ALL`].
-    pub lanes: [LaneCounters; 3],
+    pub lanes: [LaneCounters<N>; 3],
     /// Accepted frames that were never written to the connection because the link ended. The last
     /// written frames may be lost as well.
-    pub frames_lost: u64,
+    pub frames_lost: N,
     /// Links that were established.
-    pub links_up: u64,
+    pub links_up: N,
     /// Links that ended.
-    pub links_down: u64,
+    pub links_down: N,
     /// Operator requests that were answered.
-    pub operator_requests: u64,
+    pub operator_requests: N,
     /// Operator requests that were rejected, for any reason.
-    pub operator_requests_refused: u64,
+    pub operator_requests_refused: N,
     /// Successful reloads of changed certificate files.
-    pub reloads: u64,
+    pub reloads: N,
     /// Failed reloads of changed certificate files.
-    pub reloads_failed: u64,
+    pub reloads_failed: N,
     /// Expiry of this node's certificate, in Unix time.
-    pub certificate_expires: u64,
+    pub certificate_expires: N,
     /// Number of the newest revocation list; 0 if there is none.
     pub revocation_list: u64,
     /// Number of revoked certificates.
     pub revoked: usize,
-    /// Receive buffer granted by the system, in bytes.
-    pub receive_buffer_bytes: usize,
-    /// Send buffer granted by the system, in bytes.
-    pub send_buffer_bytes: usize,
-    /// True if the system granted smaller buffers than requested.
-    pub buffers_clamped: bool,
 }
 
 impl Counters {
@@ -176,52 +170,38 @@ impl Counters {
 
 /// Counters of one lane, summed over all peers. Bytes exclude headers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct LaneCounters {
+pub struct LaneCounters<N = u64> {
     /// Frames received.
-    pub frames_in: u64,
+    pub frames_in: N,
     /// Bytes received.
-    pub bytes_in: u64,
+    pub bytes_in: N,
     /// Frames written to the connection.
-    pub frames_out: u64,
+    pub frames_out: N,
     /// Bytes written to the connection.
-    pub bytes_out: u64,
+    pub bytes_out: N,
     /// Frames refused because the queue was full.
-    pub full: u64,
+    pub full: N,
 }
 
-/// The live counters.
-#[derive(Debug, Default)]
-pub(crate) struct Meters {
-    refused: [AtomicU64; Refusal::ALL.len()],
-    refused_logged: Mutex<[Option<Instant>; Refusal::ALL.len()]>,
-    lanes: [LaneMeters; 3],
-    pub(crate) retries: AtomicU64,
-    pub(crate) datagrams: AtomicU64,
-    pub(crate) datagrams_stray: AtomicU64,
-    pub(crate) bytes_received: AtomicU64,
-    pub(crate) datagrams_sent: AtomicU64,
-    pub(crate) bytes_sent: AtomicU64,
-    pub(crate) frames_refused: AtomicU64,
-    frames_lost: AtomicU64,
-    pub(crate) links_up: AtomicU64,
-    pub(crate) links_down: AtomicU64,
-    pub(crate) operator_requests: AtomicU64,
-    pub(crate) operator_requests_refused: AtomicU64,
-    pub(crate) reloads: AtomicU64,
-    pub(crate) reloads_failed: AtomicU64,
-    pub(crate) certificate_expires: AtomicU64,
-    pub(crate) receive_buffer_bytes: AtomicUsize,
-    pub(crate) send_buffer_bytes: AtomicUsize,
-    pub(crate) buffers_clamped: AtomicBool,
-}
+/// The live counters. The two fields about revocation are set only in a snapshot.
+pub(crate) type Meters = Counters<AtomicU64>;
 
+/// When each reason for a refusal was last logged.
 #[derive(Debug, Default)]
-struct LaneMeters {
-    frames_in: AtomicU64,
-    bytes_in: AtomicU64,
-    frames_out: AtomicU64,
-    bytes_out: AtomicU64,
-    full: AtomicU64,
+pub(crate) struct RefusalLog(Mutex<[Option<Instant>; Refusal::ALL.len()]>);
+
+impl RefusalLog {
+    /// Logs a refusal, unless one with the same reason was logged recently.
+    pub(crate) fn warn(&self, refusal: Refusal, who: impl fmt::Display) {
+        let now = Instant::now();
+        let mut logged = self.0.lock();
+        let last = &mut logged[refusal as usize];
+        if last.is_none_or(|last| now.duration_since(last) >= REFUSAL_LOG_INTERVAL) {
+            *last = Some(now);
+            drop(logged);
+            tracing::warn!("refused {who}: {refusal} (logged at most once a minute)");
+        }
+    }
 }
 
 /// Adds one.
@@ -239,41 +219,8 @@ fn read(meter: &AtomicU64) -> u64 {
 }
 
 impl Meters {
-    /// Counts a refusal. Logs it, unless one with the same reason was logged recently.
-    pub(crate) fn refuse(&self, refusal: Refusal, who: impl fmt::Display) {
-        count(&self.refused[refusal as usize]);
-        let now = Instant::now();
-        let mut logged = self.refused_logged.lock();
-        let last = &mut logged[refusal as usize];
-        if last.is_none_or(|last| now.duration_since(last) >= REFUSAL_LOG_INTERVAL) {
-            *last = Some(now);
-            drop(logged);
-            tracing::warn!("refused {who}: {refusal} (logged at most once a minute)");
-        }
-    }
-
-    pub(crate) fn sent(&self, lane: Lane, frames: usize, bytes: usize) {
-        let meters = &self.lanes[lane.index()];
-        add(&meters.frames_out, frames);
-        add(&meters.bytes_out, bytes);
-    }
-
-    pub(crate) fn received(&self, lane: Lane, bytes: usize) {
-        let meters = &self.lanes[lane.index()];
-        count(&meters.frames_in);
-        add(&meters.bytes_in, bytes);
-    }
-
-    pub(crate) fn full(&self, lane: Lane) {
-        count(&self.lanes[lane.index()].full);
-    }
-
-    pub(crate) fn lost(&self, frames: u64) {
-        self.frames_lost.fetch_add(frames, Ordering::Relaxed);
-    }
-
-    pub(crate) fn snapshot(&self) -> Counters {
-        let lane = |meters: &LaneMeters| LaneCounters {
+    pub(crate) fn snapshot(&self, (revocation_list, revoked): (u64, usize)) -> Counters {
+        let lane = |meters: &LaneCounters<AtomicU64>| LaneCounters {
             frames_in: read(&meters.frames_in),
             bytes_in: read(&meters.bytes_in),
             frames_out: read(&meters.frames_out),
@@ -298,11 +245,8 @@ impl Meters {
             reloads: read(&self.reloads),
             reloads_failed: read(&self.reloads_failed),
             certificate_expires: read(&self.certificate_expires),
-            revocation_list: 0,
-            revoked: 0,
-            receive_buffer_bytes: self.receive_buffer_bytes.load(Ordering::Relaxed),
-            send_buffer_bytes: self.send_buffer_bytes.load(Ordering::Relaxed),
-            buffers_clamped: self.buffers_clamped.load(Ordering::Relaxed),
+            revocation_list,
+            revoked,
         }
     }
 }

@@ -194,7 +194,6 @@ async fn a_full_queue_returns_an_error_and_loses_no_accepted_frames() {
     let limits = Limits::default();
     let bound = limits.lane_queue_bytes_max + limits.lane_inbox_bytes_max + (1 << 20);
     assert!(accepted as usize * BULK.len() < bound, "{accepted} frames accepted");
-    assert!(a.endpoint.status()[0].queue_bytes[1] > 0);
     let large = Bytes::from(vec![0; limits.frame_bytes_max + 1]);
     assert_eq!(a.endpoint.try_send(&b.name, Lane::Live, large), Err(SendError::TooLarge));
     for _ in 0..accepted {

@@ -199,11 +199,9 @@ mod tests {
             address: None,
             remote: None,
             up: !name_in_use,
-            since: std::time::Instant::now(),
             last_error: name_in_use.then(|| format!("{name}: another process runs as n1")),
             name_in_use,
             rtt: None,
-            queue_bytes: [0; 3],
         };
         let warning = |refusing: usize, of: usize| {
             let peers: Vec<_> = (0..of).map(|at| peer(&format!("n{at}"), at < refusing)).collect();

@@ -61,7 +61,7 @@ fn admit(
             let _ = incoming.retry();
         }
         Admission::Busy => {
-            shared.meters.refuse(Refusal::Busy, from);
+            shared.refuse(Refusal::Busy, from);
             incoming.refuse();
         }
     }
@@ -143,7 +143,7 @@ fn refuse(shared: &Shared, error: &AttemptError, from: SocketAddr) {
         | AttemptError::Random(_) => false,
     };
     if !abandoned {
-        shared.meters.refuse(error.refusal(Side::Server).unwrap_or(Refusal::Handshake), from);
+        shared.refuse(error.refusal(Side::Server).unwrap_or(Refusal::Handshake), from);
     }
 }
 

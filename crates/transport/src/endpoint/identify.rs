@@ -84,7 +84,7 @@ pub(crate) async fn identify_node(
     let (connection, name) = with_timeout(limit, remote, dial).await.map_err(|error| {
         let error = IdentifyError::of(remote, error);
         if let IdentifyError::Refused { refusal, .. } = &error {
-            shared.meters.refuse(*refusal, remote);
+            shared.refuse(*refusal, remote);
         }
         error
     })?;

@@ -6,6 +6,7 @@ pub(crate) mod identify;
 mod peers;
 mod socket;
 
+use std::fmt::Display;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::timeout_at;
 
-use crate::counters::{Counters, Meters, Refusal};
+use crate::counters::{Counters, Meters, Refusal, RefusalLog, count};
 use crate::endpoint::identify::IdentifyError;
 use crate::endpoint::peers::Peers;
 use crate::endpoint::socket::CountingSocket;
@@ -103,16 +104,12 @@ pub struct PeerStatus {
     pub remote: Option<SocketAddr>,
     /// True while there is a link.
     pub up: bool,
-    /// Time of the last change of `up`.
-    pub since: Instant,
     /// Why there is no link, if known, such as `no answer from n2 on UDP 192.0.2.7:7001`.
     pub last_error: Option<String>,
     /// True if it refuses this process because another one runs under the same name.
     pub name_in_use: bool,
     /// Round trip time; `None` while there is no link.
     pub rtt: Option<Duration>,
-    /// Bytes in the send queues, in the order of [`Lane::ALL`].
-    pub queue_bytes: [usize; 3],
 }
 
 /// State shared by the tasks of one endpoint.
@@ -134,6 +131,7 @@ pub(crate) struct Shared {
     pub(crate) operator_queue: OperatorQueue,
     inboxes: Inboxes,
     pub(crate) meters: Arc<Meters>,
+    refusal_log: RefusalLog,
     stopping: watch::Sender<bool>,
 }
 
@@ -192,6 +190,7 @@ impl Endpoint {
             operator_queue: OperatorQueue::new(),
             inboxes: inboxes.clone(),
             meters,
+            refusal_log: RefusalLog::default(),
             stopping: watch::Sender::new(false),
         });
         shared.spawn(accept::run(shared.clone()));
@@ -219,7 +218,7 @@ impl Endpoint {
         let link = self.shared.peers.link(peer).ok_or(SendError::NotConnected)?;
         let sent = link.send(lane, frame);
         if sent == Err(SendError::Full) {
-            self.shared.meters.full(lane);
+            count(&self.shared.meters.lanes[lane.index()].full);
         }
         sent
     }
@@ -238,8 +237,7 @@ impl Endpoint {
 
     /// The counters since the start.
     pub fn counters(&self) -> Counters {
-        let (revocation_list, revoked) = self.shared.revocations.summary();
-        Counters { revocation_list, revoked, ..self.shared.meters.snapshot() }
+        self.shared.meters.snapshot(self.shared.revocations.summary())
     }
 
     /// Returns the name of the node at an address, which may be this node itself. This creates no
@@ -339,7 +337,7 @@ fn listen(
     let mut quic = quinn::EndpointConfig::new(Arc::new(reset_key));
     quic.cid_generator(move || Box::new(socket::connection_ids(id_key)));
     let runtime = Arc::new(TokioRuntime);
-    let socket = socket::bind(address, &meters)?;
+    let socket = socket::bind(address)?;
     let socket: Arc<dyn AsyncUdpSocket> = runtime.wrap_udp_socket(socket).map_err(failed)?;
     let socket = Arc::new(CountingSocket::new(socket, id_key, meters));
     let server = Some(settings.server.clone());
@@ -353,11 +351,9 @@ fn peer_status(peer: &Peer) -> PeerStatus {
         address: peer.address(),
         remote: state.link.as_ref().map(|link| link.remote_address()),
         up: state.link.is_some(),
-        since: state.since,
         last_error: state.last_error.clone(),
         name_in_use: state.name_in_use,
         rtt: state.link.as_ref().map(|link| link.rtt()),
-        queue_bytes: state.link.as_ref().map_or([0; 3], |link| link.queue_bytes()),
     }
 }
 
@@ -365,6 +361,12 @@ impl Shared {
     /// True if this node chooses the link with this peer. Exactly one of the two nodes does.
     pub(crate) fn is_link_chooser(&self, peer: &NodeName) -> bool {
         self.name < *peer
+    }
+
+    /// Counts and logs a refused connection.
+    pub(crate) fn refuse(&self, refusal: Refusal, who: impl Display) {
+        count(&self.meters.refused[refusal as usize]);
+        self.refusal_log.warn(refusal, who);
     }
 
     /// The explanation sent to a refused node.

@@ -17,9 +17,9 @@ use crate::endpoint::handshakes::network;
 use crate::endpoint::{PeerAddress, Shared};
 use crate::event::{Close, DownReason};
 use crate::limits::OFFERS_MAX;
+use crate::link::Link;
 use crate::link::attempt::Offer;
-use crate::link::pair::{LinkTarget, LinkTask, Peer, PeerState};
-use crate::link::{Link, LinkEnd};
+use crate::link::pair::{LinkTarget, LinkTask, Peer};
 use crate::name::NodeName;
 
 /// The link tasks of all nodes, including those that are ending.
@@ -114,7 +114,7 @@ impl Peers {
             return send_offer(shared, peer, offer);
         }
         if let Err(refusal) = self.admits_stranger(&known) {
-            shared.meters.refuse(refusal, name);
+            shared.refuse(refusal, name);
             return offer.refuse(Close::Refused, &shared.reason_text(refusal));
         }
         let peer = start_link_task(shared, tasks, name.clone(), None);
@@ -149,7 +149,7 @@ impl Peers {
 fn send_offer(shared: &Shared, peer: &Peer, offer: Offer) {
     peer.record_host(Side::Server, offer.connection.remote_address().ip());
     if let Err(refused) = peer.offers.try_send(offer) {
-        shared.meters.refuse(Refusal::Busy, &peer.name);
+        shared.refuse(Refusal::Busy, &peer.name);
         refused.into_inner().refuse(Close::Busy, "too many concurrent attempts");
     }
 }
@@ -166,9 +166,9 @@ fn start_link_task(
     let (offers, offered) = mpsc::channel(OFFERS_MAX);
     let peer = Arc::new(Peer {
         name: name.clone(),
-        state: Mutex::new(PeerState::new()),
+        state: Mutex::default(),
         offers,
-        target: watch::Sender::new(LinkTarget { address, end: None::<LinkEnd> }),
+        target: watch::Sender::new(LinkTarget { address, end: None }),
         hosts: Mutex::default(),
     });
     let link_task = LinkTask::new(shared.clone(), peer.clone());

@@ -5,7 +5,6 @@ use std::io::{self, IoSliceMut};
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 
 use quinn::udp::{RecvMeta, Transmit};
@@ -18,10 +17,7 @@ use crate::error::StartError;
 use crate::limits::SOCKET_BUFFER_BYTES;
 
 /// Binds the socket and requests large buffers. Logs once if the system grants less.
-pub(crate) fn bind(
-    address: SocketAddr,
-    meters: &Meters,
-) -> Result<std::net::UdpSocket, StartError> {
+pub(crate) fn bind(address: SocketAddr) -> Result<std::net::UdpSocket, StartError> {
     let socket = open(address).map_err(|source| {
         if source.kind() == io::ErrorKind::AddrInUse {
             StartError::InUse { address }
@@ -35,10 +31,7 @@ pub(crate) fn bind(
     let _ = socket.set_send_buffer_size(SOCKET_BUFFER_BYTES);
     let receive = granted(socket.recv_buffer_size());
     let send = granted(socket.send_buffer_size());
-    meters.receive_buffer_bytes.store(receive, Ordering::Relaxed);
-    meters.send_buffer_bytes.store(send, Ordering::Relaxed);
     if receive.min(send) < SOCKET_BUFFER_BYTES {
-        meters.buffers_clamped.store(true, Ordering::Relaxed);
         tracing::warn!(
             "the system limits UDP buffers to {receive} (receive) and {send} (send) bytes instead \
              of {SOCKET_BUFFER_BYTES}; bulk traffic may lose packets; raise net.core.rmem_max and \

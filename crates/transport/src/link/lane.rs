@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use quinn::{Connection, ReadError, RecvStream, SendStream, WriteError};
 use tokio::sync::Notify;
 
-use crate::counters::Meters;
+use crate::counters::{Meters, add, count};
 use crate::error::SendError;
 use crate::event::FrameViolation;
 use crate::frame::{self, Decoder};
@@ -106,16 +106,12 @@ impl LaneQueue {
         self.changed.notify_one();
     }
 
-    pub(crate) fn bytes(&self) -> usize {
-        self.waiting.lock().bytes
-    }
-
     /// Closes the queue and drops its frames. Returns their number.
-    pub(crate) fn discard(&self) -> u64 {
+    pub(crate) fn discard(&self) -> usize {
         let mut waiting = self.waiting.lock();
         waiting.closed = true;
         waiting.bytes = 0;
-        std::mem::take(&mut waiting.frames).len() as u64
+        std::mem::take(&mut waiting.frames).len()
     }
 
     /// Takes the next frames to write together. Returns `None` once the queue is closed and empty.
@@ -167,12 +163,13 @@ pub(crate) async fn write_lane(
         let (frames, bytes) = (batch.len(), batch.iter().map(Bytes::len).sum());
         pack(&mut batch, &mut chunks);
         if let Err(error) = stream.write_all_chunks(&mut chunks).await {
-            meters.lost(frames as u64);
+            add(&meters.frames_lost, frames);
             return Err(error);
         }
         chunks.clear();
         queue.sent(cost);
-        meters.sent(lane, frames, bytes);
+        add(&meters.lanes[lane.index()].frames_out, frames);
+        add(&meters.lanes[lane.index()].bytes_out, bytes);
     }
     if stream.finish().is_ok() {
         // An error means that the connection has ended, which the link detects itself.
@@ -226,6 +223,7 @@ pub(crate) async fn read_lane(
     inbox: LaneInbox,
     meters: Arc<Meters>,
 ) -> ReadEnd {
+    let meters = &meters.lanes[inbox.lane().index()];
     let mut decoder = Decoder::new(frame_bytes_max);
     loop {
         let mut chunk = match stream.read_chunk(READ_CHUNK_BYTES, true).await {
@@ -238,7 +236,8 @@ pub(crate) async fn read_lane(
         loop {
             match decoder.decode(&mut chunk) {
                 Ok(Some(frame)) => {
-                    meters.received(inbox.lane(), frame.len());
+                    count(&meters.frames_in);
+                    add(&meters.bytes_in, frame.len());
                     inbox.deliver(frame).await;
                 }
                 Ok(None) => break,
@@ -341,8 +340,8 @@ mod tests {
         assert_eq!(accepted, 1000 / FRAME_OVERHEAD_BYTES);
         queue.close();
         assert_eq!(queue.push(Bytes::new()), Err(SendError::NotConnected));
-        assert_eq!(queue.discard(), accepted as u64);
-        assert_eq!(queue.bytes(), 0);
+        assert_eq!(queue.discard(), accepted);
+        assert_eq!(queue.waiting.lock().bytes, 0);
     }
 
     #[test]

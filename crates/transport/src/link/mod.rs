@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{interval, sleep_until, timeout, timeout_at};
 
-use crate::counters::{Meters, count};
+use crate::counters::{Meters, add, count};
 use crate::error::SendError;
 use crate::event::{DownReason, Event, FrameViolation, reason_bytes};
 use crate::limits::{CONNECTION_WINDOW_BYTES, Limits, PROBE_INTERVAL};
@@ -61,10 +61,6 @@ impl Link {
 
     pub(crate) fn rtt(&self) -> Duration {
         self.control.rtt()
-    }
-
-    pub(crate) fn queue_bytes(&self) -> [usize; 3] {
-        self.queues.each_ref().map(|queue| queue.bytes())
     }
 
     /// Ends the link. Only the first reason counts.
@@ -194,7 +190,7 @@ impl EstablishedLink {
         link.close(&reason);
         // Without a connection the writers end at once. The rest of the queues is counted as lost.
         join(&mut writers).await;
-        meters.lost(link.queues.iter().map(|queue| queue.discard()).sum());
+        add(&meters.frames_lost, link.queues.iter().map(|queue| queue.discard()).sum());
         count(&meters.links_down);
         tracing::info!(%peer, "link is down: {reason}");
         if reason != DownReason::Stopped {

@@ -65,19 +65,12 @@ impl Peer {
 }
 
 /// The current link, or why there is none.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct PeerState {
     pub(crate) link: Option<Arc<Link>>,
-    pub(crate) since: Instant,
     pub(crate) last_error: Option<String>,
     /// True if the peer last refused this process because another one runs under its name.
     pub(crate) name_in_use: bool,
-}
-
-impl PeerState {
-    pub(crate) fn new() -> Self {
-        Self { link: None, since: Instant::now(), last_error: None, name_in_use: false }
-    }
 }
 
 /// Whether and how to connect to a node.
@@ -251,7 +244,7 @@ impl LinkTask {
     fn handle_failure(&mut self, error: &AttemptError, dialed: bool) {
         let side = if dialed { Side::Client } else { Side::Server };
         if let Some(refusal) = error.refusal(side) {
-            self.shared.meters.refuse(refusal, error.refused(&self.peer.name));
+            self.shared.refuse(refusal, error.refused(&self.peer.name));
         }
         if dialed {
             self.dial_at = Instant::now() + self.backoff.pause();
@@ -298,14 +291,13 @@ impl LinkTask {
         );
         let link = established.link.clone();
         let now = Instant::now();
-        *self.peer.state.lock() =
-            PeerState { link: Some(link.clone()), since: now, ..PeerState::new() };
+        *self.peer.state.lock() = PeerState { link: Some(link.clone()), ..PeerState::default() };
         let peer = self.peer.clone();
         let task = self.shared.spawn(established.run(move |reason| {
             let reason_text = Some(format!("{}: {reason}", peer.name));
             let name_in_use = matches!(reason, DownReason::NameInUse(_));
             *peer.state.lock() =
-                PeerState { last_error: reason_text, name_in_use, ..PeerState::new() };
+                PeerState { last_error: reason_text, name_in_use, ..PeerState::default() };
         }));
         self.current = Some((link, now, task));
     }

@@ -113,7 +113,7 @@ impl OperatorQueue {
 pub(crate) async fn serve(shared: Arc<Shared>, connection: Connection, operator: String) {
     let from = connection.remote_address();
     let Ok(_slot) = shared.operator_queue.slots.clone().try_acquire_owned() else {
-        shared.meters.refuse(Refusal::Busy, from);
+        shared.refuse(Refusal::Busy, from);
         let reason_text = format!("{} already serves {OPERATORS_MAX} operators", shared.name);
         return connection.close(Close::Busy.code(), reason_text.as_bytes());
     };
