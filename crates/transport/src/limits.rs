@@ -134,13 +134,11 @@ pub struct Limits {
     pub handshakes_before_retry: usize,
     /// Concurrent connections of all peers. More are refused.
     pub connections_max: usize,
-    /// A control connection is closed after this time of silence. The setting of the dialling node
+    /// A connection is closed after this time of silence. The shorter setting of both nodes
     /// applies. It must be a multiple of `keep_alive_interval` and is therefore long. Users that
     /// detect failures themselves should call [`Endpoint::disconnect`](crate::Endpoint::disconnect)
     /// earlier.
-    pub control_idle_timeout: Duration,
-    /// A data connection is closed after this time of silence.
-    pub data_idle_timeout: Duration,
+    pub idle_timeout: Duration,
     /// Idle time before a keep-alive packet is sent. In a large cluster most links are idle, and a
     /// node has two connections with every other node.
     pub keep_alive_interval: Duration,
@@ -169,8 +167,7 @@ impl Default for Limits {
             handshakes_max: 64,
             handshakes_before_retry: 16,
             connections_max: 2048,
-            control_idle_timeout: Duration::from_secs(30),
-            data_idle_timeout: Duration::from_secs(30),
+            idle_timeout: Duration::from_secs(30),
             keep_alive_interval: Duration::from_secs(10),
             connect_timeout: Duration::from_secs(3),
             backoff_min: Duration::from_millis(50),

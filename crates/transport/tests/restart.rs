@@ -81,7 +81,7 @@ fn a_crashed_peer_is_noticed_by_its_silence() {
     let (stays, crashes) = (runtime(), runtime());
     let start = |name| {
         let mut config = cluster.config(name);
-        config.limits.control_idle_timeout = Duration::from_millis(300);
+        config.limits.idle_timeout = Duration::from_millis(300);
         Node::start(config)
     };
     let mut a = stays.block_on(async { start("n1") });

@@ -189,6 +189,7 @@ async fn half_open_handshakes_keep_no_member_out() {
     let mut config = cluster.config("n1");
     // The handshakes stay open for longer than the test.
     config.limits.connect_timeout = 2 * TIME_LIMIT;
+    config.limits.idle_timeout = 2 * TIME_LIMIT;
     (config.limits.handshakes_before_retry, config.limits.handshakes_max) = (2, 8);
     let mut node = Node::start(config);
     let at = node.endpoint.local_addr();

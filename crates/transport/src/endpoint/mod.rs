@@ -34,10 +34,10 @@ use crate::name::{ClusterName, NodeName};
 use crate::operators::{OperatorQueue, Operators};
 use crate::tls::Settings;
 use crate::tls::identity::Identity;
+use crate::tls::reload;
 use crate::tls::revocation::Revocations;
 use crate::tls::revocation::files::{self, Files, RevocationPaths};
 use crate::tls::secret::Secret;
-use crate::tls::{reload, subject};
 use crate::{frame, random, tls};
 
 /// Default interval for checking the certificate files.
@@ -382,11 +382,6 @@ impl Shared {
     pub(crate) fn authenticate(&self, connection: &Connection) -> Result<NodeName, Refusal> {
         self.revocations.check(connection)?;
         tls::authenticate(connection, &self.cluster)
-    }
-
-    /// The DNS name that the certificate of a peer must contain.
-    pub(crate) fn dns_name(&self, peer: &NodeName) -> String {
-        subject::node_dns_name(peer, &self.cluster)
     }
 
     /// Completes when the endpoint begins to stop.

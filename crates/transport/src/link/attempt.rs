@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use quinn::{ClientConfig, Connection, RecvStream, SendStream, Side};
+use quinn::{Connection, RecvStream, SendStream, Side};
 use tokio::time::timeout;
 
 use crate::counters::Refusal;
@@ -19,6 +19,7 @@ use crate::link::pair::Peer;
 use crate::link::stream_header::{self, StreamHeader};
 use crate::name::NodeName;
 use crate::random;
+use crate::tls::subject;
 
 /// One of the two connections of a future link, with its first streams.
 #[derive(Debug)]
@@ -124,10 +125,9 @@ impl Attempt {
 
     async fn dial_remote(&self, remote: SocketAddr) -> Result<Candidate, AttemptError> {
         let link = random::nonzero()?;
-        let settings = self.shared.settings.read().clone();
         // Dial one after the other, so that an unreachable peer costs only one timeout.
-        let control = self.dial_connection(remote, settings.control, link, Lane::Control).await?;
-        let data = self.dial_connection(remote, settings.data, link, Lane::Live).await?;
+        let control = self.dial_connection(remote, link, Lane::Control).await?;
+        let data = self.dial_connection(remote, link, Lane::Live).await?;
         let control = receive_answer(control, link, Lane::Control).await?;
         let data = receive_answer(data, link, Lane::Live).await?;
         self.finish(Candidate { control, data }).await
@@ -136,11 +136,11 @@ impl Attempt {
     async fn dial_connection(
         &self,
         remote: SocketAddr,
-        config: ClientConfig,
         link: u64,
         lane: Lane,
     ) -> Result<(Connection, SendStream), AttemptError> {
-        let server_name = self.shared.dns_name(&self.peer);
+        let config = self.shared.settings.read().lanes.clone();
+        let server_name = subject::node_dns_name(&self.peer, &self.shared.cluster);
         let connection = self.shared.endpoint.connect_with(config, remote, &server_name)?.await?;
         let name = self.shared.authenticate(&connection).map_err(AttemptError::Refused)?;
         if name != self.peer {

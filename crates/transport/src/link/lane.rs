@@ -282,45 +282,28 @@ pub(crate) async fn accept(connection: &Connection, lane: Lane) -> Result<RecvSt
 mod tests {
     use std::net::Ipv4Addr;
 
-    use tempfile::TempDir;
-
     use super::*;
+    use crate::Identity;
     use crate::limits::Limits;
     use crate::tls::Settings;
-    use crate::tls::issue::{Ca, FileAccess, Validity, write_new};
-    use crate::{Identity, TlsPaths};
-
-    /// The TLS settings of a node.
-    fn settings(folder: &TempDir) -> Settings {
-        let ca = Ca::create(&"c1".parse().unwrap(), Validity::days(2)).unwrap();
-        let node = ca.node(&"n1".parse().unwrap(), Validity::days(1)).unwrap();
-        let path = |name| folder.path().join(name);
-        let paths = TlsPaths { ca: path("ca.pem"), cert: path("n1.pem"), key: path("n1.key") };
-        for (path, pem) in [
-            (&paths.ca, &ca.files().cert_pem),
-            (&paths.cert, &node.cert_pem),
-            (&paths.key, &node.key_pem),
-        ] {
-            write_new(path, pem.as_bytes(), FileAccess::Secret).unwrap();
-        }
-        let identity = Identity::load(&paths, ca.cluster()).unwrap();
-        Settings::new(&identity, &Limits::default()).unwrap()
-    }
+    use crate::tls::issue::{Ca, Validity};
 
     /// A full bulk lane must not delay live frames on the same connection.
     #[tokio::test]
     async fn live_frames_precede_bulk() {
-        let folder = tempfile::tempdir().unwrap();
-        let Settings { server, control, data, .. } = settings(&folder);
+        let ca = Ca::create(&"c1".parse().unwrap(), Validity::days(2)).unwrap();
+        let identity = Identity::in_memory(&ca, &"n1".parse().unwrap(), Validity::days(1)).unwrap();
+        let Settings { server, lanes: client, .. } =
+            Settings::new(&identity, &Limits::default()).unwrap();
         let loopback = (Ipv4Addr::LOCALHOST, 0).into();
         let listening = quinn::Endpoint::server(server, loopback).unwrap();
         let dialing = quinn::Endpoint::client(loopback).unwrap();
         let address = listening.local_addr().unwrap();
         let mut priorities = Vec::new();
-        for (client, lanes) in [(control, &Lane::ALL[..1]), (data, &Lane::ALL[1..])] {
-            let dial = dialing.connect_with(client, address, "n1.c1.replica.internal").unwrap();
+        for lanes in [&Lane::ALL[..1], &Lane::ALL[1..]] {
+            let dial = dialing.connect_with(client.clone(), address, "n1.c1.replica.internal");
             let accept = async { listening.accept().await.unwrap().await };
-            let (dialed, _accepted) = tokio::try_join!(dial, accept).unwrap();
+            let (dialed, _accepted) = tokio::try_join!(dial.unwrap(), accept).unwrap();
             for lane in lanes {
                 priorities.push(open(&dialed, *lane).await.unwrap().priority().unwrap());
             }

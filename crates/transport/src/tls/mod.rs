@@ -12,7 +12,6 @@ pub(crate) mod secret;
 pub(crate) mod subject;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use quinn::crypto::rustls::{HandshakeData, QuicClientConfig, QuicServerConfig};
 use quinn::{ClientConfig, Connection, IdleTimeout, ServerConfig, TransportConfig, VarInt};
@@ -71,8 +70,7 @@ impl Purpose {
 #[derive(Debug, Clone)]
 pub(crate) struct Settings {
     pub(crate) server: ServerConfig,
-    pub(crate) control: ClientConfig,
-    pub(crate) data: ClientConfig,
+    pub(crate) lanes: ClientConfig,
     pub(crate) identify: ClientConfig,
 }
 
@@ -82,13 +80,10 @@ impl Settings {
         let roots = Arc::new(roots(credentials)?);
         let one = WebPkiServerVerifier::builder_with_provider(roots.clone(), provider()).build()?;
         let any = Arc::new(AnyNode(roots.clone()));
-        let lanes = Arc::new(client_tls(credentials, one, Purpose::Lanes)?);
-        let identify = Arc::new(client_tls(credentials, any, Purpose::Identify)?);
         Ok(Self {
-            server: server(server_tls(credentials, roots)?, limits)?,
-            control: client(&lanes, limits, limits.control_idle_timeout)?,
-            data: client(&lanes, limits, limits.data_idle_timeout)?,
-            identify: client(&identify, limits, limits.control_idle_timeout)?,
+            server: server(credentials, roots, limits)?,
+            lanes: client(credentials, one, Purpose::Lanes, limits)?,
+            identify: client(credentials, any, Purpose::Identify, limits)?,
         })
     }
 }
@@ -100,8 +95,7 @@ pub(crate) fn operator(
 ) -> Result<ClientConfig, TlsErrorKind> {
     let credentials = identity.credentials();
     let any = Arc::new(AnyNode(Arc::new(roots(credentials)?)));
-    let tls = Arc::new(client_tls(credentials, any, Purpose::Operators)?);
-    client(&tls, limits, limits.control_idle_timeout)
+    client(credentials, any, Purpose::Operators, limits)
 }
 
 fn roots(credentials: &Credentials) -> Result<RootCertStore, TlsErrorKind> {
@@ -112,10 +106,11 @@ fn roots(credentials: &Credentials) -> Result<RootCertStore, TlsErrorKind> {
     Ok(roots)
 }
 
-fn server_tls(
+fn server(
     credentials: &Credentials,
     roots: Arc<RootCertStore>,
-) -> Result<rustls::ServerConfig, TlsErrorKind> {
+    limits: &Limits,
+) -> Result<ServerConfig, TlsErrorKind> {
     let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider()).build()?;
     let mut tls = rustls::ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])?
@@ -126,41 +121,8 @@ fn server_tls(
     tls.session_storage = Arc::new(NoServerSessionStorage {});
     tls.send_tls13_tickets = 0;
     tls.max_early_data_size = 0;
-    Ok(tls)
-}
-
-fn client_tls(
-    credentials: &Credentials,
-    verifier: Arc<dyn ServerCertVerifier>,
-    purpose: Purpose,
-) -> Result<rustls::ClientConfig, TlsErrorKind> {
-    // rustls calls every custom verifier "dangerous". Ours checks everything except the name.
-    let mut tls = rustls::ClientConfig::builder_with_provider(provider())
-        .with_protocol_versions(&[&TLS13])?
-        .dangerous()
-        .with_custom_certificate_verifier(verifier)
-        .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(credentials.certified.clone())));
-    tls.alpn_protocols = vec![purpose.alpn().to_vec()];
-    tls.resumption = Resumption::disabled();
-    tls.enable_early_data = false;
-    Ok(tls)
-}
-
-fn client(
-    tls: &Arc<rustls::ClientConfig>,
-    limits: &Limits,
-    idle_timeout: Duration,
-) -> Result<ClientConfig, TlsErrorKind> {
-    let mut config = ClientConfig::new(Arc::new(QuicClientConfig::try_from(tls.clone())?));
-    config.transport_config(Arc::new(transport(limits, idle_timeout)?));
-    Ok(config)
-}
-
-fn server(tls: rustls::ServerConfig, limits: &Limits) -> Result<ServerConfig, TlsErrorKind> {
     let mut config = ServerConfig::with_crypto(Arc::new(QuicServerConfig::try_from(tls)?));
-    // The server learns the purpose only after the handshake, so the client sets the idle timeout.
-    // The shorter timeout of both sides applies.
-    config.transport_config(Arc::new(transport(limits, limits.data_idle_timeout)?));
+    config.transport_config(transport(limits)?);
     // A router may assign a new port to an existing connection. The peer is still authenticated by
     // its certificate, and QUIC validates the new address before sending much to it.
     config.migration(true);
@@ -170,7 +132,27 @@ fn server(tls: rustls::ServerConfig, limits: &Limits) -> Result<ServerConfig, Tl
     Ok(config)
 }
 
-fn transport(limits: &Limits, idle_timeout: Duration) -> Result<TransportConfig, TlsErrorKind> {
+fn client(
+    credentials: &Credentials,
+    verifier: Arc<dyn ServerCertVerifier>,
+    purpose: Purpose,
+    limits: &Limits,
+) -> Result<ClientConfig, TlsErrorKind> {
+    // rustls calls every custom verifier "dangerous". Ours checks everything except the name.
+    let mut tls = rustls::ClientConfig::builder_with_provider(provider())
+        .with_protocol_versions(&[&TLS13])?
+        .dangerous()
+        .with_custom_certificate_verifier(verifier)
+        .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(credentials.certified.clone())));
+    tls.alpn_protocols = vec![purpose.alpn().to_vec()];
+    tls.resumption = Resumption::disabled();
+    tls.enable_early_data = false;
+    let mut config = ClientConfig::new(Arc::new(QuicClientConfig::try_from(tls)?));
+    config.transport_config(transport(limits)?);
+    Ok(config)
+}
+
+fn transport(limits: &Limits) -> Result<Arc<TransportConfig>, TlsErrorKind> {
     let mut config = TransportConfig::default();
     config
         .max_concurrent_bidi_streams(VarInt::from_u32(0))
@@ -179,10 +161,10 @@ fn transport(limits: &Limits, idle_timeout: Duration) -> Result<TransportConfig,
         .receive_window(VarInt::from_u32(CONNECTION_WINDOW_BYTES))
         .send_window(u64::from(CONNECTION_WINDOW_BYTES))
         .datagram_receive_buffer_size(None)
-        .max_idle_timeout(Some(IdleTimeout::try_from(idle_timeout)?))
+        .max_idle_timeout(Some(IdleTimeout::try_from(limits.idle_timeout)?))
         .keep_alive_interval(Some(limits.keep_alive_interval))
         .initial_rtt(INITIAL_RTT);
-    Ok(config)
+    Ok(Arc::new(config))
 }
 
 /// Returns the node at the other end of a connection, from its certificate.

@@ -48,8 +48,7 @@ pub fn runtime() -> Runtime {
 
 /// Timeouts longer than the test, so that it cannot pass by mere silence.
 pub fn long_timeouts(mut config: EndpointConfig) -> EndpointConfig {
-    config.limits.control_idle_timeout = 2 * TIME_LIMIT;
-    config.limits.data_idle_timeout = 2 * TIME_LIMIT;
+    config.limits.idle_timeout = 2 * TIME_LIMIT;
     config
 }
 
@@ -129,7 +128,7 @@ impl Cluster {
 /// Limits with shorter timeouts.
 pub fn limits() -> Limits {
     Limits {
-        control_idle_timeout: Duration::from_secs(2),
+        idle_timeout: Duration::from_secs(2),
         keep_alive_interval: Duration::from_millis(50),
         backoff_min: Duration::from_millis(10),
         backoff_max: Duration::from_millis(100),
