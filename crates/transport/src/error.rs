@@ -199,6 +199,12 @@ fn connection_error_text(error: &ConnectionError) -> String {
     }
 }
 
+impl From<Refusal> for AttemptError {
+    fn from(refusal: Refusal) -> Self {
+        Self::Refused(refusal)
+    }
+}
+
 impl From<WriteError> for AttemptError {
     fn from(error: WriteError) -> Self {
         match error {

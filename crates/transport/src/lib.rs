@@ -62,10 +62,10 @@ pub use operators::exchange::RequestRejection;
 pub use operators::{OperatorRequest, Operators};
 pub use tls::credentials::exposed_permissions;
 pub use tls::identity::{
-    Holder, Identity, IdentityError, MissingHolderName, OperatorIdentity, PEM_BYTES_MAX, TlsFile,
-    TlsPaths,
+    Holder, Identity, IdentityError, OperatorIdentity, PEM_BYTES_MAX, TlsFile, TlsPaths,
 };
 #[cfg(feature = "issue")]
 pub use tls::issue;
 pub use tls::revocation::files::{RevocationFileError, RevocationPaths};
 pub use tls::revocation::{RevocationError, RevocationList, Serial, SerialError};
+pub use tls::subject::SubjectError;

@@ -15,7 +15,8 @@ use crate::link::attempt::Offer;
 use crate::link::stream_header::StreamHeader;
 use crate::name::NodeName;
 use crate::operators;
-use crate::tls::{self, Purpose};
+use crate::tls::Purpose;
+use crate::tls::identity::Holder;
 
 /// Accepts connections until the endpoint is closed.
 pub(crate) async fn run(shared: Arc<Shared>) {
@@ -108,9 +109,7 @@ async fn complete_handshake(
         Some(Purpose::Identify) => Err(connection.closed().await.into()),
         Some(Purpose::Operators) => {
             let name = shared
-                .revocations
-                .check(&connection)
-                .and_then(|()| tls::authenticate_operator(&connection, &shared.cluster))
+                .authenticate(&connection, Holder::Operator)
                 .inspect_err(|refusal| reject(refusal.operator_message()))
                 .map_err(AttemptError::Refused)?;
             Ok(Arrival::Operator(connection, name))
@@ -122,7 +121,7 @@ async fn complete_handshake(
 
 /// Authenticates the node at the other end, and checks that this node accepts links with it.
 fn identify(shared: &Shared, connection: &Connection) -> Result<NodeName, Refusal> {
-    let name = shared.authenticate(connection)?;
+    let name = shared.authenticate(connection, Holder::Node)?;
     if name == shared.name {
         return Err(Refusal::OtherName);
     }

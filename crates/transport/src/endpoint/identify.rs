@@ -20,6 +20,7 @@ use crate::error::{AttemptError, close_reason_text};
 use crate::event::{Close, reason_text};
 use crate::name::{ClusterName, NodeName};
 use crate::tls::credentials::provider;
+use crate::tls::identity::Holder;
 use crate::tls::{self, subject};
 
 /// Why the node at an address could not be identified. Each message names the address, the problem
@@ -101,7 +102,8 @@ pub(crate) async fn dial(
 ) -> Result<(Connection, NodeName), AttemptError> {
     let server_name = subject::authority_dns_name(cluster);
     let connection = endpoint.connect_with(config, remote, &server_name)?.await?;
-    let name = tls::authenticate(&connection, cluster).map_err(AttemptError::Refused)?;
+    let name =
+        tls::authenticate(&connection, Holder::Node, cluster).map_err(AttemptError::Refused)?;
     Ok((connection, name))
 }
 

@@ -33,7 +33,7 @@ use crate::link::pair::Peer;
 use crate::name::{ClusterName, NodeName};
 use crate::operators::{OperatorQueue, Operators};
 use crate::tls::Settings;
-use crate::tls::identity::Identity;
+use crate::tls::identity::{Holder, Identity};
 use crate::tls::reload;
 use crate::tls::revocation::Revocations;
 use crate::tls::revocation::files::{self, Files, RevocationPaths};
@@ -171,7 +171,7 @@ impl Endpoint {
         let local_addr =
             endpoint.local_addr().map_err(|source| StartError::Listen { address, source })?;
         let inboxes = Inboxes((0..readers.max(1)).map(|_| Arc::default()).collect());
-        let authorities = config.identity.credentials().authorities.clone();
+        let authorities = config.identity.credentials.authorities.clone();
         let revocations = Arc::new(Revocations::new(authorities));
         // Load the revocation lists before accepting connections.
         let revocation_files = Files::open(config.revocation, &revocations);
@@ -378,10 +378,14 @@ impl Shared {
         refusal.to_string()
     }
 
-    /// Authenticates the node at the other end of a connection.
-    pub(crate) fn authenticate(&self, connection: &Connection) -> Result<NodeName, Refusal> {
+    /// Authenticates the node or operator at the other end of a connection.
+    pub(crate) fn authenticate(
+        &self,
+        connection: &Connection,
+        holder: Holder,
+    ) -> Result<NodeName, Refusal> {
         self.revocations.check(connection)?;
-        tls::authenticate(connection, &self.cluster)
+        tls::authenticate(connection, holder, &self.cluster)
     }
 
     /// Completes when the endpoint begins to stop.

@@ -19,6 +19,7 @@ use crate::link::pair::Peer;
 use crate::link::stream_header::{self, StreamHeader};
 use crate::name::NodeName;
 use crate::random;
+use crate::tls::identity::Holder;
 use crate::tls::subject;
 
 /// One of the two connections of a future link, with its first streams.
@@ -142,7 +143,7 @@ impl Attempt {
         let config = self.shared.settings.read().lanes.clone();
         let server_name = subject::node_dns_name(&self.peer, &self.shared.cluster);
         let connection = self.shared.endpoint.connect_with(config, remote, &server_name)?.await?;
-        let name = self.shared.authenticate(&connection).map_err(AttemptError::Refused)?;
+        let name = self.shared.authenticate(&connection, Holder::Node)?;
         if name != self.peer {
             return Err(AttemptError::Refused(Refusal::OtherName));
         }

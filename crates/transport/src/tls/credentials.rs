@@ -1,8 +1,8 @@
 //! Reads the certificate, key and authorities from PEM files and checks them against each other
 //! before use. This detects exposed, truncated, expired and mismatched files.
 
-use std::fs::Metadata;
-use std::io;
+use std::fs::{File, Metadata};
+use std::io::{self, Read as _};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -19,14 +19,14 @@ use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
 
 use crate::name::{ClusterName, NodeName};
 use crate::tls::expiry::Lifetime;
-use crate::tls::identity::{
-    Holder, IdentityError, MissingHolderName, PEM_BYTES_MAX, TlsFile, TlsPaths,
-};
+use crate::tls::identity::{Holder, IdentityError, PEM_BYTES_MAX, TlsFile, TlsPaths};
 use crate::tls::secret::Secret;
 use crate::tls::subject::Subject;
 
 /// Proves the identity of a node or operator, and verifies others.
 pub(crate) struct Credentials {
+    pub(crate) name: NodeName,
+    pub(crate) cluster: ClusterName,
     pub(crate) authorities: Vec<CertificateDer<'static>>,
     pub(crate) certified: Arc<CertifiedKey>,
     /// Derives keys that must be the same after a restart.
@@ -36,76 +36,43 @@ pub(crate) struct Credentials {
     pub(crate) lifetime: Option<Lifetime>,
 }
 
-/// Digest of the three files, to detect changes.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Fingerprint(Vec<u8>);
-
-/// Returns the current fingerprint of the files.
-pub(crate) fn fingerprint(paths: &TlsPaths) -> Result<Fingerprint, IdentityError> {
-    Ok(Files::read(paths)?.fingerprint())
-}
+/// Digests of the three files, to detect changes.
+pub(crate) type Fingerprint = [[u8; 32]; 3];
 
 impl Credentials {
-    /// Loads the credentials and name of a node of this cluster.
-    pub(crate) fn of_node(
-        paths: &TlsPaths,
-        cluster: &ClusterName,
-    ) -> Result<(NodeName, Self), IdentityError> {
-        Self::load(paths, Holder::Node, |certificate| node_name(&paths.cert, certificate, cluster))
-    }
-
-    /// Loads the credentials and name of an operator of this cluster.
-    pub(crate) fn of_operator(
-        paths: &TlsPaths,
-        cluster: &ClusterName,
-    ) -> Result<(NodeName, Self), IdentityError> {
-        Self::load(paths, Holder::Operator, |certificate| {
-            operator_name(&paths.cert, certificate, cluster)
-        })
-    }
-
-    fn load(
+    /// Loads the credentials of a node or operator of this cluster.
+    pub(crate) fn load(
         paths: &TlsPaths,
         holder: Holder,
-        name: impl FnOnce(&CertificateDer<'_>) -> Result<NodeName, IdentityError>,
-    ) -> Result<(NodeName, Self), IdentityError> {
-        let files = Files::read(paths)?;
+        cluster: &ClusterName,
+    ) -> Result<Self, IdentityError> {
+        let files = PemFiles::read(paths)?;
         check_private(&paths.key)?;
-        Self::parse(&files, paths, holder, name)
+        Self::parse(&files, paths, holder, cluster)
     }
 
-    /// The credentials of a node that were issued in this process, and never written to files.
-    #[cfg(feature = "issue")]
-    pub(crate) fn in_memory(
-        ca_pem: &str,
-        issued: &crate::tls::issue::CertAndKey,
-        paths: &TlsPaths,
-        cluster: &ClusterName,
-    ) -> Result<(NodeName, Self), IdentityError> {
-        let [ca, cert, key] =
-            [ca_pem, &issued.cert_pem, &issued.key_pem].map(|pem| pem.as_bytes().to_vec());
-        Self::parse(&Files { ca, cert, key }, paths, Holder::Node, |certificate| {
-            node_name(&paths.cert, certificate, cluster)
-        })
-    }
-
-    fn parse(
-        files: &Files,
+    /// Checks the content of the files. `paths` serves only for messages.
+    pub(crate) fn parse(
+        files: &PemFiles,
         paths: &TlsPaths,
         holder: Holder,
-        name: impl FnOnce(&CertificateDer<'_>) -> Result<NodeName, IdentityError>,
-    ) -> Result<(NodeName, Self), IdentityError> {
+        expected: &ClusterName,
+    ) -> Result<Self, IdentityError> {
         let authorities = certificates(TlsFile::Ca, &paths.ca, &files.ca)?;
         let chain = certificates(TlsFile::Cert, &paths.cert, &files.cert)?;
         let key = PrivateKeyDer::from_pem_slice(&files.key)
             .map_err(|_| IdentityError::NotPem { what: TlsFile::Key, path: paths.key.clone() })?;
-        let name = name(&chain[0])?;
+        let (name, cluster) = names(&paths.cert, &chain[0], holder)?;
+        if cluster != *expected {
+            let (path, expected) = (paths.cert.clone(), expected.clone());
+            return Err(IdentityError::OtherCluster { path, found: cluster, expected });
+        }
         check_issued(paths, holder, &authorities, &chain)?;
         let lifetime = EndEntityCert::try_from(&chain[0]).ok().as_ref().and_then(Lifetime::of);
         let secret = Secret::new(key.secret_der());
         let certified = certify(paths, holder, chain, key)?;
         let fingerprint = files.fingerprint();
-        Ok((name, Self { authorities, certified, secret, fingerprint, lifetime }))
+        Ok(Self { name, cluster, authorities, certified, secret, fingerprint, lifetime })
     }
 }
 
@@ -115,14 +82,15 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(default_provider())
 }
 
-struct Files {
-    ca: Vec<u8>,
-    cert: Vec<u8>,
-    key: Vec<u8>,
+/// The content of the files in [`TlsPaths`].
+pub(crate) struct PemFiles {
+    pub(crate) ca: Vec<u8>,
+    pub(crate) cert: Vec<u8>,
+    pub(crate) key: Vec<u8>,
 }
 
-impl Files {
-    fn read(paths: &TlsPaths) -> Result<Self, IdentityError> {
+impl PemFiles {
+    pub(crate) fn read(paths: &TlsPaths) -> Result<Self, IdentityError> {
         Ok(Self {
             ca: read_file(TlsFile::Ca, &paths.ca)?,
             cert: read_file(TlsFile::Cert, &paths.cert)?,
@@ -130,23 +98,20 @@ impl Files {
         })
     }
 
-    fn fingerprint(&self) -> Fingerprint {
-        let mut all = Vec::new();
-        for file in [&self.ca, &self.cert, &self.key] {
-            all.extend_from_slice(&Sha256::digest(file));
-        }
-        Fingerprint(all)
+    pub(crate) fn fingerprint(&self) -> Fingerprint {
+        [&self.ca, &self.cert, &self.key].map(|file| Sha256::digest(file).into())
     }
 }
 
+/// Reads at most [`PEM_BYTES_MAX`] bytes of a file.
+pub(crate) fn read_pem(path: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    File::open(path)?.take(PEM_BYTES_MAX).read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
+
 fn read_file(what: TlsFile, path: &Path) -> Result<Vec<u8>, IdentityError> {
-    use io::Read;
-    let read = || {
-        let mut bytes = Vec::new();
-        std::fs::File::open(path)?.take(PEM_BYTES_MAX).read_to_end(&mut bytes)?;
-        Ok(bytes)
-    };
-    read().map_err(|source| IdentityError::Read { what, path: path.to_owned(), source })
+    read_pem(path).map_err(|source| IdentityError::Read { what, path: path.to_owned(), source })
 }
 
 /// Returns the permissions of a secret file if too many users can access it. The owner may have any
@@ -192,65 +157,26 @@ fn certificates(
     }
 }
 
-fn node_name(
-    path: &Path,
-    certificate: &CertificateDer<'_>,
-    expected: &ClusterName,
-) -> Result<NodeName, IdentityError> {
-    match subject(path, certificate, Holder::Node)? {
-        Subject::Node { name, cluster } => check_cluster(path, name, cluster, expected),
-        Subject::Operator { .. } | Subject::Authority { .. } => {
-            Err(IdentityError::NotANode { path: path.to_owned() })
-        }
-    }
-}
-
-fn operator_name(
-    path: &Path,
-    certificate: &CertificateDer<'_>,
-    expected: &ClusterName,
-) -> Result<NodeName, IdentityError> {
-    match subject(path, certificate, Holder::Operator)? {
-        Subject::Operator { name, cluster } => check_cluster(path, name, cluster, expected),
-        Subject::Node { .. } | Subject::Authority { .. } => {
-            Err(IdentityError::NotAnOperator { path: path.to_owned() })
-        }
-    }
-}
-
 /// The cluster named in an operator's certificate.
 pub(crate) fn cluster_of_operator(path: &Path) -> Result<ClusterName, IdentityError> {
-    let pem = read_file(TlsFile::Cert, path)?;
-    let chain = certificates(TlsFile::Cert, path, &pem)?;
-    match subject(path, &chain[0], Holder::Operator)? {
-        Subject::Operator { cluster, .. } => Ok(cluster),
-        Subject::Node { .. } | Subject::Authority { .. } => {
-            Err(IdentityError::NotAnOperator { path: path.to_owned() })
-        }
-    }
+    let chain = certificates(TlsFile::Cert, path, &read_file(TlsFile::Cert, path)?)?;
+    Ok(names(path, &chain[0], Holder::Operator)?.1)
 }
 
-fn subject(
+/// Name and cluster in a certificate, which must belong to this kind of holder.
+fn names(
     path: &Path,
     certificate: &CertificateDer<'_>,
     holder: Holder,
-) -> Result<Subject, IdentityError> {
-    Subject::read(certificate).map_err(|problem| {
-        let source = MissingHolderName::new(problem);
-        IdentityError::NoHolder { path: path.to_owned(), holder, source }
-    })
-}
-
-fn check_cluster(
-    path: &Path,
-    name: NodeName,
-    found: ClusterName,
-    expected: &ClusterName,
-) -> Result<NodeName, IdentityError> {
-    if found == *expected {
-        return Ok(name);
+) -> Result<(NodeName, ClusterName), IdentityError> {
+    let path = path.to_owned();
+    match Subject::read(certificate) {
+        Ok(subject) => subject.names_of(holder).ok_or(match holder {
+            Holder::Node => IdentityError::NotANode { path },
+            Holder::Operator => IdentityError::NotAnOperator { path },
+        }),
+        Err(source) => Err(IdentityError::NoHolder { path, holder, source }),
     }
-    Err(IdentityError::OtherCluster { path: path.to_owned(), found, expected: expected.clone() })
 }
 
 /// Performs the checks of the other side in advance, because this message can name the file.

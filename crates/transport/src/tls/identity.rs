@@ -9,7 +9,9 @@ use std::sync::Arc;
 use thiserror::Error;
 
 use crate::name::{ClusterName, NodeName};
-use crate::tls::credentials::{Credentials, Fingerprint, fingerprint};
+use crate::tls::credentials::Credentials;
+#[cfg(feature = "issue")]
+use crate::tls::credentials::PemFiles;
 #[cfg(feature = "issue")]
 use crate::tls::issue::{Ca, IssueError, Validity};
 use crate::tls::revocation::Revocations;
@@ -202,7 +204,7 @@ pub enum IdentityError {
         /// The expected holder.
         holder: Holder,
         /// The problem with the name.
-        source: MissingHolderName,
+        source: SubjectError,
     },
 }
 
@@ -228,37 +230,15 @@ impl IdentityError {
     }
 }
 
-/// Why a certificate contains no valid name.
-#[derive(Debug, Error)]
-#[error(transparent)]
-pub struct MissingHolderName(SubjectError);
-
-impl MissingHolderName {
-    pub(crate) fn new(problem: SubjectError) -> Self {
-        Self(problem)
-    }
-}
-
 /// Certificate, key and trusted authorities of a node. They match each other.
 ///
 /// `Debug` prints only the names.
 #[derive(Clone)]
-pub struct Identity(Arc<Inner>);
-
-struct Inner {
+pub struct Identity {
+    pub(crate) credentials: Arc<Credentials>,
     paths: TlsPaths,
     /// True if there are no files to reload.
-    is_in_memory: bool,
-    name: NodeName,
-    cluster: ClusterName,
-    credentials: Credentials,
-}
-
-/// Changed files.
-#[derive(Debug)]
-pub(crate) struct Reload {
-    pub(crate) fingerprint: Fingerprint,
-    pub(crate) identity: Result<Identity, IdentityError>,
+    pub(crate) is_in_memory: bool,
 }
 
 impl Identity {
@@ -267,9 +247,8 @@ impl Identity {
     /// # Errors
     /// Each [`IdentityError`] names the file, the problem and the remedy.
     pub fn load(paths: &TlsPaths, cluster: &ClusterName) -> Result<Self, IdentityError> {
-        let (name, credentials) = Credentials::of_node(paths, cluster)?;
-        let (paths, cluster) = (paths.clone(), cluster.clone());
-        Ok(Self(Arc::new(Inner { paths, is_in_memory: false, name, cluster, credentials })))
+        let credentials = Arc::new(Credentials::load(paths, Holder::Node, cluster)?);
+        Ok(Self { credentials, paths: paths.clone(), is_in_memory: false })
     }
 
     /// Issues an identity that exists only in memory. It is never reloaded.
@@ -282,26 +261,30 @@ impl Identity {
         let [ca_path, cert, key] =
             ["ca", "cert", "key"].map(|part| format!("({part} in memory)").into());
         let paths = TlsPaths { ca: ca_path, cert, key };
-        let (name, credentials) =
-            Credentials::in_memory(&ca.files().cert_pem, &issued, &paths, ca.cluster())
-                .map_err(Box::new)?;
-        let cluster = ca.cluster().clone();
-        Ok(Self(Arc::new(Inner { paths, is_in_memory: true, name, cluster, credentials })))
+        let [ca_pem, cert, key] =
+            [&ca.files().cert_pem, &issued.cert_pem, &issued.key_pem].map(|pem| pem.clone().into());
+        let files = PemFiles { ca: ca_pem, cert, key };
+        let credentials = Credentials::parse(&files, &paths, Holder::Node, ca.cluster());
+        Ok(Self {
+            credentials: Arc::new(credentials.map_err(Box::new)?),
+            paths,
+            is_in_memory: true,
+        })
     }
 
     /// The name of this node, from its certificate.
     pub fn name(&self) -> &NodeName {
-        &self.0.name
+        &self.credentials.name
     }
 
     /// The cluster of this node.
     pub fn cluster(&self) -> &ClusterName {
-        &self.0.cluster
+        &self.credentials.cluster
     }
 
     /// The files that this identity was read from.
     pub fn paths(&self) -> &TlsPaths {
-        &self.0.paths
+        &self.paths
     }
 
     /// Checks whether this node would accept a file of revocation lists. A missing file is valid.
@@ -309,38 +292,21 @@ impl Identity {
     /// # Errors
     /// The problem and its remedy.
     pub fn check_revocations(&self, file: &Path) -> Result<(), RevocationFileError> {
-        files::learn(file, &Revocations::new(self.0.credentials.authorities.clone()))
-    }
-
-    /// Loads the files again if they differ from the fingerprint `seen`; otherwise returns `None`.
-    pub(crate) fn reload(&self, seen: &Fingerprint) -> Result<Option<Reload>, IdentityError> {
-        if self.0.is_in_memory {
-            return Ok(None);
-        }
-        let fingerprint = fingerprint(&self.0.paths)?;
-        if fingerprint == *seen {
-            return Ok(None);
-        }
-        let identity = Self::load(&self.0.paths, &self.0.cluster);
-        Ok(Some(Reload { fingerprint, identity }))
-    }
-
-    pub(crate) fn credentials(&self) -> &Credentials {
-        &self.0.credentials
+        files::learn(file, &Revocations::new(self.credentials.authorities.clone()))
     }
 
     /// Derives 32 secret bytes from the private key. They are the same after every restart. Each
     /// use needs its own `label`.
     pub(crate) fn derive(&self, label: &str) -> [u8; 32] {
-        self.0.credentials.secret.mac(label.as_bytes())
+        self.credentials.secret.mac(label.as_bytes())
     }
 }
 
 impl fmt::Debug for Identity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Identity")
-            .field("name", &self.0.name)
-            .field("cluster", &self.0.cluster)
+            .field("name", &self.credentials.name)
+            .field("cluster", &self.credentials.cluster)
             .finish_non_exhaustive()
     }
 }
@@ -349,12 +315,8 @@ impl fmt::Debug for Identity {
 ///
 /// `Debug` prints only the names.
 #[derive(Clone)]
-pub struct OperatorIdentity(Arc<OperatorInner>);
-
-struct OperatorInner {
-    name: NodeName,
-    cluster: ClusterName,
-    credentials: Credentials,
+pub struct OperatorIdentity {
+    pub(crate) credentials: Arc<Credentials>,
 }
 
 impl OperatorIdentity {
@@ -363,8 +325,7 @@ impl OperatorIdentity {
     /// # Errors
     /// Each [`IdentityError`] names the file, the problem and the remedy.
     pub fn load(paths: &TlsPaths, cluster: &ClusterName) -> Result<Self, IdentityError> {
-        let (name, credentials) = Credentials::of_operator(paths, cluster)?;
-        Ok(Self(Arc::new(OperatorInner { name, cluster: cluster.clone(), credentials })))
+        Ok(Self { credentials: Arc::new(Credentials::load(paths, Holder::Operator, cluster)?) })
     }
 
     /// Reads the cluster from an operator's certificate. Only [`load`](Self::load) verifies it.
@@ -375,26 +336,17 @@ impl OperatorIdentity {
         crate::tls::credentials::cluster_of_operator(certificate)
     }
 
-    /// The name of the operator, from its certificate.
-    pub fn name(&self) -> &str {
-        self.0.name.as_str()
-    }
-
     /// The cluster of the operator.
     pub fn cluster(&self) -> &ClusterName {
-        &self.0.cluster
-    }
-
-    pub(crate) fn credentials(&self) -> &Credentials {
-        &self.0.credentials
+        &self.credentials.cluster
     }
 }
 
 impl fmt::Debug for OperatorIdentity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("OperatorIdentity")
-            .field("name", &self.0.name)
-            .field("cluster", &self.0.cluster)
+            .field("name", &self.credentials.name)
+            .field("cluster", &self.credentials.cluster)
             .finish_non_exhaustive()
     }
 }

@@ -190,10 +190,8 @@ impl Ca {
     /// Parses a certificate of this cluster; `None` for any other file.
     pub fn recognize(&self, cert_pem: &str) -> Option<Issued> {
         let certificate = CertificateDer::from_pem_slice(cert_pem.as_bytes()).ok()?;
-        let (holder, name, cluster) = match Subject::read(&certificate).ok()? {
-            Subject::Node { name, cluster } => (Holder::Node, name, cluster),
-            Subject::Operator { name, cluster } => (Holder::Operator, name, cluster),
-            Subject::Authority { .. } => return None,
+        let Ok(Subject::Holder { holder, name, cluster }) = Subject::read(&certificate) else {
+            return None;
         };
         let serial = Serial::of(&certificate)?;
         (cluster == self.cluster).then_some(Issued { serial, holder, name })
@@ -267,11 +265,7 @@ impl Ca {
         validity: Validity,
     ) -> Result<CertAndKey, IssueError> {
         let key = KeyPair::generate()?;
-        let names: Vec<String> = dns_names.iter().copied().map(str::to_owned).collect();
-        let mut params = CertificateParams::new(names)?;
-        params.distinguished_name = common_name(dns_names.first().unwrap_or(&""));
-        params.not_before = validity.from.into();
-        params.not_after = validity.until.into();
+        let mut params = params(dns_names, validity)?;
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = usages.to_vec();
@@ -281,25 +275,26 @@ impl Ca {
     }
 }
 
+/// The fields that all certificates have.
+fn params(dns_names: &[&str], validity: Validity) -> Result<CertificateParams, IssueError> {
+    let names: Vec<String> = dns_names.iter().copied().map(str::to_owned).collect();
+    let mut params = CertificateParams::new(names)?;
+    params.distinguished_name = DistinguishedName::new();
+    params.distinguished_name.push(DnType::CommonName, *dns_names.first().unwrap_or(&""));
+    params.not_before = validity.from.into();
+    params.not_after = validity.until.into();
+    Ok(params)
+}
+
 fn authority_params(
     cluster: &ClusterName,
     validity: Validity,
 ) -> Result<CertificateParams, IssueError> {
-    let dns_name = subject::authority_dns_name(cluster);
-    let mut params = CertificateParams::new(vec![dns_name.clone()])?;
-    params.distinguished_name = common_name(&dns_name);
-    params.not_before = validity.from.into();
-    params.not_after = validity.until.into();
+    let mut params = params(&[&subject::authority_dns_name(cluster)], validity)?;
     // The authority issues certificates for nodes and operators, but not for further authorities.
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     Ok(params)
-}
-
-fn common_name(text: &str) -> DistinguishedName {
-    let mut name = DistinguishedName::new();
-    name.push(DnType::CommonName, text);
-    name
 }
 
 /// Read access to a file.

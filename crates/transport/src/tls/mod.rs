@@ -32,7 +32,7 @@ use crate::limits::{
 };
 use crate::name::{ClusterName, NodeName};
 use crate::tls::credentials::{Credentials, provider};
-use crate::tls::identity::{Identity, OperatorIdentity};
+use crate::tls::identity::{Holder, Identity, OperatorIdentity};
 use crate::tls::subject::Subject;
 
 /// The purpose of a connection, negotiated as its application protocol (ALPN). An incompatible
@@ -76,7 +76,7 @@ pub(crate) struct Settings {
 
 impl Settings {
     pub(crate) fn new(identity: &Identity, limits: &Limits) -> Result<Self, TlsErrorKind> {
-        let credentials = identity.credentials();
+        let credentials = &identity.credentials;
         let roots = Arc::new(roots(credentials)?);
         let one = WebPkiServerVerifier::builder_with_provider(roots.clone(), provider()).build()?;
         let any = Arc::new(AnyNode(roots.clone()));
@@ -93,7 +93,7 @@ pub(crate) fn operator(
     identity: &OperatorIdentity,
     limits: &Limits,
 ) -> Result<ClientConfig, TlsErrorKind> {
-    let credentials = identity.credentials();
+    let credentials = &identity.credentials;
     let any = Arc::new(AnyNode(Arc::new(roots(credentials)?)));
     client(credentials, any, Purpose::Operators, limits)
 }
@@ -167,49 +167,26 @@ fn transport(limits: &Limits) -> Result<Arc<TransportConfig>, TlsErrorKind> {
     Ok(Arc::new(config))
 }
 
-/// Returns the node at the other end of a connection, from its certificate.
+/// Returns the node or operator at the other end of a connection, from its certificate.
 ///
 /// The handshake has verified that the certificate is genuine and valid. This function checks that
-/// it belongs to a node of this cluster.
+/// it belongs to this kind of holder in this cluster.
 pub(crate) fn authenticate(
     connection: &Connection,
+    holder: Holder,
     cluster: &ClusterName,
 ) -> Result<NodeName, Refusal> {
-    match subject(connection)? {
-        Some(Subject::Node { name, cluster: found }) => check_cluster(name, &found, cluster),
-        Some(Subject::Operator { .. } | Subject::Authority { .. }) | None => Err(Refusal::NotANode),
-    }
-}
-
-/// Returns the operator at the other end of a connection, in the same way.
-pub(crate) fn authenticate_operator(
-    connection: &Connection,
-    cluster: &ClusterName,
-) -> Result<NodeName, Refusal> {
-    match subject(connection)? {
-        Some(Subject::Operator { name, cluster: found }) => check_cluster(name, &found, cluster),
-        Some(Subject::Node { .. } | Subject::Authority { .. }) | None => {
-            Err(Refusal::NotAnOperator)
-        }
-    }
-}
-
-/// The subject of the certificate at the other end; `None` if it has no valid name.
-fn subject(connection: &Connection) -> Result<Option<Subject>, Refusal> {
     let certificate = certificate_of(connection).ok_or(Refusal::NoCertificate)?;
-    Ok(Subject::read(&certificate).ok())
+    let names = Subject::read(&certificate).ok().and_then(|subject| subject.names_of(holder));
+    let (name, found) = names.ok_or(match holder {
+        Holder::Node => Refusal::NotANode,
+        Holder::Operator => Refusal::NotAnOperator,
+    })?;
+    if found == *cluster { Ok(name) } else { Err(Refusal::OtherCluster) }
 }
 
 /// The certificate at the other end of a connection, if it sent one.
 pub(crate) fn certificate_of(connection: &Connection) -> Option<CertificateDer<'static>> {
     let chain = connection.peer_identity()?.downcast::<Vec<CertificateDer<'static>>>().ok()?;
     chain.into_iter().next()
-}
-
-fn check_cluster(
-    name: NodeName,
-    found: &ClusterName,
-    expected: &ClusterName,
-) -> Result<NodeName, Refusal> {
-    if found == expected { Ok(name) } else { Err(Refusal::OtherCluster) }
 }

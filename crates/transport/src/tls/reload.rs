@@ -11,11 +11,12 @@ use crate::counters::count;
 use crate::endpoint::Shared;
 use crate::limits::EXPIRY_LOG_INTERVAL;
 use crate::tls::Settings;
+use crate::tls::credentials::{Fingerprint, PemFiles};
 use crate::tls::identity::{Identity, IdentityError};
 
 /// Checks the files periodically until the endpoint stops.
 pub(crate) async fn run(shared: Arc<Shared>, mut identity: Identity, every: Duration) {
-    let mut seen = identity.credentials().fingerprint.clone();
+    let mut seen = identity.credentials.fingerprint;
     let mut unreadable = false;
     let mut warned_at = None;
     let mut ticks = interval(every.max(Duration::from_millis(1)));
@@ -25,15 +26,15 @@ pub(crate) async fn run(shared: Arc<Shared>, mut identity: Identity, every: Dura
             _ = ticks.tick() => {}
             () = shared.stopped() => return,
         }
-        let (before, known) = (seen.clone(), identity.clone());
+        let known = identity.clone();
         // Read the files on a blocking thread.
-        let read = tokio::task::spawn_blocking(move || known.reload(&before)).await;
+        let read = tokio::task::spawn_blocking(move || load_if_changed(&known, seen)).await;
         match read {
             Ok(Ok(None)) => unreadable = false,
-            Ok(Ok(Some(reload))) => {
+            Ok(Ok(Some((fingerprint, loaded)))) => {
                 unreadable = false;
-                seen = reload.fingerprint;
-                if let Some(new) = apply_identity(&shared, reload.identity) {
+                seen = fingerprint;
+                if let Some(new) = apply_identity(&shared, loaded) {
                     identity = new;
                     warned_at = None;
                 }
@@ -48,9 +49,21 @@ pub(crate) async fn run(shared: Arc<Shared>, mut identity: Identity, every: Dura
     }
 }
 
+/// The fingerprint of changed files, and their identity if they are valid.
+type Reloaded = (Fingerprint, Result<Identity, IdentityError>);
+
+/// Loads the files again, unless they have the fingerprint `seen`.
+fn load_if_changed(known: &Identity, seen: Fingerprint) -> Result<Option<Reloaded>, IdentityError> {
+    if known.is_in_memory {
+        return Ok(None);
+    }
+    let found = PemFiles::read(known.paths())?.fingerprint();
+    Ok((found != seen).then(|| (found, Identity::load(known.paths(), known.cluster()))))
+}
+
 /// Updates the expiry in the counters, and logs a warning once a day when it is near.
 fn report_expiry(shared: &Shared, identity: &Identity, warned_at: &mut Option<Instant>) {
-    let Some(lifetime) = &identity.credentials().lifetime else { return };
+    let Some(lifetime) = &identity.credentials.lifetime else { return };
     shared.meters.certificate_expires.store(lifetime.until(), Ordering::Relaxed);
     if warned_at.is_none_or(|at| at.elapsed() >= EXPIRY_LOG_INTERVAL)
         && let Some(warning) = lifetime.warning(SystemTime::now())
@@ -75,7 +88,7 @@ fn apply_identity(shared: &Shared, loaded: Result<Identity, IdentityError>) -> O
         Ok(settings) => {
             shared.endpoint.set_server_config(Some(settings.server.clone()));
             *shared.settings.write() = settings;
-            shared.revocations.trust(identity.credentials().authorities.clone());
+            shared.revocations.trust(identity.credentials.authorities.clone());
             count(&shared.meters.reloads);
             tracing::info!("reloaded the certificate files");
             Some(identity)

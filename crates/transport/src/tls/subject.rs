@@ -9,6 +9,7 @@ use thiserror::Error;
 use webpki::EndEntityCert;
 
 use crate::name::{ClusterName, NodeName};
+use crate::tls::identity::Holder;
 
 const SUFFIX: &str = ".replica.internal";
 const OPERATOR: &str = "operator";
@@ -16,16 +17,17 @@ const OPERATOR: &str = "operator";
 /// The holder named in a certificate. The certificate may still be forged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Subject {
-    Node { name: NodeName, cluster: ClusterName },
-    Operator { name: NodeName, cluster: ClusterName },
+    Holder { holder: Holder, name: NodeName, cluster: ClusterName },
     Authority { cluster: ClusterName },
 }
 
 /// Why a certificate names neither a node nor an operator.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-pub(crate) enum SubjectError {
+pub enum SubjectError {
+    /// It cannot be parsed.
     #[error("it is not an X.509 certificate")]
     NotACertificate,
+    /// It has no DNS name of the right form, or several names.
     #[error(
         "it must carry exactly one DNS name, NODE.CLUSTER{SUFFIX} or \
          NAME.{OPERATOR}.CLUSTER{SUFFIX}"
@@ -68,16 +70,19 @@ impl Subject {
 
     fn parse(text: &str) -> Option<Self> {
         let labels: Vec<&str> = text.strip_suffix(SUFFIX)?.split('.').collect();
-        match labels.as_slice() {
-            [name, cluster] => {
-                Some(Self::Node { name: name.parse().ok()?, cluster: cluster.parse().ok()? })
-            }
-            [name, OPERATOR, cluster] => {
-                Some(Self::Operator { name: name.parse().ok()?, cluster: cluster.parse().ok()? })
-            }
-            [cluster] => Some(Self::Authority { cluster: cluster.parse().ok()? }),
-            _ => None,
-        }
+        let (holder, name, cluster) = match labels.as_slice() {
+            [name, cluster] => (Holder::Node, name, cluster),
+            [name, OPERATOR, cluster] => (Holder::Operator, name, cluster),
+            [cluster] => return Some(Self::Authority { cluster: cluster.parse().ok()? }),
+            _ => return None,
+        };
+        Some(Self::Holder { holder, name: name.parse().ok()?, cluster: cluster.parse().ok()? })
+    }
+
+    /// Name and cluster of the holder, if it is of the expected kind.
+    pub(crate) fn names_of(self, expected: Holder) -> Option<(NodeName, ClusterName)> {
+        let Self::Holder { holder, name, cluster } = self else { return None };
+        (holder == expected).then_some((name, cluster))
     }
 }
 
@@ -87,19 +92,13 @@ mod tests {
 
     #[test]
     fn a_name_is_a_node_an_operator_or_nothing() {
-        let node = Subject::parse("n1.c1.replica.internal");
-        assert_eq!(
-            node,
-            Some(Subject::Node { name: "n1".parse().unwrap(), cluster: "c1".parse().unwrap() })
-        );
-        let operator = Subject::parse("ann.operator.c1.replica.internal");
-        assert_eq!(
-            operator,
-            Some(Subject::Operator {
-                name: "ann".parse().unwrap(),
-                cluster: "c1".parse().unwrap()
-            })
-        );
+        for (text, holder) in [
+            ("n1.c1.replica.internal", Holder::Node),
+            ("n1.operator.c1.replica.internal", Holder::Operator),
+        ] {
+            let (name, cluster) = ("n1".parse().unwrap(), "c1".parse().unwrap());
+            assert_eq!(Subject::parse(text), Some(Subject::Holder { holder, name, cluster }));
+        }
         let authority = Subject::parse("c1.replica.internal");
         assert_eq!(authority, Some(Subject::Authority { cluster: "c1".parse().unwrap() }));
         for wrong in [

@@ -97,47 +97,16 @@ fn value(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
 mod tests {
     use super::*;
 
-    /// A list with the number 0x0102, after a critical extension.
-    const LIST: [u8; 32] = [
-        INTEGER,
-        1,
-        1,
-        EXTENSIONS,
-        27,
-        SEQUENCE,
-        25, // version 2, then the extensions
-        SEQUENCE,
-        10,
-        6,
-        3,
-        0x55,
-        0x1d,
-        0x1c,
-        1,
-        1,
-        0xff,
-        OCTET_STRING,
-        0, // another one
-        SEQUENCE,
-        11,
-        6,
-        3,
-        0x55,
-        0x1d,
-        0x14,
-        OCTET_STRING,
-        4,
-        INTEGER,
-        2,
-        1,
-        2,
-    ];
-
     #[test]
     fn the_number_of_a_list_is_found() {
-        assert_eq!(list_number(&LIST), Some(0x0102));
-        for end in 0..LIST.len() {
-            assert_eq!(list_number(&LIST[..end]), None, "cut after {end} bytes");
+        let version = [INTEGER, 1, 1];
+        let extensions = [EXTENSIONS, 27, SEQUENCE, 25];
+        let critical = [SEQUENCE, 10, 6, 3, 0x55, 0x1d, 0x1c, 1, 1, 0xff, OCTET_STRING, 0];
+        let number = [SEQUENCE, 11, 6, 3, 0x55, 0x1d, 0x14, OCTET_STRING, 4, INTEGER, 2, 1, 2];
+        let list = [&version[..], &extensions, &critical, &number].concat();
+        assert_eq!(list_number(&list), Some(0x0102));
+        for end in 0..list.len() {
+            assert_eq!(list_number(&list[..end]), None, "cut after {end} bytes");
         }
     }
 

@@ -2,7 +2,7 @@
 //! keeps the newest lists for its next start.
 
 use std::fs::File;
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use super::{NewestLists, RevocationError, Revocations};
 use crate::counters::count;
 use crate::endpoint::Shared;
-use crate::tls::identity::PEM_BYTES_MAX;
+use crate::tls::credentials::read_pem;
 
 /// Length of a line of PEM, in characters (RFC 7468 section 2).
 const PEM_LINE: usize = 64;
@@ -133,13 +133,11 @@ pub(crate) async fn run(shared: Arc<Shared>, mut files: Files, every: Duration) 
 
 /// Applies the lists in a file.
 pub(crate) fn learn(path: &Path, revocations: &Revocations) -> Result<(), RevocationFileError> {
-    let mut bytes = Vec::new();
-    let read = File::open(path).and_then(|file| file.take(PEM_BYTES_MAX).read_to_end(&mut bytes));
-    match read {
+    let bytes = match read_pem(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         Err(source) => return Err(RevocationFileError::Read { path: path.to_owned(), source }),
-        Ok(_) => {}
-    }
+        Ok(bytes) => bytes,
+    };
     let invalid = |source| RevocationFileError::Invalid { path: path.to_owned(), source };
     let lists = CertificateRevocationListDer::pem_slice_iter(&bytes).collect::<Result<Vec<_>, _>>();
     let lists = lists.ok().filter(|lists| !lists.is_empty());
