@@ -4,8 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 
 use quinn::{
-    ConnectError, ConnectionClose, ConnectionError, ReadError, ReadExactError, Side,
-    TransportErrorCode, WriteError,
+    ConnectError, ConnectionError, ReadError, ReadExactError, Side, TransportErrorCode, WriteError,
 };
 use thiserror::Error;
 
@@ -87,12 +86,8 @@ pub(crate) enum AttemptError {
     NoAnswer(SocketAddr),
     #[error("it was refused: {0}")]
     Refused(Refusal),
-    #[error("it was refused: {}", Refusal::StreamHeader)]
-    StreamHeader,
     #[error("another process runs as {peer}, at {linked}")]
     NameInUse { peer: NodeName, linked: SocketAddr, refused: SocketAddr },
-    #[error("the handshake was not completed in time")]
-    Slow,
     #[error("{}", connection_error_text(.0))]
     Connection(#[from] ConnectionError),
     #[error("cannot dial: {0}")]
@@ -116,22 +111,17 @@ impl AttemptError {
         format!("a second process as {peer}, at {refused}: {peer} already runs at {linked}")
     }
 
-    /// True if the peer refused this process because another one runs under its name.
-    pub(crate) fn is_name_in_use(&self) -> bool {
-        matches!(self, Self::Connection(ConnectionError::ApplicationClosed(close))
-            if Close::of(close.error_code) == Some(Close::NameInUse))
+    /// The code with which the peer closed the connection, if it did.
+    pub(crate) fn closed_by_peer(&self) -> Option<Close> {
+        let Self::Connection(ConnectionError::ApplicationClosed(close)) = self else { return None };
+        Close::of(close.error_code)
     }
 
-    /// True if another attempt of the same two nodes was chosen instead.
-    pub(crate) fn is_superseded(&self) -> bool {
-        matches!(self, Self::Connection(ConnectionError::ApplicationClosed(close))
-            if matches!(Close::of(close.error_code), Some(Close::Superseded | Close::Abandoned)))
-    }
-
-    /// True if the other side refused this node and gave a reason.
-    pub(crate) fn is_refused_by_peer(&self) -> bool {
-        matches!(self, Self::Connection(ConnectionError::ApplicationClosed(close))
-            if Close::of(close.error_code) == Some(Close::Refused))
+    /// Why this side refused a server that may be any node.
+    pub(crate) fn refusal_of_any_node(&self) -> Option<Refusal> {
+        // The client expects no particular name, so "bad certificate" has another cause here.
+        let refusal = self.refusal(Side::Client)?;
+        Some(if refusal == Refusal::OtherName { Refusal::Handshake } else { refusal })
     }
 
     /// Why this side refused the connection; `None` if the failure is not a local refusal. `side`
@@ -139,9 +129,7 @@ impl AttemptError {
     pub(crate) fn refusal(&self, side: Side) -> Option<Refusal> {
         match self {
             Self::Refused(refusal) => Some(*refusal),
-            Self::StreamHeader => Some(Refusal::StreamHeader),
             Self::NameInUse { .. } => Some(Refusal::NameInUse),
-            Self::Slow => Some(Refusal::Slow),
             Self::Connection(ConnectionError::TransportError(error)) => {
                 let refusal = refusal_of_alert(u64::from(error.code), side);
                 Some(refusal.unwrap_or(Refusal::Handshake))
@@ -172,31 +160,26 @@ pub(crate) fn refusal_of_alert(code: u64, side: Side) -> Option<Refusal> {
     })
 }
 
-/// Explains why the other side closed a connection during the handshake. QUIC does not transmit
-/// application reasons at that stage.
-pub(crate) fn close_reason_text(close: &ConnectionClose) -> String {
-    match close.error_code {
+/// The reason for which the other side closed a connection, if it did.
+pub(crate) fn peer_reason_text(error: &ConnectionError) -> Option<String> {
+    if let ConnectionError::ApplicationClosed(close) = error {
+        return Some(reason_text(&close.reason));
+    }
+    // During the handshake, QUIC does not transmit application reasons.
+    let ConnectionError::ConnectionClosed(close) = error else { return None };
+    Some(match close.error_code {
         TransportErrorCode::CONNECTION_REFUSED => Refusal::Busy.to_string(),
         TransportErrorCode::APPLICATION_ERROR => "it aborted the handshake".to_owned(),
         _ => reason_text(&close.reason),
-    }
+    })
 }
 
 fn connection_error_text(error: &ConnectionError) -> String {
-    match error {
-        ConnectionError::ApplicationClosed(close) => {
-            format!("it refused this node: {}", reason_text(&close.reason))
-        }
-        ConnectionError::ConnectionClosed(close) => {
-            format!("it refused this node: {}", close_reason_text(close))
-        }
-        ConnectionError::TransportError(error) => reason_text(error.reason.as_bytes()),
-        ConnectionError::VersionMismatch
-        | ConnectionError::Reset
-        | ConnectionError::TimedOut
-        | ConnectionError::LocallyClosed
-        | ConnectionError::CidsExhausted => error.to_string(),
+    if let ConnectionError::TransportError(error) = error {
+        return reason_text(error.reason.as_bytes());
     }
+    let refused = |reason| format!("it refused this node: {reason}");
+    peer_reason_text(error).map_or_else(|| error.to_string(), refused)
 }
 
 impl From<Refusal> for AttemptError {
@@ -210,7 +193,7 @@ impl From<WriteError> for AttemptError {
         match error {
             WriteError::ConnectionLost(error) => Self::Connection(error),
             WriteError::Stopped(_) | WriteError::ClosedStream | WriteError::ZeroRttRejected => {
-                Self::StreamHeader
+                Refusal::StreamHeader.into()
             }
         }
     }
@@ -220,7 +203,9 @@ impl From<ReadExactError> for AttemptError {
     fn from(error: ReadExactError) -> Self {
         match error {
             ReadExactError::ReadError(ReadError::ConnectionLost(error)) => Self::Connection(error),
-            ReadExactError::ReadError(_) | ReadExactError::FinishedEarly(_) => Self::StreamHeader,
+            ReadExactError::ReadError(_) | ReadExactError::FinishedEarly(_) => {
+                Refusal::StreamHeader.into()
+            }
         }
     }
 }

@@ -80,7 +80,7 @@ enum Arrival {
 async fn receive(shared: Arc<Shared>, connecting: Connecting, from: SocketAddr) {
     let limit = shared.limits.connect_timeout;
     let arrival = timeout(limit, complete_handshake(&shared, connecting)).await;
-    match arrival.unwrap_or(Err(AttemptError::Slow)) {
+    match arrival.unwrap_or(Err(AttemptError::Refused(Refusal::Slow))) {
         Ok(Arrival::LinkConnection(name, offer)) => shared.peers.hand_over(&shared, &name, offer),
         Ok(Arrival::Operator(connection, name)) => {
             // Use a separate task: the current one counts as a handshake.
@@ -100,8 +100,7 @@ async fn complete_handshake(
     match Purpose::of(&connection) {
         Some(Purpose::Lanes) => {
             let name = identify(shared, &connection)
-                .inspect_err(|refusal| reject(&shared.reason_text(*refusal)))
-                .map_err(AttemptError::Refused)?;
+                .inspect_err(|refusal| reject(&shared.reason_text(*refusal)))?;
             let (lane, receive, stream_header) = StreamHeader::receive(&connection).await?;
             Ok(Arrival::LinkConnection(name, Offer { connection, lane, receive, stream_header }))
         }
@@ -110,12 +109,11 @@ async fn complete_handshake(
         Some(Purpose::Operators) => {
             let name = shared
                 .authenticate(&connection, Holder::Operator)
-                .inspect_err(|refusal| reject(refusal.operator_message()))
-                .map_err(AttemptError::Refused)?;
+                .inspect_err(|refusal| reject(refusal.operator_message()))?;
             Ok(Arrival::Operator(connection, name))
         }
         // TLS requires that both sides agree on a protocol.
-        None => Err(AttemptError::Refused(Refusal::Handshake)),
+        None => Err(Refusal::Handshake.into()),
     }
 }
 
@@ -129,19 +127,7 @@ fn identify(shared: &Shared, connection: &Connection) -> Result<NodeName, Refusa
 }
 
 fn refuse(shared: &Shared, error: &AttemptError, from: SocketAddr) {
-    let abandoned = match error {
-        AttemptError::Connection(error) => is_abandoned(error),
-        AttemptError::Resolve { .. }
-        | AttemptError::NoAddress { .. }
-        | AttemptError::NoAnswer(_)
-        | AttemptError::Refused(_)
-        | AttemptError::StreamHeader
-        | AttemptError::NameInUse { .. }
-        | AttemptError::Slow
-        | AttemptError::Dial(_)
-        | AttemptError::Random(_) => false,
-    };
-    if !abandoned {
+    if !matches!(error, AttemptError::Connection(error) if is_abandoned(error)) {
         shared.refuse(error.refusal(Side::Server).unwrap_or(Refusal::Handshake), from);
     }
 }

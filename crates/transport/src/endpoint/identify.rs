@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quinn::{ClientConfig, ConnectError, Connection, ConnectionError, Side};
+use quinn::{ClientConfig, ConnectError, Connection, ConnectionError};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::server::ParsedCertificate;
@@ -16,8 +16,8 @@ use tokio::time::timeout;
 
 use crate::counters::Refusal;
 use crate::endpoint::Shared;
-use crate::error::{AttemptError, close_reason_text};
-use crate::event::{Close, reason_text};
+use crate::error::{AttemptError, peer_reason_text};
+use crate::event::Close;
 use crate::name::{ClusterName, NodeName};
 use crate::tls::credentials::provider;
 use crate::tls::identity::Holder;
@@ -79,7 +79,7 @@ pub(crate) async fn identify_node(
     let limit = shared.limits.connect_timeout;
     let dial = async {
         let (connection, name) = dial(&shared.endpoint, config, remote, &shared.cluster).await?;
-        shared.revocations.check(&connection).map_err(AttemptError::Refused)?;
+        shared.revocations.check(&connection)?;
         Ok((connection, name))
     };
     let (connection, name) = with_timeout(limit, remote, dial).await.map_err(|error| {
@@ -102,8 +102,7 @@ pub(crate) async fn dial(
 ) -> Result<(Connection, NodeName), AttemptError> {
     let server_name = subject::authority_dns_name(cluster);
     let connection = endpoint.connect_with(config, remote, &server_name)?.await?;
-    let name =
-        tls::authenticate(&connection, Holder::Node, cluster).map_err(AttemptError::Refused)?;
+    let name = tls::authenticate(&connection, Holder::Node, cluster)?;
     Ok((connection, name))
 }
 
@@ -123,28 +122,16 @@ pub(crate) async fn with_timeout<T>(
 
 impl IdentifyError {
     fn of(address: SocketAddr, error: AttemptError) -> Self {
-        match error.refusal(Side::Client) {
-            // This client expects no particular name, so "bad certificate" has another cause here.
-            Some(Refusal::OtherName) => Self::Refused { address, refusal: Refusal::Handshake },
-            Some(refusal) => Self::Refused { address, refusal },
-            None => match error {
-                AttemptError::Dial(source) => Self::Dial { address, source: DialError(source) },
-                AttemptError::Connection(ConnectionError::ApplicationClosed(close)) => {
-                    Self::RefusedByPeer { address, reason_text: reason_text(&close.reason) }
-                }
-                AttemptError::Connection(ConnectionError::ConnectionClosed(close)) => {
-                    Self::RefusedByPeer { address, reason_text: close_reason_text(&close) }
-                }
-                AttemptError::NoAnswer(_)
-                | AttemptError::Connection(_)
-                | AttemptError::Resolve { .. }
-                | AttemptError::NoAddress { .. }
-                | AttemptError::Refused(_)
-                | AttemptError::StreamHeader
-                | AttemptError::NameInUse { .. }
-                | AttemptError::Slow
-                | AttemptError::Random(_) => Self::NoAnswer { address },
-            },
+        if let Some(refusal) = error.refusal_of_any_node() {
+            Self::Refused { address, refusal }
+        } else if let AttemptError::Connection(error) = &error
+            && let Some(reason_text) = peer_reason_text(error)
+        {
+            Self::RefusedByPeer { address, reason_text }
+        } else if let AttemptError::Dial(source) = error {
+            Self::Dial { address, source: DialError(source) }
+        } else {
+            Self::NoAnswer { address }
         }
     }
 }

@@ -17,7 +17,6 @@ use crate::link::Link;
 use crate::link::lane::Lane;
 use crate::link::pair::Peer;
 use crate::link::stream_header::{self, StreamHeader};
-use crate::name::NodeName;
 use crate::random;
 use crate::tls::identity::Holder;
 use crate::tls::subject;
@@ -74,7 +73,7 @@ impl Candidate {
 #[derive(Debug, Clone)]
 pub(crate) struct Attempt {
     pub(crate) shared: Arc<Shared>,
-    pub(crate) peer: NodeName,
+    pub(crate) peer: Arc<Peer>,
     /// The last link with this peer that this node knows to have ended.
     pub(crate) lost: u64,
     /// The current link with this peer.
@@ -82,11 +81,6 @@ pub(crate) struct Attempt {
 }
 
 impl Attempt {
-    /// True if this node chooses among the attempts of both nodes.
-    fn is_link_chooser(&self) -> bool {
-        self.shared.is_link_chooser(&self.peer)
-    }
-
     fn stream_header(&self, link: u64, lane: Lane) -> StreamHeader {
         let Shared { instance, ref hello, .. } = *self.shared;
         let hello = if lane == Lane::Control { hello.clone() } else { bytes::Bytes::new() };
@@ -94,12 +88,7 @@ impl Attempt {
     }
 
     /// Dials the peer at the `nth` of its resolved addresses.
-    pub(crate) async fn dial(
-        self,
-        address: String,
-        nth: usize,
-        peer: &Peer,
-    ) -> Result<Candidate, AttemptError> {
+    pub(crate) async fn dial(self, address: String, nth: usize) -> Result<Candidate, AttemptError> {
         let limit = self.shared.limits.connect_timeout;
         // A slow name server must not delay the attempt.
         let remote = match timeout(limit, self.resolve(&address, nth)).await {
@@ -108,7 +97,7 @@ impl Attempt {
                 return Err(AttemptError::Resolve { address, source: elapsed.into() });
             }
         };
-        peer.record_host(Side::Client, remote.ip());
+        self.peer.record_host(Side::Client, remote.ip());
         with_timeout(limit, remote, self.dial_remote(remote)).await
     }
 
@@ -141,11 +130,11 @@ impl Attempt {
         lane: Lane,
     ) -> Result<(Connection, SendStream), AttemptError> {
         let config = self.shared.settings.read().lanes.clone();
-        let server_name = subject::node_dns_name(&self.peer, &self.shared.cluster);
+        let server_name = subject::node_dns_name(&self.peer.name, &self.shared.cluster);
         let connection = self.shared.endpoint.connect_with(config, remote, &server_name)?.await?;
         let name = self.shared.authenticate(&connection, Holder::Node)?;
-        if name != self.peer {
-            return Err(AttemptError::Refused(Refusal::OtherName));
+        if name != self.peer.name {
+            return Err(Refusal::OtherName.into());
         }
         let send = self.stream_header(link, lane).send(&connection, lane).await?;
         Ok((connection, send))
@@ -171,7 +160,7 @@ impl Attempt {
         };
         timeout(self.shared.limits.connect_timeout, answers)
             .await
-            .unwrap_or(Err(AttemptError::Slow))
+            .unwrap_or(Err(AttemptError::Refused(Refusal::Slow)))
     }
 
     /// A new process of the peer replaces the connected one only if that one does not answer.
@@ -184,11 +173,11 @@ impl Attempt {
             return Ok(());
         }
         let (linked, refused) = (link.remote_address(), offer.connection.remote_address());
-        Err(AttemptError::NameInUse { peer: self.peer.clone(), linked, refused })
+        Err(AttemptError::NameInUse { peer: self.peer.name.clone(), linked, refused })
     }
 
     async fn finish(&self, mut candidate: Candidate) -> Result<Candidate, AttemptError> {
-        if !self.is_link_chooser() {
+        if !self.shared.is_link_chooser(&self.peer.name) {
             stream_header::receive_chosen(&mut candidate.control.receive).await?;
         }
         Ok(candidate)
@@ -202,7 +191,7 @@ async fn receive_answer(
 ) -> Result<LinkConnection, AttemptError> {
     let (found, receive, stream_header) = StreamHeader::receive(&connection).await?;
     if found != lane || stream_header.link != link {
-        return Err(AttemptError::StreamHeader);
+        return Err(Refusal::StreamHeader.into());
     }
     Ok(LinkConnection { connection, send, receive, stream_header })
 }

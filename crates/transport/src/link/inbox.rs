@@ -204,6 +204,10 @@ impl LaneInbox {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use tokio::time::timeout;
+
     use super::*;
 
     fn frame(peer: &str, lane: Lane) -> Event {
@@ -259,26 +263,15 @@ mod tests {
         let lanes = lanes(&links, 100);
         lanes[2].deliver(Bytes::from(vec![0; 1000])).await;
         let mut second = Box::pin(lanes[2].deliver(Bytes::new()));
-        assert!(poll_once(&mut second).await.is_none());
+        assert!(timeout(Duration::ZERO, &mut second).await.is_err());
         lanes[1].deliver(Bytes::new()).await;
         assert_eq!(inbox.take().await, Some(frame("n1", Lane::Live)));
-        assert!(poll_once(&mut second).await.is_none());
+        assert!(timeout(Duration::ZERO, &mut second).await.is_err());
         assert!(inbox.take().await.is_some());
-        assert!(poll_once(&mut second).await.is_some());
+        assert!(timeout(Duration::ZERO, &mut second).await.is_ok());
         assert_eq!(inbox.take().await, Some(frame("n1", Lane::Bulk)));
         lanes[2].taken().await;
         inbox.close();
         assert_eq!(inbox.take().await, None);
-    }
-
-    /// Polls a future once.
-    async fn poll_once<F: Future + Unpin>(future: &mut F) -> Option<F::Output> {
-        std::future::poll_fn(|cx| {
-            std::task::Poll::Ready(match std::pin::Pin::new(&mut *future).poll(cx) {
-                std::task::Poll::Ready(output) => Some(output),
-                std::task::Poll::Pending => None,
-            })
-        })
-        .await
     }
 }

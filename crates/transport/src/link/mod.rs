@@ -19,13 +19,14 @@ use tokio::task::JoinSet;
 use tokio::time::{interval, sleep_until, timeout, timeout_at};
 
 use crate::counters::{Meters, add, count};
+use crate::endpoint::Shared;
 use crate::error::SendError;
 use crate::event::{DownReason, Event, FrameViolation, reason_bytes};
 use crate::limits::{CONNECTION_WINDOW_BYTES, Limits, PROBE_INTERVAL};
 use crate::link::attempt::Candidate;
 use crate::link::inbox::{LaneInbox, LinkInbox};
 use crate::link::lane::{Lane, LaneQueue, ReadEnd};
-use crate::name::NodeName;
+use crate::link::pair::Peer;
 use crate::random;
 use crate::tls::revocation::Revocations;
 
@@ -55,6 +56,18 @@ pub(crate) struct LinkEnd {
 }
 
 impl Link {
+    pub(crate) fn new(Candidate { control, data }: &Candidate, limits: &Limits) -> Self {
+        Self {
+            id: control.stream_header.link,
+            instance: control.stream_header.instance,
+            control: control.connection.clone(),
+            data: data.connection.clone(),
+            queues: Lane::ALL.map(|_| Arc::new(LaneQueue::new(limits.lane_queue_bytes_max))),
+            end: watch::Sender::new(None),
+            is_cut: Arc::default(),
+        }
+    }
+
     pub(crate) fn send(&self, lane: Lane, frame: Bytes) -> Result<(), SendError> {
         self.queues[lane.index()].push(frame)
     }
@@ -109,59 +122,19 @@ impl Link {
         self.control.close(code, reason_bytes(&reason_text));
         self.data.close(code, reason_bytes(&reason_text));
     }
-}
 
-/// An established link with its streams. Call [`run`](Self::run) once.
-#[derive(Debug)]
-pub(crate) struct EstablishedLink {
-    pub(crate) link: Arc<Link>,
-    pub(crate) hello: Bytes,
-    peer: NodeName,
-    limits: Limits,
-    inbox: LinkInbox,
-    meters: Arc<Meters>,
-    revocations: Arc<Revocations>,
-    control: (SendStream, RecvStream),
-    live: (SendStream, RecvStream),
-}
-
-impl EstablishedLink {
-    pub(crate) fn new(
-        candidate: Candidate,
-        peer: NodeName,
-        limits: Limits,
+    /// Reports `Up`, transfers frames on the streams of the candidate until the link ends, and
+    /// reports `Down` after all received frames were taken. `remote` records the end earlier, as
+    /// soon as it is known.
+    pub(crate) async fn run(
+        self: Arc<Self>,
+        Candidate { control, data }: Candidate,
+        shared: Arc<Shared>,
+        remote: Arc<Peer>,
         inbox: LinkInbox,
-        meters: Arc<Meters>,
-        revocations: Arc<Revocations>,
-    ) -> Self {
-        let Candidate { control, data } = candidate;
-        let queue = || Arc::new(LaneQueue::new(limits.lane_queue_bytes_max));
-        let link = Link {
-            id: control.stream_header.link,
-            instance: control.stream_header.instance,
-            control: control.connection,
-            data: data.connection,
-            queues: [queue(), queue(), queue()],
-            end: watch::Sender::new(None),
-            is_cut: Arc::default(),
-        };
-        Self {
-            link: Arc::new(link),
-            hello: control.stream_header.hello,
-            peer,
-            limits,
-            inbox,
-            meters,
-            revocations,
-            control: (control.send, control.receive),
-            live: (data.send, data.receive),
-        }
-    }
-
-    /// Reports `Up`, transfers frames until the link ends, and reports `Down` after all received
-    /// frames were taken. Calls `ended` earlier, as soon as the end is known.
-    pub(crate) async fn run(self, ended: impl FnOnce(&DownReason)) -> DownReason {
-        let Self { link, hello, peer, limits, inbox, meters, revocations, control, live } = self;
+    ) -> DownReason {
+        let Shared { limits, meters, revocations, .. } = &*shared;
+        let (link, peer, hello) = (&*self, remote.name.clone(), control.stream_header.hello);
         count(&meters.links_up);
         tracing::info!(%peer, "link is up");
         inbox.deliver(Event::Up { peer: peer.clone(), hello }).await;
@@ -170,22 +143,28 @@ impl EstablishedLink {
             inbox.lane(peer.clone(), lane, bytes_max, link.is_cut.clone())
         };
         let inboxes = Lane::ALL.map(lane_inbox);
-        let mut writers = start_writers(&link, control.0, live.0, &meters);
-        let mut readers =
-            start_readers(&link, control.1, live.1, &inboxes, limits.frame_bytes_max, &meters);
+        let mut writers = start_writers(link, control.send, data.send, meters);
+        let mut readers = start_readers(
+            link,
+            control.receive,
+            data.receive,
+            &inboxes,
+            limits.frame_bytes_max,
+            meters,
+        );
         let (connection, exchanged) = (link.control.clone(), revocations.clone());
         readers.spawn(async move { exchanged.exchange(&connection).await });
 
         let age_max = random::jitter(limits.connection_age_max);
-        let end = wait_for_end(&link, &revocations, &mut readers, &mut writers, age_max).await;
+        let end = wait_for_end(link, revocations, &mut readers, &mut writers, age_max).await;
         let LinkEnd { reason, flush_until } = end;
         if matches!(reason, DownReason::Violation(_)) {
             count(&meters.frames_refused);
         }
-        ended(&reason);
+        remote.record_down(&reason);
         link.queues.iter().for_each(|queue| queue.close());
         if let Some(until) = flush_until {
-            flush(&link, &mut writers, until).await;
+            flush(link, &mut writers, until).await;
         }
         link.close(&reason);
         // Without a connection the writers end at once. The rest of the queues is counted as lost.
@@ -345,7 +324,7 @@ async fn drain(reason: &DownReason, readers: &mut JoinSet<ReadEnd>, inboxes: &[L
 }
 
 /// Waits for all tasks of a set.
-async fn join<T: 'static>(tasks: &mut JoinSet<T>) {
+pub(crate) async fn join<T: 'static>(tasks: &mut JoinSet<T>) {
     while let Some(end) = tasks.join_next().await {
         joined(end);
     }

@@ -28,7 +28,7 @@ use crate::link::attempt::{Attempt, Candidate, Offer};
 use crate::link::inbox::LinkInbox;
 use crate::link::lane::Lane;
 use crate::link::stream_header;
-use crate::link::{EstablishedLink, Link, LinkEnd, joined};
+use crate::link::{Link, LinkEnd, joined};
 use crate::name::NodeName;
 use crate::random::Backoff;
 
@@ -58,6 +58,13 @@ impl Peer {
         self.hosts.lock()[usize::from(side.is_server())] = Some(network(host));
     }
 
+    /// Records that the link has ended.
+    pub(crate) fn record_down(&self, reason: &DownReason) {
+        let last_error = Some(format!("{}: {reason}", self.name));
+        let name_in_use = matches!(reason, DownReason::NameInUse(_));
+        *self.state.lock() = PeerState { link: None, last_error, name_in_use };
+    }
+
     /// Ends the link and all attempts.
     pub(crate) fn end(&self, reason: DownReason, flush_until: Option<Instant>) {
         self.target.send_modify(|target| target.end = Some(LinkEnd { reason, flush_until }));
@@ -82,13 +89,6 @@ pub(crate) struct LinkTarget {
     pub(crate) end: Option<LinkEnd>,
 }
 
-/// The result of an attempt.
-#[derive(Debug)]
-struct AttemptResult {
-    dialed: bool,
-    result: Result<Candidate, AttemptError>,
-}
-
 /// The task that maintains the link with one node.
 pub(crate) struct LinkTask {
     shared: Arc<Shared>,
@@ -96,7 +96,8 @@ pub(crate) struct LinkTask {
     inbox: LinkInbox,
     /// Connections of the peer that wait for the second one of their link, with a deadline.
     unpaired: Vec<(Offer, Instant)>,
-    attempts: JoinSet<AttemptResult>,
+    /// Each attempt returns the side of this node with its result.
+    attempts: JoinSet<(Side, Result<Candidate, AttemptError>)>,
     /// The current link, which may be ending, with its start time and task.
     current: Option<(Arc<Link>, Instant, JoinHandle<DownReason>)>,
     /// Id of the last link that ended.
@@ -138,8 +139,8 @@ impl LinkTask {
                 Ok(()) = target.changed() => {}
                 Some(offer) = offers.recv() => self.handle_offer(offer),
                 Some(end) = self.attempts.join_next() => {
-                    if let Some(outcome) = joined(end) {
-                        self.handle_outcome(outcome).await;
+                    if let Some((side, result)) = joined(end) {
+                        self.handle_attempt(side, result).await;
                     }
                 }
                 reason = ended(&mut self.current) => self.handle_down(&reason),
@@ -163,7 +164,7 @@ impl LinkTask {
     }
 
     fn attempt(&self) -> Attempt {
-        let (shared, peer) = (self.shared.clone(), self.peer.name.clone());
+        let (shared, peer) = (self.shared.clone(), self.peer.clone());
         let established = self.peer.state.lock().link.clone();
         Attempt { shared, peer, lost: self.lost, established }
     }
@@ -172,13 +173,9 @@ impl LinkTask {
         let Some(address) = self.peer.address() else {
             return;
         };
-        let (attempt, peer) = (self.attempt(), self.peer.clone());
-        let nth = self.dials;
+        let dial = Box::pin(self.attempt().dial(address, self.dials));
         self.dials = self.dials.wrapping_add(1);
-        self.attempts.spawn(async move {
-            let result = Box::pin(attempt.dial(address, nth, &peer)).await;
-            AttemptResult { dialed: true, result }
-        });
+        self.attempts.spawn(async move { (Side::Client, dial.await) });
     }
 
     /// Accepts one connection of a peer that dials. Starts an attempt once both are there.
@@ -206,11 +203,8 @@ impl LinkTask {
             control.refuse(Close::Busy, "too many concurrent attempts");
             return data.refuse(Close::Busy, "too many concurrent attempts");
         }
-        let attempt = self.attempt();
-        self.attempts.spawn(async move {
-            let result = Box::pin(attempt.answer(control, data)).await;
-            AttemptResult { dialed: false, result }
-        });
+        let answer = Box::pin(self.attempt().answer(control, data));
+        self.attempts.spawn(async move { (Side::Server, answer.await) });
     }
 
     fn drop_old_unpaired(&mut self) {
@@ -220,11 +214,11 @@ impl LinkTask {
         }
     }
 
-    async fn handle_outcome(&mut self, outcome: AttemptResult) {
-        match outcome.result {
+    async fn handle_attempt(&mut self, side: Side, result: Result<Candidate, AttemptError>) {
+        match result {
             Ok(candidate) if self.is_wanted(&candidate) => self.establish(candidate).await,
             Ok(candidate) => candidate.refuse(),
-            Err(error) => self.handle_failure(&error, outcome.dialed),
+            Err(error) => self.handle_failure(&error, side),
         }
     }
 
@@ -241,28 +235,31 @@ impl LinkTask {
         !self.shared.is_link_chooser(&self.peer.name) || ended || restarted || lost
     }
 
-    fn handle_failure(&mut self, error: &AttemptError, dialed: bool) {
-        let side = if dialed { Side::Client } else { Side::Server };
+    fn handle_failure(&mut self, error: &AttemptError, side: Side) {
         if let Some(refusal) = error.refusal(side) {
             self.shared.refuse(refusal, error.refused(&self.peer.name));
         }
-        if dialed {
-            self.dial_at = Instant::now() + self.backoff.pause();
+        if side.is_server() {
+            return;
         }
-        if dialed && !error.is_superseded() {
-            let reason_text = error.describe(&self.peer.name);
-            let name_in_use = error.is_name_in_use();
-            let last = {
-                let mut state = self.peer.state.lock();
-                state.name_in_use = name_in_use;
-                state.last_error.replace(reason_text.clone())
-            };
-            // The attempts are repeated, so log each reason only once.
-            if (error.is_refused_by_peer() || name_in_use) && last.as_ref() != Some(&reason_text) {
-                tracing::warn!("{reason_text}");
-            } else {
-                tracing::debug!("{reason_text}");
-            }
+        self.dial_at = Instant::now() + self.backoff.pause();
+        let close = error.closed_by_peer();
+        if matches!(close, Some(Close::Superseded | Close::Abandoned)) {
+            // Another attempt of the same two nodes was chosen instead.
+            return;
+        }
+        let reason_text = error.describe(&self.peer.name);
+        let last = {
+            let mut state = self.peer.state.lock();
+            state.name_in_use = close == Some(Close::NameInUse);
+            state.last_error.replace(reason_text.clone())
+        };
+        // The attempts are repeated, so log each reason only once.
+        let is_new = last.as_ref() != Some(&reason_text);
+        if is_new && matches!(close, Some(Close::Refused | Close::NameInUse)) {
+            tracing::warn!("{reason_text}");
+        } else {
+            tracing::debug!("{reason_text}");
         }
     }
 
@@ -271,7 +268,7 @@ impl LinkTask {
         if self.shared.is_link_chooser(&self.peer.name) {
             let announced = stream_header::send_chosen(&mut candidate.control.send).await;
             if let Err(error) = announced {
-                return self.handle_failure(&error, true);
+                return self.handle_failure(&error, Side::Client);
             }
         }
         // Other attempts are no longer needed. Dropping them closes their connections.
@@ -281,25 +278,11 @@ impl LinkTask {
             old.end(DownReason::Superseded, None);
             joined(task.await);
         }
-        let established = EstablishedLink::new(
-            candidate,
-            self.peer.name.clone(),
-            self.shared.limits.clone(),
-            self.inbox.clone(),
-            self.shared.meters.clone(),
-            self.shared.revocations.clone(),
-        );
-        let link = established.link.clone();
-        let now = Instant::now();
+        let link = Arc::new(Link::new(&candidate, &self.shared.limits));
         *self.peer.state.lock() = PeerState { link: Some(link.clone()), ..PeerState::default() };
-        let peer = self.peer.clone();
-        let task = self.shared.spawn(established.run(move |reason| {
-            let reason_text = Some(format!("{}: {reason}", peer.name));
-            let name_in_use = matches!(reason, DownReason::NameInUse(_));
-            *peer.state.lock() =
-                PeerState { last_error: reason_text, name_in_use, ..PeerState::default() };
-        }));
-        self.current = Some((link, now, task));
+        let (shared, peer, inbox) = (self.shared.clone(), self.peer.clone(), self.inbox.clone());
+        let task = self.shared.spawn(link.clone().run(candidate, shared, peer, inbox));
+        self.current = Some((link, Instant::now(), task));
     }
 
     fn handle_down(&mut self, reason: &DownReason) {

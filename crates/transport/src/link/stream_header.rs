@@ -5,6 +5,7 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quinn::{Connection, RecvStream, SendStream};
 
+use crate::counters::Refusal;
 use crate::error::AttemptError;
 use crate::limits::HELLO_BYTES_MAX;
 use crate::link::lane::{self, Lane};
@@ -61,12 +62,12 @@ impl StreamHeader {
         let mut fixed = &fixed[..];
         let lane = match Lane::of_tag(fixed.get_u8()) {
             Some(lane @ (Lane::Control | Lane::Live)) => lane,
-            Some(Lane::Bulk) | None => return Err(AttemptError::StreamHeader),
+            Some(Lane::Bulk) | None => return Err(Refusal::StreamHeader.into()),
         };
         let (link, instance, lost) = (fixed.get_u64(), fixed.get_u64(), fixed.get_u64());
         let hello_len = usize::from(fixed.get_u16());
         if hello_len > HELLO_BYTES_MAX {
-            return Err(AttemptError::StreamHeader);
+            return Err(Refusal::StreamHeader.into());
         }
         let mut hello = vec![0; hello_len];
         stream.read_exact(&mut hello).await?;
@@ -83,5 +84,5 @@ pub(crate) async fn send_chosen(control: &mut SendStream) -> Result<(), AttemptE
 pub(crate) async fn receive_chosen(control: &mut RecvStream) -> Result<(), AttemptError> {
     let mut received = [0];
     control.read_exact(&mut received).await?;
-    if received == [CHOSEN] { Ok(()) } else { Err(AttemptError::StreamHeader) }
+    if received == [CHOSEN] { Ok(()) } else { Err(Refusal::StreamHeader.into()) }
 }

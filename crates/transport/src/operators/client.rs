@@ -12,8 +12,8 @@ use tokio::time::timeout;
 
 use crate::counters::Refusal;
 use crate::endpoint::identify::{dial, with_timeout};
-use crate::error::{AttemptError, TlsError, close_reason_text, refusal_of_alert};
-use crate::event::{Close, DownReason, reason_text};
+use crate::error::{AttemptError, TlsError, peer_reason_text, refusal_of_alert};
+use crate::event::{Close, DownReason};
 use crate::limits::{
     CLOSE_WAIT_MAX, Limits, OPERATOR_ADDRESSES_MAX, OPERATOR_ANSWER_BYTES_MAX,
     OPERATOR_REQUEST_BYTES_MAX,
@@ -189,7 +189,7 @@ impl Operator {
             if received == WELCOME {
                 Ok((connection, node))
             } else {
-                Err(AttemptError::StreamHeader)
+                Err(Refusal::StreamHeader.into())
             }
         };
         let attempt = with_timeout(limits.connect_timeout, address, attempt).await;
@@ -265,53 +265,20 @@ impl Operator {
 
 impl OperatorError {
     fn of(address: SocketAddr, error: AttemptError) -> Self {
-        match error.refusal(Side::Client) {
-            // This client expects no particular name, so "bad certificate" has another cause here.
-            Some(Refusal::OtherName) => {
-                return Self::NotANode { address, refusal: Refusal::Handshake };
-            }
-            Some(refusal) => return Self::NotANode { address, refusal },
-            None => {}
+        if let Some(refusal) = error.refusal_of_any_node() {
+            return Self::NotANode { address, refusal };
         }
-        match error {
-            AttemptError::Connection(error) => Self::from_connection_error(address, &error),
-            AttemptError::Resolve { .. }
-            | AttemptError::NoAddress { .. }
-            | AttemptError::NoAnswer(_)
-            | AttemptError::Refused(_)
-            | AttemptError::StreamHeader
-            | AttemptError::NameInUse { .. }
-            | AttemptError::Slow
-            | AttemptError::Dial(_)
-            | AttemptError::Random(_) => Self::NoAnswer { address },
+        let is_refused = error.closed_by_peer() == Some(Close::Refused);
+        let AttemptError::Connection(error) = error else { return Self::NoAnswer { address } };
+        if let ConnectionError::ConnectionClosed(close) = &error
+            && let Some(refusal) = refusal_of_alert(u64::from(close.error_code), Side::Server)
+        {
+            return Self::Refused { address, reason_text: refusal.operator_message().to_owned() };
         }
-    }
-
-    /// Interprets a connection error before the connection was established.
-    fn from_connection_error(address: SocketAddr, error: &ConnectionError) -> Self {
-        match error {
-            ConnectionError::ApplicationClosed(close) => {
-                let reason_text = reason_text(&close.reason);
-                if Close::of(close.error_code) == Some(Close::Refused) {
-                    return Self::Refused { address, reason_text };
-                }
-                Self::Busy { address, reason_text }
-            }
-            ConnectionError::ConnectionClosed(close) => {
-                match refusal_of_alert(u64::from(close.error_code), Side::Server) {
-                    Some(refusal) => Self::Refused {
-                        address,
-                        reason_text: refusal.operator_message().to_owned(),
-                    },
-                    None => Self::Busy { address, reason_text: close_reason_text(close) },
-                }
-            }
-            ConnectionError::VersionMismatch
-            | ConnectionError::TransportError(_)
-            | ConnectionError::Reset
-            | ConnectionError::TimedOut
-            | ConnectionError::LocallyClosed
-            | ConnectionError::CidsExhausted => Self::NoAnswer { address },
+        match peer_reason_text(&error) {
+            Some(reason_text) if is_refused => Self::Refused { address, reason_text },
+            Some(reason_text) => Self::Busy { address, reason_text },
+            None => Self::NoAnswer { address },
         }
     }
 }

@@ -21,7 +21,7 @@ use crate::event::Close;
 use crate::limits::{
     OPERATOR_ANSWER_BYTES_MAX, OPERATOR_REQUEST_BYTES_MAX, OPERATOR_REQUESTS_MAX, OPERATORS_MAX,
 };
-use crate::link::joined;
+use crate::link::{join, joined};
 use crate::operators::exchange::{ExchangeError, RequestRejection};
 
 /// First message of a node to an accepted operator, on a stream of its own. Only then does the
@@ -142,29 +142,27 @@ async fn serve_connection(
     let idle_timeout = shared.limits.operator_idle_timeout;
     let end = loop {
         tokio::select! {
-            stream = connection.accept_bi() => match stream {
-                Ok((send, receive)) => {
-                    let request = Request::new(shared.clone(), connection, operator.to_owned());
-                    requests.spawn(request.serve(send, receive));
+                    stream = connection.accept_bi() => match stream {
+                        Ok((send, receive)) => {
+        let (from, operator) = (connection.remote_address(), operator.to_owned());
+        requests.spawn(Request { shared: shared.clone(), from, operator }.serve(send, receive));
+                        }
+                        Err(_) => return gone,
+                    },
+                    Ok(_) = connection.accept_uni() => {
+                        return (Close::Violation, "an unexpected stream");
+                    }
+                    Some(end) = requests.join_next() => drop(joined(end)),
+                    () = shared.stopped() => break (Close::Stopped, "this node was stopped"),
+                    reason_text = &mut revoked => return (Close::Refused, reason_text),
+                    () = &mut aged => break (Close::Aged, "the connection reached its maximum age"),
+                    () = sleep(idle_timeout), if requests.is_empty() => {
+                        break (Close::Aged, "idle timeout");
+                    }
                 }
-                Err(_) => return gone,
-            },
-            Ok(_) = connection.accept_uni() => {
-                return (Close::Violation, "an unexpected stream");
-            }
-            Some(end) = requests.join_next() => drop(joined(end)),
-            () = shared.stopped() => break (Close::Stopped, "this node was stopped"),
-            reason_text = &mut revoked => return (Close::Refused, reason_text),
-            () = &mut aged => break (Close::Aged, "the connection reached its maximum age"),
-            () = sleep(idle_timeout), if requests.is_empty() => {
-                break (Close::Aged, "idle timeout");
-            }
-        }
     };
     // Finish the current requests; each has a deadline.
-    while let Some(end) = requests.join_next().await {
-        joined(end);
-    }
+    join(&mut requests).await;
     end
 }
 
@@ -182,10 +180,6 @@ struct Request {
 }
 
 impl Request {
-    fn new(shared: Arc<Shared>, connection: &Connection, operator: String) -> Self {
-        Self { shared, from: connection.remote_address(), operator }
-    }
-
     async fn serve(self, mut send: SendStream, mut receive: RecvStream) {
         let meters = self.shared.meters.clone();
         let deadline = self.shared.limits.operator_deadline;
