@@ -4,6 +4,8 @@
 // A failure in a helper fails the test.
 #![allow(clippy::unwrap_used)]
 
+#[allow(dead_code, reason = "this test uses only a part of it")]
+#[path = "loopback/support/mod.rs"]
 mod support;
 
 use std::net::UdpSocket;

@@ -1,23 +1,19 @@
 //! Operators, and the answers of nodes.
 
-// A failure in a helper fails the test.
-#![allow(clippy::unwrap_used)]
-
-mod support;
-
 use std::time::Duration;
 
 use bytes::Bytes;
-use support::operator::{
-    OPERATORS_MAX, REQUESTS_MAX, ann, ask, assert_one_line, connect, hostile, next, node,
-    node_with, why,
-};
-use support::{Cluster, TIME_LIMIT, until};
 use tokio::time::timeout;
 use transport::{
     Lane, Limits, OPERATOR_ANSWER_BYTES_MAX, OPERATOR_REQUEST_BYTES_MAX, Operator, OperatorError,
     RequestRejection,
 };
+
+use crate::support::operator::{
+    OPERATORS_MAX, REQUESTS_MAX, ann, ask, assert_one_line, connect, hostile, next, node,
+    node_with, why,
+};
+use crate::support::{Cluster, TIME_LIMIT, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_operator_asks_and_the_program_answers() {
@@ -218,7 +214,8 @@ async fn an_operator_enforces_its_own_deadline() {
     // The program never takes a request.
     let (node, _operators) = node(&cluster);
     // Long enough for the request to arrive on a busy machine.
-    let short_timeout = Limits { operator_deadline: Duration::from_secs(1), ..support::limits() };
+    let short_timeout =
+        Limits { operator_deadline: Duration::from_secs(1), ..crate::support::limits() };
     let operator =
         Operator::connect(&ann(&cluster), &node.at().address, &short_timeout).await.unwrap();
     let outcome = timeout(TIME_LIMIT, operator.request("status".into())).await.unwrap();
@@ -231,7 +228,8 @@ async fn an_operator_connects_to_the_resolved_address_that_answers() {
     let cluster = Cluster::new("c1");
     let (node, mut operators) = node(&cluster);
     let address = format!("localhost:{}", node.endpoint.local_addr().port());
-    let operator = Operator::connect(&ann(&cluster), &address, &support::limits()).await.unwrap();
+    let operator =
+        Operator::connect(&ann(&cluster), &address, &crate::support::limits()).await.unwrap();
     ask(&operator, &mut operators, "status".into(), |_| "well".into()).await.unwrap();
 }
 

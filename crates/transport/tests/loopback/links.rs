@@ -1,14 +1,13 @@
 //! Links and lanes between correct nodes.
 
-mod support;
-
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use support::{Cluster, LOOPBACK, Node, TIME_LIMIT, both_up, introduce, node_name, until};
 use tokio::net::UdpSocket;
 use transport::{DownReason, Endpoint, Event, Lane, Limits, PeerAddress, Refusal, SendError};
+
+use crate::support::{Cluster, LOOPBACK, Node, TIME_LIMIT, both_up, introduce, node_name, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn frames_arrive_on_each_lane_in_order() {

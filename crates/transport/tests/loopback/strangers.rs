@@ -1,17 +1,13 @@
 //! Nodes of the cluster that connect without being in the list of peers.
 
-// A failure in a helper fails the test.
-#![allow(clippy::unwrap_used)]
-
-mod support;
-
 use std::time::Duration;
 
 use bytes::Bytes;
-use support::{Cluster, NOWHERE, Node, both_up, node_name, until};
 use transport::hostile::{HostileConnection, stream_header};
 use transport::issue::Validity;
 use transport::{DownReason, Lane, PeerStatus, Refusal, SendError};
+
+use crate::support::{Cluster, NOWHERE, Node, both_up, node_name, until};
 
 /// The dialled and the dialling node. Either may choose the link.
 const ORDERS: [[&str; 2]; 2] = [["n1", "n2"], ["n2", "n1"]];
@@ -227,7 +223,7 @@ async fn an_endpoint_with_strangers_stops_cleanly() {
     let cluster = Cluster::new("c1");
     let (host, mut guest) = host_and_guest(&cluster, ["n1", "n2"]).await;
     host.send(&guest, Lane::Bulk, "the last word");
-    host.endpoint.shutdown(support::TIME_LIMIT).await;
+    host.endpoint.shutdown(crate::support::TIME_LIMIT).await;
     assert_eq!(guest.frame().await.1, "the last word");
     assert_eq!(guest.down().await, DownReason::PeerStopped);
 }

@@ -1,17 +1,13 @@
 //! Identifying the node at an address.
 
-// A failure in a helper fails the test.
-#![allow(clippy::unwrap_used)]
-
-mod support;
-
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use support::{Cluster, LOOPBACK, Node, node_name, past};
 use transport::hostile::HostileServer;
 use transport::issue::{CertAndKey, Validity};
 use transport::{IdentifyError, Identity, Refusal};
+
+use crate::support::{Cluster, LOOPBACK, Node, node_name, past};
 
 /// Expects that identification fails. The message must be one line with the address and a remedy.
 async fn refused(node: &Node, address: SocketAddr) -> IdentifyError {
@@ -92,7 +88,7 @@ async fn an_unsupported_address_family_cannot_be_dialled() {
 async fn a_stopped_endpoint_identifies_no_node() {
     let cluster = Cluster::new("c1");
     let (a, b) = (cluster.start("n1"), cluster.start("n2"));
-    a.endpoint.shutdown(support::TIME_LIMIT).await;
+    a.endpoint.shutdown(crate::support::TIME_LIMIT).await;
     let error = refused(&a, b.endpoint.local_addr()).await;
     assert!(matches!(error, IdentifyError::Dial { .. }), "{error}");
 }

@@ -1,15 +1,11 @@
 //! Refused connections are counted: P9.
 
-// A failure in a helper fails the test.
-#![allow(clippy::unwrap_used)]
-
-mod support;
-
 use bytes::Bytes;
-use support::{Cluster, Node, future, node_name, past, until};
 use transport::hostile::HostileConnection;
 use transport::issue::{CertAndKey, Validity};
 use transport::{Event, PeerAddress, Refusal};
+
+use crate::support::{Cluster, Node, future, node_name, past, until};
 
 /// A node with the peer `n2`, which it cannot reach.
 fn node(cluster: &Cluster) -> Node {

@@ -1,19 +1,15 @@
 //! Peers with genuine certificates that break the rules are refused and counted, without memory
 //! growth.
 
-// A failure in a helper fails the test.
-#![allow(clippy::unwrap_used)]
-
-mod support;
-
 use std::time::Duration;
 
 use bytes::Bytes;
-use support::{Cluster, Node, TIME_LIMIT, both_up, node_name};
 use tokio::time::timeout;
 use transport::hostile::{HalfOpen, HostileConnection, HostileLink, decode_any, stream_header};
 use transport::issue::{CertAndKey, Validity};
 use transport::{Counters, DownReason, EndpointConfig, FrameViolation, Lane, Limits, Refusal};
+
+use crate::support::{Cluster, Node, TIME_LIMIT, both_up, node_name};
 
 /// A node, and the certificate of its only peer.
 fn node_and_peer(cluster: &Cluster) -> (Node, CertAndKey) {
@@ -46,7 +42,7 @@ async fn establish(node: &mut Node, peer: &CertAndKey) -> HostileLink {
 async fn an_oversize_length_ends_the_link_on_each_lane() {
     let cluster = Cluster::new("c1");
     let (mut node, peer) = node_and_peer(&cluster);
-    let limit = support::limits().frame_bytes_max;
+    let limit = crate::support::limits().frame_bytes_max;
     for (nth, lane) in Lane::ALL.into_iter().enumerate() {
         for announced in [limit + 1, u32::MAX as usize] {
             let before = node.endpoint.counters().frames_refused;

@@ -1,17 +1,16 @@
 //! Restarted peers are detected at once, and changed certificates are applied.
 
-mod support;
-
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use support::{
+use tokio::runtime::Runtime;
+use transport::{DownReason, Endpoint, EndpointConfig, PeerAddress, Refusal};
+
+use crate::support::{
     Cluster, NOWHERE, Node, TIME_LIMIT, both_up, introduce, long_timeouts, node_name, replace,
     runtime, until,
 };
-use tokio::runtime::Runtime;
-use transport::{DownReason, Endpoint, EndpointConfig, PeerAddress, Refusal};
 
 /// Ends a node like a crash, without closing its connections.
 fn crash(runtime: Runtime, node: Node) -> SocketAddr {

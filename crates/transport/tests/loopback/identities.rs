@@ -1,16 +1,12 @@
 //! Files that are not a valid identity cause one clear line with file, problem and remedy. The
 //! files of nodes and of operators get the same checks.
 
-// A failure in a helper fails the test.
-#![allow(clippy::unwrap_used)]
-
-mod support;
-
 use std::path::Path;
 
-use support::{Cluster, future, node_name, past, replace};
 use transport::issue::Validity;
 use transport::{ClusterName, Identity, IdentityError, OperatorIdentity, TlsFile, TlsPaths};
+
+use crate::support::{Cluster, future, node_name, past, replace};
 
 /// The holder of a certificate.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -1,18 +1,8 @@
 //! Refused operators, and hostile bytes on their connections: P9.
 
-// A failure in a helper fails the test.
-#![allow(clippy::unwrap_used)]
-
-mod support;
-
 use std::time::Duration;
 
 use bytes::Bytes;
-use support::operator::{
-    OPERATORS_MAX, PROTOCOL, ann, ask, assert_one_line, connect, connect_error, hostile, next,
-    node, node_with,
-};
-use support::{Cluster, LOOPBACK, NOWHERE, Node, TIME_LIMIT, node_name, past, replace};
 use tokio::time::timeout;
 use transport::hostile::{HostileConnection, HostileServer};
 use transport::issue::{CertAndKey, Validity};
@@ -20,6 +10,12 @@ use transport::{
     Limits, OPERATOR_ANSWER_BYTES_MAX, OPERATOR_REQUEST_BYTES_MAX, Operator, OperatorError,
     OperatorIdentity, Refusal, RequestRejection,
 };
+
+use crate::support::operator::{
+    OPERATORS_MAX, PROTOCOL, ann, ask, assert_one_line, connect, connect_error, hostile, next,
+    node, node_with,
+};
+use crate::support::{Cluster, LOOPBACK, NOWHERE, Node, TIME_LIMIT, node_name, past, replace};
 
 /// The first message of a node to an accepted operator.
 const WELCOME: Bytes = Bytes::from_static(&[1]);
@@ -41,7 +37,7 @@ async fn operator_slots_are_limited_and_released_on_disconnect() {
         operator.close().await;
     }
     let operator = loop {
-        match Operator::connect(&identity, &address, &support::limits()).await {
+        match Operator::connect(&identity, &address, &crate::support::limits()).await {
             Ok(operator) => break operator,
             Err(error) => assert!(matches!(error, OperatorError::Busy { .. }), "{error}"),
         }
@@ -183,7 +179,8 @@ async fn an_operator_gets_an_error_if_no_node_answers() {
     // A bound socket that never answers, so that no other process has this port.
     let silent = std::net::UdpSocket::bind(LOOPBACK).unwrap();
     let address = silent.local_addr().unwrap().to_string();
-    let short_timeout = Limits { connect_timeout: Duration::from_millis(100), ..support::limits() };
+    let short_timeout =
+        Limits { connect_timeout: Duration::from_millis(100), ..crate::support::limits() };
     let error = Operator::connect(&identity, &address, &short_timeout).await.unwrap_err();
     assert_one_line(&error, &format!("no answer from {address} on UDP: "));
     assert!(matches!(error, OperatorError::NoAnswer { .. }), "{error}");
@@ -229,8 +226,9 @@ async fn an_operator_rejects_malformed_messages_from_a_node() {
     let too_long = (OPERATOR_ANSWER_BYTES_MAX as u32 + 1).to_be_bytes();
     for answer in [&[][..], &[0, 0], b"\0\0\0\x05cut", b"\0\0\0\x01more", &too_long] {
         let server = server(WELCOME, Bytes::copy_from_slice(answer));
-        let operator =
-            Operator::connect(&identity, &address(&server), &support::limits()).await.unwrap();
+        let operator = Operator::connect(&identity, &address(&server), &crate::support::limits())
+            .await
+            .unwrap();
         let error = operator.request("status".into()).await.unwrap_err();
         assert_one_line(&error, "cannot parse the answer from n1");
         assert!(matches!(error, OperatorError::Malformed { .. }), "{error}");

@@ -1,12 +1,10 @@
 //! Two processes with the certificate of one node.
 
-// A failure in a helper fails the test.
-#![allow(clippy::unwrap_used)]
-
-mod support;
-
-use support::{Cluster, Node, TIME_LIMIT, both_up, introduce, long_timeouts, runtime, until};
 use transport::{DownReason, Refusal};
+
+use crate::support::{
+    Cluster, Node, TIME_LIMIT, both_up, introduce, long_timeouts, runtime, until,
+};
 
 /// The node that stays, and the node whose certificate is copied. Either may choose the link.
 const ORDERS: [[&str; 2]; 2] = [["n1", "n2"], ["n2", "n1"]];

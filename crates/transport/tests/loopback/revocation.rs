@@ -1,21 +1,17 @@
 //! Stolen certificates: after one node receives the revocation list, all nodes refuse them.
 
-// A failure in a helper fails the test.
-#![allow(clippy::unwrap_used)]
-
-mod support;
-
 use std::path::PathBuf;
 
 use bytes::Bytes;
-use support::operator::{ann, connect, next};
-use support::{Cluster, Node, both_up, introduce, node_name, replace, until};
 use transport::hostile::HostileLink;
 use transport::issue::Validity;
 use transport::{
     DownReason, EndpointConfig, FrameViolation, Identity, Lane, OperatorError, Refusal,
     RevocationPaths, TlsPaths,
 };
+
+use crate::support::operator::{ann, connect, next};
+use crate::support::{Cluster, Node, both_up, introduce, node_name, replace, until};
 
 const REVOKED: &str = "its certificate was revoked";
 
@@ -219,6 +215,7 @@ async fn a_revoked_operator_is_disconnected_and_refused() {
         matches!(&lost, OperatorError::Lost { reason_text, .. } if reason_text.contains(REVOKED)),
         "{lost}"
     );
-    let refused = support::operator::connect_error(&identity, &node.at().address, "revoked").await;
+    let refused =
+        crate::support::operator::connect_error(&identity, &node.at().address, "revoked").await;
     assert!(matches!(refused, OperatorError::Refused { .. }), "{refused}");
 }

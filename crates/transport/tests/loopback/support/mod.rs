@@ -1,7 +1,6 @@
 //! A cluster on loopback with its own certificates.
 
-// Each test file uses only a part of this. A failure here fails the test.
-#![allow(dead_code, unreachable_pub, clippy::unwrap_used)]
+#![allow(unreachable_pub)]
 
 pub mod operator;
 

@@ -1,16 +1,12 @@
 //! Certificates that expire or change while a link exists.
 
-// A failure in a helper fails the test.
-#![allow(clippy::unwrap_used)]
-
-mod support;
-
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use support::{Cluster, Node, both_up, introduce, node_name, replace, until};
 use transport::issue::Validity;
 use transport::{DownReason, Event, Identity, IdentityError, Lane, Refusal, SendError};
+
+use crate::support::{Cluster, Node, both_up, introduce, node_name, replace, until};
 
 /// Validity of the certificate from now on: long enough for two nodes to start and connect on a
 /// busy machine.
