@@ -23,14 +23,13 @@ const GROWTH_BYTES_MAX: usize = 16 * 1024 * 1024;
 #[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn garbage_is_counted_and_costs_no_memory() {
-    let cluster = Cluster::new("c1");
-    let (a, mut b) = cluster.pair().await;
+    let (a, mut b) = Cluster::new("c1").pair().await;
     let socket = UdpSocket::bind(support::LOOPBACK).unwrap();
-    socket.connect(a.endpoint.local_addr()).unwrap();
+    socket.connect(a.address()).unwrap();
     let mut random = 88_172_645_463_325_252_u64;
     let mut memory = 0;
     for burst in 0..BURSTS {
-        let before = a.endpoint.counters().datagrams;
+        let before = a.counters().datagrams;
         for nth in 0..BURST {
             socket.send(&datagram(nth, &mut random)).unwrap();
         }
@@ -40,7 +39,7 @@ async fn garbage_is_counted_and_costs_no_memory() {
             memory = resident_bytes();
         }
     }
-    let counters = a.endpoint.counters();
+    let counters = a.counters();
     assert!(counters.datagrams_stray >= BURSTS * BURST / 4, "{counters:?}");
     let refused: u64 = counters.refused.iter().sum();
     assert!(refused > 0, "fake Initial packets are refused: {counters:?}");
@@ -48,7 +47,7 @@ async fn garbage_is_counted_and_costs_no_memory() {
     assert!(growth < GROWTH_BYTES_MAX, "memory grew by {growth} bytes");
     a.send(&b, Lane::Live, "unharmed");
     assert_eq!(b.frame().await.1, "unharmed");
-    assert_eq!(a.endpoint.counters().links_down, 0);
+    assert_eq!(a.counters().links_down, 0);
 }
 
 /// Random bytes. Some look like the first packet of a connection.

@@ -2,11 +2,10 @@
 
 use std::time::{Duration, SystemTime};
 
-use bytes::Bytes;
 use transport::issue::Validity;
 use transport::{DownReason, Event, Identity, IdentityError, Lane, Refusal, SendError};
 
-use crate::support::{Cluster, Node, both_up, introduce, node_name, replace, until};
+use crate::support::{Cluster, assert_frames_pass, both_up, link, node_name, replace, until};
 
 /// Validity of the certificate from now on: long enough for two nodes to start and connect on a
 /// busy machine.
@@ -20,36 +19,28 @@ const AGE_MAX: Duration = Duration::from_secs(20);
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_link_outlives_its_certificate_by_at_most_its_maximum_age() {
     let cluster = Cluster::new("c1");
-    let mut config = cluster.config("n1");
-    config.limits.connection_age_max = AGE_MAX;
-    let mut a = Node::start(config);
+    let mut a = cluster.start_with("n1", |config| config.limits.connection_age_max = AGE_MAX);
 
     let now = SystemTime::now();
     let validity = Validity { from: now - Duration::from_secs(60), until: now + VALID };
     let short = cluster.ca.node(&node_name("n2"), validity).unwrap();
-    let mut config = cluster.config("n2");
-    let paths = cluster.write("n2", &short);
-    let load = || Identity::load(&paths, cluster.ca.cluster());
-    config.identity = load().unwrap();
-    let mut b = Node::start(config);
-    introduce(&a, &b);
-    both_up(&mut a, &mut b).await;
+    let load = || Identity::load(&cluster.files_of("n2"), cluster.ca.cluster());
+    let mut b = cluster.start_with("n2", |config| {
+        cluster.write("n2", &short);
+        config.identity = load().unwrap();
+    });
+    link(&mut a, &mut b).await;
 
     until(|| matches!(load(), Err(IdentityError::Expired { .. }))).await;
-    a.send(&b, Lane::Live, "still");
-    assert_eq!(b.frame().await, (Lane::Live, Bytes::from("still")));
-    b.send(&a, Lane::Live, "here");
-    assert_eq!(a.frame().await, (Lane::Live, Bytes::from("here")));
+    assert_frames_pass(&mut a, &mut b).await;
 
     assert_eq!(a.down().await, DownReason::Aged);
     assert_eq!(b.down().await, DownReason::Aged);
     a.counted(|counters| counters.refused(Refusal::OutsideValidity) > 1).await;
-    until(|| a.endpoint.status()[0].last_error.as_ref().is_some_and(|e| e.contains("expired")))
-        .await;
-    assert_eq!(a.endpoint.counters().links_up, 1);
+    a.reports("expired").await;
+    assert_eq!(a.counters().links_up, 1);
 
-    let renewed = cluster.ca.node(&node_name("n2"), Validity::days(1)).unwrap();
-    cluster.write("n2", &renewed);
+    cluster.write("n2", &cluster.certificate("n2"));
     both_up(&mut a, &mut b).await;
 }
 
@@ -60,12 +51,12 @@ async fn reloading_certificates_loses_no_frames() {
     let (a, mut b) = cluster.pair().await;
     let mut sent = 0_u32;
     for _ in 0..3 {
-        let before = a.endpoint.counters().reloads;
-        let issued = cluster.ca.node(&node_name("n1"), Validity::days(1)).unwrap();
+        let before = a.counters().reloads;
+        let issued = cluster.certificate("n1");
         // Replace the key first. For a moment the two do not match, and the old pair stays in use.
         replace(&cluster.path("n1.key"), &issued.key_pem);
         replace(&cluster.path("n1.pem"), &issued.cert_pem);
-        while a.endpoint.counters().reloads == before {
+        while a.counters().reloads == before {
             match a.endpoint.try_send(&b.name, Lane::Live, sent.to_be_bytes().to_vec().into()) {
                 Ok(()) => sent += 1,
                 Err(error) => assert_eq!(error, SendError::Full),
@@ -80,5 +71,5 @@ async fn reloading_certificates_loses_no_frames() {
             "expected frame {number}, got {event:?}"
         );
     }
-    assert_eq!(b.endpoint.counters().links_up, 1, "the link is not re-established");
+    assert_eq!(b.counters().links_up, 1, "the link is not re-established");
 }

@@ -7,13 +7,15 @@ use bytes::Bytes;
 use tokio::net::UdpSocket;
 use transport::{DownReason, Endpoint, Event, Lane, Limits, PeerAddress, Refusal, SendError};
 
-use crate::support::{Cluster, LOOPBACK, Node, TIME_LIMIT, both_up, introduce, node_name, until};
+use crate::support::{
+    Cluster, LOOPBACK, Node, TIME_LIMIT, assert_frames_pass, assert_one_link, both_up, introduce,
+    link, node_name, short_connect_timeout, silent_socket, until,
+};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn frames_arrive_on_each_lane_in_order() {
     const FRAMES: u32 = 500;
-    let cluster = Cluster::new("c1");
-    let (a, mut b) = cluster.pair().await;
+    let (a, mut b) = Cluster::new("c1").pair().await;
     for number in 0..FRAMES {
         for lane in Lane::ALL {
             a.send(&b, lane, Bytes::copy_from_slice(&number.to_be_bytes()));
@@ -27,7 +29,7 @@ async fn frames_arrive_on_each_lane_in_order() {
         *next += 1;
     }
     assert!(next.values().all(|next| *next == FRAMES));
-    let (out, arrived) = (a.endpoint.counters(), b.endpoint.counters());
+    let (out, arrived) = (a.counters(), b.counters());
     for lane in Lane::ALL {
         assert_eq!(out.lane(lane).frames_out, u64::from(FRAMES));
         assert_eq!(arrived.lane(lane).bytes_in, u64::from(4 * FRAMES));
@@ -43,18 +45,9 @@ async fn frames_arrive_on_each_lane_in_order() {
 async fn two_nodes_that_dial_at_once_have_one_link() {
     let cluster = Cluster::new("c1");
     for _ in 0..20 {
-        let (mut a, mut b) = (cluster.start("n1"), cluster.start("n2"));
-        introduce(&a, &b);
-        both_up(&mut a, &mut b).await;
-        for (from, to) in [(&a, &b), (&b, &a)] {
-            from.send(to, Lane::Live, "over this link");
-        }
-        assert_eq!(a.frame().await.1, "over this link");
-        assert_eq!(b.frame().await.1, "over this link");
-        for node in [&a, &b] {
-            let counters = node.endpoint.counters();
-            assert_eq!((counters.links_up, counters.links_down), (1, 0));
-        }
+        let (mut a, mut b) = cluster.pair().await;
+        assert_frames_pass(&mut a, &mut b).await;
+        assert_one_link([&a, &b]);
     }
 }
 
@@ -73,8 +66,7 @@ async fn one_reachable_side_is_enough_whichever_it_is() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stopped_bulk_lane_stops_neither_control_nor_live() {
     const FRAMES: u64 = 100;
-    let cluster = Cluster::new("c1");
-    let (a, mut b) = cluster.pair().await;
+    let (a, mut b) = Cluster::new("c1").pair().await;
     // `b` takes no events, so the queue of `a` fills up with bulk frames.
     let bulk = fill(&a, &b, Lane::Bulk);
     for _ in 0..FRAMES {
@@ -86,7 +78,7 @@ async fn a_stopped_bulk_lane_stops_neither_control_nor_live() {
         arrived(Lane::Control) == FRAMES && arrived(Lane::Live) == FRAMES
     })
     .await;
-    let arrived = b.endpoint.counters().lane(Lane::Bulk).frames_in;
+    let arrived = b.counters().lane(Lane::Bulk).frames_in;
     assert!(arrived < bulk / 2, "{arrived} of {bulk} bulk frames arrived despite backpressure");
     // Urgent frames are also taken first.
     let mut taken = Vec::new();
@@ -119,12 +111,9 @@ async fn all_events_of_a_peer_come_to_one_reader() {
         })
     });
     let readers: Vec<_> = readers.collect();
-    let own = cluster.identity("n0").name().clone();
+    let (own, address) = (node_name("n0"), endpoint.local_addr().to_string());
     for mut peer in peers {
-        peer.endpoint.set_peers(vec![PeerAddress {
-            name: own.clone(),
-            address: endpoint.local_addr().to_string(),
-        }]);
+        peer.endpoint.set_peers(vec![PeerAddress { name: own.clone(), address: address.clone() }]);
         peer.up().await;
         peer.endpoint.try_send(&own, Lane::Live, Bytes::from_static(b"hi")).unwrap();
         peer.endpoint.shutdown(TIME_LIMIT).await;
@@ -148,8 +137,7 @@ async fn all_events_of_a_peer_come_to_one_reader() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn control_overtakes_flowing_bulk() {
     const ROUNDS: usize = 50;
-    let cluster = Cluster::new("c1");
-    let (mut a, mut b) = cluster.pair().await;
+    let (mut a, mut b) = Cluster::new("c1").pair().await;
     let (echo_to, feed, peer) = (a.name.clone(), a.endpoint.clone(), b.name.clone());
     let (stop, stopped) = tokio::sync::watch::channel(false);
     let receiver = tokio::spawn(async move {
@@ -169,12 +157,12 @@ async fn control_overtakes_flowing_bulk() {
     });
     let full = |counters: &transport::Counters| counters.lane(Lane::Bulk).full > 0;
     a.counted(full).await;
-    let before = a.endpoint.counters().lane(Lane::Bulk).bytes_out;
+    let before = a.counters().lane(Lane::Bulk).bytes_out;
     for _ in 0..ROUNDS {
         a.endpoint.try_send(&node_name("n2"), Lane::Control, "ping".into()).unwrap();
         assert_eq!(a.frame().await.0, Lane::Control);
     }
-    let passed = a.endpoint.counters().lane(Lane::Bulk).bytes_out - before;
+    let passed = a.counters().lane(Lane::Bulk).bytes_out - before;
     stop.send(true).unwrap();
     feeder.await.unwrap();
     receiver.abort();
@@ -185,10 +173,9 @@ async fn control_overtakes_flowing_bulk() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_queue_returns_an_error_and_loses_no_accepted_frames() {
-    let cluster = Cluster::new("c1");
-    let (a, mut b) = cluster.pair().await;
+    let (a, mut b) = Cluster::new("c1").pair().await;
     let accepted = fill(&a, &b, Lane::Live);
-    let counters = a.endpoint.counters();
+    let counters = a.counters();
     assert!(counters.lane(Lane::Live).full > 0);
     let limits = Limits::default();
     let bound = limits.lane_queue_bytes_max + limits.lane_inbox_bytes_max + (1 << 20);
@@ -202,8 +189,7 @@ async fn a_full_queue_returns_an_error_and_loses_no_accepted_frames() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_largest_frame_arrives() {
-    let cluster = Cluster::new("c1");
-    let (a, mut b) = cluster.pair().await;
+    let (a, mut b) = Cluster::new("c1").pair().await;
     let largest: Vec<u8> =
         (0..Limits::default().frame_bytes_max).map(|at| (at % 251) as u8).collect();
     let largest = Bytes::from(largest);
@@ -216,8 +202,7 @@ async fn the_largest_frame_arrives() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_graceful_stop_delivers_all_that_was_accepted() {
     const FRAMES: u32 = 1000;
-    let cluster = Cluster::new("c1");
-    let (mut a, mut b) = cluster.pair().await;
+    let (mut a, mut b) = Cluster::new("c1").pair().await;
     for number in 0..FRAMES {
         for lane in Lane::ALL {
             a.send(&b, lane, Bytes::from(vec![number as u8; 500]));
@@ -231,7 +216,7 @@ async fn a_graceful_stop_delivers_all_that_was_accepted() {
     assert_eq!(b.down().await, DownReason::PeerStopped);
     stop.await.unwrap();
     assert_eq!(a.events.next().await, None);
-    assert_eq!(a.endpoint.counters().frames_lost, 0);
+    assert_eq!(a.counters().frames_lost, 0);
     let refused = a.endpoint.try_send(&b.name, Lane::Live, "late".into());
     assert_eq!(refused, Err(SendError::NotConnected));
 }
@@ -244,15 +229,14 @@ async fn a_graceful_stop_does_not_wait_longer_than_its_deadline() {
     let accepted = fill(&a, &b, Lane::Bulk);
     let stop = a.endpoint.shutdown(Duration::from_millis(100));
     tokio::time::timeout(TIME_LIMIT, stop).await.unwrap();
-    let lost = a.endpoint.counters().frames_lost;
+    let lost = a.counters().frames_lost;
     assert!(lost > 0 && lost < accepted, "{lost} of {accepted} lost");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_endpoint_that_is_dropped_stops_and_frees_its_port() {
-    let cluster = Cluster::new("c1");
-    let (a, mut b) = cluster.pair().await;
-    let address = a.endpoint.local_addr();
+    let (a, mut b) = Cluster::new("c1").pair().await;
+    let address = a.address();
     drop(a);
     assert_eq!(b.down().await, DownReason::PeerStopped);
     until(|| std::net::UdpSocket::bind(address).is_ok()).await;
@@ -260,8 +244,7 @@ async fn an_endpoint_that_is_dropped_stops_and_frees_its_port() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_peer_that_is_disconnected_comes_back() {
-    let cluster = Cluster::new("c1");
-    let (mut a, mut b) = cluster.pair().await;
+    let (mut a, mut b) = Cluster::new("c1").pair().await;
     a.endpoint.disconnect(&b.name, "nonsense in a frame");
     assert_eq!(a.down().await, DownReason::Disconnected("nonsense in a frame".into()));
     let reason = b.down().await;
@@ -271,8 +254,7 @@ async fn a_peer_that_is_disconnected_comes_back() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn peers_come_and_go_with_the_list() {
-    let cluster = Cluster::new("c1");
-    let (mut a, mut b) = cluster.pair().await;
+    let (mut a, mut b) = Cluster::new("c1").pair().await;
     a.knows(&[]);
     assert_eq!(a.down().await, DownReason::Removed);
     b.down().await;
@@ -287,9 +269,9 @@ async fn peers_come_and_go_with_the_list() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_old_link_is_replaced() {
     let cluster = Cluster::new("c1");
-    let mut config = cluster.config("n1");
-    config.limits.connection_age_max = Duration::from_millis(50);
-    let (mut a, mut b) = (Node::start(config), cluster.start("n2"));
+    let mut a = cluster
+        .start_with("n1", |config| config.limits.connection_age_max = Duration::from_millis(50));
+    let mut b = cluster.start("n2");
     introduce(&a, &b);
     for _ in 0..2 {
         both_up(&mut a, &mut b).await;
@@ -301,42 +283,31 @@ async fn an_old_link_is_replaced() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn addresses_are_validated_under_load() {
     let cluster = Cluster::new("c1");
-    let mut config = cluster.config("n1");
-    config.limits.handshakes_before_retry = 0;
-    let (mut a, mut b) = (Node::start(config), cluster.start("n2"));
+    let mut a = cluster.start_with("n1", |config| config.limits.handshakes_before_retry = 0);
+    let mut b = cluster.start("n2");
     // Only `b` can dial.
     a.cannot_reach(&b.name);
     b.knows(&[&a]);
     both_up(&mut a, &mut b).await;
-    assert!(a.endpoint.counters().retries >= 2);
+    assert!(a.counters().retries >= 2);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ipv6_works_as_well() {
     let cluster = Cluster::new("c1");
-    let start = |name| {
-        let mut config = cluster.config(name);
-        config.listen = "[::1]:0".parse().unwrap();
-        Node::start(config)
-    };
+    let start =
+        |name| cluster.start_with(name, |config| config.listen = "[::1]:0".parse().unwrap());
     let (mut a, mut b) = (start("n1"), start("n2"));
-    introduce(&a, &b);
-    both_up(&mut a, &mut b).await;
-    b.send(&a, Lane::Bulk, "six");
-    assert_eq!(a.frame().await.1, "six");
+    link(&mut a, &mut b).await;
+    assert_frames_pass(&mut a, &mut b).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_peer_that_does_not_answer_is_named_with_its_address() {
-    let cluster = Cluster::new("c1");
-    let mut config = cluster.config("n1");
-    config.limits.connect_timeout = Duration::from_millis(100);
-    let a = Node::start(config);
-    // A bound socket that never answers, so that no other process has this port.
-    let silent = std::net::UdpSocket::bind(LOOPBACK).unwrap();
-    let address = silent.local_addr().unwrap().to_string();
+    let a = Cluster::new("c1").start_with("n1", short_connect_timeout);
+    let (_silent, address) = silent_socket();
     let expected = format!("no answer from n2 on UDP {address}");
-    a.endpoint.set_peers(vec![PeerAddress { name: node_name("n2"), address }]);
+    a.endpoint.set_peers(vec![PeerAddress { name: node_name("n2"), address: address.to_string() }]);
     until(|| a.endpoint.status()[0].last_error.as_ref() == Some(&expected)).await;
     assert!(!a.endpoint.status()[0].up);
 }
@@ -346,9 +317,9 @@ async fn a_port_in_use_is_named_with_the_remedy() {
     let cluster = Cluster::new("c1");
     let a = cluster.start("n1");
     let mut config = cluster.config("n2");
-    config.listen = a.endpoint.local_addr();
+    config.listen = a.address();
     let error = Endpoint::start(config).unwrap_err().to_string();
-    let address = a.endpoint.local_addr();
+    let address = a.address();
     assert!(error.contains(&address.to_string()) && error.contains("node.listen"), "{error}");
 }
 
@@ -401,25 +372,15 @@ async fn a_link_survives_nat_rebinding() {
     let address = front.local_addr().unwrap().to_string();
     a.endpoint.set_peers(vec![PeerAddress { address, ..b.at() }]);
     b.cannot_reach(&a.name);
-    let node = b.endpoint.local_addr();
+    let node = b.address();
     tokio::select! {
         () = relay(&front, node) => {}
-        () = async { a.up().await; b.up().await; } => {}
+        () = both_up(&mut a, &mut b) => {}
     }
     // Dropping the socket closes the previous port.
     tokio::select! {
-        () = relay(&front, node) => {}
-        () = async {
-            for lane in Lane::ALL {
-                a.send(&b, lane, "from another port");
-                assert_eq!(b.frame().await, (lane, "from another port".into()));
-                b.send(&a, lane, "to another port");
-                assert_eq!(a.frame().await, (lane, "to another port".into()));
-            }
-        } => {}
+            () = relay(&front, node) => {}
+    () = assert_frames_pass(&mut a, &mut b) => {}
     }
-    for node in [&a, &b] {
-        let counters = node.endpoint.counters();
-        assert_eq!((counters.links_up, counters.links_down), (1, 0));
-    }
+    assert_one_link([&a, &b]);
 }

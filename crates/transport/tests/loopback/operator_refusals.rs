@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::timeout;
-use transport::hostile::{HostileConnection, HostileServer};
+use transport::hostile::HostileServer;
 use transport::issue::{CertAndKey, Validity};
 use transport::{
     Limits, OPERATOR_ANSWER_BYTES_MAX, OPERATOR_REQUEST_BYTES_MAX, Operator, OperatorError,
@@ -12,10 +12,10 @@ use transport::{
 };
 
 use crate::support::operator::{
-    OPERATORS_MAX, PROTOCOL, ann, ask, assert_one_line, connect, connect_error, hostile, next,
-    node, node_with,
+    OPERATORS_MAX, PROTOCOL, ann, assert_answered, assert_one_line, connect, connect_error,
+    hostile, next, node, node_with,
 };
-use crate::support::{Cluster, LOOPBACK, NOWHERE, Node, TIME_LIMIT, node_name, past, replace};
+use crate::support::{Cluster, LANES, TIME_LIMIT, limits, node_name, past, replace, silent_socket};
 
 /// The first message of a node to an accepted operator.
 const WELCOME: Bytes = Bytes::from_static(&[1]);
@@ -32,17 +32,17 @@ async fn operator_slots_are_limited_and_released_on_disconnect() {
     let address = node.at().address;
     let error = connect_error(&identity, &address, "n1 already serves 8 operators").await;
     assert!(matches!(error, OperatorError::Busy { .. }), "{error}");
-    assert_eq!(node.endpoint.counters().refused(Refusal::Busy), 1);
+    assert_eq!(node.counters().refused(Refusal::Busy), 1);
     for operator in connected.drain(..) {
         operator.close().await;
     }
     let operator = loop {
-        match Operator::connect(&identity, &address, &crate::support::limits()).await {
+        match Operator::connect(&identity, &address, &limits()).await {
             Ok(operator) => break operator,
             Err(error) => assert!(matches!(error, OperatorError::Busy { .. }), "{error}"),
         }
     };
-    ask(&operator, &mut operators, "status".into(), |_| "well".into()).await.unwrap();
+    assert_answered(&operator, &mut operators).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -64,7 +64,7 @@ async fn an_idle_operator_is_disconnected() {
         let text = timeout(TIME_LIMIT, idle.closed()).await.unwrap();
         assert!(text.contains("idle timeout"), "{text}");
     }
-    assert_eq!(node.endpoint.counters().refused(Refusal::Busy), 0);
+    assert_eq!(node.counters().refused(Refusal::Busy), 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -119,35 +119,21 @@ async fn only_operators_of_this_cluster_are_accepted() {
         (Some(forge("c1.replica.internal")), Refusal::NotAnOperator),
         (Some(forge("*.operator.c1.replica.internal")), Refusal::NotAnOperator),
     ];
-    let at = node.endpoint.local_addr();
     for (credentials, why) in cases {
-        let before = node.endpoint.counters().refused(why);
-        let connected = HostileConnection::connect_with(at, credentials.as_ref(), PROTOCOL).await;
-        if let Ok(connection) = connected {
-            connection.closed().await;
-        }
-        node.counted(|counters| counters.refused(why) == before + 1).await;
+        node.assert_refuses(PROTOCOL, credentials.as_ref(), why).await;
     }
-    assert_eq!(node.endpoint.counters().operator_requests_refused, 0);
+    assert_eq!(node.counters().operator_requests_refused, 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_operator_is_neither_peer_nor_stranger() {
     let cluster = Cluster::new("c1");
-    let mut config = cluster.config("n1");
-    config.strangers_max = 8;
-    let node = Node::start(config);
+    let node = cluster.start_with("n1", |config| config.strangers_max = 8);
     // Not even with the name of a peer.
     let ann = cluster.ca.operator(&node_name("n2"), Validity::days(1)).unwrap();
-    let address = NOWHERE.to_owned();
-    let peer = transport::PeerAddress { name: node_name("n2"), address };
-    for (peers, times) in [(Vec::new(), 1), (vec![peer], 2)] {
-        node.endpoint.set_peers(peers);
-        let connection = HostileConnection::connect(node.endpoint.local_addr(), Some(&ann)).await;
-        connection.unwrap().closed().await;
-        node.counted(|counters| counters.refused(Refusal::NotANode) == times).await;
-    }
-    assert_eq!(node.endpoint.counters().links_up, 0);
+    node.assert_refuses(LANES, Some(&ann), Refusal::NotANode).await;
+    node.cannot_reach("n2");
+    node.assert_refuses(LANES, Some(&ann), Refusal::NotANode).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -176,11 +162,9 @@ async fn an_operator_is_told_why_the_certificate_is_refused() {
 async fn an_operator_gets_an_error_if_no_node_answers() {
     let cluster = Cluster::new("c1");
     let identity = ann(&cluster);
-    // A bound socket that never answers, so that no other process has this port.
-    let silent = std::net::UdpSocket::bind(LOOPBACK).unwrap();
-    let address = silent.local_addr().unwrap().to_string();
-    let short_timeout =
-        Limits { connect_timeout: Duration::from_millis(100), ..crate::support::limits() };
+    let (_silent, address) = silent_socket();
+    let address = address.to_string();
+    let short_timeout = Limits { connect_timeout: Duration::from_millis(100), ..limits() };
     let error = Operator::connect(&identity, &address, &short_timeout).await.unwrap_err();
     assert_one_line(&error, &format!("no answer from {address} on UDP: "));
     assert!(matches!(error, OperatorError::NoAnswer { .. }), "{error}");
@@ -214,7 +198,7 @@ async fn an_operator_gets_an_error_if_no_node_answers() {
 async fn an_operator_rejects_malformed_messages_from_a_node() {
     let cluster = Cluster::new("c1");
     let identity = ann(&cluster);
-    let n1 = cluster.ca.node(&node_name("n1"), Validity::days(1)).unwrap();
+    let n1 = cluster.certificate("n1");
     let server = |welcome, answer| HostileServer::answering(&n1, welcome, answer).unwrap();
     let address = |server: &HostileServer| server.local_addr().unwrap().to_string();
 
@@ -226,9 +210,7 @@ async fn an_operator_rejects_malformed_messages_from_a_node() {
     let too_long = (OPERATOR_ANSWER_BYTES_MAX as u32 + 1).to_be_bytes();
     for answer in [&[][..], &[0, 0], b"\0\0\0\x05cut", b"\0\0\0\x01more", &too_long] {
         let server = server(WELCOME, Bytes::copy_from_slice(answer));
-        let operator = Operator::connect(&identity, &address(&server), &crate::support::limits())
-            .await
-            .unwrap();
+        let operator = Operator::connect(&identity, &address(&server), &limits()).await.unwrap();
         let error = operator.request("status".into()).await.unwrap_err();
         assert_one_line(&error, "cannot parse the answer from n1");
         assert!(matches!(error, OperatorError::Malformed { .. }), "{error}");

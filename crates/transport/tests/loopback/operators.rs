@@ -10,18 +10,16 @@ use transport::{
 };
 
 use crate::support::operator::{
-    OPERATORS_MAX, REQUESTS_MAX, ann, ask, assert_one_line, connect, hostile, next, node,
-    node_with, why,
+    OPERATORS_MAX, REQUESTS_MAX, ann, ask, assert_answered, assert_one_line, connect, connected,
+    hostile, next, node, node_with, why,
 };
-use crate::support::{Cluster, TIME_LIMIT, until};
+use crate::support::{Cluster, TIME_LIMIT, limits, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_operator_asks_and_the_program_answers() {
-    let cluster = Cluster::new("c1");
-    let (node, mut operators) = node(&cluster);
-    let operator = connect(&node, &ann(&cluster)).await;
+    let (node, mut operators, operator) = connected().await;
     assert_eq!(operator.node(), &node.name);
-    assert_eq!(operator.address(), node.endpoint.local_addr());
+    assert_eq!(operator.address(), node.address());
     let longest = Bytes::from(vec![7; OPERATOR_REQUEST_BYTES_MAX]);
     let longest_answer = Bytes::from(vec![9; OPERATOR_ANSWER_BYTES_MAX]);
     for (request, answer) in [
@@ -37,7 +35,7 @@ async fn an_operator_asks_and_the_program_answers() {
         assert!(asked.await.unwrap() == answer);
     }
     node.counted(|counters| counters.operator_requests == 3).await;
-    assert_eq!(node.endpoint.counters().operator_requests_refused, 0);
+    assert_eq!(node.counters().operator_requests_refused, 0);
     assert!(node.endpoint.status().is_empty(), "an operator is not a peer");
 }
 
@@ -77,9 +75,7 @@ async fn each_operator_gets_the_answer_to_its_request() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn concurrent_requests_per_operator_are_limited() {
-    let cluster = Cluster::new("c1");
-    let (node, mut operators) = node(&cluster);
-    let operator = connect(&node, &ann(&cluster)).await;
+    let (_node, mut operators, operator) = connected().await;
     let requests = async {
         tokio::join!(
             operator.request("1".into()),
@@ -112,7 +108,7 @@ async fn requests_are_refused_if_the_program_takes_none() {
     assert_eq!(why(operator.request("status".into()).await), RequestRejection::NoHandler);
     let mut operators = node.endpoint.operators().unwrap();
     assert!(node.endpoint.operators().is_none(), "the receiver can be taken only once");
-    ask(&operator, &mut operators, "status".into(), |_| "well".into()).await.unwrap();
+    assert_answered(&operator, &mut operators).await;
     drop(operators);
     assert_eq!(why(operator.request("status".into()).await), RequestRejection::NoHandler);
     node.counted(|counters| counters.operator_requests_refused == 2).await;
@@ -120,9 +116,7 @@ async fn requests_are_refused_if_the_program_takes_none() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_that_the_program_drops_is_refused() {
-    let cluster = Cluster::new("c1");
-    let (node, mut operators) = node(&cluster);
-    let operator = connect(&node, &ann(&cluster)).await;
+    let (_node, mut operators, operator) = connected().await;
     let dropping = async { drop(next(&mut operators).await) };
     let (outcome, ()) = tokio::join!(operator.request("rm".into()), dropping);
     assert_eq!(why(outcome), RequestRejection::Dropped);
@@ -166,9 +160,7 @@ async fn requests_that_wait_for_the_program_are_bounded() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn too_long_requests_and_answers_are_not_sent() {
-    let cluster = Cluster::new("c1");
-    let (node, mut operators) = node(&cluster);
-    let operator = connect(&node, &ann(&cluster)).await;
+    let (_node, mut operators, operator) = connected().await;
     let long = Bytes::from(vec![0; OPERATOR_REQUEST_BYTES_MAX + 1]);
     let error = operator.request(long).await.unwrap_err();
     assert_one_line(&error, &OPERATOR_REQUEST_BYTES_MAX.to_string());
@@ -180,9 +172,7 @@ async fn too_long_requests_and_answers_are_not_sent() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cancelled_request_releases_its_slot() {
-    let cluster = Cluster::new("c1");
-    let (node, mut operators) = node(&cluster);
-    let operator = connect(&node, &ann(&cluster)).await;
+    let (_node, mut operators, operator) = connected().await;
     for _ in 0..5 * REQUESTS_MAX {
         let request = tokio::select! {
             outcome = operator.request("never mind".into()) => panic!("{outcome:?}"),
@@ -190,7 +180,7 @@ async fn a_cancelled_request_releases_its_slot() {
         };
         request.answer("nobody hears it".into());
     }
-    ask(&operator, &mut operators, "status".into(), |_| "well".into()).await.unwrap();
+    assert_answered(&operator, &mut operators).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -214,8 +204,7 @@ async fn an_operator_enforces_its_own_deadline() {
     // The program never takes a request.
     let (node, _operators) = node(&cluster);
     // Long enough for the request to arrive on a busy machine.
-    let short_timeout =
-        Limits { operator_deadline: Duration::from_secs(1), ..crate::support::limits() };
+    let short_timeout = Limits { operator_deadline: Duration::from_secs(1), ..limits() };
     let operator =
         Operator::connect(&ann(&cluster), &node.at().address, &short_timeout).await.unwrap();
     let outcome = timeout(TIME_LIMIT, operator.request("status".into())).await.unwrap();
@@ -227,17 +216,14 @@ async fn an_operator_enforces_its_own_deadline() {
 async fn an_operator_connects_to_the_resolved_address_that_answers() {
     let cluster = Cluster::new("c1");
     let (node, mut operators) = node(&cluster);
-    let address = format!("localhost:{}", node.endpoint.local_addr().port());
-    let operator =
-        Operator::connect(&ann(&cluster), &address, &crate::support::limits()).await.unwrap();
-    ask(&operator, &mut operators, "status".into(), |_| "well".into()).await.unwrap();
+    let address = format!("localhost:{}", node.address().port());
+    let operator = Operator::connect(&ann(&cluster), &address, &limits()).await.unwrap();
+    assert_answered(&operator, &mut operators).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stopping_node_flushes_its_answers() {
-    let cluster = Cluster::new("c1");
-    let (node, mut operators) = node(&cluster);
-    let operator = connect(&node, &ann(&cluster)).await;
+    let (node, mut operators, operator) = connected().await;
     let large = Bytes::from(vec![3; OPERATOR_ANSWER_BYTES_MAX]);
     let stopping = async {
         let (first, second) = (next(&mut operators).await, next(&mut operators).await);
@@ -258,9 +244,7 @@ async fn a_stopping_node_flushes_its_answers() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_outcome_of_a_request_is_unknown_if_the_node_fails() {
-    let cluster = Cluster::new("c1");
-    let (node, mut operators) = node(&cluster);
-    let operator = connect(&node, &ann(&cluster)).await;
+    let (node, mut operators, operator) = connected().await;
     let failing = async {
         let request = next(&mut operators).await;
         drop(node);
@@ -279,10 +263,10 @@ async fn operators_do_not_disturb_links() {
     let operator = connect(&a, &ann(&cluster)).await;
     for _ in 0..20 {
         a.send(&b, Lane::Live, "frame");
-        ask(&operator, &mut operators, "status".into(), |_| "well".into()).await.unwrap();
+        assert_answered(&operator, &mut operators).await;
         assert_eq!(b.frame().await.1, "frame");
     }
     operator.close().await;
     until(|| a.endpoint.status()[0].up).await;
-    assert_eq!(a.endpoint.counters().links_down, 0);
+    assert_eq!(a.counters().links_down, 0);
 }

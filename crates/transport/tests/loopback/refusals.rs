@@ -2,10 +2,12 @@
 
 use bytes::Bytes;
 use transport::hostile::HostileConnection;
-use transport::issue::{CertAndKey, Validity};
-use transport::{Event, PeerAddress, Refusal};
+use transport::issue::Validity;
+use transport::{PeerAddress, Refusal};
 
-use crate::support::{Cluster, Node, future, node_name, past, until};
+use crate::support::{
+    Cluster, LANES, Node, assert_frames_pass, assert_one_link, future, node_name, past, until,
+};
 
 /// A node with the peer `n2`, which it cannot reach.
 fn node(cluster: &Cluster) -> Node {
@@ -14,27 +16,11 @@ fn node(cluster: &Cluster) -> Node {
     node
 }
 
-/// Connects with these credentials. The node must refuse the connection for this reason and
-/// continue to work.
-async fn refused(node: &Node, credentials: Option<&CertAndKey>, why: Refusal) {
-    let before = node.endpoint.counters().refused(why);
-    // Some problems are found in the handshake, others after it.
-    if let Ok(connection) =
-        HostileConnection::connect(node.endpoint.local_addr(), credentials).await
-    {
-        connection.closed().await;
-    }
-    node.counted(|counters| counters.refused(why) == before + 1).await;
-    let counters = node.endpoint.counters();
-    assert_eq!(counters.links_up, 0);
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_outside_of_the_cluster_is_refused_and_counted() {
     let cluster = Cluster::new("c1");
-    let mut config = cluster.config("n1");
-    config.strangers_max = 8;
-    let (node, open_to_strangers) = (node(&cluster), Node::start(config));
+    let node = node(&cluster);
+    let open_to_strangers = cluster.start_with("n1", |config| config.strangers_max = 8);
     let (ca, n2, valid) = (&cluster.ca, node_name("n2"), Validity::days(5));
     let forge = |names: &[&str]| ca.forge(names, valid).unwrap();
     let cases = [
@@ -51,20 +37,20 @@ async fn a_client_outside_of_the_cluster_is_refused_and_counted() {
         (Some(ca.node(&node.name, valid).unwrap()), Refusal::OtherName),
     ];
     for (credentials, why) in &cases {
-        refused(&node, credentials.as_ref(), *why).await;
-        refused(&open_to_strangers, credentials.as_ref(), *why).await;
+        node.assert_refuses(LANES, credentials.as_ref(), *why).await;
+        open_to_strangers.assert_refuses(LANES, credentials.as_ref(), *why).await;
     }
     assert!(open_to_strangers.endpoint.status().is_empty());
     let unknown = ca.node(&node_name("n9"), valid).unwrap();
-    refused(&node, Some(&unknown), Refusal::UnknownName).await;
+    node.assert_refuses(LANES, Some(&unknown), Refusal::UnknownName).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn another_protocol_is_refused() {
     let cluster = Cluster::new("c1");
     let node = node(&cluster);
-    let n2 = cluster.ca.node(&node_name("n2"), Validity::days(5)).unwrap();
-    let at = node.endpoint.local_addr();
+    let n2 = cluster.certificate("n2");
+    let at = node.address();
     HostileConnection::connect_with(at, Some(&n2), b"h3").await.unwrap_err();
     node.counted(|counters| counters.refused(Refusal::Handshake) == 1).await;
 }
@@ -76,9 +62,9 @@ async fn a_server_with_another_name_is_refused() {
     // The address of n2 leads to n3, which has a genuine certificate.
     a.endpoint.set_peers(vec![PeerAddress { name: node_name("n2"), address: c.at().address }]);
     a.counted(|counters| counters.refused(Refusal::OtherName) > 0).await;
-    assert_eq!(a.endpoint.counters().links_up, 0);
+    assert_eq!(a.counters().links_up, 0);
     assert_eq!(c.events.try_next(), None);
-    until(|| a.endpoint.status()[0].last_error.as_ref().is_some_and(|e| e.contains("n2"))).await;
+    a.reports("n2").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -90,13 +76,12 @@ async fn nodes_of_two_authorities_refuse_each_other_and_say_why() {
     b.endpoint.set_peers(vec![a.at()]);
     b.counted(|counters| counters.refused(Refusal::OtherAuthority) > 0).await;
     until(|| a.endpoint.status()[0].last_error.is_some()).await;
-    assert_eq!(a.endpoint.counters().links_up + b.endpoint.counters().links_up, 0);
+    assert_eq!(a.counters().links_up + b.counters().links_up, 0);
 }
 
 #[tokio::test]
 async fn an_oversized_hello_fails_the_start() {
-    let cluster = Cluster::new("c1");
-    let mut config = cluster.config("n1");
+    let mut config = Cluster::new("c1").config("n1");
     config.hello = Bytes::from(vec![0; transport::HELLO_BYTES_MAX + 1]);
     assert!(transport::Endpoint::start(config).is_err());
 }
@@ -104,20 +89,13 @@ async fn an_oversized_hello_fails_the_start() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_refused_stranger_does_not_disturb_a_link() {
     let cluster = Cluster::new("c1");
-    let (a, mut b) = cluster.pair().await;
-    refuse_many(&a, &cluster).await;
-    a.send(&b, transport::Lane::Live, "still here");
-    assert!(matches!(b.next().await, Event::Frame { .. }));
-    assert_eq!(a.endpoint.counters().links_down, 0);
-}
-
-async fn refuse_many(node: &Node, cluster: &Cluster) {
-    let unknown = cluster.ca.node(&node_name("n9"), Validity::days(1)).unwrap();
+    let (mut a, mut b) = cluster.pair().await;
+    let unknown = cluster.certificate("n9");
     for _ in 0..10 {
-        let at = node.endpoint.local_addr();
-        let connection = HostileConnection::connect(at, Some(&unknown)).await.unwrap();
-        let text = connection.closed().await;
+        let text = a.connect_as(&unknown).await.closed().await;
         assert!(text.contains("not a peer"), "{text}");
     }
-    node.counted(|counters| counters.refused(Refusal::UnknownName) == 10).await;
+    a.counted(|counters| counters.refused(Refusal::UnknownName) == 10).await;
+    assert_frames_pass(&mut a, &mut b).await;
+    assert_one_link([&a, &b]);
 }

@@ -1,34 +1,45 @@
 //! Restarted peers are detected at once, and changed certificates are applied.
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::runtime::Runtime;
-use transport::{DownReason, Endpoint, EndpointConfig, PeerAddress, Refusal};
+use transport::{DownReason, EndpointConfig, PeerAddress, Refusal};
 
 use crate::support::{
-    Cluster, NOWHERE, Node, TIME_LIMIT, both_up, introduce, long_timeouts, node_name, replace,
-    runtime, until,
+    Cluster, NOWHERE, Node, ORDERS, TIME_LIMIT, both_up, introduce, link, long_timeouts, node_name,
+    replace, until,
 };
 
-/// Ends a node like a crash, without closing its connections.
-fn crash(runtime: Runtime, node: Node) -> SocketAddr {
-    let address = node.endpoint.local_addr();
-    runtime.shutdown_timeout(TIME_LIMIT);
-    drop(node);
-    address
+/// Links two nodes, then ends the second one like a crash, without closing its connections. Returns
+/// the first node with its runtime, and the configuration to restart the second one.
+pub(crate) fn crash_one_of(
+    cluster: &Cluster,
+    names: [&str; 2],
+    change: fn(&mut EndpointConfig),
+) -> (Runtime, Node, EndpointConfig) {
+    let (stays, crashes) = (runtime(), runtime());
+    let mut a = stays.block_on(async { cluster.start_with(names[0], change) });
+    let mut config = cluster.config(names[1]);
+    change(&mut config);
+    let mut b = crashes.block_on(async { cluster.try_start(config.clone()).unwrap() });
+    stays.block_on(link(&mut a, &mut b));
+    config.listen = b.address();
+    crashes.shutdown_timeout(TIME_LIMIT);
+    (stays, a, config)
+}
+
+fn runtime() -> Runtime {
+    tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap()
 }
 
 /// Starts a node on a port that was just released.
-fn restart(runtime: &Runtime, config: &EndpointConfig) -> Node {
+fn restart(cluster: &Cluster, runtime: &Runtime, config: &EndpointConfig) -> Node {
     let _in_runtime = runtime.enter();
     let deadline = std::time::Instant::now() + TIME_LIMIT;
     loop {
-        match Endpoint::start(config.clone()) {
-            Ok((endpoint, events)) => {
-                return Node { name: config.identity.name().clone(), endpoint, events };
-            }
+        match cluster.try_start(config.clone()) {
+            Ok(node) => return node,
             Err(error) => assert!(std::time::Instant::now() < deadline, "{error}"),
         }
         std::thread::yield_now();
@@ -39,20 +50,12 @@ fn restart(runtime: &Runtime, config: &EndpointConfig) -> Node {
 /// crashes. `dials`: whether the new process can dial the node that stayed.
 fn crash_and_restart(names: [&str; 2], dials: bool) -> DownReason {
     let cluster = Cluster::new("c1");
-    let (stays, crashes) = (runtime(), runtime());
-    let mut a = stays.block_on(async { Node::start(long_timeouts(cluster.config(names[0]))) });
-    let mut config = long_timeouts(cluster.config(names[1]));
-    let mut b = crashes.block_on(async { Node::start(config.clone()) });
-    introduce(&a, &b);
-    stays.block_on(a.up());
-    crashes.block_on(b.up());
-
-    config.listen = crash(crashes, b);
+    let (stays, mut a, mut config) = crash_one_of(&cluster, names, long_timeouts);
     config.hello = Bytes::from("another start");
     let address = if dials { a.at().address } else { NOWHERE.to_owned() };
     config.peers = vec![PeerAddress { name: a.name.clone(), address }];
     let again = runtime();
-    let mut b = restart(&again, &config);
+    let mut b = restart(&cluster, &again, &config);
     let reason = stays.block_on(a.down());
     assert_eq!(stays.block_on(a.up()), "another start");
     again.block_on(b.up());
@@ -67,7 +70,7 @@ fn a_restarted_peer_that_does_not_dial_is_noticed_by_its_reset() {
 
 #[test]
 fn a_restarted_peer_that_dials_replaces_its_old_link() {
-    for names in [["n1", "n2"], ["n2", "n1"]] {
+    for names in ORDERS {
         let reason = crash_and_restart(names, true);
         let noticed = matches!(reason, DownReason::Restarted | DownReason::Superseded);
         assert!(noticed, "{reason}");
@@ -77,18 +80,9 @@ fn a_restarted_peer_that_dials_replaces_its_old_link() {
 #[test]
 fn a_crashed_peer_is_noticed_by_its_silence() {
     let cluster = Cluster::new("c1");
-    let (stays, crashes) = (runtime(), runtime());
-    let start = |name| {
-        let mut config = cluster.config(name);
+    let (stays, mut a, _) = crash_one_of(&cluster, ["n1", "n2"], |config| {
         config.limits.idle_timeout = Duration::from_millis(300);
-        Node::start(config)
-    };
-    let mut a = stays.block_on(async { start("n1") });
-    let mut b = crashes.block_on(async { start("n2") });
-    introduce(&a, &b);
-    stays.block_on(a.up());
-    crashes.block_on(b.up());
-    crash(crashes, b);
+    });
     assert_eq!(stays.block_on(a.down()), DownReason::Silent);
 }
 
@@ -108,10 +102,9 @@ async fn changed_certificates_are_reloaded_unless_invalid() {
     replace(&old.path("n1.pem"), &issued.cert_pem);
     replace(&old.path("ca.pem"), &new.ca.files().cert_pem);
     both_up(&mut a, &mut b).await;
-    assert!(a.endpoint.counters().reloads >= 1);
-    a.counted(|counters| counters.certificate_expires < b.endpoint.counters().certificate_expires)
-        .await;
-    let failed = a.endpoint.counters().reloads_failed;
+    assert!(a.counters().reloads >= 1);
+    a.counted(|counters| counters.certificate_expires < b.counters().certificate_expires).await;
+    let failed = a.counters().reloads_failed;
 
     // A persistent problem is reported once, and the link stays.
     replace(&old.path("n1.pem"), "broken");
@@ -122,6 +115,6 @@ async fn changed_certificates_are_reloaded_unless_invalid() {
     for _ in 0..5 {
         ticks.tick().await;
     }
-    assert_eq!(a.endpoint.counters().reloads_failed, failed + 2);
+    assert_eq!(a.counters().reloads_failed, failed + 2);
     until(|| a.endpoint.status()[0].up).await;
 }

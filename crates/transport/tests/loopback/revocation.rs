@@ -3,15 +3,15 @@
 use std::path::PathBuf;
 
 use bytes::Bytes;
+use rustls_pki_types::CertificateRevocationListDer;
+use rustls_pki_types::pem::PemObject as _;
 use transport::hostile::HostileLink;
-use transport::issue::Validity;
 use transport::{
-    DownReason, EndpointConfig, FrameViolation, Identity, Lane, OperatorError, Refusal,
-    RevocationPaths, TlsPaths,
+    DownReason, FrameViolation, Identity, Lane, OperatorError, Refusal, RevocationPaths, TlsPaths,
 };
 
-use crate::support::operator::{ann, connect, next};
-use crate::support::{Cluster, Node, both_up, introduce, node_name, replace, until};
+use crate::support::operator::{ann, assert_answered, connect, connect_error};
+use crate::support::{Cluster, Node, both_up, introduce, link, replace, until};
 
 const REVOKED: &str = "its certificate was revoked";
 
@@ -27,12 +27,8 @@ fn revoke(cluster: &Cluster, earlier: Option<&str>, paths: &TlsPaths) -> String 
 
 /// A node that checks the administrator's file and saves the newest list.
 fn start(cluster: &Cluster, name: &str) -> Node {
-    let mut config = cluster.config(name);
-    config.revocation = RevocationPaths {
-        given: Some(given(cluster, name)),
-        kept: Some(cluster.path(&format!("{name}.kept"))),
-    };
-    Node::start(config)
+    let (given, kept) = (Some(given(cluster, name)), Some(cluster.path(&format!("{name}.kept"))));
+    cluster.start_with(name, |config| config.revocation = RevocationPaths { given, kept })
 }
 
 fn given(cluster: &Cluster, name: &str) -> PathBuf {
@@ -45,10 +41,9 @@ fn is_revoked(reason: &DownReason) -> bool {
 
 /// An attacker with the key and certificate of n3.
 fn stolen_identity(cluster: &Cluster) -> (Node, TlsPaths) {
-    let issued = cluster.ca.node(&node_name("n3"), Validity::days(5)).unwrap();
-    let stolen = cluster.write("stolen", &issued);
+    let stolen = cluster.write("stolen", &cluster.certificate("n3"));
     let identity = Identity::load(&stolen, cluster.ca.cluster()).unwrap();
-    (Node::start(EndpointConfig { identity, ..cluster.config("n3") }), stolen)
+    (cluster.start_with("n3", |config| config.identity = identity), stolen)
 }
 
 /// The attacker dials, and is dialled.
@@ -56,8 +51,7 @@ fn stolen_identity(cluster: &Cluster) -> (Node, TlsPaths) {
 async fn a_revoked_node_is_shut_out_everywhere_and_its_next_certificate_is_let_in() {
     let cluster = Cluster::new("c1");
     let (mut a, mut b) = (start(&cluster, "n1"), start(&cluster, "n2"));
-    introduce(&a, &b);
-    both_up(&mut a, &mut b).await;
+    link(&mut a, &mut b).await;
     let (mut stolen_identity, stolen) = stolen_identity(&cluster);
     stolen_identity.knows(&[&a, &b]);
     a.knows(&[&b, &stolen_identity]);
@@ -76,10 +70,7 @@ async fn a_revoked_node_is_shut_out_everywhere_and_its_next_certificate_is_let_i
     assert!(is_revoked(&a.down().await));
     for node in [&a, &b] {
         node.counted(|counters| counters.refused(Refusal::Revoked) > 3).await;
-        assert_eq!(
-            (node.endpoint.counters().revocation_list, node.endpoint.counters().revoked),
-            (1, 1)
-        );
+        assert_eq!((node.counters().revocation_list, node.counters().revoked), (1, 1));
     }
     until(|| {
         let status = stolen_identity.endpoint.status();
@@ -95,7 +86,7 @@ async fn a_revoked_node_is_shut_out_everywhere_and_its_next_certificate_is_let_i
     both_up(&mut a, &mut b).await;
     real.up().await;
     real.up().await;
-    assert_eq!(a.endpoint.counters().links_down, 1, "no other link has ended");
+    assert_eq!(a.counters().links_down, 1, "no other link has ended");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -109,7 +100,7 @@ async fn a_restarted_node_knows_the_revocations_before_it_connects() {
     let a = start(&cluster, "n1");
     introduce(&a, &stolen_identity);
     a.counted(|counters| counters.refused(Refusal::Revoked) > 1).await;
-    assert_eq!(a.endpoint.counters().links_up, 0);
+    assert_eq!(a.counters().links_up, 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -137,7 +128,7 @@ async fn an_invalid_list_is_reported_once_and_the_newest_stays_active() {
     let third = revoke(&cluster, Some(&second), &cluster.paths("n4"));
     replace(&file, &third);
     a.counted(|counters| (counters.revocation_list, counters.revoked) == (3, 3)).await;
-    assert_eq!(a.endpoint.counters().reloads_failed, failed);
+    assert_eq!(a.counters().reloads_failed, failed);
 }
 
 /// While one authority replaces the other.
@@ -153,7 +144,7 @@ async fn each_authority_has_a_list_of_its_own() {
     until(|| old.path("n1.kept").exists()).await;
     drop(node);
     std::fs::remove_file(given(&old, "n1")).unwrap();
-    assert_eq!(start(&old, "n1").endpoint.counters().revoked, 2);
+    assert_eq!(start(&old, "n1").counters().revoked, 2);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -161,16 +152,16 @@ async fn a_member_cannot_revoke_anybody() {
     let cluster = Cluster::new("c1");
     let mut node = cluster.start("n1");
     node.cannot_reach("n2");
-    let peer = cluster.ca.node(&node_name("n2"), Validity::days(5)).unwrap();
+    let peer = cluster.certificate("n2");
     let forged = revoke(&Cluster::new("c1"), None, &cluster.paths("n3"));
-    let forged = der(&forged);
+    let forged = CertificateRevocationListDer::from_pem_slice(forged.as_bytes()).unwrap();
     let too_long = [vec![LIST_TAG], vec![0; 64 * 1024 + 1]].concat();
     for (wrong, is_violation) in [
         ([&[LIST_TAG][..], &forged].concat(), false),
         (vec![LIST_TAG, 0x30], true),
         (too_long, true),
     ] {
-        let at = node.endpoint.local_addr();
+        let at = node.address();
         let link = HostileLink::establish(at, &peer, 1, Bytes::from("evil")).await.unwrap();
         node.up().await;
         let mut stream = link.control.open(&wrong).await.unwrap();
@@ -184,14 +175,7 @@ async fn a_member_cannot_revoke_anybody() {
             drop(second);
         }
     }
-    assert_eq!(node.endpoint.counters().revocation_list, 0);
-}
-
-/// The content of a PEM section.
-fn der(pem: &str) -> Vec<u8> {
-    use base64::Engine as _;
-    let text: String = pem.lines().filter(|line| !line.starts_with('-')).map(str::trim).collect();
-    base64::engine::general_purpose::STANDARD.decode(text).unwrap()
+    assert_eq!(node.counters().revocation_list, 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -200,22 +184,13 @@ async fn a_revoked_operator_is_disconnected_and_refused() {
     let (node, identity) = (start(&cluster, "n1"), ann(&cluster));
     let mut operators = node.endpoint.operators().unwrap();
     let operator = connect(&node, &identity).await;
-    let (answer, ()) = tokio::join!(operator.request(Bytes::from("status")), async {
-        next(&mut operators).await.answer(Bytes::from("good"));
-    });
-    assert_eq!(answer.unwrap(), "good");
-    let paths = TlsPaths {
-        ca: cluster.path("ca.pem"),
-        cert: cluster.path("ann.pem"),
-        key: cluster.path("ann.key"),
-    };
-    replace(&given(&cluster, "n1"), &revoke(&cluster, None, &paths));
+    assert_answered(&operator, &mut operators).await;
+    replace(&given(&cluster, "n1"), &revoke(&cluster, None, &cluster.files_of("ann")));
     let lost = operator.request(Bytes::from("status")).await.unwrap_err();
     assert!(
         matches!(&lost, OperatorError::Lost { reason_text, .. } if reason_text.contains(REVOKED)),
         "{lost}"
     );
-    let refused =
-        crate::support::operator::connect_error(&identity, &node.at().address, "revoked").await;
+    let refused = connect_error(&identity, &node.at().address, "revoked").await;
     assert!(matches!(refused, OperatorError::Refused { .. }), "{refused}");
 }

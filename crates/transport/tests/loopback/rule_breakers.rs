@@ -1,37 +1,26 @@
 //! Peers with genuine certificates that break the rules are refused and counted, without memory
 //! growth.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use tokio::time::timeout;
 use transport::hostile::{HalfOpen, HostileConnection, HostileLink, decode_any, stream_header};
-use transport::issue::{CertAndKey, Validity};
+use transport::issue::CertAndKey;
 use transport::{Counters, DownReason, EndpointConfig, FrameViolation, Lane, Limits, Refusal};
 
-use crate::support::{Cluster, Node, TIME_LIMIT, both_up, node_name};
+use crate::support::{
+    Cluster, Node, TIME_LIMIT, both_up, limits, long_timeouts, node_name, short_connect_timeout,
+};
 
 /// A node, and the certificate of its only peer.
-fn node_and_peer(cluster: &Cluster) -> (Node, CertAndKey) {
-    start(cluster.config("n1"), cluster)
-}
-
-/// Like `node_and_peer`, with a short connection timeout.
-fn impatient_node_and_peer(cluster: &Cluster) -> (Node, CertAndKey) {
-    let mut config = cluster.config("n1");
-    config.limits.connect_timeout = Duration::from_millis(100);
-    start(config, cluster)
-}
-
-fn start(config: EndpointConfig, cluster: &Cluster) -> (Node, CertAndKey) {
-    let node = Node::start(config);
+fn node_and_peer(change: impl FnOnce(&mut EndpointConfig)) -> (Node, CertAndKey) {
+    let cluster = Cluster::new("c1");
+    let node = cluster.start_with("n1", change);
     node.cannot_reach("n2");
-    let peer = cluster.ca.node(&node_name("n2"), Validity::days(5)).unwrap();
-    (node, peer)
+    (node, cluster.certificate("n2"))
 }
 
 async fn establish(node: &mut Node, peer: &CertAndKey) -> HostileLink {
-    let at = node.endpoint.local_addr();
+    let at = node.address();
     let link = timeout(TIME_LIMIT, HostileLink::establish(at, peer, 1, Bytes::from("evil")));
     let link = link.await.expect("no link").unwrap();
     assert_eq!(node.up().await, "evil");
@@ -40,12 +29,11 @@ async fn establish(node: &mut Node, peer: &CertAndKey) -> HostileLink {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_oversize_length_ends_the_link_on_each_lane() {
-    let cluster = Cluster::new("c1");
-    let (mut node, peer) = node_and_peer(&cluster);
-    let limit = crate::support::limits().frame_bytes_max;
+    let (mut node, peer) = node_and_peer(|_| {});
+    let limit = limits().frame_bytes_max;
     for (nth, lane) in Lane::ALL.into_iter().enumerate() {
         for announced in [limit + 1, u32::MAX as usize] {
-            let before = node.endpoint.counters().frames_refused;
+            let before = node.counters().frames_refused;
             let mut link = establish(&mut node, &peer).await;
             let header = u32::try_from(announced).unwrap().to_be_bytes();
             link.lanes[nth].send(&header).await.unwrap();
@@ -53,15 +41,14 @@ async fn an_oversize_length_ends_the_link_on_each_lane() {
             assert_eq!(node.down().await, DownReason::Violation(violation), "{lane:?}");
             let text = link.control.closed().await;
             assert!(text.contains("was announced"), "{text}");
-            assert_eq!(node.endpoint.counters().frames_refused, before + 1);
+            assert_eq!(node.counters().frames_refused, before + 1);
         }
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn frames_before_the_violation_are_delivered_as_sent() {
-    let cluster = Cluster::new("c1");
-    let (mut node, peer) = node_and_peer(&cluster);
+    let (mut node, peer) = node_and_peer(|_| {});
     let mut link = establish(&mut node, &peer).await;
     // Frames are decoded correctly from pieces of any size.
     for byte in [0, 0, 0, 2, b'o', b'k', 0, 0, 0, 0] {
@@ -79,8 +66,7 @@ async fn frames_before_the_violation_are_delivered_as_sent() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_disconnect_drops_all_frames_of_the_link() {
     const FRAMES: u64 = 1_000;
-    let cluster = Cluster::new("c1");
-    let (mut node, peer) = node_and_peer(&cluster);
+    let (mut node, peer) = node_and_peer(|_| {});
     let mut link = establish(&mut node, &peer).await;
     let frames = [0, 0, 0, 1, b'x'].repeat(FRAMES as usize);
     for lane in &mut link.lanes {
@@ -96,8 +82,7 @@ async fn a_disconnect_drops_all_frames_of_the_link() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unexpected_stream_ends_the_link() {
-    let cluster = Cluster::new("c1");
-    let (mut node, peer) = node_and_peer(&cluster);
+    let (mut node, peer) = node_and_peer(|_| {});
     let link = establish(&mut node, &peer).await;
     let _stream = link.control.open(&[9]).await.unwrap();
     assert_eq!(node.down().await, DownReason::Violation(FrameViolation::Stream));
@@ -105,61 +90,54 @@ async fn an_unexpected_stream_ends_the_link() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wrong_first_message_is_refused() {
-    let cluster = Cluster::new("c1");
-    let (node, peer) = node_and_peer(&cluster);
+    let (node, peer) = node_and_peer(|_| {});
     let mut oversize = stream_header(7, b"");
     let end = oversize.len();
     oversize[end - 2..].copy_from_slice(&u16::MAX.to_be_bytes());
     let mut other_lane = stream_header(7, b"");
     other_lane[0] = Lane::ALL.len() as u8;
     for (nth, wrong) in [&[0xff; 200][..], &oversize, &other_lane].into_iter().enumerate() {
-        let at = node.endpoint.local_addr();
-        let connection = HostileConnection::connect(at, Some(&peer)).await.unwrap();
+        let connection = node.connect_as(&peer).await;
         let _stream = connection.open(wrong).await.unwrap();
         node.counted(|counters| counters.refused(Refusal::StreamHeader) == nth as u64 + 1).await;
         connection.closed().await;
     }
-    assert_eq!(node.endpoint.counters().links_up, 0);
+    assert_eq!(node.counters().links_up, 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_silent_handshake_times_out() {
-    let cluster = Cluster::new("c1");
-    let (node, peer) = impatient_node_and_peer(&cluster);
-    let connection =
-        HostileConnection::connect(node.endpoint.local_addr(), Some(&peer)).await.unwrap();
+    let (node, peer) = node_and_peer(short_connect_timeout);
+    let connection = node.connect_as(&peer).await;
     timeout(TIME_LIMIT, connection.closed()).await.unwrap();
     node.counted(|counters| counters.refused(Refusal::Slow) == 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unpaired_connections_are_limited_and_time_out() {
-    let cluster = Cluster::new("c1");
-    let (node, peer) = impatient_node_and_peer(&cluster);
+    let (node, peer) = node_and_peer(short_connect_timeout);
     let mut connections = Vec::new();
     for link in 1..=12 {
-        let at = node.endpoint.local_addr();
-        let connection = HostileConnection::connect(at, Some(&peer)).await.unwrap();
+        let connection = node.connect_as(&peer).await;
         let stream = connection.open(&stream_header(link, b"half")).await.unwrap();
         connections.push((connection, stream));
     }
     for (connection, _stream) in connections {
         timeout(TIME_LIMIT, connection.closed()).await.unwrap();
     }
-    assert_eq!(node.endpoint.counters().links_up, 0);
+    assert_eq!(node.counters().links_up, 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_second_link_of_the_same_process_is_refused() {
-    let cluster = Cluster::new("c1");
-    let (mut node, peer) = node_and_peer(&cluster);
+    let (mut node, peer) = node_and_peer(|_| {});
     let mut first = establish(&mut node, &peer).await;
-    let at = node.endpoint.local_addr();
+    let at = node.address();
     let second = HostileLink::establish(at, &peer, 1, Bytes::from("evil")).await;
     assert!(second.unwrap_err().to_string().contains("another link already exists"));
     first.lanes[0].send(&[0, 0, 0, 0]).await.unwrap();
     assert_eq!(node.frame().await, (Lane::Control, Bytes::new()));
-    assert_eq!(node.endpoint.counters().links_up, 1);
+    assert_eq!(node.counters().links_up, 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -168,12 +146,10 @@ async fn more_connections_than_the_limit_are_refused() {
     let limits: [fn(&mut Limits); 2] =
         [|limits| limits.connections_max = 0, |limits| limits.handshakes_max = 0];
     for set in limits {
-        let mut config = cluster.config("n1");
-        set(&mut config.limits);
-        let node = Node::start(config);
-        let peer = cluster.ca.node(&node_name("n2"), Validity::days(5)).unwrap();
-        HostileConnection::connect(node.endpoint.local_addr(), Some(&peer)).await.unwrap_err();
-        assert_eq!(node.endpoint.counters().refused(Refusal::Busy), 1);
+        let node = cluster.start_with("n1", |config| set(&mut config.limits));
+        let peer = cluster.certificate("n2");
+        HostileConnection::connect(node.address(), Some(&peer)).await.unwrap_err();
+        assert_eq!(node.counters().refused(Refusal::Busy), 1);
     }
 }
 
@@ -185,10 +161,10 @@ async fn half_open_handshakes_keep_no_member_out() {
     let mut config = cluster.config("n1");
     // The handshakes stay open for longer than the test.
     config.limits.connect_timeout = 2 * TIME_LIMIT;
-    config.limits.idle_timeout = 2 * TIME_LIMIT;
+    long_timeouts(&mut config);
     (config.limits.handshakes_before_retry, config.limits.handshakes_max) = (2, 8);
-    let mut node = Node::start(config);
-    let at = node.endpoint.local_addr();
+    let mut node = cluster.try_start(config).unwrap();
+    let at = node.address();
     let from = |host: u8| HalfOpen::begin(at, [127, 0, 0, host].into(), 20).unwrap();
     let _one = from(2);
     node.counted(|counters| counters.refused(Refusal::Busy) > 0).await;

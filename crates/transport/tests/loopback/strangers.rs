@@ -1,26 +1,20 @@
 //! Nodes of the cluster that connect without being in the list of peers.
 
-use std::time::Duration;
-
-use bytes::Bytes;
-use transport::hostile::{HostileConnection, stream_header};
-use transport::issue::Validity;
+use transport::hostile::stream_header;
 use transport::{DownReason, Lane, PeerStatus, Refusal, SendError};
 
-use crate::support::{Cluster, NOWHERE, Node, both_up, node_name, until};
+use crate::support::{
+    Cluster, NOWHERE, Node, ORDERS, TIME_LIMIT, assert_frames_pass, assert_one_link, both_up,
+    short_connect_timeout, until,
+};
 
-/// The dialled and the dialling node. Either may choose the link.
-const ORDERS: [[&str; 2]; 2] = [["n1", "n2"], ["n2", "n1"]];
-
-fn host(cluster: &Cluster, name: &str, strangers_max: usize) -> Node {
-    let mut config = cluster.config(name);
-    config.strangers_max = strangers_max;
-    Node::start(config)
+fn host(cluster: &Cluster, name: &str) -> Node {
+    cluster.start_with(name, |config| config.strangers_max = 1)
 }
 
 /// A host, and a stranger with a link to it.
 async fn host_and_guest(cluster: &Cluster, [host_name, guest]: [&str; 2]) -> (Node, Node) {
-    let (mut host, mut guest) = (host(cluster, host_name, 1), cluster.start(guest));
+    let (mut host, mut guest) = (host(cluster, host_name), cluster.start(guest));
     guest.knows(&[&host]);
     assert_eq!(host.up().await, format!("hello of {}", guest.name));
     assert_eq!(guest.up().await, format!("hello of {host_name}"));
@@ -33,34 +27,14 @@ fn status(node: &Node) -> PeerStatus {
     status
 }
 
-async fn assert_frames_pass(a: &mut Node, b: &mut Node) {
-    for lane in Lane::ALL {
-        a.send(b, lane, "there");
-        assert_eq!(b.frame().await, (lane, Bytes::from("there")));
-        b.send(a, lane, "back");
-        assert_eq!(a.frame().await, (lane, Bytes::from("back")));
-    }
-}
-
-/// Checks that both nodes have had only their current link.
-fn assert_one_link(nodes: [&Node; 2]) {
-    for node in nodes {
-        let counters = node.endpoint.counters();
-        assert_eq!((counters.links_up, counters.links_down), (1, 0), "{}", node.name);
-    }
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stranger_connects_like_a_peer() {
     let cluster = Cluster::new("c1");
     for order in ORDERS {
         let (mut host, mut guest) = host_and_guest(&cluster, order).await;
         assert_frames_pass(&mut host, &mut guest).await;
-        let stranger = status(&host);
-        assert_eq!(
-            (stranger.name, stranger.address, stranger.up),
-            (guest.name.clone(), None, true)
-        );
+        let PeerStatus { name, address, up, .. } = status(&host);
+        assert_eq!((&name, address, up), (&guest.name, None, true));
         assert_one_link([&host, &guest]);
         host.endpoint.disconnect(&guest.name, "nonsense");
         assert_eq!(host.down().await, DownReason::Disconnected("nonsense".into()));
@@ -77,8 +51,7 @@ async fn more_strangers_than_the_bound_are_refused_and_told_why() {
     let mut late = cluster.start("n3");
     late.knows(&[&host]);
     host.counted(|counters| counters.refused(Refusal::TooManyStrangers) > 0).await;
-    let expected_text = "n1 accepts no more unknown nodes";
-    until(|| status(&late).last_error.is_some_and(|error| error.contains(expected_text))).await;
+    late.reports("n1 accepts no more unknown nodes").await;
     assert_eq!(status(&host).name, guest.name);
     assert_one_link([&host, &guest]);
     // It is accepted as soon as there is room.
@@ -95,15 +68,14 @@ async fn a_peer_does_not_count_towards_the_limit_of_strangers() {
     let mut next = cluster.start("n3");
     next.knows(&[&host]);
     both_up(&mut host, &mut next).await;
-    assert_eq!(host.endpoint.counters().refused(Refusal::TooManyStrangers), 0);
+    assert_eq!(host.counters().refused(Refusal::TooManyStrangers), 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stranger_that_becomes_a_peer_keeps_its_link_and_is_dialled_afterwards() {
     let cluster = Cluster::new("c1");
-    for [host_name, guest_name] in ORDERS {
-        let (mut host, mut guest) =
-            (host(&cluster, host_name, 1), self::host(&cluster, guest_name, 1));
+    for order in ORDERS {
+        let [mut host, mut guest] = order.map(|name| host(&cluster, name));
         guest.knows(&[&host]);
         both_up(&mut host, &mut guest).await;
         host.knows(&[&guest]);
@@ -166,13 +138,12 @@ async fn a_stranger_is_forgotten_once_its_last_event_is_taken() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unpaired_connection_of_a_stranger_is_forgotten() {
     let cluster = Cluster::new("c1");
-    let mut config = cluster.config("n1");
-    config.strangers_max = 1;
-    config.limits.connect_timeout = Duration::from_millis(100);
-    let mut host = Node::start(config);
-    let stranger = cluster.ca.node(&node_name("n2"), Validity::days(1)).unwrap();
-    let at = host.endpoint.local_addr();
-    let unpaired = HostileConnection::connect(at, Some(&stranger)).await.unwrap();
+    let mut host = cluster.start_with("n1", |config| {
+        config.strangers_max = 1;
+        short_connect_timeout(config);
+    });
+    let stranger = cluster.certificate("n2");
+    let unpaired = host.connect_as(&stranger).await;
     let _stream = unpaired.open(&stream_header(7, b"half")).await.unwrap();
     unpaired.closed().await;
     until(|| host.endpoint.status().is_empty()).await;
@@ -182,14 +153,13 @@ async fn an_unpaired_connection_of_a_stranger_is_forgotten() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stranger_may_become_a_peer_while_its_link_is_made() {
     let cluster = Cluster::new("c1");
-    let mut host = host(&cluster, "n1", 1);
-    let stranger = cluster.ca.node(&node_name("n2"), Validity::days(1)).unwrap();
-    let at = host.endpoint.local_addr();
-    let control = HostileConnection::connect(at, Some(&stranger)).await.unwrap();
+    let mut host = host(&cluster, "n1");
+    let stranger = cluster.certificate("n2");
+    let control = host.connect_as(&stranger).await;
     let _control = control.open(&stream_header(7, b"half way")).await.unwrap();
     until(|| host.endpoint.status().len() == 1).await;
     host.cannot_reach("n2");
-    let data = HostileConnection::connect(at, Some(&stranger)).await.unwrap();
+    let data = host.connect_as(&stranger).await;
     let mut live = stream_header(7, b"");
     // The tag of the live lane.
     live[0] = 2;
@@ -203,7 +173,7 @@ async fn nodes_that_dial_each_other_at_once_have_one_link() {
     let cluster = Cluster::new("c1");
     for order in ORDERS {
         for pause in 0..15 {
-            let [mut host, mut guest] = order.map(|name| host(&cluster, name, 1));
+            let [mut host, mut guest] = order.map(|name| host(&cluster, name));
             guest.knows(&[&host]);
             // Start a little later each time, so that the handshakes overlap differently.
             for _ in 0..pause * 40 {
@@ -223,7 +193,7 @@ async fn an_endpoint_with_strangers_stops_cleanly() {
     let cluster = Cluster::new("c1");
     let (host, mut guest) = host_and_guest(&cluster, ["n1", "n2"]).await;
     host.send(&guest, Lane::Bulk, "the last word");
-    host.endpoint.shutdown(crate::support::TIME_LIMIT).await;
+    host.endpoint.shutdown(TIME_LIMIT).await;
     assert_eq!(guest.frame().await.1, "the last word");
     assert_eq!(guest.down().await, DownReason::PeerStopped);
 }

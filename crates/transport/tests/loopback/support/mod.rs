@@ -4,27 +4,35 @@
 
 pub mod operator;
 
+use std::net::{SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use tempfile::TempDir;
-use tokio::runtime::Runtime;
 use tokio::time::timeout;
+use transport::hostile::HostileConnection;
 use transport::issue::{Ca, CertAndKey, FileAccess, Validity, write_new};
 use transport::{
-    ClusterName, Counters, Endpoint, EndpointConfig, Event, Events, Identity, Lane, Limits,
-    NodeName, PeerAddress, RevocationPaths, TlsPaths,
+    Counters, DownReason, Endpoint, EndpointConfig, Event, Events, Identity, Lane, Limits,
+    NodeName, PeerAddress, Refusal, RevocationPaths, StartError, TlsPaths,
 };
 
 /// Longest wait for a condition. Reached only when the test fails.
 pub const TIME_LIMIT: Duration = Duration::from_secs(20);
+
+/// The application protocol of links.
+pub const LANES: &[u8] = b"replica-lanes/1";
 
 /// Lets the system choose the port.
 pub const LOOPBACK: &str = "127.0.0.1:0";
 
 /// An address without a node.
 pub const NOWHERE: &str = "127.0.0.1:1";
+
+/// Both orders of two nodes. The node with the smaller name chooses the link.
+pub const ORDERS: [[&str; 2]; 2] = [["n1", "n2"], ["n2", "n1"]];
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -40,15 +48,21 @@ pub fn future() -> Validity {
     Validity { from: now + DAY, until: now + 3 * DAY }
 }
 
-/// A runtime of its own for a node that crashes.
-pub fn runtime() -> Runtime {
-    tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap()
+/// A timeout longer than the test, so that it cannot pass by mere silence.
+pub fn long_timeouts(config: &mut EndpointConfig) {
+    config.limits.idle_timeout = 2 * TIME_LIMIT;
 }
 
-/// Timeouts longer than the test, so that it cannot pass by mere silence.
-pub fn long_timeouts(mut config: EndpointConfig) -> EndpointConfig {
-    config.limits.idle_timeout = 2 * TIME_LIMIT;
-    config
+/// A timeout for attempts that cannot succeed.
+pub fn short_connect_timeout(config: &mut EndpointConfig) {
+    config.limits.connect_timeout = Duration::from_millis(100);
+}
+
+/// A bound socket that never answers, so that no other process has its port.
+pub fn silent_socket() -> (UdpSocket, SocketAddr) {
+    let socket = UdpSocket::bind(LOOPBACK).unwrap();
+    let address = socket.local_addr().unwrap();
+    (socket, address)
 }
 
 pub fn node_name(name: &str) -> NodeName {
@@ -57,17 +71,15 @@ pub fn node_name(name: &str) -> NodeName {
 
 /// An authority, with the files of its nodes.
 pub struct Cluster {
-    pub dir: TempDir,
+    dir: Arc<TempDir>,
     pub ca: Ca,
 }
 
 impl Cluster {
     pub fn new(name: &str) -> Self {
-        let name: ClusterName = name.parse().unwrap();
-        let ca = Ca::create(&name, Validity::days(10)).unwrap();
-        let dir = tempfile::tempdir().unwrap();
-        write_new(&dir.path().join("ca.pem"), ca.files().cert_pem.as_bytes(), FileAccess::Public)
-            .unwrap();
+        let ca = Ca::create(&name.parse().unwrap(), Validity::days(10)).unwrap();
+        let dir = Arc::new(tempfile::tempdir().unwrap());
+        replace(&dir.path().join("ca.pem"), &ca.files().cert_pem);
         Self { dir, ca }
     }
 
@@ -75,32 +87,34 @@ impl Cluster {
         self.dir.path().join(file)
     }
 
+    /// Issues a certificate for a node.
+    pub fn certificate(&self, name: &str) -> CertAndKey {
+        self.ca.node(&node_name(name), Validity::days(5)).unwrap()
+    }
+
     /// Issues and writes a certificate for a node.
     pub fn paths(&self, name: &str) -> TlsPaths {
-        let issued = self.ca.node(&node_name(name), Validity::days(5)).unwrap();
-        self.write(name, &issued)
+        self.write(name, &self.certificate(name))
+    }
+
+    /// The paths of the files of a node or operator.
+    pub fn files_of(&self, name: &str) -> TlsPaths {
+        let [cert, key] = ["pem", "key"].map(|ending| self.path(&format!("{name}.{ending}")));
+        TlsPaths { ca: self.path("ca.pem"), cert, key }
     }
 
     pub fn write(&self, name: &str, files: &CertAndKey) -> TlsPaths {
-        let paths = TlsPaths {
-            ca: self.path("ca.pem"),
-            cert: self.path(&format!("{name}.pem")),
-            key: self.path(&format!("{name}.key")),
-        };
+        let paths = self.files_of(name);
         replace(&paths.cert, &files.cert_pem);
         replace(&paths.key, &files.key_pem);
         paths
-    }
-
-    pub fn identity(&self, name: &str) -> Identity {
-        Identity::load(&self.paths(name), self.ca.cluster()).unwrap()
     }
 
     /// Configuration of a node without peers.
     pub fn config(&self, name: &str) -> EndpointConfig {
         EndpointConfig {
             listen: LOOPBACK.parse().unwrap(),
-            identity: self.identity(name),
+            identity: Identity::load(&self.paths(name), self.ca.cluster()).unwrap(),
             hello: Bytes::from(format!("hello of {name}")),
             peers: Vec::new(),
             strangers_max: 0,
@@ -111,15 +125,26 @@ impl Cluster {
     }
 
     pub fn start(&self, name: &str) -> Node {
-        Node::start(self.config(name))
+        self.start_with(name, |_| {})
+    }
+
+    /// Starts a node with a changed configuration.
+    pub fn start_with(&self, name: &str, change: impl FnOnce(&mut EndpointConfig)) -> Node {
+        let mut config = self.config(name);
+        change(&mut config);
+        self.try_start(config).unwrap()
+    }
+
+    pub fn try_start(&self, config: EndpointConfig) -> Result<Node, StartError> {
+        let name = config.identity.name().clone();
+        let (endpoint, events) = Endpoint::start(config)?;
+        Ok(Node { name, endpoint, events, _files: self.dir.clone() })
     }
 
     /// Starts two nodes and waits for their link.
     pub async fn pair(&self) -> (Node, Node) {
         let (mut a, mut b) = (self.start("n1"), self.start("n2"));
-        introduce(&a, &b);
-        assert_eq!(a.up().await, "hello of n2");
-        assert_eq!(b.up().await, "hello of n1");
+        link(&mut a, &mut b).await;
         (a, b)
     }
 }
@@ -147,17 +172,20 @@ pub struct Node {
     pub name: NodeName,
     pub endpoint: Endpoint,
     pub events: Events,
+    _files: Arc<TempDir>,
 }
 
 impl Node {
-    pub fn start(config: EndpointConfig) -> Self {
-        let name = config.identity.name().clone();
-        let (endpoint, events) = Endpoint::start(config).unwrap();
-        Self { name, endpoint, events }
+    pub fn address(&self) -> SocketAddr {
+        self.endpoint.local_addr()
+    }
+
+    pub fn counters(&self) -> Counters {
+        self.endpoint.counters()
     }
 
     pub fn at(&self) -> PeerAddress {
-        PeerAddress { name: self.name.clone(), address: self.endpoint.local_addr().to_string() }
+        PeerAddress { name: self.name.clone(), address: self.address().to_string() }
     }
 
     pub fn knows(&self, peers: &[&Self]) {
@@ -184,7 +212,7 @@ impl Node {
     }
 
     /// Expects `Down` as the next event.
-    pub async fn down(&mut self) -> transport::DownReason {
+    pub async fn down(&mut self) -> DownReason {
         let event = self.next().await;
         let Event::Down { reason, .. } = event else {
             panic!("{}: expected Down, got {event:?}", self.name);
@@ -207,7 +235,36 @@ impl Node {
 
     /// Waits until the counters match.
     pub async fn counted(&self, wanted: impl Fn(&Counters) -> bool) {
-        until(|| wanted(&self.endpoint.counters())).await;
+        until(|| wanted(&self.counters())).await;
+    }
+
+    /// Waits until the error of the first peer contains this text.
+    pub async fn reports(&self, text: &str) {
+        let error = || self.endpoint.status().remove(0).last_error;
+        until(|| error().is_some_and(|error| error.contains(text))).await;
+    }
+
+    /// Connects with these credentials. The node must refuse the connection for this reason.
+    pub async fn assert_refuses(
+        &self,
+        protocol: &[u8],
+        credentials: Option<&CertAndKey>,
+        why: Refusal,
+    ) {
+        let before = self.counters().refused(why);
+        // Some problems are found in the handshake, others after it.
+        let connected =
+            HostileConnection::connect_with(self.address(), credentials, protocol).await;
+        if let Ok(connection) = connected {
+            connection.closed().await;
+        }
+        self.counted(|counters| counters.refused(why) == before + 1).await;
+        assert_eq!(self.counters().links_up, 0);
+    }
+
+    /// Opens a connection to this node that can break the rules.
+    pub async fn connect_as(&self, credentials: &CertAndKey) -> HostileConnection {
+        HostileConnection::connect(self.address(), Some(credentials)).await.unwrap()
     }
 }
 
@@ -221,6 +278,31 @@ pub fn introduce(a: &Node, b: &Node) {
 pub async fn both_up(a: &mut Node, b: &mut Node) {
     a.up().await;
     b.up().await;
+}
+
+/// Introduces two nodes and waits for their link.
+pub async fn link(a: &mut Node, b: &mut Node) {
+    introduce(a, b);
+    assert_eq!(a.up().await, format!("hello of {}", b.name));
+    assert_eq!(b.up().await, format!("hello of {}", a.name));
+}
+
+/// Checks that frames pass on each lane, in both directions.
+pub async fn assert_frames_pass(a: &mut Node, b: &mut Node) {
+    for lane in Lane::ALL {
+        a.send(b, lane, "there");
+        assert_eq!(b.frame().await, (lane, Bytes::from("there")));
+        b.send(a, lane, "back");
+        assert_eq!(a.frame().await, (lane, Bytes::from("back")));
+    }
+}
+
+/// Checks that both nodes have had only their current link.
+pub fn assert_one_link(nodes: [&Node; 2]) {
+    for node in nodes {
+        let counters = node.counters();
+        assert_eq!((counters.links_up, counters.links_down), (1, 0), "{}", node.name);
+    }
 }
 
 /// Waits for a condition that causes no event.

@@ -30,11 +30,17 @@ pub fn node(cluster: &Cluster) -> (Node, Operators) {
 }
 
 pub fn node_with(cluster: &Cluster, set: impl FnOnce(&mut Limits)) -> (Node, Operators) {
-    let mut config = cluster.config("n1");
-    set(&mut config.limits);
-    let node = Node::start(config);
+    let node = cluster.start_with("n1", |config| set(&mut config.limits));
     let operators = node.endpoint.operators().unwrap();
     (node, operators)
+}
+
+/// A node whose program accepts requests, and a connected operator.
+pub async fn connected() -> (Node, Operators, Operator) {
+    let cluster = Cluster::new("c1");
+    let (node, operators) = node(&cluster);
+    let operator = connect(&node, &ann(&cluster)).await;
+    (node, operators, operator)
 }
 
 pub async fn connect(node: &Node, identity: &OperatorIdentity) -> Operator {
@@ -47,8 +53,7 @@ pub async fn connect(node: &Node, identity: &OperatorIdentity) -> Operator {
 /// The connection of an operator who breaks the rules.
 pub async fn hostile(cluster: &Cluster, node: &Node) -> HostileConnection {
     let bob = cluster.ca.operator(&node_name("bob"), Validity::days(1)).unwrap();
-    let at = node.endpoint.local_addr();
-    HostileConnection::connect_with(at, Some(&bob), PROTOCOL).await.unwrap()
+    HostileConnection::connect_with(node.address(), Some(&bob), PROTOCOL).await.unwrap()
 }
 
 pub async fn next(operators: &mut Operators) -> OperatorRequest {
@@ -68,6 +73,12 @@ pub async fn ask(
         request.answer(answer);
     };
     tokio::join!(operator.request(request), answering).0
+}
+
+/// Checks that a request arrives and is answered.
+pub async fn assert_answered(operator: &Operator, operators: &mut Operators) {
+    let answer = ask(operator, operators, "status".into(), |_| "well".into()).await;
+    assert_eq!(answer.unwrap(), "well");
 }
 
 /// Expects that the connection fails, with this text in a one-line error.
