@@ -47,8 +47,8 @@ pub use settings::RaftSettings;
 pub use store::{Corruption, OpenStoreError, RaftIdentity, RaftStore, RecoverError, StoreError};
 pub use voter::access::{AccessDenied, RequestSender};
 pub use voter::requests::VoterResponse;
-pub use voter::supervisor::RaftStartError;
-pub use voter::{ChangeVotersError, ProposeError, RaftStatus, Voter, VoterStartError, VoterStatus};
+pub use voter::supervisor::VoterStartError;
+pub use voter::{ChangeVotersError, ProposeError, RaftStatus, Voter, VoterStatus};
 
 /// The result of this crate's large asynchronous functions. An `async fn` is compiled in the crate
 /// that awaits it, with all the generic code of openraft that it reaches. A boxed future is

@@ -13,7 +13,7 @@ use smol_str::SmolStr;
 use super::disk::Disk;
 use super::{
     COMMITTED, COUNT, Corruption, ENTRIES, FORMAT, FORMAT_RECORD, IDENTITY, OpenDatabase,
-    OpenStoreError, PURGED, RECORDS, RaftIdentity, SNAPSHOT, Snapshot, StoreError, VOTE,
+    OpenStoreError, PURGED, RECORDS, RaftIdentity, SNAPSHOT, Snapshot, StoreError, VOTE, load,
     random_raft_id, seal,
 };
 use crate::bootstrap::BootstrapState;
@@ -52,7 +52,7 @@ pub(super) fn open(
         let identity = initialize(&mut open, cluster, node).map_err(damaged)?;
         return Ok((open, identity));
     }
-    match load::<u16>(&open, FORMAT_RECORD).map_err(damaged)? {
+    match load::<u16>(&open.database, FORMAT_RECORD).map_err(damaged)? {
         Some(FORMAT) => {}
         Some(found) => return Err(OpenStoreError::UnknownFormat { file: file(), found }),
         None => return Err(damaged(Corruption::MissingRecord(FORMAT_RECORD).into())),
@@ -144,23 +144,14 @@ fn initialize(
     Ok(identity)
 }
 
-fn load<T: serde::de::DeserializeOwned>(
-    open: &OpenDatabase,
-    name: &'static str,
-) -> Result<Option<T>, StoreError> {
-    let table = open.database.begin_read()?.open_table(RECORDS)?;
-    let Some(bytes) = table.get(name)? else { return Ok(None) };
-    Ok(Some(seal::unseal(name, bytes.value())?))
-}
-
 /// Checks everything that must hold after a crash at any moment.
 fn check(open: &OpenDatabase) -> Result<(RaftIdentity, u64), StoreError> {
-    let identity = load(open, IDENTITY)?.ok_or(Corruption::MissingRecord(IDENTITY))?;
-    let count = load(open, COUNT)?.ok_or(Corruption::MissingRecord(COUNT))?;
-    let vote: Option<Vote> = load(open, VOTE)?;
-    let committed: Option<LogId> = load::<Option<LogId>>(open, COMMITTED)?.flatten();
-    let purged: Option<LogId> = load(open, PURGED)?;
-    let snapshot: Option<Snapshot> = load(open, SNAPSHOT)?;
+    let identity = load(&open.database, IDENTITY)?.ok_or(Corruption::MissingRecord(IDENTITY))?;
+    let count = load(&open.database, COUNT)?.ok_or(Corruption::MissingRecord(COUNT))?;
+    let vote: Option<Vote> = load(&open.database, VOTE)?;
+    let committed: Option<LogId> = load::<Option<LogId>>(&open.database, COMMITTED)?.flatten();
+    let purged: Option<LogId> = load(&open.database, PURGED)?;
+    let snapshot: Option<Snapshot> = load(&open.database, SNAPSHOT)?;
     let covered = snapshot.and_then(|snapshot| snapshot.meta.last_log_id);
     // Purged entries must be covered by the snapshot.
     if let Some(purged) = purged.filter(|purged| Some(*purged) > covered) {

@@ -57,17 +57,17 @@ pub(super) const OPERATIONS: [StoreOperation; 13] = [
             founder: RaftId(1),
         }))
     },
-    |store| store.append(&[entry(0, 0)]),
+    |store| store.write_entries(&[entry(0, 0)]),
     |store| store.write_vote(&Vote::new(1, RaftId(1))),
     |store| store.write_vote(&Vote::new_committed(1, RaftId(1))),
-    |store| store.append(&[entry(1, 1), entry(1, 2), entry(1, 3), entry(1, 4)]),
+    |store| store.write_entries(&[entry(1, 1), entry(1, 2), entry(1, 3), entry(1, 4)]),
     |store| store.write_committed(Some(&log_id(1, 2))),
     |store| store.write_vote(&Vote::new(3, RaftId(2))),
-    |store| store.truncate(3),
-    |store| store.append(&[entry(3, 3), entry(3, 4)]),
+    |store| store.delete_from(3),
+    |store| store.write_entries(&[entry(3, 3), entry(3, 4)]),
     |store| store.write_snapshot(&snapshot(3, 3)),
-    |store| store.purge(&log_id(1, 2)),
-    |store| store.append(&[entry(3, 5)]),
+    |store| store.delete_up_to(&log_id(1, 2)),
+    |store| store.write_entries(&[entry(3, 5)]),
     |store| store.write_committed(Some(&log_id(3, 4))),
 ];
 
@@ -160,8 +160,8 @@ fn a_handle_of_an_earlier_run_cannot_write() {
 #[test]
 fn entries_that_do_not_follow_the_log_are_not_written() {
     let store = open(&MemoryDisk::new(0)).unwrap();
-    store.append(&[entry(0, 0)]).unwrap();
-    let gap = store.append(&[entry(1, 2)]);
+    store.write_entries(&[entry(0, 0)]).unwrap();
+    let gap = store.write_entries(&[entry(1, 2)]);
     assert!(matches!(gap, Err(StoreError::Gap { found: 2, last: Some(0) })), "{gap:?}");
 }
 

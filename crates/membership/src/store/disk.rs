@@ -19,7 +19,9 @@ pub(crate) trait Disk: Send + Sync {
     /// Releases the lock.
     fn unlock(&self);
     /// Path of the database, for messages.
-    fn file(&self) -> PathBuf;
+    fn file(&self) -> PathBuf {
+        self.directory().join("raft.redb")
+    }
     /// Path of the directory, for messages.
     fn directory(&self) -> PathBuf;
     /// Opens or creates the database.
@@ -66,10 +68,6 @@ impl Disk for Directory {
 
     fn unlock(&self) {
         *self.lock.lock() = None;
-    }
-
-    fn file(&self) -> PathBuf {
-        self.path.join("raft.redb")
     }
 
     fn directory(&self) -> PathBuf {

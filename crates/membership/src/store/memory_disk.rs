@@ -181,10 +181,6 @@ impl Disk for MemoryDisk {
 
     fn unlock(&self) {}
 
-    fn file(&self) -> PathBuf {
-        "raft.redb".into()
-    }
-
     fn directory(&self) -> PathBuf {
         ".".into()
     }

@@ -27,7 +27,7 @@ use std::time::Duration;
 
 use openraft::{EntryPayload, Membership};
 use parking_lot::Mutex;
-use protocol::{MemberName, MembershipState};
+use protocol::{MemberName, MembershipState, Rules};
 use redb::{Database, ReadableDatabase, ReadableTable, Table, TableDefinition};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -88,8 +88,6 @@ pub struct RaftStore {
 
 struct Shared {
     disk: Box<dyn Disk>,
-    cluster: SmolStr,
-    node: MemberName,
     open: Mutex<Option<OpenDatabase>>,
     /// Cached, because it is read often. Only `write_bootstrap_state` and `reassign` change it.
     identity: Mutex<RaftIdentity>,
@@ -124,8 +122,7 @@ impl RaftStore {
         let (open, identity) = check::open(&*disk, &cluster, &node)?;
         let (open, identity) = (Mutex::new(Some(open)), Mutex::new(identity));
         let (openings, write_timer) = (0.into(), WriteTimer::default());
-        let shared =
-            Arc::new(Shared { disk, cluster, node, open, identity, openings, write_timer });
+        let shared = Arc::new(Shared { disk, open, identity, openings, write_timer });
         Ok(Self { shared, opening: None })
     }
 
@@ -149,8 +146,8 @@ impl RaftStore {
     pub fn reopen(&self) -> Result<(), OpenStoreError> {
         let mut open = self.shared.open.lock();
         *open = None;
-        let Shared { disk, cluster, node, .. } = &*self.shared;
-        let (mut opened, identity) = check::open(&**disk, cluster, node)?;
+        let RaftIdentity { cluster, node, .. } = self.identity();
+        let (mut opened, identity) = check::open(&*self.shared.disk, &cluster, &node)?;
         opened.opening = self.shared.openings.fetch_add(1, Ordering::SeqCst) + 1;
         *open = Some(opened);
         *self.shared.identity.lock() = identity;
@@ -197,7 +194,7 @@ impl RaftStore {
         }
         let ids = voters.keys().copied().collect();
         let payload = EntryPayload::Membership(Membership::new(vec![ids], voters));
-        self.append(&[Entry { log_id: LogId::default(), payload }])?;
+        self.write_entries(&[Entry { log_id: LogId::default(), payload }])?;
         Ok(true)
     }
 
@@ -225,7 +222,7 @@ impl RaftStore {
     /// was built.
     pub(crate) fn write_snapshot(&self, snapshot: &Snapshot) -> Result<(), StoreError> {
         self.write(|tables| {
-            let stored: Option<Snapshot> = tables.get(SNAPSHOT)?;
+            let stored: Option<Snapshot> = record_in(&tables.records, SNAPSHOT)?;
             let is_stale =
                 stored.is_some_and(|stored| stored.meta.last_log_id > snapshot.meta.last_log_id);
             if is_stale { Ok(()) } else { tables.put(SNAPSHOT, snapshot) }
@@ -236,11 +233,19 @@ impl RaftStore {
         self.record(SNAPSHOT)
     }
 
+    /// The stored snapshot, or the state before the first log entry.
+    pub(crate) fn snapshot_or_initial(&self, slots: u16) -> Result<Snapshot, StoreError> {
+        Ok(self.snapshot()?.unwrap_or_else(|| Snapshot {
+            meta: SnapshotMeta::default(),
+            membership_state: MembershipState::new(slots, Rules::default()),
+        }))
+    }
+
     /// Appends entries to the end of the log. Skips entries that the snapshot already covers.
-    pub(crate) fn append(&self, entries: &[Entry]) -> Result<(), StoreError> {
+    pub(crate) fn write_entries(&self, entries: &[Entry]) -> Result<(), StoreError> {
         self.write(|tables| {
-            let purged = tables.get::<LogId>(PURGED)?.map(|purged| purged.index);
-            let mut last = tables.last_entry()?.max(purged);
+            let purged = record_in::<LogId>(&tables.records, PURGED)?.map(|purged| purged.index);
+            let mut last = tables.entries.last()?.map(|(index, _)| index.value()).max(purged);
             for entry in entries {
                 let index = entry.log_id.index;
                 if Some(index) <= purged {
@@ -258,12 +263,12 @@ impl RaftStore {
     }
 
     /// Deletes the entries from `first` on.
-    pub(crate) fn truncate(&self, first: u64) -> Result<(), StoreError> {
+    pub(crate) fn delete_from(&self, first: u64) -> Result<(), StoreError> {
         self.write(|tables| Ok(tables.entries.retain_in(first.., |_, _| false)?))
     }
 
     /// Deletes the entries up to `last`, which the snapshot covers.
-    pub(crate) fn purge(&self, last: &LogId) -> Result<(), StoreError> {
+    pub(crate) fn delete_up_to(&self, last: &LogId) -> Result<(), StoreError> {
         self.write(|tables| {
             tables.put(PURGED, last)?;
             Ok(tables.entries.retain_in(..=last.index, |_, _| false)?)
@@ -271,8 +276,8 @@ impl RaftStore {
     }
 
     pub(crate) fn entries(&self, range: impl RangeBounds<u64>) -> Result<Vec<Entry>, StoreError> {
-        self.read(|database| {
-            let table = database.begin_read()?.open_table(ENTRIES)?;
+        self.access(|open| {
+            let table = open.database.begin_read()?.open_table(ENTRIES)?;
             let mut entries = Vec::new();
             for item in table.range(range)? {
                 let (index, bytes) = item?;
@@ -283,36 +288,29 @@ impl RaftStore {
     }
 
     pub(crate) fn last_entry(&self) -> Result<Option<Entry>, StoreError> {
-        self.read(|database| {
-            let table = database.begin_read()?.open_table(ENTRIES)?;
+        self.access(|open| {
+            let table = open.database.begin_read()?.open_table(ENTRIES)?;
             let Some((index, bytes)) = table.last()? else { return Ok(None) };
             Ok(Some(seal::unseal(&seal::entry_tag(index.value()), bytes.value())?))
         })
     }
 
     fn record<T: DeserializeOwned>(&self, name: &'static str) -> Result<Option<T>, StoreError> {
-        self.read(|database| {
-            let table = database.begin_read()?.open_table(RECORDS)?;
-            let Some(bytes) = table.get(name)? else { return Ok(None) };
-            Ok(Some(seal::unseal(name, bytes.value())?))
-        })
+        self.access(|open| load(&open.database, name))
     }
 
-    fn read<T>(
+    /// Works on the open database, and closes it after an error.
+    fn access<T>(
         &self,
-        read: impl FnOnce(&Database) -> Result<T, StoreError>,
+        work: impl FnOnce(&mut OpenDatabase) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
         let mut open = self.shared.open.lock();
-        let found = open.as_ref().filter(|open| self.may_use(open)).ok_or(StoreError::Closed)?;
-        let result = read(&found.database);
+        let found = open.as_mut().filter(|open| self.opening.is_none_or(|own| own == open.opening));
+        let result = work(found.ok_or(StoreError::Closed)?);
         if result.is_err() {
             *open = None;
         }
         result
-    }
-
-    fn may_use(&self, open: &OpenDatabase) -> bool {
-        self.opening.is_none_or(|opening| opening == open.opening)
     }
 
     /// All writes go through here: `change` is committed as a whole, or not at all.
@@ -320,13 +318,7 @@ impl RaftStore {
         &self,
         change: impl FnOnce(&mut Tables<'_>) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
-        let mut open = self.shared.open.lock();
-        let found = open.as_mut().filter(|open| self.may_use(open)).ok_or(StoreError::Closed)?;
-        let result = self.shared.write_timer.timed(|| found.write(change));
-        if result.is_err() {
-            *open = None;
-        }
-        result
+        self.access(|open| self.shared.write_timer.timed(|| open.write(change)))
     }
 }
 
@@ -354,6 +346,18 @@ impl OpenDatabase {
     }
 }
 
+fn load<T: DeserializeOwned>(database: &Database, name: &str) -> Result<Option<T>, StoreError> {
+    record_in(&database.begin_read()?.open_table(RECORDS)?, name)
+}
+
+fn record_in<T: DeserializeOwned>(
+    records: &impl ReadableTable<&'static str, &'static [u8]>,
+    name: &str,
+) -> Result<Option<T>, StoreError> {
+    let Some(bytes) = records.get(name)? else { return Ok(None) };
+    Ok(Some(seal::unseal(name, bytes.value())?))
+}
+
 fn random_raft_id() -> Result<RaftId, StoreError> {
     getrandom::u64().map(RaftId).map_err(|error| StoreError::Disk(error.to_string().into()))
 }
@@ -375,15 +379,5 @@ impl Tables<'_> {
     fn put(&mut self, name: &'static str, value: &impl Serialize) -> Result<(), StoreError> {
         self.records.insert(name, &*seal::seal(name, value))?;
         Ok(())
-    }
-
-    /// Index of the last entry in the log table.
-    fn last_entry(&self) -> Result<Option<u64>, StoreError> {
-        Ok(self.entries.last()?.map(|(index, _)| index.value()))
-    }
-
-    fn get<T: DeserializeOwned>(&self, name: &'static str) -> Result<Option<T>, StoreError> {
-        let Some(bytes) = self.records.get(name)? else { return Ok(None) };
-        Ok(Some(seal::unseal(name, bytes.value())?))
     }
 }

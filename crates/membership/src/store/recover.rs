@@ -126,12 +126,9 @@ impl RaftStore {
         known: &View,
         slots: u16,
     ) -> Result<MembershipState, RecoverError> {
-        let snapshot = self.snapshot()?;
-        let applied = snapshot.as_ref().and_then(|stored| stored.meta.last_log_id);
-        let begin = || MembershipState::new(slots, Rules::default());
-        let mut membership_state = snapshot.map_or_else(begin, |stored| stored.membership_state);
+        let Snapshot { meta, mut membership_state } = self.snapshot_or_initial(slots)?;
         if let Some(committed) = self.committed()? {
-            let first = applied.map_or(0, |applied| applied.index.saturating_add(1));
+            let first = meta.last_log_id.map_or(0, |applied| applied.index.saturating_add(1));
             for entry in self.entries(first..=committed.index.max(first))? {
                 let is_committed = entry.log_id.index <= committed.index;
                 if let (EntryPayload::Normal(command), true) = (&entry.payload, is_committed) {
@@ -213,9 +210,9 @@ mod tests {
         let store = open(disk).unwrap();
         let group = RaftGroup { generation: 1, founder: RaftId(7) };
         store.write_bootstrap_state(BootstrapState::Joined(group)).unwrap();
-        store.append(&[crate::store::crash_tests::entry(0, 0)]).unwrap();
+        store.write_entries(&[crate::store::crash_tests::entry(0, 0)]).unwrap();
         store.write_vote(&Vote::new_committed(1, RaftId(7))).unwrap();
-        store.append(&(1..=5).map(entry).collect::<Vec<_>>()).unwrap();
+        store.write_entries(&(1..=5).map(entry).collect::<Vec<_>>()).unwrap();
         store.write_committed(Some(&log_id(1, 4))).unwrap();
         store
     }

@@ -94,7 +94,7 @@ struct RemovalBatch {
 /// Memory: one list of members for each member, and the names of flapping nodes, at most
 /// [`Incarnation::MEMBERS_MAX`] of each.
 // Rules remove-confirmed-failures (D5), flapping-quarantine (D6).
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct SuspectTracker {
     policy: RemovalPolicy,
     now_ms: u64,
@@ -117,20 +117,8 @@ pub struct SuspectTracker {
 impl SuspectTracker {
     /// Creates an empty tracker.
     #[must_use]
-    pub const fn new(policy: RemovalPolicy) -> Self {
-        Self {
-            policy,
-            now_ms: 0,
-            view_version: None,
-            members: BTreeMap::new(),
-            reports: BTreeMap::new(),
-            term: 0,
-            last_decision_ms: 0,
-            confirmed_failed: BTreeMap::new(),
-            split_ms: None,
-            recent_removals: VecDeque::new(),
-            quarantine: Quarantine::new(),
-        }
+    pub fn new(policy: RemovalPolicy) -> Self {
+        Self { policy, ..Self::default() }
     }
 
     /// Handles a new view, also while this voter does not lead.

@@ -22,16 +22,12 @@ struct RemovalHistory {
 }
 
 /// Nodes whose processes recently disappeared without leaving.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Quarantine {
     flaps: BTreeMap<MemberName, RemovalHistory>,
 }
 
 impl Quarantine {
-    pub(super) const fn new() -> Self {
-        Self { flaps: BTreeMap::new() }
-    }
-
     /// Records that a process of this name disappeared without leaving.
     pub(super) fn note(&mut self, name: &MemberName, policy: &RemovalPolicy, now_ms: u64) {
         self.flaps.retain(|_, flaps| now_ms < flaps.expires_ms);
@@ -64,7 +60,7 @@ mod tests {
     /// Tests rule flapping-quarantine (D6).
     #[test]
     fn bound_names_remembered() {
-        let mut quarantine = Quarantine::new();
+        let mut quarantine = Quarantine::default();
         let policy = RemovalPolicy::default();
         let name = |number: usize| MemberName::from(&*number.to_string());
         for number in 0..=NAMES_MAX {

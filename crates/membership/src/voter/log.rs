@@ -12,69 +12,59 @@ use openraft::{
 use crate::raft_types::{Entry, LogId, RaftId, RaftStorageError, TypeConfig, Vote};
 use crate::store::{RaftStore, StoreError};
 
-/// The log of one voter.
-#[derive(Clone)]
-pub(crate) struct Log {
-    store: RaftStore,
-}
-
-impl Log {
-    pub(crate) const fn new(store: RaftStore) -> Self {
-        Self { store }
-    }
-
-    async fn write<T: Send + 'static>(
-        &self,
-        subject: ErrorSubject<RaftId>,
-        write: impl FnOnce(&RaftStore) -> Result<T, StoreError> + Send + 'static,
-    ) -> Result<T, RaftStorageError> {
-        run_blocking(&self.store, subject, ErrorVerb::Write, write).await
-    }
-
+impl RaftStore {
     /// Reads also block: they wait for a write in progress.
-    async fn read<T: Send + 'static>(
+    pub(super) async fn spawn_read<T: Send + 'static>(
         &self,
         subject: ErrorSubject<RaftId>,
-        read: impl FnOnce(&RaftStore) -> Result<T, StoreError> + Send + 'static,
+        read: impl FnOnce(&Self) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, RaftStorageError> {
-        run_blocking(&self.store, subject, ErrorVerb::Read, read).await
+        self.spawn(subject, ErrorVerb::Read, read).await
+    }
+
+    pub(super) async fn spawn_write(
+        &self,
+        subject: ErrorSubject<RaftId>,
+        write: impl FnOnce(&Self) -> Result<(), StoreError> + Send + 'static,
+    ) -> Result<(), RaftStorageError> {
+        self.spawn(subject, ErrorVerb::Write, write).await
+    }
+
+    /// Runs disk access on a blocking thread.
+    async fn spawn<T: Send + 'static>(
+        &self,
+        subject: ErrorSubject<RaftId>,
+        verb: ErrorVerb,
+        work: impl FnOnce(&Self) -> Result<T, StoreError> + Send + 'static,
+    ) -> Result<T, RaftStorageError> {
+        let store = self.clone();
+        let done = tokio::task::spawn_blocking(move || work(&store)).await;
+        // The task fails only if the runtime shuts down or the task panics.
+        let result = done.unwrap_or(Err(StoreError::Closed));
+        result.map_err(|error| StorageIOError::new(subject, verb, AnyError::new(&error)).into())
     }
 }
 
-/// Runs disk access on a blocking thread.
-pub(crate) async fn run_blocking<T: Send + 'static>(
-    store: &RaftStore,
-    subject: ErrorSubject<RaftId>,
-    verb: ErrorVerb,
-    work: impl FnOnce(&RaftStore) -> Result<T, StoreError> + Send + 'static,
-) -> Result<T, RaftStorageError> {
-    let store = store.clone();
-    let done = tokio::task::spawn_blocking(move || work(&store)).await;
-    // The task fails only if the runtime shuts down or the task panics.
-    let result = done.unwrap_or(Err(StoreError::Closed));
-    result.map_err(|error| StorageIOError::new(subject, verb, AnyError::new(&error)).into())
-}
-
-impl RaftLogReader<TypeConfig> for Log {
+impl RaftLogReader<TypeConfig> for RaftStore {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
     ) -> Result<Vec<Entry>, RaftStorageError> {
         let range = (range.start_bound().cloned(), range.end_bound().cloned());
-        self.read(ErrorSubject::Logs, move |store| store.entries(range)).await
+        self.spawn_read(ErrorSubject::Logs, move |store| store.entries(range)).await
     }
 }
 
-impl RaftLogStorage<TypeConfig> for Log {
+impl RaftLogStorage<TypeConfig> for RaftStore {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, RaftStorageError> {
-        let read = |store: &RaftStore| {
+        let read = |store: &Self| {
             let last_purged_log_id = store.purged()?;
             let last = store.last_entry()?.map(|entry| entry.log_id);
             Ok(LogState { last_purged_log_id, last_log_id: last.or(last_purged_log_id) })
         };
-        self.read(ErrorSubject::Logs, read).await
+        self.spawn_read(ErrorSubject::Logs, read).await
     }
 
     async fn get_log_reader(&mut self) -> Self {
@@ -83,20 +73,20 @@ impl RaftLogStorage<TypeConfig> for Log {
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), RaftStorageError> {
         let vote = *vote;
-        self.write(ErrorSubject::Vote, move |store| store.write_vote(&vote)).await
+        self.spawn_write(ErrorSubject::Vote, move |store| store.write_vote(&vote)).await
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, RaftStorageError> {
-        self.read(ErrorSubject::Vote, RaftStore::vote).await
+        self.spawn_read(ErrorSubject::Vote, Self::vote).await
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), RaftStorageError> {
-        let write = move |store: &RaftStore| store.write_committed(committed.as_ref());
-        self.write(ErrorSubject::Logs, write).await
+        let write = move |store: &Self| store.write_committed(committed.as_ref());
+        self.spawn_write(ErrorSubject::Logs, write).await
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId>, RaftStorageError> {
-        self.read(ErrorSubject::Logs, RaftStore::committed).await
+        self.spawn_read(ErrorSubject::Logs, Self::committed).await
     }
 
     async fn append<I>(
@@ -109,17 +99,19 @@ impl RaftLogStorage<TypeConfig> for Log {
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<Entry> = entries.into_iter().collect();
-        let done = self.write(ErrorSubject::Logs, move |store| store.append(&entries)).await;
+        let done =
+            self.spawn_write(ErrorSubject::Logs, move |store| store.write_entries(&entries)).await;
         let io_result = done.clone().map_err(|error| std::io::Error::other(error.to_string()));
         callback.log_io_completed(io_result);
         done
     }
 
     async fn truncate(&mut self, log_id: LogId) -> Result<(), RaftStorageError> {
-        self.write(ErrorSubject::Log(log_id), move |store| store.truncate(log_id.index)).await
+        self.spawn_write(ErrorSubject::Log(log_id), move |store| store.delete_from(log_id.index))
+            .await
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), RaftStorageError> {
-        self.write(ErrorSubject::Log(log_id), move |store| store.purge(&log_id)).await
+        self.spawn_write(ErrorSubject::Log(log_id), move |store| store.delete_up_to(&log_id)).await
     }
 }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use openraft::storage::RaftStateMachine;
-use openraft::{EntryPayload, ErrorSubject, ErrorVerb, OptionalSend, RaftSnapshotBuilder};
+use openraft::{EntryPayload, ErrorSubject, OptionalSend, RaftSnapshotBuilder};
 use protocol::{MembershipState, Rules, View};
 use tokio::sync::watch;
 
@@ -12,21 +12,14 @@ use crate::raft_types::{
     CommandResult, Entry, LogId, Membership, RaftStorageError, SnapshotMeta, TypeConfig,
 };
 use crate::store::{RaftStore, Snapshot, StoreError};
-use crate::voter::log::run_blocking;
 
-/// The state machine of one voter.
+/// The state machine of one voter. A clone builds a snapshot.
+#[derive(Clone)]
 pub(crate) struct StateMachine {
     store: RaftStore,
-    state: AppliedState,
-    views: Arc<watch::Sender<Arc<View>>>,
-}
-
-/// State after the last applied entry.
-#[derive(Clone)]
-struct AppliedState {
-    membership_state: MembershipState,
-    last: Option<LogId>,
-    membership: Membership,
+    /// State after the last applied entry.
+    state: Snapshot,
+    views: watch::Sender<Arc<View>>,
 }
 
 impl StateMachine {
@@ -34,23 +27,18 @@ impl StateMachine {
     pub(crate) fn load(
         store: RaftStore,
         slots: u16,
-        views: Arc<watch::Sender<Arc<View>>>,
+        views: watch::Sender<Arc<View>>,
     ) -> Result<Self, StoreError> {
-        let state = match store.snapshot()? {
-            Some(Snapshot { meta, membership_state }) => AppliedState {
-                membership_state,
-                last: meta.last_log_id,
-                membership: meta.last_membership,
-            },
-            None => AppliedState {
-                membership_state: MembershipState::new(slots, Rules::default()),
-                last: None,
-                membership: Membership::default(),
-            },
-        };
+        let state = store.snapshot_or_initial(slots)?;
         let machine = Self { store, state, views };
         machine.publish();
         Ok(machine)
+    }
+
+    async fn persist(&self) -> Result<(), RaftStorageError> {
+        let snapshot = self.state.clone();
+        let write = move |store: &RaftStore| store.write_snapshot(&snapshot);
+        self.store.spawn_write(ErrorSubject::Snapshot(None), write).await
     }
 
     /// Publishes the current view unless a later one was published: after a restart, Raft applies
@@ -68,14 +56,15 @@ impl StateMachine {
 
     fn apply_one(&mut self, entry: &Entry) -> CommandResult {
         let index = entry.log_id.index;
-        self.state.last = Some(entry.log_id);
+        self.state.meta.last_log_id = Some(entry.log_id);
         let refused = match &entry.payload {
             EntryPayload::Blank => None,
             EntryPayload::Normal(command) => {
                 self.state.membership_state.apply(index, command).err()
             }
             EntryPayload::Membership(membership) => {
-                self.state.membership = Membership::new(Some(entry.log_id), membership.clone());
+                self.state.meta.last_membership =
+                    Membership::new(Some(entry.log_id), membership.clone());
                 None
             }
         };
@@ -84,10 +73,10 @@ impl StateMachine {
 }
 
 impl RaftStateMachine<TypeConfig> for StateMachine {
-    type SnapshotBuilder = SnapshotBuilder;
+    type SnapshotBuilder = Self;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, Membership), RaftStorageError> {
-        Ok((self.state.last, self.state.membership.clone()))
+        Ok((self.state.meta.last_log_id, self.state.meta.last_membership.clone()))
     }
 
     async fn apply<I>(&mut self, entries: I) -> Result<Vec<CommandResult>, RaftStorageError>
@@ -105,8 +94,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Ok(outcomes)
     }
 
-    async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
-        SnapshotBuilder { store: self.store.clone(), state: self.state.clone() }
+    async fn get_snapshot_builder(&mut self) -> Self {
+        self.clone()
     }
 
     async fn begin_receiving_snapshot(&mut self) -> Result<Box<MembershipState>, RaftStorageError> {
@@ -118,13 +107,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         meta: &SnapshotMeta,
         snapshot: Box<MembershipState>,
     ) -> Result<(), RaftStorageError> {
-        let snapshot = Snapshot { meta: meta.clone(), membership_state: *snapshot };
-        self.state = AppliedState {
-            membership_state: snapshot.membership_state.clone(),
-            last: meta.last_log_id,
-            membership: meta.last_membership.clone(),
-        };
-        persist_snapshot(&self.store, snapshot).await?;
+        self.state = Snapshot { meta: meta.clone(), membership_state: *snapshot };
+        self.persist().await?;
         self.publish();
         Ok(())
     }
@@ -132,35 +116,21 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     async fn get_current_snapshot(
         &mut self,
     ) -> Result<Option<openraft::Snapshot<TypeConfig>>, RaftStorageError> {
-        let subject = ErrorSubject::Snapshot(None);
-        let stored =
-            run_blocking(&self.store, subject, ErrorVerb::Read, RaftStore::snapshot).await?;
-        Ok(stored.map(|stored| openraft::Snapshot {
-            meta: stored.meta,
-            snapshot: Box::new(stored.membership_state),
-        }))
+        let stored = self.store.spawn_read(ErrorSubject::Snapshot(None), RaftStore::snapshot);
+        Ok(stored.await?.map(raft_snapshot))
     }
 }
 
-/// Writes one copy of the state as a snapshot.
-pub(crate) struct SnapshotBuilder {
-    store: RaftStore,
-    state: AppliedState,
-}
-
-impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
+impl RaftSnapshotBuilder<TypeConfig> for StateMachine {
     async fn build_snapshot(&mut self) -> Result<openraft::Snapshot<TypeConfig>, RaftStorageError> {
-        let AppliedState { membership_state, last, membership } = self.state.clone();
         // The same last entry means the same snapshot.
-        let snapshot_id = last.map_or_else(|| "none".to_owned(), |last| last.to_string());
-        let meta = SnapshotMeta { last_log_id: last, last_membership: membership, snapshot_id };
-        let snapshot = Snapshot { meta: meta.clone(), membership_state: membership_state.clone() };
-        persist_snapshot(&self.store, snapshot).await?;
-        Ok(openraft::Snapshot { meta, snapshot: Box::new(membership_state) })
+        let meta = &mut self.state.meta;
+        meta.snapshot_id = meta.last_log_id.map_or_else(|| "none".into(), |last| last.to_string());
+        self.persist().await?;
+        Ok(raft_snapshot(self.state.clone()))
     }
 }
 
-async fn persist_snapshot(store: &RaftStore, snapshot: Snapshot) -> Result<(), RaftStorageError> {
-    let write = move |store: &RaftStore| store.write_snapshot(&snapshot);
-    run_blocking(store, ErrorSubject::Snapshot(None), ErrorVerb::Write, write).await
+fn raft_snapshot(stored: Snapshot) -> openraft::Snapshot<TypeConfig> {
+    openraft::Snapshot { meta: stored.meta, snapshot: Box::new(stored.membership_state) }
 }

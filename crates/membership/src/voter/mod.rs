@@ -22,7 +22,7 @@ use std::time::Duration;
 use openraft::error::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::{ChangeMembers, RaftMetrics, ServerState};
 use parking_lot::Mutex;
-use protocol::{CommandError, Copies, MembershipCommand, View};
+use protocol::{CommandError, MembershipCommand, View};
 use smol_str::SmolStr;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -31,29 +31,18 @@ use tokio::time::Instant;
 use crate::BoxFuture;
 use crate::link::RaftTransport;
 use crate::message::ClusterSnapshot;
-use crate::raft_types::{CommandResult, RaftGroup, RaftId, RaftNode, TypeConfig};
+use crate::raft_types::{CommandResult, RaftGroup, RaftId, RaftNode};
 use crate::settings::RaftSettings;
 use crate::store::RaftStore;
 use crate::trust::VoterConfig;
 use crate::voter::access::AccessDenied;
-use crate::voter::network::{VoterClient, VoterClients};
-use crate::voter::supervisor::{Raft, RaftStartError, VoterShared};
+use crate::voter::network::VoterClient;
+use crate::voter::supervisor::{Raft, VoterShared, VoterStartError};
 use crate::voters::VoterChange;
 use crate::wire::{ProposalResult, RaftRequest, RaftResponse};
 
 /// A learner counts as caught up if it lacks at most this many entries.
 const CAUGHT_UP_ENTRIES: u64 = 16;
-
-/// Why a voter did not start.
-#[derive(Debug, thiserror::Error)]
-pub enum VoterStartError {
-    /// The directory belongs to no Raft group yet. Run the bootstrap first.
-    #[error("the Raft directory belongs to no cluster yet; run the bootstrap first")]
-    NotJoined,
-    /// Raft did not start.
-    #[error(transparent)]
-    Launch(#[from] RaftStartError),
-}
 
 /// Why a proposal failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -157,16 +146,8 @@ impl Voter {
         settings: RaftSettings,
     ) -> BoxFuture<'static, Result<Self, VoterStartError>> {
         Box::pin(async move {
-            let identity = store.identity();
-            let group = identity.bootstrap_state.group().ok_or(VoterStartError::NotJoined)?;
-            let raft_id = identity.raft_id;
-            let pause = Duration::from_millis(settings.heartbeat_ms);
-            let network = VoterClients::new(link, group, raft_id, pause);
-            let empty_view = View { generation: 0, ..View::fixed([], Copies::All) };
-            let views = Arc::new(watch::Sender::new(Arc::new(empty_view)));
-            let shared = Arc::new(VoterShared::new(
-                store, local_node, raft_id, group, network, views, settings,
-            ));
+            let shared = VoterShared::new(store, local_node, link, settings);
+            let shared = Arc::new(shared.ok_or(VoterStartError::NotJoined)?);
             shared.launch().await?;
             let (stop, stopped) = watch::channel(false);
             let supervisor = tokio::spawn(supervisor::run(Arc::clone(&shared), stopped));
@@ -412,9 +393,6 @@ fn raft_status(raft: &Raft) -> RaftStatus {
     }
 }
 
-/// openraft's write error with our types.
-pub(crate) type WriteError = RaftError<RaftId, ClientWriteError<RaftId, RaftNode>>;
-
 impl VoterShared {
     /// Proposes the command here if this voter leads and has a quorum.
     pub(crate) async fn propose_locally(
@@ -433,18 +411,9 @@ impl VoterShared {
             return ProposalResult::NotLeader;
         }
         let written = tokio::time::timeout_at(deadline, raft.client_write(command)).await;
-        let result: Result<_, WriteError> = match written {
-            Ok(result) => result,
-            Err(_) => return ProposalResult::Unknown,
-        };
+        let Ok(result) = written else { return ProposalResult::Unknown };
         // On any error the entry may still be committed: openraft reports the same error for a
         // deposed leader and for a follower.
         result.map_or(ProposalResult::Unknown, |response| ProposalResult::Applied(response.data))
     }
 }
-
-const _: fn() = || {
-    fn is_send<T: Send + Sync>() {}
-    is_send::<Voter>();
-    is_send::<openraft::Raft<TypeConfig>>();
-};

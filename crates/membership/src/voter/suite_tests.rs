@@ -9,17 +9,16 @@ use tokio::sync::watch;
 use crate::raft_types::{RaftStorageError, TypeConfig};
 use crate::store::RaftStore;
 use crate::store::memory_disk::MemoryDisk;
-use crate::voter::log::Log;
 use crate::voter::machine::StateMachine;
 
 struct EmptyStores;
 
-impl StoreBuilder<TypeConfig, Log, StateMachine> for EmptyStores {
-    async fn build(&self) -> Result<((), Log, StateMachine), RaftStorageError> {
+impl StoreBuilder<TypeConfig, RaftStore, StateMachine> for EmptyStores {
+    async fn build(&self) -> Result<((), RaftStore, StateMachine), RaftStorageError> {
         let store = RaftStore::open_on(Box::new(MemoryDisk::new(1)), "suite", "n1").unwrap();
         let views = watch::Sender::new(Arc::new(View::fixed([], Copies::All)));
-        let machine = StateMachine::load(store.clone(), 16, Arc::new(views)).unwrap();
-        Ok(((), Log::new(store), machine))
+        let machine = StateMachine::load(store.clone(), 16, views).unwrap();
+        Ok(((), store, machine))
     }
 }
 

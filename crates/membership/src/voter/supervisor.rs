@@ -4,24 +4,24 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use openraft::error::Fatal;
 use openraft::{Config, ConfigError, ServerState, SnapshotPolicy};
 use parking_lot::{Mutex, RwLock};
-use protocol::{MemberName, View, Zone};
+use protocol::{Copies, MemberName, View, Zone};
 use smol_str::{SmolStr, ToSmolStr};
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::bootstrap::BootstrapState;
+use crate::link::RaftTransport;
 use crate::message::ClusterSnapshot;
 use crate::raft_types::{RaftGroup, RaftId, RaftNode, TypeConfig};
 use crate::settings::RaftSettings;
-use crate::store::{OpenStoreError, RaftStore, StoreError};
+use crate::store::{OpenStoreError, RaftIdentity, RaftStore, StoreError};
+use crate::trust::VoterConfig;
 use crate::voter::access::DenialLog;
-use crate::voter::log::Log;
 use crate::voter::machine::StateMachine;
 use crate::voter::network::VoterClients;
 use crate::voter::watchdog::{RaftObservation, Watchdog, WatchdogDecision};
@@ -34,9 +34,12 @@ type RaftMetrics = openraft::RaftMetrics<RaftId, RaftNode>;
 /// crashed leader, so nothing else would start an election.
 const SLOW_WRITE_EXPIRY_TIMEOUTS: u32 = 10;
 
-/// Why Raft did not start.
+/// Why a voter did not start.
 #[derive(Debug, thiserror::Error)]
-pub enum RaftStartError {
+pub enum VoterStartError {
+    /// The directory belongs to no Raft group yet. Run the bootstrap first.
+    #[error("the Raft directory belongs to no cluster yet; run the bootstrap first")]
+    NotJoined,
     /// The disk failed. Free some space; a voter that ran before retries automatically.
     #[error("Raft cannot read or write its directory: {0}. Check the disk")]
     Store(#[from] StoreError),
@@ -49,7 +52,7 @@ pub enum RaftStartError {
     Settings(#[from] ConfigError),
 }
 
-impl From<Fatal<RaftId>> for RaftStartError {
+impl From<Fatal<RaftId>> for VoterStartError {
     fn from(fatal: Fatal<RaftId>) -> Self {
         Self::Raft(Box::new(fatal))
     }
@@ -62,57 +65,45 @@ pub(crate) struct VoterShared {
     pub(crate) raft_id: RaftId,
     pub(crate) group: RaftGroup,
     pub(crate) network: VoterClients,
-    pub(crate) views: Arc<watch::Sender<Arc<View>>>,
+    pub(crate) views: watch::Sender<Arc<View>>,
     pub(crate) settings: RaftSettings,
     /// `None` while the disk does not work. Set by `launch`, taken by `run`.
     raft: RwLock<Option<Raft>>,
-    /// True while this leader has no quorum.
-    lost_quorum: AtomicBool,
-    /// True if others replaced this voter; it then starts no elections.
-    has_stepped_down: AtomicBool,
-    /// True while the disk is slow; other voters may start an election first.
-    defers_election: AtomicBool,
+    /// The latest decision of the watchdog.
+    decision: Mutex<WatchdogDecision>,
     /// The latest voters from a cluster snapshot.
-    announced: Mutex<Option<KnownVoters>>,
+    announced: Mutex<Option<VoterConfig>>,
     /// Recently denied requests.
     pub(crate) denials: Mutex<DenialLog>,
     problem: Mutex<Option<SmolStr>>,
 }
 
-/// The voters, from a cluster snapshot of another node.
-#[derive(Debug)]
-struct KnownVoters {
-    /// Index of the log entry that set these voters.
-    voters_index: u64,
-    voters: BTreeMap<RaftId, RaftNode>,
-}
-
 impl VoterShared {
+    /// Returns `None` if the store belongs to no Raft group.
     pub(crate) fn new(
         store: RaftStore,
         local_node: RaftNode,
-        raft_id: RaftId,
-        group: RaftGroup,
-        network: VoterClients,
-        views: Arc<watch::Sender<Arc<View>>>,
+        link: Arc<dyn RaftTransport>,
         settings: RaftSettings,
-    ) -> Self {
-        Self {
+    ) -> Option<Self> {
+        let RaftIdentity { raft_id, bootstrap_state, .. } = store.identity();
+        let group = bootstrap_state.group()?;
+        let pause = Duration::from_millis(settings.heartbeat_ms);
+        let empty_view = View { generation: 0, ..View::fixed([], Copies::All) };
+        Some(Self {
             store,
             local_node,
             raft_id,
             group,
-            network,
-            views,
+            network: VoterClients::new(link, group, raft_id, pause),
+            views: watch::Sender::new(Arc::new(empty_view)),
             settings,
             raft: RwLock::new(None),
-            lost_quorum: AtomicBool::new(false),
-            has_stepped_down: AtomicBool::new(false),
-            defers_election: AtomicBool::new(false),
+            decision: Mutex::default(),
             announced: Mutex::new(None),
             denials: Mutex::default(),
             problem: Mutex::new(None),
-        }
+        })
     }
 
     pub(crate) fn raft(&self) -> Option<Raft> {
@@ -120,21 +111,19 @@ impl VoterShared {
     }
 
     pub(crate) fn has_lost_quorum(&self) -> bool {
-        self.lost_quorum.load(Ordering::Relaxed)
+        self.decision.lock().lost_quorum
     }
 
     pub(crate) fn has_stepped_down(&self) -> bool {
-        self.has_stepped_down.load(Ordering::Relaxed)
+        self.decision.lock().suspend_elections
     }
 
     /// Keeps the latest voters, no matter which node sent them.
     pub(crate) fn note_announced_voters(&self, cluster_snapshot: &ClusterSnapshot) {
+        let ClusterSnapshot { group, voters_index: index, ref voters, .. } = *cluster_snapshot;
         let mut known = self.announced.lock();
-        if known.as_ref().is_none_or(|known| known.voters_index < cluster_snapshot.voters_index) {
-            *known = Some(KnownVoters {
-                voters_index: cluster_snapshot.voters_index,
-                voters: cluster_snapshot.voters.clone(),
-            });
+        if known.as_ref().is_none_or(|known| known.index < index) {
+            *known = Some(VoterConfig { group, index, voters: voters.clone() });
         }
     }
 
@@ -145,7 +134,7 @@ impl VoterShared {
 
     pub(crate) fn problem(&self) -> Option<SmolStr> {
         let slow = || {
-            let is_slow = self.defers_election.load(Ordering::Relaxed);
+            let is_slow = self.decision.lock().defer_election;
             let bound = self.settings.election_ms_max;
             is_slow.then(|| format!("the disk is slow: a write takes more than {bound} ms").into())
         };
@@ -158,7 +147,7 @@ impl VoterShared {
     }
 
     /// Starts openraft on the current store.
-    pub(crate) async fn launch(&self) -> Result<(), RaftStartError> {
+    pub(crate) async fn launch(&self) -> Result<(), VoterStartError> {
         let config = Arc::new(config(&self.settings).validate()?);
         let store = self.store.for_one_run();
         // Also after a crash in between: the first voters are already on the disk.
@@ -166,10 +155,8 @@ impl VoterShared {
             Some(voters) => store.write_first_entry(voters)?,
             None => false,
         };
-        let views = Arc::clone(&self.views);
-        let machine = StateMachine::load(store.clone(), self.settings.slots, views)?;
-        let log = Log::new(store);
-        let raft = Raft::new(self.raft_id, config, self.network.clone(), log, machine).await?;
+        let machine = StateMachine::load(store.clone(), self.settings.slots, self.views.clone())?;
+        let raft = Raft::new(self.raft_id, config, self.network.clone(), store, machine).await?;
         // Raft publishes its first metrics before it answers this. Without them, this node would
         // know no voters and accept the snapshot of any node.
         raft.is_initialized().await?;
@@ -178,9 +165,7 @@ impl VoterShared {
         if is_new && self.group.founder == self.raft_id {
             raft.trigger().elect().await?;
         }
-        self.lost_quorum.store(false, Ordering::Relaxed);
-        self.has_stepped_down.store(false, Ordering::Relaxed);
-        self.defers_election.store(false, Ordering::Relaxed);
+        *self.decision.lock() = WatchdogDecision::default();
         *self.raft.write() = Some(raft);
         Ok(())
     }
@@ -230,19 +215,17 @@ impl VoterShared {
     }
 
     fn apply_decision(&self, raft: &Raft, decision: WatchdogDecision) {
-        if self.lost_quorum.swap(decision.lost_quorum, Ordering::Relaxed) != decision.lost_quorum {
+        let before = std::mem::replace(&mut *self.decision.lock(), decision);
+        if before.lost_quorum != decision.lost_quorum {
             let silent = decision.lost_quorum;
             tracing::warn!(voter = %self.raft_id, silent, "leader lost or regained its quorum");
             raft.runtime_config().heartbeat(!decision.lost_quorum);
         }
-        let before = self.has_stepped_down.swap(decision.suspend_elections, Ordering::Relaxed);
-        if before != decision.suspend_elections {
+        if before.suspend_elections != decision.suspend_elections {
             let replaced = decision.suspend_elections;
             tracing::info!(voter = %self.raft_id, replaced, "voter was replaced or reinstated");
         }
-        if self.defers_election.swap(decision.defer_election, Ordering::Relaxed)
-            != decision.defer_election
-        {
+        if before.defer_election != decision.defer_election {
             let slow = decision.defer_election;
             tracing::warn!(voter = %self.raft_id, slow, "Raft disk became slow or recovered");
         }
@@ -345,8 +328,7 @@ fn observation(shared: &VoterShared, raft: &Raft, quiet: Duration) -> RaftObserv
     let voters: Vec<RaftId> = metrics.membership_config.membership().voter_ids().collect();
     let voters_index = metrics.membership_config.log_id().map(|log| log.index);
     let is_replaced = shared.announced.lock().as_ref().is_some_and(|announced| {
-        Some(announced.voters_index) > voters_index
-            && !announced.voters.contains_key(&shared.raft_id)
+        Some(announced.index) > voters_index && !announced.voters.contains_key(&shared.raft_id)
     });
     RaftObservation {
         is_leader: metrics.state == ServerState::Leader,

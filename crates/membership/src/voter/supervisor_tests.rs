@@ -14,8 +14,9 @@ use crate::raft_types::{Entry, LogId, RaftGroup, RaftId, RaftNode, SnapshotMeta,
 use crate::settings::RaftSettings;
 use crate::store::RaftStore;
 use crate::store::memory_disk::{DiskFault, MemoryDisk};
+use crate::voter::Voter;
 use crate::voter::access::RequestSender;
-use crate::voter::{Voter, VoterStartError};
+use crate::voter::supervisor::VoterStartError;
 use crate::wire::{self, RaftRequest, RaftResponse, RequestHeader, RequestRejection};
 
 pub(crate) const TIME_LIMIT: Duration = Duration::from_secs(20);

@@ -37,7 +37,7 @@ pub(crate) struct RaftObservation {
 }
 
 /// What the supervisor must do.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct WatchdogDecision {
     /// Start an election now.
     pub(crate) elect: bool,
