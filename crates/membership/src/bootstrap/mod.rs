@@ -104,14 +104,6 @@ pub enum BootstrapError {
 pub enum BootstrapStep {
     /// Persist this state, then call [`Bootstrap::handle_persisted`].
     Persist(BootstrapState),
-    /// Join the group of this node: persist the state, call [`Bootstrap::handle_persisted`], then
-    /// ask for admission.
-    Join {
-        /// A node in the group.
-        via: MemberName,
-        /// The state to persist.
-        bootstrap_state: BootstrapState,
-    },
     /// Nothing; send the bootstrap message again later.
     Wait(WaitReason),
     /// Nothing more: the node has joined. If it is one of the first voters, it initialises the
@@ -222,7 +214,7 @@ impl Bootstrap {
         }
     }
 
-    /// The state of [`BootstrapStep::Persist`] or [`BootstrapStep::Join`] is on the disk.
+    /// The state of [`BootstrapStep::Persist`] is on the disk.
     pub fn handle_persisted(&mut self, bootstrap_state: BootstrapState) {
         self.bootstrap_state = bootstrap_state;
     }
@@ -246,38 +238,26 @@ impl Bootstrap {
         }
     }
 
-    /// Other nodes that are in a group.
-    fn joined_nodes(&self) -> impl Iterator<Item = (&MemberName, RaftGroup)> {
-        let all = self.introductions.values();
-        all.filter_map(|message| Some((&message.from.name, message.bootstrap_state.group()?)))
-    }
-
+    /// Joins the group of other nodes, if there is one.
     fn join(&self) -> Option<BootstrapStep> {
+        let states = || self.introductions.values().map(|message| &message.bootstrap_state);
+        let groups = || states().filter_map(BootstrapState::group);
         // Ignore nodes of earlier generations; they are not a second cluster.
-        let latest = self.joined_nodes().map(|(_, group)| group.generation).max()?;
-        let mut joined_nodes = self.joined_nodes().filter(|(_, group)| group.generation == latest);
-        let (first, group) = joined_nodes.next()?;
-        if joined_nodes.any(|(_, other)| other != group) {
+        let group = groups().max()?;
+        if groups().any(|other| other.generation == group.generation && other != group) {
             return Some(BootstrapStep::Wait(WaitReason::TwoClusters));
         }
         // Not every node still knows the first voters.
-        let names_first_voters = |message: &&BootstrapMessage| match &message.bootstrap_state {
-            BootstrapState::Founded { group: theirs, .. } => *theirs == group,
-            BootstrapState::Joined(_) | BootstrapState::NotJoined { .. } => false,
-        };
-        let (via, bootstrap_state) = match self.introductions.values().find(names_first_voters) {
-            Some(message) => (&message.from.name, message.bootstrap_state.clone()),
-            None => (first, BootstrapState::Joined(group)),
-        };
-        Some(BootstrapStep::Join { via: via.clone(), bootstrap_state })
+        let founded = states().find(|state| {
+            matches!(state, BootstrapState::Founded { group: theirs, .. } if *theirs == group)
+        });
+        Some(BootstrapStep::Persist(founded.cloned().unwrap_or(BootstrapState::Joined(group))))
     }
 
     fn advance_candidacy(&self) -> BootstrapStep {
         let lower = self.candidates().find(|candidate| candidate.name < self.local.name);
         if let Some(lower) = lower {
-            return BootstrapStep::Persist(BootstrapState::NotJoined {
-                supports: Some(lower.clone()),
-            });
+            return vote_for(lower);
         }
         let supporters = self
             .introductions
@@ -305,18 +285,14 @@ impl Bootstrap {
         let next =
             its_message.and_then(supported_candidate).filter(|next| next.name < candidate.name);
         match next {
-            Some(next) => {
-                BootstrapStep::Persist(BootstrapState::NotJoined { supports: Some(next.clone()) })
-            }
+            Some(next) => vote_for(next),
             None => BootstrapStep::Wait(WaitReason::Founder(candidate.clone())),
         }
     }
 
     fn choose(&self) -> BootstrapStep {
         if let Some(lowest) = self.candidates().min() {
-            return BootstrapStep::Persist(BootstrapState::NotJoined {
-                supports: Some(lowest.clone()),
-            });
+            return vote_for(lowest);
         }
         let (answered, expect) = (1 + self.introductions.len(), self.quorum());
         if answered < expect || self.nodes.is_none() {
@@ -324,9 +300,7 @@ impl Bootstrap {
         }
         match self.introductions.keys().next().filter(|lowest| **lowest < self.local.name) {
             Some(lowest) => BootstrapStep::Wait(WaitReason::LowerName(lowest.clone())),
-            None => BootstrapStep::Persist(BootstrapState::NotJoined {
-                supports: Some(self.local.clone()),
-            }),
+            None => vote_for(&self.local),
         }
     }
 
@@ -335,6 +309,10 @@ impl Bootstrap {
         all.filter(|message| supported_candidate(message) == Some(&message.from))
             .map(|message| &message.from)
     }
+}
+
+fn vote_for(candidate: &FoundingCandidate) -> BootstrapStep {
+    BootstrapStep::Persist(BootstrapState::NotJoined { supports: Some(candidate.clone()) })
 }
 
 fn supported_candidate(message: &BootstrapMessage) -> Option<&FoundingCandidate> {

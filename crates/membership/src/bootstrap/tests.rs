@@ -10,10 +10,16 @@ fn candidate(node: usize, disk: u64) -> FoundingCandidate {
     FoundingCandidate { name: NAMES[node].into(), raft_id: RaftId(node as u64 * 10 + disk) }
 }
 
+const NOT_JOINED: BootstrapState = BootstrapState::NotJoined { supports: None };
+
+/// The message of a node with its first disk.
+fn message(node: usize, bootstrap_state: BootstrapState) -> BootstrapMessage {
+    BootstrapMessage { from: candidate(node, 0), bootstrap_state }
+}
+
 /// One of this many nodes, with resolved seeds.
 fn fresh(node: usize, disk: u64, nodes: usize, expect: usize) -> Bootstrap {
-    let not_joined = BootstrapState::NotJoined { supports: None };
-    let mut fresh = Bootstrap::new(candidate(node, disk), not_joined, nodes, expect, 3).unwrap();
+    let mut fresh = Bootstrap::new(candidate(node, disk), NOT_JOINED, nodes, expect, 3).unwrap();
     fresh.handle_seeds(nodes);
     fresh
 }
@@ -54,14 +60,9 @@ impl TestCluster {
     fn act(&mut self, node: usize, received: &[&BootstrapMessage]) -> bool {
         let mut acting = self.nodes[node].clone();
         received.iter().for_each(|received| acting.handle_introduction((*received).clone()));
-        let bootstrap_state = match acting.step() {
-            BootstrapStep::Persist(bootstrap_state) => {
-                self.founded.extend(bootstrap_state.group());
-                bootstrap_state
-            }
-            BootstrapStep::Join { bootstrap_state, .. } => bootstrap_state,
-            BootstrapStep::Wait(_) | BootstrapStep::Done { .. } => return false,
-        };
+        let BootstrapStep::Persist(bootstrap_state) = acting.step() else { return false };
+        self.founded
+            .extend(bootstrap_state.group().filter(|it| it.founder == acting.local.raft_id));
         self.nodes[node].handle_persisted(bootstrap_state);
         self.send_introduction(node);
         true
@@ -162,8 +163,7 @@ fn three_nodes_never_found_two_clusters_and_always_found_one() {
 /// `found` nodes.
 fn behind_a_dns_name(found: usize) -> TestCluster {
     let node = |node| {
-        let not_joined = BootstrapState::NotJoined { supports: None };
-        let mut node = Bootstrap::new(candidate(node, 0), not_joined, 2, 2, 3).unwrap();
+        let mut node = Bootstrap::new(candidate(node, 0), NOT_JOINED, 2, 2, 3).unwrap();
         node.handle_seeds(found);
         node
     };
@@ -197,11 +197,9 @@ fn the_quorum_follows_the_largest_number_of_resolved_nodes() {
 #[test]
 fn a_node_founds_no_cluster_before_it_has_resolved_its_seeds() {
     let supports = Some(candidate(0, 0));
-    for bootstrap_state in
-        [BootstrapState::NotJoined { supports: None }, BootstrapState::NotJoined { supports }]
-    {
+    for bootstrap_state in [NOT_JOINED, BootstrapState::NotJoined { supports }] {
         let mut node = Bootstrap::new(candidate(0, 0), bootstrap_state.clone(), 2, 2, 3).unwrap();
-        node.handle_introduction(BootstrapMessage { from: candidate(1, 0), bootstrap_state });
+        node.handle_introduction(message(1, bootstrap_state));
         assert!(matches!(node.step(), BootstrapStep::Wait(_)), "{:?}", node.step());
         node.handle_seeds(2);
         assert!(matches!(node.step(), BootstrapStep::Persist(_)), "{:?}", node.step());
@@ -269,16 +267,14 @@ fn any_node_can_name_the_first_voters() {
     let founded = BootstrapState::Founded { group, voters: [(RaftId(20), "c".into())].into() };
     let mut node = fresh(2, 0, 3, 3);
     for (from, bootstrap_state) in [(0, BootstrapState::Joined(group)), (1, founded.clone())] {
-        node.handle_introduction(BootstrapMessage { from: candidate(from, 0), bootstrap_state });
+        node.handle_introduction(message(from, bootstrap_state));
     }
-    assert_eq!(node.step(), BootstrapStep::Join { via: "b".into(), bootstrap_state: founded });
+    assert_eq!(node.step(), BootstrapStep::Persist(founded));
 }
 
 #[test]
 fn a_node_without_seeds_founds_its_own_cluster() {
-    let mut alone =
-        Bootstrap::new(candidate(0, 0), BootstrapState::NotJoined { supports: None }, 1, 1, 3)
-            .unwrap();
+    let mut alone = Bootstrap::new(candidate(0, 0), NOT_JOINED, 1, 1, 3).unwrap();
     alone.handle_seeds(0);
     let mut steps = 0;
     while let BootstrapStep::Persist(bootstrap_state) = alone.step() {
@@ -294,59 +290,32 @@ fn a_node_without_seeds_founds_its_own_cluster() {
 fn a_node_that_hears_of_a_cluster_joins_it() {
     let group = RaftGroup { generation: 4, founder: RaftId(77) };
     let mut node = fresh(0, 0, 3, 3);
-    node.handle_introduction(BootstrapMessage {
-        from: candidate(2, 0),
-        bootstrap_state: BootstrapState::Joined(group),
-    });
+    node.handle_introduction(message(2, BootstrapState::Joined(group)));
     let joined = BootstrapState::Joined(group);
-    assert_eq!(
-        node.step(),
-        BootstrapStep::Join { via: "c".into(), bootstrap_state: joined.clone() }
-    );
+    assert_eq!(node.step(), BootstrapStep::Persist(joined.clone()));
     let other = RaftGroup { generation: 4, founder: RaftId(78) };
-    node.handle_introduction(BootstrapMessage {
-        from: candidate(1, 0),
-        bootstrap_state: BootstrapState::Joined(other),
-    });
+    node.handle_introduction(message(1, BootstrapState::Joined(other)));
     assert_eq!(node.step(), BootstrapStep::Wait(WaitReason::TwoClusters));
     node.handle_persisted(joined);
     assert_eq!(node.step(), BootstrapStep::Done { group });
 }
 
-/// Messages of two nodes; the second one has a later generation.
-fn of_two_generations() -> [BootstrapMessage; 2] {
-    let (first, second) = (candidate(0, 0), candidate(1, 0));
-    let old = RaftGroup { generation: 1, founder: first.raft_id };
-    let new = RaftGroup { generation: 2, founder: second.raft_id };
-    [(first, old), (second, new)].map(|(from, group)| BootstrapMessage {
-        from,
-        bootstrap_state: BootstrapState::Joined(group),
-    })
-}
-
 #[test]
 fn a_new_node_joins_the_latest_generation() {
-    let introductions = of_two_generations();
+    let [old, new] = [(1, 0), (2, 10)].map(|(generation, id)| {
+        BootstrapState::Joined(RaftGroup { generation, founder: RaftId(id) })
+    });
     let mut node = fresh(2, 0, 3, 2);
-    for (received, via, generation) in
-        [(&introductions[0], "a", 1), (&introductions[1], "b", 2), (&introductions[0], "b", 2)]
-    {
-        node.handle_introduction(received.clone());
-        let BootstrapStep::Join { via: actual, bootstrap_state } = node.step() else {
-            panic!("{:?}", node.step())
-        };
-        let actual = (actual, bootstrap_state.group().map(|group| group.generation));
-        assert_eq!(actual, (via.into(), Some(generation)));
+    for (from, received, joined) in [(0, &old, &old), (1, &new, &new), (0, &old, &new)] {
+        node.handle_introduction(message(from, received.clone()));
+        assert_eq!(node.step(), BootstrapStep::Persist(joined.clone()));
     }
 }
 
 #[test]
 fn a_node_says_what_it_waits_for() {
     let mut node = fresh(1, 0, 3, 3);
-    let not_joined = |node, supports| BootstrapMessage {
-        from: candidate(node, 0),
-        bootstrap_state: BootstrapState::NotJoined { supports },
-    };
+    let not_joined = |node, supports| message(node, BootstrapState::NotJoined { supports });
     assert_eq!(node.step(), BootstrapStep::Wait(WaitReason::MoreNodes { answered: 1, expect: 3 }));
     node.handle_introduction(not_joined(2, None));
     node.handle_introduction(not_joined(0, None));
@@ -360,7 +329,6 @@ fn a_node_says_what_it_waits_for() {
 
 #[test]
 fn expect_must_be_a_majority() {
-    let not_joined = BootstrapState::NotJoined { supports: None };
-    let refused = Bootstrap::new(candidate(0, 0), not_joined, 4, 2, 3);
+    let refused = Bootstrap::new(candidate(0, 0), NOT_JOINED, 4, 2, 3);
     assert_eq!(refused, Err(BootstrapError::ExpectTooSmall { expect: 2, nodes: 4 }));
 }

@@ -252,8 +252,7 @@ impl TestCluster {
                 sent.iter().for_each(|sent| machine.handle_introduction(sent.clone()));
                 let store = self.nodes[name].store.as_ref().unwrap();
                 match machine.step() {
-                    BootstrapStep::Persist(bootstrap_state)
-                    | BootstrapStep::Join { bootstrap_state, .. } => {
+                    BootstrapStep::Persist(bootstrap_state) => {
                         store.write_bootstrap_state(bootstrap_state.clone()).unwrap();
                         machine.handle_persisted(bootstrap_state);
                     }

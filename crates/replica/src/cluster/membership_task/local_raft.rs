@@ -230,8 +230,7 @@ impl LocalRaft {
             let bootstrap_state = match bootstrap.step() {
                 BootstrapStep::Wait(_) => return,
                 BootstrapStep::Done { .. } => return self.start_voter().await,
-                BootstrapStep::Persist(bootstrap_state)
-                | BootstrapStep::Join { bootstrap_state, .. } => bootstrap_state,
+                BootstrapStep::Persist(bootstrap_state) => bootstrap_state,
             };
             let (to, written) = (store.clone(), bootstrap_state.clone());
             let written =

@@ -140,9 +140,9 @@ impl MembershipTask {
             Some(BootstrapStep::Wait(WaitReason::TwoClusters)) => {
                 "two clusters of the same name answer; correct cluster.seeds".to_owned()
             }
-            Some(
-                BootstrapStep::Done { .. } | BootstrapStep::Persist(_) | BootstrapStep::Join { .. },
-            ) => format!("waiting for the voters of the cluster to answer ({})", missing()),
+            Some(BootstrapStep::Done { .. } | BootstrapStep::Persist(_)) => {
+                format!("waiting for the voters of the cluster to answer ({})", missing())
+            }
             None => format!(
                 "waiting for a cluster to join ({}); this node cannot found one, because it has no \
                  node.data_dir",
