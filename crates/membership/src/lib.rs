@@ -24,6 +24,10 @@
 
 pub mod bootstrap;
 #[cfg(test)]
+mod cluster_tests;
+#[cfg(test)]
+mod fixtures;
+#[cfg(test)]
 mod golden_tests;
 #[cfg(feature = "hostile-testing")]
 pub mod hostile;

@@ -6,8 +6,8 @@ use protocol::{MembershipState, Rules};
 
 use super::memory_disk::{DiskFault, MemoryDisk};
 use super::*;
+use crate::fixtures::join_command;
 use crate::raft_types::RaftGroup;
-use crate::voter::supervisor_tests::join_command;
 
 pub(super) fn log_id(term: u64, index: u64) -> LogId {
     LogId { leader_id: CommittedLeaderId::new(term, RaftId(1)), index }

@@ -7,12 +7,8 @@ mod machine;
 pub(crate) mod network;
 pub(crate) mod requests;
 #[cfg(test)]
-mod slow_disk_tests;
-#[cfg(test)]
 mod suite_tests;
 pub(crate) mod supervisor;
-#[cfg(test)]
-pub(crate) mod supervisor_tests;
 mod watchdog;
 
 use std::collections::{BTreeMap, BTreeSet};

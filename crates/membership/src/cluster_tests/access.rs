@@ -1,12 +1,13 @@
 //! Access control: a cluster certificate lets a node join and change its own membership only. A
 //! node of the cluster is never locked out, however outdated its view is.
 
-use membership::{AccessDenied, ProposeError};
 use protocol::{Copies, MembershipCommand};
 use session::Incarnation;
 
-use crate::harness::{SETTINGS, TIME_LIMIT, TestCluster, join_command, until};
-use crate::{incarnation, names};
+use super::harness::{SETTINGS, TIME_LIMIT, TestCluster, until};
+use super::{incarnation, names};
+use crate::fixtures::join_command;
+use crate::{AccessDenied, ProposeError};
 
 const fn remove(incarnation: Incarnation) -> MembershipCommand {
     MembershipCommand::Remove { incarnation, accept_loss: true }
@@ -19,7 +20,7 @@ async fn a_removal_by_a_non_member_is_denied_and_counted() {
     let harness = TestCluster::of(3, 3, SETTINGS).await;
     let leader = harness.until_leader().await;
     let voters = harness.until_snapshot(&leader).await.voters;
-    let (before, denied) = (harness.view(&leader), harness.denied());
+    let (before, denied) = (harness.view(&leader), harness.network().denied);
     let stolen_identity = harness.proposal_client("x", 7);
     let mut commands: Vec<MembershipCommand> =
         ["a", "b", "c"].into_iter().map(|name| remove(incarnation(&before, name))).collect();
@@ -28,7 +29,7 @@ async fn a_removal_by_a_non_member_is_denied_and_counted() {
     for (command, count) in commands.iter().zip(denied + 1..) {
         let refused = stolen_identity.propose(&voters, command, TIME_LIMIT).await;
         assert_eq!(refused, Err(ProposeError::Denied(AccessDenied::NotAVoter)), "{command:?}");
-        assert_eq!(harness.denied(), count);
+        assert_eq!(harness.network().denied, count);
     }
     for name in ["a", "b", "c"] {
         assert_eq!(harness.view(name), before, "{name}");
@@ -54,11 +55,8 @@ async fn a_non_voter_can_remove_only_itself() {
     // A voter may remove others: it acts for an operator.
     let other = ["a", "b", "c"].into_iter().find(|name| *name != leader).expect("a follower");
     let gone = incarnation(&harness.view(&leader), &leader);
-    harness
-        .voter(other)
-        .propose(remove(gone), TIME_LIMIT)
-        .await
-        .expect("a voter may remove others");
+    let removed = harness.voter(other).propose(remove(gone), TIME_LIMIT).await;
+    removed.expect("a voter may remove others");
 }
 
 /// While one of three voters is disconnected, d and e become members and voters. Then two voters
@@ -67,8 +65,7 @@ async fn a_non_voter_can_remove_only_itself() {
 async fn with_lagging_voter(nodes_to_stop: impl FnOnce(&str, &str) -> [String; 2]) {
     let mut harness = TestCluster::of(3, 5, SETTINGS).await;
     let leader = harness.until_leader().await;
-    let others: Vec<&str> = ["a", "b", "c"].into_iter().filter(|name| **name != *leader).collect();
-    let (lagging, third) = (others[0], others[1]);
+    let [lagging, third] = &harness.others(&leader);
     for name in ["d", "e"] {
         harness.open(name);
     }
@@ -92,10 +89,8 @@ async fn with_lagging_voter(nodes_to_stop: impl FnOnce(&str, &str) -> [String; 2
     let next = harness.until_leader().await;
     harness.join(&next, "n1").await.expect("three of five voters are a quorum");
     until("the lagging voter has caught up", || {
-        let cluster_snapshot = harness.cluster_snapshot(lagging);
-        cluster_snapshot.is_some_and(|cluster_snapshot| {
-            cluster_snapshot.voters.len() == 5 && names(&cluster_snapshot.view).len() == 6
-        })
+        let known = harness.cluster_snapshot(lagging);
+        known.is_some_and(|known| known.voters.len() == 5 && known.view.members.len() == 6)
     })
     .await;
 }
@@ -132,16 +127,11 @@ async fn a_node_with_an_outdated_view_can_rejoin() {
     }
     harness.settle_voters().await;
     let gone = incarnation(&harness.view(&leader), away);
-    harness
-        .voter(&leader)
-        .propose(remove(gone), TIME_LIMIT)
-        .await
-        .expect("a voter may remove a silent member");
+    let removed = harness.voter(&leader).propose(remove(gone), TIME_LIMIT).await;
+    removed.expect("a voter may remove a silent member");
     harness.heal();
     until("it knows the new voters", || {
-        let cluster_snapshot = harness.cluster_snapshot(away);
-        cluster_snapshot
-            .is_some_and(|cluster_snapshot| cluster_snapshot.view.name_of(gone).is_none())
+        harness.cluster_snapshot(away).is_some_and(|known| known.view.name_of(gone).is_none())
     })
     .await;
     let voters = harness.until_snapshot(away).await.voters;

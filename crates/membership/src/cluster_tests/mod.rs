@@ -2,18 +2,22 @@
 //! disks. Tests wait for conditions with a time limit; durations are not checked.
 
 mod access;
-mod cluster_snapshots;
 mod harness;
+mod network;
 mod recovery;
+mod single_voter;
+mod slow_disk;
 mod storm;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use harness::{SETTINGS, TIME_LIMIT, TestCluster, join_command, until};
-use membership::{ProposeError, RaftSettings};
+use harness::{SETTINGS, TIME_LIMIT, TestCluster, until};
 use protocol::{CommandError, View};
 use session::Incarnation;
+
+use crate::fixtures::join_command;
+use crate::{ProposeError, RaftSettings};
 
 /// Short timeout for proposals that cannot succeed.
 const SHORT_TIMEOUT: Duration = Duration::from_millis(1_500);
@@ -46,7 +50,7 @@ async fn a_stopped_leader_is_replaced_and_returns_as_the_same_voter() {
 async fn without_a_quorum_nothing_is_committed_and_nothing_is_lost() {
     let mut harness = TestCluster::of(3, 3, SETTINGS).await;
     let leader = harness.until_leader().await;
-    let others: Vec<&str> = ["a", "b", "c"].into_iter().filter(|name| **name != *leader).collect();
+    let others: [_; 2] = harness.others(&leader);
     others.iter().for_each(|other| harness.isolate(other));
     let before = harness.view(&leader);
     for name in ["a", "b", "c"] {
@@ -57,9 +61,9 @@ async fn without_a_quorum_nothing_is_committed_and_nothing_is_lost() {
         assert_eq!(harness.view(name), before, "nothing was committed");
     }
     harness.heal();
-    harness.join(others[0], "n1").await.unwrap();
+    harness.join(&others[0], "n1").await.unwrap();
     harness.until_converged().await;
-    let after = harness.view(others[1]);
+    let after = harness.view(&others[1]);
     assert!(after.epoch > before.epoch);
     for name in names(&before).iter().chain([&"n1".to_owned()]) {
         assert!(names(&after).contains(name), "{name} is lost");
@@ -74,14 +78,12 @@ async fn a_voter_with_a_wiped_disk_returns_as_a_new_voter() {
     let old = harness.raft_id(wiped);
     harness.stop(wiped).await;
     harness.wipe(wiped);
-    harness.open(wiped);
+    harness.start_new(wiped).await;
     assert_ne!(harness.raft_id(wiped), old);
-    harness.bootstrap();
-    harness.start(wiped).await;
     harness.settle_voters().await;
     harness.until_converged().await;
     let leader = harness.until_leader().await;
-    let voters = harness.voter(&leader).status().raft.unwrap().voters;
+    let voters = harness.raft(&leader).voters;
     assert_eq!(voters.len(), 3);
     assert!(voters.contains_key(&harness.raft_id(wiped)) && !voters.contains_key(&old));
     harness.join(wiped, "n1").await.unwrap();
@@ -95,14 +97,12 @@ async fn any_founder_may_lose_its_disk_right_after_the_founding() {
         let old = harness.raft_id(victim);
         harness.stop(victim).await;
         harness.wipe(victim);
-        harness.open(victim);
-        harness.bootstrap();
-        harness.start(victim).await;
+        harness.start_new(victim).await;
         let leader = harness.until_leader().await;
         harness.join(&leader, "n1").await.unwrap();
         harness.settle_voters().await;
         let leader = harness.until_leader().await;
-        let voters = harness.voter(&leader).status().raft.unwrap().voters;
+        let voters = harness.raft(&leader).voters;
         assert!(voters.len() == 3 && !voters.contains_key(&old), "{victim}: {voters:?}");
     }
 }
@@ -115,7 +115,7 @@ async fn a_leaving_leader_hands_over_its_vote() {
     harness.settle_voters().await;
     until("a new leader", || harness.leader().is_some_and(|next| next != leader)).await;
     let next = harness.until_leader().await;
-    let voters = harness.voter(&next).status().raft.unwrap().voters;
+    let voters = harness.raft(&next).voters;
     assert!(voters.len() == 3 && !voters.contains_key(&harness.raft_id(&leader)));
     harness.stop(&leader).await;
     harness.join(&next, "n1").await.unwrap();
@@ -127,19 +127,19 @@ async fn a_leaving_leader_hands_over_its_vote() {
 async fn a_voter_that_was_replaced_while_stopped_does_not_disturb_the_cluster() {
     let mut harness = TestCluster::of(4, 3, SETTINGS).await;
     let leader = harness.until_leader().await;
-    let voters = harness.voter(&leader).status().raft.unwrap().voters;
+    let voters = harness.raft(&leader).voters;
     let is_voter = |name: &&str| voters.contains_key(&harness.raft_id(name)) && **name != *leader;
     let away = ["a", "b", "c", "d"].into_iter().find(is_voter).unwrap();
-    harness.block_snapshots(away);
+    harness.network().blocked.insert(away.into());
     harness.stop(away).await;
     harness.settle_voters().await;
     let leader = harness.until_leader().await;
-    let term = harness.voter(&leader).status().raft.unwrap().term;
+    let term = harness.raft(&leader).term;
     harness.start(away).await;
     let its_term = || harness.voter(away).status().raft.map_or(0, |raft| raft.term);
     until("it starts elections", || its_term() > term + 2).await;
     // A voter that answered its vote requests would adopt its term.
-    let raft = harness.voter(&leader).status().raft.unwrap();
+    let raft = harness.raft(&leader);
     assert!(raft.term < its_term(), "{raft:?}");
     harness.join(&leader, "n1").await.unwrap();
 }
@@ -149,19 +149,22 @@ async fn a_voter_that_was_replaced_while_stopped_does_not_disturb_the_cluster() 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_voter_that_knows_it_was_replaced_starts_no_elections() {
     let mut harness = TestCluster::of(5, 3, SETTINGS).await;
+    let mut stopped = Vec::new();
     for _ in 0..2 {
         let leader = harness.until_leader().await;
-        let voters = harness.voter(&leader).status().raft.unwrap().voters;
+        let voters = harness.raft(&leader).voters;
         let others = voters.values().map(|raft_node| raft_node.name.to_string());
         let away = others.filter(|name| *name != leader).min().unwrap();
         harness.stop(&away).await;
+        stopped.push(away);
         harness.settle_voters().await;
     }
     let leader = harness.until_leader().await;
-    let [informed, other] = <[String; 2]>::try_from(harness.stopped()).unwrap();
+    stopped.sort();
+    let [informed, other] = <[String; 2]>::try_from(stopped).unwrap();
     // Disconnected, so that the two do not influence each other.
     harness.cut(&informed, &other);
-    harness.block_snapshots(&other);
+    harness.network().blocked.insert(other.as_str().into());
     harness.start(&informed).await;
     harness.start(&other).await;
     let cluster_snapshot = harness.voter(&leader).cluster_snapshot().unwrap();
@@ -179,11 +182,8 @@ async fn a_voter_that_knows_it_was_replaced_starts_no_elections() {
     // It becomes a voter again when another voter is gone.
     harness.heal();
     harness.stop(&other).await;
-    let gone = ["a", "b", "c", "d", "e"]
-        .into_iter()
-        .find(|name| ![&informed, &other, &leader].contains(&&(*name).to_owned()))
-        .unwrap();
-    harness.stop(gone).await;
+    let gone = harness.running().into_iter().find(|name| ![&informed, &leader].contains(&name));
+    harness.stop(&gone.unwrap()).await;
     harness.settle_voters().await;
     until("the replaced voter votes again", || {
         let status = harness.voter(&informed).status();
@@ -202,13 +202,11 @@ async fn a_new_voter_gets_a_snapshot_instead_of_truncated_entries() {
     let leader = harness.until_leader().await;
     let gone = if leader == "c" { "b" } else { "c" };
     harness.stop(gone).await;
-    harness.open("d");
-    harness.bootstrap();
-    harness.start("d").await;
+    harness.start_new("d").await;
     harness.settle_voters().await;
     harness.until_converged().await;
     assert_eq!(harness.view("d").members.len(), 8);
-    let voters = harness.voter("d").status().raft.unwrap().voters;
+    let voters = harness.raft("d").voters;
     assert!(voters.contains_key(&harness.raft_id("d")));
     // The snapshot is on its disk.
     harness.stop("d").await;
@@ -241,24 +239,23 @@ async fn committed_changes_survive_a_restart_of_all_voters() {
 async fn a_leader_without_a_quorum_steps_down() {
     let mut harness = TestCluster::of(5, 5, SETTINGS).await;
     let leader = harness.until_leader().await;
-    let raft = harness.voter(&leader).status().raft.unwrap();
+    let raft = harness.raft(&leader);
     assert_eq!(raft.voters.len(), 5);
-    let others: Vec<&str> =
-        ["a", "b", "c", "d", "e"].into_iter().filter(|name| **name != *leader).collect();
+    let others: [_; 4] = harness.others(&leader);
     // The hub reaches all nodes except the last node, which is isolated.
-    let hub = others[0];
-    harness.isolate(others[3]);
-    harness.cut(&leader, others[1]);
-    harness.cut(&leader, others[2]);
+    let hub = &others[0];
+    harness.isolate(&others[3]);
+    harness.cut(&leader, &others[1]);
+    harness.cut(&leader, &others[2]);
     let has_new_leader = |name: &str| {
         let raft = harness.voter(name).status().raft;
         raft.and_then(|raft| raft.leader).is_some_and(|id| id != harness.raft_id(&leader))
     };
     until("a new leader", || {
-        has_new_leader(hub) && has_new_leader(others[1]) && has_new_leader(others[2])
+        has_new_leader(hub) && has_new_leader(&others[1]) && has_new_leader(&others[2])
     })
     .await;
-    harness.join(others[1], "n1").await.unwrap();
+    harness.join(&others[1], "n1").await.unwrap();
     harness.heal();
     harness.until_converged().await;
     assert!(names(&harness.view(&leader)).contains(&"n1".to_owned()));
@@ -271,7 +268,7 @@ async fn commands_succeed_with_a_latency_of_150_ms() {
     let settings = RaftSettings { slots: SETTINGS.slots, ..RaftSettings::default() };
     let mut harness = TestCluster::of(3, 3, settings).await;
     let leader = harness.until_leader().await;
-    harness.slow_down(Duration::from_millis(150));
+    harness.network().delay = Duration::from_millis(150);
     for name in ["n1", "n2", "n3"] {
         harness.join(&leader, name).await.unwrap();
     }
@@ -295,9 +292,9 @@ async fn a_leader_without_a_quorum_does_not_report_that_it_leads() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_non_voter_joins_through_any_leader() {
-    let mut harness = TestCluster::of(3, 3, SETTINGS).await;
+    let harness = TestCluster::of(3, 3, SETTINGS).await;
     let leader = harness.until_leader().await;
-    let voters = harness.voter(&leader).status().raft.unwrap().voters;
+    let voters = harness.raft(&leader).voters;
     let join = |start| join_command("x", start);
     let proposal_client = harness.proposal_client("x", 1);
     let first = proposal_client.propose(&voters, &join(1), TIME_LIMIT).await.unwrap();

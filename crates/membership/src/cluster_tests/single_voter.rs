@@ -6,83 +6,27 @@ use std::time::Duration;
 use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use openraft::{CommittedLeaderId, EntryPayload};
 use protocol::wire::WIRE_VERSION;
-use protocol::{Copies, MemberName, MembershipCommand, MembershipState, Rules};
+use protocol::{MembershipCommand, MembershipState, Rules};
 
-use crate::bootstrap::BootstrapState;
-use crate::link::{RaftTransport, RaftTransportError, ResponseFuture};
+use super::harness::{SETTINGS, TIME_LIMIT, TestCluster, until};
+use crate::fixtures::join_command;
 use crate::raft_types::{Entry, LogId, RaftGroup, RaftId, RaftNode, SnapshotMeta, Vote};
-use crate::settings::RaftSettings;
-use crate::store::RaftStore;
 use crate::store::memory_disk::{DiskFault, MemoryDisk};
-use crate::voter::Voter;
-use crate::voter::access::RequestSender;
-use crate::voter::supervisor::VoterStartError;
 use crate::wire::{self, RaftRequest, RaftResponse, RequestHeader, RequestRejection};
+use crate::{RaftSettings, RequestSender, Voter, VoterStartError};
 
-pub(crate) const TIME_LIMIT: Duration = Duration::from_secs(20);
 const SHORT_TIMEOUT: Duration = Duration::from_millis(300);
 
-struct NoPeers;
-
-impl RaftTransport for NoPeers {
-    fn request<'a>(&'a self, to: &'a MemberName, _: Vec<u8>) -> ResponseFuture<'a> {
-        Box::pin(async { Err(RaftTransportError::Unreachable(to.clone())) })
-    }
-
-    fn wire_version_for(&self, _: &MemberName) -> u8 {
-        WIRE_VERSION
-    }
-}
-
-fn open(disk: &MemoryDisk) -> RaftStore {
-    RaftStore::open_on(Box::new(disk.clone()), "shop", "n1").unwrap()
-}
-
-async fn single_voter(disk: &MemoryDisk) -> Voter {
-    start(open(disk)).await
-}
-
-async fn start(store: RaftStore) -> Voter {
-    let founder = store.identity().raft_id;
-    store
-        .write_bootstrap_state(BootstrapState::Joined(RaftGroup { generation: 1, founder }))
-        .unwrap();
+async fn single_voter() -> (Arc<Voter>, MemoryDisk) {
     let settings =
-        RaftSettings { heartbeat_ms: 20, reopen_ms: 10, slots: 16, ..RaftSettings::default() };
-    let settings = RaftSettings { election_ms_min: 60, election_ms_max: 120, ..settings };
-    let voter =
-        Voter::start(store, RaftNode::default(), Arc::new(NoPeers), settings).await.unwrap();
-    let begin =
-        MembershipCommand::Begin { generation: 1, copies: Copies::All, protocol: WIRE_VERSION };
-    voter.propose(begin, TIME_LIMIT).await.unwrap();
-    voter
-}
-
-/// The command with which a process of that name joins.
-pub(crate) fn join_command(name: &str, start: u64) -> MembershipCommand {
-    MembershipCommand::Join {
-        name: name.into(),
-        address: "".into(),
-        zone: "z".into(),
-        start,
-        version: WIRE_VERSION,
-    }
-}
-
-pub(crate) async fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    let mut polls = tokio::time::interval(Duration::from_millis(5));
-    let reached = tokio::time::timeout(TIME_LIMIT, async {
-        while !condition() {
-            polls.tick().await;
-        }
-    });
-    assert!(reached.await.is_ok(), "{what}");
+        RaftSettings { heartbeat_ms: 20, election_ms_min: 60, election_ms_max: 120, ..SETTINGS };
+    let cluster = TestCluster::on_memory_disks(1, settings).await;
+    (cluster.voter("a"), cluster.disk("a").clone())
 }
 
 #[tokio::test]
 async fn a_voter_with_a_full_disk_resumes_once_there_is_space() {
-    let disk = MemoryDisk::new(3);
-    let voter = single_voter(&disk).await;
+    let (voter, disk) = single_voter().await;
     let first = voter.propose(join_command("n1", 1), TIME_LIMIT).await.unwrap();
     disk.set_fault(DiskFault::Full);
     assert!(voter.propose(join_command("n1", 2), SHORT_TIMEOUT).await.is_err());
@@ -98,8 +42,7 @@ async fn a_voter_with_a_full_disk_resumes_once_there_is_space() {
 
 #[tokio::test]
 async fn a_voter_with_a_damaged_disk_does_not_resume() {
-    let disk = MemoryDisk::new(4);
-    let voter = single_voter(&disk).await;
+    let (voter, disk) = single_voter().await;
     disk.set_fault(DiskFault::Full);
     assert!(voter.propose(join_command("n1", 1), SHORT_TIMEOUT).await.is_err());
     until("Raft stops", || voter.status().raft.is_none()).await;
@@ -114,10 +57,8 @@ async fn a_voter_with_a_damaged_disk_does_not_resume() {
 
 #[tokio::test]
 async fn a_voter_stops_when_its_directory_enters_another_group() {
-    let disk = MemoryDisk::new(8);
-    let store = open(&disk);
-    let voter = start(store.clone()).await;
-    store.enter(RaftGroup { generation: 2, founder: RaftId(9) }).unwrap();
+    let (voter, _) = single_voter().await;
+    voter.shared.store.enter(RaftGroup { generation: 2, founder: RaftId(9) }).unwrap();
     let is_reported = || voter.status().problem.is_some_and(|what| what.contains("another voter"));
     let _ = voter.propose(join_command("n1", 1), SHORT_TIMEOUT).await;
     until("it reports the reason", is_reported).await;
@@ -134,22 +75,12 @@ async fn rejection_of(
     let sender = RequestSender { name: "n9".into(), process: Ok(0) };
     let request = wire::encode(WIRE_VERSION, &(header, request));
     let reply = voter.handle_request(&sender, &request).await;
-    match wire::decode(&reply.answer).unwrap() {
-        RaftResponse::Rejected(rejection) => {
-            assert_eq!(
-                reply.is_denied,
-                matches!(
-                    rejection,
-                    RequestRejection::UnknownVoter | RequestRejection::SenderMismatch
-                )
-            );
-            Some(rejection)
-        }
-        RaftResponse::Append(_)
-        | RaftResponse::Vote(_)
-        | RaftResponse::Snapshot { .. }
-        | RaftResponse::Proposed(_) => None,
-    }
+    let RaftResponse::Rejected(rejection) = wire::decode(&reply.answer).unwrap() else {
+        return None;
+    };
+    let denials = [RequestRejection::UnknownVoter, RequestRejection::SenderMismatch];
+    assert_eq!(reply.is_denied, denials.contains(&rejection));
+    Some(rejection)
 }
 
 fn append(leader: RaftId, entries: Vec<Entry>) -> RaftRequest {
@@ -168,8 +99,7 @@ fn announce_n9(voter: &Voter) {
 
 #[tokio::test]
 async fn misdirected_and_invalid_requests_do_not_reach_raft() {
-    let voter = single_voter(&MemoryDisk::new(6)).await;
-    voter.propose(join_command("n1", 1), TIME_LIMIT).await.unwrap();
+    let (voter, _) = single_voter().await;
     announce_n9(&voter);
     let (own_id, group) = (voter.status().raft_id, voter.group());
     let header = RequestHeader { group, from: RaftId(9), to: own_id };
@@ -179,41 +109,28 @@ async fn misdirected_and_invalid_requests_do_not_reach_raft() {
         payload: EntryPayload::Blank,
     };
     let append = |entries| append(RaftId(9), entries);
-    let other = RaftGroup { generation: 2, ..group };
-    let earlier = RaftGroup { generation: 0, ..group };
+    let of_generation =
+        |generation| RequestHeader { group: RaftGroup { generation, ..group }, ..header };
     let cases = [
-        (
-            RequestHeader { group: earlier, ..header },
-            append(vec![]),
-            Some(RequestRejection::OutdatedGroup),
-        ),
-        (
-            RequestHeader { group: other, ..header },
-            append(vec![]),
-            Some(RequestRejection::OtherGroup),
-        ),
-        (
-            RequestHeader { to: RaftId(8), ..header },
-            append(vec![]),
-            Some(RequestRejection::OtherVoter),
-        ),
-        (spoofed, append(vec![]), Some(RequestRejection::SenderMismatch)),
-        (header, self::append(own_id, vec![]), Some(RequestRejection::Undecodable)),
-        (header, append(vec![entry(0), entry(2)]), Some(RequestRejection::Undecodable)),
-        (header, append(vec![entry(u64::MAX)]), Some(RequestRejection::Undecodable)),
-        (header, append(vec![entry(0)]), None),
+        (of_generation(0), append(vec![]), RequestRejection::OutdatedGroup),
+        (of_generation(2), append(vec![]), RequestRejection::OtherGroup),
+        (RequestHeader { to: RaftId(8), ..header }, append(vec![]), RequestRejection::OtherVoter),
+        (spoofed, append(vec![]), RequestRejection::SenderMismatch),
+        (header, self::append(own_id, vec![]), RequestRejection::Undecodable),
+        (header, append(vec![entry(0), entry(2)]), RequestRejection::Undecodable),
+        (header, append(vec![entry(u64::MAX)]), RequestRejection::Undecodable),
     ];
     for (header, request, rejection) in cases {
-        assert_eq!(rejection_of(&voter, header, request).await, rejection);
+        assert_eq!(rejection_of(&voter, header, request).await, Some(rejection));
     }
+    assert_eq!(rejection_of(&voter, header, append(vec![entry(0)])).await, None);
     voter.propose(join_command("n1", 2), TIME_LIMIT).await.unwrap();
 }
 
 /// Tests rule voters-decide (V14): a cluster certificate does not make a node a voter.
 #[tokio::test]
 async fn a_voter_ignores_raft_requests_of_unknown_voters() {
-    let voter = single_voter(&MemoryDisk::new(9)).await;
-    voter.propose(join_command("n1", 1), TIME_LIMIT).await.unwrap();
+    let (voter, _) = single_voter().await;
     let (own_id, group) = (voter.status().raft_id, voter.group());
     let header = RequestHeader { group, from: RaftId(9), to: own_id };
     let before = voter.status().raft.unwrap().term;
@@ -242,7 +159,7 @@ async fn a_voter_ignores_raft_requests_of_unknown_voters() {
 /// A member that cannot be stored would stop every voter.
 #[tokio::test]
 async fn an_address_or_zone_that_is_too_long_is_rejected() {
-    let voter = single_voter(&MemoryDisk::new(10)).await;
+    let (voter, _) = single_voter().await;
     let header =
         RequestHeader { group: voter.group(), from: RaftId(0), to: voter.status().raft_id };
     for (address, zone, is_refused) in [(259, 63, false), (260, 63, true), (259, 64, true)] {
@@ -261,8 +178,8 @@ async fn an_address_or_zone_that_is_too_long_is_rejected() {
 
 #[tokio::test]
 async fn a_node_outside_any_cluster_cannot_start_a_voter() {
-    let store = RaftStore::open_on(Box::new(MemoryDisk::new(5)), "shop", "n1").unwrap();
+    let mut cluster = TestCluster::on_memory_disks(1, SETTINGS).await;
     let started =
-        Voter::start(store, RaftNode::default(), Arc::new(NoPeers), RaftSettings::default());
+        Voter::start(cluster.open("b"), RaftNode::default(), cluster.link("b", 0), SETTINGS);
     assert!(matches!(started.await, Err(VoterStartError::NotJoined)));
 }

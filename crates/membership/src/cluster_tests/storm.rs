@@ -1,16 +1,15 @@
 //! Random faults during continuous proposals: the final view must match the answers to the
 //! proposals. `STORM_SEED` chooses the faults; their timing differs from run to run.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on fails")]
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use membership::{ProposeError, RaftSettings};
 use protocol::View;
 
-use super::harness::{SETTINGS, TestCluster, join_command};
+use super::harness::{SETTINGS, TestCluster, node_names};
+use crate::fixtures::join_command;
+use crate::{ProposeError, RaftSettings};
 
 /// Shorter than an election, so that some proposals time out.
 const SHORT_TIMEOUT: Duration = Duration::from_millis(400);
@@ -57,7 +56,7 @@ async fn storm(seed: u64, count: usize) {
     let mut rng = fastrand::Rng::with_seed(seed);
     let settings = RaftSettings { snapshot_entries: 8, kept_entries: 2, ..SETTINGS };
     let mut harness = TestCluster::of(count, count, settings).await;
-    let names: Vec<String> = ('a'..).take(count).map(String::from).collect();
+    let names = node_names(count);
     let observed = ObservedViews::default();
     names.iter().for_each(|name| observed.listen(&harness, name));
     let (mut stopped, mut proposals) = (BTreeSet::new(), Proposals::default());

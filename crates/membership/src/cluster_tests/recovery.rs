@@ -1,11 +1,12 @@
 //! A majority of the voters is lost permanently, and an operator recovers the cluster from a
 //! survivor. Voters of the old generation have no influence.
 
-use membership::ProposeError;
 use protocol::{MembershipCommand, View};
 
-use crate::harness::{SETTINGS, TIME_LIMIT, TestCluster, join_command, until};
-use crate::{SHORT_TIMEOUT, incarnation, names};
+use super::harness::{SETTINGS, TIME_LIMIT, TestCluster, until};
+use super::{SHORT_TIMEOUT, incarnation, names};
+use crate::ProposeError;
+use crate::fixtures::join_command;
 
 /// Three voters; b and c stop, and the cluster is recovered from a, which leads alone.
 async fn recovered(survivors: &[&str]) -> (TestCluster, View) {
@@ -39,16 +40,12 @@ async fn a_survivor_leads_alone_and_others_join() {
     assert!(matches!(again, Err(ProposeError::Refused { .. })), "{again:?}");
     for name in ["b", "c"] {
         harness.wipe(name);
-        harness.open(name);
-    }
-    harness.bootstrap();
-    for name in ["b", "c"] {
-        harness.start(name).await;
+        harness.start_new(name).await;
         assert!(harness.join("a", name).await.unwrap() > view.epoch);
     }
     harness.settle_voters().await;
     harness.until_converged().await;
-    let raft = harness.voter("a").status().raft.unwrap();
+    let raft = harness.raft("a");
     assert_eq!(raft.voters.len(), 3);
     assert_eq!(names(&harness.view("c")), ["a", "b", "c"]);
     // The result is a normal cluster.
@@ -78,7 +75,7 @@ async fn the_returning_old_majority_has_no_influence() {
     assert!(!harness.voter("a").status().is_outdated);
     let index = harness.join("a", "n1").await.unwrap();
     assert!(index > before.epoch + 1_000_000, "an index that the old group never reaches");
-    assert_eq!(harness.voter("a").status().raft.unwrap().voters.len(), 1);
+    assert_eq!(harness.raft("a").voters.len(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -87,16 +84,14 @@ async fn another_survivor_keeps_its_incarnation_and_becomes_a_voter_again() {
     let group = harness.voter("a").group();
     assert_eq!(names(&harness.view("a")), ["a", "b"]);
     assert_eq!(incarnation(&harness.view("a"), "b"), incarnation(&before, "b"));
-    harness.enter("b", group);
+    harness.open("b").enter(group).unwrap();
     harness.start("b").await;
     harness.wipe("c");
-    harness.open("c");
-    harness.bootstrap();
-    harness.start("c").await;
+    harness.start_new("c").await;
     harness.join("a", "c").await.unwrap();
     harness.settle_voters().await;
     harness.until_converged().await;
-    assert_eq!(harness.voter("b").status().raft.unwrap().voters.len(), 3);
+    assert_eq!(harness.raft("b").voters.len(), 3);
     assert_eq!(incarnation(&harness.view("c"), "b"), incarnation(&before, "b"));
 }
 
@@ -111,7 +106,6 @@ async fn a_node_that_never_voted_can_recover_the_cluster() {
         harness.stop(name).await;
         harness.wipe(name);
     }
-    harness.open("d");
     harness.recover("d", &before, &["d"]);
     harness.start("d").await;
     until("d leads", || harness.leader().is_some_and(|leader| leader == "d")).await;

@@ -1,0 +1,24 @@
+//! Commands and states for the tests of this crate.
+
+use protocol::wire::WIRE_VERSION;
+use protocol::{Copies, MembershipCommand, MembershipState, Rules};
+
+/// The command that begins the first generation.
+pub(crate) const fn begin_command(copies: Copies) -> MembershipCommand {
+    MembershipCommand::Begin { generation: 1, copies, protocol: WIRE_VERSION }
+}
+
+/// The command with which a process of that name joins.
+pub(crate) fn join_command(name: &str, start: u64) -> MembershipCommand {
+    let (name, address, zone) = (name.into(), "".into(), "z".into());
+    MembershipCommand::Join { name, address, zone, start, version: WIRE_VERSION }
+}
+
+/// The state after these commands, with log indexes from 1 on.
+pub(crate) fn state_after(slots: u16, commands: &[MembershipCommand]) -> MembershipState {
+    let mut state = MembershipState::new(slots, Rules::default());
+    for (command, index) in commands.iter().zip(1..) {
+        state.apply(index, command).unwrap();
+    }
+    state
+}
