@@ -36,7 +36,8 @@ const GOLDEN: &str = include_str!("golden.txt");
 const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/golden.txt");
 
 const GROUP: RaftGroup = RaftGroup { generation: 2, founder: RaftId(0x0123_4567_89ab_cdef) };
-const HEADER: RequestHeader = RequestHeader { group: GROUP, from: RaftId(1), to: RaftId(u64::MAX) };
+pub(crate) const HEADER: RequestHeader =
+    RequestHeader { group: GROUP, from: RaftId(1), to: RaftId(u64::MAX) };
 
 type RoundTripCheck = Box<dyn Fn(&[u8]) -> bool>;
 
@@ -161,7 +162,8 @@ fn bootstrap_states() -> Vec<(&'static str, BootstrapState)> {
     ]
 }
 
-fn messages() -> Vec<GoldenSample> {
+/// Messages of every kind, with their labels.
+pub(crate) fn messages() -> Vec<(String, MembershipMessage)> {
     let cluster_snapshot = ClusterSnapshot {
         group: GROUP,
         view: membership_state().view().clone(),
@@ -169,8 +171,8 @@ fn messages() -> Vec<GoldenSample> {
         voters_index: 7,
     };
     let mut messages = vec![
-        message_sample("message: no status", &MembershipMessage::NodeStatus(NodeStatus::default())),
-        message_sample("message: a snapshot, please", &MembershipMessage::SnapshotRequest),
+        ("no status".into(), MembershipMessage::NodeStatus(NodeStatus::default())),
+        ("a snapshot, please".into(), MembershipMessage::SnapshotRequest),
     ];
     for (label, bootstrap_state) in bootstrap_states() {
         let node_status = NodeStatus {
@@ -179,27 +181,18 @@ fn messages() -> Vec<GoldenSample> {
             suspects: [Incarnation(2), Incarnation(9)].into(),
             leads: true,
         };
-        messages.push(message_sample(
-            &format!("message: status, {label}"),
-            &MembershipMessage::NodeStatus(node_status),
-        ));
+        messages.push((format!("status, {label}"), MembershipMessage::NodeStatus(node_status)));
     }
-    messages.push(message_sample(
-        "message: a snapshot",
-        &MembershipMessage::ClusterSnapshot(Box::new(cluster_snapshot)),
-    ));
-    messages.push(message_sample(
-        "message: a question",
-        &MembershipMessage::Request { number: 300, request: vec![1, 2] },
-    ));
-    messages.push(message_sample(
-        "message: an answer",
-        &MembershipMessage::Response { number: 300, answer: vec![3] },
-    ));
+    messages.extend([
+        ("a snapshot".into(), MembershipMessage::ClusterSnapshot(Box::new(cluster_snapshot))),
+        ("a question".into(), MembershipMessage::Request { number: 300, request: vec![1, 2] }),
+        ("an answer".into(), MembershipMessage::Response { number: 300, answer: vec![3] }),
+    ]);
     messages
 }
 
-fn requests() -> Vec<GoldenSample> {
+/// Requests of every kind, with their labels.
+pub(crate) fn requests() -> Vec<(&'static str, RaftRequest)> {
     let append = |entries, leader_commit| {
         let (vote, prev_log_id) = (vote(), Some(log_id()));
         RaftRequest::Append(AppendEntriesRequest { vote, prev_log_id, entries, leader_commit })
@@ -216,10 +209,7 @@ fn requests() -> Vec<GoldenSample> {
             RaftRequest::Snapshot { vote, meta, membership_state: Box::new(membership_state()) },
         ),
     ];
-    let requests = requests.into_iter().chain(propose.map(|propose| ("decision", propose)));
-    requests
-        .map(|(label, request)| message_sample(&format!("request: {label}"), &(HEADER, request)))
-        .collect()
+    requests.into_iter().chain(propose.map(|propose| ("decision", propose))).collect()
 }
 
 fn responses() -> Vec<GoldenSample> {
@@ -290,16 +280,18 @@ fn records() -> Vec<GoldenSample> {
 
 /// All samples, with numbered labels.
 fn samples() -> Vec<GoldenSample> {
-    let mut samples = [messages(), requests(), responses(), records()].into_iter().flatten();
+    let request_sample =
+        |(label, request)| message_sample(&format!("request: {label}"), &(HEADER, request));
+    let requests = requests().into_iter().map(request_sample).collect();
+    let sample = |(label, message)| message_sample(&format!("message: {label}"), &message);
+    let messages = messages().into_iter().map(sample).collect();
     let mut numbers: BTreeMap<String, u32> = BTreeMap::new();
-    let numbered = std::iter::from_fn(|| {
-        let sample = samples.next()?;
+    let numbered = |sample: GoldenSample| {
         let number = numbers.entry(sample.label.clone()).or_default();
         *number += 1;
-        let label = format!("{} {number}", sample.label);
-        Some(GoldenSample { label, ..sample })
-    });
-    numbered.collect()
+        GoldenSample { label: format!("{} {number}", sample.label), ..sample }
+    };
+    [messages, requests, responses(), records()].into_iter().flatten().map(numbered).collect()
 }
 
 /// Tests rule frame-format (W1): the bytes change only together with their version.

@@ -144,55 +144,26 @@ impl MembershipMessage {
 
 #[cfg(test)]
 mod tests {
+    use protocol::Copies;
     use protocol::wire::WIRE_VERSION;
-    use protocol::{Copies, MembershipCommand, MembershipState, Rules};
 
     use super::*;
+    use crate::fixtures::{begin_command, join_command, state_after};
+    use crate::golden_tests::messages;
 
     const GROUP: RaftGroup = RaftGroup { generation: 1, founder: RaftId(7) };
 
     fn cluster_snapshot() -> ClusterSnapshot {
-        let mut membership_state = MembershipState::new(16, Rules::default());
-        let join = |name: &str| MembershipCommand::Join {
-            name: name.into(),
-            address: "127.0.0.1:7001".into(),
-            zone: "z".into(),
-            start: 5,
-            version: WIRE_VERSION,
-        };
-        let commands = [
-            MembershipCommand::Begin { generation: 1, copies: Copies::All, protocol: WIRE_VERSION },
-            join("a"),
-            join("b"),
-        ];
-        for (command, index) in commands.iter().zip(1..) {
-            membership_state.apply(index, command).unwrap();
-        }
+        let commands = [begin_command(Copies::All), join_command("a", 5), join_command("b", 5)];
+        let view = state_after(16, &commands).view().clone();
         let raft_node = RaftNode { name: "a".into(), zone: "z".into() };
         let voters = BTreeMap::from([(RaftId(7), raft_node)]);
-        ClusterSnapshot {
-            group: GROUP,
-            view: membership_state.view().clone(),
-            voters,
-            voters_index: 1,
-        }
+        ClusterSnapshot { group: GROUP, view, voters, voters_index: 1 }
     }
 
     #[test]
     fn messages_decode_unless_truncated_or_extended() {
-        let node_status = NodeStatus {
-            directory: Some((RaftId(u64::MAX), BootstrapState::Joined(GROUP))),
-            seen: Some(cluster_snapshot().version()),
-            suspects: [Incarnation(3)].into(),
-            leads: true,
-        };
-        for message in [
-            MembershipMessage::NodeStatus(node_status),
-            MembershipMessage::SnapshotRequest,
-            MembershipMessage::ClusterSnapshot(Box::new(cluster_snapshot())),
-            MembershipMessage::Request { number: 3, request: vec![1, 2] },
-            MembershipMessage::Response { number: 3, answer: Vec::new() },
-        ] {
+        for (_, message) in messages() {
             let bytes = message.to_bytes(WIRE_VERSION);
             assert_eq!(MembershipMessage::from_bytes(&bytes), Some(message));
             for length in 0..bytes.len() {
@@ -206,16 +177,14 @@ mod tests {
     fn an_unordered_cluster_snapshot_is_malformed() {
         assert!(cluster_snapshot().is_well_formed());
         let corruptions: [fn(&mut ClusterSnapshot); 8] = [
-            |cluster_snapshot| cluster_snapshot.view.generation = 0,
-            |cluster_snapshot| cluster_snapshot.view.members.reverse(),
-            |cluster_snapshot| {
-                cluster_snapshot.view.members.push(cluster_snapshot.view.members[1].clone());
-            },
-            |cluster_snapshot| cluster_snapshot.view.members[0].incarnation = None,
-            |cluster_snapshot| cluster_snapshot.view.members[0].incarnation = Some(Incarnation(4)),
-            |cluster_snapshot| cluster_snapshot.view.layouts.reverse(),
-            |cluster_snapshot| cluster_snapshot.view.layouts[0].epoch = 4,
-            |cluster_snapshot| cluster_snapshot.voters.clear(),
+            |snapshot| snapshot.view.generation = 0,
+            |snapshot| snapshot.view.members.reverse(),
+            |snapshot| snapshot.view.members.push(snapshot.view.members[1].clone()),
+            |snapshot| snapshot.view.members[0].incarnation = None,
+            |snapshot| snapshot.view.members[0].incarnation = Some(Incarnation(4)),
+            |snapshot| snapshot.view.layouts.reverse(),
+            |snapshot| snapshot.view.layouts[0].epoch = 4,
+            |snapshot| snapshot.voters.clear(),
         ];
         for (number, corrupt) in corruptions.iter().enumerate() {
             let mut cluster_snapshot = cluster_snapshot();

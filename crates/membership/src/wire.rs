@@ -125,79 +125,34 @@ pub(crate) fn version_of(bytes: &[u8]) -> u8 {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
     use std::num::NonZeroU16;
 
-    use openraft::{CommittedLeaderId, EntryPayload, Membership, StoredMembership};
     use proptest::prelude::*;
-    use protocol::{Copies, Rules};
+    use protocol::Copies;
 
     use super::*;
-    use crate::raft_types::{Entry, LogId, RaftNode};
+    use crate::fixtures::{begin_command, state_after};
+    use crate::golden_tests::{HEADER, requests};
 
-    fn header() -> RequestHeader {
-        let group = RaftGroup { generation: 1, founder: RaftId(u64::MAX) };
-        RequestHeader { group, from: RaftId(1), to: RaftId(2) }
-    }
-
-    fn requests() -> Vec<RaftRequest> {
-        let log_id = LogId { leader_id: CommittedLeaderId::new(3, RaftId(1)), index: 9 };
-        let raft_node = RaftNode { name: "n1".into(), zone: "z".into() };
-        let nodes = BTreeMap::from([(RaftId(1), raft_node)]);
-        let membership = Membership::new(vec![[RaftId(1)].into()], nodes);
-        let command = MembershipCommand::Resize { copies: Copies::Count(NonZeroU16::MIN) };
-        let payloads = [
-            EntryPayload::Blank,
-            EntryPayload::Normal(command.clone()),
-            EntryPayload::Membership(membership.clone()),
-        ];
-        let entries = payloads.into_iter().map(|payload| Entry { log_id, payload }).collect();
-        let vote = Vote::new_committed(3, RaftId(1));
-        let meta = SnapshotMeta {
-            last_log_id: Some(log_id),
-            last_membership: StoredMembership::new(Some(log_id), membership),
-            snapshot_id: "9".into(),
-        };
-        vec![
-            RaftRequest::Append(AppendEntriesRequest {
-                vote,
-                prev_log_id: Some(log_id),
-                entries,
-                leader_commit: None,
-            }),
-            RaftRequest::Vote(VoteRequest::new(vote, Some(log_id))),
-            RaftRequest::Snapshot {
-                vote,
-                meta,
-                membership_state: Box::new(MembershipState::new(16, Rules::default())),
-            },
-            RaftRequest::Propose { command, wait_ms: 5_000 },
-        ]
+    /// Decodes a request and encodes it again.
+    fn round_trip(bytes: &[u8]) -> Result<Vec<u8>, RequestRejection> {
+        let request: (RequestHeader, RaftRequest) = decode(bytes)?;
+        Ok(encode(version_of(bytes), &request))
     }
 
     #[test]
     fn messages_decode_unless_truncated_or_extended() {
-        for request in requests() {
-            let bytes = encode(WIRE_VERSION, &(header(), &request));
-            let (head, again): (RequestHeader, RaftRequest) = decode(&bytes).unwrap();
-            assert_eq!(
-                (head, encode(WIRE_VERSION, &(header(), &again))),
-                (header(), bytes.clone())
-            );
+        for (label, request) in requests() {
+            let bytes = encode(WIRE_VERSION, &(HEADER, request));
+            assert_eq!(round_trip(&bytes).as_ref(), Ok(&bytes), "{label}");
             for length in 0..bytes.len() {
-                assert!(decode::<(RequestHeader, RaftRequest)>(&bytes[..length]).is_err());
+                assert!(round_trip(&bytes[..length]).is_err());
             }
             let longer = [&bytes[..], &[0]].concat();
-            assert_eq!(
-                decode::<(RequestHeader, RaftRequest)>(&longer).err(),
-                Some(RequestRejection::Undecodable)
-            );
+            assert_eq!(round_trip(&longer), Err(RequestRejection::Undecodable));
             for version in [0, WIRE_VERSION_MIN - 1, WIRE_VERSION + 1] {
                 let other = [&[version], &bytes[1..]].concat();
-                assert_eq!(
-                    decode::<(RequestHeader, RaftRequest)>(&other).err(),
-                    Some(RequestRejection::UnsupportedVersion)
-                );
+                assert_eq!(round_trip(&other), Err(RequestRejection::UnsupportedVersion));
             }
         }
     }
@@ -207,13 +162,12 @@ mod tests {
     #[cfg(feature = "next")]
     #[test]
     fn new_fields_are_encoded_only_in_the_new_version() {
-        for request in requests() {
-            let encoded = |version| encode(version, &(header(), &request));
+        for (_, request) in requests() {
+            let encoded = |version| encode(version, &(HEADER, &request));
             let (before, after) = (encoded(WIRE_VERSION_MIN), encoded(WIRE_VERSION));
             assert_eq!(after.len(), before.len() + 1, "one extra field");
             for bytes in [before, after] {
-                assert!(decode::<(RequestHeader, RaftRequest)>(&bytes).is_ok());
-                assert_eq!(encode(version_of(&bytes), &(header(), &request)), bytes);
+                assert_eq!(round_trip(&bytes), Ok(bytes));
             }
         }
     }
@@ -234,10 +188,7 @@ mod tests {
     /// A large cluster during a transition, after all slots were lost once.
     #[test]
     fn the_snapshot_of_a_large_cluster_fits_a_message() {
-        let mut membership_state = MembershipState::new(4_096, Rules::default());
-        let copies = Copies::Count(NonZeroU16::MIN);
-        let mut commands =
-            vec![MembershipCommand::Begin { generation: 1, copies, protocol: WIRE_VERSION }];
+        let mut commands = vec![begin_command(Copies::Count(NonZeroU16::MIN))];
         let join = |name: String| {
             let (name, zone) = (name.as_str().into(), "a-zone-of-some-length".into());
             let address = "a-host-with-a-long.example.net:7001".into();
@@ -250,30 +201,24 @@ mod tests {
             accept_loss: true,
         });
         commands.extend((0..1_000).map(|n| join(format!("node-{n}-of-a-large-cluster"))));
-        for (command, index) in commands.iter().zip(1..) {
-            membership_state.apply(index, command).unwrap();
-        }
+        let membership_state = Box::new(state_after(4_096, &commands));
         assert_eq!(membership_state.view().losses.len(), 4_096);
         let meta = SnapshotMeta::default();
-        let request = RaftRequest::Snapshot {
-            vote: Vote::default(),
-            meta,
-            membership_state: Box::new(membership_state),
-        };
-        let bytes = encode(WIRE_VERSION, &(header(), &request));
+        let request = RaftRequest::Snapshot { vote: Vote::default(), meta, membership_state };
+        let bytes = encode(WIRE_VERSION, &(HEADER, &request));
         assert!(bytes.len() < MESSAGE_BYTES_MAX / 8, "{}", bytes.len());
         assert!(decode::<(RequestHeader, RaftRequest)>(&bytes).is_ok());
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+        #![proptest_config(ProptestConfig { cases: 1_000, failure_persistence: None, ..ProptestConfig::default() })]
 
         #[test]
         fn corrupted_bytes_are_decoded_or_rejected(
-            which in 0_usize..4,
+            which in 0..requests().len(),
             changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..8),
         ) {
-            let mut bytes = encode(WIRE_VERSION, &(header(), &requests()[which]));
+            let mut bytes = encode(WIRE_VERSION, &(HEADER, &requests()[which].1));
             for (at, byte) in changes {
                 let at = at.index(bytes.len());
                 bytes[at] = byte;

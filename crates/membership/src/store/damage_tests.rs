@@ -92,40 +92,22 @@ fn a_rolled_back_file_is_refused() {
 /// Damage that redb does not detect: valid pages with inconsistent content.
 #[test]
 fn inconsistent_records_are_refused() {
-    type Damage = fn(&RaftStore);
+    type Damage = fn(&mut Tables<'_>);
+    let swap: Damage = |t| {
+        let sealed = seal::seal(&seal::entry_tag(4), &entry(3, 4));
+        t.entries.insert(5, &*sealed).unwrap();
+    };
     let cases: [(Damage, &str); 6] = [
-        (
-            |store| corrupt(store, |t| drop(t.entries.remove(4).unwrap())),
-            "before index 5 are missing",
-        ),
-        (
-            |store| corrupt(store, |t| drop(t.entries.remove(3).unwrap())),
-            "before index 4 are missing",
-        ),
-        (
-            |store| corrupt(store, |t| t.entries.retain(|i, _| i < 4).unwrap()),
-            "ends before index 4",
-        ),
-        (
-            |store| corrupt(store, |t| t.put(VOTE, &Vote::new(2, RaftId(1))).unwrap()),
-            "older than the log",
-        ),
-        (|store| corrupt(store, |t| t.put(PURGED, &log_id(9, 9)).unwrap()), "ends before index 9"),
-        (
-            |store| {
-                corrupt(store, |t| {
-                    let sealed = seal::seal(&seal::entry_tag(4), &entry(3, 4));
-                    t.entries.insert(5, &*sealed).unwrap();
-                });
-            },
-            "record entry 5",
-        ),
+        (|t| drop(t.entries.remove(4).unwrap()), "before index 5 are missing"),
+        (|t| drop(t.entries.remove(3).unwrap()), "before index 4 are missing"),
+        (|t| t.entries.retain(|i, _| i < 4).unwrap(), "ends before index 4"),
+        (|t| t.put(VOTE, &Vote::new(2, RaftId(1))).unwrap(), "older than the log"),
+        (|t| t.put(PURGED, &log_id(9, 9)).unwrap(), "ends before index 9"),
+        (swap, "record entry 5"),
     ];
     for (operation, message) in cases {
         let (disk, _) = used_disk(false);
-        let store = open(&disk).unwrap();
-        operation(&store);
-        drop(store);
+        corrupt(&open(&disk).unwrap(), operation);
         let refused = open(&disk).err().unwrap().to_string();
         assert!(refused.contains(message), "{message}: {refused}");
         assert!(refused.contains("Move its directory away"), "{refused}");

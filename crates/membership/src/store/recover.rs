@@ -164,45 +164,41 @@ mod tests {
     use protocol::{Copies, MembershipCommand, Zone};
 
     use super::*;
+    use crate::fixtures::{begin_command, join_command, state_after};
+    use crate::raft_types::Entry;
     use crate::store::crash_tests::{StoredState, log_id, open};
     use crate::store::memory_disk::{DiskFault, MemoryDisk};
 
     const SLOTS: u16 = 16;
 
-    fn raft_node() -> RaftNode {
-        RaftNode { name: "n1".into(), zone: Zone::default() }
+    /// Recovers with these members, from this view if it is later than the log.
+    fn recover(
+        store: &RaftStore,
+        known: &View,
+        survivors: &[u64],
+    ) -> Result<RaftGroup, RecoverError> {
+        let survivors = survivors.iter().copied().map(Incarnation).collect();
+        store.recover(
+            &RaftNode { name: "n1".into(), zone: Zone::default() },
+            known,
+            SLOTS,
+            &survivors,
+        )
     }
 
     fn commands() -> Vec<MembershipCommand> {
-        let copies = Copies::Count(NonZeroU16::MIN);
-        let join = |name: &str| MembershipCommand::Join {
-            name: name.into(),
-            address: "".into(),
-            zone: Zone::default(),
-            start: 1,
-            version: protocol::wire::WIRE_VERSION,
-        };
-        let begin = MembershipCommand::Begin {
-            generation: 1,
-            copies,
-            protocol: protocol::wire::WIRE_VERSION,
-        };
-        vec![begin, join("n1"), join("n2"), join("n3"), join("n4")]
+        let joins = ["n1", "n2", "n3", "n4"].map(|name| join_command(name, 1));
+        [begin_command(Copies::Count(NonZeroU16::MIN))].into_iter().chain(joins).collect()
     }
 
-    fn entry(index: u64) -> crate::raft_types::Entry {
-        let command = commands()[index as usize - 1].clone();
-        let payload = EntryPayload::Normal(command);
-        crate::raft_types::Entry { log_id: log_id(1, index), payload }
+    fn entry(index: u64) -> Entry {
+        let payload = EntryPayload::Normal(commands().remove(index as usize - 1));
+        Entry { log_id: log_id(1, index), payload }
     }
 
     /// The view after this many commands.
     fn view(decided: usize) -> View {
-        let mut membership_state = MembershipState::new(SLOTS, Rules::default());
-        for (command, index) in commands().iter().take(decided).zip(1..) {
-            membership_state.apply(index, command).unwrap();
-        }
-        membership_state.view().clone()
+        state_after(SLOTS, &commands()[..decided]).view().clone()
     }
 
     /// A voter with five entries, four of them committed.
@@ -217,10 +213,6 @@ mod tests {
         store
     }
 
-    fn incarnations(incarnations: &[u64]) -> BTreeSet<Incarnation> {
-        incarnations.iter().map(|incarnation| Incarnation(*incarnation)).collect()
-    }
-
     /// The view in the stored snapshot.
     fn stored_view(store: &RaftStore) -> View {
         store.snapshot().unwrap().unwrap().membership_state.view().clone()
@@ -230,13 +222,7 @@ mod tests {
     fn a_survivor_continues_from_the_committed_state() {
         let store = survivor(&MemoryDisk::new(0));
         let before = store.identity();
-        let group = store.recover(
-            &raft_node(),
-            &View::fixed([], Copies::All),
-            SLOTS,
-            &incarnations(&[2, 3]),
-        );
-        let group = group.unwrap();
+        let group = recover(&store, &View::fixed([], Copies::All), &[2, 3]).unwrap();
         let identity = store.identity();
         assert_ne!(identity.raft_id, before.raft_id);
         assert_eq!(group, RaftGroup { generation: 2, founder: identity.raft_id });
@@ -252,9 +238,9 @@ mod tests {
     fn bound_unknown_entries() {
         let store = survivor(&MemoryDisk::new(0));
         let known_view = View { epoch: 70, ..view(3) };
-        store.recover(&raft_node(), &known_view, SLOTS, &incarnations(&[2])).unwrap();
+        recover(&store, &known_view, &[2]).unwrap();
         assert_eq!(stored_view(&store).epoch, 70 + UNKNOWN_ENTRIES_MAX);
-        let next = store.recover(&raft_node(), &view(3), SLOTS, &incarnations(&[2])).unwrap();
+        let next = recover(&store, &view(3), &[2]).unwrap();
         assert_eq!(next.generation, 3);
         assert_eq!(stored_view(&store).epoch, 70 + 2 * UNKNOWN_ENTRIES_MAX);
     }
@@ -266,8 +252,7 @@ mod tests {
             (survivor(&MemoryDisk::new(0)), "a voter that lags"),
             (open(&MemoryDisk::new(0)).unwrap(), "a node that never voted"),
         ] {
-            let group =
-                store.recover(&raft_node(), &known_view, SLOTS, &incarnations(&[5])).unwrap();
+            let group = recover(&store, &known_view, &[5]).unwrap();
             assert_eq!(group.generation, 2, "{what}");
             assert!(stored_view(&store).contains(Incarnation(5)), "{what}");
         }
@@ -277,12 +262,12 @@ mod tests {
     fn a_refused_recovery_changes_nothing() {
         let fixed = View::fixed(["n1".into()], Copies::All);
         let store = open(&MemoryDisk::new(0)).unwrap();
-        let nothing = store.recover(&raft_node(), &fixed, SLOTS, &incarnations(&[1]));
+        let nothing = recover(&store, &fixed, &[1]);
         assert!(matches!(nothing, Err(RecoverError::NoCluster)));
         let store = survivor(&MemoryDisk::new(0));
         let before = (store.identity(), StoredState::of(&store));
         for survivors in [&[][..], &[2, 5], &[99]] {
-            let refused = store.recover(&raft_node(), &fixed, SLOTS, &incarnations(survivors));
+            let refused = recover(&store, &fixed, survivors);
             assert!(matches!(refused, Err(RecoverError::Refused(_))), "{survivors:?}");
         }
         assert_eq!((store.identity(), StoredState::of(&store)), before);
@@ -307,7 +292,7 @@ mod tests {
     #[test]
     fn a_crash_leaves_the_old_directory_or_the_new_one() {
         let conversions: [fn(&RaftStore) -> bool; 2] = [
-            |store| store.recover(&raft_node(), &view(4), SLOTS, &incarnations(&[2])).is_ok(),
+            |store| recover(store, &view(4), &[2]).is_ok(),
             |store| store.enter(RaftGroup { generation: 2, founder: RaftId(9) }).is_ok(),
         ];
         for convert in conversions {

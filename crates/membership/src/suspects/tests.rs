@@ -69,12 +69,8 @@ fn run(
 /// The members removed within ten seconds of the same reports.
 fn removed(zones: &[&str], reports: Reports<'_>) -> Vec<u64> {
     let view = view_of(zones);
-    let mut suspects = SuspectTracker::new(POLICY);
-    suspects.handle_view(&view, 0);
-    let mut removed: Vec<u64> = run(&mut suspects, &view, reports, 0, 10_000)
-        .into_iter()
-        .map(|(_, incarnation)| incarnation)
-        .collect();
+    let removals = run(&mut fresh(&view), &view, reports, 0, 10_000);
+    let mut removed: Vec<u64> = removals.into_iter().map(|(_, incarnation)| incarnation).collect();
     removed.sort_unstable();
     removed
 }
@@ -148,18 +144,15 @@ fn bound_settle_ms() {
 #[test]
 fn bound_report_ms() {
     let view = view_of(&["z"; 5]);
-    let mut suspects = fresh(&view);
-    for reporter in [2, 4] {
-        suspects.handle_report(Incarnation(reporter), incarnations(&[3]), 0);
-    }
-    assert_eq!(run(&mut suspects, &view, &[], 0, POLICY.settle_ms + 5_000), []);
     // A longer validity would allow that, so it is capped at the settle time.
-    let mut suspects = SuspectTracker::new(RemovalPolicy { report_ms_max: 60_000, ..POLICY });
-    suspects.handle_view(&view, 0);
-    for reporter in [2, 4] {
-        suspects.handle_report(Incarnation(reporter), incarnations(&[3]), 0);
+    for report_ms_max in [POLICY.report_ms_max, 60_000] {
+        let mut suspects = SuspectTracker::new(RemovalPolicy { report_ms_max, ..POLICY });
+        suspects.handle_view(&view, 0);
+        for reporter in [2, 4] {
+            suspects.handle_report(Incarnation(reporter), incarnations(&[3]), 0);
+        }
+        assert_eq!(run(&mut suspects, &view, &[], 0, 59_000), []);
     }
-    assert_eq!(run(&mut suspects, &view, &[], 0, 59_000), []);
 }
 
 #[test]

@@ -109,10 +109,10 @@ impl DenialLog {
 
 #[cfg(test)]
 mod tests {
-    use protocol::wire::WIRE_VERSION;
     use protocol::{Copies, Member};
 
     use super::*;
+    use crate::fixtures::{begin_command, join_command};
 
     /// Members a and b with incarnations 2 and 3.
     fn view() -> View {
@@ -128,16 +128,6 @@ mod tests {
         RequestSender { name: name.into(), process: Ok(7) }
     }
 
-    fn join(name: &str, start: u64) -> MembershipCommand {
-        MembershipCommand::Join {
-            name: name.into(),
-            address: "".into(),
-            zone: "".into(),
-            start,
-            version: WIRE_VERSION,
-        }
-    }
-
     /// All commands about one member.
     fn member_commands(incarnation: Incarnation) -> [MembershipCommand; 4] {
         [
@@ -150,7 +140,7 @@ mod tests {
 
     fn cluster_commands() -> [MembershipCommand; 4] {
         [
-            MembershipCommand::Begin { generation: 1, copies: Copies::All, protocol: WIRE_VERSION },
+            begin_command(Copies::All),
             MembershipCommand::Resize { copies: Copies::All },
             MembershipCommand::Recover { generation: 2, survivors: [Incarnation(2)].into() },
             MembershipCommand::SetProtocol { version: u8::MAX },
@@ -172,9 +162,9 @@ mod tests {
         for command in member_commands(Incarnation(9)).into_iter().chain(cluster_commands()) {
             assert!(!is_allowed(command.clone(), "a"), "{command:?}");
         }
-        assert!(is_allowed(join("x", 7), "x"));
-        assert!(!is_allowed(join("a", 7), "x"), "under another name");
-        assert!(!is_allowed(join("x", 8), "x"), "with the start number of another process");
+        assert!(is_allowed(join_command("x", 7), "x"));
+        assert!(!is_allowed(join_command("a", 7), "x"), "under another name");
+        assert!(!is_allowed(join_command("x", 8), "x"), "with the start number of another process");
     }
 
     /// Tests rule voters-decide (V14).
@@ -183,7 +173,7 @@ mod tests {
         for command in member_commands(Incarnation(2))
             .into_iter()
             .chain(cluster_commands())
-            .chain([join("x", 1)])
+            .chain([join_command("x", 1)])
         {
             assert_eq!(check(&command, &sender("b"), &view(), true), Ok(()));
         }
@@ -195,17 +185,10 @@ mod tests {
         let why = AccessDenied::Quarantined;
         let sender = RequestSender { process: Err(why), ..sender("a") };
         for is_voter in [false, true] {
-            assert_eq!(check(&join("a", 7), &sender, &view(), is_voter), Err(why));
+            assert_eq!(check(&join_command("a", 7), &sender, &view(), is_voter), Err(why));
         }
-        assert_eq!(
-            check(
-                &MembershipCommand::Drain { incarnation: Incarnation(2) },
-                &sender,
-                &view(),
-                false
-            ),
-            Ok(())
-        );
+        let drain = MembershipCommand::Drain { incarnation: Incarnation(2) };
+        assert_eq!(check(&drain, &sender, &view(), false), Ok(()));
     }
 
     #[test]
