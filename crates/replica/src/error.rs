@@ -12,7 +12,7 @@ use crate::config::ConfigError;
 use crate::session::refresh_token::RefreshError;
 
 /// Result of the operations that a handler performs on a session.
-pub type Result<T> = std::result::Result<T, Error>;
+pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// Why a node did not start.
 #[derive(Error)]

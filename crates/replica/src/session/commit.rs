@@ -105,10 +105,7 @@ impl Session {
 
     /// Commits the changes selected by `keep` and discards the others. Returns the acknowledgements
     /// if anything was written.
-    pub(crate) async fn commit(
-        &self,
-        keep: Keep,
-    ) -> std::result::Result<Option<AckReport>, CommitError> {
+    pub(crate) async fn commit(&self, keep: Keep) -> Result<Option<AckReport>, CommitError> {
         let commit_lock = self.0.commit_lock.clone().lock_owned().await;
         let (is_dirty, keeps_id) = {
             let mut working = self.0.working.lock();
@@ -130,7 +127,7 @@ impl Session {
     }
 
     /// The caller holds the lock `commit_lock`.
-    async fn commit_locked(&self) -> std::result::Result<Option<AckReport>, CommitError> {
+    async fn commit_locked(&self) -> Result<Option<AckReport>, CommitError> {
         let changes = {
             let mut working = self.0.working.lock();
             if working.state == State::SignedOut {
@@ -149,7 +146,7 @@ impl Session {
 
     /// If the next commit continues the session under another id, first merges concurrent writes.
     /// Otherwise a role that was just revoked would be back.
-    async fn rebase_before_renewal(&self) -> std::result::Result<(), CommitError> {
+    async fn rebase_before_renewal(&self) -> Result<(), CommitError> {
         let (key, token) = {
             let working = self.0.working.lock();
             let is_renewing = working.state == State::Renewing && !working.is_unavailable;
@@ -170,10 +167,7 @@ impl Session {
         working.try_rebase(latest, &replica.shared.config.session().limits)
     }
 
-    async fn execute(
-        &self,
-        mut changes: Changes,
-    ) -> std::result::Result<Option<AckReport>, CommitError> {
+    async fn execute(&self, mut changes: Changes) -> Result<Option<AckReport>, CommitError> {
         let timer = CommitTimer::start(&self.0.replica.shared.driver.meters);
         if changes.end_others_of.is_some() {
             Box::pin(self.keep_refresh_token(&mut changes)).await;
@@ -270,7 +264,7 @@ impl Session {
         &self,
         key: SessionKey,
         changes: &mut Changes,
-    ) -> std::result::Result<AckReport, CommitError> {
+    ) -> Result<AckReport, CommitError> {
         let driver = &self.0.replica.shared.driver;
         let now = driver.clock.cluster_time();
         let level = self.ack_level();
@@ -284,7 +278,7 @@ impl Session {
     /// Creates a session, then ends the session that it replaces, if any, at the level `all`. The
     /// old id does not lead to the new one.
     // Rule login-rotates-id (D2).
-    async fn replace(&self, changes: &mut Changes) -> std::result::Result<AckReport, CommitError> {
+    async fn replace(&self, changes: &mut Changes) -> Result<AckReport, CommitError> {
         let working = &self.0.working;
         // A concurrent sign-in gives the browser another id. An id from this request would
         // overwrite it.
@@ -321,7 +315,7 @@ impl Session {
         &self,
         id: &SessionId,
         changes: &mut Changes,
-    ) -> std::result::Result<(SessionHeader, CommitReceipt), CommitError> {
+    ) -> Result<(SessionHeader, CommitReceipt), CommitError> {
         let replica = &self.0.replica.shared;
         let (section, level) = (replica.config.session(), self.ack_level());
         let idle = match &changes.user {
@@ -386,11 +380,7 @@ impl Session {
         drop(self.end_at(key, context, EndReason::Rotated));
     }
 
-    async fn end(
-        &self,
-        key: SessionKey,
-        changes: &Changes,
-    ) -> std::result::Result<AckReport, CommitError> {
+    async fn end(&self, key: SessionKey, changes: &Changes) -> Result<AckReport, CommitError> {
         let ended = self.end_at(key, changes.context.clone(), EndReason::Logout).await;
         let report = match into_receipt(ended) {
             Ok(acked) => acked.report,
@@ -427,7 +417,7 @@ impl<'a> CommitTimer<'a> {
         Self { meters, started: Instant::now(), counter: |set| &set.commits_unknown }
     }
 
-    fn stop(mut self, committed: &std::result::Result<AckReport, CommitError>) {
+    fn stop(mut self, committed: &Result<AckReport, CommitError>) {
         self.counter = match committed {
             Ok(report) if report.is_reached() => |set| &set.commits_ok,
             Ok(_) => |set| &set.commits_under_replicated,
@@ -450,9 +440,7 @@ impl Drop for CommitTimer<'_> {
     }
 }
 
-pub(crate) fn into_receipt(
-    outcome: CommitOutcome,
-) -> std::result::Result<CommitReceipt, CommitError> {
+pub(crate) fn into_receipt(outcome: CommitOutcome) -> Result<CommitReceipt, CommitError> {
     match outcome {
         CommitOutcome::Done(acked) => Ok(acked),
         CommitOutcome::Gone => Err(CommitError::Gone(None)),

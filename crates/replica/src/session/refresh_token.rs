@@ -62,7 +62,7 @@ impl fmt::Debug for RefreshToken {
 impl FromStr for RefreshToken {
     type Err = RefreshError;
 
-    fn from_str(text: &str) -> std::result::Result<Self, RefreshError> {
+    fn from_str(text: &str) -> Result<Self, RefreshError> {
         let mut parts = text.splitn(3, '.');
         let mut next = || parts.next().ok_or(RefreshError::Ended);
         let (key, secret, seen) = (next()?, next()?, next()?.to_owned());
@@ -287,7 +287,7 @@ impl Replica {
         key: SessionKey,
         data: &Data,
         next: &StoredRefreshToken,
-    ) -> std::result::Result<VersionVector, CommitError> {
+    ) -> Result<VersionVector, CommitError> {
         let expected = data.attributes.get(&name()).and_then(|attribute| attribute.since);
         let edit = Edit::CompareAndSet { name: name(), value: next.encode().into(), expected };
         let (context, level) = (data.version.clone(), self.shared.config.replication().ack);

@@ -43,7 +43,7 @@ impl fmt::Debug for SessionHandle {
 impl FromStr for SessionHandle {
     type Err = ParseHandleError;
 
-    fn from_str(text: &str) -> std::result::Result<Self, ParseHandleError> {
+    fn from_str(text: &str) -> Result<Self, ParseHandleError> {
         let bytes = URL_SAFE_NO_PAD.decode(text).ok().and_then(|bytes| bytes.try_into().ok());
         let key = bytes.map(SessionKey).filter(|key| !key.is_user());
         key.map(Self).ok_or(ParseHandleError)
@@ -110,10 +110,7 @@ impl Session {
     /// Ends all sessions of the user that began before this one, then any others that are known. If
     /// this one has ended too, ends all.
     // Rule sign-out-everywhere (D8).
-    pub(crate) async fn end_others(
-        &self,
-        user: &UserName,
-    ) -> std::result::Result<AckReport, CommitError> {
+    pub(crate) async fn end_others(&self, user: &UserName) -> Result<AckReport, CommitError> {
         let (own, time) = {
             let working = self.0.working.lock();
             let header = &working.data.header;
@@ -193,10 +190,7 @@ impl Replica {
         }
     }
 
-    pub(crate) async fn list(
-        &self,
-        user: &UserName,
-    ) -> std::result::Result<Vec<UserSession>, CommitError> {
+    pub(crate) async fn list(&self, user: &UserName) -> Result<Vec<UserSession>, CommitError> {
         let outcome = self.ask_owner(user.key(), Lifecycle::List).await;
         if let CommitOutcome::Sessions(sessions) = outcome {
             return Ok(sessions);
@@ -204,19 +198,12 @@ impl Replica {
         Err(into_receipt(outcome).err().unwrap_or(CommitError::Unknown))
     }
 
-    async fn end_before(
-        &self,
-        user: &UserName,
-        time: Time,
-    ) -> std::result::Result<AckReport, CommitError> {
+    async fn end_before(&self, user: &UserName, time: Time) -> Result<AckReport, CommitError> {
         Ok(into_receipt(self.ask_owner(user.key(), Lifecycle::EndAll(time)).await)?.report)
     }
 
     /// Ends a session; `None` if it has already ended.
-    pub(crate) async fn end_key(
-        &self,
-        key: SessionKey,
-    ) -> std::result::Result<Option<AckReport>, CommitError> {
+    pub(crate) async fn end_key(&self, key: SessionKey) -> Result<Option<AckReport>, CommitError> {
         match into_receipt(self.ask_owner(key, Lifecycle::End(EndReason::Forced)).await) {
             Ok(acked) => Ok(Some(acked.report)),
             Err(CommitError::Gone(_)) => Ok(None),
