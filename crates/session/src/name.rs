@@ -21,6 +21,16 @@ impl AttributeName {
         Self::try_from(name.into())
     }
 
+    /// A name that is known at compile time. It needs no allocation.
+    ///
+    /// # Panics
+    /// The name is empty or too long. In a constant this is a compile error.
+    #[must_use]
+    pub const fn from_static(name: &'static str) -> Self {
+        assert!(!name.is_empty() && name.len() <= NAME_BYTES_MAX, "a name must be 1 to 128 bytes");
+        Self(SmolStr::new_static(name))
+    }
+
     /// The name as text.
     #[must_use]
     pub fn as_str(&self) -> &str {

@@ -335,7 +335,7 @@ impl Session {
         let key = id.key();
         // First, because further edits may follow in another commit.
         let mark = self.0.replica.application.namespace.mark();
-        let renewed = AttributeName::new(RENEWED).expect("the name is short");
+        let renewed = AttributeName::from_static(RENEWED);
         // The attributes of the previous session may include this one.
         changes.edits.retain(|edit| *edit.name() != renewed);
         let limits = &section.limits;

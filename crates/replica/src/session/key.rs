@@ -6,8 +6,7 @@ use std::marker::PhantomData;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use session::{AttributeName, NAME_BYTES_MAX, NameError};
-use smol_str::SmolStr;
+use session::{AttributeName, NameError};
 use thiserror::Error;
 
 /// Encodes values of a type to the bytes that are replicated, and decodes them.
@@ -126,34 +125,11 @@ mod sealed {
     impl Sealed for super::Counter {}
 }
 
-/// An attribute name. Names known at compile time need no allocation.
-#[derive(Clone, Debug)]
-enum KeyName {
-    Fixed(&'static str),
-    Dynamic(AttributeName),
-}
-
-impl KeyName {
-    const fn fixed(name: &'static str) -> Self {
-        assert!(!name.is_empty() && name.len() <= NAME_BYTES_MAX, "a name must be 1 to 128 bytes");
-        Self::Fixed(name)
-    }
-
-    fn into_name(self) -> AttributeName {
-        match self {
-            Self::Fixed(name) => {
-                AttributeName::new(SmolStr::new_static(name)).expect("its length was checked")
-            }
-            Self::Dynamic(name) => name,
-        }
-    }
-}
-
 macro_rules! key {
     ($(#[$doc:meta])* $key:ident<T, C>) => {
         $(#[$doc])*
         pub struct $key<T, C = Json> {
-            name: KeyName,
+            name: AttributeName,
             of: PhantomData<fn() -> (T, C)>,
         }
 
@@ -172,8 +148,7 @@ macro_rules! key {
             /// # Errors
             /// The name is empty or longer than 128 bytes.
             pub fn named(name: impl AsRef<str>) -> Result<Self, NameError> {
-                let name = KeyName::Dynamic(AttributeName::new(name.as_ref())?);
-                Ok(Self { name, of: PhantomData })
+                Ok(Self { name: AttributeName::new(name.as_ref())?, of: PhantomData })
             }
         }
 
@@ -184,13 +159,13 @@ macro_rules! key {
             /// As for [`new`](Self::new).
             #[must_use]
             pub const fn with_codec(name: &'static str) -> Self {
-                Self { name: KeyName::fixed(name), of: PhantomData }
+                Self { name: AttributeName::from_static(name), of: PhantomData }
             }
         }
 
         impl<T, C> Key for $key<T, C> {
             fn into_name(self) -> AttributeName {
-                self.name.into_name()
+                self.name
             }
         }
 
@@ -202,7 +177,7 @@ macro_rules! key {
 
         impl<T, C> std::fmt::Debug for $key<T, C> {
             fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-                f.debug_tuple(stringify!($key)).field(&self.name.clone().into_name()).finish()
+                f.debug_tuple(stringify!($key)).field(&self.name).finish()
             }
         }
     };
@@ -233,7 +208,7 @@ key! {
 /// ```
 #[derive(Clone, Debug)]
 pub struct Counter {
-    name: KeyName,
+    name: AttributeName,
 }
 
 impl Counter {
@@ -243,7 +218,7 @@ impl Counter {
     /// The name is empty or longer than 128 bytes. In a constant this is a compile error.
     #[must_use]
     pub const fn new(name: &'static str) -> Self {
-        Self { name: KeyName::fixed(name) }
+        Self { name: AttributeName::from_static(name) }
     }
 
     /// A counter whose name is only known at run time.
@@ -251,13 +226,13 @@ impl Counter {
     /// # Errors
     /// The name is empty or longer than 128 bytes.
     pub fn named(name: impl AsRef<str>) -> Result<Self, NameError> {
-        Ok(Self { name: KeyName::Dynamic(AttributeName::new(name.as_ref())?) })
+        Ok(Self { name: AttributeName::new(name.as_ref())? })
     }
 }
 
 impl Key for Counter {
     fn into_name(self) -> AttributeName {
-        self.name.into_name()
+        self.name
     }
 }
 

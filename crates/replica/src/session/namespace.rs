@@ -65,7 +65,7 @@ impl Namespace {
 
     /// Marks a new session.
     pub(crate) fn mark(&self) -> Option<Edit> {
-        let name = AttributeName::new(NAMESPACE).expect("the name is short");
+        let name = AttributeName::from_static(NAMESPACE);
         (!self.0.is_empty()).then(|| Edit::SetRegister(name, self.0.as_bytes().into()))
     }
 

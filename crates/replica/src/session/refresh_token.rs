@@ -26,6 +26,8 @@ use crate::session::sign_in::{Lifetime, clamp_timeout_ms};
 use crate::session::system_time;
 use crate::session::users::SessionHandle;
 
+const TOKEN_ATTRIBUTE: AttributeName = AttributeName::from_static(REFRESH_TOKEN);
+
 /// A refresh token: give its [text](Self::secret) to one client only.
 ///
 /// Nodes store only a hash of it. It counts as a session of its user in
@@ -149,10 +151,6 @@ fn random() -> RefreshSecret {
     bytes
 }
 
-fn name() -> AttributeName {
-    AttributeName::new(REFRESH_TOKEN).expect("the name is short")
-}
-
 impl Replica {
     /// Creates a refresh token for a user who has just authenticated. It and its successors are
     /// valid for `lifetime`, at most 30 days. For browsers,
@@ -182,8 +180,8 @@ impl Replica {
         label: Option<EncodedValue>,
     ) -> Result<RefreshToken> {
         let driver = &self.shared.driver;
-        let mut edits = vec![Edit::SetRegister(name(), stored.encode().into())];
-        let label_name = AttributeName::new(LABEL)?;
+        let mut edits = vec![Edit::SetRegister(TOKEN_ATTRIBUTE, stored.encode().into())];
+        let label_name = AttributeName::from_static(LABEL);
         edits.extend(label.map(|label| Edit::SetRegister(label_name, label)));
         edits.extend(self.application.namespace.mark());
         let creation = Creation {
@@ -288,8 +286,9 @@ impl Replica {
         data: &Data,
         next: &StoredRefreshToken,
     ) -> Result<VersionVector, CommitError> {
-        let expected = data.attributes.get(&name()).and_then(|attribute| attribute.since);
-        let edit = Edit::CompareAndSet { name: name(), value: next.encode().into(), expected };
+        let expected = data.attributes.get(&TOKEN_ATTRIBUTE).and_then(|attribute| attribute.since);
+        let edit =
+            Edit::CompareAndSet { name: TOKEN_ATTRIBUTE, value: next.encode().into(), expected };
         let (context, level) = (data.version.clone(), self.shared.config.replication().ack);
         let commit = Commit { key, lifecycle: Lifecycle::Keep, context, edits: vec![edit], level };
         Ok(into_receipt(self.shared.driver.commit(commit).await)?.version)

@@ -33,18 +33,17 @@ pub(crate) struct BrowserToken {
     pub(crate) answer: Option<Option<(RefreshToken, SystemTime)>>,
 }
 
-fn started_by() -> AttributeName {
-    AttributeName::new(STARTED_BY).expect("the name is short")
-}
+/// Names the refresh token that started a session.
+const TOKEN_LINK: AttributeName = AttributeName::from_static(STARTED_BY);
 
 fn link_to_token(token: SessionKey) -> Edit {
-    Edit::SetRegister(started_by(), token.0.as_slice().into())
+    Edit::SetRegister(TOKEN_LINK, token.0.as_slice().into())
 }
 
 /// Makes a creation fail if the session exists, and sends it to the one node that can know.
 pub(super) fn start_once(edit: &mut Edit) {
     if let Edit::SetRegister(name, value) = edit
-        && *name == started_by()
+        && *name == TOKEN_LINK
     {
         let (name, value) = (name.clone(), value.clone());
         *edit = Edit::CompareAndSet { name, value, expected: None };
@@ -61,7 +60,7 @@ impl Session {
         });
         let edit = match &planned {
             Some(token) => link_to_token(token.key),
-            None => Edit::Remove(started_by()),
+            None => Edit::Remove(TOKEN_LINK),
         };
         let mut working = self.0.working.lock();
         let linked = working.edit(edit, limits);
@@ -77,7 +76,7 @@ impl Session {
     /// The other sessions of the user end, and with them the refresh token of this one. Plans a new
     /// one for the rest of its lifetime.
     pub(crate) async fn keep_refresh_token(&self, changes: &mut Changes) {
-        let names_token = |edit: &Edit| *edit.name() == started_by();
+        let names_token = |edit: &Edit| *edit.name() == TOKEN_LINK;
         if let Some(planned) = self.0.working.lock().browser_token.planned {
             // If a failed commit has planned it, the working copy still names the old token.
             changes.edits.retain(|edit| !names_token(edit));
