@@ -15,6 +15,7 @@ use tracing::Instrument as _;
 use crate::cluster::driver::{Creation, millis};
 use crate::error::{CommitError, Error, Result};
 use crate::limits::{SLOW_REQUEST, UPDATE_PAUSE_MAX, UPDATE_PAUSE_MIN};
+use crate::replica::Replica;
 use crate::session::Session;
 use crate::session::changes::{Changes, Id, Keep, State};
 use crate::session::finish_on_drop::FinishOnDrop;
@@ -291,17 +292,16 @@ impl Session {
         let (header, acked) = self.create(&id, changes).await?;
         let mut report = acked.report;
         if let Some(old) = &changes.id {
-            match into_receipt(
-                self.end_at(old.key(), changes.context.clone(), EndReason::Rotated).await,
-            ) {
-                Ok(ended) => report = worst_report(report, ended.report),
+            let ended = self.0.replica.end(old.key(), changes.context.clone(), EndReason::Rotated);
+            match ended.await.and_then(|ended| ended.ok_or(CommitError::Gone(None))) {
+                Ok(ended) => report = worst_report(report, ended),
                 // The new session is not a copy of the old one, so it may outlive it.
                 Err(CommitError::Gone(_)) if working.lock().is_unavailable => {}
                 Err(error) => {
                     // No client learns the id of the new session, so end it. The client keeps its
                     // old session, unless that was ended elsewhere, perhaps by a logout: a copy of
                     // it must not outlive the logout.
-                    let _ = self.end_at(id.key(), acked.version, EndReason::Rotated).await;
+                    let _ = self.0.replica.end(id.key(), acked.version, EndReason::Rotated).await;
                     return Err(error);
                 }
             }
@@ -377,31 +377,35 @@ impl Session {
     /// Ends the remains of a failed creation, whose id no client learns. Best effort: if a session
     /// stays, it is never used and expires.
     fn abandon(&self, key: SessionKey, context: VersionVector) {
-        drop(self.end_at(key, context, EndReason::Rotated));
+        drop(self.0.replica.end(key, context, EndReason::Rotated));
     }
 
     async fn end(&self, key: SessionKey, changes: &Changes) -> Result<AckReport, CommitError> {
-        let ended = self.end_at(key, changes.context.clone(), EndReason::Logout).await;
-        let report = match into_receipt(ended) {
-            Ok(acked) => acked.report,
-            // The session has already ended, which is the desired result.
-            Err(CommitError::Gone(_)) => AckReport::default(),
-            Err(error) => return Err(error),
-        };
+        let report = self.0.replica.end(key, changes.context.clone(), EndReason::Logout).await?;
         self.0.working.lock().note_end();
-        Ok(report)
+        Ok(report.unwrap_or_default())
     }
+}
 
-    /// Starts to end a session on all nodes at once, even if the returned future is dropped.
-    pub(super) fn end_at(
+impl Replica {
+    /// Starts to end a session on all nodes at once, even if the returned future is dropped. The
+    /// result is `None` if the session had already ended.
+    pub(crate) fn end(
         &self,
         key: SessionKey,
         context: VersionVector,
         reason: EndReason,
-    ) -> impl Future<Output = CommitOutcome> + use<> {
+    ) -> impl Future<Output = Result<Option<AckReport>, CommitError>> + use<> {
         let lifecycle = Lifecycle::End(reason);
         let commit = Commit { key, lifecycle, context, edits: Vec::new(), level: Ack::All };
-        self.0.replica.shared.driver.commit(commit)
+        let outcome = self.shared.driver.commit(commit);
+        async {
+            match into_receipt(outcome.await) {
+                Ok(acked) => Ok(Some(acked.report)),
+                Err(CommitError::Gone(_)) => Ok(None),
+                Err(error) => Err(error),
+            }
+        }
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use protocol::{Ack, Commit, CommitOutcome, LABEL, Lifecycle, OpenOutcome, REFRESH_TOKEN};
+use protocol::{AckReport, Commit, LABEL, Lifecycle, OpenOutcome, REFRESH_TOKEN};
 use session::{
     AttributeName, Edit, EditError, EncodedValue, EndReason, RefreshSecret, RefreshVerdict,
     Session as Data, SessionId, SessionKey, StoredRefreshToken, Time, UserName, VersionToken,
@@ -16,7 +16,7 @@ use session::{
 use thiserror::Error;
 
 use crate::cluster::driver::{Creation, millis};
-use crate::error::{CommitError, Error, OpenError, Result};
+use crate::error::{CommitError, OpenError, Result};
 use crate::limits::{REFRESH_GRACE, REFRESH_TRIES_MAX};
 use crate::replica::Replica;
 use crate::session::commit::into_receipt;
@@ -300,25 +300,17 @@ impl Replica {
     /// [`CommitError`]; call it again.
     pub async fn end_refresh_token(&self, token: &str) -> Result<()> {
         let Some(token) = self.verify_refresh_token(token) else { return Ok(()) };
-        match into_receipt(self.start_ending(&token).await) {
-            Ok(_) | Err(CommitError::Gone(_)) => Ok(()),
-            Err(error) => Err(Error::Commit(error)),
-        }
+        self.start_ending(&token).await?;
+        Ok(())
     }
 
     /// Starts to end it at once, even if the returned future is dropped.
     pub(crate) fn start_ending(
         &self,
         token: &RefreshToken,
-    ) -> impl Future<Output = CommitOutcome> + use<> {
+    ) -> impl Future<Output = Result<Option<AckReport>, CommitError>> + use<> {
         let seen = self.shared.keys.read().verify(token.key, &token.seen).unwrap_or_default();
-        self.shared.driver.commit(Commit {
-            key: token.key,
-            lifecycle: Lifecycle::End(EndReason::Logout),
-            context: seen.version,
-            edits: Vec::new(),
-            level: Ack::All,
-        })
+        self.end(token.key, seen.version, EndReason::Logout)
     }
 
     /// For access tokens, such as JWT, that are verified without a session: true if the refresh

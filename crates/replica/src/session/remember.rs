@@ -215,7 +215,7 @@ impl Session {
             }
         }
         if let Some(earlier) = earlier {
-            drop(self.end_at(earlier.key(), VersionVector::new(), EndReason::Rotated));
+            drop(replica.end(earlier.key(), VersionVector::new(), EndReason::Rotated));
         }
         Ok(())
     }

@@ -117,7 +117,7 @@ impl Session {
             let own = working.id.as_ref().filter(|_| header.user.as_ref() == Some(user));
             (own.map(Id::key), own.map_or(Time(u64::MAX), |_| header.created.hlc.time()))
         };
-        let replica = self.0.replica.clone();
+        let replica = &self.0.replica;
         let mut report = replica.end_before(user, time).await?;
         // The clock of another node may have been ahead when they began.
         for session in replica.list(user).await? {
@@ -161,14 +161,9 @@ impl Replica {
     /// # Errors
     /// As for [`end_all`](Self::end_all).
     pub async fn end_one(&self, user: &str, session: SessionHandle) -> Result<bool> {
-        let (SessionHandle(key), user) = (session, self.application.namespace.user(user)?);
         // Not the list, which hides a refresh token behind the session that it has just started.
-        let is_known = match self.load(key, None).await {
-            OpenOutcome::Session { session, .. } => session.header.user == Some(user),
-            OpenOutcome::Ended(_) | OpenOutcome::NotFound => false,
-            OpenOutcome::Unavailable => return Err(OpenError::Unavailable.into()),
-        };
-        Ok(is_known && self.end_key(key).await?.is_some())
+        let is_known = self.open_one(user, session).await?.is_some();
+        Ok(is_known && self.end_key(session.0).await?.is_some())
     }
 
     /// Opens another session of a user, for example to change a role in it at once. `None` if the
@@ -191,7 +186,7 @@ impl Replica {
     }
 
     pub(crate) async fn list(&self, user: &UserName) -> Result<Vec<UserSession>, CommitError> {
-        let outcome = self.ask_owner(user.key(), Lifecycle::List).await;
+        let outcome = self.ask_owner(user, Lifecycle::List).await;
         if let CommitOutcome::Sessions(sessions) = outcome {
             return Ok(sessions);
         }
@@ -199,20 +194,16 @@ impl Replica {
     }
 
     async fn end_before(&self, user: &UserName, time: Time) -> Result<AckReport, CommitError> {
-        Ok(into_receipt(self.ask_owner(user.key(), Lifecycle::EndAll(time)).await)?.report)
+        Ok(into_receipt(self.ask_owner(user, Lifecycle::EndAll(time)).await)?.report)
     }
 
     /// Ends a session; `None` if it has already ended.
     pub(crate) async fn end_key(&self, key: SessionKey) -> Result<Option<AckReport>, CommitError> {
-        match into_receipt(self.ask_owner(key, Lifecycle::End(EndReason::Forced)).await) {
-            Ok(acked) => Ok(Some(acked.report)),
-            Err(CommitError::Gone(_)) => Ok(None),
-            Err(error) => Err(error),
-        }
+        self.end(key, VersionVector::new(), EndReason::Forced).await
     }
 
-    async fn ask_owner(&self, key: SessionKey, lifecycle: Lifecycle) -> CommitOutcome {
-        let (context, edits, level) = (VersionVector::new(), Vec::new(), Ack::All);
+    async fn ask_owner(&self, user: &UserName, lifecycle: Lifecycle) -> CommitOutcome {
+        let (key, context, edits, level) = (user.key(), VersionVector::new(), Vec::new(), Ack::All);
         self.shared.driver.commit(Commit { key, lifecycle, context, edits, level }).await
     }
 }
