@@ -6,9 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use protocol::{OpenOutcome, Options, Rules};
-use session::{
-    EndReason, Incarnation, SKEW_MS_MAX, SessionId, TokenKeys, Tombstone, VersionVector,
-};
+use session::{EndReason, Incarnation, SKEW_MS_MAX, SessionId, TokenKeys, Tombstone};
 use tokio::sync::{mpsc, watch};
 use transport::{Endpoint, EndpointConfig, Identity, NodeName, PeerAddress, RevocationPaths};
 
@@ -147,58 +145,58 @@ impl Replica {
     /// old one ends as soon as its nodes are reachable.
     pub async fn open_for_login(&self, id: SessionId, token: Option<&str>) -> Session {
         let Self { shared, application } = self;
-        let key = id.key();
+        let (key, clock) = (id.key(), &shared.driver.clock);
         let verified = token.map(|text| shared.keys.read().verify(key, text));
         let token = verified.and_then(|verified| {
             // Rule ignore-bad-tokens (K4).
             verified.inspect_err(|_| shared.driver.meters.tokens_refused.count()).ok()
         });
-        let working = match shared.driver.open(key, token.clone()).await {
-            // The session belongs to another namespace. Do not report it as lost.
-            OpenOutcome::Session { session, .. }
-                if !application.namespace.has(&session.attributes) =>
-            {
-                self.without_session(None)
-            }
+        let mut seen = token.as_ref().map(|token| token.version.clone()).unwrap_or_default();
+        let mut working = match shared.driver.open(key, token.clone()).await {
             OpenOutcome::Session { session, lost } => {
-                let mut seen =
-                    token.as_ref().map_or_else(VersionVector::new, |t| t.version.clone());
+                if !application.namespace.has(&session.attributes) {
+                    // The session belongs to another namespace. Do not report it as lost.
+                    return self.new_session();
+                }
                 if !lost.is_empty() {
                     seen.retain(|incarnation| lost.get(incarnation).is_none());
                 }
-                WorkingCopy::opened(id, *session, seen, token)
+                WorkingCopy::new(*session, shared.config.session().limits)
             }
-            OpenOutcome::Ended(Tombstone { reason: EndReason::Rotated, .. })
-                if !application.rotated.lock().is_recent(key, shared.driver.clock.now()) =>
-            {
-                self.without_session(None)
+            OpenOutcome::Unavailable => {
+                let mut working = self.empty_copy();
+                (working.is_unavailable, working.context) = (true, seen.clone());
+                working
             }
-            OpenOutcome::Ended(tombstone) => self.without_session(Some(tombstone.reason)),
+            OpenOutcome::Ended(Tombstone { reason, .. }) => {
+                let is_forgotten = reason == EndReason::Rotated
+                    && !application.rotated.lock().is_recent(key, clock.now());
+                let session = self.new_session();
+                session.working().ended = (!is_forgotten).then_some(reason);
+                return session;
+            }
             OpenOutcome::NotFound => {
-                let latest = shared.driver.clock.cluster_time().plus(2 * SKEW_MS_MAX);
+                let latest = clock.cluster_time().plus(2 * SKEW_MS_MAX);
                 if token.is_some_and(|token| token.may_expire > latest) {
                     self.report_lost(key);
                 }
-                self.without_session(None)
-            }
-            OpenOutcome::Unavailable => {
-                let idle_ms = millis(shared.config.session().idle_timeout);
-                let now = shared.driver.clock.cluster_time();
-                WorkingCopy::unavailable(id, idle_ms, token, now)
+                return self.new_session();
             }
         };
+        working.seen.join(&seen);
+        (working.key, working.id, working.client_token) = (Some(key), Some(id), token);
         Session::new(self.clone(), working)
     }
 
     /// Returns a new session. Its first commit creates it.
     #[must_use]
     pub fn new_session(&self) -> Session {
-        Session::new(self.clone(), self.without_session(None))
+        Session::new(self.clone(), self.empty_copy())
     }
 
-    pub(crate) fn without_session(&self, ended: Option<EndReason>) -> WorkingCopy {
-        let idle_ms = millis(self.shared.config.session().idle_timeout);
-        WorkingCopy::without_session(ended, idle_ms, self.shared.driver.clock.cluster_time())
+    pub(crate) fn empty_copy(&self) -> WorkingCopy {
+        let (section, now) = (self.config().session(), self.shared.driver.clock.cluster_time());
+        WorkingCopy::empty(millis(section.idle_timeout), now, section.limits)
     }
 
     /// The name of this node.

@@ -27,12 +27,12 @@ impl Replica {
         lifetime: Duration,
         generate: impl FnOnce(IdPrefix) -> SessionId,
     ) -> Result<Session> {
-        let mut working = self.without_session(None);
+        let mut working = self.empty_copy();
         if let Some(user) = user {
             working.sign_in(self.application.namespace.user(user)?, SignIn::new());
         }
         working.next_id(|user| generate(self.shared.choose_prefix(user)));
-        let lifetime_ms = millis(lifetime).min(ABSOLUTE_TIMEOUT_MS_MAX);
-        Ok(Session::with_lifetime(self.clone(), working, lifetime_ms))
+        working.lifetime_ms_min = millis(lifetime).min(ABSOLUTE_TIMEOUT_MS_MAX);
+        Ok(Session::new(self.clone(), working))
     }
 }

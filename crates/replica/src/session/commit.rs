@@ -17,10 +17,10 @@ use crate::error::{CommitError, Error, Result};
 use crate::limits::{SLOW_REQUEST, UPDATE_PAUSE_MAX, UPDATE_PAUSE_MIN};
 use crate::replica::Replica;
 use crate::session::Session;
-use crate::session::changes::{Changes, Id, Keep, State};
 use crate::session::finish_on_drop::FinishOnDrop;
 use crate::session::key::{Codec, Register};
 use crate::session::remember::start_once;
+use crate::session::working_copy::{Changes, Keep, State};
 use crate::status::meters::{Meter, MeterSet, Meters};
 
 /// Maximum size of the attribute that marks a renewed session.
@@ -38,29 +38,32 @@ impl Session {
     /// they have not, and the next commit retries them. After other errors they are discarded. A
     /// sign-out is always retried.
     pub async fn save(&self) -> Result<AckReport> {
-        let report = self.commit(Keep::All).await?;
-        let opened = {
-            let working = self.0.working.lock();
-            working.id.as_ref().map(|id| (id.key(), working.token()))
-        };
-        let Some((key, token)) = opened else { return Ok(report.unwrap_or_default()) };
-        let opened = self.0.replica.load(key, token).await;
-        let limits = &self.0.replica.shared.config.session().limits;
-        let mut working = self.0.working.lock();
+        let report = self.commit(Keep::All).await?.unwrap_or_default();
+        let Some(opened) = self.reload().await else { return Ok(report) };
+        let mut working = self.working();
         // Changes that the handler requested meanwhile were meant for the session that it saw, even
         // if that has ended. The next commit reports it.
         if working.state == State::Open {
             match opened {
-                OpenOutcome::Session { session, .. } => working.rebase(*session, limits),
+                OpenOutcome::Session { session, .. } => working.rebase(*session),
                 OpenOutcome::Ended(tombstone) => {
-                    let now = self.0.replica.shared.driver.clock.cluster_time();
-                    working.note_ended_elsewhere(tombstone.reason, now, limits);
+                    let now = self.driver().clock.cluster_time();
+                    working.note_ended_elsewhere(tombstone.reason, now);
                 }
                 // Keep the present copy.
                 OpenOutcome::NotFound | OpenOutcome::Unavailable => {}
             }
         }
-        Ok(report.unwrap_or_default())
+        Ok(report)
+    }
+
+    /// Loads the current state of this session; `None` if it does not exist.
+    async fn reload(&self) -> Option<OpenOutcome> {
+        let (key, token) = {
+            let working = self.working();
+            (working.key?, working.token())
+        };
+        Some(self.0.replica.load(key, token).await)
     }
 
     /// Replaces the value of a register by the result of `change`, and saves it. If another request
@@ -109,9 +112,9 @@ impl Session {
     pub(crate) async fn commit(&self, keep: Keep) -> Result<Option<AckReport>, CommitError> {
         let commit_lock = self.0.commit_lock.clone().lock_owned().await;
         let (is_dirty, keeps_id) = {
-            let mut working = self.0.working.lock();
+            let mut working = self.working();
             working.keep(keep);
-            (working.is_dirty(), working.id.is_some() && working.state == State::Open)
+            (working.is_dirty(), working.key.is_some() && working.state == State::Open)
         };
         if keeps_id || !is_dirty {
             return self.commit_locked().await;
@@ -130,7 +133,7 @@ impl Session {
     /// The caller holds the lock `commit_lock`.
     async fn commit_locked(&self) -> Result<Option<AckReport>, CommitError> {
         let changes = {
-            let mut working = self.0.working.lock();
+            let mut working = self.working();
             if working.state == State::SignedOut {
                 working.browser_token.end(&self.0.replica);
             }
@@ -148,78 +151,72 @@ impl Session {
     /// If the next commit continues the session under another id, first merges concurrent writes.
     /// Otherwise a role that was just revoked would be back.
     async fn rebase_before_renewal(&self) -> Result<(), CommitError> {
-        let (key, token) = {
-            let working = self.0.working.lock();
-            let is_renewing = working.state == State::Renewing && !working.is_unavailable;
-            let Some(id) = working.id.as_ref().filter(|_| is_renewing) else { return Ok(()) };
-            (id.key(), working.token())
-        };
-        let replica = &self.0.replica;
-        let latest = match replica.load(key, token).await {
-            OpenOutcome::Session { session, .. } => *session,
-            OpenOutcome::Unavailable => return Err(CommitError::Unavailable),
+        if !self.is_available() || self.working().state != State::Renewing {
+            return Ok(());
+        }
+        let latest = match self.reload().await {
+            Some(OpenOutcome::Session { session, .. }) => *session,
+            Some(OpenOutcome::Unavailable) => return Err(CommitError::Unavailable),
             // The commit reports it.
-            OpenOutcome::Ended(_) | OpenOutcome::NotFound => return Ok(()),
+            Some(OpenOutcome::Ended(_) | OpenOutcome::NotFound) | None => return Ok(()),
         };
-        let mut working = self.0.working.lock();
+        let mut working = self.working();
         if latest.version == working.context || working.state != State::Renewing {
             return Ok(());
         }
-        working.try_rebase(latest, &replica.shared.config.session().limits)
+        working.try_rebase(latest)
     }
 
     async fn execute(&self, mut changes: Changes) -> Result<Option<AckReport>, CommitError> {
-        let timer = CommitTimer::start(&self.0.replica.shared.driver.meters);
+        let timer = CommitTimer::start(&self.driver().meters);
         if changes.end_others_of.is_some() {
             Box::pin(self.keep_refresh_token(&mut changes)).await;
         }
-        let committed = match &changes.id {
-            Some(id) if changes.state == State::Open => self.write(id.key(), &mut changes).await,
-            Some(id) if changes.state == State::SignedOut => self.end(id.key(), &changes).await,
+        let committed = match (&changes.state, changes.key) {
+            (State::Open, Some(key)) => self.write(key, &mut changes).await,
+            (State::SignedOut, Some(key)) => self.end(key, &changes).await,
             // Only the other sessions of the user are left to end.
-            None if changes.state == State::SignedOut => Ok(AckReport::default()),
-            // Large, and only for sign-ins.
-            Some(_) | None => Box::pin(self.replace(&mut changes)).await,
+            (State::SignedOut, None) => Ok(AckReport::default()),
+            // Boxed: this future is large and rarely needed.
+            (State::Open, None) | (State::SigningIn { .. } | State::Renewing, _) => {
+                Box::pin(self.replace(&mut changes)).await
+            }
         };
         timer.stop(&committed);
-        match committed {
-            Ok(report) => {
-                let is_new = changes.state != State::Open || changes.id.is_none();
-                if is_new {
-                    self.end_refresh_token(&changes);
-                }
-                let others = match &changes.end_others_of {
-                    Some(user) => Box::pin(self.end_others(user)).await,
-                    None => Ok(report),
-                };
-                if is_new {
-                    self.create_refresh_token(&changes).await;
-                }
-                let report = worst_report(report, others?);
-                let mut working = self.0.working.lock();
-                working.end_others_of = None;
-                working.report =
-                    Some(working.report.map_or(report, |other| worst_report(other, report)));
-                Ok(Some(report))
-            }
+        let report = match committed {
+            Ok(report) => report,
             Err(error) => {
-                let fresh_id = changes.promised_id.as_ref();
-                let fresh_id =
-                    fresh_id.map(|_| self.0.replica.shared.generate_id(changes.user.as_ref()));
-                let limits = &self.0.replica.shared.config.session().limits;
-                self.0.working.lock().note_failure(changes, &error, fresh_id, limits);
-                Err(error)
+                let generate = |_| self.0.replica.shared.generate_id(changes.user.as_ref());
+                let fresh_id = changes.promised_id.as_ref().map(generate);
+                self.working().note_failure(changes, &error, fresh_id);
+                return Err(error);
             }
+        };
+        let is_new = changes.state != State::Open || changes.key.is_none();
+        if is_new {
+            self.end_refresh_token(&changes);
         }
+        let others = match &changes.end_others_of {
+            Some(user) => Box::pin(self.end_others(user)).await,
+            None => Ok(report),
+        };
+        if is_new {
+            self.create_refresh_token(&changes).await;
+        }
+        let report = worst_report(report, others?);
+        let mut working = self.working();
+        working.end_others_of = None;
+        working.report = Some(working.report.map_or(report, |other| worst_report(other, report)));
+        Ok(Some(report))
     }
 
     /// Records the time of use once while the request still runs, if it takes long. Otherwise only
     /// its end would count, which may come too late.
     pub(crate) fn touch_if_slow(&self) {
-        let now = self.0.replica.shared.driver.clock.cluster_time();
+        let now = self.driver().clock.cluster_time();
         let needs_touch = {
-            let working = self.0.working.lock();
-            working.id.is_some() && working.data.needs_touch(now)
+            let working = self.working();
+            working.key.is_some() && working.data.needs_touch(now)
         };
         if needs_touch {
             let session = Arc::downgrade(&self.0);
@@ -233,31 +230,24 @@ impl Session {
     /// Records the time of use, at intervals. It does not wait for the touch, and ignores a session
     /// that has ended meanwhile.
     fn touch(&self) {
-        let driver = &self.0.replica.shared.driver;
+        let driver = self.driver();
         let now = driver.clock.cluster_time();
         let (key, context) = {
-            let working = self.0.working.lock();
+            let working = self.working();
             let prolongs = working.prolongs && !working.is_unavailable;
             let needs_touch = prolongs && working.data.needs_touch(now);
-            let Some(id) = working.id.as_ref().filter(|_| needs_touch) else {
-                return;
-            };
-            (id.key(), working.context.clone())
+            let Some(key) = working.key.filter(|_| needs_touch) else { return };
+            (key, working.context.clone())
         };
-        let commit = Commit {
-            key,
-            lifecycle: Lifecycle::Keep,
-            context,
-            edits: Vec::new(),
-            level: Ack::Local,
-        };
+        let (lifecycle, level) = (Lifecycle::Keep, Ack::Local);
+        let commit = Commit { key, lifecycle, context, edits: Vec::new(), level };
         if driver.commit_detached(commit) {
-            self.0.working.lock().data.last_access = now;
+            self.working().data.last_access = now;
         }
     }
 
     fn ack_level(&self) -> Ack {
-        let own = self.0.working.lock().ack_level;
+        let own = self.working().ack_level;
         own.unwrap_or_else(|| self.0.replica.shared.config.replication().ack)
     }
 
@@ -266,13 +256,13 @@ impl Session {
         key: SessionKey,
         changes: &mut Changes,
     ) -> Result<AckReport, CommitError> {
-        let driver = &self.0.replica.shared.driver;
+        let driver = self.driver();
         let now = driver.clock.cluster_time();
         let level = self.ack_level();
         let (context, edits) = (changes.context.clone(), std::mem::take(&mut changes.edits));
         let commit = Commit { key, lifecycle: Lifecycle::Keep, context, edits, level };
         let acked = into_receipt(driver.commit(commit).await)?;
-        self.0.working.lock().note_write(&acked, now);
+        self.working().note_write(&acked, now);
         Ok(acked.report)
     }
 
@@ -280,23 +270,22 @@ impl Session {
     /// old id does not lead to the new one.
     // Rule login-rotates-id (D2).
     async fn replace(&self, changes: &mut Changes) -> Result<AckReport, CommitError> {
-        let working = &self.0.working;
         // A concurrent sign-in gives the browser another id. An id from this request would
         // overwrite it.
         let rotated = Some(EndReason::Rotated);
-        if changes.state == State::Open && working.lock().ended == rotated {
+        if changes.state == State::Open && self.working().ended == rotated {
             return Err(CommitError::Gone(rotated));
         }
         let generate = || self.0.replica.shared.generate_id(changes.user.as_ref());
         let id = changes.promised_id.clone().unwrap_or_else(generate);
         let (header, acked) = self.create(&id, changes).await?;
         let mut report = acked.report;
-        if let Some(old) = &changes.id {
-            let ended = self.0.replica.end(old.key(), changes.context.clone(), EndReason::Rotated);
+        if let Some(old) = changes.key {
+            let ended = self.0.replica.end(old, changes.context.clone(), EndReason::Rotated);
             match ended.await.and_then(|ended| ended.ok_or(CommitError::Gone(None))) {
                 Ok(ended) => report = worst_report(report, ended),
                 // The new session is not a copy of the old one, so it may outlive it.
-                Err(CommitError::Gone(_)) if working.lock().is_unavailable => {}
+                Err(CommitError::Gone(_)) if self.working().is_unavailable => {}
                 Err(error) => {
                     // No client learns the id of the new session, so end it. The client keeps its
                     // old session, unless that was ended elsewhere, perhaps by a logout: a copy of
@@ -306,7 +295,7 @@ impl Session {
                 }
             }
         }
-        working.lock().note_creation(&changes.state, id, header, acked);
+        self.working().note_creation(&changes.state, id, header, acked);
         Ok(report)
     }
 
@@ -325,12 +314,13 @@ impl Session {
         let absolute_ms =
             changes.lifetime.absolute_ms.unwrap_or_else(|| millis(section.absolute_timeout));
         let idle_ms = changes.lifetime.idle_ms.unwrap_or_else(|| millis(idle)).min(absolute_ms);
+        let lifetime_ms_min = self.working().lifetime_ms_min;
         let creation = Creation {
             user: changes.user.clone(),
-            absolute_ms: absolute_ms.max(self.0.lifetime_ms),
+            absolute_ms: absolute_ms.max(lifetime_ms_min),
             deadline: changes.deadline,
-            idle_ms: idle_ms.max(self.0.lifetime_ms),
-            replaces: changes.id.as_ref().filter(|_| changes.keeps_user).map(Id::key),
+            idle_ms: idle_ms.max(lifetime_ms_min),
+            replaces: changes.key.filter(|_| changes.keeps_user),
         };
         let key = id.key();
         // First, because further edits may follow in another commit.
@@ -341,14 +331,14 @@ impl Session {
         let limits = &section.limits;
         let is_renewal = changes.state == State::Renewing && {
             // A full session can be renewed too; only its event then counts as a sign-in.
-            let data = &self.0.working.lock().data;
+            let data = &self.working().data;
             data.attributes.len() < limits.attributes_max
                 && data.size_bytes() + RENEWED_BYTES <= limits.session_bytes_max
         };
         let renewal = is_renewal.then(|| Edit::SetRegister(renewed, "".into()));
         let mut edits: Vec<Edit> =
             mark.into_iter().chain(renewal).chain(std::mem::take(&mut changes.edits)).collect();
-        let is_starting = self.0.working.lock().browser_token.is_starting;
+        let is_starting = self.working().browser_token.is_starting;
         if is_starting {
             edits.iter_mut().for_each(start_once);
         }
@@ -382,7 +372,7 @@ impl Session {
 
     async fn end(&self, key: SessionKey, changes: &Changes) -> Result<AckReport, CommitError> {
         let report = self.0.replica.end(key, changes.context.clone(), EndReason::Logout).await?;
-        self.0.working.lock().note_end();
+        self.working().note_end();
         Ok(report.unwrap_or_default())
     }
 }

@@ -31,22 +31,19 @@ impl Session {
     /// A session that is replaced, at a sign-in or by [`renew`](Self::renew), ends too. If there is
     /// no session when the wait begins, it never completes.
     pub async fn until_ended(&self) -> Option<EndReason> {
-        let (named, user) = {
-            let working = self.0.working.lock();
-            let named = working.id.as_ref().map(|id| (id.key(), working.token()));
-            (named, working.data.header.user.clone())
+        let (key, token, user) = {
+            let working = self.working();
+            (working.key, working.token(), working.data.header.user.clone())
         };
-        let Some((key, token)) = named else { return std::future::pending().await };
+        let Some(key) = key else { return std::future::pending().await };
         let mut polls = tokio::time::interval(END_POLL_INTERVAL);
         polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             polls.tick().await;
-            if self.0.replica.shared.driver.has_live_copy(key)
-                || self.is_listed(key, user.as_ref()).await
-            {
+            if self.driver().has_live_copy(key) || self.is_listed(key, user.as_ref()).await {
                 continue;
             }
-            match self.0.replica.shared.driver.open(key, token.clone()).await {
+            match self.driver().open(key, token.clone()).await {
                 OpenOutcome::Ended(tombstone) => return Some(tombstone.reason),
                 OpenOutcome::NotFound => return None,
                 OpenOutcome::Session { .. } | OpenOutcome::Unavailable => {}
@@ -79,11 +76,10 @@ impl Session {
     /// True if the list of the user's sessions shows that the session is alive. On a node without a
     /// copy, this takes fewer bytes than opening it.
     async fn is_listed(&self, key: SessionKey, user: Option<&UserName>) -> bool {
-        let Some(user) = user.filter(|_| !self.0.replica.shared.driver.owns(key)) else {
+        let Some(user) = user.filter(|_| !self.driver().owns(key)) else {
             return false;
         };
-        let replica = self.0.replica.clone();
-        let listed = replica.list(user).await;
+        let listed = self.0.replica.list(user).await;
         listed.is_ok_and(|sessions| sessions.iter().any(|session| session.key == key))
     }
 }

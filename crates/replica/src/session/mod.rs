@@ -1,7 +1,7 @@
 //! The session handle: applications read and edit a session through it.
 
 mod adapter;
-pub(crate) mod changes;
+
 pub(crate) mod commit;
 mod ended;
 pub(crate) mod events;
@@ -21,16 +21,17 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use protocol::{Ack, NAMESPACE};
 use session::{
     AttributeKind, AttributeName, AttributeValue, Edit, EncodedValue, EndReason, SessionId, Time,
     UserName,
 };
 
+use crate::cluster::driver::Driver;
 use crate::error::{Error, OpenError, ReadError, Result, WriteError};
 use crate::replica::Replica;
-use crate::session::changes::Id;
+
 use crate::session::key::{Codec, Counter, IntoValue, Key, Register, Set};
 use crate::session::namespace::without_namespace;
 use crate::session::sign_in::{Attributes, PERSISTENT, SignIn};
@@ -48,22 +49,23 @@ pub struct Session(pub(crate) Arc<Inner>);
 
 pub(crate) struct Inner {
     pub(crate) replica: Replica,
-    pub(crate) working: Mutex<WorkingCopy>,
+    working: Mutex<WorkingCopy>,
     /// Held during a commit, so that commits run one after another.
-    pub(crate) commit_lock: Arc<tokio::sync::Mutex<()>>,
-    /// Minimum lifetime of a session created here, even if the configured
-    /// timeouts are shorter.
-    pub(crate) lifetime_ms: u64,
+    commit_lock: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Session {
     pub(crate) fn new(replica: Replica, working: WorkingCopy) -> Self {
-        Self::with_lifetime(replica, working, 0)
+        let (working, commit_lock) = (Mutex::new(working), Arc::default());
+        Self(Arc::new(Inner { replica, working, commit_lock }))
     }
 
-    fn with_lifetime(replica: Replica, working: WorkingCopy, lifetime_ms: u64) -> Self {
-        let (working, commit_lock) = (Mutex::new(working), Arc::default());
-        Self(Arc::new(Inner { replica, working, commit_lock, lifetime_ms }))
+    pub(crate) fn working(&self) -> MutexGuard<'_, WorkingCopy> {
+        self.0.working.lock()
+    }
+
+    fn driver(&self) -> &Arc<Driver> {
+        &self.0.replica.shared.driver
     }
 
     // --- reads ---
@@ -74,8 +76,8 @@ impl Session {
     /// The attribute is of another kind, or its value cannot be decoded to the key's type.
     pub fn get<T, C: Codec<T>>(&self, key: Register<T, C>) -> Result<Option<T>> {
         let name = key.into_name();
-        let working = self.0.working.lock();
-        let value = match working.content(&name) {
+        let working = self.working();
+        let value = match working.data.content(&name) {
             AttributeValue::Absent => return Ok(None),
             AttributeValue::Register(value) => value,
             other @ (AttributeValue::Counter(_) | AttributeValue::Set(_)) => {
@@ -92,7 +94,7 @@ impl Session {
     /// The attribute is of another kind.
     pub fn count(&self, counter: Counter) -> Result<i64> {
         let name = counter.into_name();
-        match self.0.working.lock().content(&name) {
+        match self.working().data.content(&name) {
             AttributeValue::Absent => Ok(0),
             AttributeValue::Counter(counter) => Ok(counter.value()),
             other @ (AttributeValue::Register(_) | AttributeValue::Set(_)) => {
@@ -126,7 +128,7 @@ impl Session {
     }
 
     fn elements(&self, name: &AttributeName) -> Result<Vec<EncodedValue>> {
-        match self.0.working.lock().content(name) {
+        match self.working().data.content(name) {
             AttributeValue::Absent => Ok(Vec::new()),
             AttributeValue::Set(set) => Ok(set.iter().cloned().collect()),
             other @ (AttributeValue::Register(_) | AttributeValue::Counter(_)) => {
@@ -139,7 +141,7 @@ impl Session {
     /// `replica.`: this crate sets them.
     #[must_use]
     pub fn names(&self) -> Vec<AttributeName> {
-        let working = self.0.working.lock();
+        let working = self.working();
         let names = working.data.present().map(|(name, _)| name);
         names.filter(|name| !name.as_str().starts_with(INTERNAL)).collect()
     }
@@ -172,7 +174,7 @@ impl Session {
         let old = self.get(key.clone())?;
         let name = key.into_name();
         let value = encode::<T, C>(&name, change(old))?;
-        let expected = self.0.working.lock().expected(&name);
+        let expected = self.working().expected(&name);
         self.edit(Edit::CompareAndSet { name, value, expected })
     }
 
@@ -229,8 +231,8 @@ impl Session {
             // It would move the session to another application.
             return Err(WriteError::Reserved.into());
         }
-        let limits = &self.0.replica.shared.config.session().limits;
-        Ok(self.0.working.lock().edit(edit, limits)?)
+
+        Ok(self.working().edit(edit)?)
     }
 
     // --- user ---
@@ -238,7 +240,7 @@ impl Session {
     /// The signed-in user; `None` for an anonymous session.
     #[must_use]
     pub fn user(&self) -> Option<UserName> {
-        self.0.working.lock().user().cloned().map(without_namespace)
+        self.working().user().cloned().map(without_namespace)
     }
 
     /// The signed-in user.
@@ -285,7 +287,7 @@ impl Session {
             return Err(OpenError::Unavailable.into());
         }
         let user = self.0.replica.application.namespace.user(user)?;
-        self.0.working.lock().sign_in(user.clone(), options);
+        self.working().sign_in(user.clone(), options);
         self.plan_refresh_token(&user, options);
         if options.is_persistent {
             self.set(PERSISTENT, true)
@@ -303,8 +305,8 @@ impl Session {
     /// How long the cookies of this session last; `None` if until the browser is closed.
     #[cfg(feature = "axum")]
     pub(crate) fn cookie_age(&self) -> Option<Duration> {
-        let now = self.0.replica.shared.driver.clock.cluster_time();
-        let left_ms = self.0.working.lock().data.header.hard_deadline.since(now);
+        let now = self.driver().clock.cluster_time();
+        let left_ms = self.working().data.header.hard_deadline.since(now);
         self.is_persistent().then(|| Duration::from_millis(left_ms))
     }
 
@@ -312,20 +314,20 @@ impl Session {
     /// after a privilege change. As with [`sign_in`](Self::sign_in), a session that ends elsewhere
     /// before the commit stays ended.
     pub fn renew(&self) {
-        self.0.working.lock().renew();
+        self.working().renew();
     }
 
     /// Ends all other sessions of the user, including sessions that this node does not know yet.
     /// This one gets a fresh id, as with [`renew`](Self::renew). Call it after a password change.
     /// It does nothing unless a user is signed in.
     pub fn sign_out_others(&self) {
-        self.0.working.lock().sign_out_others();
+        self.working().sign_out_others();
     }
 
     /// Signs the visitor out. The session and its content are deleted on all nodes and never come
     /// back (promise P3). The browser's cookies are cleared, even if no node knows the session.
     pub fn sign_out(&self) {
-        self.0.working.lock().sign_out();
+        self.working().sign_out();
     }
 
     /// This request does not keep the session alive. For pages that poll for updates:
@@ -333,20 +335,20 @@ impl Session {
     /// anyway. Call this before the handler waits for anything: after a second the request has
     /// counted.
     pub fn do_not_prolong(&self) {
-        self.0.working.lock().prolongs = false;
+        self.working().prolongs = false;
     }
 
     /// Discards all uncommitted changes of this request, including a sign-in or sign-out. Reads
     /// then see the session as it was before.
     pub fn discard(&self) {
-        self.0.working.lock().discard();
+        self.working().discard();
     }
 
     /// Sets how many nodes must acknowledge the later commits of this request, instead of
     /// `replication.ack`. With [`Ack::All`], every node serves the new data from then on, even to
     /// clients without a [token](Self::token).
     pub fn set_ack_level(&self, level: Ack) {
-        self.0.working.lock().ack_level = Some(level);
+        self.working().ack_level = Some(level);
     }
 
     // --- properties ---
@@ -354,7 +356,7 @@ impl Session {
     /// False before the first commit of a new session, and after the session has ended.
     #[must_use]
     pub fn exists(&self) -> bool {
-        self.0.working.lock().id.is_some()
+        self.working().key.is_some()
     }
 
     /// False if no reachable node has the session that the client named. The session then looks
@@ -363,47 +365,47 @@ impl Session {
     /// `LoginSession` return such a session.
     #[must_use]
     pub fn is_available(&self) -> bool {
-        !self.0.working.lock().is_unavailable
+        !self.working().is_unavailable
     }
 
     /// Why the session that the client named has ended; `None` if it has not ended, or no node
     /// knows.
     #[must_use]
     pub fn ended(&self) -> Option<EndReason> {
-        self.0.working.lock().ended
+        self.working().ended
     }
 
     /// When the session was created; `None` if it does not [exist](Self::exists).
     #[must_use]
     pub fn created(&self) -> Option<SystemTime> {
-        let working = self.0.working.lock();
-        working.id.as_ref().map(|_| system_time(working.data.header.created.hlc.time()))
+        let working = self.working();
+        working.key.map(|_| system_time(working.data.header.created.hlc.time()))
     }
 
     /// When the session expires if it is not used again; never later than its absolute timeout.
     /// `None` if it does not [exist](Self::exists). It may be served for a little longer.
     #[must_use]
     pub fn expires(&self) -> Option<SystemTime> {
-        let working = self.0.working.lock();
+        let working = self.working();
         let data = &working.data;
         let idle = data.last_access.plus(data.header.idle_ms);
-        working.id.as_ref().map(|_| system_time(idle.min(data.header.hard_deadline)))
+        working.key.map(|_| system_time(idle.min(data.header.hard_deadline)))
     }
 
     /// The secret session id, for programs without the web layer; `None` if the session does not
     /// [exist](Self::exists).
     #[must_use]
     pub fn id(&self) -> Option<SessionId> {
-        self.0.working.lock().id.as_ref().and_then(Id::secret).cloned()
+        self.working().id.clone()
     }
 
     /// The signed version token. The client must send it with its next request to read its own
     /// writes.
     #[must_use]
     pub fn token(&self) -> Option<String> {
-        let working = self.0.working.lock();
-        let (id, token) = (working.id.as_ref()?, working.token()?);
-        Some(self.0.replica.shared.keys.read().sign(id.key(), &token))
+        let working = self.working();
+
+        Some(self.0.replica.shared.keys.read().sign(working.key?, &working.token()?))
     }
 }
 
@@ -422,8 +424,7 @@ impl Drop for Inner {
 
 impl fmt::Debug for Session {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let working = self.0.working.lock();
-        f.debug_struct("Session").field("id", &working.id).finish_non_exhaustive()
+        f.debug_struct("Session").field("id", &self.id()).finish_non_exhaustive()
     }
 }
 

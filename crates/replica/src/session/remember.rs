@@ -7,14 +7,14 @@ use session::{AttributeName, Edit, EncodedValue, SessionKey, UserName};
 
 use crate::replica::Replica;
 use crate::session::Session;
-use crate::session::changes::{Changes, State};
 use crate::session::refresh_token::{NewToken, RefreshToken, lifetime_of};
 use crate::session::sign_in::SignIn;
+use crate::session::working_copy::{Changes, State};
 #[cfg(feature = "axum")]
 use {
     crate::error::{CommitError, Error, Result},
-    crate::session::changes::Keep,
     crate::session::refresh_token::Exchanged,
+    crate::session::working_copy::Keep,
     session::{EditError, EndReason, SessionId, VersionVector},
 };
 
@@ -53,7 +53,6 @@ pub(super) fn start_once(edit: &mut Edit) {
 impl Session {
     /// The next commit signs `user` in. Plans the refresh token of the new session, if it gets one.
     pub(crate) fn plan_refresh_token(&self, user: &UserName, options: SignIn) {
-        let limits = &self.0.replica.shared.config.session().limits;
         let planned = options.remember_ms.map(|valid_ms| {
             let key = self.0.replica.shared.generate_id(Some(user)).key();
             NewToken::new(key, valid_ms, options.lifetime)
@@ -62,8 +61,8 @@ impl Session {
             Some(token) => link_to_token(token.key),
             None => Edit::Remove(TOKEN_LINK),
         };
-        let mut working = self.0.working.lock();
-        let linked = working.edit(edit, limits);
+        let mut working = self.working();
+        let linked = working.edit(edit);
         working.browser_token.planned = planned.filter(|_| linked.is_ok());
         if let Some(token) = working.browser_token.planned {
             working.promise_id(token.session_id(user));
@@ -77,7 +76,7 @@ impl Session {
     /// one for the rest of its lifetime.
     pub(crate) async fn keep_refresh_token(&self, changes: &mut Changes) {
         let names_token = |edit: &Edit| *edit.name() == TOKEN_LINK;
-        if let Some(planned) = self.0.working.lock().browser_token.planned {
+        if let Some(planned) = self.working().browser_token.planned {
             // If a failed commit has planned it, the working copy still names the old token.
             changes.edits.retain(|edit| !names_token(edit));
             changes.edits.push(link_to_token(planned.key));
@@ -90,21 +89,21 @@ impl Session {
         let key = key.bytes().try_into().map(SessionKey);
         changes.edits.retain(|edit| !names_token(edit));
         let (Ok(key), Some(user)) = (key, &changes.user) else { return };
-        let driver = &self.0.replica.shared.driver;
+        let driver = self.driver();
         if let OpenOutcome::Session { session, .. } = self.0.replica.load(key, None).await {
             let valid_ms = session.header.hard_deadline.since(driver.clock.cluster_time());
             let key = self.0.replica.shared.generate_id(Some(user)).key();
             changes.edits.push(link_to_token(key));
             let planned = NewToken::new(key, valid_ms, lifetime_of(&session));
             changes.promised_id.get_or_insert_with(|| planned.session_id(user));
-            self.0.working.lock().browser_token.planned = Some(planned);
+            self.working().browser_token.planned = Some(planned);
         }
     }
 
     /// A commit has replaced the session. The old refresh token of the browser ends, unless it
     /// started the new session too.
     pub(crate) fn end_refresh_token(&self, changes: &Changes) {
-        let token = &mut self.0.working.lock().browser_token;
+        let token = &mut self.working().browser_token;
         let is_other = matches!(changes.state, State::SigningIn { .. }) || token.planned.is_some();
         if is_other && !token.is_starting {
             token.end(&self.0.replica);
@@ -115,7 +114,7 @@ impl Session {
     pub(crate) async fn create_refresh_token(&self, changes: &Changes) {
         let replica = &self.0.replica;
         let (planned, label) = {
-            let mut working = self.0.working.lock();
+            let mut working = self.working();
             let label = working.data.attributes.register(LABEL).map(EncodedValue::from);
             (working.browser_token.planned.take(), label)
         };
@@ -123,7 +122,7 @@ impl Session {
         match Box::pin(replica.store_refresh_token(planned, user, label)).await {
             Ok(token) => {
                 let answer = (token, SystemTime::now() + Duration::from_millis(planned.valid_ms));
-                self.0.working.lock().browser_token.answer = Some(Some(answer));
+                self.working().browser_token.answer = Some(Some(answer));
             }
             Err(error) => tracing::warn!("a visitor will not stay signed in: {error}"),
         }
@@ -147,13 +146,13 @@ impl BrowserToken {
 impl Session {
     /// Takes the refresh token that the browser sent. If nobody is signed in, signs its user in.
     pub(crate) async fn take_refresh_token(&self, text: &str) {
-        let replica = self.0.replica.clone();
+        let replica = &self.0.replica;
         let Some(token) = replica.verify_refresh_token(text) else {
-            self.0.working.lock().browser_token.answer = Some(None);
+            self.working().browser_token.answer = Some(None);
             return;
         };
         {
-            let mut working = self.0.working.lock();
+            let mut working = self.working();
             working.browser_token.present = Some(token.clone());
             // A parallel request has just given the browser new cookies.
             if working.is_unavailable || working.ended == Some(EndReason::Rotated) {
@@ -163,13 +162,13 @@ impl Session {
             if let Some(prefix) = user {
                 // The token of another user must not sign that user in later.
                 if prefix != token.handle().0.prefix() {
-                    working.browser_token.end(&replica);
+                    working.browser_token.end(replica);
                 }
                 return;
             }
         }
-        let signed_in = self.sign_in_again(&replica, token).await;
-        let mut working = self.0.working.lock();
+        let signed_in = self.sign_in_again(token).await;
+        let mut working = self.working();
         working.has_new_id = false;
         working.browser_token.is_starting = false;
         match signed_in {
@@ -188,21 +187,22 @@ impl Session {
         }
     }
 
-    async fn sign_in_again(&self, replica: &Replica, token: RefreshToken) -> Result<()> {
+    async fn sign_in_again(&self, token: RefreshToken) -> Result<()> {
+        let replica = &self.0.replica;
         let Exchanged { refreshed, id, lifetime, earlier } = replica.exchange(token).await?;
-        let limits = &self.0.replica.shared.config.session().limits;
+
         {
-            let browser = &mut self.0.working.lock().browser_token;
+            let browser = &mut self.working().browser_token;
             browser.present = Some(refreshed.token.clone());
             browser.answer = Some(Some((refreshed.token.clone(), refreshed.expires)));
             browser.is_starting = true;
         }
         // A parallel request may have started the session.
-        if !self.join_session(replica, &id).await {
+        if !self.join_session(&id).await {
             {
-                let mut working = self.0.working.lock();
+                let mut working = self.working();
                 working.sign_in(refreshed.user, SignIn { lifetime, ..SignIn::new() });
-                working.edit(link_to_token(refreshed.token.handle().0), limits)?;
+                working.edit(link_to_token(refreshed.token.handle().0))?;
                 working.promise_id(id.clone());
             }
             if let Some(label) = &refreshed.label {
@@ -210,7 +210,7 @@ impl Session {
             }
             match self.commit(Keep::All).await {
                 Err(CommitError::Refused(EditError::Changed(_)))
-                    if self.join_session(replica, &id).await => {}
+                    if self.join_session(&id).await => {}
                 committed => drop(committed?),
             }
         }
@@ -221,16 +221,14 @@ impl Session {
     }
 
     /// Continues with the session `id` if it exists.
-    async fn join_session(&self, replica: &Replica, id: &SessionId) -> bool {
-        let opened = replica.open_for_login(id.clone(), None).await;
+    async fn join_session(&self, id: &SessionId) -> bool {
+        let opened = self.0.replica.open_for_login(id.clone(), None).await;
         let is_alive = opened.is_signed_in();
         if is_alive {
-            let joined = replica.without_session(None);
-            let mut joined = std::mem::replace(&mut *opened.0.working.lock(), joined);
-            let mut working = self.0.working.lock();
-            std::mem::swap(&mut joined.browser_token, &mut working.browser_token);
-            joined.is_client_id_stale = true;
-            *working = joined;
+            let (working, joined) = (&mut *self.working(), &mut *opened.working());
+            std::mem::swap(working, joined);
+            working.browser_token = std::mem::take(&mut joined.browser_token);
+            working.is_client_id_stale = true;
         }
         is_alive
     }

@@ -100,7 +100,7 @@ impl Session {
     /// deadline. So this [renews](Self::renew) the session: it gets a fresh id, and keeps its user
     /// and attributes.
     pub fn set_idle_timeout(&self, timeout: Duration) {
-        let mut working = self.0.working.lock();
+        let mut working = self.working();
         working.renew();
         working.lifetime.idle_ms = Some(clamp_timeout_ms(timeout));
     }
@@ -108,7 +108,7 @@ impl Session {
     /// The session ends after this time from now, at most 30 days. Like
     /// [`set_idle_timeout`](Self::set_idle_timeout), this renews the session.
     pub fn set_absolute_timeout(&self, timeout: Duration) {
-        let mut working = self.0.working.lock();
+        let mut working = self.working();
         working.renew();
         working.lifetime.absolute_ms = Some(clamp_timeout_ms(timeout));
     }

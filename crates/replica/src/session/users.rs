@@ -12,7 +12,7 @@ use session::{EndReason, SessionKey, Time, UserName, VersionVector};
 
 use crate::error::{CommitError, OpenError, Result};
 use crate::replica::Replica;
-use crate::session::changes::Id;
+
 use crate::session::commit::{into_receipt, worst_report};
 use crate::session::key::{Codec as _, Json, Register};
 use crate::session::working_copy::WorkingCopy;
@@ -104,7 +104,7 @@ impl Session {
     /// Names this session in lists; `None` if it does not [exist](Self::exists).
     #[must_use]
     pub fn handle(&self) -> Option<SessionHandle> {
-        self.0.working.lock().id.as_ref().map(|id| SessionHandle(id.key()))
+        self.working().key.map(SessionHandle)
     }
 
     /// Ends all sessions of the user that began before this one, then any others that are known. If
@@ -112,10 +112,10 @@ impl Session {
     // Rule sign-out-everywhere (D8).
     pub(crate) async fn end_others(&self, user: &UserName) -> Result<AckReport, CommitError> {
         let (own, time) = {
-            let working = self.0.working.lock();
+            let working = self.working();
             let header = &working.data.header;
-            let own = working.id.as_ref().filter(|_| header.user.as_ref() == Some(user));
-            (own.map(Id::key), own.map_or(Time(u64::MAX), |_| header.created.hlc.time()))
+            let own = working.key.filter(|_| header.user.as_ref() == Some(user));
+            (own, own.map_or(Time(u64::MAX), |_| header.created.hlc.time()))
         };
         let replica = &self.0.replica;
         let mut report = replica.end_before(user, time).await?;
@@ -177,7 +177,11 @@ impl Replica {
         let (SessionHandle(key), user) = (session, self.application.namespace.user(user)?);
         match self.load(key, None).await {
             OpenOutcome::Session { session, .. } if session.header.user.as_ref() == Some(&user) => {
-                let working = WorkingCopy::opened_by_key(key, *session);
+                let mut working = WorkingCopy::new(*session, self.config().session().limits);
+                working.key = Some(key);
+                // No response can give its browser another id. Its next request may reach any node,
+                // and must find the edits there.
+                (working.is_answered, working.ack_level) = (true, Some(Ack::All));
                 Ok(Some(Session::new(self.clone(), working)))
             }
             OpenOutcome::Session { .. } | OpenOutcome::Ended(_) | OpenOutcome::NotFound => Ok(None),

@@ -7,13 +7,14 @@ use std::collections::BTreeMap;
 
 use protocol::{Ack, AckReport, CommitReceipt, limits::EDITS_MAX};
 use session::{
-    ABSOLUTE_TIMEOUT_MS_MAX, Attribute, AttributeName, AttributeValue, DeltaBody, Edit, EndReason,
-    HybridTime, Incarnation, Session as Data, SessionHeader, SessionId, SessionKey, SessionLimits,
-    Time, Timestamp, UserName, VersionToken, VersionVector, purge_after,
+    ABSOLUTE_TIMEOUT_MS_MAX, Attribute, AttributeName, DeltaBody, Edit, EndReason, HybridTime,
+    Incarnation, Session as Data, SessionHeader, SessionId, SessionKey, SessionLimits, Time,
+    Timestamp, UserName, VersionToken, VersionVector, purge_after,
 };
 
+pub(crate) use self::commits::{Changes, Keep};
 use crate::error::{CommitError, WriteError};
-use crate::session::changes::{Changes, Id, Keep, State};
+
 use crate::session::remember::BrowserToken;
 use crate::session::sign_in::{Attributes, Lifetime, SignIn};
 
@@ -21,10 +22,29 @@ use crate::session::sign_in::{Attributes, Lifetime, SignIn};
 /// ones.
 const DRAFT_WRITER: Incarnation = Incarnation(u64::MAX);
 
+/// What the next commit does with the session, besides writing the edits.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum State {
+    /// Keep the session. If there is none, the first edit creates it.
+    Open,
+    /// Replace it by a new session of this user.
+    SigningIn {
+        user: UserName,
+        /// True if the request had signed out before. The sign-out stays if the sign-in fails.
+        signs_out: bool,
+    },
+    /// Replace it by a new session with the same user and the same hard deadline.
+    Renewing,
+    /// End it; or this request has already ended it.
+    SignedOut,
+}
+
 /// The session of a request as its handler sees it.
 pub(crate) struct WorkingCopy {
     /// `None` before the first commit and after the session has ended.
-    pub(crate) id: Option<Id>,
+    pub(crate) key: Option<SessionKey>,
+    /// The secret id behind `key`. Also `None` if the session was opened by its handle.
+    pub(crate) id: Option<SessionId>,
     /// True if no reachable node has the session. It looks empty and can only be replaced or ended
     /// (rule D7).
     pub(crate) is_unavailable: bool,
@@ -36,6 +56,7 @@ pub(crate) struct WorkingCopy {
     pub(crate) state: State,
     /// The data that reads see.
     pub(crate) data: Data,
+    limits: SessionLimits,
     /// The versions that the client has seen, including this request (rule K1).
     pub(crate) seen: VersionVector,
     /// The version at which the request opened the session.
@@ -46,6 +67,8 @@ pub(crate) struct WorkingCopy {
     before: BTreeMap<AttributeName, Option<Attribute>>,
     /// The timeouts of the next session that this request creates.
     pub(super) lifetime: Lifetime,
+    /// Lower limit for both timeouts, for adapters.
+    pub(super) lifetime_ms_min: u64,
     /// False if this request does not count as a use of the session.
     pub(crate) prolongs: bool,
     pub(crate) browser_token: BrowserToken,
@@ -66,73 +89,38 @@ pub(crate) struct WorkingCopy {
 }
 
 impl WorkingCopy {
-    /// For a request without a session. `ended` says why the session that the client named has
-    /// ended.
-    pub(crate) fn without_session(ended: Option<EndReason>, idle_ms: u64, now: Time) -> Self {
-        let data = Data { version: VersionVector::new(), ..empty(idle_ms, now) };
-        Self { ended, ..Self::of(None, data, VersionVector::new(), None) }
-    }
-
-    /// For an opened session. `seen` is the version that its client had seen before.
-    pub(crate) fn opened(
-        id: SessionId,
-        data: Data,
-        mut seen: VersionVector,
-        client_token: Option<VersionToken>,
-    ) -> Self {
-        seen.join(&data.version);
-        Self::of(Some(Id::Secret(id)), data, seen, client_token)
-    }
-
-    /// For a session that another one of the same user has opened. No response can give its browser
-    /// another id. Its next request may reach any node, and must find the edits there.
-    pub(crate) fn opened_by_key(key: SessionKey, data: Data) -> Self {
-        let seen = data.version.clone();
-        let copy = Self::of(Some(Id::Key(key)), data, seen, None);
-        Self { is_answered: true, ack_level: Some(Ack::All), ..copy }
-    }
-
-    /// For a session that no reachable node has.
-    pub(crate) fn unavailable(
-        id: SessionId,
-        idle_ms: u64,
-        client_token: Option<VersionToken>,
-        now: Time,
-    ) -> Self {
-        let seen = client_token.as_ref().map(|token| token.version.clone()).unwrap_or_default();
-        let id = Some(Id::Secret(id));
-        let copy = Self::of(id, empty(idle_ms, now), seen.clone(), client_token);
-        Self { is_unavailable: true, context: seen, ..copy }
-    }
-
-    fn of(
-        id: Option<Id>,
-        data: Data,
-        seen: VersionVector,
-        client_token: Option<VersionToken>,
-    ) -> Self {
+    /// A copy of `data` that belongs to no session yet.
+    pub(crate) fn new(data: Data, limits: SessionLimits) -> Self {
         Self {
-            id,
+            key: None,
+            id: None,
             is_unavailable: false,
             promised_id: None,
             ended: None,
             state: State::Open,
             context: data.version.clone(),
+            seen: data.version.clone(),
             data,
-            seen,
+            limits,
             edits: Vec::new(),
             before: BTreeMap::new(),
             lifetime: Lifetime::default(),
+            lifetime_ms_min: 0,
             prolongs: true,
             browser_token: BrowserToken::default(),
             end_others_of: None,
             has_new_id: false,
-            client_token,
+            client_token: None,
             is_client_id_stale: false,
             ack_level: None,
             report: None,
             is_answered: false,
         }
+    }
+
+    /// An empty copy, for a request without a session.
+    pub(crate) fn empty(idle_ms: u64, now: Time, limits: SessionLimits) -> Self {
+        Self::new(empty_data(idle_ms, now), limits)
     }
 
     // --- reads ---
@@ -146,13 +134,9 @@ impl WorkingCopy {
         }
     }
 
-    pub(crate) fn content(&self, name: &AttributeName) -> AttributeValue {
-        self.data.content(name)
-    }
-
     // Rule token-is-version (K1).
     pub(crate) fn token(&self) -> Option<VersionToken> {
-        self.id.as_ref()?;
+        self.key?;
         if self.is_unavailable {
             return self.client_token.clone();
         }
@@ -173,17 +157,17 @@ impl WorkingCopy {
         match self.state {
             _ if self.end_others_of.is_some() => true,
             State::Open => {
-                !self.edits.is_empty() || (self.id.is_none() && self.promised_id.is_some())
+                !self.edits.is_empty() || (self.key.is_none() && self.promised_id.is_some())
             }
             State::SigningIn { .. } | State::Renewing => true,
-            State::SignedOut => self.id.is_some(),
+            State::SignedOut => self.key.is_some(),
         }
     }
 
     // --- edits ---
 
     /// Applies an edit to the working copy. The next commit writes it, unless it changes nothing.
-    pub(crate) fn edit(&mut self, edit: Edit, limits: &SessionLimits) -> Result<(), WriteError> {
+    pub(crate) fn edit(&mut self, edit: Edit) -> Result<(), WriteError> {
         if self.state == State::SignedOut {
             return Err(WriteError::SignedOut);
         }
@@ -192,7 +176,7 @@ impl WorkingCopy {
         }
         let is_first = !self.before.contains_key(edit.name());
         let before = is_first.then(|| self.data.attributes.get(edit.name()));
-        if self.apply(&edit, limits)? {
+        if self.apply(&edit)? {
             self.before.extend(before.map(|before| (edit.name().clone(), before)));
             self.record(edit);
         }
@@ -200,7 +184,7 @@ impl WorkingCopy {
     }
 
     /// Applies an edit to the data; false if it changes nothing.
-    fn apply(&mut self, edit: &Edit, limits: &SessionLimits) -> Result<bool, session::EditError> {
+    fn apply(&mut self, edit: &Edit) -> Result<bool, session::EditError> {
         // The committing node checks for concurrent writes.
         let plain = match edit {
             Edit::CompareAndSet { name, value, .. } => {
@@ -216,8 +200,8 @@ impl WorkingCopy {
         let stamp = Timestamp { hlc: self.data.version.newest().next(), incarnation: DRAFT_WRITER };
         let (edits, context) = (std::slice::from_ref(plain), &self.data.version);
         // The delta needs a key, but never leaves this function.
-        let key = session::SessionKey([0; session::SessionKey::BYTES]);
-        let Some(delta) = self.data.make_delta(key, edits, context, stamp, limits)? else {
+        let key = SessionKey([0; SessionKey::BYTES]);
+        let Some(delta) = self.data.make_delta(key, edits, context, stamp, &self.limits)? else {
             return Ok(false);
         };
         if let DeltaBody::Fragment(change) = delta.body {
@@ -263,12 +247,14 @@ impl WorkingCopy {
     /// Ends all other sessions of the user. This one gets a fresh id.
     pub(crate) fn sign_out_others(&mut self) {
         self.end_others_of = self.user().cloned();
-        self.end_others_of.is_some().then(|| self.renew());
+        if self.end_others_of.is_some() {
+            self.renew();
+        }
     }
 
     /// Gives the session a fresh id. A session that is not created yet gets one anyway.
     pub(crate) fn renew(&mut self) {
-        if self.state == State::Open && self.id.is_some() {
+        if self.state == State::Open && self.key.is_some() {
             self.state = State::Renewing;
             self.lifetime = Lifetime::default();
         }
@@ -303,7 +289,7 @@ impl WorkingCopy {
         &mut self,
         generate: impl FnOnce(Option<&UserName>) -> SessionId,
     ) -> SessionId {
-        match self.id.as_ref().and_then(Id::secret) {
+        match &self.id {
             Some(id) if self.state == State::Open => id.clone(),
             _ => {
                 let user = self.user().cloned();
@@ -315,14 +301,15 @@ impl WorkingCopy {
     /// The id on which a form of an earlier response depends.
     #[cfg(feature = "axum")]
     pub(crate) fn present_id(&self) -> Option<&SessionId> {
-        self.id.as_ref().and_then(Id::secret).or(self.promised_id.as_ref())
+        self.id.as_ref().or(self.promised_id.as_ref())
     }
 }
 
 /// An empty session that exists on no node.
-fn empty(idle_ms: u64, now: Time) -> Data {
+fn empty_data(idle_ms: u64, now: Time) -> Data {
     let created = Timestamp { hlc: HybridTime::at(now), incarnation: DRAFT_WRITER };
-    Data::new(SessionHeader { created, hard_deadline: now, idle_ms, user: None })
+    let header = SessionHeader { created, hard_deadline: now, idle_ms, user: None };
+    Data { version: VersionVector::new(), ..Data::new(header) }
 }
 
 #[cfg(test)]

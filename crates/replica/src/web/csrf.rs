@@ -22,7 +22,7 @@ impl Session {
     /// next form instead of rendering it: the token would not be valid.
     #[must_use]
     pub fn csrf_token(&self) -> String {
-        let id = self.0.working.lock().next_id(|user| self.0.replica.shared.generate_id(user));
+        let id = self.working().next_id(|user| self.0.replica.shared.generate_id(user));
         self.0.replica.shared.keys.read().sign(derived(&id.to_cookie()), &VersionToken::default())
     }
 
@@ -31,7 +31,7 @@ impl Session {
     /// # Errors
     /// [`Error::Csrf`], which is HTTP 403: the form does not belong to this session.
     pub fn check_csrf(&self, token: &str) -> Result<(), Error> {
-        let id = self.0.working.lock().present_id().map(SessionId::to_cookie);
+        let id = self.working().present_id().map(SessionId::to_cookie);
         let key = derived(&id.ok_or(Error::Csrf)?);
         let verified = self.0.replica.shared.keys.read().verify(key, token);
         verified.map(|_| ()).map_err(|_| Error::Csrf)

@@ -19,7 +19,7 @@ use super::layer::{OnError, Settings};
 use crate::error::{CommitError, Error};
 use crate::limits::COOKIES_PER_NAME_MAX;
 use crate::session::Session;
-use crate::session::changes::{Id, Keep};
+use crate::session::working_copy::Keep;
 
 /// Header with the acknowledgements of a write: `got/asked`.
 const ACK: HeaderName = HeaderName::from_static("replica-ack");
@@ -122,9 +122,9 @@ impl RequestSession {
         let Some(session) = self.0.opened.get() else {
             return self.render(response);
         };
-        let keep = changes_to_keep(response.status(), session.0.working.lock().has_new_id);
+        let keep = changes_to_keep(response.status(), session.working().has_new_id);
         let committed = session.commit(keep).await;
-        session.0.working.lock().is_answered = true;
+        session.working().is_answered = true;
         if let Err(error) = &committed {
             session.discard();
             response = Error::from(error.clone()).into_response();
@@ -168,7 +168,7 @@ impl RequestSession {
     fn set_headers(&self, session: &Session, error: Option<&CommitError>, headers: &mut HeaderMap) {
         let replica = &self.0.settings.replica;
         let section = replica.cookie();
-        let mut working = session.0.working.lock();
+        let mut working = session.working();
         if let Some(token) = working.browser_token.answer.take() {
             let (value, max_age) = match token {
                 Some((token, expires)) => {
@@ -190,11 +190,11 @@ impl RequestSession {
             headers.insert(ACK, HeaderValue::try_from(text).expect("digits"));
         }
         // `None` if the client has the present value, empty if it must forget its value.
-        let id = working.id.as_ref().and_then(Id::secret);
+        let id = working.id.as_ref();
         let new_id = is_stale.then(|| id.map(SessionId::to_cookie).unwrap_or_default());
-        let new_token = match (id, working.token()) {
-            (Some(id), Some(token)) if Some(&token) != working.client_token.as_ref() => {
-                Some(replica.shared.keys.read().sign(id.key(), &token))
+        let new_token = match (working.key, working.token()) {
+            (Some(key), Some(token)) if Some(&token) != working.client_token.as_ref() => {
+                Some(replica.shared.keys.read().sign(key, &token))
             }
             (Some(_), _) => None,
             (None, _) => is_stale.then(String::new),

@@ -1,21 +1,49 @@
 //! What a commit takes out of the working copy, and what it leaves there.
 
-use std::collections::BTreeMap;
-
 use super::*;
+
+/// Which uncommitted changes of a request to commit. The others are discarded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(not(feature = "axum"), expect(dead_code, reason = "only responses discard changes"))]
+pub(crate) enum Keep {
+    All,
+    /// Only a sign-out.
+    SignOut,
+    Nothing,
+}
+
+/// The input of one commit. It is moved out of the working copy, which therefore stays unlocked
+/// while the commit waits for other nodes.
+pub(crate) struct Changes {
+    pub(crate) state: State,
+    /// The session to write to, replace or end.
+    pub(crate) key: Option<SessionKey>,
+    pub(crate) context: VersionVector,
+    /// The edits to write, or the initial content of a new session.
+    pub(crate) edits: Vec<Edit>,
+    /// The user of the new session.
+    pub(crate) user: Option<UserName>,
+    /// True if the new session has the same user as the session that it replaces.
+    pub(crate) keeps_user: bool,
+    /// The user whose other sessions end too.
+    pub(crate) end_others_of: Option<UserName>,
+    /// The hard deadline of the new session, if it is inherited.
+    pub(crate) deadline: Option<Time>,
+    pub(crate) lifetime: Lifetime,
+    pub(crate) promised_id: Option<SessionId>,
+    /// Edits to restore in the working copy if the commit fails.
+    uncommitted: Vec<Edit>,
+    before: BTreeMap<AttributeName, Option<Attribute>>,
+}
 
 impl WorkingCopy {
     /// Discards the changes that are not to be committed.
     pub(crate) fn keep(&mut self, keep: Keep) {
-        let signs_out = self.signs_out();
-        match keep {
-            Keep::All => {}
-            Keep::Nothing => self.discard(),
-            Keep::SignOut => {
-                self.discard();
-                if signs_out {
-                    self.sign_out();
-                }
+        if keep != Keep::All {
+            let signs_out = keep == Keep::SignOut && self.signs_out();
+            self.discard();
+            if signs_out {
+                self.sign_out();
             }
         }
     }
@@ -54,32 +82,27 @@ impl WorkingCopy {
             return Err(CommitError::Unavailable);
         }
         // After the response, the client could not learn its new id.
-        if self.is_answered && (self.id.is_none() || self.creates()) {
+        if self.is_answered && (self.key.is_none() || self.creates()) {
             return Err(CommitError::TooLate);
         }
-        let header = &self.data.header;
+        let (header, mut lifetime) = (&self.data.header, self.lifetime);
         let (user, deadline) = match &self.state {
             State::Open | State::SignedOut => (None, None),
             State::SigningIn { user, .. } => (Some(user.clone()), None),
-            State::Renewing => (
-                header.user.clone(),
-                self.lifetime.absolute_ms.is_none().then_some(header.hard_deadline),
-            ),
-        };
-        let lifetime = match &self.state {
-            // What the request has not changed is inherited.
-            State::Renewing => Lifetime {
-                idle_ms: self.lifetime.idle_ms.or(Some(header.idle_ms)),
-                absolute_ms: self.lifetime.absolute_ms.or(Some(ABSOLUTE_TIMEOUT_MS_MAX)),
-            },
-            State::Open | State::SignedOut | State::SigningIn { .. } => self.lifetime,
+            // The new session inherits the timeouts that the request has not changed.
+            State::Renewing => {
+                let deadline = lifetime.absolute_ms.is_none().then_some(header.hard_deadline);
+                lifetime.idle_ms.get_or_insert(header.idle_ms);
+                lifetime.absolute_ms.get_or_insert(ABSOLUTE_TIMEOUT_MS_MAX);
+                (header.user.clone(), deadline)
+            }
         };
         let edits = if self.creates() { self.data.to_edits() } else { self.edits.clone() };
         Ok(Some(Changes {
             keeps_user: user.is_some() && user == self.data.header.user,
             end_others_of: self.end_others_of.clone(),
             state: self.state.clone(),
-            id: self.id.clone(),
+            key: self.key,
             context: self.context.clone(),
             edits,
             user,
@@ -93,7 +116,7 @@ impl WorkingCopy {
 
     fn creates(&self) -> bool {
         match self.state {
-            State::Open => self.id.is_none(),
+            State::Open => self.key.is_none(),
             State::SigningIn { .. } | State::Renewing => true,
             State::SignedOut => false,
         }
@@ -115,7 +138,7 @@ impl WorkingCopy {
         header: SessionHeader,
         acked: CommitReceipt,
     ) {
-        self.id = Some(Id::Secret(id));
+        (self.key, self.id) = (Some(id.key()), Some(id));
         self.is_unavailable = false;
         self.ended = None;
         // Leave changes that the handler requested meanwhile to the next commit.
@@ -132,7 +155,7 @@ impl WorkingCopy {
 
     /// Records that a commit has ended the session.
     pub(crate) fn note_end(&mut self) {
-        self.id = None;
+        (self.key, self.id) = (None, None);
         self.is_unavailable = false;
         self.data.header.user = None;
         self.ended = Some(EndReason::Logout);
@@ -147,7 +170,6 @@ impl WorkingCopy {
         changes: Changes,
         error: &CommitError,
         fresh_id: Option<SessionId>,
-        limits: &SessionLimits,
     ) {
         let later = std::mem::take(&mut self.edits);
         self.before.extend(changes.before);
@@ -163,62 +185,52 @@ impl WorkingCopy {
             }
             self.browser_token.planned = None;
             self.restore();
-            self.replay(later, limits);
+            self.replay(later);
         }
     }
 
     /// Replaces the data by a fresh copy and applies the uncommitted edits to it.
-    pub(crate) fn rebase(&mut self, data: Data, limits: &SessionLimits) {
+    pub(crate) fn rebase(&mut self, data: Data) {
         self.is_unavailable = false;
         self.seen.join(&data.version);
         self.context = data.version.clone();
         self.data = data;
         self.before.clear();
         let edits = std::mem::take(&mut self.edits);
-        self.replay(edits, limits);
+        self.replay(edits);
     }
 
     /// Like `rebase`, unless an edit of this request no longer fits, for example because another
     /// request has changed the kind of the attribute. Then all changes of this request are
     /// discarded.
-    pub(crate) fn try_rebase(
-        &mut self,
-        data: Data,
-        limits: &SessionLimits,
-    ) -> Result<(), CommitError> {
+    pub(crate) fn try_rebase(&mut self, data: Data) -> Result<(), CommitError> {
         let own = std::mem::replace(&mut self.data, data.clone());
         let edits = std::mem::take(&mut self.edits);
-        let applied = edits.iter().try_for_each(|edit| self.apply(edit, limits).map(drop));
+        let applied = edits.iter().try_for_each(|edit| self.apply(edit).map(drop));
         (self.data, self.edits) = (own, edits);
         if applied.is_err() {
             self.discard();
         }
-        self.rebase(data, limits);
+        self.rebase(data);
         applied.map_err(CommitError::Refused)
     }
 
     /// Applies edits again. The committing node refuses an edit that no longer fits.
-    fn replay(&mut self, edits: Vec<Edit>, limits: &SessionLimits) {
+    fn replay(&mut self, edits: Vec<Edit>) {
         for edit in edits {
             let before = self.data.attributes.get(edit.name());
             self.before.entry(edit.name().clone()).or_insert(before);
-            let _ = self.apply(&edit, limits);
+            let _ = self.apply(&edit);
             self.edits.push(edit);
         }
     }
 
     /// Records that the session has ended elsewhere: reads no longer see its content or its user.
     /// Uncommitted edits go to a new session.
-    pub(crate) fn note_ended_elsewhere(
-        &mut self,
-        reason: EndReason,
-        now: Time,
-        limits: &SessionLimits,
-    ) {
-        let idle_ms = self.data.header.idle_ms;
-        self.id = None;
+    pub(crate) fn note_ended_elsewhere(&mut self, reason: EndReason, now: Time) {
+        (self.key, self.id) = (None, None);
         self.ended = Some(reason);
         self.seen = VersionVector::new();
-        self.rebase(Data { version: VersionVector::new(), ..empty(idle_ms, now) }, limits);
+        self.rebase(empty_data(self.data.header.idle_ms, now));
     }
 }

@@ -1,7 +1,7 @@
 //! Tests of the working copy.
 
 use proptest::prelude::*;
-use session::SessionLimits;
+use session::AttributeValue;
 
 use super::*;
 
@@ -26,7 +26,7 @@ fn stored() -> Data {
 /// The result of committing the edits of one request.
 fn committed(session: &Data, edits: &[Edit], hlc: HybridTime) -> Data {
     let mut session = session.clone();
-    let (key, stamp) = (session::SessionKey([0; 16]), Timestamp { hlc, incarnation: WRITER });
+    let (key, stamp) = (SessionKey([0; 16]), Timestamp { hlc, incarnation: WRITER });
     let context = session.version.clone();
     let delta = session.make_delta(key, edits, &context, stamp, &SessionLimits::default()).unwrap();
     if let Some(session::Delta { body: DeltaBody::Fragment(change), .. }) = delta {
@@ -50,8 +50,11 @@ fn visible(session: &Data) -> Vec<(AttributeName, String)> {
     shown.filter(|(_, text)| text != "[]").collect()
 }
 
-fn opened(session: Data) -> WorkingCopy {
-    WorkingCopy::opened(SessionId::from_random([1; 32]), session, VersionVector::new(), None)
+fn opened() -> WorkingCopy {
+    WorkingCopy {
+        key: Some(SessionKey([1; 16])),
+        ..WorkingCopy::new(stored(), SessionLimits::default())
+    }
 }
 
 fn edit() -> impl Strategy<Value = Edit> {
@@ -68,38 +71,30 @@ fn edit() -> impl Strategy<Value = Edit> {
 }
 
 proptest! {
-    /// A handler reads exactly what its commit will write, if there are no concurrent writes.
+    /// A handler reads exactly what its commit will write, if there are no concurrent writes. A
+    /// login copies the same content.
     #[test]
     fn reads_see_what_the_commit_will_write(edits in prop::collection::vec(edit(), 0..24)) {
-        let mut working = opened(stored());
+        let mut working = opened();
         for edit in edits {
             // An edit of the wrong kind is refused and changes nothing.
-            let _ = working.edit(edit, &SessionLimits::default());
+            let _ = working.edit(edit);
         }
-        let made = committed(&stored(), &working.edits, HybridTime(3));
-        prop_assert_eq!(visible(&working.data), visible(&made));
+        let written = committed(&stored(), &working.edits, HybridTime(3));
+        prop_assert_eq!(visible(&working.data), visible(&written));
         prop_assert_eq!(working.is_dirty(), !working.edits.is_empty());
-    }
-
-    /// A login copies the visible content.
-    #[test]
-    fn the_visible_content_can_be_copied(edits in prop::collection::vec(edit(), 0..24)) {
-        let mut working = opened(stored());
-        for edit in edits {
-            let _ = working.edit(edit, &SessionLimits::default());
-        }
         let fresh = Data::new(stored().header);
-        let made = committed(&fresh, &working.data.to_edits(), HybridTime(3));
-        prop_assert_eq!(visible(&working.data), visible(&made));
+        let copied = committed(&fresh, &working.data.to_edits(), HybridTime(3));
+        prop_assert_eq!(visible(&working.data), visible(&copied));
     }
 }
 
 #[test]
 fn additions_and_overwrites_become_one_edit() {
-    let mut working = opened(stored());
+    let mut working = opened();
     for number in 0..10 {
-        working.edit(Edit::Add(name("c"), number), &SessionLimits::default()).unwrap();
-        working.edit(Edit::SetRegister(name("r"), "x".into()), &SessionLimits::default()).unwrap();
+        working.edit(Edit::Add(name("c"), number)).unwrap();
+        working.edit(Edit::SetRegister(name("r"), "x".into())).unwrap();
     }
     let expected = [Edit::Add(name("c"), 45), Edit::SetRegister(name("r"), "x".into())];
     assert_eq!(working.edits, expected);
@@ -107,9 +102,9 @@ fn additions_and_overwrites_become_one_edit() {
 
 #[test]
 fn edits_without_effect_are_dropped() {
-    let mut working = opened(stored());
-    working.edit(Edit::Remove(name("n")), &SessionLimits::default()).unwrap();
-    working.edit(Edit::RemoveElement(name("s"), "a".into()), &SessionLimits::default()).unwrap();
+    let mut working = opened();
+    working.edit(Edit::Remove(name("n"))).unwrap();
+    working.edit(Edit::RemoveElement(name("s"), "a".into())).unwrap();
     assert!(!working.is_dirty());
 }
 
@@ -117,34 +112,34 @@ fn edits_without_effect_are_dropped() {
 /// seen, not to its own.
 #[test]
 fn a_conditional_edit_expects_the_opened_value() {
-    let mut working = opened(stored());
+    let mut working = opened();
     let seen = stored().attributes.get(&name("r")).and_then(|attribute| attribute.since);
-    working.edit(Edit::SetRegister(name("r"), "x".into()), &SessionLimits::default()).unwrap();
+    working.edit(Edit::SetRegister(name("r"), "x".into())).unwrap();
     assert_eq!(working.expected(&name("r")), seen);
     assert_eq!(working.expected(&name("n")), None);
 }
 
 #[test]
 fn edits_survive_a_fresh_copy() {
-    let mut working = opened(stored());
-    working.edit(Edit::Add(name("c"), 1), &SessionLimits::default()).unwrap();
+    let mut working = opened();
+    working.edit(Edit::Add(name("c"), 1)).unwrap();
     let newer = committed(&stored(), &[Edit::Add(name("c"), 10)], HybridTime(3));
-    working.rebase(newer.clone(), &SessionLimits::default());
+    working.rebase(newer.clone());
     assert_eq!(visible(&working.data)[0], (name("c"), "16".to_owned()));
     assert_eq!((working.edits.len(), working.context), (1, newer.version));
 }
 
 #[test]
 fn one_request_makes_a_bounded_number_of_edits() {
-    let mut working = opened(stored());
+    let mut working = opened();
     for number in 0..EDITS_MAX {
         let edit = match number % 2 {
             0 => Edit::Remove(name("r")),
             _ => Edit::SetRegister(name("r"), "x".into()),
         };
-        working.edit(edit, &SessionLimits::default()).unwrap();
+        working.edit(edit).unwrap();
     }
-    let more = working.edit(Edit::Remove(name("r")), &SessionLimits::default());
+    let more = working.edit(Edit::Remove(name("r")));
     assert!(matches!(more, Err(WriteError::TooMany { max: EDITS_MAX })), "{more:?}");
 }
 
@@ -159,9 +154,9 @@ proptest! {
         edits in prop::collection::vec(edit(), 0..24),
         changes in prop::collection::vec(0..5, 0..4),
     ) {
-        let mut working = opened(stored());
+        let mut working = opened();
         for (number, edit) in edits.into_iter().enumerate() {
-            let _ = working.edit(edit, &SessionLimits::default());
+            let _ = working.edit(edit);
             match changes.get(number) {
                 Some(0) => working.sign_in(user("ada"), SignIn::new()),
                 Some(1) => working.sign_in(user("bob"), Attributes::Clear.into()),
@@ -187,12 +182,12 @@ fn a_refused_commit_drops_only_its_own_edits() {
         (CommitError::Gone(None), "7", 1),
     ];
     for (error, count, left) in errors {
-        let mut working = opened(stored());
-        working.edit(Edit::Add(name("c"), 1), &SessionLimits::default()).unwrap();
+        let mut working = opened();
+        working.edit(Edit::Add(name("c"), 1)).unwrap();
         let changes = working.take_changes().unwrap().unwrap();
         assert!(!working.is_dirty());
-        working.edit(Edit::Add(name("c"), 2), &SessionLimits::default()).unwrap();
-        working.note_failure(changes, &error, None, &SessionLimits::default());
+        working.edit(Edit::Add(name("c"), 2)).unwrap();
+        working.note_failure(changes, &error, None);
         assert_eq!(visible(&working.data)[0], (name("c"), count.to_owned()), "{error}");
         assert_eq!(working.edits.len(), left, "{error}");
         working.discard();
@@ -203,7 +198,7 @@ fn a_refused_commit_drops_only_its_own_edits() {
 /// Two tasks of one request: one signs out while the sign-in of the other is in progress.
 #[test]
 fn a_sign_out_during_a_sign_in_is_not_lost() {
-    let mut working = opened(stored());
+    let mut working = opened();
     working.sign_in(user("ada"), SignIn::new());
     let changes = working.take_changes().unwrap().unwrap();
     working.sign_out();
@@ -213,5 +208,5 @@ fn a_sign_out_during_a_sign_in_is_not_lost() {
     let fresh = SessionId::from_random([2; 32]);
     working.note_creation(&changes.state, fresh.clone(), header, acked);
     let next = working.take_changes().unwrap().unwrap();
-    assert_eq!((next.state, next.id), (State::SignedOut, Some(Id::Secret(fresh))));
+    assert_eq!((next.state, next.key), (State::SignedOut, Some(fresh.key())));
 }
