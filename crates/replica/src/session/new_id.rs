@@ -8,7 +8,7 @@ use crate::replica::Shared;
 impl Shared {
     /// Generates the id of a new session.
     pub(crate) fn generate_id(&self, user: Option<&UserName>) -> SessionId {
-        random_id().with_prefix(self.choose_prefix(user))
+        SessionId::from_random(random()).with_prefix(self.choose_prefix(user))
     }
 
     /// The prefix of a new id: the prefix of the user's other sessions; or, without a user, one in
@@ -18,19 +18,14 @@ impl Shared {
         if let Some(user) = user {
             return user.key().prefix();
         }
-        let mut key = random_id().key();
-        for _ in 0..PREFIX_TRIES_MAX {
-            if self.driver.owns(key) {
-                break;
-            }
-            key = random_id().key();
-        }
-        key.prefix()
+        let random_key = || SessionId::from_random(random()).key();
+        let mut keys = std::iter::repeat_with(random_key).take(PREFIX_TRIES_MAX);
+        keys.find(|key| self.driver.owns(*key)).unwrap_or_else(random_key).prefix()
     }
 }
 
-fn random_id() -> SessionId {
-    let mut bytes = [0; SessionId::BYTES];
+pub(super) fn random<const N: usize>() -> [u8; N] {
+    let mut bytes = [0; N];
     getrandom::fill(&mut bytes).expect("the system provides random bytes");
-    SessionId::from_random(bytes)
+    bytes
 }

@@ -22,6 +22,7 @@ use crate::replica::Replica;
 use crate::session::commit::into_receipt;
 use crate::session::key::{Codec as _, Json};
 use crate::session::namespace::without_namespace;
+use crate::session::new_id::random;
 use crate::session::sign_in::{Lifetime, clamp_timeout_ms};
 use crate::session::system_time;
 use crate::session::users::SessionHandle;
@@ -111,14 +112,10 @@ pub(crate) struct NewToken {
     pub(crate) valid_ms: u64,
 }
 
-/// The timeouts of the sessions that a refresh token starts.
-pub(crate) fn lifetime_of(token: &Data) -> Lifetime {
-    let stored = token.attributes.register(REFRESH_TOKEN).and_then(StoredRefreshToken::decode);
-    stored.map(|stored| lifetime(&stored)).unwrap_or_default()
-}
-
-const fn lifetime(stored: &StoredRefreshToken) -> Lifetime {
-    Lifetime { idle_ms: stored.idle_ms, absolute_ms: stored.absolute_ms }
+/// The refresh token in a session, and the timeouts of the sessions that it starts.
+pub(crate) fn stored_token(data: &Data) -> Option<(StoredRefreshToken, Lifetime)> {
+    let stored = StoredRefreshToken::decode(data.attributes.register(REFRESH_TOKEN)?)?;
+    Some((stored, Lifetime { idle_ms: stored.idle_ms, absolute_ms: stored.absolute_ms }))
 }
 
 impl NewToken {
@@ -143,12 +140,6 @@ pub(crate) struct Exchanged {
     pub(crate) lifetime: Lifetime,
     /// The session that the token started before, if it is another one.
     pub(crate) earlier: Option<SessionId>,
-}
-
-fn random() -> RefreshSecret {
-    let mut bytes = RefreshSecret::default();
-    getrandom::fill(&mut bytes).expect("the system provides random bytes");
-    bytes
 }
 
 impl Replica {
@@ -239,11 +230,8 @@ impl Replica {
                 }
                 OpenOutcome::Unavailable => return Err(OpenError::Unavailable.into()),
             };
-            let stored =
-                data.attributes.register(REFRESH_TOKEN).and_then(StoredRefreshToken::decode);
-            let (Some(stored), Some(user)) = (stored, data.header.user.clone()) else {
-                return Err(RefreshError::Ended.into());
-            };
+            let (stored, lifetime) = stored_token(&data).ok_or(RefreshError::Ended)?;
+            let user = data.header.user.clone().ok_or(RefreshError::Ended)?;
             let (now, grace_ms) = (driver.clock.cluster_time(), millis(REFRESH_GRACE));
             let (secret, version) = match stored.verify(&token.secret, now, grace_ms) {
                 RefreshVerdict::Again(secret) => (secret, data.version.clone()),
@@ -269,7 +257,7 @@ impl Replica {
             let may_expire = purge_after(&data.header, data.last_access);
             let seen = self.shared.keys.read().sign(key, &VersionToken { version, may_expire });
             let earlier = (secret != token.secret).then(|| stored.session_id(&token.secret, &user));
-            let (id, lifetime) = (stored.session_id(&secret, &user), lifetime(&stored));
+            let id = stored.session_id(&secret, &user);
             let token = RefreshToken { secret, seen, ..token };
             let label = data.attributes.register(LABEL).and_then(|label| Json::decode(label).ok());
             let expires = system_time(data.header.hard_deadline);

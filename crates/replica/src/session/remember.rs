@@ -7,7 +7,7 @@ use session::{AttributeName, Edit, EncodedValue, SessionKey, UserName};
 
 use crate::replica::Replica;
 use crate::session::Session;
-use crate::session::refresh_token::{NewToken, RefreshToken, lifetime_of};
+use crate::session::refresh_token::{NewToken, RefreshToken, stored_token};
 use crate::session::sign_in::SignIn;
 use crate::session::working_copy::{Changes, State};
 #[cfg(feature = "axum")]
@@ -94,7 +94,8 @@ impl Session {
             let valid_ms = session.header.hard_deadline.since(driver.clock.cluster_time());
             let key = self.0.replica.shared.generate_id(Some(user)).key();
             changes.edits.push(link_to_token(key));
-            let planned = NewToken::new(key, valid_ms, lifetime_of(&session));
+            let lifetime = stored_token(&session).map(|(_, lifetime)| lifetime).unwrap_or_default();
+            let planned = NewToken::new(key, valid_ms, lifetime);
             changes.promised_id.get_or_insert_with(|| planned.session_id(user));
             self.working().browser_token.planned = Some(planned);
         }
