@@ -141,9 +141,7 @@ impl RequestSession {
         }
         event_stream::end_with(response, || {
             let session = session.clone();
-            async move {
-                session.until_ended().await;
-            }
+            async move { session.until_ended().await }
         })
     }
 

@@ -88,46 +88,41 @@ async fn overdue(mut closed: watch::Receiver<bool>) {
 #[cfg(test)]
 mod tests {
     use std::net::SocketAddr;
-    use std::pin::Pin;
-    use std::task::{Context, Poll};
 
-    use axum::body::{Body, Bytes, HttpBody};
+    use axum::body::Body;
     use axum::extract::Request;
     use axum::http::StatusCode;
     use axum::http::header::CONTENT_TYPE;
     use axum::routing::get;
-    use http_body::Frame;
+    use futures_util::stream;
     use hyper_util::rt::TokioIo;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpStream;
     use tokio::sync::oneshot;
+    use tokio::task::JoinHandle;
 
     use super::*;
     use crate::{AuthUser, Session, SessionLayer};
 
-    /// The body of a page that waits for events.
-    struct NoEvents;
-
-    impl HttpBody for NoEvents {
-        type Data = Bytes;
-        type Error = axum::Error;
-
-        fn poll_frame(
-            self: Pin<&mut Self>,
-            _: &mut Context<'_>,
-        ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-            Poll::Pending
-        }
+    /// Serves `app` until the sender is used or dropped.
+    async fn serve(
+        replica: Replica,
+        app: Router,
+    ) -> (SocketAddr, oneshot::Sender<()>, JoinHandle<()>) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let (stop, stopped) = oneshot::channel();
+        let stopped = async { stopped.await.unwrap_or_default() };
+        let served = async move { replica.serve_until(stopped, listener, app).await.unwrap() };
+        (address, stop, tokio::spawn(served))
     }
 
     #[tokio::test]
     async fn an_open_event_stream_does_not_delay_the_shutdown() {
-        let replica = Replica::local().await.unwrap();
-        let events = async || ([(CONTENT_TYPE, "text/event-stream")], Body::new(NoEvents));
+        let no_events = || Body::from_stream(stream::pending::<std::io::Result<String>>());
+        let events = async move || ([(CONTENT_TYPE, "text/event-stream")], no_events());
         let app = Router::new().route("/events", get(events));
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap();
-        let (stop, stopped) = oneshot::channel::<()>();
+        let (address, stop, served) = serve(Replica::local().await.unwrap(), app).await;
         let visit = async {
             let mut stream = TcpStream::connect(address).await.unwrap();
             stream.write_all(b"GET /events HTTP/1.1\r\nHost: x\r\n\r\n").await.unwrap();
@@ -138,11 +133,9 @@ mod tests {
             let mut rest = Vec::new();
             stream.read_to_end(&mut rest).await.unwrap();
             assert!(rest.ends_with(b"\r\n0\r\n\r\n"), "the stream ends properly");
+            served.await.unwrap();
         };
-        let stopped = async { stopped.await.unwrap() };
-        let served = replica.serve_until(stopped, listener, app);
-        let both = async { tokio::join!(served, visit).0 };
-        tokio::time::timeout(REQUESTS_TIMEOUT, both).await.unwrap().unwrap();
+        tokio::time::timeout(REQUESTS_TIMEOUT, visit).await.unwrap();
     }
 
     /// Upgrades the connection, as a WebSocket does, and echoes two bytes. It ignores its session.
@@ -181,11 +174,7 @@ mod tests {
     async fn a_logout_on_another_node_closes_only_the_websocket_of_its_session() {
         let [here, there] = crate::testing::cluster().await.unwrap();
         let app = Router::new().route("/", get(echo)).layer(SessionLayer::new(&here));
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap();
-        let (stop, stopped) = oneshot::channel::<()>();
-        let stopped = async { stopped.await.unwrap() };
-        tokio::spawn(async move { here.serve_until(stopped, listener, app).await });
+        let (address, stop, _) = serve(here, app).await;
         let visit = async {
             let (session, mut closed) = upgraded(&there, address).await;
             let (_, mut open) = upgraded(&there, address).await;
