@@ -51,9 +51,9 @@ pub(crate) struct Shared {
     pub(crate) is_draining: AtomicBool,
     /// True once an operator has asked this node to drain.
     pub(crate) drain_requested: watch::Sender<bool>,
-    /// True once the warning about cookies over plain HTTP was logged.
+    /// Logs the warning about cookies over plain HTTP only once.
     #[cfg(feature = "axum")]
-    is_warned: AtomicBool,
+    pub(crate) plain_http_warning: std::sync::Once,
     tasks: Tasks,
 }
 
@@ -113,7 +113,7 @@ impl Replica {
             is_draining: AtomicBool::new(false),
             drain_requested: watch::Sender::new(false),
             #[cfg(feature = "axum")]
-            is_warned: AtomicBool::new(false),
+            plain_http_warning: std::sync::Once::new(),
             tasks,
         };
         let shared = Arc::new(shared);
@@ -351,17 +351,6 @@ struct Backlog {
 }
 
 impl Shared {
-    /// Warns once that browsers will drop the cookies.
-    #[cfg(feature = "axum")]
-    pub(crate) fn warn_of_plain_http(&self) {
-        if !self.is_warned.swap(true, Ordering::Relaxed) {
-            tracing::warn!(
-                "a Secure cookie was sent over plain HTTP, and browsers will drop it: make the \
-                 reverse proxy send X-Forwarded-Proto: https, or set session.cookie.secure = false"
-            );
-        }
-    }
-
     /// Slots that this node still owns, and sessions that it still holds in other slots.
     fn handoff_remaining(&self) -> (usize, usize) {
         let (mut slots, mut sessions) = (0, 0);

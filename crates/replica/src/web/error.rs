@@ -8,52 +8,41 @@ use axum::extract::{OriginalUri, Request};
 use axum::http::header::{ACCEPT, CACHE_CONTROL, RETRY_AFTER};
 use axum::http::{HeaderValue, Method, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
+use session::EditError;
 
 use crate::error::{CommitError, Error, OpenError, ReadError, WriteError};
 
 impl Error {
     /// The HTTP status of this error.
     fn status(&self) -> StatusCode {
+        use {CommitError as Commit, WriteError as Write};
         match self {
-            Self::Open(OpenError::Unavailable) => StatusCode::SERVICE_UNAVAILABLE,
-            Self::Open(OpenError::NoLayer) => StatusCode::INTERNAL_SERVER_ERROR,
-            Self::Write(error) => write_status(error),
-            Self::Read(ReadError::Kind { .. }) => StatusCode::CONFLICT,
-            Self::Read(ReadError::Decode { .. }) => StatusCode::INTERNAL_SERVER_ERROR,
-            Self::Commit(error) => commit_status(error),
+            Self::Write(Write::Name(_) | Write::Reserved) => StatusCode::BAD_REQUEST,
             Self::Refresh(_) | Self::NoSession | Self::NotSignedIn => StatusCode::UNAUTHORIZED,
             Self::Csrf => StatusCode::FORBIDDEN,
-        }
-    }
-}
-
-fn write_status(error: &WriteError) -> StatusCode {
-    match error {
-        WriteError::Refused(error) => refused_status(error),
-        WriteError::Name(_) | WriteError::Reserved => StatusCode::BAD_REQUEST,
-        WriteError::Encode { .. } | WriteError::SignedOut => StatusCode::INTERNAL_SERVER_ERROR,
-        WriteError::TooMany { .. } => StatusCode::PAYLOAD_TOO_LARGE,
-    }
-}
-
-fn commit_status(error: &CommitError) -> StatusCode {
-    match error {
-        CommitError::Unavailable | CommitError::Unknown | CommitError::Full => {
-            StatusCode::SERVICE_UNAVAILABLE
-        }
-        CommitError::Gone(_) => StatusCode::GONE,
-        CommitError::Refused(error) => refused_status(error),
-        CommitError::TooManySessions => StatusCode::CONFLICT,
-        CommitError::TooLate => StatusCode::INTERNAL_SERVER_ERROR,
-    }
-}
-
-fn refused_status(error: &session::EditError) -> StatusCode {
-    use session::EditError as Refused;
-    match error {
-        Refused::Kind { .. } | Refused::Changed(_) | Refused::Overflow(_) => StatusCode::CONFLICT,
-        Refused::TooManyAttributes { .. } | Refused::TooLarge { .. } => {
-            StatusCode::PAYLOAD_TOO_LARGE
+            Self::Read(ReadError::Kind { .. }) | Self::Commit(Commit::TooManySessions) => {
+                StatusCode::CONFLICT
+            }
+            Self::Commit(Commit::Gone(_)) => StatusCode::GONE,
+            Self::Write(Write::TooMany { .. }) => StatusCode::PAYLOAD_TOO_LARGE,
+            Self::Write(Write::Refused(error)) | Self::Commit(Commit::Refused(error)) => {
+                match error {
+                    EditError::Kind { .. } | EditError::Changed(_) | EditError::Overflow(_) => {
+                        StatusCode::CONFLICT
+                    }
+                    EditError::TooManyAttributes { .. } | EditError::TooLarge { .. } => {
+                        StatusCode::PAYLOAD_TOO_LARGE
+                    }
+                }
+            }
+            Self::Open(OpenError::NoLayer)
+            | Self::Write(Write::Encode { .. } | Write::SignedOut)
+            | Self::Read(ReadError::Decode { .. })
+            | Self::Commit(Commit::TooLate) => StatusCode::INTERNAL_SERVER_ERROR,
+            Self::Open(OpenError::Unavailable)
+            | Self::Commit(Commit::Unavailable | Commit::Unknown | Commit::Full) => {
+                StatusCode::SERVICE_UNAVAILABLE
+            }
         }
     }
 }

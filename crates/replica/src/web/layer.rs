@@ -1,7 +1,7 @@
 //! The layer: gives every request access to its session, and commits before the response is sent.
 
 use std::fmt;
-use std::future::Future;
+
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -46,23 +46,20 @@ pub struct SessionLayer {
 }
 
 /// What a layer, its services and their requests share.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(super) struct Settings {
     pub(super) replica: Replica,
-    pub(super) on_error: Option<OnError>,
+    pub(super) on_error: Option<Arc<Render>>,
     /// Carries the session instead of cookies.
     pub(super) session_header: Option<HeaderName>,
 }
 
 /// Renders errors for the application.
-#[derive(Clone)]
-pub(super) struct OnError(pub(super) Arc<Render>);
-
 type Render = dyn Fn(&Error, &FailedRequest, Response) -> Response + Send + Sync;
 
-impl fmt::Debug for OnError {
+impl fmt::Debug for Settings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("OnError")
+        f.debug_struct("Settings").field("replica", &self.replica).finish_non_exhaustive()
     }
 }
 
@@ -101,7 +98,7 @@ impl SessionLayer {
         mut self,
         render: impl Fn(&Error, &FailedRequest, Response) -> Response + Send + Sync + 'static,
     ) -> Self {
-        Arc::make_mut(&mut self.settings).on_error = Some(OnError(Arc::new(render)));
+        Arc::make_mut(&mut self.settings).on_error = Some(Arc::new(render));
         self
     }
 
@@ -166,6 +163,7 @@ where
         request.extensions_mut().insert(request_session.clone());
         let span = tracing::debug_span!("request", status = tracing::field::Empty);
         let handled = span.in_scope(|| self.inner.call(request));
+
         let request_span = span.clone();
         let answer = async move {
             let response = handled.await?.into_response();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use axum::extract::Request;
-use axum::http::header::{CACHE_CONTROL, HOST, RETRY_AFTER, SET_COOKIE, VARY};
+use axum::http::header::{CACHE_CONTROL, RETRY_AFTER, SET_COOKIE, VARY};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use session::{EndReason, SessionId};
@@ -15,7 +15,7 @@ use super::connection::UpgradedSession;
 use super::cookies::{self, Cookies};
 use super::error::FailedRequest;
 use super::event_stream;
-use super::layer::{OnError, Settings};
+use super::layer::Settings;
 use crate::error::{CommitError, Error};
 use crate::limits::COOKIES_PER_NAME_MAX;
 use crate::session::Session;
@@ -148,7 +148,7 @@ impl RequestSession {
     /// Lets the application render an error of this crate.
     fn render(&self, mut response: Response) -> Response {
         let Inner { settings, request: Some(request), .. } = &*self.0 else { return response };
-        let Some(OnError(render)) = &settings.on_error else { return response };
+        let Some(render) = &settings.on_error else { return response };
         let Some(error) = response.extensions_mut().remove::<Arc<Error>>() else { return response };
         let names = [CACHE_CONTROL, RETRY_AFTER];
         let defaults = names.map(|name| (response.headers().get(&name).cloned(), name));
@@ -216,7 +216,12 @@ impl RequestSession {
             }
         }
         if self.0.is_exposed {
-            replica.shared.warn_of_plain_http();
+            replica.shared.plain_http_warning.call_once(|| {
+                tracing::warn!(
+                    "a Secure cookie was sent over plain HTTP, and browsers will drop it: make the \
+                     reverse proxy send X-Forwarded-Proto: https, or set session.cookie.secure = false"
+                );
+            });
         }
     }
 
@@ -253,8 +258,7 @@ fn looks_plain(headers: &HeaderMap) -> bool {
     let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     let forwarded = text("x-forwarded-proto").is_some_and(|proto| proto.starts_with("https"))
         || text("forwarded").is_some_and(|text| text.to_ascii_lowercase().contains("proto=https"));
-    let host = headers.get(HOST).and_then(|value| value.to_str().ok());
-    !forwarded && host.is_some_and(|host| !is_loopback(host))
+    !forwarded && text("host").is_some_and(|host| !is_loopback(host))
 }
 
 fn is_loopback(host: &str) -> bool {
@@ -272,22 +276,18 @@ mod tests {
 
     #[test]
     fn only_plain_http_to_another_machine_looks_plain() {
-        let headers = |pairs: &[(&'static str, &'static str)]| {
-            pairs
-                .iter()
-                .map(|(name, value)| {
-                    (HeaderName::from_static(name), HeaderValue::from_static(value))
-                })
-                .collect::<HeaderMap>()
+        let is_plain = |pairs: &[(&str, &str)]| {
+            let header =
+                |(name, value): &(&str, &str)| (name.parse().unwrap(), value.parse().unwrap());
+            looks_plain(&pairs.iter().map(header).collect())
         };
         for local in ["localhost:8080", "127.0.0.1:1", "[::1]:80", "[::1]", "a.localhost"] {
-            assert!(!looks_plain(&headers(&[("host", local)])), "{local}");
+            assert!(!is_plain(&[("host", local)]), "{local}");
         }
-        assert!(looks_plain(&headers(&[("host", "shop.example")])));
-        let tls = [("host", "shop.example"), ("x-forwarded-proto", "https")];
-        assert!(!looks_plain(&headers(&tls)));
-        let tls = [("host", "shop.example"), ("forwarded", "for=1.2.3.4;Proto=https")];
-        assert!(!looks_plain(&headers(&tls)));
+        let remote = ("host", "shop.example");
+        assert!(is_plain(&[remote]));
+        assert!(!is_plain(&[remote, ("x-forwarded-proto", "https")]));
+        assert!(!is_plain(&[remote, ("forwarded", "for=1.2.3.4;Proto=https")]));
     }
 
     #[test]
