@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use protocol::{Ack, Commit, CommitOutcome, Lifecycle};
 use session::{Edit, SKEW_MS_MAX, SessionHeader, SessionKey, Time, UserName, VersionVector};
 
-use super::pending::Pending;
+use super::shard::Pending;
 use super::{Driver, millis};
 use crate::limits::{COMMIT_TIMEOUT, SIGN_IN_RETRY_INTERVAL};
 
@@ -51,7 +51,7 @@ impl Driver {
             if matches!(pending, Pending::NotAMember) && self.wait_for_rejoin().await {
                 continue;
             }
-            let outcome = pending.outcome().await;
+            let outcome = pending.commit_outcome().await;
             // The user was signed out everywhere a moment ago, by a node whose clock is ahead of
             // this one. The next session begins later. Rule sign-out-everywhere (D8).
             if outcome != CommitOutcome::Gone || Instant::now() >= until {

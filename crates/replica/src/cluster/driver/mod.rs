@@ -7,7 +7,7 @@
 mod create;
 mod members;
 mod pause_recovery;
-mod pending;
+
 mod session_events;
 mod shard;
 mod tick;
@@ -20,8 +20,8 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use protocol::wire::Frame;
 use protocol::{
-    ClockState, Commit, CommitOutcome, Lane, LivenessEvent, Node, OpenOutcome, Options, Snapshot,
-    StateRef, Ticket, Transmit, View,
+    ClockState, Commit, CommitOutcome, Event, Lane, LivenessEvent, Node, OpenOutcome, Options,
+    Snapshot, StateRef, Ticket, Transmit, View,
 };
 use session::{Incarnation, SessionKey, Slot, Time, VersionToken};
 use tokio::sync::{OwnedSemaphorePermit, broadcast, mpsc, watch};
@@ -30,8 +30,8 @@ use transport::{Endpoint, NodeName, SendError};
 pub(crate) use self::create::Creation;
 pub(crate) use self::pause_recovery::PAUSE_MIN;
 use self::pause_recovery::PauseRecovery;
-use self::pending::{Pending, ShardResult};
-use self::shard::{Output, Shard};
+
+use self::shard::{Output, Pending, Shard};
 use crate::cluster::clock::Clock;
 use crate::cluster::majority::Majority;
 use crate::cluster::peer_quota::PeerQuota;
@@ -160,19 +160,28 @@ impl Driver {
     /// request waits until the process is a member again and asks the new shards.
     pub(crate) async fn open(&self, key: SessionKey, token: Option<VersionToken>) -> OpenOutcome {
         let deadline = self.clock.now().plus(millis(OPEN_TIMEOUT));
-        loop {
+        let (opened, is_local) = loop {
             let token = token.clone();
             let pending = self.ask(key, |node, ticket, now| {
                 node.open(ticket, key, token, deadline, now);
             });
-            if let Some(opened) = pending.opened(&self.meters).await {
-                return opened;
+            let is_local = matches!(pending, Pending::Answered(_));
+            let is_closed = matches!(pending, Pending::Closed);
+            if let Some(Event::Opened(_, opened)) = pending.answer().await {
+                break (opened, is_local);
             }
-            if !self.wait_for_rejoin().await {
-                self.meters.opens_unavailable.count();
-                return OpenOutcome::Unavailable;
+            if is_closed || !self.wait_for_rejoin().await {
+                break (OpenOutcome::Unavailable, false);
             }
+        };
+        match &opened {
+            OpenOutcome::Session { .. } if is_local => self.meters.opens_hit.count(),
+            OpenOutcome::Session { .. } => self.meters.opens_fetched.count(),
+            OpenOutcome::Ended(_) => self.meters.opens_ended.count(),
+            OpenOutcome::NotFound => self.meters.opens_unknown.count(),
+            OpenOutcome::Unavailable => self.meters.opens_unavailable.count(),
         }
+        opened
     }
 
     /// Starts a commit at once and returns a future of its outcome. A commit that failed because
@@ -185,7 +194,7 @@ impl Driver {
         let mut pending = self.start_commit(commit.clone());
         async move {
             loop {
-                let outcome = pending.outcome().await;
+                let outcome = pending.commit_outcome().await;
                 let was_removed = outcome == CommitOutcome::Unavailable && !driver.is_member();
                 if !was_removed || !driver.wait_for_rejoin().await {
                     return outcome;
@@ -204,29 +213,16 @@ impl Driver {
     /// Commits without waiting; true if the commit has already taken effect.
     pub(crate) fn commit_detached(&self, commit: Commit) -> bool {
         let pending = self.start_commit(commit);
-        matches!(pending, Pending::Answered(ShardResult::Committed(CommitOutcome::Done(_))))
-    }
-
-    /// Reads the local state of `key`, without asking other nodes.
-    pub(crate) fn with_state<T>(
-        &self,
-        key: SessionKey,
-        read: impl FnOnce(Option<StateRef<'_>>) -> T,
-    ) -> T {
-        match self.shards.read().get(shard_of(key)) {
-            Some(shard) => read(shard.lock().node.store().get(key)),
-            None => read(None),
-        }
+        matches!(pending, Pending::Answered(Event::Committed(_, CommitOutcome::Done(_))))
     }
 
     /// True if this node owns the session `key` and has a copy that may still be used.
     pub(crate) fn has_live_copy(&self, key: SessionKey) -> bool {
-        let now = self.clock.cluster_time();
-        self.owns(key)
-            && self.with_state(key, |state| match state {
-                Some(StateRef::Alive(copy)) => !copy.is_idle(now) && !copy.is_past_deadline(now),
-                Some(StateRef::Ended(_)) | None => false,
-            })
+        let (now, shards) = (self.clock.cluster_time(), self.shards.read());
+        let Some(shard) = shards.get(shard_of(key)) else { return false };
+        let node = &shard.lock().node;
+        let Some(StateRef::Alive(copy)) = node.store().get(key) else { return false };
+        node.owns(key) && !copy.is_idle(now) && !copy.is_past_deadline(now)
     }
 
     /// True if this node owns the slot of `key`.
@@ -427,30 +423,32 @@ impl Driver {
             };
             self.send_bytes(&peer, lane, Frame::Envelope(envelope).encode(version));
         }
-        for (incarnation, violation) in output.violations {
-            self.meters.violations.count();
-            if let Some(peer) = self.peers.name_of(incarnation) {
-                tracing::error!("{peer} broke the protocol: {violation}; disconnecting");
-                self.endpoint.disconnect(&peer, &violation.to_string());
+        output.events.into_iter().for_each(|event| self.handle_event(event));
+    }
+
+    fn handle_event(&self, event: Event) {
+        match event {
+            Event::Session(event) => self.report(event.into()),
+            Event::Synced(epoch) => {
+                *self.synced_in.lock().entry(epoch).or_default() += 1;
+                self.update_synced();
+                self.notify_membership(MembershipEvent::Changed);
             }
-        }
-        output.session_events.into_iter().for_each(|event| self.report(event.into()));
-        if !output.lost.is_empty() {
-            let slots = output.lost.len();
-            tracing::error!(
-                "no reachable member holds {slots} of 4096 slots: their sessions are unavailable \
-                 until an owner returns, and lost after cluster.return_within"
-            );
-        }
-        if !output.synced.is_empty() {
-            {
-                let mut synced_in = self.synced_in.lock();
-                output.synced.iter().for_each(|epoch| *synced_in.entry(*epoch).or_default() += 1);
+            Event::Behind(..) => self.notify_membership(MembershipEvent::Changed),
+            Event::LossAccepted(slots) => tracing::error!(
+                "no reachable member holds {} of 4096 slots: their sessions are unavailable until \
+                 an owner returns, and lost after cluster.return_within",
+                slots.len()
+            ),
+            Event::Violation(incarnation, violation) => {
+                self.meters.violations.count();
+                if let Some(peer) = self.peers.name_of(incarnation) {
+                    tracing::error!("{peer} broke the protocol: {violation}; disconnecting");
+                    self.endpoint.disconnect(&peer, &violation.to_string());
+                }
             }
-            self.update_synced();
-        }
-        if output.behind || !output.synced.is_empty() {
-            self.notify_membership(MembershipEvent::Changed);
+            // `drain` passes answers to their requests. `handle_view` already knows of a removal.
+            Event::Opened(..) | Event::Committed(..) | Event::Removed => {}
         }
     }
 

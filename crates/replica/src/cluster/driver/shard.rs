@@ -2,16 +2,14 @@
 
 use std::collections::HashMap;
 
-use protocol::{Event, Node, SessionEvent, Ticket, Transmit, Violation};
-use session::{Incarnation, Slot, Time};
+use protocol::{CommitOutcome, Event, Node, Ticket, Transmit};
+use session::Time;
 use tokio::sync::oneshot;
-
-use super::pending::ShardResult;
 
 /// One state machine and the requests that wait for it.
 pub(super) struct Shard {
     pub(super) node: Node,
-    pub(super) waiting: HashMap<Ticket, oneshot::Sender<ShardResult>>,
+    pub(super) waiting: HashMap<Ticket, oneshot::Sender<Event>>,
     pub(super) tickets: u64,
 }
 
@@ -19,14 +17,12 @@ pub(super) struct Shard {
 #[derive(Default)]
 pub(super) struct Output {
     pub(super) transmits: Vec<Transmit>,
-    pub(super) resolved: Vec<(oneshot::Sender<ShardResult>, ShardResult)>,
+    /// Answers to requests that have waited.
+    pub(super) resolved: Vec<(oneshot::Sender<Event>, Event)>,
     /// The answer to the command of this call.
-    pub(super) own: Option<ShardResult>,
-    pub(super) violations: Vec<(Incarnation, Violation)>,
-    pub(super) synced: Vec<u64>,
-    pub(super) behind: bool,
-    pub(super) lost: Vec<Slot>,
-    pub(super) session_events: Vec<SessionEvent>,
+    pub(super) own: Option<Event>,
+    /// Events that answer no request.
+    pub(super) events: Vec<Event>,
 }
 
 impl Shard {
@@ -34,42 +30,54 @@ impl Shard {
     pub(super) fn drain(&mut self, now: Time) -> Output {
         let mut output = Output::default();
         while let Some(event) = self.node.poll_event() {
-            match event {
-                Event::Opened(ticket, opened) => {
-                    self.answer(ticket, ShardResult::Opened(opened), &mut output);
-                }
-                Event::Committed(ticket, outcome) => {
-                    self.answer(ticket, ShardResult::Committed(outcome), &mut output);
-                }
-                Event::Session(event) => output.session_events.push(event),
-                Event::Synced(epoch) => output.synced.push(epoch),
-                Event::Behind(..) => output.behind = true,
-                Event::LossAccepted(slots) => output.lost.extend(slots),
-                // `Driver::handle_view` already knows, and ends the shards.
-                Event::Removed => {}
-                Event::Violation(incarnation, violation) => {
-                    output.violations.push((incarnation, violation));
-                }
+            let (Event::Opened(ticket, _) | Event::Committed(ticket, _)) = &event else {
+                output.events.push(event);
+                continue;
+            };
+            match self.waiting.remove(ticket) {
+                Some(requester) => output.resolved.push((requester, event)),
+                None => output.own = Some(event),
             }
         }
-        while let Some(transmit) = self.node.poll_transmit(now) {
-            output.transmits.push(transmit);
-        }
+        output.transmits.extend(std::iter::from_fn(|| self.node.poll_transmit(now)));
         output
     }
 
-    /// Answers the request that waits for this ticket. Without one, the ticket belongs to the
-    /// command of this call.
-    fn answer(&mut self, ticket: Ticket, answer: ShardResult, output: &mut Output) {
-        match self.waiting.remove(&ticket) {
-            Some(requester) => output.resolved.push((requester, answer)),
-            None => output.own = Some(answer),
-        }
-    }
-
-    pub(super) fn wait(&mut self, ticket: Ticket) -> oneshot::Receiver<ShardResult> {
+    pub(super) fn wait(&mut self, ticket: Ticket) -> oneshot::Receiver<Event> {
         let (requester, answer) = oneshot::channel();
         self.waiting.insert(ticket, requester);
         answer
+    }
+}
+
+/// The answer to a command, or the channel on which it will arrive.
+pub(super) enum Pending {
+    /// This process accepts no more commands, or no writes.
+    Closed,
+    /// This process is not a member now.
+    NotAMember,
+    Answered(Event),
+    Waiting(oneshot::Receiver<Event>),
+}
+
+impl Pending {
+    /// `None` if no shard took the command, or if the shard has ended meanwhile.
+    pub(super) async fn answer(self) -> Option<Event> {
+        match self {
+            Self::Closed | Self::NotAMember => None,
+            Self::Answered(answer) => Some(answer),
+            Self::Waiting(answer) => answer.await.ok(),
+        }
+    }
+
+    pub(super) async fn commit_outcome(self) -> CommitOutcome {
+        if matches!(self, Self::Closed | Self::NotAMember) {
+            return CommitOutcome::Unavailable;
+        }
+        match self.answer().await {
+            Some(Event::Committed(_, outcome)) => outcome,
+            // This process is stopping and may already have executed the commit.
+            _ => CommitOutcome::Unknown,
+        }
     }
 }
