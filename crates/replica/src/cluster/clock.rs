@@ -1,12 +1,12 @@
 //! The clock of a process: it never goes back, and is slewed towards wall time.
 
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use protocol::ClockState;
 use session::Time;
 
-use crate::cluster::uptime::UptimeInstant;
+use crate::cluster::uptime::uptime;
 use crate::limits::{SLEW_HORIZON_S, SLEW_PPM_MAX, STEP_US};
 use crate::read_mostly::ReadMostly;
 use crate::status::health::wrong_clock;
@@ -19,11 +19,17 @@ const SLEWED_US_MAX: u64 = 1_000_000;
 /// Both clocks of the machine, read together, in microseconds.
 #[derive(Clone, Copy, Debug)]
 struct Reading {
-    /// Since the process started. Includes the time in which the machine slept, where the system
-    /// counts it.
+    /// The [`uptime`].
     monotonic: u64,
     /// Since the Unix epoch.
     wall: u64,
+}
+
+impl Reading {
+    fn now() -> Self {
+        let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        Self { monotonic: micros(uptime()), wall: micros(wall) }
+    }
 }
 
 /// The clocks of the other members, compared with this one.
@@ -109,7 +115,6 @@ impl SlewedClock {
 /// The clock that all shards of a process share.
 #[derive(Debug)]
 pub(crate) struct Clock {
-    start: UptimeInstant,
     slewed: ReadMostly<SlewedClock>,
     /// Offset of the cluster time from this clock, in milliseconds; 0 unless this clock is wrong.
     cluster_ahead_ms: AtomicI64,
@@ -117,20 +122,19 @@ pub(crate) struct Clock {
 
 impl Clock {
     pub(crate) fn new() -> Self {
-        let start = UptimeInstant::now();
-        let slewed = ReadMostly::new(SlewedClock::new(Self::reading(start)));
-        Self { start, slewed, cluster_ahead_ms: AtomicI64::new(0) }
+        let slewed = ReadMostly::new(SlewedClock::new(Reading::now()));
+        Self { slewed, cluster_ahead_ms: AtomicI64::new(0) }
     }
 
     /// The current time; never goes back.
     pub(crate) fn now(&self) -> Time {
         let slewed = self.slewed.read();
-        Time(slewed.at(Self::micros(self.start.elapsed())) / 1_000)
+        Time(slewed.at(micros(uptime())) / 1_000)
     }
 
     /// Offset of this machine's wall clock from this clock, in milliseconds.
     pub(crate) fn wall_ahead_ms(&self) -> i64 {
-        let reading = Self::reading(self.start);
+        let reading = Reading::now();
         let time = self.slewed.read().at(reading.monotonic);
         let signed = |us: u64| i64::try_from(us / 1_000).unwrap_or(i64::MAX);
         signed(reading.wall).saturating_sub(signed(time))
@@ -166,25 +170,20 @@ impl Clock {
     /// Slews the clock towards wall time. Called at every tick.
     pub(crate) fn adjust(&self, others: PeerClocks) -> ClockAdjustment {
         let mut slewed = self.slewed.write();
-        slewed.adjust(Self::reading(self.start), others)
+        slewed.adjust(Reading::now(), others)
     }
 
     /// Moves this clock forward, for tests. The wall clock stays behind. This clock follows it by
     /// running slightly slower, and never goes back.
     #[cfg(feature = "testing")]
-    pub(crate) fn advance(&self, by: std::time::Duration) {
+    pub(crate) fn advance(&self, by: Duration) {
         let mut slewed = self.slewed.write();
-        slewed.time = slewed.time.saturating_add(Self::micros(by));
+        slewed.time = slewed.time.saturating_add(micros(by));
     }
+}
 
-    fn reading(start: UptimeInstant) -> Reading {
-        let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        Reading { monotonic: Self::micros(start.elapsed()), wall: Self::micros(wall) }
-    }
-
-    fn micros(duration: std::time::Duration) -> u64 {
-        u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
-    }
+fn micros(duration: Duration) -> u64 {
+    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use transport::{DownReason, Event, Events, NodeName};
 
 use crate::cluster::driver::{Driver, PAUSE_MIN};
 use crate::cluster::peers::Mismatch;
-use crate::cluster::uptime::UptimeInstant;
+use crate::cluster::uptime::uptime;
 use crate::config::TokenKeyFile;
 use crate::read_mostly::ReadMostly;
 
@@ -166,12 +166,12 @@ impl Reader {
 async fn tick(driver: Arc<Driver>) {
     let mut ticks = interval(Duration::from_millis(TICK_MS));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut last = UptimeInstant::now();
+    let mut last = uptime();
     loop {
         ticks.tick().await;
-        let now = UptimeInstant::now();
+        let now = uptime();
         // A sleep of the machine counts as a pause: peers see no difference.
-        if now.since(last) > PAUSE_MIN {
+        if now.saturating_sub(last) > PAUSE_MIN {
             driver.handle_resumed(Instant::now());
         }
         last = now;

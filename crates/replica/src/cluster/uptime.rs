@@ -4,45 +4,17 @@
 
 use std::time::Duration;
 
-/// A point in time, comparable only within this process.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct UptimeInstant(Inner);
-
+/// The time since a fixed point in the past. It never goes back.
 #[cfg(target_os = "linux")]
-type Inner = Duration;
+pub(crate) fn uptime() -> Duration {
+    rustix::time::clock_gettime(rustix::time::ClockId::Boottime).try_into().unwrap_or_default()
+}
+
+/// The time since a fixed point in the past. It never goes back.
 #[cfg(not(target_os = "linux"))]
-type Inner = std::time::Instant;
-
-impl UptimeInstant {
-    /// The current time.
-    #[cfg(target_os = "linux")]
-    pub(crate) fn now() -> Self {
-        let since_boot = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
-        Self(since_boot.try_into().unwrap_or_default())
-    }
-
-    /// The current time.
-    #[cfg(not(target_os = "linux"))]
-    pub(crate) fn now() -> Self {
-        Self(std::time::Instant::now())
-    }
-
-    /// Time since `earlier`; zero if `earlier` is later.
-    #[cfg(target_os = "linux")]
-    pub(crate) const fn since(self, earlier: Self) -> Duration {
-        self.0.saturating_sub(earlier.0)
-    }
-
-    /// Time since `earlier`; zero if `earlier` is later.
-    #[cfg(not(target_os = "linux"))]
-    pub(crate) fn since(self, earlier: Self) -> Duration {
-        self.0.saturating_duration_since(earlier.0)
-    }
-
-    /// Time since this moment.
-    pub(crate) fn elapsed(self) -> Duration {
-        Self::now().since(self)
-    }
+pub(crate) fn uptime() -> Duration {
+    static START: std::sync::OnceLock<std::time::Instant> = std::sync::OnceLock::new();
+    START.get_or_init(std::time::Instant::now).elapsed()
 }
 
 #[cfg(test)]
@@ -51,11 +23,9 @@ mod tests {
 
     #[test]
     fn time_passes() {
-        let before = UptimeInstant::now();
-        while before.elapsed().is_zero() {
+        let before = uptime();
+        while uptime() <= before {
             std::hint::spin_loop();
         }
-        assert!(UptimeInstant::now() > before);
-        assert_eq!(before.since(UptimeInstant::now()), Duration::ZERO);
     }
 }
