@@ -5,16 +5,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
+use parking_lot::Mutex;
 use protocol::{OpenOutcome, Options, Rules};
 use session::{EndReason, Incarnation, SKEW_MS_MAX, SessionId, TokenKeys, Tombstone};
 use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
 use transport::{Endpoint, EndpointConfig, Identity, NodeName, PeerAddress, RevocationPaths};
 
 use crate::cluster::clock::Clock;
 use crate::cluster::driver::{Driver, millis};
 use crate::cluster::membership_task::{EVENTS_MAX, LocalNode, MembershipHandle};
 use crate::cluster::peers::{PeerDirectory, hash_of};
-use crate::cluster::tasks::{Fatal, Tasks};
+use crate::cluster::tasks::{self, Fatal};
 use crate::config::{Config, ReplicationSection};
 use crate::error::{OpenError, StartError, StopError};
 use crate::limits::{
@@ -54,7 +56,7 @@ pub(crate) struct Shared {
     /// Logs the warning about cookies over plain HTTP only once.
     #[cfg(feature = "axum")]
     pub(crate) plain_http_warning: std::sync::Once,
-    tasks: Tasks,
+    tasks: Mutex<JoinSet<()>>,
 }
 
 impl Replica {
@@ -94,12 +96,12 @@ impl Replica {
         let keys = Arc::new(ReadMostly::new(keys));
         let fatal = Fatal::new();
         let every = config.node().reload_interval;
-        let mut tasks = Tasks::start(&driver, events, keys.clone(), key_file, every, &fatal);
+        let mut tasks = tasks::start(&driver, events, keys.clone(), key_file, every, &fatal);
         let membership = received.map(|received| {
             let local = local_node(&config, &name, &driver, start);
             let (membership, task) =
                 MembershipHandle::new(&driver, local, config.cluster(), store, &fatal, received);
-            tasks.add(&fatal, task);
+            tasks.spawn(fatal.on_panic(task));
             membership
         });
         let shared = Shared {
@@ -114,7 +116,7 @@ impl Replica {
             drain_requested: watch::Sender::new(false),
             #[cfg(feature = "axum")]
             plain_http_warning: std::sync::Once::new(),
-            tasks,
+            tasks: Mutex::new(tasks),
         };
         let shared = Arc::new(shared);
         if let Some(operators) = shared.driver.endpoint.operators() {
@@ -280,7 +282,7 @@ impl Replica {
             membership.stop().await;
         }
         self.shared.driver.endpoint.shutdown(CLOSE_TIMEOUT).await;
-        self.shared.tasks.abort();
+        self.shared.tasks.lock().abort_all();
         left.and(flushed)
     }
 

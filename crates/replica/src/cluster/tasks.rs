@@ -7,9 +7,9 @@ use std::time::Duration;
 use protocol::limits::TICK_MS;
 use session::TokenKeys;
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval};
-use transport::{DownReason, Event, Events, NodeName};
+use transport::{Event, Events};
 
 use crate::cluster::driver::{Driver, PAUSE_MIN};
 use crate::cluster::peers::Mismatch;
@@ -17,45 +17,24 @@ use crate::cluster::uptime::uptime;
 use crate::config::TokenKeyFile;
 use crate::read_mostly::ReadMostly;
 
-/// Background tasks. They end when this is dropped.
-#[derive(Debug)]
-pub(crate) struct Tasks(Vec<JoinHandle<()>>);
-
-impl Tasks {
-    pub(crate) fn start(
-        driver: &Arc<Driver>,
-        events: Vec<Events>,
-        keys: Arc<ReadMostly<TokenKeys>>,
-        key_file: Option<TokenKeyFile>,
-        reload_interval: Duration,
-        fatal: &Fatal,
-    ) -> Self {
-        let mut tasks = Self(vec![spawn(fatal, tick(driver.clone()))]);
-        for events in events {
-            tasks.add(fatal, read(driver.clone(), events, fatal.clone()));
-        }
-        if let Some(key_file) = key_file {
-            tasks.add(fatal, reload(keys, key_file, reload_interval));
-        }
-        tasks
+/// Starts the tasks of every node. They end when the set is dropped.
+pub(crate) fn start(
+    driver: &Arc<Driver>,
+    events: Vec<Events>,
+    keys: Arc<ReadMostly<TokenKeys>>,
+    key_file: Option<TokenKeyFile>,
+    reload_interval: Duration,
+    fatal: &Fatal,
+) -> JoinSet<()> {
+    let mut tasks = JoinSet::new();
+    tasks.spawn(fatal.on_panic(tick(driver.clone())));
+    for events in events {
+        tasks.spawn(fatal.on_panic(read(driver.clone(), events, fatal.clone())));
     }
-
-    pub(crate) fn add(&mut self, fatal: &Fatal, task: impl Future<Output = ()> + Send + 'static) {
-        self.0.push(spawn(fatal, task));
+    if let Some(key_file) = key_file {
+        tasks.spawn(fatal.on_panic(reload(keys, key_file, reload_interval)));
     }
-
-    /// Stops each task at its next await.
-    pub(crate) fn abort(&self) {
-        for task in &self.0 {
-            task.abort();
-        }
-    }
-}
-
-impl Drop for Tasks {
-    fn drop(&mut self) {
-        self.abort();
-    }
+    tasks
 }
 
 /// The reason why this node cannot continue, once there is one.
@@ -82,16 +61,16 @@ impl Fatal {
             is_first
         });
     }
-}
 
-/// Starts a task. If it panics, the node reports that it cannot continue, because it would be only
-/// partly functional.
-fn spawn(fatal: &Fatal, task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
-    let panic_guard = PanicGuard(fatal.clone());
-    tokio::spawn(async move {
-        let _panic_guard = panic_guard;
-        task.await;
-    })
+    /// Wraps a task. If it panics, the node reports that it cannot continue, because it would be
+    /// only partly functional.
+    pub(crate) fn on_panic<T: Future>(&self, task: T) -> impl Future<Output = T::Output> + use<T> {
+        let panic_guard = PanicGuard(self.clone());
+        async move {
+            let _panic_guard = panic_guard;
+            task.await
+        }
+    }
 }
 
 struct PanicGuard(Fatal);
@@ -106,60 +85,42 @@ impl Drop for PanicGuard {
 
 /// Passes the events of a subset of the peers to the driver, in order.
 async fn read(driver: Arc<Driver>, mut events: Events, fatal: Fatal) {
-    let mut reader = Reader { driver, connected: BTreeSet::new(), refused: BTreeMap::new() };
+    // Peers whose handshake was accepted.
+    let mut connected = BTreeSet::new();
+    // Why each peer was last refused. Repeated refusals are logged once.
+    let mut refused = BTreeMap::new();
     while let Some(event) = events.next().await {
         match event {
-            Event::Up { peer, hello } => reader.up(&peer, &hello),
-            Event::Down { peer, reason } => reader.down(&peer, &reason),
-            Event::Frame { peer, lane, frame } => {
-                if reader.connected.contains(&peer) {
-                    reader.driver.handle_frame(&peer, lane, &frame);
+            Event::Up { peer, hello } => match driver.peers.accept(&peer, &hello) {
+                Ok(hello) => {
+                    refused.remove(&peer);
+                    driver.handle_up(&peer, hello);
+                    connected.insert(peer);
                 }
+                Err(mismatch) => {
+                    driver.meters.hellos_refused.count();
+                    if mismatch == Mismatch::Superseded {
+                        driver.endpoint.displace(&peer, &mismatch.to_string());
+                    } else {
+                        driver.endpoint.disconnect(&peer, &mismatch.to_string());
+                    }
+                    if refused.insert(peer.clone(), mismatch) != Some(mismatch) {
+                        tracing::error!("no link with {peer}: {mismatch}");
+                    }
+                }
+            },
+            Event::Down { peer, reason } if connected.remove(&peer) => {
+                tracing::info!("link with {peer} ended: {reason}");
+                driver.handle_down(&peer);
             }
+            Event::Frame { peer, lane, frame } if connected.contains(&peer) => {
+                driver.handle_frame(&peer, lane, &frame);
+            }
+            Event::Down { .. } | Event::Frame { .. } => {}
         }
     }
-    if !reader.driver.is_closed() {
+    if !driver.is_closed() {
         fatal.note("the network endpoint has failed; restart this node".to_owned());
-    }
-}
-
-struct Reader {
-    driver: Arc<Driver>,
-    /// Peers whose handshake was accepted.
-    connected: BTreeSet<NodeName>,
-    /// Why each peer was last refused. Repeated refusals are logged once.
-    refused: BTreeMap<NodeName, String>,
-}
-
-impl Reader {
-    fn up(&mut self, peer: &NodeName, hello: &[u8]) {
-        match self.driver.peers.accept(peer, hello) {
-            Ok(hello) => {
-                self.refused.remove(peer);
-                self.connected.insert(peer.clone());
-                self.driver.handle_up(peer, hello);
-            }
-            Err(mismatch) => {
-                let why = mismatch.to_string();
-                self.driver.meters.hellos_refused.count();
-                if mismatch == Mismatch::Superseded {
-                    self.driver.endpoint.displace(peer, &why);
-                } else {
-                    self.driver.endpoint.disconnect(peer, &why);
-                }
-                if self.refused.get(peer) != Some(&why) {
-                    tracing::error!("no link with {peer}: {why}");
-                    self.refused.insert(peer.clone(), why);
-                }
-            }
-        }
-    }
-
-    fn down(&mut self, peer: &NodeName, reason: &DownReason) {
-        if self.connected.remove(peer) {
-            tracing::info!("link with {peer} ended: {reason}");
-            self.driver.handle_down(peer);
-        }
     }
 }
 
@@ -191,22 +152,18 @@ async fn reload(keys: Arc<ReadMostly<TokenKeys>>, mut file: TokenKeyFile, every:
             let read = file.reload();
             (file, read)
         });
-        let Ok((same, read)) = read.await else {
-            return;
-        };
+        let Ok((same, read)) = read.await else { return };
         file = same;
+        let was_wrong = std::mem::replace(&mut is_wrong, read.is_err());
         match read {
-            Ok(None) => is_wrong = false,
             Ok(Some(new)) => {
-                is_wrong = false;
                 *keys.write() = new;
                 tracing::info!("reloaded the token keys");
             }
-            Err(error) if !is_wrong => {
-                is_wrong = true;
+            Err(error) if !was_wrong => {
                 tracing::warn!("cannot reload the token keys; the old keys stay in use: {error}");
             }
-            Err(_) => {}
+            Ok(None) | Err(_) => {}
         }
     }
 }
