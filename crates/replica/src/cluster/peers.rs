@@ -6,7 +6,7 @@
 //! incarnation once the process has joined.
 
 use std::collections::BTreeMap;
-use std::fmt;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
@@ -268,39 +268,36 @@ impl PeerDirectory {
 
     /// Checks the handshake of a peer.
     pub(crate) fn accept(&self, peer: &NodeName, hello: &[u8]) -> Result<PeerHello, Mismatch> {
-        let theirs = Hello::decode(hello).map_err(Mismatch::Wire)?;
+        let theirs = Hello::decode(hello).map_err(|error| {
+            let WireError::Version(version) = error else { return Mismatch::Wire(error) };
+            Mismatch::HandshakeVersion(version)
+        })?;
         let ours = &self.hello;
         let (min, max) = (theirs.version_min, theirs.version);
-        let version = theirs.common_version().ok_or(Mismatch::Versions { min, max })?;
+        let version = theirs.common_version().ok_or(Mismatch::NoCommonVersion { min, max })?;
         if theirs.view_hash != ours.view_hash {
             return Err(Mismatch::Members);
         }
         if theirs.shards != ours.shards {
             return Err(Mismatch::Shards { theirs: theirs.shards });
         }
-        if theirs
-            != (Hello {
-                incarnation: theirs.incarnation,
-                version: max,
-                version_min: min,
-                ..ours.clone()
-            })
-        {
+        let incarnation = theirs.incarnation;
+        if theirs != (Hello { incarnation, version: max, version_min: min, ..ours.clone() }) {
             return Err(Mismatch::Copies);
         }
-        let announced = PeerHello { incarnation: theirs.incarnation, version };
+        let announced = PeerHello { incarnation, version };
         let cluster = self.cluster.lock();
         if !self.is_fixed {
-            let is_replaced = cluster.is_replaced(&member_name(peer), announced.incarnation);
+            let is_replaced = cluster.is_replaced(&member_name(peer), incarnation);
             return if is_replaced { Err(Mismatch::Superseded) } else { Ok(announced) };
         }
         let member = cluster.view.members.iter().position(|m| m.name == member_name(peer));
-        let index = usize::try_from(theirs.incarnation.0 % Incarnation::MEMBERS_MAX).ok();
+        let index = usize::try_from(incarnation.0 % Incarnation::MEMBERS_MAX).ok();
         if member != index {
             return Err(Mismatch::Incarnation);
         }
         let known = member.and_then(|at| cluster.view.members[at].incarnation);
-        if known.is_some_and(|known| known > theirs.incarnation) {
+        if known.is_some_and(|known| known > incarnation) {
             return Err(Mismatch::Superseded);
         }
         Ok(announced)
@@ -318,61 +315,36 @@ pub(crate) fn member_incarnation(
 }
 
 /// Why this process refuses the handshake of a peer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Mismatch {
+    #[error("its handshake cannot be decoded: {0}")]
     Wire(WireError),
-    /// No wire version is supported by both.
-    Versions {
-        min: u8,
-        max: u8,
-    },
+    #[error("it speaks wire version {0}, this node {ours}: upgrade it", ours = versions())]
+    HandshakeVersion(u8),
+    #[error(
+        "it speaks wire version {}, this node {}: upgrade the older node, through releases that \
+         share a wire version",
+        range(*.min, *.max),
+        versions()
+    )]
+    NoCommonVersion { min: u8, max: u8 },
     /// It has other members, or belongs to another cluster.
+    #[error(
+        "its cluster.members differs from this node's: give all nodes the same list, or give all \
+         nodes seeds"
+    )]
     Members,
-    /// It has a different number of shards.
-    Shards {
-        theirs: u16,
-    },
-    /// It is configured for a different number of copies.
+    #[error("it has {theirs} shards, this node {SHARDS}: run the same release")]
+    Shards { theirs: u16 },
+    #[error("its [replication] has a different number of copies: use the same on all nodes")]
     Copies,
-    /// Its incarnation belongs to another member.
+    #[error("its incarnation belongs to another member")]
     Incarnation,
-    /// A later process of the same name has replaced it.
+    #[error(
+        "another process with the same name has replaced it: stop one of the two, then start the \
+         other again"
+    )]
     Superseded,
-}
-
-impl fmt::Display for Mismatch {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match *self {
-            Self::Wire(WireError::Version(theirs)) => {
-                let ours = versions();
-                write!(f, "it speaks wire version {theirs}, this node {ours}: upgrade it")
-            }
-            Self::Versions { min, max } => {
-                let (theirs, ours) = (range(min, max), versions());
-                write!(
-                    f,
-                    "it speaks wire version {theirs}, this node {ours}: upgrade the older node, \
-                     through releases that share a wire version"
-                )
-            }
-            Self::Wire(error) => write!(f, "its handshake cannot be decoded: {error}"),
-            Self::Members => f.write_str(
-                "its cluster.members differs from this node's: give all nodes the same list, or \
-                 give all nodes seeds",
-            ),
-            Self::Shards { theirs } => {
-                write!(f, "it has {theirs} shards, this node {SHARDS}: run the same release")
-            }
-            Self::Copies => f.write_str(
-                "its [replication] has a different number of copies: use the same on all nodes",
-            ),
-            Self::Incarnation => f.write_str("its incarnation belongs to another member"),
-            Self::Superseded => f.write_str(
-                "another process with the same name has replaced it: stop one of the two, then \
-                 start the other again",
-            ),
-        }
-    }
 }
 
 fn hello(incarnation: Incarnation, copies: Copies, view_hash: u64) -> Hello {
@@ -410,19 +382,18 @@ pub(crate) fn hash_of(cluster: &ClusterName, members: &[NodeName], purpose: &str
 mod tests {
     use super::*;
 
-    fn names(names: &[&str]) -> Vec<NodeName> {
-        names.iter().map(|name| name.parse().unwrap()).collect()
+    fn name(text: &str) -> NodeName {
+        text.parse().unwrap()
     }
 
-    fn directory(own: &str, incarnation: u64, members: &[&str]) -> PeerDirectory {
+    fn fixed(own: &str, incarnation: u64, members: &[&str]) -> PeerDirectory {
+        let members: Vec<_> = members.iter().copied().map(name).collect();
         let cluster = "shop".parse().unwrap();
-        PeerDirectory::fixed(
-            &own.parse().unwrap(),
-            Incarnation(incarnation),
-            &cluster,
-            &names(members),
-            Copies::All,
-        )
+        PeerDirectory::fixed(&name(own), Incarnation(incarnation), &cluster, &members, Copies::All)
+    }
+
+    fn joining(own: &str, start: u64) -> PeerDirectory {
+        PeerDirectory::joining(&name(own), start, &"shop".parse().unwrap())
     }
 
     fn announced(incarnation: u64) -> PeerHello {
@@ -433,29 +404,27 @@ mod tests {
 
     #[test]
     fn only_nodes_with_the_same_configuration_connect() {
-        let (a, b) = (directory("a", 4096, &THREE), "b".parse().unwrap());
+        let (a, b) = (fixed("a", 4096, &THREE), name("b"));
         let accept = |hello: &Hello| a.accept(&b, &hello.encode());
-        let right = directory("b", 8193, &THREE).hello;
-        assert_eq!(accept(&right), Ok(announced(8193)));
-        assert_eq!(accept(&directory("b", 8193, &["a", "b"]).hello), Err(Mismatch::Members));
-        assert_eq!(
-            accept(&Hello { shards: 8, ..right.clone() }),
-            Err(Mismatch::Shards { theirs: 8 })
-        );
+        let right = || fixed("b", 8193, &THREE).hello;
+        assert_eq!(accept(&right()), Ok(announced(8193)));
         let two = Copies::Count(std::num::NonZeroU16::new(2).unwrap());
-        assert_eq!(accept(&Hello { copies: two, ..right.clone() }), Err(Mismatch::Copies));
-        assert_eq!(
-            accept(&Hello { incarnation: Incarnation(8194), ..right.clone() }),
-            Err(Mismatch::Incarnation)
-        );
+        for (wrong, mismatch) in [
+            (fixed("b", 8193, &["a", "b"]).hello, Mismatch::Members),
+            (Hello { shards: 8, ..right() }, Mismatch::Shards { theirs: 8 }),
+            (Hello { copies: two, ..right() }, Mismatch::Copies),
+            (Hello { incarnation: Incarnation(8194), ..right() }, Mismatch::Incarnation),
+        ] {
+            assert_eq!(accept(&wrong), Err(mismatch));
+        }
     }
 
     /// Tests rule version-overlap (W2): two processes use a common version. Without one, the
     /// message says which side to upgrade.
     #[test]
     fn processes_of_neighbouring_releases_talk_and_others_do_not() {
-        let (a, b) = (directory("a", 4096, &THREE), "b".parse().unwrap());
-        let right = directory("b", 8193, &THREE).hello;
+        let (a, b) = (fixed("a", 4096, &THREE), name("b"));
+        let right = fixed("b", 8193, &THREE).hello;
         let accept = |version_min, version| {
             a.accept(&b, &Hello { version_min, version, ..right.clone() }.encode())
         };
@@ -473,32 +442,26 @@ mod tests {
     /// peer does not support.
     #[test]
     fn messages_use_the_version_of_the_view() {
-        let peer: NodeName = "b".parse().unwrap();
-        let directory = PeerDirectory::joining(&"a".parse().unwrap(), 77, &"shop".parse().unwrap());
+        let peer = name("b");
+        let directory = joining("a", 77);
         directory.set_incarnation(&peer, Some(Incarnation(3)));
         let route = || directory.route(Incarnation(3), &Message::Pull).map(|(_, version)| version);
-        assert_eq!(
-            (directory.version_for(&peer), route()),
-            (WIRE_VERSION_MIN, Some(WIRE_VERSION_MIN))
-        );
+        let (versions, min) = (|| (directory.version_for(&peer), route()), WIRE_VERSION_MIN);
+        assert_eq!(versions(), (min, Some(min)));
         directory.note_version(&peer, Some(WIRE_VERSION_MIN + 2));
         assert_eq!(directory.version_for(&peer), WIRE_VERSION_MIN, "no view yet");
         directory.set_protocol(WIRE_VERSION_MIN + 1);
-        assert_eq!(
-            (directory.version_for(&peer), route()),
-            (WIRE_VERSION_MIN + 1, Some(WIRE_VERSION_MIN + 1))
-        );
+        assert_eq!(versions(), (min + 1, Some(min + 1)));
         directory.note_version(&peer, None);
         assert_eq!(directory.version_for(&peer), WIRE_VERSION_MIN, "peer version unknown");
     }
 
     #[test]
     fn an_earlier_start_of_a_known_name_is_refused() {
-        let a = directory("a", 4096, &THREE);
+        let a = fixed("a", 4096, &THREE);
         a.cluster().view.started(&"b".into(), Incarnation(8193));
-        let accept = |incarnation| {
-            a.accept(&"b".parse().unwrap(), &directory("b", incarnation, &THREE).hello.encode())
-        };
+        let accept =
+            |incarnation| a.accept(&name("b"), &fixed("b", incarnation, &THREE).hello.encode());
         assert_eq!(accept(4097), Err(Mismatch::Superseded));
         assert_eq!(accept(8193), Ok(announced(8193)));
         assert_eq!(accept(12289), Ok(announced(12289)));
@@ -507,44 +470,31 @@ mod tests {
     /// With agreed members, a process is identified by its random start number.
     #[test]
     fn the_view_tells_which_process_is_a_member() {
-        let cluster = "shop".parse().unwrap();
-        let directory = PeerDirectory::joining(&"a".parse().unwrap(), 77, &cluster);
-        let peer: NodeName = "b".parse().unwrap();
-        let other = PeerDirectory::joining(&peer, 78, &cluster);
+        let directory = joining("a", 77);
+        let peer = name("b");
+        let other = joining("b", 78);
         assert_eq!(directory.accept(&peer, &other.hello.encode()), Ok(announced(78)));
-        let fixed = self::directory("b", 8193, &THREE);
+        let fixed = fixed("b", 8193, &THREE);
         assert_eq!(directory.accept(&peer, &fixed.hello.encode()), Err(Mismatch::Members));
         let mut view = View::fixed(["a".into(), "b".into()], Copies::All);
         (view.members[0].incarnation, view.members[0].start) = (Some(Incarnation(3)), 77);
         (view.members[1].incarnation, view.members[1].start) = (Some(Incarnation(4)), 79);
         assert_eq!(directory.own_incarnation(&view), Some(Incarnation(3)));
-        assert_eq!(
-            member_incarnation(&view, &"b".into(), Incarnation(78)),
-            None,
-            "the member is another process with the same name"
-        );
-        assert_eq!(member_incarnation(&view, &"b".into(), Incarnation(79)), Some(Incarnation(4)));
+        let member = |start| member_incarnation(&view, &"b".into(), Incarnation(start));
+        assert_eq!(member(78), None, "the member is another process with the same name");
+        assert_eq!(member(79), Some(Incarnation(4)));
+        let found = || (directory.name_of(Incarnation(4)), directory.incarnation_of(&peer));
         directory.set_incarnation(&peer, Some(Incarnation(4)));
-        assert_eq!(
-            (directory.name_of(Incarnation(4)), directory.incarnation_of(&peer)),
-            (Some(peer.clone()), Some(Incarnation(4)))
-        );
+        assert_eq!(found(), (Some(peer.clone()), Some(Incarnation(4))));
         directory.set_incarnation(&peer, None);
-        assert_eq!(
-            (directory.name_of(Incarnation(4)), directory.incarnation_of(&peer)),
-            (None, None)
-        );
+        assert_eq!(found(), (None, None));
     }
 
     /// A replaced process may still run, after a pause or behind a partition.
     #[test]
     fn a_replaced_process_is_refused_as_long_as_the_other_is_a_member() {
-        let directory = PeerDirectory::joining(&"a".parse().unwrap(), 77, &"shop".parse().unwrap());
-        let peer: NodeName = "b".parse().unwrap();
-        let accept = |start| {
-            let other = PeerDirectory::joining(&peer, start, &"shop".parse().unwrap());
-            directory.accept(&peer, &other.hello.encode())
-        };
+        let directory = joining("a", 77);
+        let accept = |start| directory.accept(&name("b"), &joining("b", start).hello.encode());
         let adopt = |members: &[(&str, u64)]| {
             let mut view = View::fixed(members.iter().map(|(name, _)| (*name).into()), Copies::All);
             for (member, (_, start)) in view.members.iter_mut().zip(members) {
@@ -553,11 +503,8 @@ mod tests {
             directory.cluster().adopt(&view);
         };
         adopt(&[("a", 77), ("b", 1)]);
-        assert_eq!(
-            (accept(1), accept(2)),
-            (Ok(announced(1)), Ok(announced(2))),
-            "it may be about to join"
-        );
+        assert_eq!(accept(1), Ok(announced(1)));
+        assert_eq!(accept(2), Ok(announced(2)), "it may be about to join");
         adopt(&[("a", 77), ("b", 2)]);
         assert_eq!((accept(1), accept(2)), (Err(Mismatch::Superseded), Ok(announced(2))));
         assert_eq!(accept(3), Ok(announced(3)));
@@ -569,18 +516,15 @@ mod tests {
     /// prove that a distant peer is alive.
     #[test]
     fn traffic_is_reported_once() {
-        let directory = PeerDirectory::joining(&"a".parse().unwrap(), 77, &"shop".parse().unwrap());
-        let peers: [NodeName; 3] = ["b", "c", "d"].map(|name| name.parse().unwrap());
+        let directory = joining("a", 77);
+        let peers = ["b", "c", "d"].map(name);
         for (peer, incarnation) in peers.iter().zip(4..) {
             directory.set_incarnation(peer, Some(Incarnation(incarnation)));
         }
         assert_eq!(directory.take_traffic(), []);
         directory.route(Incarnation(4), &Message::Need { request: 1, wants: Vec::new() });
         directory.route(Incarnation(6), &Message::Pull);
-        assert_eq!(
-            (directory.sender(&peers[1]), directory.sender(&peers[1])),
-            (Some(Incarnation(5)), Some(Incarnation(5)))
-        );
+        assert_eq!([(); 2].map(|()| directory.sender(&peers[1])), [Some(Incarnation(5)); 2]);
         let traffic =
             |peer: &NodeName, asked| Traffic { peer: member_name(peer), asked, received: !asked };
         assert_eq!(directory.take_traffic(), [traffic(&peers[0], true), traffic(&peers[1], false)]);
