@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use membership::{RaftId, RaftNode};
 use protocol::View;
-use tokio::sync::mpsc;
+use tokio::sync::mpsc::{self, error::SendError};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{MissedTickBehavior, timeout};
 use transport::{Endpoint, NodeName, PeerAddress};
@@ -29,7 +29,7 @@ const SEARCH_INTERVAL: Duration = Duration::from_millis(500);
 const FOUND_MAX: usize = 64;
 
 #[derive(Debug)]
-pub(super) enum DiscoveryResult {
+enum DiscoveryResult {
     /// The addresses that the seeds resolve to, each with its seed.
     Addresses(BTreeMap<SocketAddr, Address>),
     /// A node answers at an address.
@@ -72,13 +72,23 @@ impl Discovery {
         }
     }
 
-    pub(super) async fn next(&mut self) -> Option<DiscoveryResult> {
-        self.found.recv().await
-    }
-
-    pub(super) fn note_addresses(&mut self, resolved: BTreeMap<SocketAddr, Address>) {
-        self.seeds.names.retain(|address, _| resolved.contains_key(address));
-        self.seeds.resolved = resolved;
+    /// Waits for the next result of the search and records it. Returns the number of nodes, if the
+    /// result tells it. Cancel safe.
+    pub(super) async fn next(&mut self) -> Option<usize> {
+        let Some(result) = self.found.recv().await else { return std::future::pending().await };
+        match result {
+            DiscoveryResult::Addresses(resolved) => {
+                self.seeds.names.retain(|address, _| resolved.contains_key(address));
+                self.seeds.resolved = resolved;
+            }
+            DiscoveryResult::Node { name, address } => {
+                self.seeds.names.insert(address, name.clone());
+                self.addresses.seeds.insert(name, address.to_string());
+            }
+            DiscoveryResult::NoNode(address) => drop(self.seeds.names.remove(&address)),
+            DiscoveryResult::Count(nodes) => return Some(nodes),
+        }
+        None
     }
 
     /// The seeds that lead to no connected node.
@@ -90,15 +100,6 @@ impl Discovery {
     /// The addresses at which this name answers, if there are several.
     pub(super) fn duplicate_addresses(&self, name: &NodeName) -> Vec<SocketAddr> {
         self.seeds.duplicates(name)
-    }
-
-    pub(super) fn note_node(&mut self, name: NodeName, address: SocketAddr) {
-        self.seeds.names.insert(address, name.clone());
-        self.addresses.seeds.insert(name, address.to_string());
-    }
-
-    pub(super) fn note_no_node(&mut self, address: SocketAddr) {
-        self.seeds.names.remove(&address);
     }
 
     pub(super) fn handle_view(&mut self, view: &View, voters: &BTreeMap<RaftId, RaftNode>) {
@@ -195,7 +196,7 @@ async fn search(
     seeds: Vec<Address>,
     needs_seeds: Arc<AtomicBool>,
     found: mpsc::Sender<DiscoveryResult>,
-) {
+) -> Result<(), SendError<DiscoveryResult>> {
     let mut ticks = tokio::time::interval(SEARCH_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -208,35 +209,26 @@ async fn search(
             resolved.extend(resolve(seed).await.into_iter().map(|address| (address, seed.clone())));
         }
         let mut addresses = resolved.keys().map(|address| (*address, None)).collect();
-        if found.send(DiscoveryResult::Addresses(resolved)).await.is_err() {
-            return;
-        }
+        found.send(DiscoveryResult::Addresses(resolved)).await?;
         // Names are needed for the count only if one seed leads to several nodes.
         let listed = largest_family(&addresses);
-        if listed <= seeds.len() && found.send(DiscoveryResult::Count(listed)).await.is_err() {
-            return;
+        if listed <= seeds.len() {
+            found.send(DiscoveryResult::Count(listed)).await?;
         }
         let mut asked = JoinSet::new();
         for address in addresses.keys().copied() {
             let endpoint = endpoint.clone();
-            asked.spawn(async move {
-                let name = endpoint.identify(address).await;
-                (address, name)
-            });
+            asked.spawn(async move { (address, endpoint.identify(address).await) });
         }
         while let Some(answer) = asked.join_next().await {
             match answer {
                 Ok((address, Ok(name))) => {
                     addresses.insert(address, Some(name.clone()));
-                    if found.send(DiscoveryResult::Node { name, address }).await.is_err() {
-                        return;
-                    }
+                    found.send(DiscoveryResult::Node { name, address }).await?;
                 }
                 Ok((address, Err(error))) => {
                     tracing::debug!("seed {address}: {error}");
-                    if found.send(DiscoveryResult::NoNode(address)).await.is_err() {
-                        return;
-                    }
+                    found.send(DiscoveryResult::NoNode(address)).await?;
                 }
                 // It panicked. The next search asks again.
                 Err(_) => {}
@@ -245,9 +237,7 @@ async fn search(
         if listed > seeds.len() {
             let is_listed = addresses.values().flatten().any(|name| *name == own_name);
             let count = largest_family(&addresses) + usize::from(!is_listed);
-            if found.send(DiscoveryResult::Count(count)).await.is_err() {
-                return;
-            }
+            found.send(DiscoveryResult::Count(count)).await?;
         }
     }
 }
@@ -301,11 +291,8 @@ mod tests {
 
     fn peers(addresses: &PeerAddresses, connected: &[&str]) -> Vec<String> {
         let connected: Vec<NodeName> = connected.iter().map(|name| name.parse().unwrap()).collect();
-        addresses
-            .peers(&connected)
-            .into_iter()
-            .map(|p| format!("{} {}", p.name, p.address))
-            .collect()
+        let peers = addresses.peers(&connected).into_iter();
+        peers.map(|peer| format!("{} {}", peer.name, peer.address)).collect()
     }
 
     #[test]

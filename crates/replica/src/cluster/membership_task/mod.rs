@@ -46,7 +46,7 @@ use crate::cluster::peers::member_name;
 use crate::cluster::tasks::Fatal;
 use crate::config::{ClusterSection, ReplicationSection};
 use departure::Departure;
-use discovery::{Discovery, DiscoveryResult};
+use discovery::Discovery;
 use joining::Joining;
 use known_cluster::KnownCluster;
 use local_raft::LocalRaft;
@@ -240,16 +240,11 @@ impl MembershipTask {
                     }
                     None => return,
                 },
-                Some(found) = self.discovery.next() => match found {
-                    DiscoveryResult::Addresses(addresses) => {
-                        self.discovery.note_addresses(addresses);
+                nodes = self.discovery.next() => {
+                    if let Some(nodes) = nodes {
+                        self.raft.handle_seeds(nodes);
                     }
-                    DiscoveryResult::Node { name, address } => {
-                        self.discovery.note_node(name, address);
-                    }
-                    DiscoveryResult::NoNode(address) => self.discovery.note_no_node(address),
-                    DiscoveryResult::Count(nodes) => self.raft.handle_seeds(nodes),
-                },
+                }
                 Some((kind, result)) = self.proposals.next() => {
                     self.handle_proposed(kind, &result);
                 }
