@@ -30,9 +30,10 @@ impl MembershipTask {
         let (Some(own), Some(view)) = (self.driver.own_incarnation(), self.known.view()) else {
             return;
         };
-        let now_ms = millis(self.started.elapsed());
+        let now_ms = self.now_ms();
         let removed = self.suspected.decide_removals(view, own, term, now_ms);
-        self.driver.probe(&self.suspected.reported_suspects());
+        // The leader probes distant suspects before it removes them.
+        self.driver.probe(&self.suspected.reports.reported_suspects());
         for (incarnation, accept_loss) in removed {
             let name = self.known.view().and_then(|view| view.name_of(incarnation).cloned());
             let command = MembershipCommand::Remove { incarnation, accept_loss };

@@ -8,8 +8,8 @@ use membership::bootstrap::{
     Bootstrap, BootstrapError, BootstrapMessage, BootstrapStep, FoundingCandidate,
 };
 use membership::{
-    ClusterSnapshot, MembershipMessage, RaftGroup, RaftId, RaftNode, RaftSettings, RaftStatus,
-    RaftStore, RequestSender, Voter, VoterResponse, VoterStatus,
+    MembershipMessage, RaftGroup, RaftId, RaftNode, RaftSettings, RaftStatus, RaftStore,
+    RequestSender, Voter, VoterResponse, VoterStatus,
 };
 use protocol::View;
 use tokio::sync::watch;
@@ -33,7 +33,7 @@ const FIRST_CONNECTION_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) struct LocalRaft {
     driver: Arc<Driver>,
-    rpc: Arc<RaftRpc>,
+    pub(super) rpc: Arc<RaftRpc>,
     raft_node: RaftNode,
     config: ClusterSection,
     /// Nodes that `cluster.seeds` lists, this one included.
@@ -92,17 +92,8 @@ impl LocalRaft {
 
     // --- getters ---
 
-    /// True if this node can vote.
-    pub(super) const fn has_directory(&self) -> bool {
-        self.directory.is_some()
-    }
-
     pub(super) fn voter(&self) -> Option<Arc<Voter>> {
         self.voter.clone()
-    }
-
-    pub(super) fn rpc(&self) -> Arc<RaftRpc> {
-        self.rpc.clone()
     }
 
     pub(super) fn store(&self) -> Option<RaftStore> {
@@ -140,10 +131,6 @@ impl LocalRaft {
         self.directory.as_ref().map(|(_, bootstrap)| bootstrap.step())
     }
 
-    pub(super) fn cluster_snapshot(&self) -> Option<ClusterSnapshot> {
-        self.voter.as_ref().and_then(|voter| voter.cluster_snapshot())
-    }
-
     /// Completes when the voter applies a new view; never without a voter.
     pub(super) async fn view_changed(&mut self) {
         if let Some(views) = &mut self.views
@@ -179,22 +166,6 @@ impl LocalRaft {
         if let Some((_, bootstrap)) = &mut self.directory {
             bootstrap.handle_introduction(introduction);
         }
-    }
-
-    /// Tells the voter what is known of the cluster: a voter that was replaced while it was away
-    /// learns of it in no other way.
-    pub(super) fn note_snapshot(&self, snapshot: &ClusterSnapshot) {
-        if let Some(voter) = &self.voter {
-            voter.observe(snapshot);
-        }
-    }
-
-    pub(super) fn handle_disconnected(&self, peer: &NodeName) {
-        self.rpc.handle_disconnected(peer);
-    }
-
-    pub(super) fn handle_answer(&self, peer: &NodeName, number: u64, answer: Vec<u8>) {
-        self.rpc.handle_answer(peer, number, answer);
     }
 
     /// Answers a request in a separate task. Drops it if too many of that peer are in flight: the

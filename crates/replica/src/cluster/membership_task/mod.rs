@@ -111,14 +111,30 @@ impl MembershipHandle {
     pub(crate) fn new(
         driver: &Arc<Driver>,
         local: LocalNode,
-        cluster: &ClusterSection,
+        config: &ClusterSection,
         store: Option<RaftStore>,
         fatal: &Fatal,
         events: mpsc::Receiver<MembershipEvent>,
     ) -> (Self, impl Future<Output = ()> + Send + use<>) {
         let (commands, received) = mpsc::channel(COMMANDS_MAX);
         let (sender, progress) = watch::channel(Progress::default());
-        let task = MembershipTask::new(driver.clone(), local, cluster, store, fatal, sender);
+        let task = MembershipTask {
+            raft: LocalRaft::new(store, driver, &local, config, fatal),
+            discovery: Discovery::start(&driver.endpoint, &local, &config.seeds),
+            driver: driver.clone(),
+            local,
+            config: config.clone(),
+            started: Instant::now(),
+            progress: sender,
+            log: ProgressLog::default(),
+            known: KnownCluster::default(),
+            peers: PeerStatuses::default(),
+            broadcast: StatusBroadcast::default(),
+            suspected: SuspectedMembers::default(),
+            proposals: Proposals::default(),
+            joining: Joining::default(),
+            departure: Departure::default(),
+        };
         (Self { commands, progress }, task.run(events, received))
     }
 
@@ -136,30 +152,27 @@ impl MembershipHandle {
         self.send(Command::Stop).await;
     }
 
-    async fn send(&self, command: impl FnOnce(oneshot::Sender<()>) -> Command) {
+    /// `None` if the task has ended.
+    async fn send<T>(&self, command: impl FnOnce(oneshot::Sender<T>) -> Command) -> Option<T> {
         let (done, is_done) = oneshot::channel();
-        // Both fail only if the task has ended, and then there is nothing to wait for.
-        if self.commands.send(command(done)).await.is_ok() {
-            let _ = is_done.await;
-        }
+        self.commands.send(command(done)).await.ok()?;
+        is_done.await.ok()
     }
 
     /// Founds a new Raft group with the members that this node reaches, after the majority of the
     /// voters is lost permanently. Returns the names of these members.
     pub(crate) async fn recover(&self) -> Result<Vec<String>, String> {
-        let (done, is_done) = oneshot::channel();
-        let stopping = || "this node is stopping".to_owned();
-        self.commands.send(Command::Recover(done)).await.map_err(|_| stopping())?;
-        is_done.await.unwrap_or_else(|_| Err(stopping()))
+        self.send(Command::Recover).await.unwrap_or_else(|| Err("this node is stopping".to_owned()))
     }
 
     /// Proposes a change of the membership to the leader.
     pub(crate) async fn propose(&self, command: MembershipCommand) -> Result<u64, ProposeError> {
-        let (done, is_done) = oneshot::channel();
-        match self.commands.send(Command::Propose(command, done)).await {
-            Ok(()) => is_done.await.unwrap_or(Err(ProposeError::Unknown)),
-            Err(_) => Err(ProposeError::NoLeader),
+        if self.commands.is_closed() {
+            return Err(ProposeError::NoLeader);
         }
+        self.send(|done| Command::Propose(command, done))
+            .await
+            .unwrap_or(Err(ProposeError::Unknown))
     }
 }
 
@@ -182,33 +195,6 @@ struct MembershipTask {
 }
 
 impl MembershipTask {
-    fn new(
-        driver: Arc<Driver>,
-        local: LocalNode,
-        config: &ClusterSection,
-        store: Option<RaftStore>,
-        fatal: &Fatal,
-        progress: watch::Sender<Progress>,
-    ) -> Self {
-        Self {
-            raft: LocalRaft::new(store, &driver, &local, config, fatal),
-            discovery: Discovery::start(&driver.endpoint, &local, &config.seeds),
-            driver,
-            local,
-            config: config.clone(),
-            started: Instant::now(),
-            progress,
-            log: ProgressLog::default(),
-            known: KnownCluster::default(),
-            peers: PeerStatuses::default(),
-            broadcast: StatusBroadcast::default(),
-            suspected: SuspectedMembers::default(),
-            proposals: Proposals::default(),
-            joining: Joining::default(),
-            departure: Departure::default(),
-        }
-    }
-
     async fn run(
         mut self,
         mut events: mpsc::Receiver<MembershipEvent>,
@@ -259,11 +245,12 @@ impl MembershipTask {
     async fn advance(&mut self) {
         self.advance_generation().await;
         self.raft.advance_bootstrap().await;
-        if let Some(snapshot) = self.raft.cluster_snapshot() {
+        if let Some(snapshot) = self.raft.voter().and_then(|voter| voter.cluster_snapshot()) {
             self.adopt_snapshot(snapshot);
         }
-        if let Some(snapshot) = self.known.snapshot() {
-            self.raft.note_snapshot(snapshot);
+        if let (Some(voter), Some(snapshot)) = (self.raft.voter(), self.known.snapshot()) {
+            // A voter that was replaced while it was away learns of it in no other way.
+            voter.observe(snapshot);
         }
         self.request_newer_snapshot();
         self.advance_member();
@@ -293,20 +280,16 @@ impl MembershipTask {
                 self.driver.send_message(&peer, &status);
             }
             MembershipEvent::Disconnected(peer) => {
-                self.raft.handle_disconnected(&peer);
+                self.raft.rpc.handle_disconnected(&peer);
                 self.peers.handle_disconnected(&peer);
             }
             MembershipEvent::Changed => {}
             MembershipEvent::Message(peer, bytes, _permit) => {
-                match MembershipMessage::from_bytes(&bytes) {
-                    Some(message) => return self.handle_message(&peer, message),
-                    None => {
-                        self.driver.meters.frames_undecodable.count();
-                        self.driver
-                            .endpoint
-                            .disconnect(&peer, "cannot decode a membership message");
-                    }
+                if let Some(message) = MembershipMessage::from_bytes(&bytes) {
+                    return self.handle_message(&peer, message);
                 }
+                self.driver.meters.frames_undecodable.count();
+                self.driver.endpoint.disconnect(&peer, "cannot decode a membership message");
             }
         }
         true
@@ -329,7 +312,7 @@ impl MembershipTask {
                 return false;
             }
             MembershipMessage::Response { number, answer } => {
-                self.raft.handle_answer(peer, number, answer);
+                self.raft.rpc.handle_answer(peer, number, answer);
                 return false;
             }
         }
@@ -342,7 +325,7 @@ impl MembershipTask {
         }
         if let Some(incarnation) = self.driver.peers.incarnation_of(peer) {
             let now_ms = self.now_ms();
-            self.suspected.handle_report(incarnation, status.suspects.clone(), now_ms);
+            self.suspected.reports.handle_report(incarnation, status.suspects.clone(), now_ms);
         }
         self.peers.handle_status(peer, status, Instant::now());
     }
@@ -367,7 +350,7 @@ impl MembershipTask {
     fn is_quarantined(&self, name: &MemberName, start: u64) -> bool {
         let mut absent = self.known.view().into_iter().flat_map(|view| &view.absent);
         let returns = absent.any(|absent| absent.name == *name && absent.start == start);
-        !returns && self.suspected.must_wait_to_join(name, self.now_ms())
+        !returns && self.suspected.reports.wait_to_join(name, self.now_ms()).is_some()
     }
 
     fn disconnect_silent_peers(&mut self) {

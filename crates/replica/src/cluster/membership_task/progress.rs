@@ -53,11 +53,7 @@ impl MembershipTask {
             problem: status.and_then(|status| status.problem).map(|problem| problem.to_string()),
         };
         self.log_progress(&progress);
-        self.progress.send_if_modified(|before| {
-            let is_modified = *before != progress;
-            *before = progress;
-            is_modified
-        });
+        self.progress.send_replace(progress);
     }
 
     fn log_progress(&mut self, progress: &Progress) {
@@ -95,7 +91,7 @@ impl MembershipTask {
         let voters = voter_names(known);
         let silent: Vec<MemberName> =
             voters.iter().filter(|name| !answers(name)).cloned().collect();
-        stuck_membership(&voters, &silent, self.raft.has_directory())
+        stuck_membership(&voters, &silent, self.raft.store().is_some())
     }
 
     fn waits_for(&self) -> Option<String> {

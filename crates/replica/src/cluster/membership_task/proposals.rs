@@ -95,13 +95,12 @@ impl MembershipTask {
         command: MembershipCommand,
     ) -> impl Future<Output = Result<u64, ProposeError>> + Send + use<> {
         let own_voter = self.raft.voter().filter(|_| self.raft.leads());
-        let rpc = self.raft.rpc();
+        let rpc = self.raft.rpc.clone();
         let own_name = self.local.member_name();
         let leads = |name: &MemberName| self.peers.get(name).is_some_and(PeerStatus::leads);
         let voters = self.known.snapshot().map(|known| {
-            let others = known.voters.iter().filter(|(_, raft_node)| raft_node.name != own_name);
-            let others: BTreeMap<_, _> =
-                others.map(|(id, raft_node)| (*id, raft_node.clone())).collect();
+            let mut others = known.voters.clone();
+            others.retain(|_, raft_node| raft_node.name != own_name);
             let mut leaders = others.clone();
             leaders.retain(|_, raft_node| leads(&raft_node.name));
             (known.group, if leaders.is_empty() { others } else { leaders })

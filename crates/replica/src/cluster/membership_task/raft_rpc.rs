@@ -60,30 +60,19 @@ impl RaftRpc {
         let (sender, answer) = oneshot::channel();
         {
             let mut pending = self.pending.lock();
+            // Forget requests whose callers have given up.
+            pending.retain(|_, request| !request.answer.is_closed());
             if pending.len() >= REQUESTS_MAX {
                 return Err(unreachable());
             }
             pending.insert(number, PendingRequest { to: to.clone(), answer: sender });
         }
 
-        // Removes the request even if the caller gives up.
-        let _guard = PendingGuard { rpc: self, number };
         let message = MembershipMessage::Request { number, request };
         if !self.driver.upgrade().is_some_and(|driver| driver.send_message(&peer, &message)) {
             return Err(unreachable());
         }
         answer.await.map_err(|_| RaftTransportError::ConnectionLost(to.clone()))
-    }
-}
-
-struct PendingGuard<'a> {
-    rpc: &'a RaftRpc,
-    number: u64,
-}
-
-impl Drop for PendingGuard<'_> {
-    fn drop(&mut self) {
-        self.rpc.pending.lock().remove(&self.number);
     }
 }
 

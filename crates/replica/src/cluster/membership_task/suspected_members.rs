@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use membership::suspects::{RemovalPolicy, SuspectTracker};
-use protocol::{MemberName, View};
+use protocol::View;
 use session::Incarnation;
 use tokio::time::Instant;
 
@@ -13,11 +13,9 @@ const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct SuspectedMembers {
     /// Combines the reports of all members.
-    reports: SuspectTracker,
-    /// Members that have answered since they joined.
-    answered: BTreeSet<Incarnation>,
-    /// Members that have not answered yet, and since when they are known.
-    unanswered: BTreeMap<Incarnation, Instant>,
+    pub(super) reports: SuspectTracker,
+    /// For each member that has not answered yet, since when it is known; `None` for the others.
+    unanswered: BTreeMap<Incarnation, Option<Instant>>,
     /// Members that this node suspects.
     suspected: BTreeSet<Incarnation>,
     /// Members whose removal loses sessions. An operator is told, and they are removed anyway.
@@ -28,7 +26,6 @@ impl Default for SuspectedMembers {
     fn default() -> Self {
         Self {
             reports: SuspectTracker::new(RemovalPolicy::default()),
-            answered: BTreeSet::new(),
             unanswered: BTreeMap::new(),
             suspected: BTreeSet::new(),
             accepted_losses: BTreeSet::new(),
@@ -41,27 +38,8 @@ impl SuspectedMembers {
         &self.suspected
     }
 
-    /// Members that any member suspects. The leader probes those that are distant from it before it
-    /// removes them.
-    pub(super) fn reported_suspects(&self) -> BTreeSet<Incarnation> {
-        self.reports.reported_suspects()
-    }
-
-    pub(super) fn must_wait_to_join(&self, name: &MemberName, now_ms: u64) -> bool {
-        self.reports.wait_to_join(name, now_ms).is_some()
-    }
-
     pub(super) fn handle_view(&mut self, view: &View, now_ms: u64) {
         self.reports.handle_view(view, now_ms);
-    }
-
-    pub(super) fn handle_report(
-        &mut self,
-        from: Incarnation,
-        suspected: BTreeSet<Incarnation>,
-        now_ms: u64,
-    ) {
-        self.reports.handle_report(from, suspected, now_ms);
     }
 
     /// Suspects the unreachable members, except new ones.
@@ -71,21 +49,15 @@ impl SuspectedMembers {
         unreachable: BTreeSet<Incarnation>,
         now: Instant,
     ) {
-        let members: BTreeSet<Incarnation> = view
-            .into_iter()
-            .flat_map(|view| view.members.iter().filter_map(|member| member.incarnation))
-            .collect();
-        self.answered.extend(members.difference(&unreachable));
-        self.answered.retain(|incarnation| members.contains(incarnation));
-        for incarnation in members.difference(&self.answered) {
-            self.unanswered.entry(*incarnation).or_insert(now);
-        }
-        self.unanswered.retain(|incarnation, _| {
-            members.contains(incarnation) && !self.answered.contains(incarnation)
-        });
-        let is_new = |incarnation: &Incarnation| {
-            let since = self.unanswered.get(incarnation);
-            since.is_some_and(|since| now.duration_since(*since) < FIRST_ANSWER_TIMEOUT)
+        let members = view.into_iter().flat_map(|view| &view.members);
+        let since = |member| {
+            let since = self.unanswered.get(&member).copied().unwrap_or(Some(now));
+            (member, since.filter(|_| unreachable.contains(&member)))
+        };
+        self.unanswered = members.filter_map(|member| member.incarnation).map(since).collect();
+        let is_new = |member: &Incarnation| {
+            let since = self.unanswered.get(member).copied().flatten();
+            since.is_some_and(|since| now.duration_since(since) < FIRST_ANSWER_TIMEOUT)
         };
         self.suspected = unreachable.into_iter().filter(|member| !is_new(member)).collect();
     }
