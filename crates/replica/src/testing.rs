@@ -114,12 +114,16 @@ impl Browser {
             request.headers_mut().append(COOKIE, pair.expect("the cookie is valid"));
         }
         let Ok(response) = app.clone().call(request).await;
+        self.store_cookies(&response);
         let (parts, body) = response.into_parts();
-        for cookie in parts.headers.get_all(SET_COOKIE) {
-            self.store(cookie);
-        }
         let body = to_bytes(body, usize::MAX).await.expect("the body is complete");
         Response::from_parts(parts, String::from_utf8_lossy(&body).into_owned())
+    }
+
+    /// Stores the cookies of a response. To test a response that arrives late, send the request
+    /// with a clone of this browser, and pass its response here.
+    pub fn store_cookies<B>(&mut self, response: &Response<B>) {
+        response.headers().get_all(SET_COOKIE).iter().for_each(|cookie| self.store(cookie));
     }
 
     /// Stores or deletes a cookie. Ignores an invalid one, as browsers do.
