@@ -1,63 +1,32 @@
 //! Captures the warnings and the spans of this crate on the thread of a test.
 
-use std::fmt::Debug;
-use std::sync::{Arc, Mutex};
-
-use tracing::field::{Field, Visit};
-use tracing::span::{Attributes, Id, Record};
+use tempfile::NamedTempFile;
 use tracing::subscriber::{DefaultGuard, set_default};
-use tracing::{Event, Level, Metadata, Subscriber};
+use tracing::{Level, Metadata};
+use tracing_subscriber::filter::filter_fn;
+use tracing_subscriber::fmt::format::FmtSpan;
+use tracing_subscriber::layer::SubscriberExt as _;
 
-/// Captures until it is dropped.
+/// Captures until it is dropped. A span is logged when it closes.
 pub(crate) struct Log {
-    lines: Lines,
+    file: NamedTempFile,
     _until: DefaultGuard,
 }
 
-#[derive(Clone, Default)]
-struct Lines(Arc<Mutex<Vec<String>>>);
-
 impl Log {
     pub(crate) fn start() -> Self {
-        let lines = Lines::default();
-        Self { lines: lines.clone(), _until: set_default(lines) }
+        let file = NamedTempFile::new().unwrap();
+        let lines = tracing_subscriber::fmt::layer().with_writer(file.reopen().unwrap());
+        let lines = lines.with_ansi(false).with_target(false).with_span_events(FmtSpan::CLOSE);
+        let is_wanted = |it: &Metadata<'_>| {
+            *it.level() <= Level::WARN || it.is_span() && it.target().starts_with("replica::")
+        };
+        let subscriber = tracing_subscriber::registry().with(filter_fn(is_wanted)).with(lines);
+        Self { file, _until: set_default(subscriber) }
     }
 
-    /// Number of names of spans, fields and messages that contain `part`.
+    /// How often `part` occurs in the log.
     pub(crate) fn count(&self, part: &str) -> usize {
-        self.lines.0.lock().unwrap().iter().filter(|line| line.contains(part)).count()
-    }
-}
-
-impl Subscriber for Lines {
-    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        *metadata.level() <= Level::WARN
-            || metadata.is_span() && metadata.target().starts_with("replica::")
-    }
-
-    fn event(&self, event: &Event<'_>) {
-        event.record(&mut self.clone());
-    }
-
-    fn new_span(&self, span: &Attributes<'_>) -> Id {
-        self.0.lock().unwrap().push(format!("span {}", span.metadata().name()));
-        span.record(&mut self.clone());
-        Id::from_u64(1)
-    }
-
-    fn record(&self, _: &Id, fields: &Record<'_>) {
-        fields.record(&mut self.clone());
-    }
-
-    fn record_follows_from(&self, _: &Id, _: &Id) {}
-
-    fn enter(&self, _: &Id) {}
-
-    fn exit(&self, _: &Id) {}
-}
-
-impl Visit for Lines {
-    fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
-        self.0.lock().unwrap().push(format!("{field} = {value:?}"));
+        std::fs::read_to_string(&self.file).unwrap().matches(part).count()
     }
 }

@@ -192,8 +192,9 @@ async fn spans_contain_neither_ids_nor_values() {
     browser.get(&app, "/login?user=ada&theme=dark").await;
     browser.get(&app, "/set?k=theme&v=light").await;
     assert_eq!(browser.get(&app, "/get?k=theme").await.body(), "light");
-    assert_eq!((log.count("span request"), log.count("span commit")), (3, 2));
-    assert_eq!((log.count("status = 200"), log.count("edits = 1")), (3, 2));
+    assert_eq!(log.count("request{status=200}: close"), 3);
+    assert_eq!(log.count("commit{edits=1}: close"), 2);
+    assert_eq!(log.count(": close"), 5, "there are no other spans");
     let cookies = browser.cookies.values().map(String::as_str);
     for secret in cookies.chain(["ada", "theme", "light"]) {
         assert_eq!(log.count(secret), 0, "{secret}");
