@@ -1,18 +1,18 @@
 //! Caching headers of pages that depend on a session.
 
 use axum::Router;
-use axum::http::StatusCode;
 use axum::http::header::{CACHE_CONTROL, VARY};
-use axum::response::IntoResponse;
+use axum::http::{Response, StatusCode};
+
 use axum::routing::get;
-use replica::{Counter, Error, Session, SessionLayer};
+use replica::testing::Browser;
+use replica::{Error, Session, SessionLayer};
 
-use crate::support::{Answer, Browser, Cluster};
+use crate::cluster::Cluster;
+use crate::support::{COUNT, page, set_cookies, visited};
 
-const COUNT: Counter = Counter::new("count");
-
-fn cached_by(answer: &Answer) -> (Vec<&str>, Vec<&str>) {
-    let all = |name| answer.headers.get_all(name).iter().map(|value| value.to_str().unwrap());
+fn cached_by(answer: &Response<String>) -> (Vec<&str>, Vec<&str>) {
+    let all = |name| answer.headers().get_all(name).iter().map(|value| value.to_str().unwrap());
     (all(CACHE_CONTROL).collect(), all(VARY).collect())
 }
 
@@ -37,10 +37,10 @@ async fn a_page_of_a_session_is_for_its_browser_only() {
         .route("/caught", get(caught))
         .route("/refused", get(async |_: Session| StatusCode::NOT_FOUND))
         .route("/public", get(async || "for everybody"))
-        .layer(SessionLayer::new(&cluster.nodes[0]));
+        .layer(SessionLayer::new(cluster.node(1)));
     let mut browser = Browser::default();
     let written = browser.get(&app, "/write").await;
-    assert_eq!((written.status, written.set_cookies()), (StatusCode::OK, 2));
+    assert_eq!((written.status(), set_cookies(&written)), (StatusCode::OK, 2));
     assert_eq!(cached_by(&written), (vec!["no-store"], vec!["Cookie"]));
     for mut visitor in [browser, Browser::default()] {
         for path in ["/read", "/maybe", "/refused", "/caught"] {
@@ -58,13 +58,11 @@ async fn a_page_of_a_session_is_for_its_browser_only() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_response_without_a_session_is_not_cached() {
     let cluster = Cluster::start().await;
-    let mut browser = Browser::default();
-    browser.ok(&cluster.apps[0], "/incr").await;
-    cluster.nodes[0].stop().await.unwrap();
-    let caught =
-        async |session: Result<Session, Error>| session.is_ok().to_string().into_response();
-    let app = Router::new().route("/", get(caught)).layer(SessionLayer::new(&cluster.nodes[0]));
+    let mut browser = visited(cluster.app(1), "/incr").await;
+    cluster.node(1).stop().await.unwrap();
+    let caught = async |session: Result<Session, Error>| session.is_ok().to_string();
+    let app = page(cluster.node(1), caught);
     let answer = browser.get(&app, "/").await;
-    assert_eq!((answer.status, answer.body.as_str()), (StatusCode::OK, "false"));
+    assert_eq!((answer.status(), answer.body().as_str()), (StatusCode::OK, "false"));
     assert_eq!(cached_by(&answer), (vec!["private"], vec!["Cookie"]));
 }

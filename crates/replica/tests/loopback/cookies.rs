@@ -1,27 +1,31 @@
 //! The two cookies, and cookies that are not ours.
 
 use axum::Router;
-use axum::http::header::SET_COOKIE;
-use axum::http::{HeaderValue, StatusCode};
-use axum::routing::get;
-use replica::{Register, Session, SessionLayer};
+use axum::body::Body;
+use axum::http::header::{COOKIE, SET_COOKIE};
+use axum::http::{Request, StatusCode};
+use replica::Session;
+use replica::testing::Browser;
 
+use crate::cluster::Cluster;
 use crate::log::Log;
-use crate::support::{Browser, Cluster, ID, TOKEN, send};
+use crate::support::{
+    BrowserExt as _, ID, THEME, TOKEN, page, reopen, set_cookies, visited, with_cookie,
+};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cookies_carry_their_attributes() {
     let cluster = Cluster::start().await;
     let mut browser = Browser::default();
-    let answer = browser.get(&cluster.apps[0], "/incr").await;
+    let answer = browser.get(cluster.app(1), "/incr").await;
     let set: Vec<&str> =
-        answer.headers.get_all(SET_COOKIE).iter().map(|value| value.to_str().unwrap()).collect();
+        answer.headers().get_all(SET_COOKIE).iter().map(|value| value.to_str().unwrap()).collect();
     let expected = [ID, TOKEN].map(|name| {
         format!("{name}={}; HttpOnly; SameSite=Lax; Secure; Path=/", browser.cookies[name])
     });
     assert_eq!(set, expected);
-    let answer = browser.get(&cluster.apps[0], "/logout").await;
-    assert!(browser.cookies.is_empty(), "{:?}", answer.headers);
+    let answer = browser.get(cluster.app(1), "/logout").await;
+    assert!(browser.cookies.is_empty(), "{:?}", answer.headers());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -30,24 +34,23 @@ async fn cookies_are_as_configured() {
         domain = \"shop.example\", same_site = \"strict\", secure = false } }";
     let cluster = Cluster::start_with(cookie).await;
     let mut browser = Browser::default();
-    let answer = browser.get(&cluster.apps[0], "/incr").await;
-    let id = answer.headers[SET_COOKIE].to_str().unwrap();
+    let answer = browser.get(cluster.app(1), "/incr").await;
+    let id = answer.headers()[SET_COOKIE].to_str().unwrap();
     let rest = "; HttpOnly; SameSite=Strict; Path=/shop; Domain=shop.example";
     assert_eq!(id, format!("sid={}{rest}", browser.cookies["sid"]));
     assert!(browser.cookies.contains_key("seen"));
-    assert_eq!(browser.ok(&cluster.apps[1], "/incr").await, "2");
+    assert_eq!(browser.ok(cluster.app(2), "/incr").await, "2");
 }
 
 /// Sends a request with each of these header sets; every response sets cookies. Returns the number
 /// of logged warnings about cookies that browsers drop.
 async fn warnings(cluster: &Cluster, log: &Log, heads: &[&[(&'static str, &str)]]) -> usize {
     for head in heads {
-        let mut request = Browser::default().request("/incr");
-        for (name, value) in *head {
-            request.headers_mut().insert(*name, value.parse().unwrap());
-        }
-        let answer = send(&cluster.apps[0], request).await;
-        assert_eq!(answer.set_cookies(), 2, "{head:?}: {}", answer.body);
+        let request =
+            head.iter().fold(Request::get("/incr"), |it, (name, value)| it.header(*name, *value));
+        let answer =
+            Browser::default().send(cluster.app(1), request.body(Body::empty()).unwrap()).await;
+        assert_eq!(set_cookies(&answer), 2, "{head:?}: {}", answer.body());
     }
     log.count("a Secure cookie was sent over plain HTTP")
 }
@@ -78,48 +81,50 @@ async fn a_cookie_that_is_not_secure_logs_no_warning() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn garbage_in_cookies_is_ignored_and_counted() {
     let cluster = Cluster::start().await;
-    let app = &cluster.apps[0];
-    let mut browser = Browser::default();
-    browser.ok(app, "/incr").await;
+    let app = cluster.app(1);
+    let browser = visited(app, "/incr").await;
     let (id, token) = (browser.cookies[ID].clone(), browser.cookies[TOKEN].clone());
     let ids = ["x", &id[1..], &format!("{id}A"), &"ä".repeat(43), &"!".repeat(43)];
     for wrong in ids {
-        let answer = Browser::with(ID, wrong).get(app, "/whoami").await;
-        assert_eq!((answer.body.as_str(), answer.set_cookies()), ("nobody", 0), "{wrong}");
+        let answer = with_cookie(ID, wrong).get(app, "/whoami").await;
+        assert_eq!((answer.body().as_str(), set_cookies(&answer)), ("nobody", 0), "{wrong}");
     }
-    let meters = || cluster.nodes[0].status().meters;
+    let meters = || cluster.node(1).status().meters;
     assert_eq!(meters().ids_refused, ids.len() as u64);
-    let mut other = Browser::default();
-    other.ok(app, "/incr").await;
-    let foreign = other.cookies[TOKEN].clone();
+    let foreign = visited(app, "/incr").await.cookies[TOKEN].clone();
     for wrong in ["x", &token[1..], &token[..token.len() - 4], &foreign] {
-        let mut forger = Browser::with(ID, &id);
+        let mut forger = with_cookie(ID, &id);
         forger.cookies.insert(TOKEN.to_owned(), wrong.to_owned());
         assert_eq!(forger.ok(app, "/count").await, "1", "the session is found without it");
         assert_eq!(forger.cookies[TOKEN], token, "the client gets a valid token");
     }
     assert_eq!(meters().tokens_refused, 4);
-    let unknown = Browser::with(ID, &"A".repeat(43)).get(app, "/whoami").await;
-    assert_eq!((unknown.body.as_str(), unknown.set_cookies()), ("nobody", 0));
+    let unknown = with_cookie(ID, &"A".repeat(43)).get(app, "/whoami").await;
+    assert_eq!((unknown.body().as_str(), set_cookies(&unknown)), ("nobody", 0));
 }
 
-/// Sends this `Cookie` header to `/whoami`. Returns the body and the number of cookies set.
-async fn whoami(app: &Router, cookies: &[u8]) -> (String, usize) {
-    let mut request = Browser::default().request("/whoami");
-    request.headers_mut().insert("cookie", HeaderValue::from_bytes(cookies).unwrap());
-    let answer = send(app, request).await;
-    assert_eq!(answer.status, StatusCode::OK, "{}", answer.body);
-    let set = answer.set_cookies();
-    (answer.body, set)
+/// Sends this `Cookie` header to `/whoami`. The response must set no cookies.
+async fn whoami(app: &Router, cookies: impl AsRef<[u8]>) -> (StatusCode, String) {
+    let request = Request::get("/whoami").header(COOKIE, cookies.as_ref()).body(Body::empty());
+    let answer = Browser::default().send(app, request.unwrap()).await;
+    assert_eq!(set_cookies(&answer), 0);
+    (answer.status(), answer.into_body())
+}
+
+/// The `Cookie` header of a new session of this user.
+async fn login(app: &Router, user: &str) -> String {
+    header(&visited(app, &format!("/login?user={user}")).await)
+}
+
+fn header(browser: &Browser) -> String {
+    format!("{ID}={}; {TOKEN}={}", browser.cookies[ID], browser.cookies[TOKEN])
 }
 
 /// Other programs on the host may set any cookies.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cookies_of_others_do_not_matter() {
     let cluster = Cluster::start().await;
-    let mut browser = Browser::default();
-    browser.ok(&cluster.apps[0], "/login?user=ada").await;
-    let own = format!("{ID}={}; {TOKEN}={}", browser.cookies[ID], browser.cookies[TOKEN]);
+    let own = login(cluster.app(1), "ada").await;
     let own = own.as_bytes();
     let large = format!("ad={}", "x".repeat(64 * 1024)).into_bytes();
     let many = vec![&b"a=b"[..]; 5_000].join(&b"; "[..]);
@@ -137,7 +142,11 @@ async fn cookies_of_others_do_not_matter() {
     for other in foreign {
         for cookies in [[other, own].join(&b"; "[..]), [own, other].join(&b";"[..])] {
             let shown = String::from_utf8_lossy(&other[..other.len().min(40)]);
-            assert_eq!(whoami(&cluster.apps[1], &cookies).await, ("ada".to_owned(), 0), "{shown}");
+            assert_eq!(
+                whoami(cluster.app(2), cookies).await,
+                (StatusCode::OK, "ada".into()),
+                "{shown}"
+            );
         }
     }
 }
@@ -147,17 +156,11 @@ async fn cookies_of_others_do_not_matter() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_first_live_session_among_duplicate_cookies_is_used() {
     let cluster = Cluster::start().await;
-    let (mut ada, mut bob, mut left) = (Browser::default(), Browser::default(), Browser::default());
-    ada.ok(&cluster.apps[0], "/login?user=ada").await;
-    bob.ok(&cluster.apps[0], "/login?user=bob").await;
-    left.ok(&cluster.apps[0], "/login?user=eve").await;
+    let (ada, bob) = (login(cluster.app(1), "ada").await, login(cluster.app(1), "bob").await);
+    let mut left = visited(cluster.app(1), "/login?user=eve").await;
     let ended = left.cookies[ID].clone();
-    left.ok(&cluster.apps[0], "/logout").await;
+    left.ok(cluster.app(1), "/logout").await;
     let unknown = |number: char| format!("{ID}={}", number.to_string().repeat(42) + "A");
-    let pair = |browser: &Browser| {
-        format!("{ID}={}; {TOKEN}={}", browser.cookies[ID], browser.cookies[TOKEN])
-    };
-    let (ada, bob) = (pair(&ada), pair(&bob));
     let few = [unknown('b'), format!("{ID}={ended}"), unknown('c'), ada.clone()].join("; ");
     let many = [unknown('b'), unknown('c'), unknown('d'), unknown('e'), ada.clone()].join("; ");
     let garbage = format!("{ID}=; {ID}=x; {ID}=\"\"; {ID}; {ID}=y; {ada}");
@@ -168,8 +171,8 @@ async fn the_first_live_session_among_duplicate_cookies_is_used() {
         (many, "nobody"),
         (garbage, "ada"),
     ] {
-        let answer = whoami(&cluster.apps[1], cookies.as_bytes()).await;
-        assert_eq!(answer, (expected.to_owned(), 0), "{cookies}");
+        let answer = whoami(cluster.app(2), &cookies).await;
+        assert_eq!(answer, (StatusCode::OK, expected.to_owned()), "{cookies}");
     }
 }
 
@@ -178,34 +181,29 @@ async fn the_first_live_session_among_duplicate_cookies_is_used() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unavailable_session_is_not_skipped() {
     let (cluster, ada) = Cluster::with_unavailable_session().await;
-    let app = cluster.apps[0].clone();
-    let mut bob = Browser::default();
-    bob.ok(&app, "/login?user=bob").await;
-    let header = |browser: &Browser, with_token: bool| {
-        let token = if with_token { &browser.cookies[TOKEN] } else { "" };
-        format!("{ID}={}; {TOKEN}={token}", browser.cookies[ID])
-    };
-    let mut request = Browser::default().request("/whoami");
-    let cookies = format!("{}; {}", header(&ada, true), header(&bob, true));
-    request.headers_mut().insert("cookie", cookies.parse().unwrap());
-    let answer = send(&app, request).await;
-    assert_eq!(answer.status, StatusCode::SERVICE_UNAVAILABLE, "{}", answer.body);
-    assert_eq!(answer.set_cookies(), 0);
-    let cookies = format!("{}; {}", header(&ada, false), header(&bob, true));
-    assert_eq!(whoami(&app, cookies.as_bytes()).await, ("bob".to_owned(), 0), "ada is unknown");
+    let app = cluster.app(1);
+    let bob = login(app, "bob").await;
+    let (status, body) = whoami(app, format!("{}; {bob}", header(&ada))).await;
+    assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE, "{body}");
+    let without_token = format!("{ID}={}; {TOKEN}=; {bob}", ada.cookies[ID]);
+    assert_eq!(whoami(app, without_token).await, (StatusCode::OK, "bob".into()), "ada is unknown");
 }
 
 /// The cookie of a session that ended long ago or is unknown.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn signing_out_of_an_unknown_session_clears_the_cookies() {
     let cluster = Cluster::start().await;
-    let mut ended = Browser::default();
-    ended.ok(&cluster.apps[0], "/login?user=ada").await;
+    let mut ended = visited(cluster.app(1), "/login?user=ada").await;
     let left = ended.clone();
-    ended.ok(&cluster.apps[0], "/logout").await;
-    for mut browser in [left, Browser::with(ID, &"A".repeat(43)), Browser::with(ID, "x")] {
-        let answer = browser.get(&cluster.apps[1], "/logout").await;
-        assert_eq!((answer.status, answer.set_cookies()), (StatusCode::OK, 2), "{}", answer.body);
+    ended.ok(cluster.app(1), "/logout").await;
+    for mut browser in [left, with_cookie(ID, &"A".repeat(43)), with_cookie(ID, "x")] {
+        let answer = browser.get(cluster.app(2), "/logout").await;
+        assert_eq!(
+            (answer.status(), set_cookies(&answer)),
+            (StatusCode::OK, 2),
+            "{}",
+            answer.body()
+        );
         assert!(browser.cookies.is_empty(), "{browser:?}");
     }
 }
@@ -214,25 +212,21 @@ async fn signing_out_of_an_unknown_session_clears_the_cookies() {
 /// this response can tell the browser its id.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failed_commit_still_sends_the_id_of_an_earlier_save() {
-    const THEME: Register<String> = Register::new("theme");
     let cluster = Cluster::start().await;
-    let node = cluster.nodes[0].clone();
+    let node = cluster.node(1).clone();
     let handler = async move |session: Session| {
         session.set(THEME, "dark")?;
         session.sign_in("ada")?;
         session.save().await?;
-        let (id, token) = (session.id().unwrap(), session.token());
-        let other = node.open(id, token.as_deref()).await?;
+        let other = reopen(&node, &session).await;
         other.set(THEME, "light")?;
         other.save().await?;
         session.update_if(THEME, |old| old.unwrap_or_default() + "er")
     };
-    let app = Router::new().route("/", get(handler)).layer(SessionLayer::new(&cluster.nodes[0]));
-    let mut browser = Browser::default();
-    browser.ok(&cluster.apps[0], "/incr").await;
-    let answer = browser.get(&app, "/").await;
-    assert_eq!(answer.status, StatusCode::CONFLICT, "{}", answer.body);
-    assert!(!answer.headers.contains_key("replica-ack"), "the last write failed");
-    assert_eq!(browser.ok(&cluster.apps[1], "/whoami").await, "ada");
-    assert_eq!(browser.ok(&cluster.apps[1], "/get?k=theme").await, "light");
+    let app = page(cluster.node(1), handler);
+    let mut browser = visited(cluster.app(1), "/incr").await;
+    let answer = browser.expect(&app, "/", StatusCode::CONFLICT).await;
+    assert!(!answer.headers().contains_key("replica-ack"), "the last write failed");
+    assert_eq!(browser.ok(cluster.app(2), "/whoami").await, "ada");
+    assert_eq!(browser.ok(cluster.app(2), "/get?k=theme").await, "light");
 }

@@ -2,39 +2,36 @@
 
 use std::sync::Arc;
 
-use axum::Router;
-use axum::http::StatusCode;
-use axum::routing::get;
-use replica::{Counter, EndReason, Session, SessionLayer};
+use axum::http::{Response, StatusCode};
+use replica::testing::Browser;
+use replica::{EndReason, Replica, Session};
 use tokio::sync::Notify;
+use tokio::task::JoinHandle;
 
-use crate::support::{Browser, Cluster};
-
-const COUNT: Counter = Counter::new("count");
+use crate::cluster::Cluster;
+use crate::support::{BrowserExt as _, COUNT, page, set_cookies, visited};
 
 /// Promise P3.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_logout_holds_on_every_node() {
     let cluster = Cluster::start().await;
-    let mut browser = Browser::default();
-    browser.ok(&cluster.apps[0], "/login?user=ada").await;
+    let mut browser = visited(cluster.app(1), "/login?user=ada").await;
     let stolen = browser.clone();
-    let answer = browser.get(&cluster.apps[1], "/logout").await;
-    assert_eq!((answer.status, browser.cookies.len()), (StatusCode::OK, 0), "{}", answer.body);
-    assert_eq!(answer.headers["replica-ack"], "2/2");
-    for app in &cluster.apps {
-        assert_eq!(stolen.ask(app, "/whoami").await.body, "nobody");
+    let answer = browser.get(cluster.app(2), "/logout").await;
+    assert_eq!((answer.status(), browser.cookies.len()), (StatusCode::OK, 0), "{}", answer.body());
+    assert_eq!(answer.headers()["replica-ack"], "2/2");
+    for app in cluster.apps() {
+        assert_eq!(stolen.clone().ok(app, "/whoami").await, "nobody");
     }
 }
 
-/// A handler that edits, signals `edited`, and waits for `resume`.
-struct Slow {
-    app: Router,
-    edited: Arc<Notify>,
-    resume: Arc<Notify>,
-}
-
-fn slow(cluster: &Cluster, index: usize, edit: fn(&Session)) -> Slow {
+/// Starts a request whose handler edits the session and then waits. Returns after the edit, with
+/// the request and the signal that lets it finish.
+async fn start_slow(
+    node: &Replica,
+    browser: &Browser,
+    edit: fn(&Session),
+) -> (JoinHandle<Response<String>>, Arc<Notify>) {
     let (edited, resume) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
     let (signal, wait) = (edited.clone(), resume.clone());
     let handler = async move |session: Session| {
@@ -42,9 +39,9 @@ fn slow(cluster: &Cluster, index: usize, edit: fn(&Session)) -> Slow {
         signal.notify_one();
         wait.notified().await;
     };
-    let app =
-        Router::new().route("/slow", get(handler)).layer(SessionLayer::new(&cluster.nodes[index]));
-    Slow { app, edited, resume }
+    let request = browser.spawn(&page(node, handler), "/");
+    edited.notified().await;
+    (request, resume)
 }
 
 fn add_hundred(session: &Session) {
@@ -55,21 +52,16 @@ fn add_hundred(session: &Session) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slow_request_does_not_bring_a_session_back() {
     let cluster = Cluster::start().await;
-    for index in 0..3 {
-        let Slow { app, edited, resume } = slow(&cluster, index, add_hundred);
-        let mut browser = Browser::default();
-        browser.ok(&cluster.apps[0], "/login?user=ada").await;
+    for node in cluster.nodes() {
+        let mut browser = visited(cluster.app(1), "/login?user=ada").await;
+        let (request, resume) = start_slow(node, &browser, add_hundred).await;
         let stolen = browser.clone();
-        let request = tokio::spawn(async move { stolen.ask(&app, "/slow").await });
-        edited.notified().await;
-        let stolen = browser.clone();
-        browser.ok(&cluster.apps[1], "/logout").await;
+        browser.ok(cluster.app(2), "/logout").await;
         resume.notify_one();
         let answer = request.await.unwrap();
-        assert_eq!(answer.status, StatusCode::GONE, "{}", answer.body);
-        assert_eq!(answer.set_cookies(), 0);
-        for app in &cluster.apps {
-            assert_eq!(stolen.ask(app, "/whoami").await.body, "nobody");
+        assert_eq!((answer.status(), set_cookies(&answer)), (StatusCode::GONE, 0), "{answer:?}");
+        for app in cluster.apps() {
+            assert_eq!(stolen.clone().ok(app, "/whoami").await, "nobody");
         }
     }
 }
@@ -79,20 +71,16 @@ async fn a_slow_request_does_not_bring_a_session_back() {
 async fn a_slow_login_after_a_logout_signs_nobody_in() {
     let cluster = Cluster::start().await;
     let sign_in: fn(&Session) = |session| session.sign_in("ada").unwrap();
-    for (edit, index) in [(sign_in, 0), (sign_in, 2), (Session::renew, 0), (Session::renew, 2)] {
-        let Slow { app, edited, resume } = slow(&cluster, index, edit);
-        let mut browser = Browser::default();
-        browser.ok(&cluster.apps[0], "/login?user=ada").await;
-        let slow = browser.clone();
-        let request = tokio::spawn(async move { slow.ask(&app, "/slow").await });
-        edited.notified().await;
-        browser.ok(&cluster.apps[1], "/logout").await;
+    for (edit, number) in [(sign_in, 1), (sign_in, 3), (Session::renew, 1), (Session::renew, 3)] {
+        let mut browser = visited(cluster.app(1), "/login?user=ada").await;
+        let (request, resume) = start_slow(cluster.node(number), &browser, edit).await;
+        browser.ok(cluster.app(2), "/logout").await;
         resume.notify_one();
         let answer = request.await.unwrap();
-        assert_eq!(answer.status, StatusCode::GONE, "{}", answer.body);
-        browser.take(&answer);
+        assert_eq!(answer.status(), StatusCode::GONE, "{}", answer.body());
+        browser.store_cookies(&answer);
         assert!(browser.cookies.is_empty());
-        for node in &cluster.nodes {
+        for node in cluster.nodes() {
             assert_eq!(node.sessions_of("ada").await.unwrap(), [], "at {}", node.name());
         }
     }
@@ -103,12 +91,12 @@ async fn a_slow_login_after_a_logout_signs_nobody_in() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_ended_session_shows_no_user() {
     let cluster = Cluster::start().await;
-    let session = cluster.nodes[0].new_session();
+    let session = cluster.node(1).new_session();
     session.add(COUNT, 5).unwrap();
     session.sign_in("ada").unwrap();
     session.save().await.unwrap();
     let id = session.id().unwrap();
-    cluster.nodes[1].end_all("ada").await.unwrap();
+    cluster.node(2).end_all("ada").await.unwrap();
     session.save().await.unwrap();
     assert_eq!(session.ended(), Some(EndReason::Forced));
     assert_eq!((session.user(), session.count(COUNT).unwrap()), (None, 0));
@@ -117,45 +105,36 @@ async fn an_ended_session_shows_no_user() {
     session.save().await.unwrap();
     assert!(session.exists() && session.id() != Some(id));
     assert_eq!((session.user(), session.count(COUNT).unwrap()), (None, 1));
-    for node in &cluster.nodes {
+    for node in cluster.nodes() {
         assert_eq!(node.sessions_of("ada").await.unwrap(), [], "at {}", node.name());
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_that_goes_away_leaves_no_edits() {
+async fn a_client_that_goes_away_or_a_handler_that_panics_leaves_no_edits() {
     let cluster = Cluster::start().await;
-    let mut browser = Browser::default();
-    browser.ok(&cluster.apps[0], "/incr").await;
-    let Slow { app, edited, .. } = slow(&cluster, 0, add_hundred);
-    let gone = browser.clone();
-    let request = tokio::spawn(async move { gone.ask(&app, "/slow").await });
-    edited.notified().await;
+    let mut browser = visited(cluster.app(1), "/incr").await;
+    let (request, _) = start_slow(cluster.node(1), &browser, add_hundred).await;
     request.abort();
     assert!(request.await.unwrap_err().is_cancelled());
-    assert_eq!(browser.ok(&cluster.apps[0], "/count").await, "1");
-}
+    assert_eq!(browser.ok(cluster.app(1), "/count").await, "1");
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_handler_that_panics_leaves_no_edits() {
-    let cluster = Cluster::start().await;
-    let mut browser = Browser::default();
-    browser.ok(&cluster.apps[0], "/incr").await;
-    let (other, app) = (browser.clone(), cluster.apps[0].clone());
-    let request = tokio::spawn(async move { other.ask(&app, "/panic").await });
-    assert!(request.await.unwrap_err().is_panic());
-    assert_eq!(browser.ok(&cluster.apps[0], "/count").await, "1");
-    assert_eq!(cluster.nodes[0].status().meters.edits_unsaved, 0, "it never answered");
+    let panics = async |session: Session| -> () {
+        add_hundred(&session);
+        panic!("simulated handler panic");
+    };
+    assert!(browser.spawn(&page(cluster.node(1), panics), "/").await.unwrap_err().is_panic());
+    assert_eq!(browser.ok(cluster.app(1), "/count").await, "1");
+    assert_eq!(cluster.node(1).status().meters.edits_unsaved, 0, "neither has answered");
 }
 
 /// A browser whose session has ended starts a new one, unless its login is in progress.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn after_its_session_has_gone_a_browser_gets_another() {
     let cluster = Cluster::start().await;
-    let mut browser = Browser::default();
-    browser.ok(&cluster.apps[0], "/incr").await;
+    let mut browser = visited(cluster.app(1), "/incr").await;
     let mut left = browser.clone();
-    browser.ok(&cluster.apps[1], "/logout").await;
-    assert_eq!(left.ok(&cluster.apps[2], "/incr").await, "1", "a new session");
-    assert_eq!(left.ok(&cluster.apps[0], "/incr").await, "2");
+    browser.ok(cluster.app(2), "/logout").await;
+    assert_eq!(left.ok(cluster.app(3), "/incr").await, "1", "a new session");
+    assert_eq!(left.ok(cluster.app(1), "/incr").await, "2");
 }

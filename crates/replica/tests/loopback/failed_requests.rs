@@ -8,13 +8,15 @@ use axum::http::StatusCode;
 use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use replica::{Counter, Register, Session, SessionLayer};
+use futures_util::FutureExt as _;
+use replica::testing::Browser;
+use replica::{Session, SessionLayer};
 use tokio::sync::Notify;
 
-use crate::support::{Browser, Cluster, ID, until_user_has};
-
-const COUNT: Counter = Counter::new("count");
-const THEME: Register<String> = Register::new("theme");
+use crate::cluster::Cluster;
+use crate::support::{
+    BrowserExt as _, COUNT, ID, THEME, page, set_cookies, until_user_has, visited,
+};
 
 /// Statuses that discard all edits.
 const DISCARDING: [StatusCode; 4] = [
@@ -38,15 +40,14 @@ fn answers(cluster: &Cluster, status: StatusCode, edit: fn(&Session)) -> Router 
         edit(&session);
         status
     };
-    Router::new().route("/", get(handler)).layer(SessionLayer::new(&cluster.nodes[0]))
+    page(cluster.node(1), handler)
 }
 
 /// A browser with count 1, anonymous or signed in.
 async fn browser(cluster: &Cluster, user: Option<&str>) -> Browser {
-    let mut browser = Browser::default();
-    browser.ok(&cluster.apps[0], "/incr").await;
+    let mut browser = visited(cluster.app(1), "/incr").await;
     if let Some(user) = user {
-        browser.ok(&cluster.apps[0], &format!("/login?user={user}")).await;
+        browser.ok(cluster.app(1), &format!("/login?user={user}")).await;
     }
     browser
 }
@@ -70,17 +71,17 @@ async fn a_request_that_fails_signs_nobody_in() {
             let mut browser = browser(&cluster, None).await;
             let id = browser.cookies[ID].clone();
             let answer = browser.get(&app, "/").await;
-            assert_eq!((answer.status, answer.set_cookies()), (status, 0));
-            assert!(!answer.headers.contains_key("replica-ack"), "{status}: nothing was written");
+            assert_eq!((answer.status(), set_cookies(&answer)), (status, 0));
+            assert!(!answer.headers().contains_key("replica-ack"), "{status}: nothing was written");
             assert_eq!(browser.cookies[ID], id);
-            assert_eq!(browser.ok(&cluster.apps[1], "/whoami").await, "anonymous", "{status}");
-            assert_eq!(browser.ok(&cluster.apps[1], "/get?k=theme").await, "", "{status}");
-            assert_eq!(browser.ok(&cluster.apps[1], "/count").await, "1", "{status}");
+            assert_eq!(browser.ok(cluster.app(2), "/whoami").await, "anonymous", "{status}");
+            assert_eq!(browser.ok(cluster.app(2), "/get?k=theme").await, "", "{status}");
+            assert_eq!(browser.ok(cluster.app(2), "/count").await, "1", "{status}");
             let anonymous = Browser::default().get(&app, "/").await;
-            assert_eq!((anonymous.status, anonymous.set_cookies()), (status, 0));
+            assert_eq!((anonymous.status(), set_cookies(&anonymous)), (status, 0));
         }
     }
-    assert_eq!(cluster.nodes[0].sessions_of("ada").await.unwrap(), []);
+    assert_eq!(cluster.node(1).sessions_of("ada").await.unwrap(), []);
 }
 
 /// For example, a counter of failed attempts must be kept.
@@ -93,10 +94,9 @@ async fn plain_edits_are_kept_at_4xx_and_dropped_at_5xx() {
     let refusing = REFUSING.into_iter().map(|status| (status, "11"));
     for (status, expected) in refusing.chain(DISCARDING.map(|status| (status, "1"))) {
         let mut browser = browser(&cluster, None).await;
-        let answer = browser.get(&answers(&cluster, status, add), "/").await;
-        assert_eq!(answer.status, status);
-        assert_eq!(answer.headers.contains_key("replica-ack"), expected == "11", "{status}");
-        assert_eq!(browser.ok(&cluster.apps[1], "/count").await, expected, "{status}");
+        let answer = browser.expect(&answers(&cluster, status, add), "/", status).await;
+        assert_eq!(answer.headers().contains_key("replica-ack"), expected == "11", "{status}");
+        assert_eq!(browser.ok(cluster.app(2), "/count").await, expected, "{status}");
     }
 }
 
@@ -117,15 +117,14 @@ async fn a_sign_out_is_kept_at_4xx_and_dropped_at_5xx() {
             [(StatusCode::UNAUTHORIZED, true), (StatusCode::SERVICE_UNAVAILABLE, false)]
         {
             let mut browser = browser(&cluster, Some("ada")).await;
-            let stolen = browser.clone();
-            let answer = browser.get(&answers(&cluster, status, edit), "/").await;
-            assert_eq!(answer.status, status);
+            let mut stolen = browser.clone();
+            browser.expect(&answers(&cluster, status, edit), "/", status).await;
             assert_eq!(browser.cookies.is_empty(), is_signed_out, "{status}");
-            let user = stolen.ask(&cluster.apps[1], "/whoami").await.body;
+            let user = stolen.ok(cluster.app(2), "/whoami").await;
             assert_eq!(user, if is_signed_out { "nobody" } else { "ada" }, "{status}");
         }
     }
-    assert_eq!(cluster.nodes[0].sessions_of("bob").await.unwrap(), []);
+    assert_eq!(cluster.node(1).sessions_of("bob").await.unwrap(), []);
 }
 
 /// Edits committed by `save` stay, and the browser must learn the session id.
@@ -139,24 +138,22 @@ async fn saved_edits_stay_with_any_status() {
             session.add(COUNT, 10).unwrap();
             status
         };
-        let app =
-            Router::new().route("/", get(handler)).layer(SessionLayer::new(&cluster.nodes[0]));
+        let app = page(cluster.node(1), handler);
         let mut browser = browser(&cluster, None).await;
         let answer = browser.get(&app, "/").await;
-        assert_eq!((answer.status, answer.set_cookies()), (status, 2));
-        assert!(!answer.headers.contains_key("replica-ack"), "{status}: edits were dropped");
-        assert_eq!(browser.ok(&cluster.apps[1], "/whoami").await, "ada", "{status}");
-        assert_eq!(browser.ok(&cluster.apps[1], "/count").await, "1", "{status}");
+        assert_eq!((answer.status(), set_cookies(&answer)), (status, 2));
+        assert!(!answer.headers().contains_key("replica-ack"), "{status}: edits were dropped");
+        assert_eq!(browser.ok(cluster.app(2), "/whoami").await, "ada", "{status}");
+        assert_eq!(browser.ok(cluster.app(2), "/count").await, "1", "{status}");
 
         let handler = async move |session: Session| {
             session.sign_out();
             session.save().await.unwrap();
             status
         };
-        let app =
-            Router::new().route("/", get(handler)).layer(SessionLayer::new(&cluster.nodes[0]));
+        let app = page(cluster.node(1), handler);
         let answer = browser.get(&app, "/").await;
-        assert_eq!((answer.status, browser.cookies.len()), (status, 0));
+        assert_eq!((answer.status(), browser.cookies.len()), (status, 0));
     }
 }
 
@@ -182,46 +179,37 @@ async fn catches_panics(request: Request, next: Next) -> Response {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_inner_timeout_leaves_nothing_half_done() {
-    let cluster = Cluster::start().await;
-    let late = Arc::new(Notify::new());
-    let handler = {
-        let late = late.clone();
-        async move |session: Session| {
-            session.add(COUNT, 10).unwrap();
-            session.sign_in("ada").unwrap();
-            late.notify_one();
-            std::future::pending::<()>().await;
-        }
-    };
-    let app = Router::new()
-        .route("/", get(handler))
-        .layer(from_fn(move |request: Request, next: Next| times_out(late.clone(), request, next)))
-        .layer(SessionLayer::new(&cluster.nodes[0]));
-    let mut browser = browser(&cluster, None).await;
-    let answer = browser.get(&app, "/").await;
-    assert_eq!((answer.status, answer.set_cookies()), (StatusCode::REQUEST_TIMEOUT, 0));
-    assert_eq!(browser.ok(&cluster.apps[1], "/whoami").await, "anonymous");
-    assert_eq!(browser.ok(&cluster.apps[1], "/count").await, "1");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_inner_layer_that_catches_a_panic_leaves_nothing_half_done() {
-    let cluster = Cluster::start().await;
-    let handler = async |session: Session| -> () {
+async fn an_inner_layer_that_answers_for_the_handler_leaves_nothing_half_done() {
+    fn edit(session: &Session) {
         session.add(COUNT, 10).unwrap();
         session.sign_in("ada").unwrap();
+    }
+
+    let cluster = Cluster::start().await;
+    let late = Arc::new(Notify::new());
+    let signal = late.clone();
+    let hangs = async move |session: Session| {
+        edit(&session);
+        signal.notify_one();
+        std::future::pending::<()>().await;
+    };
+    let panics = async |session: Session| -> () {
+        edit(&session);
         panic!("simulated handler panic");
     };
+    let timeout = from_fn(move |request, next| times_out(late.clone(), request, next));
     let app = Router::new()
-        .route("/", get(handler))
-        .layer(from_fn(catches_panics))
-        .layer(SessionLayer::new(&cluster.nodes[0]));
-    let mut browser = browser(&cluster, None).await;
-    let answer = browser.get(&app, "/").await;
-    assert_eq!((answer.status, answer.set_cookies()), (StatusCode::INTERNAL_SERVER_ERROR, 0));
-    assert_eq!(browser.ok(&cluster.apps[1], "/whoami").await, "anonymous");
-    assert_eq!(browser.ok(&cluster.apps[1], "/count").await, "1");
+        .route("/hang", get(hangs).layer(timeout))
+        .route("/panic", get(panics).layer(from_fn(catches_panics)))
+        .layer(SessionLayer::new(cluster.node(1)));
+    for (path, status) in
+        [("/hang", StatusCode::REQUEST_TIMEOUT), ("/panic", StatusCode::INTERNAL_SERVER_ERROR)]
+    {
+        let mut browser = browser(&cluster, None).await;
+        assert_eq!(set_cookies(&browser.expect(&app, path, status).await), 0, "{path}");
+        assert_eq!(browser.ok(cluster.app(2), "/whoami").await, "anonymous", "{path}");
+        assert_eq!(browser.ok(cluster.app(2), "/count").await, "1", "{path}");
+    }
 }
 
 /// A timeout interrupts `save`, usually while it waits for acknowledgements. The login still
@@ -233,22 +221,16 @@ async fn a_login_whose_save_is_cut_off_is_completed() {
         let handler = async move |session: Session| {
             session.sign_in(user).unwrap();
             // The first poll passes the login to the node. There is no second poll.
-            let mut save = Box::pin(session.save());
-            std::future::poll_fn(|context| {
-                let _ = save.as_mut().poll(context);
-                std::task::Poll::Ready(())
-            })
-            .await;
+            session.save().now_or_never();
             StatusCode::REQUEST_TIMEOUT
         };
-        let app =
-            Router::new().route("/", get(handler)).layer(SessionLayer::new(&cluster.nodes[0]));
+        let app = page(cluster.node(1), handler);
         let mut browser = browser(&cluster, None).await;
-        let old = browser.clone();
+        let mut old = browser.clone();
         browser.get(&app, "/").await;
-        assert_eq!(browser.ok(&cluster.apps[1], "/whoami").await, user);
-        assert_eq!(old.ask(&cluster.apps[1], "/whoami").await.body, "nobody");
-        until_user_has(&cluster.nodes[2], user, 1).await;
+        assert_eq!(browser.ok(cluster.app(2), "/whoami").await, user);
+        assert_eq!(old.ok(cluster.app(2), "/whoami").await, "nobody");
+        until_user_has(cluster.node(3), user, 1).await;
     }
 }
 
@@ -257,8 +239,8 @@ async fn a_login_whose_save_is_cut_off_is_completed() {
 async fn discarding_restores_the_opened_session() {
     let cluster = Cluster::start().await;
     let handler = async |session: Session| {
-        let found = (session.user(), session.get(THEME).unwrap(), session.count(COUNT).unwrap());
         let now = || (session.user(), session.get(THEME).unwrap(), session.count(COUNT).unwrap());
+        let found = now();
         let edit = || {
             session.add(COUNT, 10).unwrap();
             session.set(THEME, "dark").unwrap();
@@ -280,14 +262,14 @@ async fn discarding_restores_the_opened_session() {
         session.discard();
         assert_eq!(session.count(COUNT).unwrap(), found.2 + 1, "saved edits are kept");
     };
-    let app = Router::new().route("/", get(handler)).layer(SessionLayer::new(&cluster.nodes[0]));
+    let app = page(cluster.node(1), handler);
     for user in [None, Some("ada")] {
         let mut browser = browser(&cluster, user).await;
-        browser.ok(&cluster.apps[0], "/set?k=theme&v=light").await;
+        browser.ok(cluster.app(1), "/set?k=theme&v=light").await;
         browser.ok(&app, "/").await;
-        assert_eq!(browser.ok(&cluster.apps[1], "/count").await, "2");
-        assert_eq!(browser.ok(&cluster.apps[1], "/get?k=theme").await, "light");
+        assert_eq!(browser.ok(cluster.app(2), "/count").await, "2");
+        assert_eq!(browser.ok(cluster.app(2), "/get?k=theme").await, "light");
         let expected = user.unwrap_or("anonymous");
-        assert_eq!(browser.ok(&cluster.apps[1], "/whoami").await, expected);
+        assert_eq!(browser.ok(cluster.app(2), "/whoami").await, expected);
     }
 }

@@ -7,7 +7,8 @@ use axum::http::header::RETRY_AFTER;
 use axum::response::IntoResponse;
 use replica::{CommitError, Error, Health, Register, Replica, Session, SignIn};
 
-use crate::support::{Cluster, until};
+use crate::cluster::Cluster;
+use crate::support::{reopen, signed_in, until};
 
 const CART: Register<String> = Register::new("cart");
 
@@ -16,7 +17,7 @@ const CART: Register<String> = Register::new("cart");
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_node_says_so_and_loses_nothing() {
     let cluster = Cluster::start_with("limits.memory = \"16MiB\"").await;
-    let node = &cluster.nodes[0];
+    let node = cluster.node(1);
     assert_eq!(node.health(), Health::Ready);
     let mut sessions: Vec<Session> = Vec::new();
     for number in 0..200 {
@@ -41,20 +42,18 @@ async fn a_full_node_says_so_and_loses_nothing() {
     assert_eq!(response.status(), StatusCode::SERVICE_UNAVAILABLE);
     assert!(response.headers().contains_key(RETRY_AFTER));
     session.discard();
-    let again = node.open(session.id().unwrap(), session.token().as_deref()).await.unwrap();
+    let again = reopen(node, session).await;
     assert_eq!(again.get(CART).unwrap().as_deref(), Some("one book"));
     again.sign_out();
     again.save().await.unwrap();
-    let other = node.new_session();
-    other.sign_in("bob").unwrap();
-    other.save().await.unwrap();
+    signed_in(node, "bob").await;
 }
 
 /// Tests rule memory-pressure (M1): `/health` names the remedy while a node is full, and only then.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_node_tells_its_operator() {
     let cluster = Cluster::start_with("limits.memory = \"16MiB\"").await;
-    let node = &cluster.nodes[0];
+    let node = cluster.node(1);
     let mut sessions: Vec<Session> = Vec::new();
     let is_full =
         || matches!(node.health(), Health::Degraded { reason } if reason.contains("limits.memory"));

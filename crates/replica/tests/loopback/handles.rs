@@ -5,30 +5,30 @@ use std::time::Duration;
 use axum::Router;
 use axum::http::StatusCode;
 use axum::routing::get;
+use replica::testing::Browser;
 use replica::{
-    Ack, AckReport, AttributeName, CommitError, Counter, EditError, Error, Register, Replica,
-    Session, SessionId, SessionLayer, Set,
+    Ack, AckReport, AttributeName, CommitError, EditError, Error, Register, Replica, Session,
+    SessionId, Set,
 };
 use tokio::sync::mpsc;
 
-use crate::support::{Browser, Cluster, until};
+use crate::cluster::Cluster;
+use crate::support::{BrowserExt as _, COUNT, THEME, page, reopen, until, visited};
 
-const COUNT: Counter = Counter::new("count");
-const THEME: Register<String> = Register::new("theme");
 const CART: Set<u32> = Set::new("cart");
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_program_without_http_opens_edits_and_saves() {
     let cluster = Cluster::start().await;
-    let session = cluster.nodes[0].new_session();
+    let session = cluster.node(1).new_session();
     assert!(!session.exists() && session.id().is_none() && session.created().is_none());
     session.set(THEME, "dark").unwrap();
     session.insert(CART, 7).unwrap();
     assert_eq!(session.save().await.unwrap(), AckReport { asked: 1, got: 1 });
-    let (id, token) = (session.id().unwrap(), session.token());
+
     assert!(session.created().unwrap() < session.expires().unwrap());
 
-    let other = cluster.nodes[1].open(id.clone(), token.as_deref()).await.unwrap();
+    let other = reopen(cluster.node(2), &session).await;
     assert!(other.exists() && other.contains(CART, 7).unwrap());
     assert_eq!(other.get(THEME).unwrap().as_deref(), Some("dark"));
     assert_eq!(other.add(COUNT, 2).unwrap(), 2);
@@ -38,15 +38,15 @@ async fn a_program_without_http_opens_edits_and_saves() {
 
     session.add(COUNT, 1).unwrap();
     session.save().await.unwrap();
-    let token = session.token();
-    let third = cluster.nodes[2].open(id, token.as_deref()).await.unwrap();
+
+    let third = reopen(cluster.node(3), &session).await;
     assert_eq!((third.get(THEME).unwrap(), third.items(CART).unwrap()), (None, vec![]));
     assert_eq!(third.count(COUNT).unwrap(), 3);
     third.reset(COUNT).unwrap();
     assert_eq!(third.count(COUNT).unwrap(), 0);
     third.save().await.unwrap();
     assert_eq!(third.count(COUNT).unwrap(), 0);
-    assert_eq!(cluster.nodes[0].config().replication().ack, Ack::One);
+    assert_eq!(cluster.node(1).config().replication().ack, Ack::One);
 }
 
 /// Adapters to other session libraries need this.
@@ -85,17 +85,23 @@ async fn an_error_does_not_contain_the_value() {
     assert!(texts.contains("phone") && !texts.contains("170"), "{texts}");
 }
 
+/// A cluster with one session, whose theme is "a".
+async fn with_theme() -> (Cluster, Session) {
+    let cluster = Cluster::start().await;
+    let session = cluster.node(1).new_session();
+    session.set(THEME, "a").unwrap();
+    session.save().await.unwrap();
+    (cluster, session)
+}
+
 /// Promise P4: of two concurrent updates of one register, one is refused.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_update_that_was_overtaken_is_refused() {
-    let cluster = Cluster::start().await;
-    let session = cluster.nodes[0].new_session();
-    session.set(THEME, "a").unwrap();
-    session.save().await.unwrap();
-    let (id, token) = (session.id().unwrap(), session.token());
+    let (cluster, session) = with_theme().await;
+
     let next = |old: Option<String>| old.unwrap_or_default() + "b";
-    let one = cluster.nodes[1].open(id.clone(), token.as_deref()).await.unwrap();
-    let other = cluster.nodes[2].open(id, token.as_deref()).await.unwrap();
+    let one = reopen(cluster.node(2), &session).await;
+    let other = reopen(cluster.node(3), &session).await;
     one.update_if(THEME, next).unwrap();
     other.update_if(THEME, next).unwrap();
     other.add(COUNT, 1).unwrap();
@@ -103,7 +109,7 @@ async fn an_update_that_was_overtaken_is_refused() {
     let refused = other.save().await.unwrap_err();
     let is_changed = matches!(&refused, Error::Commit(CommitError::Refused(EditError::Changed(_))));
     assert!(is_changed, "{refused}");
-    let again = cluster.nodes[2].open(one.id().unwrap(), one.token().as_deref()).await.unwrap();
+    let again = reopen(cluster.node(3), &one).await;
     assert_eq!(again.count(COUNT).unwrap(), 0, "nothing of the request took effect");
     again.update_if(THEME, next).unwrap();
     again.update_if(THEME, next).unwrap();
@@ -114,35 +120,27 @@ async fn an_update_that_was_overtaken_is_refused() {
 /// Promise P4: nine requests on three nodes append to one register.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_update_is_retried_until_it_succeeds() {
-    let cluster = Cluster::start().await;
-    let session = cluster.nodes[0].new_session();
-    session.set(THEME, "a").unwrap();
-    session.save().await.unwrap();
-    let (id, token) = (session.id().unwrap(), session.token());
-    let updates: Vec<_> = (0..9)
-        .map(|number: usize| {
-            let (node, id, token) = (cluster.nodes[number % 3].clone(), id.clone(), token.clone());
-            tokio::spawn(async move {
-                let session = node.open(id, token.as_deref()).await.unwrap();
-                session.update(THEME, |old| old.unwrap_or_default() + "b").await.unwrap();
-            })
+    let (cluster, session) = with_theme().await;
+
+    let update = |number: usize| {
+        let (node, session) = (cluster.node(number % 3 + 1).clone(), session.clone());
+        tokio::spawn(async move {
+            let append = |old: Option<String>| old.unwrap_or_default() + "b";
+            reopen(&node, &session).await.update(THEME, append).await.unwrap();
         })
-        .collect();
-    for update in updates {
+    };
+    for update in (0..9).map(update).collect::<Vec<_>>() {
         update.await.unwrap();
     }
     cluster.settled().await;
-    let session = cluster.nodes[0].open(id, None).await.unwrap();
+    let session = cluster.node(1).open(session.id().unwrap(), None).await.unwrap();
     assert_eq!(session.get(THEME).unwrap().as_deref(), Some("abbbbbbbbb"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_update_after_a_logout_begins_no_session() {
-    let cluster = Cluster::start().await;
-    let session = cluster.nodes[0].new_session();
-    session.set(THEME, "a").unwrap();
-    session.save().await.unwrap();
-    let other = cluster.nodes[0].open(session.id().unwrap(), None).await.unwrap();
+    let (cluster, session) = with_theme().await;
+    let other = cluster.node(1).open(session.id().unwrap(), None).await.unwrap();
     other.sign_out();
     other.save().await.unwrap();
     let refused = session.update(THEME, |_| "b".to_owned()).await.unwrap_err();
@@ -154,7 +152,7 @@ async fn an_update_after_a_logout_begins_no_session() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn signing_out_leaves_nothing_behind() {
     let cluster = Cluster::start().await;
-    let session = cluster.nodes[0].new_session();
+    let session = cluster.node(1).new_session();
     session.set(THEME, "dark").unwrap();
     session.sign_in("ada").unwrap();
     session.save().await.unwrap();
@@ -180,18 +178,17 @@ async fn edits_after_the_response_are_lost_unless_saved() {
         session.add(COUNT, 1).unwrap();
         keep.send(session).unwrap();
     };
-    let app = Router::new().route("/", get(handler)).layer(SessionLayer::new(&cluster.nodes[0]));
-    let mut browser = Browser::default();
-    browser.ok(&app, "/").await;
+    let app = page(cluster.node(1), handler);
+    let mut browser = visited(&app, "/").await;
     let session = kept.recv().await.unwrap();
     session.add(COUNT, 10).unwrap();
     session.save().await.unwrap();
     session.add(COUNT, 100).unwrap();
     drop(session);
-    let meters = || cluster.nodes[0].status().meters;
+    let meters = || cluster.node(1).status().meters;
     until("the loss is counted", || meters().edits_unsaved == 1).await;
-    assert_eq!(browser.ok(&cluster.apps[0], "/count").await, "11");
-    let late = cluster.nodes[0].new_session();
+    assert_eq!(browser.ok(cluster.app(1), "/count").await, "11");
+    let late = cluster.node(1).new_session();
     drop(late);
     assert_eq!(meters().edits_unsaved, 1);
 }
@@ -199,34 +196,29 @@ async fn edits_after_the_response_are_lost_unless_saved() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_form_belongs_to_one_session() {
     let cluster = Cluster::start().await;
-    let mut forms = Vec::new();
-    let mut browsers = Vec::new();
-    for _ in 0..2 {
-        let mut browser = Browser::default();
-        forms.push(browser.ok(&cluster.apps[0], "/form").await);
-        browsers.push(browser);
-    }
+    let mut browsers = [Browser::default(), Browser::default()];
+    let forms = [
+        browsers[0].ok(cluster.app(1), "/form").await,
+        browsers[1].ok(cluster.app(1), "/form").await,
+    ];
     for (number, browser) in browsers.iter_mut().enumerate() {
-        let app = &cluster.apps[1];
+        let app = cluster.app(2);
         browser.ok(app, &format!("/submit?csrf={}", forms[number])).await;
         for wrong in [&forms[1 - number], "", "x"] {
-            let answer = browser.get(app, &format!("/submit?csrf={wrong}")).await;
-            assert_eq!(answer.status, StatusCode::FORBIDDEN, "{}", answer.body);
+            browser.expect(app, &format!("/submit?csrf={wrong}"), StatusCode::FORBIDDEN).await;
         }
     }
     let path = format!("/submit?csrf={}", forms[0]);
-    let anonymous = Browser::default().get(&cluster.apps[0], &path).await;
-    assert_eq!(anonymous.status, StatusCode::FORBIDDEN);
-    browsers[0].ok(&cluster.apps[0], "/login?user=ada").await;
-    let old = browsers[0].get(&cluster.apps[0], &path).await;
-    assert_eq!(old.status, StatusCode::FORBIDDEN, "a login changes the CSRF token");
+    Browser::default().expect(cluster.app(1), &path, StatusCode::FORBIDDEN).await;
+    browsers[0].ok(cluster.app(1), "/login?user=ada").await;
+    let old = browsers[0].get(cluster.app(1), &path).await;
+    assert_eq!(old.status(), StatusCode::FORBIDDEN, "a login changes the CSRF token");
 }
 
 /// A handler without the layer gets an error, not a session that is never committed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_the_layer_there_is_no_session() {
     let app = Router::new().route("/", get(async |_: Session| ()));
-    let answer = Browser::default().get(&app, "/").await;
-    assert_eq!(answer.status, StatusCode::INTERNAL_SERVER_ERROR);
-    assert!(answer.body.contains("SessionLayer"), "{}", answer.body);
+    let answer = Browser::default().expect(&app, "/", StatusCode::INTERNAL_SERVER_ERROR).await;
+    assert!(answer.body().contains("SessionLayer"), "{}", answer.body());
 }

@@ -7,13 +7,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use protocol::wire::{Frame, Hello, WIRE_VERSION};
 use protocol::{Envelope, Lifecycle, MemoryPressure, Message};
-use replica::{CommitError, Counter, Error};
+use replica::config::Address;
+use replica::{CommitError, Error};
 use session::{Incarnation, SessionKey, VersionVector};
 use transport::{
-    DownReason, Endpoint, EndpointConfig, Event, Events, Lane, Limits, NodeName, RevocationPaths,
+    DownReason, Endpoint, EndpointConfig, Event, Events, Identity, Lane, Limits, NodeName,
+    PeerAddress, RevocationPaths,
 };
 
-use crate::support::{Browser, Cluster, until};
+use crate::cluster::{ANY_PORT, Cluster};
+use crate::support::{BrowserExt as _, COUNT, until, visited};
 
 /// A process that acts as the member n3 but sends what the test wants.
 struct Impostor {
@@ -29,10 +32,11 @@ impl Impostor {
     /// Replaces n3, after recording the handshake of a member.
     async fn new() -> Self {
         let mut cluster = Cluster::start().await;
-        let old = Incarnation(cluster.nodes[2].status().incarnation);
-        cluster.take_down(2);
+        let old = Incarnation(cluster.node(3).status().incarnation);
+        cluster.crash(3);
         let victim: NodeName = "n1".parse().unwrap();
-        let (endpoint, mut events) = start(&cluster, Bytes::from_static(b"no introduction"));
+        let (endpoint, mut events) =
+            Endpoint::start(config(&cluster, Bytes::from_static(b"no introduction"))).unwrap();
         let hello = loop {
             if let Some(Event::Up { peer, hello }) = events.next().await
                 && peer == victim
@@ -40,12 +44,12 @@ impl Impostor {
                 break Hello::decode(&hello).unwrap();
             }
         };
-        let refused = || cluster.nodes[0].status().meters.hellos_refused;
+        let refused = || cluster.node(1).status().meters.hellos_refused;
         until("it is refused", || refused() > 0).await;
         let theirs = hello.incarnation;
         let hello = Hello { incarnation: Incarnation(old.0 + Incarnation::MEMBERS_MAX), ..hello };
         drop((endpoint, events));
-        let (endpoint, events) = start(&cluster, hello.encode().into());
+        let (endpoint, events) = Endpoint::start(config(&cluster, hello.encode().into())).unwrap();
         Self { cluster, victim, hello, theirs, endpoint, events }
     }
 
@@ -117,25 +121,21 @@ impl Impostor {
 }
 
 /// Uses a port of its own: members accept connections from any address with a valid certificate.
-fn start(cluster: &Cluster, hello: Bytes) -> (Endpoint, Events) {
-    Endpoint::start(config(cluster, hello)).unwrap()
-}
-
 fn config(cluster: &Cluster, hello: Bytes) -> EndpointConfig {
-    let (identity, peers) = cluster.identity_and_peers(2);
-    let listen = "127.0.0.1:0".parse().unwrap();
-    let limits = Limits { backoff_max: Limits::default().backoff_min, ..Limits::default() };
-    let reload_interval = transport::RELOAD_INTERVAL_DEFAULT;
-    let revocation = RevocationPaths::default();
+    let config = cluster.config(3, ANY_PORT, "");
+    let peer = |(name, address): (&NodeName, &Address)| PeerAddress {
+        name: name.clone(),
+        address: address.to_string(),
+    };
     EndpointConfig {
-        listen,
-        identity,
+        listen: config.node().listen,
+        identity: Identity::load(config.tls(), &config.cluster().name).unwrap(),
         hello,
-        peers,
+        peers: config.cluster().members.iter().map(peer).collect(),
         strangers_max: 0,
-        limits,
-        revocation,
-        reload_interval,
+        limits: Limits { backoff_max: Limits::default().backoff_min, ..Limits::default() },
+        revocation: RevocationPaths::default(),
+        reload_interval: transport::RELOAD_INTERVAL_DEFAULT,
     }
 }
 
@@ -148,16 +148,15 @@ async fn a_member_that_sends_garbage_is_disconnected() {
     impostor.send_frame(Lane::Live, Vec::new()).await;
     impostor.send_frame(Lane::Control, impostor.envelope(own, 0, Message::Pull)).await;
     impostor.send_frame(Lane::Live, impostor.envelope(own, 16, Message::Pull)).await;
-    let meters = |impostor: &Impostor| impostor.cluster.nodes[0].status().meters;
+    let meters = |impostor: &Impostor| impostor.cluster.node(1).status().meters;
     assert_eq!((meters(&impostor).frames_undecodable, meters(&impostor).violations), (4, 0));
     impostor.send_frame(Lane::Live, impostor.envelope(Incarnation(7), 0, Message::Pull)).await;
     let wants = vec![(SessionKey([0; 16]), VersionVector::new()); 10_000];
     let flood = Message::Need { request: 1, wants };
     impostor.send_frame(Lane::Bulk, impostor.envelope(own, 0, flood)).await;
     assert_eq!(meters(&impostor).violations, 2);
-    let mut browser = Browser::default();
-    browser.ok(&impostor.cluster.apps[0], "/incr").await;
-    assert_eq!(browser.ok(&impostor.cluster.apps[1], "/incr").await, "2");
+    let mut browser = visited(impostor.cluster.app(1), "/incr").await;
+    assert_eq!(browser.ok(impostor.cluster.app(2), "/incr").await, "2");
 }
 
 /// Any node with a certificate can close a connection with any reason text. No process must stop or
@@ -173,7 +172,7 @@ async fn no_message_of_a_peer_ends_a_process() {
         // Frames of the next connection are processed after the end of this one.
         impostor.send_frame(Lane::Live, b"garbage".to_vec()).await;
     }
-    let victim = &impostor.cluster.nodes[0];
+    let victim = impostor.cluster.node(1);
     assert_eq!(victim.health(), replica::Health::Ready);
     let failed = tokio::time::timeout(Duration::ZERO, victim.failed()).await;
     assert!(failed.is_err(), "{failed:?}");
@@ -183,12 +182,11 @@ async fn no_message_of_a_peer_ends_a_process() {
 /// outcome is unknown. The same id must not be used again, or counters would count twice.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_creation_with_an_unknown_outcome_does_not_reuse_its_id() {
-    const COUNT: Counter = Counter::new("count");
     let mut impostor = Impostor::new().await;
     // The only other member never lets it catch up, so it forwards all edits to that member.
-    impostor.cluster.take_down(1);
-    impostor.cluster.restart(0).await;
-    let node = impostor.cluster.nodes[0].clone();
+    impostor.cluster.crash(2);
+    impostor.cluster.restart(1).await;
+    let node = impostor.cluster.node(1).clone();
     impostor.start_again(node.local_addr()).await;
     let reached = || node.status().peers.iter().any(|peer| peer.reachable);
     until("the nodes are connected", reached).await;
@@ -196,10 +194,8 @@ async fn a_creation_with_an_unknown_outcome_does_not_reuse_its_id() {
     let mut keys = Vec::new();
     for _ in 0..2 {
         session.add(COUNT, 1).unwrap();
-        let saving = tokio::spawn({
-            let session = session.clone();
-            async move { session.save().await }
-        });
+        let session = session.clone();
+        let saving = tokio::spawn(async move { session.save().await });
         keys.push(impostor.receive_creation().await);
         impostor.start_again(node.local_addr()).await;
         let error = saving.await.unwrap().unwrap_err();

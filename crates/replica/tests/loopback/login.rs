@@ -5,29 +5,27 @@ use std::time::{Duration, SystemTime};
 use axum::http::StatusCode;
 use replica::{Attributes, Error, OpenError, Register};
 
-use crate::support::{Browser, Cluster, ID, TOKEN, until};
-
-const THEME: Register<String> = Register::new("theme");
+use crate::cluster::Cluster;
+use crate::support::{
+    BrowserExt as _, ID, THEME, TOKEN, reopen, set_cookies, signed_in, until, visited,
+};
 
 /// Promises P1, P5.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_login_on_one_node_is_read_and_written_on_the_others() {
     let cluster = Cluster::start().await;
-    let [a, b, c] = &cluster.apps[..] else { panic!("three nodes") };
-    let mut browser = Browser::default();
-    browser.ok(a, "/set?k=theme&v=dark").await;
+    let [a, b, c] = [1, 2, 3].map(|number| cluster.app(number));
+    let mut browser = visited(a, "/set?k=theme&v=dark").await;
     let anonymous = browser.cookies[ID].clone();
-    let answer = browser.get(a, "/login?user=ada&lang=en").await;
-    assert_eq!(answer.status, StatusCode::OK, "{}", answer.body);
-    assert_eq!(answer.headers["cache-control"], "no-store");
-    assert_eq!(answer.headers["replica-ack"], "2/2", "the old session ends at the level all");
+    let answer = browser.expect(a, "/login?user=ada&lang=en", StatusCode::OK).await;
+    assert_eq!(answer.headers()["cache-control"], "no-store");
+    assert_eq!(answer.headers()["replica-ack"], "2/2", "the old session ends at the level all");
     assert_ne!(browser.cookies[ID], anonymous);
     assert_eq!(browser.ok(b, "/whoami").await, "ada");
     assert_eq!(browser.ok(b, "/get?k=theme").await, "dark");
     assert_eq!(browser.ok(b, "/get?k=lang").await, "en");
-    let answer = browser.get(c, "/set?k=theme&v=light").await;
-    assert_eq!(answer.status, StatusCode::OK, "{}", answer.body);
-    assert_eq!(answer.headers["replica-ack"], "1/1");
+    let answer = browser.expect(c, "/set?k=theme&v=light", StatusCode::OK).await;
+    assert_eq!(answer.headers()["replica-ack"], "1/1");
     assert_eq!(browser.ok(a, "/get?k=theme").await, "light");
 }
 
@@ -35,56 +33,36 @@ async fn a_login_on_one_node_is_read_and_written_on_the_others() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_id_from_before_a_login_is_refused_everywhere() {
     let cluster = Cluster::start().await;
-    let mut browser = Browser::default();
-    browser.ok(&cluster.apps[0], "/incr").await;
+    let mut browser = visited(cluster.app(1), "/incr").await;
     let planted = browser.clone();
-    browser.ok(&cluster.apps[1], "/login?user=ada").await;
-    for app in &cluster.apps {
-        assert_eq!(planted.ask(app, "/whoami").await.body, "nobody");
-        let write = planted.ask(app, "/incr").await;
-        assert_eq!((write.status, write.set_cookies()), (StatusCode::GONE, 0), "{}", write.body);
+    browser.ok(cluster.app(2), "/login?user=ada").await;
+    for app in cluster.apps() {
+        assert_eq!(planted.clone().ok(app, "/whoami").await, "nobody");
+        assert_eq!(set_cookies(&planted.clone().expect(app, "/incr", StatusCode::GONE).await), 0);
         assert_eq!(browser.ok(app, "/whoami").await, "ada");
         assert_eq!(browser.ok(app, "/count").await, "1", "the data is kept");
     }
-}
-
-/// A signed-in user signs in under another name.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_second_login_replaces_the_first() {
-    let cluster = Cluster::start().await;
-    let mut browser = Browser::default();
-    browser.ok(&cluster.apps[0], "/login?user=ada").await;
-    let ada = browser.clone();
-    browser.ok(&cluster.apps[1], "/login?user=bob").await;
-    assert_eq!(browser.ok(&cluster.apps[2], "/whoami").await, "bob");
-    assert_eq!(ada.ask(&cluster.apps[2], "/whoami").await.body, "nobody");
 }
 
 /// Responses to concurrent requests arrive after the response to the login.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn twenty_requests_during_a_login_leave_the_browser_signed_in() {
     let cluster = Cluster::start().await;
-    let mut browser = Browser::default();
-    browser.ok(&cluster.apps[0], "/incr").await;
-    let before = browser.clone();
-    let others: Vec<_> = (0..20)
-        .map(|number: usize| {
-            let (browser, app) = (before.clone(), cluster.apps[number % 3].clone());
-            let path = if number.is_multiple_of(2) { "/incr" } else { "/count" };
-            tokio::spawn(async move { browser.ask(&app, path).await })
-        })
-        .collect();
-    browser.ok(&cluster.apps[0], "/login?user=ada").await;
+    let mut browser = visited(cluster.app(1), "/incr").await;
+    let request =
+        |number: usize| browser.spawn(cluster.app(number % 3 + 1), ["/incr", "/count"][number % 2]);
+    let others: Vec<_> = (0..20).map(request).collect();
+    browser.ok(cluster.app(1), "/login?user=ada").await;
     let fresh = browser.cookies[ID].clone();
     for other in others {
         let answer = other.await.unwrap();
-        let expected = [StatusCode::OK, StatusCode::GONE].contains(&answer.status);
-        assert!(expected, "{}: {}", answer.status, answer.body);
-        browser.take(&answer);
+        let expected = [StatusCode::OK, StatusCode::GONE].contains(&answer.status());
+        assert!(expected, "{}: {}", answer.status(), answer.body());
+        browser.store_cookies(&answer);
     }
     assert_eq!(browser.cookies[ID], fresh);
     cluster.settled().await;
-    for app in &cluster.apps {
+    for app in cluster.apps() {
         assert_eq!(browser.ok(app, "/whoami").await, "ada");
     }
 }
@@ -93,14 +71,13 @@ async fn twenty_requests_during_a_login_leave_the_browser_signed_in() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn renewing_changes_the_id_and_nothing_else() {
     let cluster = Cluster::start().await;
-    let mut browser = Browser::default();
-    browser.ok(&cluster.apps[0], "/login?user=ada").await;
-    browser.ok(&cluster.apps[0], "/incr").await;
-    browser.ok(&cluster.apps[0], "/add?k=cart&v=book").await;
+    let mut browser = visited(cluster.app(1), "/login?user=ada").await;
+    browser.ok(cluster.app(1), "/incr").await;
+    browser.ok(cluster.app(1), "/add?k=cart&v=book").await;
     let (id, token) = (browser.cookies[ID].clone(), browser.cookies[TOKEN].clone());
-    browser.ok(&cluster.apps[1], "/renew").await;
+    browser.ok(cluster.app(2), "/renew").await;
     assert!(browser.cookies[ID] != id && browser.cookies[TOKEN] != token);
-    let app = &cluster.apps[2];
+    let app = cluster.app(3);
     assert_eq!(browser.ok(app, "/whoami").await, "ada");
     assert_eq!(browser.ok(app, "/count").await, "1");
     assert_eq!(browser.ok(app, "/items?k=cart").await, "book");
@@ -111,16 +88,17 @@ async fn renewing_changes_the_id_and_nothing_else() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn another_user_starts_with_an_empty_session() {
     let cluster = Cluster::start().await;
-    let [a, b, c] = &cluster.apps[..] else { panic!("three nodes") };
-    let mut browser = Browser::default();
-    browser.ok(a, "/add?k=cart&v=book").await;
+    let [a, b, c] = [1, 2, 3].map(|number| cluster.app(number));
+    let mut browser = visited(a, "/add?k=cart&v=book").await;
     browser.ok(a, "/login?user=ada").await;
     assert_eq!(browser.ok(b, "/items?k=cart").await, "book");
     browser.ok(b, "/set?k=mfa&v=passed").await;
     browser.ok(c, "/login?user=ada").await;
     assert_eq!(browser.ok(a, "/get?k=mfa").await, "passed", "the same user keeps everything");
+    let ada = browser.clone();
     browser.ok(b, "/login?user=bob").await;
-    for app in &cluster.apps {
+    for app in cluster.apps() {
+        assert_eq!(ada.clone().ok(app, "/whoami").await, "nobody");
         assert_eq!(browser.ok(app, "/whoami").await, "bob");
         assert_eq!(browser.ok(app, "/get?k=mfa").await, "");
         assert_eq!(browser.ok(app, "/items?k=cart").await, "");
@@ -140,7 +118,7 @@ async fn a_sign_in_can_keep_or_clear_the_attributes() {
         (Some("bob"), Attributes::Clear, None),
     ];
     for (before, attributes, expected) in cases {
-        let session = cluster.nodes[0].new_session();
+        let session = cluster.node(1).new_session();
         session.set(MFA, "passed").unwrap();
         if let Some(user) = before {
             session.sign_in(user).unwrap();
@@ -150,8 +128,7 @@ async fn a_sign_in_can_keep_or_clear_the_attributes() {
         assert_eq!(session.get(MFA).unwrap().as_deref(), expected, "{before:?}, {attributes:?}");
         session.set(THEME, "dark").unwrap();
         session.save().await.unwrap();
-        let (id, token) = (session.id().unwrap(), session.token());
-        let other = cluster.nodes[1].open(id, token.as_deref()).await.unwrap();
+        let other = reopen(cluster.node(2), &session).await;
         assert_eq!(other.user().unwrap().as_str(), "bob");
         assert_eq!(other.get(MFA).unwrap().as_deref(), expected, "{before:?}, {attributes:?}");
         assert_eq!(other.get(THEME).unwrap().as_deref(), Some("dark"));
@@ -163,9 +140,7 @@ async fn a_sign_in_can_keep_or_clear_the_attributes() {
 async fn renewing_does_not_prolong_a_session() {
     let timeouts = "session = { idle_timeout = \"1h\", absolute_timeout = \"1h\" }";
     let cluster = Cluster::start_with(timeouts).await;
-    let session = cluster.nodes[0].new_session();
-    session.sign_in("ada").unwrap();
-    session.save().await.unwrap();
+    let session = signed_in(cluster.node(1), "ada").await;
     let (id, begun, expires) = (session.id(), session.created(), session.expires());
     until("time has passed", || SystemTime::now() > begun.unwrap() + Duration::from_millis(5))
         .await;
@@ -186,16 +161,15 @@ async fn renewing_does_not_prolong_a_session() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_login_and_a_logout_do_not_wait_for_a_session_that_is_unavailable() {
     let (cluster, ada) = Cluster::with_unavailable_session().await;
-    let app = &cluster.apps[0];
+    let app = cluster.app(1);
     for path in ["/whoami", "/incr", "/renew"] {
-        let answer = ada.ask(app, path).await;
-        assert_eq!(answer.status, StatusCode::SERVICE_UNAVAILABLE, "{path}: {}", answer.body);
-        assert_eq!(answer.set_cookies(), 0, "{path}: the session may come back");
+        let answer = ada.clone().expect(app, path, StatusCode::SERVICE_UNAVAILABLE).await;
+        assert_eq!(set_cookies(&answer), 0, "{path}: the session may come back");
     }
     let (mut signs_in, mut signs_out) = (ada.clone(), ada.clone());
     signs_in.ok(app, "/login?user=bob").await;
     assert_eq!(signs_in.ok(app, "/whoami").await, "bob");
-    assert_eq!(ada.ask(app, "/whoami").await.body, "nobody", "the old id is refused");
+    assert_eq!(ada.clone().ok(app, "/whoami").await, "nobody", "the old id is refused");
     signs_out.ok(app, "/logout").await;
     assert!(signs_out.cookies.is_empty());
 }
@@ -204,7 +178,7 @@ async fn a_login_and_a_logout_do_not_wait_for_a_session_that_is_unavailable() {
 async fn a_login_that_keeps_attributes_fails_while_they_are_unavailable() {
     let (cluster, ada) = Cluster::with_unavailable_session().await;
     let (id, token) = (ada.cookies[ID].parse().unwrap(), &ada.cookies[TOKEN]);
-    let session = cluster.nodes[0].open_for_login(id, Some(token)).await;
+    let session = cluster.node(1).open_for_login(id, Some(token)).await;
     assert!(!session.is_available());
     let refused = session.sign_in_with("ada", Attributes::Keep);
     assert!(matches!(refused, Err(Error::Open(OpenError::Unavailable))), "{refused:?}");

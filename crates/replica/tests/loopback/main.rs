@@ -1,10 +1,10 @@
-//! Three replicas in one process over real QUIC, tested as a browser behind a load balancer uses
-//! them.
+//! Nodes in one process over real QUIC, tested as a browser behind a load balancer uses them.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod agreed;
 mod caching;
+mod cluster;
 mod cookies;
 mod endings;
 mod failed_requests;

@@ -5,8 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use axum::Router;
 use axum::http::StatusCode;
 use replica::Replica;
+use replica::testing::Browser;
 
-use crate::support::{Browser, Cluster, ID, TOKEN, until};
+use crate::cluster::Cluster;
+use crate::support::{BrowserExt as _, ID, TOKEN, until, visited, with_cookie};
 
 /// The samples of a text, by name and label as written. Panics unless the text is valid (version
 /// 0.0.4) and follows the naming conventions.
@@ -60,7 +62,7 @@ fn value(node: &Replica, series: &str) -> f64 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_login_raises_the_counters() {
     let cluster = Cluster::start().await;
-    let node = &cluster.nodes[0];
+    let node = cluster.node(1);
     let names = [
         "replica_sessions{state=\"signed_in\"}",
         "replica_sessions{state=\"anonymous\"}",
@@ -74,14 +76,13 @@ async fn a_login_raises_the_counters() {
     ];
     let values = || names.map(|name| value(node, name));
     assert_eq!(values(), [0.0; 9]);
-    let mut ada = Browser::default();
-    ada.ok(&cluster.apps[0], "/incr").await;
+    let mut ada = visited(cluster.app(1), "/incr").await;
     assert_eq!(values(), [0.0, 1.0, 1.0, 1.0, 1.0, 0.0, 0.0, 0.0, 0.0]);
-    let before = ada.clone();
-    ada.ok(&cluster.apps[0], "/login?user=ada").await;
+    let mut before = ada.clone();
+    ada.ok(cluster.app(1), "/login?user=ada").await;
     assert_eq!(values(), [1.0, 0.0, 2.0, 2.0, 2.0, 1.0, 0.0, 0.0, 1.0]);
-    before.ask(&cluster.apps[0], "/whoami").await;
-    ada.ok(&cluster.apps[0], "/logout").await;
+    before.get(cluster.app(1), "/whoami").await;
+    ada.ok(cluster.app(1), "/logout").await;
     assert_eq!(values(), [0.0, 0.0, 3.0, 3.0, 3.0, 2.0, 0.0, 1.0, 2.0]);
     assert!(value(node, "replica_commit_seconds_sum") > 0.0);
     assert!(value(node, "replica_memory_used_bytes") < value(node, "replica_memory_limit_bytes"));
@@ -94,13 +95,13 @@ async fn a_login_raises_the_counters() {
 async fn a_node_that_is_down_shows_as_unreachable() {
     let mut cluster = Cluster::start_with("replication.ack = \"all\"").await;
     let peers = ["n2", "n3"].map(|name| format!("replica_peer_reachable{{peer=\"{name}\"}}"));
-    let reachable = |cluster: &Cluster| [0, 1].map(|at| value(&cluster.nodes[0], &peers[at]));
+    let reachable = |cluster: &Cluster| [0, 1].map(|at| value(cluster.node(1), &peers[at]));
     let ready = "replica_health{state=\"ready\"}";
-    assert_eq!((reachable(&cluster), value(&cluster.nodes[0], ready)), ([1.0, 1.0], 1.0));
-    cluster.take_down(2);
+    assert_eq!((reachable(&cluster), value(cluster.node(1), ready)), ([1.0, 1.0], 1.0));
+    cluster.crash(3);
     until("n3 is down", || reachable(&cluster) == [1.0, 0.0]).await;
-    Browser::default().ok(&cluster.apps[0], "/incr").await;
-    let node = &cluster.nodes[0];
+    Browser::default().ok(cluster.app(1), "/incr").await;
+    let node = cluster.node(1);
     assert_eq!(value(node, "replica_commits_total{result=\"under_replicated\"}"), 1.0);
     let lag = ["sessions", "slots"].map(|what| format!("replica_peer_lag_{what}{{peer=\"n3\"}}"));
     assert!(lag.iter().any(|lag| value(node, lag) > 0.0));
@@ -113,22 +114,19 @@ async fn a_node_that_is_down_shows_as_unreachable() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn metrics_say_nothing_about_single_visitors() {
     let cluster = Cluster::start().await;
-    let app: Router = cluster.nodes[0].metrics_routes();
-    let mut browser = Browser::default();
-    browser.ok(&cluster.apps[0], "/login?user=lovelace&theme=midnight").await;
-    let forged = Browser::with(ID, "forged-cookie");
-    forged.ask(&cluster.apps[0], "/whoami").await;
-    let answer = browser.get(&app, "/metrics").await;
-    assert_eq!(answer.status, StatusCode::OK);
-    assert_eq!(answer.headers["content-type"], "text/plain; version=0.0.4");
+    let app: Router = cluster.node(1).metrics_routes();
+    let mut browser = visited(cluster.app(1), "/login?user=lovelace&theme=midnight").await;
+    with_cookie(ID, "forged-cookie").get(cluster.app(1), "/whoami").await;
+    let answer = browser.expect(&app, "/metrics", StatusCode::OK).await;
+    assert_eq!(answer.headers()["content-type"], "text/plain; version=0.0.4");
     let cookies = [&*browser.cookies[ID], &*browser.cookies[TOKEN]];
     for secret in cookies.into_iter().chain(["lovelace", "theme", "midnight", "forged"]) {
-        assert!(!answer.body.contains(secret), "{secret}");
+        assert!(!answer.body().contains(secret), "{secret}");
     }
     // Labels have fixed values, or name a node.
     let alone = Replica::local().await.unwrap().metrics();
     let fixed = parse(&alone);
-    for series in parse(&answer.body).into_keys() {
+    for series in parse(answer.body()).into_keys() {
         let is_peer = series.ends_with("{peer=\"n2\"}") || series.ends_with("{peer=\"n3\"}");
         assert!(is_peer || fixed.contains_key(series), "{series}");
     }

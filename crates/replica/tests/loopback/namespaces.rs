@@ -1,28 +1,13 @@
 //! Several applications on the same nodes (promise P12).
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
-use axum::Router;
-use axum::routing::get;
-use replica::{Error, Register, Replica, Session, SessionLayer, SignIn, WriteError};
+use replica::testing::Browser;
+use replica::{Error, Register, Replica, WriteError};
 
-use crate::support::{Browser, until_user_has};
+use crate::support::{BrowserExt as _, app, until_user_has, visited};
 
 const ADA: &str = "ada";
-
-async fn login(session: Session) -> replica::Result<()> {
-    session.sign_in_with(ADA, SignIn::new().remember(Duration::from_secs(24 * 3_600)))
-}
-
-async fn whoami(session: Session) -> String {
-    session.user().map_or_else(|| "nobody".to_owned(), |user| user.as_str().to_owned())
-}
-
-fn app(replica: &Replica) -> Router {
-    let app = Router::new().route("/login", get(login)).route("/whoami", get(whoami));
-    app.layer(SessionLayer::new(replica))
-}
 
 /// Three nodes, each as the shop and as its administration.
 async fn nodes() -> ([Replica; 3], [Replica; 3]) {
@@ -34,10 +19,9 @@ async fn nodes() -> ([Replica; 3], [Replica; 3]) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_browser_has_a_session_in_each_application_on_any_node() {
     let (shop, admin) = nodes().await;
-    let mut browser = Browser::default();
-    browser.ok(&app(&shop[0]), "/login").await;
+    let mut browser = visited(&app(&shop[0]), "/remember").await;
     assert_eq!(browser.ok(&app(&admin[1]), "/whoami").await, "nobody");
-    browser.ok(&app(&admin[1]), "/login").await;
+    browser.ok(&app(&admin[1]), "/remember").await;
     for node in shop.iter().chain(&admin) {
         assert_eq!(browser.ok(&app(node), "/whoami").await, ADA);
     }
@@ -56,8 +40,7 @@ async fn a_cookie_of_one_application_gives_no_access_to_another() {
     for (earlier, (from, to)) in
         [(&shop[0], &admin[1]), (&admin[0], &shop[1])].into_iter().enumerate()
     {
-        let mut browser = Browser::default();
-        browser.ok(&app(from), "/login").await;
+        let browser = visited(&app(from), "/remember").await;
         let (from, to) = (from.cookie(), to.clone());
         let names = [
             (&from.name, &to.cookie().name),

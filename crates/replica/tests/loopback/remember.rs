@@ -5,63 +5,25 @@ use std::time::{Duration, SystemTime};
 
 use axum::Router;
 use axum::http::StatusCode;
-use axum::routing::get;
-use replica::{
-    EndReason, Error, RefreshError, Replica, Session, SessionEventKind, SessionId, SessionLayer,
-    SignIn,
-};
+use replica::testing::Browser;
+use replica::{EndReason, Error, RefreshError, Replica, Session, SessionEventKind, SessionId};
 
-use crate::agreed;
-use crate::support::{Browser, until_user_has};
-
-const MONTH: Duration = Duration::from_secs(30 * 24 * 3_600);
+use crate::cluster::Cluster;
+use crate::support::{BrowserExt as _, MONTH, app, page, signed_in, until_user_has, visited};
 
 /// The name of the cookie, with the default configuration of tests.
 const COOKIE: &str = "session-refresh";
-
-async fn login(session: Session) -> replica::Result<()> {
-    session.set_label("laptop")?;
-    session.sign_in_with("ada", SignIn::new().remember(MONTH))
-}
-
-async fn login_once(session: Session) -> replica::Result<()> {
-    session.sign_in("bob")
-}
-
-async fn logout(session: Session) {
-    session.sign_out();
-}
-
-async fn logout_others(session: Session) {
-    session.sign_out_others();
-}
-
-async fn whoami(session: Session) -> String {
-    session.user().map_or_else(|| "nobody".to_owned(), |user| user.as_str().to_owned())
-}
 
 async fn not_found(session: Session) -> StatusCode {
     assert!(session.is_signed_in());
     StatusCode::NOT_FOUND
 }
 
-fn app(replica: &Replica) -> Router {
-    Router::new()
-        .route("/login", get(login))
-        .route("/login-once", get(login_once))
-        .route("/logout", get(logout))
-        .route("/logout-others", get(logout_others))
-        .route("/whoami", get(whoami))
-        .route("/404", get(not_found))
-        .layer(SessionLayer::new(replica))
-}
-
 /// Three nodes, and a browser that ada has asked to remember her.
 async fn remembered() -> ([Replica; 3], [Router; 3], Browser) {
     let nodes = replica::testing::cluster().await.unwrap();
     let apps = nodes.each_ref().map(app);
-    let mut browser = Browser::default();
-    browser.ok(&apps[0], "/login").await;
+    let browser = visited(&apps[0], "/remember").await;
     assert!(browser.cookies.contains_key(COOKIE), "{:?}", browser.cookies.keys());
     (nodes, apps, browser)
 }
@@ -74,30 +36,29 @@ fn close(browser: &mut Browser) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_remembered_visitor_is_signed_in_again_on_any_node_until_a_sign_out() {
     let (nodes, apps, mut browser) = remembered().await;
-    for app in [&apps[1], &apps[2], &apps[0]] {
+    for index in [1, 2, 0] {
         close(&mut browser);
         let before = browser.cookies.clone();
         nodes.iter().for_each(|node| node.advance_clock(Duration::from_secs(31)));
-        assert_eq!(browser.get(app, "/404").await.status, StatusCode::NOT_FOUND);
+        browser.expect(&page(&nodes[index], not_found), "/", StatusCode::NOT_FOUND).await;
         assert_ne!(browser.cookies.get(COOKIE), before.get(COOKIE), "it has a successor");
-        assert_eq!(browser.ok(app, "/whoami").await, "ada");
+        assert_eq!(browser.ok(&apps[index], "/whoami").await, "ada");
     }
     // The browser restores its tabs. They get one session.
     close(&mut browser);
-    let tabs = [&apps[0], &apps[1], &apps[2]].map(|app| browser.ask(app, "/whoami"));
-    for answer in futures_util::future::join_all(tabs).await {
-        assert_eq!(answer.body, "ada");
-        browser.take(&answer);
+    for tab in apps.each_ref().map(|app| browser.spawn(app, "/whoami")) {
+        let answer = tab.await.unwrap();
+        assert_eq!(answer.body(), "ada");
+        browser.store_cookies(&answer);
     }
     until_user_has(&nodes[1], "ada", 1).await;
     assert_eq!(nodes[1].sessions_of("ada").await.unwrap()[0].label.as_deref(), Some("laptop"));
 
-    let copied = browser.cookies.clone();
+    let thief = browser.clone();
     browser.ok(&apps[1], "/logout").await;
     assert!(!browser.cookies.contains_key(COOKIE));
     for app in &apps {
-        let mut thief = Browser { cookies: copied.clone() };
-        assert_eq!(thief.ok(app, "/whoami").await, "nobody");
+        assert_eq!(thief.clone().ok(app, "/whoami").await, "nobody");
     }
 }
 
@@ -114,11 +75,9 @@ async fn ending_the_session_elsewhere_forgets_the_device() {
         assert!(!browser.cookies.contains_key(COOKIE), "the cookie is deleted");
     }
     // After a while without a session, the token itself is in the list.
-    browser.ok(&apps[0], "/login").await;
+    browser.ok(&apps[0], "/remember").await;
     close(&mut browser);
-    for node in &nodes {
-        node.advance_clock(Duration::from_secs(3_600));
-    }
+    nodes.iter().for_each(|node| node.advance_clock(Duration::from_secs(3_600)));
     until_user_has(&nodes[2], "ada", 1).await;
     let listed = nodes[2].sessions_of("ada").await.unwrap();
     assert_eq!(listed[0].label.as_deref(), Some("laptop"));
@@ -129,17 +88,17 @@ async fn ending_the_session_elsewhere_forgets_the_device() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn another_sign_in_replaces_what_is_remembered() {
     let (_nodes, apps, mut browser) = remembered().await;
-    let adas = browser.cookies.clone();
+    let mut old = browser.clone();
     // The other devices are forgotten, this one is not.
     browser.ok(&apps[1], "/logout-others").await;
-    let mut old = Browser { cookies: adas };
+
     close(&mut old);
     assert_eq!(old.ok(&apps[2], "/whoami").await, "nobody");
     assert_eq!(browser.ok(&apps[2], "/whoami").await, "ada");
     close(&mut browser);
     assert_eq!(browser.ok(&apps[2], "/whoami").await, "ada");
 
-    browser.ok(&apps[2], "/login-once").await;
+    browser.ok(&apps[2], "/login?user=bob").await;
     assert_eq!(browser.ok(&apps[0], "/whoami").await, "bob");
     close(&mut browser);
     assert_eq!(browser.ok(&apps[0], "/whoami").await, "nobody", "and not ada");
@@ -191,23 +150,23 @@ async fn a_refresh_token_has_one_successor_on_any_node() {
 async fn a_remembered_device_counts_once() {
     for at_max in ["end-oldest", "refuse"] {
         let limit = format!("session = {{ max_per_user = 2, at_max = \"{at_max}\" }}");
-        let cluster = agreed::Cluster::of(2, &limit).await;
-        let apps = [1, 2].map(|number| app(cluster.node(number)));
+        let cluster = Cluster::agreed(2, &limit).await;
+        let apps = [cluster.app(1), cluster.app(2)];
         let mut browsers = [Browser::default(), Browser::default()];
         for _ in 0..3 {
             for (app, browser) in apps.iter().zip(&mut browsers) {
                 browser.cookies.retain(|name, _| name.ends_with("-refresh"));
-                let path = if browser.cookies.is_empty() { "/login" } else { "/whoami" };
+                let path = if browser.cookies.is_empty() { "/remember" } else { "/whoami" };
                 browser.ok(app, path).await;
             }
         }
         for browser in &mut browsers {
-            assert_eq!(browser.ok(&apps[0], "/whoami").await, "ada", "{at_max}");
+            assert_eq!(browser.ok(apps[0], "/whoami").await, "ada", "{at_max}");
         }
-        let third = Browser::default().get(&apps[0], "/login").await;
-        let oldest = browsers[0].ok(&apps[0], "/whoami").await;
+        let third = Browser::default().get(apps[0], "/remember").await;
+        let oldest = browsers[0].ok(apps[0], "/whoami").await;
         let expected = if at_max == "refuse" { (409, "ada") } else { (200, "nobody") };
-        assert_eq!((third.status.as_u16(), oldest.as_str()), expected);
+        assert_eq!((third.status().as_u16(), oldest.as_str()), expected);
     }
 }
 
@@ -226,9 +185,7 @@ async fn each_event_is_reported_on_one_node() {
     let mut expected = BTreeMap::new();
     for (number, node) in nodes.iter().enumerate() {
         let user = format!("user {number}");
-        let session = node.new_session();
-        session.sign_in(&user).unwrap();
-        session.save().await.unwrap();
+        let session = signed_in(node, &user).await;
         let first = session.handle().unwrap();
         session.renew();
         session.save().await.unwrap();
@@ -245,25 +202,18 @@ async fn each_event_is_reported_on_one_node() {
             expected.insert(format!("{handle}-ended"), (user.clone(), ended));
         }
     }
-    let lasting = nodes[0].new_session();
-    lasting.sign_in("ada").unwrap();
-    lasting.save().await.unwrap();
-    let handle = lasting.handle().unwrap();
+    let handle = signed_in(&nodes[0], "ada").await.handle().unwrap();
+
     let ada = "ada".to_owned();
     expected.insert(format!("{handle}-created"), (ada.clone(), SessionEventKind::SignedIn));
     expected.insert(format!("{handle}-expired"), (ada, SessionEventKind::Expired));
     while !expected.is_empty() {
         if expected.len() == 1 {
-            for node in &nodes {
-                node.advance_clock(Duration::from_secs(60));
-            }
+            nodes.iter().for_each(|node| node.advance_clock(Duration::from_secs(60)));
         }
         let wait = tokio::time::timeout(Duration::from_millis(100), events.recv());
         let Ok(Some(event)) = wait.await else { continue };
         let (user, kind) = expected.remove(&event.id()).expect("each event is reported once");
-        assert_eq!(
-            (event.user.map(|user| user.as_str().to_owned()), event.kind),
-            (Some(user), kind)
-        );
+        assert_eq!((event.user.unwrap().as_str(), event.kind), (&*user, kind));
     }
 }

@@ -5,28 +5,32 @@ use std::convert::Infallible;
 use std::time::{Duration, SystemTime};
 
 use axum::Router;
-use axum::body::to_bytes;
-use axum::http::StatusCode;
-use axum::http::header::SET_COOKIE;
+use axum::body::{Body, to_bytes};
+use axum::http::header::{COOKIE, SET_COOKIE};
+use axum::http::{Request, StatusCode};
 use axum::response::sse::{Event, Sse};
 use axum::routing::get;
 use futures_util::FutureExt as _;
 use futures_util::stream::{self, StreamExt as _};
+use replica::testing::Browser;
 use replica::{
     CommitError, EndReason, Error, Register, Replica, Session, SessionEventKind, SessionLayer,
     SignIn,
 };
 use tower::ServiceExt as _;
 
-use crate::agreed;
-use crate::support::{Browser, Cluster, until, until_user_has};
+use crate::cluster::Cluster;
+use crate::support::{
+    BrowserExt as _, ID, TOKEN, page, reopen, signed_in, until, until_user_has, visited,
+};
 
 const ROLE: Register<String> = Register::new("role");
 
 const MODES: [&str; 2] =
     ["", "replication = { mode = \"primary-backup\", backups = 1, ack = \"all\" }"];
 
-async fn signed_in(cluster: &agreed::Cluster, number: usize, user: &str) -> Session {
+/// A session of this user that is labelled with the number of its node.
+async fn device(cluster: &Cluster, number: usize, user: &str) -> Session {
     let session = cluster.node(number).new_session();
     session.sign_in(user).unwrap();
     session.set_label(&format!("device {number}")).unwrap();
@@ -34,21 +38,15 @@ async fn signed_in(cluster: &agreed::Cluster, number: usize, user: &str) -> Sess
     session
 }
 
-/// The session as its browser finds it on another node.
-async fn seen(cluster: &agreed::Cluster, number: usize, session: &Session) -> Session {
-    let (id, token) = (session.id().unwrap(), session.token());
-    cluster.node(number).open(id, token.as_deref()).await.unwrap()
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn any_node_lists_edits_and_ends_the_sessions_of_a_user() {
     for mode in MODES {
-        let cluster = agreed::Cluster::of(4, mode).await;
+        let cluster = Cluster::agreed(4, mode).await;
         let mut devices = Vec::new();
         for number in 1..=4 {
-            devices.push(signed_in(&cluster, number, "ada").await);
+            devices.push(device(&cluster, number, "ada").await);
         }
-        let bob = signed_in(&cluster, 1, "bob").await;
+        let bob = device(&cluster, 1, "bob").await;
         for number in 1..=4 {
             let node = cluster.node(number);
             until_user_has(node, "ada", 4).await;
@@ -57,7 +55,7 @@ async fn any_node_lists_edits_and_ends_the_sessions_of_a_user() {
             let listed = listed.iter().map(|s| (Some(s.handle), s.label.clone()));
             let listed: BTreeMap<_, _> = listed.collect();
             let label = |number| Some(format!("device {number}"));
-            let expected = (1..=4).zip(&devices).map(|(n, device)| (device.handle(), label(n)));
+            let expected = (1..=4).zip(&devices).map(|(n, session)| (session.handle(), label(n)));
             assert_eq!(listed, expected.collect());
         }
         let (first, bobs) = (devices[0].handle().unwrap(), bob.handle().unwrap());
@@ -67,7 +65,7 @@ async fn any_node_lists_edits_and_ends_the_sessions_of_a_user() {
         other.set(ROLE, "admin").unwrap();
         other.save().await.unwrap();
         assert_eq!(other.id(), None, "it gives no access");
-        let session = seen(&cluster, 2, &devices[0]).await;
+        let session = reopen(cluster.node(2), &devices[0]).await;
         assert_eq!(session.get(ROLE).unwrap().as_deref(), Some("admin"));
         other.renew();
         let refused = other.save().await.unwrap_err();
@@ -79,15 +77,15 @@ async fn any_node_lists_edits_and_ends_the_sessions_of_a_user() {
         assert!(!node.end_one("ada", bobs).await.unwrap());
         assert!(node.end_one("ada", first).await.unwrap());
         assert!(!node.end_one("ada", first).await.unwrap(), "it has ended");
-        assert_eq!(seen(&cluster, 1, &devices[0]).await.ended(), Some(EndReason::Forced));
+        assert_eq!(reopen(cluster.node(1), &devices[0]).await.ended(), Some(EndReason::Forced));
 
         node.end_all("ada").await.unwrap();
-        for (number, device) in (1..=4).zip(&devices) {
-            assert!(!seen(&cluster, number, device).await.is_signed_in());
+        for (number, session) in (1..=4).zip(&devices) {
+            assert!(!reopen(cluster.node(number), session).await.is_signed_in());
         }
-        assert!(seen(&cluster, 2, &bob).await.is_signed_in());
-        let again = signed_in(&cluster, 2, "ada").await;
-        assert!(seen(&cluster, 3, &again).await.is_signed_in(), "she can sign in at once");
+        assert!(reopen(cluster.node(2), &bob).await.is_signed_in());
+        let again = device(&cluster, 2, "ada").await;
+        assert!(reopen(cluster.node(3), &again).await.is_signed_in(), "she can sign in at once");
     }
 }
 
@@ -96,28 +94,27 @@ async fn any_node_lists_edits_and_ends_the_sessions_of_a_user() {
 async fn end_all_includes_sessions_that_the_node_does_not_know_yet() {
     let mut cluster = Cluster::start().await;
     for _ in 0..20 {
-        let mut browsers = vec![Browser::default(); 3];
-        for (number, browser) in browsers.iter_mut().enumerate() {
-            browser.ok(&cluster.apps[number], "/login?user=ada").await;
+        let mut browsers = Vec::new();
+        for app in cluster.apps() {
+            browsers.push(visited(app, "/login?user=ada").await);
         }
-        cluster.nodes[2].end_all("ada").await.unwrap();
+        cluster.node(3).end_all("ada").await.unwrap();
         for browser in &mut browsers {
-            assert_eq!(browser.ok(&cluster.apps[2], "/whoami").await, "nobody");
+            assert_eq!(browser.ok(cluster.app(3), "/whoami").await, "nobody");
         }
     }
-    let mut browser = Browser::default();
-    browser.ok(&cluster.apps[0], "/login?user=ada").await;
-    cluster.restart(2).await;
-    cluster.nodes[2].end_all("ada").await.unwrap();
-    assert_eq!(browser.ok(&cluster.apps[0], "/whoami").await, "nobody", "it has not caught up");
+    let mut browser = visited(cluster.app(1), "/login?user=ada").await;
+    cluster.restart(3).await;
+    cluster.node(3).end_all("ada").await.unwrap();
+    assert_eq!(browser.ok(cluster.app(1), "/whoami").await, "nobody", "it has not caught up");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_password_signs_the_other_devices_out() {
-    let cluster = agreed::Cluster::of(3, "").await;
+    let cluster = Cluster::agreed(3, "").await;
     let mut devices = Vec::new();
     for number in 1..=3 {
-        devices.push(signed_in(&cluster, number, "ada").await);
+        devices.push(device(&cluster, number, "ada").await);
     }
     let own = devices[1].clone();
     let old = own.handle();
@@ -129,11 +126,14 @@ async fn a_new_password_signs_the_other_devices_out() {
         let listed = cluster.node(number).sessions_of("ada").await.unwrap();
         assert_eq!(listed.iter().map(|s| Some(s.handle)).collect::<Vec<_>>(), [own.handle()]);
         assert_eq!(listed[0].label.as_deref(), Some("device 2"));
-        assert!(!seen(&cluster, number, &devices[0]).await.is_signed_in());
-        assert_eq!(seen(&cluster, number, &own).await.get(ROLE).unwrap().as_deref(), Some("admin"));
+        assert!(!reopen(cluster.node(number), &devices[0]).await.is_signed_in());
+        assert_eq!(
+            reopen(cluster.node(number), &own).await.get(ROLE).unwrap().as_deref(),
+            Some("admin")
+        );
     }
     // Here too, in the same request.
-    devices[0] = signed_in(&cluster, 3, "ada").await;
+    devices[0] = device(&cluster, 3, "ada").await;
     devices[1].sign_out_others();
     devices[1].sign_out();
     devices[1].save().await.unwrap();
@@ -151,21 +151,21 @@ async fn a_further_sign_in_ends_the_oldest_session_or_is_refused() {
         let cluster = Cluster::start_with(&limit).await;
         let mut browsers = vec![Browser::default(); 3];
         for (number, browser) in browsers.iter_mut().take(2).enumerate() {
-            browser.ok(&cluster.apps[number], "/login?user=ada").await;
+            browser.ok(cluster.app(number + 1), "/login?user=ada").await;
         }
-        until_user_has(&cluster.nodes[2], "ada", 2).await;
-        browsers[1].ok(&cluster.apps[2], "/renew").await;
-        browsers[1].ok(&cluster.apps[1], "/login?user=ada").await;
-        let answer = browsers[2].get(&cluster.apps[2], "/login?user=ada").await;
+        until_user_has(cluster.node(3), "ada", 2).await;
+        browsers[1].ok(cluster.app(3), "/renew").await;
+        browsers[1].ok(cluster.app(2), "/login?user=ada").await;
+
         let expected = if refuses { StatusCode::CONFLICT } else { StatusCode::OK };
-        assert_eq!(answer.status, expected, "{}", answer.body);
+        browsers[2].expect(cluster.app(3), "/login?user=ada", expected).await;
         let mut users = Vec::new();
         for browser in &mut browsers {
-            users.push(browser.ok(&cluster.apps[0], "/whoami").await);
+            users.push(browser.ok(cluster.app(1), "/whoami").await);
         }
         let expected = if refuses { ["ada", "ada", "nobody"] } else { ["nobody", "ada", "ada"] };
         assert_eq!(users, expected);
-        browsers[0].ok(&cluster.apps[1], "/login?user=bob").await;
+        browsers[0].ok(cluster.app(2), "/login?user=bob").await;
     }
 }
 
@@ -178,17 +178,16 @@ async fn a_logout_ends_open_streams_everywhere() {
         let first = async move { Ok::<_, Infallible>(Event::default().data(user)) };
         Sse::new(stream::once(first).chain(stream::pending()))
     };
-    let streams =
-        Router::new().route("/events", get(events)).layer(SessionLayer::new(&cluster.nodes[1]));
-    let mut browser = Browser::default();
-    browser.ok(&cluster.apps[0], "/login?user=ada").await;
-    let response = streams.clone().oneshot(browser.request("/events")).await.unwrap();
-    let session = cluster.nodes[1].sessions_of("ada").await.unwrap()[0].handle;
-    let session = cluster.nodes[1].open_one("ada", session).await.unwrap().unwrap();
+    let mut browser = visited(cluster.app(1), "/login?user=ada").await;
+    let cookies = format!("{ID}={}; {TOKEN}={}", browser.cookies[ID], browser.cookies[TOKEN]);
+    let request = Request::get("/").header(COOKIE, cookies).body(Body::empty()).unwrap();
+    let response = page(cluster.node(2), events).oneshot(request).await.unwrap();
+    let session = cluster.node(2).sessions_of("ada").await.unwrap()[0].handle;
+    let session = cluster.node(2).open_one("ada", session).await.unwrap().unwrap();
     let read = tokio::spawn(to_bytes(response.into_body(), usize::MAX));
     assert_eq!(session.while_alive(async { 7 }).await.unwrap(), 7);
     let long_poll = session.while_alive(std::future::pending::<()>());
-    let (answer, _) = tokio::join!(long_poll, browser.ok(&cluster.apps[2], "/logout"));
+    let (answer, _) = tokio::join!(long_poll, browser.ok(cluster.app(3), "/logout"));
     assert_eq!(answer.unwrap_err().to_string(), "the session has ended: it was signed out");
     assert_eq!(read.await.unwrap().unwrap(), "data: ada\n\n");
     assert_eq!(session.until_ended().await, Some(EndReason::Logout));
@@ -197,10 +196,10 @@ async fn a_logout_ends_open_streams_everywhere() {
 /// A request that renews its session opened it before the role changed.
 #[tokio::test]
 async fn a_renewal_does_not_bring_an_old_role_back() {
-    let cluster = agreed::Cluster::of(4, MODES[1]).await;
+    let cluster = Cluster::agreed(4, MODES[1]).await;
     // Two of the nodes have no copy.
     for number in 1..=4 {
-        let session = signed_in(&cluster, number, "ada").await;
+        let session = device(&cluster, number, "ada").await;
         session.set(ROLE, "admin").unwrap();
         session.save().await.unwrap();
         let other = cluster.node(1).open_one("ada", session.handle().unwrap()).await;
@@ -218,7 +217,7 @@ async fn a_renewal_does_not_bring_an_old_role_back() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_without_a_copy_refuse_access_tokens_after_a_logout() {
-    let cluster = agreed::Cluster::of(4, MODES[1]).await;
+    let cluster = Cluster::agreed(4, MODES[1]).await;
     let (first, hour) = (cluster.node(1), Duration::from_secs(3_600));
     let expect = async |handle, issued, expected| {
         for number in 1..=4 {
@@ -242,11 +241,10 @@ async fn nodes_without_a_copy_refuse_access_tokens_after_a_logout() {
 /// With two copies on four nodes, two nodes have to ask others.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_without_a_copy_notices_the_end_of_a_session() {
-    let cluster = agreed::Cluster::of(4, MODES[1]).await;
-    let session = signed_in(&cluster, 1, "ada").await;
+    let cluster = Cluster::agreed(4, MODES[1]).await;
+    let session = device(&cluster, 1, "ada").await;
     let (id, handle) = (session.id().unwrap(), session.handle().unwrap());
-    let mut nodes = (1..=4).map(|number| cluster.node(number));
-    let node = nodes.find(|node| !node.holds(&id)).unwrap();
+    let node = cluster.nodes().find(|node| !node.holds(&id)).unwrap();
     let opened = node.open_one("ada", handle).await.unwrap().unwrap();
     session.sign_out();
     let long_poll = opened.while_alive(std::future::pending::<()>());
@@ -258,26 +256,23 @@ async fn a_node_without_a_copy_notices_the_end_of_a_session() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn visitors_who_are_not_signed_in_have_a_shorter_idle_timeout() {
     let cluster = Cluster::start_with("session.anonymous_idle_timeout = \"10m\"").await;
-    let [mut guest, mut ada] = [Browser::default(), Browser::default()];
-    guest.ok(&cluster.apps[0], "/incr").await;
-    ada.ok(&cluster.apps[0], "/login?user=ada").await;
-    ada.ok(&cluster.apps[0], "/incr").await;
-    cluster.nodes.iter().for_each(|node| node.advance_clock(Duration::from_secs(15 * 60)));
-    assert_eq!(guest.ok(&cluster.apps[1], "/incr").await, "1");
-    assert_eq!(ada.ok(&cluster.apps[1], "/incr").await, "2");
+    let mut guest = visited(cluster.app(1), "/incr").await;
+    let mut ada = visited(cluster.app(1), "/login?user=ada").await;
+    ada.ok(cluster.app(1), "/incr").await;
+    cluster.nodes().for_each(|node| node.advance_clock(Duration::from_secs(15 * 60)));
+    assert_eq!(guest.ok(cluster.app(2), "/incr").await, "1");
+    assert_eq!(ada.ok(cluster.app(2), "/incr").await, "2");
 }
 
 /// The client still has a session, and its nodes do not come back.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lost_session_is_reported_once() {
     let (cluster, mut ada) = Cluster::with_unavailable_session().await;
-    let mut events = cluster.nodes[0].events();
-    assert_eq!(ada.get(&cluster.apps[0], "/whoami").await.status, StatusCode::SERVICE_UNAVAILABLE);
-    cluster.nodes[0].advance_clock(Duration::from_secs(5 * 60));
-    let cookies = ada.cookies.clone();
+    let mut events = cluster.node(1).events();
+    assert_eq!(ada.get(cluster.app(1), "/whoami").await.status(), StatusCode::SERVICE_UNAVAILABLE);
+    cluster.node(1).advance_clock(Duration::from_secs(5 * 60));
     for _ in 0..2 {
-        ada.cookies.clone_from(&cookies);
-        assert_eq!(ada.ok(&cluster.apps[0], "/whoami").await, "nobody");
+        assert_eq!(ada.clone().ok(cluster.app(1), "/whoami").await, "nobody");
     }
     assert_eq!(events.next().await.unwrap().kind, SessionEventKind::Lost);
     let further = tokio::time::timeout(Duration::from_millis(10), events.next());
@@ -300,7 +295,7 @@ async fn a_sign_in_chooses_the_lifetime_of_session_and_cookies() {
     let mut browser = Browser::default();
     for (path, days) in [("/long", Some(14)), ("/renew", Some(14)), ("/short", None)] {
         let answer = browser.get(&app, path).await;
-        let ages = answer.headers.get_all(SET_COOKIE).iter().map(|cookie| {
+        let ages = answer.headers().get_all(SET_COOKIE).iter().map(|cookie| {
             let age = cookie.to_str().unwrap().split("Max-Age=").nth(1)?;
             Some(age.split(';').next()?.parse::<u64>().unwrap().div_ceil(day.as_secs()))
         });
@@ -317,9 +312,7 @@ async fn a_sign_in_chooses_the_lifetime_of_session_and_cookies() {
 #[tokio::test]
 async fn a_renewal_that_conflicts_with_a_newer_write_is_refused() {
     let replica = Replica::local().await.unwrap();
-    let session = replica.new_session();
-    session.sign_in("ada").unwrap();
-    session.save().await.unwrap();
+    let session = signed_in(&replica, "ada").await;
     let other = replica.open_one("ada", session.handle().unwrap()).await.unwrap().unwrap();
     other.set(ROLE, "guest").unwrap();
     other.save().await.unwrap();
@@ -339,14 +332,13 @@ async fn a_logout_ends_a_long_poll_on_another_node() {
     };
     let app = Router::new()
         .route("/news", get(news).layer(axum::middleware::from_fn(replica::long_poll)))
-        .layer(SessionLayer::new(&cluster.nodes[1]));
-    let mut browser = Browser::default();
-    browser.ok(&cluster.apps[0], "/login?user=ada").await;
-    let poll = tokio::spawn(app.oneshot(browser.request("/news")));
+        .layer(SessionLayer::new(cluster.node(2)));
+    let mut browser = visited(cluster.app(1), "/login?user=ada").await;
+    let poll = browser.spawn(&app, "/news");
     is_waiting.recv().await.unwrap();
-    browser.ok(&cluster.apps[2], "/logout").await;
+    browser.ok(cluster.app(3), "/logout").await;
     until("the poll has ended", || poll.is_finished()).await;
-    assert_eq!(poll.await.unwrap().unwrap().status(), StatusCode::GONE);
+    assert_eq!(poll.await.unwrap().status(), StatusCode::GONE);
 }
 
 #[tokio::test]
@@ -375,9 +367,9 @@ async fn a_new_timeout_replaces_the_session() {
 /// On the two nodes without a copy, the save is dropped while it fetches the latest one.
 #[tokio::test]
 async fn a_cancelled_renewal_leaves_one_session() {
-    let cluster = agreed::Cluster::of(4, MODES[1]).await;
+    let cluster = Cluster::agreed(4, MODES[1]).await;
     for number in 1..=4 {
-        let session = signed_in(&cluster, number, "ada").await;
+        let session = device(&cluster, number, "ada").await;
         let old = session.handle();
         session.renew();
         assert!(session.save().now_or_never().is_none());

@@ -9,15 +9,15 @@ use axum::http::{HeaderName, HeaderValue};
 use axum::response::{Html, IntoResponse, Redirect, Response};
 use axum::routing::{get, post};
 use axum::{Form, Json, Router};
+
 use replica::testing::Browser;
-use replica::{AuthUser, Counter, Csrf, Error, LoginSession, Replica, Session, SessionLayer};
+use replica::{AuthUser, Csrf, Error, LoginSession, Replica, Session, SessionLayer};
 use serde::Deserialize;
 use tower::{Layer, ServiceExt, service_fn};
 
 use crate::log::Log;
-use crate::support::app;
+use crate::support::{COUNT, app, page};
 
-const COUNT: Counter = Counter::new("count");
 const HEADER: HeaderName = HeaderName::from_static("x-session");
 
 #[derive(Deserialize)]
@@ -55,8 +55,7 @@ async fn only_pages_of_a_session_send_its_forms() {
 #[tokio::test]
 async fn a_local_node_takes_settings() {
     let replica = Replica::local_with("session.max_per_user = 1").await.unwrap();
-    let app =
-        Router::new().route("/", get(async |_: AuthUser| ())).layer(SessionLayer::new(&replica));
+    let app = page(&replica, async |_: AuthUser| ());
     let mut browsers = Vec::new();
     for _ in 0..2 {
         browsers.push(Browser::signed_in(&replica, "ada").await.unwrap());
@@ -92,7 +91,7 @@ async fn an_application_renders_errors_and_leads_to_its_login_page() {
         .route("/ended", get(ended))
         .layer(layer);
     let app = Router::new().nest("/shop", pages);
-    let page = |method: &str, path: &str| {
+    let html = |method: &str, path: &str| {
         let request = Request::builder().method(method).uri(path).header(ACCEPT, "text/html");
         request.body(Body::empty()).unwrap()
     };
@@ -100,7 +99,7 @@ async fn an_application_renders_errors_and_leads_to_its_login_page() {
         ("GET", "/shop/account", "/login?by=GET&next=/shop/account"),
         ("DELETE", "/shop/account?a=b", "/login?by=DELETE&next=/shop/account%3Fa%3Db"),
     ] {
-        let answer = Browser::default().send(&app, page(method, path)).await;
+        let answer = Browser::default().send(&app, html(method, path)).await;
         assert_eq!(
             (answer.status().as_u16(), answer.headers()[LOCATION].as_bytes()),
             (303, login.as_bytes())
@@ -110,13 +109,13 @@ async fn an_application_renders_errors_and_leads_to_its_login_page() {
 
     let mut ada = Browser::signed_in(&replica, "ada").await.unwrap();
     assert_eq!(ada.get(&app, "/shop/account").await.body(), "welcome");
-    let answer = ada.send(&app, page("GET", "/shop/ended")).await;
+    let answer = ada.send(&app, html("GET", "/shop/ended")).await;
     assert_eq!((answer.status().as_u16(), &**answer.body()), (410, "sorry"), "commit error");
     assert_eq!(answer.headers()[CACHE_CONTROL], "no-store");
 
     let mut eve = Browser::signed_in(&replica, "eve").await.unwrap();
     replica.stop().await.unwrap();
-    let answer = eve.send(&app, page("GET", "/shop/account")).await;
+    let answer = eve.send(&app, html("GET", "/shop/account")).await;
     assert_eq!((answer.status().as_u16(), &**answer.body()), (503, "sorry"), "extractor error");
     assert_eq!(answer.headers()[RETRY_AFTER], "1");
 }

@@ -1,0 +1,234 @@
+//! Nodes in one process, with certificates in files, connected over real QUIC on loopback.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::net::{SocketAddr, UdpSocket};
+use std::path::Path;
+
+use axum::Router;
+use replica::config::{ConfigError, EndpointError, Fault, Problem, generate_token_key};
+use replica::testing::Browser;
+use replica::{Config, PeerStatus, Replica, StartError};
+use tempfile::TempDir;
+use transport::issue::{Ca, CertAndKey, Validity};
+
+use crate::support::{app, until, visited};
+
+/// Lets the system choose a port. Nodes accept a valid certificate from any address.
+pub(crate) const ANY_PORT: &str = "127.0.0.1:0";
+
+#[derive(Clone, Copy)]
+pub(crate) enum Members {
+    /// `cluster.members`
+    Fixed,
+    /// `cluster.seeds`, with Raft on real disks.
+    Agreed,
+}
+
+/// The nodes n1, n2 and so on. Methods take the number in the name.
+pub(crate) struct Cluster {
+    members: Members,
+    /// The end of each configuration.
+    extra: String,
+    pub(crate) addresses: Vec<SocketAddr>,
+    running: BTreeMap<usize, (Replica, Router)>,
+    pub(crate) folder: TempDir,
+}
+
+impl Cluster {
+    /// Starts three fixed members and waits until they have caught up.
+    pub(crate) async fn start() -> Self {
+        Self::start_with("").await
+    }
+
+    pub(crate) async fn start_with(extra: &str) -> Self {
+        let cluster = Self::start_all(Members::Fixed, 3, extra).await;
+        cluster.settled().await;
+        cluster
+    }
+
+    /// Starts `count` nodes and waits until they agree on their members.
+    pub(crate) async fn agreed(count: usize, extra: &str) -> Self {
+        let cluster = Self::start_all(Members::Agreed, count, extra).await;
+        cluster.ready().await;
+        cluster
+    }
+
+    /// Only n1 runs. Also returns the browser of ada, whose session only a crashed node held.
+    pub(crate) async fn with_unavailable_session() -> (Self, Browser) {
+        let mut cluster = Self::start_with("replication = { ack = \"local\" }").await;
+        cluster.crash(3);
+        cluster.crash(1);
+        let ada = visited(cluster.app(2), "/login?user=ada").await;
+        cluster.crash(2);
+        cluster.restart(1).await;
+        cluster.node(1).ready().await;
+        (cluster, ada)
+    }
+
+    /// Creates certificates for `count` nodes, and starts none.
+    pub(crate) fn new(members: Members, count: usize, extra: &str) -> Self {
+        let folder = TempDir::new().unwrap();
+        write_secrets(folder.path(), count);
+        let sockets: Vec<_> = (0..count).map(|_| UdpSocket::bind(ANY_PORT).unwrap()).collect();
+        let addresses = sockets.iter().map(|socket| socket.local_addr().unwrap()).collect();
+        Self { members, extra: extra.to_owned(), addresses, running: BTreeMap::new(), folder }
+    }
+
+    async fn start_all(members: Members, count: usize, extra: &str) -> Self {
+        // Another process may take a free port before it is bound here.
+        'attempt: loop {
+            let mut cluster = Self::new(members, count, extra);
+            for number in 1..=count {
+                match cluster.try_start_node(number).await {
+                    Ok(()) => {}
+                    Err(StartError::Config(error)) if is_in_use(&error) => continue 'attempt,
+                    Err(error) => panic!("{error}"),
+                }
+            }
+            return cluster;
+        }
+    }
+
+    pub(crate) fn config(&self, number: usize, listen: &str, data_dir: &str) -> Config {
+        let list = |entry: fn((usize, &SocketAddr)) -> String| {
+            (1..).zip(&self.addresses).map(entry).collect::<Vec<_>>().join(", ")
+        };
+        let members = match self.members {
+            Members::Fixed => {
+                format!("cluster.members = {{ {} }}", list(|(n, at)| format!("n{n} = '{at}'")))
+            }
+            Members::Agreed => format!(
+                "cluster.seeds = [{}]\ncluster.expect = {}\nnode.data_dir = '{data_dir}'",
+                list(|(_, at)| format!("'{at}'")),
+                self.addresses.len()
+            ),
+        };
+        let text = format!(
+            "node.listen = '{listen}'\nnode.drain_grace = '10ms'\ncluster.name = 'shop'\n{members}\n\
+             tls = {{ ca = 'ca.pem', cert = 'n{number}.pem', key = 'n{number}.key' }}\n{}",
+            self.extra
+        );
+        Config::from_toml(&text, self.folder.path()).unwrap()
+    }
+
+    /// Starts a node at its own address, with its own directory.
+    pub(crate) async fn start_node(&mut self, number: usize) {
+        self.try_start_node(number).await.unwrap();
+    }
+
+    async fn try_start_node(&mut self, number: usize) -> Result<(), StartError> {
+        let (listen, data_dir) = (self.address(number).to_string(), format!("data-n{number}"));
+        self.insert(number, Replica::start(self.config(number, &listen, &data_dir)).await?);
+        Ok(())
+    }
+
+    /// Starts another process with the certificate of a node, as if its files were copied.
+    pub(crate) async fn start_twin(&self, number: usize) -> Replica {
+        Replica::start(self.config(number, ANY_PORT, "data-twin")).await.unwrap()
+    }
+
+    pub(crate) fn insert(&mut self, number: usize, node: Replica) {
+        let app = app(&node);
+        self.running.insert(number, (node, app));
+    }
+
+    pub(crate) fn crash(&mut self, number: usize) {
+        self.running.remove(&number);
+    }
+
+    /// Crashes a node and starts it on another port. It has not caught up yet.
+    pub(crate) async fn restart(&mut self, number: usize) {
+        self.crash(number);
+        self.insert(number, self.start_twin(number).await);
+    }
+
+    pub(crate) async fn stop(&mut self, number: usize) {
+        self.running.remove(&number).unwrap().0.stop().await.unwrap();
+    }
+
+    /// Waits until every node serves every session and no node lacks writes.
+    pub(crate) async fn settled(&self) {
+        let is_clean =
+            |peer: &PeerStatus| peer.reachable && peer.lag_sessions + peer.lag_slots == 0;
+        for node in self.nodes() {
+            let is_settled = || {
+                let status = node.status();
+                status.health == "ok" && status.peers.iter().all(is_clean)
+            };
+            until(&format!("{} settles", node.name()), is_settled).await;
+        }
+    }
+
+    /// Waits until all running nodes serve and agree that they are the members.
+    pub(crate) async fn ready(&self) {
+        let count = self.running.len();
+        let voters = match count {
+            0..=2 => 1,
+            3..=4 => 3,
+            _ => 5,
+        };
+        for node in self.nodes() {
+            until(&format!("{} is ready", node.name()), || node.health().to_string() == "ok").await;
+            let knows = || {
+                let status = node.status();
+                status.peers.iter().filter(|peer| peer.reachable).count() == count - 1
+                    && (status.members.len(), status.voters.len()) == (count, voters)
+                    && !status.is_in_transition
+            };
+            until(&format!("{} knows all", node.name()), knows).await;
+        }
+    }
+
+    pub(crate) fn address(&self, number: usize) -> SocketAddr {
+        self.addresses[number - 1]
+    }
+
+    pub(crate) fn node(&self, number: usize) -> &Replica {
+        &self.running[&number].0
+    }
+
+    pub(crate) fn app(&self, number: usize) -> &Router {
+        &self.running[&number].1
+    }
+
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = &Replica> {
+        self.running.values().map(|(node, _)| node)
+    }
+
+    pub(crate) fn apps(&self) -> impl Iterator<Item = &Router> {
+        self.running.values().map(|(_, app)| app)
+    }
+
+    /// A protocol counter, summed over all nodes.
+    pub(crate) fn counted(&self, name: &str) -> u64 {
+        self.nodes().map(|node| node.status().counters[name]).sum()
+    }
+}
+
+fn is_in_use(error: &ConfigError) -> bool {
+    let in_use = |fault| matches!(fault, &Fault::Start(EndpointError::InUse { .. }));
+    error.problems().iter().map(Problem::fault).any(in_use)
+}
+
+/// Writes the certificates and token keys of a cluster.
+fn write_secrets(folder: &Path, count: usize) {
+    let ca = Ca::create(&"shop".parse().unwrap(), Validity::days(2)).unwrap();
+    let write = |name: &str, text: &str| {
+        let path = folder.join(name);
+        fs::write(&path, text).unwrap();
+        #[cfg(unix)]
+        {
+            use std::os::unix::fs::PermissionsExt;
+            fs::set_permissions(path, fs::Permissions::from_mode(0o600)).unwrap();
+        }
+    };
+    write("ca.pem", &ca.files().cert_pem);
+    for name in (1..=count).map(|number| format!("n{number}")) {
+        let CertAndKey { cert_pem, key_pem } =
+            ca.node(&name.parse().unwrap(), Validity::days(1)).unwrap();
+        write(&format!("{name}.pem"), &cert_pem);
+        write(&format!("{name}.key"), &key_pem);
+    }
+    write("token.keys", &generate_token_key());
+}
