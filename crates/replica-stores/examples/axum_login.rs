@@ -74,6 +74,16 @@ fn unavailable<E>(_: E) -> StatusCode {
     StatusCode::SERVICE_UNAVAILABLE
 }
 
+pub(crate) fn app(replica: &Replica) -> Router {
+    let sessions = SessionManagerLayer::new(ReplicaStore::new(replica));
+    Router::new()
+        .route("/", get(home))
+        .route_layer(login_required!(Users, login_url = "/login"))
+        .route("/login", get(Html(LOGIN_FORM)).post(login))
+        .route("/logout", post(logout))
+        .layer(AuthManagerLayerBuilder::new(Users, sessions).build())
+}
+
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     tracing_subscriber::fmt().with_env_filter("info,openraft=off").init();
@@ -82,15 +92,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         Some(file) => Replica::start(Config::load(file)?).await?,
         None => Replica::local().await?,
     };
-    let sessions = SessionManagerLayer::new(ReplicaStore::new(&replica));
-    let app = Router::new()
-        .route("/", get(home))
-        .route_layer(login_required!(Users, login_url = "/login"))
-        .route("/login", get(Html(LOGIN_FORM)).post(login))
-        .route("/logout", post(logout))
-        .layer(AuthManagerLayerBuilder::new(Users, sessions).build());
     let address = args.next().unwrap_or_else(|| "127.0.0.1:8080".into());
     let listener = tokio::net::TcpListener::bind(address).await?;
     println!("http://{}", listener.local_addr()?);
-    Ok(replica.serve(listener, app).await?) // until Ctrl-C, then a clean stop
+    Ok(replica.serve(listener, app(&replica)).await?) // until Ctrl-C, then a clean stop
 }

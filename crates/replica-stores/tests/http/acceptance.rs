@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use axum::Router;
 use axum::http::StatusCode;
 use replica::Replica;
-use replica::testing::cluster;
+use replica::testing::{Browser, cluster};
 use replica_stores::ReplicaStore;
 use serde_json::Value;
 use tokio::time::{Instant, interval};
@@ -12,80 +13,86 @@ use tower_sessions::cookie::time::{Duration, OffsetDateTime};
 use tower_sessions::session::{Id, Record};
 use tower_sessions::{Session, SessionStore};
 
-use crate::support::{App, Browser};
+use crate::support::{app, ok};
 
-async fn start() -> (App, Browser) {
-    (App::new(&Replica::local().await.unwrap()), Browser::default())
+/// An application, and a browser whose session has the entry a = 1.
+async fn start() -> (Router, Browser) {
+    let (app, mut browser) = (app(&Replica::local().await.unwrap()), Browser::default());
+    ok(&mut browser, &app, "/set?name=a&value=1").await;
+    (app, browser)
+}
+
+/// A record in the store that expires in an hour.
+async fn create(store: &ReplicaStore, entries: &[(&str, Value)]) -> Record {
+    let expiry_date = OffsetDateTime::now_utc() + Duration::hours(1);
+    let data = entries.iter().map(|(name, value)| ((*name).to_owned(), value.clone())).collect();
+    let mut record = Record { id: Id::default(), data, expiry_date };
+    store.create(&mut record).await.unwrap();
+    record
 }
 
 #[tokio::test]
 async fn a_session_begins_with_its_first_entry() {
-    let (app, mut browser) = start().await;
-    browser.ok(&app, "/nothing").await;
-    assert_eq!(browser.ok(&app, "/get?name=a").await, "");
-    assert_eq!(browser.cookie, None);
-    browser.ok(&app, "/set?name=a&value=1").await;
-    assert!(browser.cookie.is_some());
-    assert_eq!(browser.ok(&app, "/get?name=a").await, "1");
+    let (app, mut browser) = (app(&Replica::local().await.unwrap()), Browser::default());
+    ok(&mut browser, &app, "/nothing").await;
+    assert_eq!(ok(&mut browser, &app, "/get?name=a").await, "");
+    assert!(browser.cookies.is_empty());
+    ok(&mut browser, &app, "/set?name=a&value=1").await;
+    assert!(browser.cookies.contains_key("id"));
+    assert_eq!(ok(&mut browser, &app, "/get?name=a").await, "1");
 }
 
 #[tokio::test]
 async fn unknown_and_malformed_ids_are_replaced() {
-    for cookie in ["id=AAAAAAAAAAAAAAAAAAAAAA", "id=nonsense"] {
+    for cookie in ["AAAAAAAAAAAAAAAAAAAAAA", "nonsense"] {
         let (app, _) = start().await;
-        let mut browser = Browser { cookie: Some(cookie.to_owned()) };
-        browser.ok(&app, "/set?name=a&value=1").await;
-        assert_ne!(browser.cookie.as_deref(), Some(cookie));
-        assert_eq!(browser.ok(&app, "/get?name=a").await, "1");
+        let mut browser = Browser { cookies: [("id".to_owned(), cookie.to_owned())].into() };
+        ok(&mut browser, &app, "/set?name=a&value=1").await;
+        assert_ne!(browser.cookies["id"], cookie);
+        assert_eq!(ok(&mut browser, &app, "/get?name=a").await, "1");
     }
 }
 
 #[tokio::test]
 async fn entries_can_be_removed() {
     let (app, mut browser) = start().await;
-    browser.ok(&app, "/set?name=a&value=1").await;
     let before = browser.clone();
-    browser.ok(&app, "/remove?name=a").await;
-    assert_eq!(browser.ok(&app, "/get?name=a").await, "");
-    browser.ok(&app, "/set?name=b&value=2").await;
-    browser.ok(&app, "/clear").await;
-    assert_eq!(browser.ok(&app, "/get?name=b").await, "");
-    assert_eq!(browser, before, "the session stays");
+    ok(&mut browser, &app, "/remove?name=a").await;
+    assert_eq!(ok(&mut browser, &app, "/get?name=a").await, "");
+    ok(&mut browser, &app, "/set?name=b&value=2").await;
+    ok(&mut browser, &app, "/clear").await;
+    assert_eq!(ok(&mut browser, &app, "/get?name=b").await, "");
+    assert_eq!(browser.cookies, before.cookies, "the session stays");
 }
 
 #[tokio::test]
 async fn a_new_id_keeps_the_entries() {
     let (app, mut browser) = start().await;
-    browser.ok(&app, "/set?name=a&value=1").await;
     let mut old = browser.clone();
-    browser.ok(&app, "/cycle").await;
-    assert_ne!(browser, old);
-    assert_eq!(browser.ok(&app, "/get?name=a").await, "1");
-    assert_eq!(old.ok(&app, "/get?name=a").await, "");
+    ok(&mut browser, &app, "/cycle").await;
+    assert_ne!(browser.cookies, old.cookies);
+    assert_eq!(ok(&mut browser, &app, "/get?name=a").await, "1");
+    assert_eq!(ok(&mut old, &app, "/get?name=a").await, "");
 }
 
 #[tokio::test]
 async fn a_deleted_session_is_gone() {
     let (app, mut browser) = start().await;
-    browser.ok(&app, "/set?name=a&value=1").await;
     let mut old = browser.clone();
-    browser.ok(&app, "/logout").await;
-    assert_eq!(browser.cookie, None);
-    assert_eq!(old.ok(&app, "/get?name=a").await, "");
-    old.ok(&app, "/logout").await;
+    ok(&mut browser, &app, "/logout").await;
+    assert!(browser.cookies.is_empty());
+    assert_eq!(ok(&mut old, &app, "/get?name=a").await, "");
+    ok(&mut old, &app, "/logout").await;
 }
 
 #[tokio::test]
 async fn a_session_expires_when_the_application_says() {
-    let replica = Replica::local().await.unwrap();
-    let app = App::with_expiry(&replica, Duration::hours(1));
-    let mut browser = Browser::default();
-    browser.ok(&app, "/set?name=a&value=1").await;
-    browser.ok(&app, "/expire?seconds=1").await;
-    assert_eq!(browser.ok(&app, "/get?name=a").await, "1");
+    let (app, mut browser) = start().await;
+    ok(&mut browser, &app, "/expire?seconds=1").await;
+    assert_eq!(ok(&mut browser, &app, "/get?name=a").await, "1");
     let deadline = Instant::now() + std::time::Duration::from_secs(20);
     let mut ticks = interval(std::time::Duration::from_millis(10));
-    while browser.ok(&app, "/get?name=a").await == "1" {
+    while ok(&mut browser, &app, "/get?name=a").await == "1" {
         assert!(Instant::now() < deadline, "the session did not expire");
         ticks.tick().await;
     }
@@ -120,10 +127,7 @@ async fn records_keep_their_content_and_expiry() {
 #[tokio::test]
 async fn each_save_of_a_request_writes_the_changes_since_the_last_one() {
     let store = ReplicaStore::new(&Replica::local().await.unwrap());
-    let expiry_date = OffsetDateTime::now_utc() + Duration::hours(1);
-    let mut record = Record { id: Id::default(), data: Default::default(), expiry_date };
-    record.data.extend([("a".to_owned(), 1.into()), ("b".to_owned(), 1.into())]);
-    store.create(&mut record).await.unwrap();
+    let record = create(&store, &[("a", 1.into()), ("b", 1.into())]).await;
 
     let open = || Session::new(Some(record.id), Arc::new(store.clone()), None);
     let (request, other) = (open(), open());
@@ -145,26 +149,16 @@ async fn each_save_of_a_request_writes_the_changes_since_the_last_one() {
 /// One acknowledgement does not mean that all nodes have a write, and the client has no token with
 /// which a node could tell that it is behind.
 #[tokio::test(flavor = "multi_thread")]
-async fn every_node_serves_the_latest_write() {
+async fn every_node_serves_a_new_session_and_the_latest_write() {
     let nodes = cluster::<5>().await.unwrap();
-    let apps = nodes.each_ref().map(App::new);
-    let mut browser = Browser::default();
+    let apps = nodes.each_ref().map(app);
+    let mut returning = Browser::default();
     for round in 0..200 {
-        browser.ok(&apps[round % 5], &format!("/set?name=a&value={round}")).await;
-        let next = &apps[(round + 1 + round / 5 % 4) % 5];
-        assert_eq!(browser.ok(next, "/get?name=a").await, round.to_string());
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn every_node_serves_a_new_session() {
-    let nodes = cluster::<5>().await.unwrap();
-    let apps = nodes.each_ref().map(App::new);
-    for round in 0..200 {
-        let mut browser = Browser::default();
-        browser.ok(&apps[round % 5], &format!("/set?name=a&value={round}")).await;
-        let next = &apps[(round + 1 + round / 5 % 4) % 5];
-        assert_eq!(browser.ok(next, "/get?name=a").await, round.to_string());
+        for browser in [&mut returning, &mut Browser::default()] {
+            ok(browser, &apps[round % 5], &format!("/set?name=a&value={round}")).await;
+            let next = &apps[(round + 1 + round / 5 % 4) % 5];
+            assert_eq!(ok(browser, next, "/get?name=a").await, round.to_string());
+        }
     }
 }
 
@@ -173,23 +167,19 @@ async fn every_node_serves_a_new_session() {
 #[tokio::test]
 async fn an_unavailable_session_is_an_error() {
     let replica = Replica::local().await.unwrap();
-    let (app, mut browser) = (App::new(&replica), Browser::default());
-    browser.ok(&app, "/set?name=a&value=1").await;
+    let (app, mut browser) = (app(&replica), Browser::default());
+    ok(&mut browser, &app, "/set?name=a&value=1").await;
     let before = browser.clone();
     replica.stop().await.unwrap();
-    let (status, body) = browser.get(&app.router, "/get?name=a").await;
-    assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE, "{body}");
-    assert_eq!(browser, before);
+    assert_eq!(browser.get(&app, "/get?name=a").await.status(), StatusCode::SERVICE_UNAVAILABLE);
+    assert_eq!(browser.cookies, before.cookies);
 }
 
 /// `cycle_id` copies the session as the request has loaded it.
 #[tokio::test]
 async fn a_login_survives_a_concurrent_logout_but_the_old_data_does_not() {
     let store = ReplicaStore::new(&Replica::local().await.unwrap());
-    let expiry_date = OffsetDateTime::now_utc() + Duration::hours(1);
-    let mut record = Record { id: Id::default(), data: Default::default(), expiry_date };
-    record.data.insert("user".to_owned(), "ada".into());
-    store.create(&mut record).await.unwrap();
+    let record = create(&store, &[("user", "ada".into())]).await;
     let mut loaded = store.load(&record.id).await.unwrap().unwrap();
     store.delete(&record.id).await.unwrap();
 
@@ -204,10 +194,7 @@ async fn a_login_survives_a_concurrent_logout_but_the_old_data_does_not() {
 async fn the_user_of_an_application_can_be_signed_out_everywhere() {
     let replica = Replica::local().await.unwrap();
     let store = ReplicaStore::new(&replica).with_user_entry("account");
-    let expiry_date = OffsetDateTime::now_utc() + Duration::hours(1);
-    let mut record = Record { id: Id::default(), data: Default::default(), expiry_date };
-    record.data.insert("account".to_owned(), 7.into());
-    store.create(&mut record).await.unwrap();
+    let record = create(&store, &[("account", 7.into())]).await;
     assert_eq!(replica.end_all("7").await.unwrap().ended, 1);
     assert_eq!(store.load(&record.id).await.unwrap(), None);
 }

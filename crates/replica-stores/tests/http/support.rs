@@ -1,36 +1,22 @@
-//! An application with tower-sessions, and browsers for it.
+//! An application with tower-sessions.
 
 use std::collections::HashMap;
 
 use axum::Router;
-use axum::body::{Body, to_bytes};
-use axum::extract::{Path, Query, Request};
+use axum::extract::{Path, Query};
 use axum::http::StatusCode;
-use axum::http::header::{COOKIE, SET_COOKIE};
 use axum::routing::get;
 use replica::Replica;
+use replica::testing::Browser;
 use replica_stores::ReplicaStore;
-use tower::ServiceExt;
 use tower_sessions::cookie::time::Duration;
 use tower_sessions::{Expiry, Session, SessionManagerLayer, session};
 
-/// An application on one node.
-#[derive(Clone)]
-pub(crate) struct App {
-    pub(crate) router: Router,
-}
-
-impl App {
-    /// Its sessions expire after an hour without a change.
-    pub(crate) fn new(replica: &Replica) -> Self {
-        Self::with_expiry(replica, Duration::hours(1))
-    }
-
-    pub(crate) fn with_expiry(replica: &Replica, inactivity: Duration) -> Self {
-        let layer = SessionManagerLayer::new(ReplicaStore::new(replica))
-            .with_expiry(Expiry::OnInactivity(inactivity));
-        Self { router: Router::new().route("/{action}", get(handle)).layer(layer) }
-    }
+/// An application on one node. Its sessions expire after an hour without a change.
+pub(crate) fn app(replica: &Replica) -> Router {
+    let layer = SessionManagerLayer::new(ReplicaStore::new(replica))
+        .with_expiry(Expiry::OnInactivity(Duration::hours(1)));
+    Router::new().route("/{action}", get(handle)).layer(layer)
 }
 
 async fn handle(
@@ -65,35 +51,9 @@ async fn act(
     Ok(String::new())
 }
 
-pub(crate) type Answer = (StatusCode, String);
-
-/// A client that stores the session cookie.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Browser {
-    /// `id=…`
-    pub(crate) cookie: Option<String>,
-}
-
-impl Browser {
-    pub(crate) async fn get(&mut self, app: &Router, path: &str) -> Answer {
-        let mut request = Request::builder().uri(path);
-        if let Some(cookie) = &self.cookie {
-            request = request.header(COOKIE, cookie);
-        }
-        let response = app.clone().oneshot(request.body(Body::empty()).unwrap()).await.unwrap();
-        if let Some(header) = response.headers().get(SET_COOKIE) {
-            let (pair, attributes) = header.to_str().unwrap().split_once(';').unwrap();
-            self.cookie = (!attributes.contains("Max-Age=0")).then(|| pair.to_owned());
-        }
-        let status = response.status();
-        let body = to_bytes(response.into_body(), 1 << 20).await.unwrap();
-        (status, String::from_utf8(body.to_vec()).unwrap())
-    }
-
-    /// Sends a request that must succeed; returns the body.
-    pub(crate) async fn ok(&mut self, app: &App, path: &str) -> String {
-        let (status, body) = self.get(&app.router, path).await;
-        assert_eq!(status, StatusCode::OK, "{path}: {body}");
-        body
-    }
+/// Sends a request that must succeed; returns the body.
+pub(crate) async fn ok(browser: &mut Browser, app: &Router, path: &str) -> String {
+    let answer = browser.get(app, path).await;
+    assert_eq!(answer.status(), StatusCode::OK, "{path}: {}", answer.body());
+    answer.into_body()
 }
