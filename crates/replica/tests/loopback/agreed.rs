@@ -2,7 +2,6 @@
 //! disks.
 
 use std::fs;
-use std::net::UdpSocket;
 
 use replica::Replica;
 use replica::testing::Browser;
@@ -45,10 +44,6 @@ async fn two_nodes() -> (Cluster, usize, usize) {
     let cluster = Cluster::agreed(2, "").await;
     let voter = if cluster.node(1).status().voters[0] == "n1" { 1 } else { 2 };
     (cluster, voter, 3 - voter)
-}
-
-async fn until_port_is_free(cluster: &Cluster, number: usize) {
-    until("the port is free", || UdpSocket::bind(cluster.address(number)).is_ok()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -149,7 +144,6 @@ async fn without_the_only_voter_the_other_node_names_the_remedy() {
     assert!(health.contains("start it again; only if it is lost permanently"), "{health}");
     assert!(health.contains("`replica-node members recover --yes`"), "{health}");
     assert_eq!(visitor.ok(cluster.app(left), "/incr").await, "1");
-    until_port_is_free(&cluster, voter).await;
     cluster.start_node(voter).await;
     cluster.ready().await;
 }
@@ -176,7 +170,7 @@ async fn a_second_process_of_one_name_joins_when_the_first_has_ended() {
 async fn a_copied_directory_does_not_vote() {
     let (mut cluster, voter, other) = two_nodes().await;
     cluster.crash(voter);
-    until_port_is_free(&cluster, voter).await;
+    cluster.until_port_is_free(voter).await;
     let (original, copy) = (format!("data-n{voter}"), cluster.folder.path().join("data-copy"));
     fs::create_dir(&copy).unwrap();
     for file in fs::read_dir(cluster.folder.path().join(original)).unwrap() {

@@ -114,7 +114,13 @@ impl Cluster {
 
     /// Starts a node at its own address, with its own directory.
     pub(crate) async fn start_node(&mut self, number: usize) {
+        self.until_port_is_free(number).await;
         self.try_start_node(number).await.unwrap();
+    }
+
+    /// The socket of a node closes a moment after its crash or stop.
+    pub(crate) async fn until_port_is_free(&self, number: usize) {
+        until("the port is free", || UdpSocket::bind(self.address(number)).is_ok()).await;
     }
 
     async fn try_start_node(&mut self, number: usize) -> Result<(), StartError> {
