@@ -7,9 +7,9 @@ use axum::extract::{Request, State};
 use axum::http::header::SET_COOKIE;
 use axum::response::AppendHeaders;
 use axum::routing::{get, post};
-use axum::{Form, Json, Router};
+use axum::{Json, Router};
 use replica::testing::{Browser, cluster};
-use replica::{Ack, AuthUser, Counter, Health, LoginSession, Replica, Session, SessionLayer};
+use replica::{Ack, AuthUser, Counter, Health, Replica, Session, SessionLayer};
 
 const VISITS: Counter = Counter::new("visits");
 
@@ -21,29 +21,7 @@ fn app(replica: &Replica) -> Router {
     let visit = async |AuthUser(user): AuthUser, session: Session| {
         Ok::<_, replica::Error>(format!("{} {}", user.as_str(), session.add(VISITS, 1)?))
     };
-    let login = async |LoginSession(session): LoginSession, Form(form): Form<Fields>| {
-        session.sign_in(&form["user"])
-    };
-    let logout = async |LoginSession(session): LoginSession| session.sign_out();
-    Router::new()
-        .route("/", get(visit))
-        .route("/login", post(login))
-        .route("/logout", post(logout))
-        .layer(SessionLayer::new(replica))
-}
-
-#[tokio::test]
-async fn a_browser_keeps_its_session_until_it_signs_out() {
-    let replica = Replica::local().await.unwrap();
-    let app = app(&replica);
-    let mut browser = Browser::default();
-    assert_eq!(browser.get(&app, "/").await.status(), 401);
-    assert_eq!(browser.post(&app, "/login", Form([("user", "ada")])).await.status(), 200);
-    assert_eq!(browser.get(&app, "/").await.body(), "ada 1");
-    assert_eq!(browser.get(&app, "/").await.body(), "ada 2");
-    browser.post(&app, "/logout", ()).await;
-    assert!(browser.cookies.is_empty(), "{browser:?}");
-    assert_eq!(browser.get(&app, "/").await.status(), 401);
+    Router::new().route("/", get(visit)).layer(SessionLayer::new(replica))
 }
 
 #[tokio::test]
