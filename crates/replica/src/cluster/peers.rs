@@ -6,7 +6,6 @@
 //! incarnation once the process has joined.
 
 use std::collections::BTreeMap;
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 

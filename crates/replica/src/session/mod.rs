@@ -1,7 +1,6 @@
 //! The session handle: applications read and edit a session through it.
 
 mod adapter;
-
 pub(crate) mod commit;
 mod ended;
 pub(crate) mod events;
@@ -31,7 +30,6 @@ use session::{
 use crate::cluster::driver::Driver;
 use crate::error::{Error, OpenError, ReadError, Result, WriteError};
 use crate::replica::Replica;
-
 use crate::session::key::{Codec, Counter, IntoValue, Key, Register, Set};
 use crate::session::namespace::without_namespace;
 use crate::session::sign_in::{Attributes, PERSISTENT, SignIn};
@@ -231,7 +229,6 @@ impl Session {
             // It would move the session to another application.
             return Err(WriteError::Reserved.into());
         }
-
         Ok(self.working().edit(edit)?)
     }
 

@@ -191,7 +191,6 @@ impl Session {
     async fn sign_in_again(&self, token: RefreshToken) -> Result<()> {
         let replica = &self.0.replica;
         let Exchanged { refreshed, id, lifetime, earlier } = replica.exchange(token).await?;
-
         {
             let browser = &mut self.working().browser_token;
             browser.present = Some(refreshed.token.clone());

@@ -12,7 +12,6 @@ use session::{EndReason, SessionKey, Time, UserName, VersionVector};
 
 use crate::error::{CommitError, OpenError, Result};
 use crate::replica::Replica;
-
 use crate::session::commit::{into_receipt, worst_report};
 use crate::session::key::{Codec as _, Json, Register};
 use crate::session::working_copy::WorkingCopy;

@@ -14,7 +14,6 @@ use session::{
 
 pub(crate) use self::commits::{Changes, Keep};
 use crate::error::{CommitError, WriteError};
-
 use crate::session::remember::BrowserToken;
 use crate::session::sign_in::{Attributes, Lifetime, SignIn};
 

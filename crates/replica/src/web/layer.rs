@@ -1,7 +1,6 @@
 //! The layer: gives every request access to its session, and commits before the response is sent.
 
 use std::fmt;
-
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -106,6 +105,8 @@ impl SessionLayer {
     ///
     /// A response has the header whenever its value changes. The client sends the latest value with
     /// each request, until it gets an empty one. The value is a secret, like a password.
+    /// [`SignIn::remember`](crate::SignIn::remember) needs cookies; give such clients a
+    /// [refresh token](Replica::create_refresh_token) instead.
     ///
     /// **CSRF:** browsers do not add this header automatically, and cookies are ignored. So other
     /// web sites cannot use the session, and handlers need no [`Csrf`](crate::Csrf). For the pages
@@ -163,7 +164,6 @@ where
         request.extensions_mut().insert(request_session.clone());
         let span = tracing::debug_span!("request", status = tracing::field::Empty);
         let handled = span.in_scope(|| self.inner.call(request));
-
         let request_span = span.clone();
         let answer = async move {
             let response = handled.await?.into_response();

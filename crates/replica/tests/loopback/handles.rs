@@ -25,7 +25,6 @@ async fn a_program_without_http_opens_edits_and_saves() {
     session.set(THEME, "dark").unwrap();
     session.insert(CART, 7).unwrap();
     assert_eq!(session.save().await.unwrap(), AckReport { asked: 1, got: 1 });
-
     assert!(session.created().unwrap() < session.expires().unwrap());
 
     let other = reopen(cluster.node(2), &session).await;
@@ -38,7 +37,6 @@ async fn a_program_without_http_opens_edits_and_saves() {
 
     session.add(COUNT, 1).unwrap();
     session.save().await.unwrap();
-
     let third = reopen(cluster.node(3), &session).await;
     assert_eq!((third.get(THEME).unwrap(), third.items(CART).unwrap()), (None, vec![]));
     assert_eq!(third.count(COUNT).unwrap(), 3);

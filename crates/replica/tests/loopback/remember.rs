@@ -91,7 +91,6 @@ async fn another_sign_in_replaces_what_is_remembered() {
     let mut old = browser.clone();
     // The other devices are forgotten, this one is not.
     browser.ok(&apps[1], "/logout-others").await;
-
     close(&mut old);
     assert_eq!(old.ok(&apps[2], "/whoami").await, "nobody");
     assert_eq!(browser.ok(&apps[2], "/whoami").await, "ada");

@@ -98,7 +98,6 @@ pub(crate) fn app(replica: &Replica) -> Router {
         let items = session.items(Set::<String>::named(&query["k"])?)?;
         Ok::<_, replica::Error>(items.join(","))
     };
-
     let submit = async |session: Session, Query(query): Pairs| session.check_csrf(&query["csrf"]);
     let logout = async |LoginSession(session): LoginSession| session.sign_out();
     let remember = async |session: Session| {

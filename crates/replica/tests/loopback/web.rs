@@ -9,7 +9,6 @@ use axum::http::{HeaderName, HeaderValue};
 use axum::response::{Html, IntoResponse, Redirect, Response};
 use axum::routing::{get, post};
 use axum::{Form, Json, Router};
-
 use replica::testing::Browser;
 use replica::{AuthUser, Csrf, Error, LoginSession, Replica, Session, SessionLayer};
 use serde::Deserialize;

@@ -7,7 +7,6 @@
 mod create;
 mod members;
 mod pause_recovery;
-
 mod session_events;
 mod shard;
 mod tick;
@@ -30,7 +29,6 @@ use transport::{Endpoint, NodeName, SendError};
 pub(crate) use self::create::Creation;
 pub(crate) use self::pause_recovery::PAUSE_MIN;
 use self::pause_recovery::PauseRecovery;
-
 use self::shard::{Output, Pending, Shard};
 use crate::cluster::clock::Clock;
 use crate::cluster::majority::Majority;
