@@ -2,6 +2,9 @@
 
 use session::{Incarnation, SessionLimits};
 
+use crate::limits::{
+    OUTBOX_SESSIONS_MAX, REPAIR_BYTES_PER_SECOND, REPAIR_INTERVAL_MS, RETURN_WITHIN_MS,
+};
 use crate::membership::MemberName;
 use crate::rules::Rules;
 use crate::users::UserLimit;
@@ -43,4 +46,30 @@ pub struct Options {
     pub limits: SessionLimits,
     /// Active rules: all, unless a test switches one off.
     pub rules: Rules,
+}
+
+impl Options {
+    /// The options of a process with one shard, the default limits, no memory limit and fixed seeds:
+    /// the base for simulations, tests and benchmarks.
+    #[must_use]
+    pub fn new(incarnation: Incarnation, name: MemberName) -> Self {
+        Self {
+            incarnation,
+            name,
+            shard: 0,
+            shards: 1,
+            digest_seed: 7,
+            jitter_seed: 0,
+            outbox_sessions_max: OUTBOX_SESSIONS_MAX,
+            repair_interval_ms: REPAIR_INTERVAL_MS,
+            repair_bytes_per_second: REPAIR_BYTES_PER_SECOND,
+            ack_timeout_ms: 1_000,
+            return_within_ms: RETURN_WITHIN_MS,
+            bytes_max: usize::MAX,
+            user_limit: None,
+            session_events: false,
+            limits: SessionLimits::default(),
+            rules: Rules::default(),
+        }
+    }
 }

@@ -369,7 +369,7 @@ impl Simulation {
             let bounded = reads <= PENDING_READS_MAX
                 && pending_commits <= PENDING_COMMITS_MAX
                 && forwards <= 2 * FORWARDED_COMMITS_MAX
-                && dirty <= self.settings.outbox_sessions_max;
+                && dirty <= self.settings.options.outbox_sessions_max;
             if !bounded {
                 let detail = format!("{reads} reads, {pending_commits} commits, {dirty} dirty");
                 return Err(self.violation("I-MEM", detail));

@@ -3,10 +3,9 @@
 use std::collections::BTreeSet;
 
 use protocol::{
-    Copies, Liveness, Member, MemberName, Node, Options, Rules, Snapshot, Store, UserLimit, View,
-    Zone, neighbours,
+    Copies, Liveness, Member, MemberName, Node, Options, Snapshot, Store, View, Zone, neighbours,
 };
-use session::{Incarnation, SessionLimits, Time};
+use session::{Incarnation, Slot, Time};
 
 use crate::check::exchanges::Exchanges;
 use crate::check::transitions::SealedState;
@@ -64,23 +63,23 @@ pub(crate) struct Host {
 }
 
 /// Settings that all hosts share.
-#[derive(Clone, Copy, Debug)]
 pub(crate) struct Settings {
     pub(crate) nodes: usize,
-    pub(crate) shards: u16,
-    pub(crate) outbox_sessions_max: usize,
-    pub(crate) repair_bytes_per_second: u64,
-    pub(crate) return_within_ms: u64,
-    pub(crate) bytes_max: usize,
-    pub(crate) user_limit: Option<UserLimit>,
-    pub(crate) rules: Rules,
+    pub(crate) seed: u64,
     pub(crate) neighbours_per_side: usize,
+    /// The template for the options of each process. Only shard 0 is simulated.
+    pub(crate) options: Options,
 }
 
 impl Settings {
     /// The memory limit of a host: the first host has half as much as the others.
     pub(crate) const fn bytes_max_of(&self, host: usize) -> usize {
-        if host == 0 { self.bytes_max / 2 } else { self.bytes_max }
+        if host == 0 { self.options.bytes_max / 2 } else { self.options.bytes_max }
+    }
+
+    /// The slots of the simulated shard.
+    pub(crate) fn slots(&self) -> impl Iterator<Item = Slot> {
+        (0..Slot::COUNT / self.options.shards).filter_map(Slot::new)
     }
 }
 
@@ -122,7 +121,7 @@ impl Host {
     }
 
     /// Starts a process with the fixed view, before it has seen any peer.
-    pub(crate) fn start(&mut self, settings: &Settings, seed: u64, us: u64) -> Incarnation {
+    pub(crate) fn start(&mut self, settings: &Settings, us: u64) -> Incarnation {
         let now = self.now(us);
         self.starts += 1;
         // Two starts within one millisecond need different incarnations.
@@ -130,7 +129,7 @@ impl Host {
         let names = (0..settings.nodes).map(|i| name(u16::try_from(i).unwrap_or(u16::MAX)));
         let mut view = View::fixed(names, Copies::All);
         view.started(&self.name, incarnation);
-        self.run(incarnation, view, settings, seed, now);
+        self.run(incarnation, view, settings, now);
         incarnation
     }
 
@@ -140,12 +139,11 @@ impl Host {
         incarnation: Incarnation,
         view: View,
         settings: &Settings,
-        seed: u64,
         us: u64,
     ) {
         let now = self.now(us);
         let start = self.joining.take().unwrap_or_default();
-        self.run(incarnation, view, settings, seed, now);
+        self.run(incarnation, view, settings, now);
         let draining = self.draining.take();
         if let Some(process) = &mut self.process {
             (process.start, process.draining) = (start, draining);
@@ -161,16 +159,14 @@ impl Host {
         }
     }
 
-    fn run(
-        &mut self,
-        incarnation: Incarnation,
-        view: View,
-        settings: &Settings,
-        seed: u64,
-        now: Time,
-    ) {
-        let mut options = options(settings, incarnation, self.name.clone(), seed);
-        options.bytes_max = settings.bytes_max_of(usize::from(self.index));
+    fn run(&mut self, incarnation: Incarnation, view: View, settings: &Settings, now: Time) {
+        let options = Options {
+            incarnation,
+            name: self.name.clone(),
+            jitter_seed: settings.seed ^ incarnation.0,
+            bytes_max: settings.bytes_max_of(usize::from(self.index)),
+            ..settings.options.clone()
+        };
         let mut node = match self.snapshot.take() {
             Some(snapshot) => Node::restore(options, view.clone(), snapshot, now),
             None => Node::new(options, view.clone(), now),
@@ -222,33 +218,6 @@ impl Host {
     /// The process, if it runs as `incarnation`.
     pub(crate) fn process_of(&self, incarnation: Incarnation) -> Option<&Process> {
         self.process.as_ref().filter(|process| process.incarnation == incarnation)
-    }
-}
-
-/// Options of the process `incarnation`; it simulates shard 0 only.
-pub(crate) fn options(
-    settings: &Settings,
-    incarnation: Incarnation,
-    name: MemberName,
-    seed: u64,
-) -> Options {
-    Options {
-        incarnation,
-        name,
-        shard: 0,
-        shards: settings.shards,
-        digest_seed: 7,
-        jitter_seed: seed ^ incarnation.0,
-        outbox_sessions_max: settings.outbox_sessions_max,
-        repair_interval_ms: protocol::limits::REPAIR_INTERVAL_MS,
-        repair_bytes_per_second: settings.repair_bytes_per_second,
-        ack_timeout_ms: 1_000,
-        return_within_ms: settings.return_within_ms,
-        bytes_max: settings.bytes_max,
-        user_limit: settings.user_limit,
-        session_events: true,
-        limits: SessionLimits::default(),
-        rules: settings.rules,
     }
 }
 

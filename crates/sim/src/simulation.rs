@@ -15,7 +15,7 @@ use fastrand::Rng;
 use protocol::limits::{
     NEIGHBOURS_PER_SIDE, OUTBOX_SESSIONS_MAX, REPAIR_BYTES_PER_SECOND, RETURN_WITHIN_MS,
 };
-use protocol::{Copies, Envelope, Heartbeat, MembershipCommand, Zone};
+use protocol::{Copies, Envelope, Heartbeat, MembershipCommand, Options, Zone};
 use session::{Incarnation, SessionKey, Slot, UserName, VersionToken};
 
 use crate::check::heal::HealedState;
@@ -123,7 +123,6 @@ pub struct Simulation {
     pub(crate) settings: Settings,
     pub(crate) scenario: Scenario,
     pub(crate) kinds: Vec<FaultKind>,
-    seed: u64,
     /// The clients' browsers, followed by the visitors with old cookies.
     pub(crate) browsers: Vec<Browser>,
     pub(crate) clients: usize,
@@ -181,8 +180,7 @@ impl Simulation {
         let shards: u16 = if agreed { 128 } else { 16 };
         let budget = REPAIR_BYTES_PER_SECOND / u64::from(shards);
         let is_short = has(FaultKind::ShortReturnWindow);
-        let settings = Settings {
-            nodes,
+        let options = Options {
             shards,
             return_within_ms: if is_short { 5_000 } else { RETURN_WITHIN_MS },
             repair_bytes_per_second: if has(FaultKind::SmallBudget) { 10_000 } else { budget },
@@ -194,10 +192,13 @@ impl Simulation {
             },
             user_limit: users::limit(seed),
             rules: scenario.rules,
-            // In every fourth run, most members are distant from each other, as in a cluster of
-            // hundreds.
-            neighbours_per_side: if seed % 4 == 3 { 1 } else { NEIGHBOURS_PER_SIDE },
+            session_events: true,
+            ..Options::new(Incarnation(0), "".into())
         };
+        // In every fourth run, most members are distant from each other, as in a cluster of
+        // hundreds.
+        let neighbours_per_side = if seed % 4 == 3 { 1 } else { NEIGHBOURS_PER_SIDE };
+        let settings = Settings { nodes, seed, neighbours_per_side, options };
         let network = Network::new(&mut rng, &kinds, nodes);
         let hosts = hosts(&mut rng, &kinds, nodes);
         let clients = if has(FaultKind::Hot) { 4 } else { scenario.clients };
@@ -226,7 +227,6 @@ impl Simulation {
             refused_after: 0,
             starts: 0,
             kinds,
-            seed,
             browsers: browsers.collect(),
             users: users::names(clients, Slot::COUNT / shards),
             clients,

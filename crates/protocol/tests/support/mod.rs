@@ -12,18 +12,15 @@ mod requests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use protocol::limits::{
-    HEARTBEAT_MS, OUTBOX_SESSIONS_MAX, REPAIR_BYTES_PER_SECOND, REPAIR_INTERVAL_MS, TICK_MS,
-};
+use protocol::limits::{HEARTBEAT_MS, TICK_MS};
 use protocol::wire::{Frame, WIRE_VERSION};
 use protocol::{
     CommitOutcome, Copies, Envelope, Event, Heartbeat, Liveness, LivenessEvent, MemberName,
-    MemoryPressure, Message, Node, OpenOutcome, Options, Rules, SessionEvent, Snapshot, Ticket,
-    View, Violation,
+    MemoryPressure, Message, Node, OpenOutcome, Options, SessionEvent, Snapshot, Ticket, View,
+    Violation,
 };
 use session::{
-    AttributeName, Edit, EncodedValue, Incarnation, SessionKey, SessionLimits, Slot, Time,
-    VersionVector,
+    AttributeName, Edit, EncodedValue, Incarnation, SessionKey, Slot, Time, VersionVector,
 };
 
 pub(crate) use inspect::{is_deltas, is_repair};
@@ -258,24 +255,8 @@ impl Net {
         view: View,
         snapshot: Option<Snapshot>,
     ) {
-        let mut options = Options {
-            incarnation,
-            name: self.hosts[host].name.clone(),
-            shard: 0,
-            shards: 1,
-            digest_seed: 7,
-            jitter_seed: host as u64,
-            outbox_sessions_max: OUTBOX_SESSIONS_MAX,
-            repair_interval_ms: REPAIR_INTERVAL_MS,
-            repair_bytes_per_second: REPAIR_BYTES_PER_SECOND,
-            ack_timeout_ms: 1_000,
-            return_within_ms: protocol::limits::RETURN_WITHIN_MS,
-            bytes_max: usize::MAX,
-            user_limit: None,
-            session_events: true,
-            limits: SessionLimits::default(),
-            rules: Rules::default(),
-        };
+        let mut options = Options::new(incarnation, self.hosts[host].name.clone());
+        (options.jitter_seed, options.session_events) = (host as u64, true);
         (self.options)(&mut options);
         let (members, now) = (view.members.len(), self.time(host));
         let mut node = match snapshot {

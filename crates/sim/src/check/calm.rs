@@ -88,7 +88,8 @@ impl Simulation {
             }
         }
         // L-QUIET: an idle cluster sends only heartbeats and the first messages of comparisons.
-        let surplus_ms = self.settings.user_limit.map_or(0, |_| 2 * (USER_LIMIT_GRACE_MS + 1_000));
+        let surplus_ms =
+            self.settings.options.user_limit.map_or(0, |_| 2 * (USER_LIMIT_GRACE_MS + 1_000));
         self.run_until(self.now_us + 2_000_000 + surplus_ms * 1_000)?;
         self.oracle.idle_messages = 0;
         self.oracle.expects_idle = true;

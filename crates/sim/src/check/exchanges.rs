@@ -199,8 +199,7 @@ impl Simulation {
         let Some(agreed) = self.adopted(host) else { return !self.scenario.is_agreed() };
         let both =
             |slot: Slot| agreed.placement.is_owner(slot, a) && agreed.placement.is_owner(slot, b);
-        let slots = Slot::COUNT / self.settings.shards;
-        (0..slots).filter_map(Slot::new).any(both)
+        self.settings.slots().any(both)
     }
 }
 

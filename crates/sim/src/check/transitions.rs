@@ -130,8 +130,7 @@ impl Simulation {
                     && (0..age)
                         .any(|earlier| owners(earlier).any(|owner| owner == peer.incarnation))
             };
-            let slots = session::Slot::COUNT / self.settings.shards;
-            if !(0..slots).filter_map(session::Slot::new).any(owned_before) {
+            if !self.settings.slots().any(owned_before) {
                 continue;
             }
             let Some(sealed) = peer.sealed.iter().find(|sealed| sealed.epoch >= epoch) else {

@@ -173,7 +173,7 @@ impl Simulation {
     /// B4: repair answers stay within the bandwidth budget of one second: the saved budget, the new
     /// budget, and one answer that may exceed it.
     pub(crate) fn check_budget(&mut self) -> Result<(), Violation> {
-        let rate = self.settings.repair_bytes_per_second;
+        let rate = self.settings.options.repair_bytes_per_second;
         // When the calm begins, the clocks are corrected, which refills the budget once more.
         let is_corrected = self.now_us <= self.calm_since_us + 1_000_000;
         for host in 0..self.hosts.len() {
@@ -223,8 +223,7 @@ impl Simulation {
         let newest = &self.log.newest.placement;
         for host in &self.hosts {
             let Some(process) = &host.process else { continue };
-            let slots = Slot::COUNT / self.settings.shards;
-            let kept = (0..slots).filter_map(Slot::new).find(|slot| {
+            let kept = self.settings.slots().find(|slot| {
                 !owns(newest, *slot, process.incarnation) && process.node.store().count(*slot) > 0
             });
             if let Some(slot) = kept {

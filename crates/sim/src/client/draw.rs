@@ -78,7 +78,7 @@ impl Simulation {
     /// A new key in this shard: for a user, beside the user's other sessions; otherwise usually one
     /// for which the host is authoritative.
     pub(super) fn draw_key(&mut self, host: usize, user: Option<&UserName>) -> SessionKey {
-        let slots = session::Slot::COUNT / self.settings.shards;
+        let slots = session::Slot::COUNT / self.settings.options.shards;
         let mask = u8::try_from(slots / 16 - 1).unwrap_or(u8::MAX);
         let tries = if self.scenario.is_agreed() && self.rng.u8(0..5) > 0 { 20 } else { 1 };
         let mut key = SessionKey([0; SessionKey::BYTES]);

@@ -147,7 +147,7 @@ impl Simulation {
         let records = &self.oracle.records;
         let header = records.get(&key).and_then(|record| record.header.as_ref());
         let Some(user) = header.and_then(|header| header.user.as_ref()) else { return false };
-        match (reason, self.settings.user_limit) {
+        match (reason, self.settings.options.user_limit) {
             (EndReason::Forced, _) => {
                 records.get(&user.key()).is_some_and(|record| record.causes.wants(reason))
             }
@@ -269,7 +269,7 @@ impl Simulation {
 
     /// D9: at the end, no user has more sessions than allowed.
     pub(crate) fn check_user_limit(&mut self) -> Result<(), Violation> {
-        let Some(limit) = self.settings.user_limit else { return Ok(()) };
+        let Some(limit) = self.settings.options.user_limit else { return Ok(()) };
         for user in self.users.iter().map(UserName::key) {
             for host in 0..self.hosts.len() {
                 if !self.is_owner(host, user) {

@@ -7,7 +7,7 @@ use protocol::{
     Envelope, Event, MemberName, MembershipCommand, MembershipState, Node, Options, Ticket, View,
     Zone,
 };
-use session::{Incarnation, SessionKey, SessionLimits, Slot, Time};
+use session::{Incarnation, SessionKey, Slot, Time};
 
 use super::fingerprint::StateHasher;
 use super::ledger::Ledger;
@@ -207,7 +207,13 @@ impl Cluster {
         };
         self.ledger.note_layouts(self.log.view());
         let view = self.log.view().clone();
-        let node = Node::new(options(plan, incarnation, name), view.clone(), self.now);
+        let options = Options {
+            shards: Slot::COUNT / SLOTS,
+            outbox_sessions_max: 1_000,
+            rules: plan.rules,
+            ..Options::new(incarnation, name)
+        };
+        let node = Node::new(options, view.clone(), self.now);
         let adopted = self.log.views.len();
         let fingerprint = 0;
         self.hosts[host].process =
@@ -359,25 +365,4 @@ impl Cluster {
 /// The slot of the session.
 pub(super) const fn slot() -> Slot {
     KEY.slot()
-}
-
-fn options(plan: &Plan, incarnation: Incarnation, name: MemberName) -> Options {
-    Options {
-        incarnation,
-        name,
-        shard: 0,
-        shards: Slot::COUNT / SLOTS,
-        digest_seed: 7,
-        jitter_seed: 0,
-        outbox_sessions_max: 1_000,
-        repair_interval_ms: protocol::limits::REPAIR_INTERVAL_MS,
-        repair_bytes_per_second: protocol::limits::REPAIR_BYTES_PER_SECOND,
-        ack_timeout_ms: 1_000,
-        return_within_ms: protocol::limits::RETURN_WITHIN_MS,
-        bytes_max: usize::MAX,
-        user_limit: None,
-        session_events: false,
-        limits: SessionLimits::default(),
-        rules: plan.rules,
-    }
 }

@@ -5,7 +5,7 @@ use std::iter;
 
 use fastrand::Rng;
 use protocol::limits::{
-    NEIGHBOURS_PER_SIDE, OUTBOX_SESSIONS_MAX, REPAIR_BYTES_PER_SECOND, RETURN_WITHIN_MS, TICK_MS,
+    NEIGHBOURS_PER_SIDE, OUTBOX_SESSIONS_MAX, REPAIR_BYTES_PER_SECOND, TICK_MS,
 };
 use protocol::wire::Frame;
 use protocol::{
@@ -17,7 +17,7 @@ use session::{Incarnation, SessionKey, Slot, Time};
 use super::Plan;
 use super::load::Visitors;
 use super::traffic::Traffic;
-use crate::host::{self, BEGIN_MS, Settings};
+use crate::host::{self, BEGIN_MS};
 use crate::network::Network;
 
 /// Shards of a process, as in the library.
@@ -269,18 +269,14 @@ impl Cluster {
 }
 
 fn machine(view: &View, name: MemberName, incarnation: Incarnation, seed: u64) -> Machine {
-    let settings = Settings {
-        user_limit: None,
-        nodes: view.members.len(),
+    let options = Options {
         shards: SHARDS,
+        jitter_seed: seed ^ incarnation.0,
         outbox_sessions_max: OUTBOX_SESSIONS_MAX / usize::from(SHARDS),
         repair_bytes_per_second: REPAIR_BYTES_PER_SECOND / u64::from(SHARDS),
-        return_within_ms: RETURN_WITHIN_MS,
-        bytes_max: usize::MAX,
-        rules: Rules::default(),
-        neighbours_per_side: NEIGHBOURS_PER_SIDE,
+        session_events: true,
+        ..Options::new(incarnation, name.clone())
     };
-    let options = host::options(&settings, incarnation, name.clone(), seed);
     let own = view.members.iter().filter(|member| member.name == name).cloned().collect();
     let alone = View { epoch: view.epoch - 1, members: own, layouts: Vec::new(), ..view.clone() };
     let now = Time(BEGIN_MS);

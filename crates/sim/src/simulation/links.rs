@@ -208,8 +208,7 @@ impl Simulation {
             self.trace(|simulation| format!("start {} at n{}", simulation.starts, host + 1));
             return self.propose_wanted_commands(host);
         }
-        let (settings, seed, now) = (self.settings, self.seed, self.now_us);
-        let incarnation = self.hosts[host].start(&settings, seed, now);
+        let incarnation = self.hosts[host].start(&self.settings, self.now_us);
         self.trace(|_| format!("start n{} as {incarnation:?}", host + 1));
         let first = self.rng.u64(0..TICK_MS * 1_000);
         self.schedule_arrival(first, host, Arrival::Tick);

@@ -292,8 +292,7 @@ impl Simulation {
         if !self.oracle.incarnations.insert(incarnation) {
             return Err(self.violation("I-INC", format!("{incarnation:?} is used twice")));
         }
-        let (settings, seed, now) = (self.settings, self.seed, self.now_us);
-        self.hosts[host].join(incarnation, agreed.view.clone(), &settings, seed, now);
+        self.hosts[host].join(incarnation, agreed.view.clone(), &self.settings, self.now_us);
         self.trace(|_| {
             format!("n{} runs as {incarnation:?} in {}", host + 1, describe_view(agreed))
         });
