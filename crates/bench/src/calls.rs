@@ -3,10 +3,12 @@
 use std::hint::black_box;
 
 use protocol::wire::{Frame, WIRE_VERSION};
-use protocol::{Batch, Envelope, Lifecycle, Message, Node, Transmit};
-use session::{Edit, SessionKey, VersionVector};
+use protocol::{Batch, Envelope, Lifecycle, Message, Transmit};
+use session::{Edit, SessionKey, UserName, VersionVector};
+use sim::lockstep::{Lockstep, key, over_the_wire, set};
 
-use crate::pair::{Pair, key, large, typical};
+/// The two nodes that the measurements use.
+pub(crate) type Pair = Lockstep<2>;
 
 /// How often each call is counted. The result is the average.
 pub(crate) const ROUNDS: u64 = 100;
@@ -31,6 +33,16 @@ const CASES: [Case; 6] = [
 type Size = (&'static str, fn() -> Vec<Edit>);
 
 const SIZES: [Size; 2] = [("typical", typical), ("large", large)];
+
+/// Three registers with 200 bytes: what most sessions have.
+pub(crate) fn typical() -> Vec<Edit> {
+    vec![set("cart", 120), set("language", 10), set("last_page", 70)]
+}
+
+/// 64 registers with 16 kB.
+fn large() -> Vec<Edit> {
+    (0..64).map(|number| set(&format!("attribute{number}"), 250)).collect()
+}
 
 /// Two nodes with some sessions of one size.
 struct Fixture {
@@ -72,12 +84,12 @@ pub(crate) fn finished() {
 
 impl Fixture {
     fn new(edits: &[Edit]) -> Self {
-        let mut pair = Pair::new();
+        let (mut pair, user) = (Pair::new(|_| {}), UserName::new("alice@example.com").ok());
         for number in 0..1_000 {
-            pair.create(key(number), Some("alice@example.com"), typical());
+            pair.create(key(number), user.clone(), typical());
         }
         for number in 0..BATCH_SESSIONS {
-            pair.create(key(1_000 + number), Some("alice@example.com"), edits.to_vec());
+            pair.create(key(1_000 + number), user.clone(), edits.to_vec());
         }
         Self { pair, key: key(1_000), edit: edits[edits.len() / 2].clone() }
     }
@@ -160,7 +172,7 @@ fn apply(fixture: &mut Fixture) {
             node.commit(ticket, commit, now.plus(1_000), now);
             node.poll_event();
             let sent = node.poll_transmit(now).expect("a batch for the peer");
-            (sent.envelope.from, crate::pair::over_the_wire(sent.envelope))
+            (sent.envelope.from, over_the_wire(sent.envelope))
         },
         |pair, (from, envelope)| {
             pair.nodes[1].handle_message(from, envelope, pair.now);
@@ -172,11 +184,7 @@ fn apply(fixture: &mut Fixture) {
 
 /// Delivers a message, and all messages that it causes.
 fn deliver(fixture: &mut Fixture, sent: Option<Transmit>) {
-    let Transmit { to, envelope, .. } = sent.expect("a message");
-    let is_receiver = |node: &&mut Node| node.incarnation() == to;
-    if let Some(node) = fixture.pair.nodes.iter_mut().find(is_receiver) {
-        node.handle_message(envelope.from, envelope, fixture.pair.now);
-    }
+    fixture.pair.deliver(sent.expect("a message").envelope);
     fixture.pair.exchange();
 }
 

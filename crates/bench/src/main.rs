@@ -5,7 +5,6 @@ mod callgrind;
 mod calls;
 mod growth;
 mod memory;
-mod pair;
 mod processes;
 mod record;
 

@@ -2,10 +2,12 @@
 
 use protocol::Store;
 use protocol::limits::TICK_MS;
+use session::UserName;
+use sim::lockstep::key;
 use stats_alloc::Region;
 
 use crate::ALLOCATOR;
-use crate::pair::{Pair, key, typical};
+use crate::calls::{Pair, typical};
 
 /// Enough to fill the tables of a node.
 pub(crate) const SESSIONS: u32 = 100_000;
@@ -34,11 +36,11 @@ pub(crate) fn report(sessions: u32) {
 
 /// Measures each kind with everything that two nodes keep for the sessions.
 pub(crate) fn measure(sessions: u32) -> Vec<Memory> {
-    let measure = |(kind, user)| {
-        let mut pair = Pair::new();
+    let measure = |(kind, user): (_, Option<&str>)| {
+        let mut pair = Pair::new(|_| {});
         let region = Region::new(ALLOCATOR);
         for number in 0..sessions {
-            pair.create(key(number), user, typical());
+            pair.create(key(number), user.and_then(|user| UserName::new(user).ok()), typical());
             if number % PER_TICK == 0 {
                 pair.advance(TICK_MS);
             }

@@ -14,8 +14,9 @@
 //! coverage    which situations a run has reached
 //! ```
 //!
-//! Two more tools use the same network: [`explore`] tries every order of events on two or three
-//! nodes, and [`growth`] measures the cost of clusters of up to a thousand nodes.
+//! Three more tools drive the protocol: [`explore`] tries every order of events on two or three
+//! nodes, [`growth`] measures the cost of clusters of up to a thousand nodes, and [`lockstep`]
+//! serves measurements of single calls and of memory.
 //!
 //! The simulator drives the same protocol code as the runtime. Its only source of time and
 //! randomness is the seed.
@@ -27,6 +28,7 @@ pub mod explore;
 mod fault;
 pub mod growth;
 mod host;
+pub mod lockstep;
 mod network;
 mod oracle;
 mod scenario;
