@@ -14,7 +14,7 @@ use session::{
 };
 
 use crate::fault::FaultKind;
-use crate::simulation::{Arrival, Phase, Simulation, Violation};
+use crate::simulation::{Arrival, Phase, SimEvent, Simulation, Violation};
 pub(crate) use draw::name;
 pub(crate) use refresh::{BrowserToken, SecretExchange};
 
@@ -151,7 +151,7 @@ impl Simulation {
             self.browsers[browser].waiting += 1;
             let in_us = self.rng.u64(10..2_000);
             self.schedule_arrival(in_us, host, Arrival::Begin(id));
-            self.schedule_give_up(TIME_LIMIT_US, id);
+            self.schedule(TIME_LIMIT_US, SimEvent::GiveUp(id));
         }
     }
 

@@ -31,8 +31,13 @@ mod host;
 pub mod lockstep;
 mod network;
 mod oracle;
+mod queue;
 mod scenario;
 mod simulation;
+
+use std::num::NonZeroU16;
+
+use protocol::Copies;
 
 pub use coverage::{Coverage, CoveragePoint};
 pub use fault::FaultKind;
@@ -45,4 +50,10 @@ pub use simulation::{Report, Simulation, Violation};
 /// Returns the first promise that was violated.
 pub fn run(scenario: &Scenario, seed: u64) -> Result<Report, Violation> {
     Simulation::new(scenario, seed).run()
+}
+
+/// This number of copies of each session; 0 stands for a copy on every member.
+#[must_use]
+pub fn copies(count: u16) -> Copies {
+    NonZeroU16::new(count).map_or(Copies::All, Copies::Count)
 }

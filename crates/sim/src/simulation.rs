@@ -6,8 +6,7 @@ mod links;
 pub(crate) mod log;
 mod members;
 
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BinaryHeap, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::rc::Rc;
 
@@ -26,6 +25,7 @@ use crate::fault::{FaultKind, injection, schedule};
 use crate::host::{Host, Settings};
 use crate::network::Network;
 use crate::oracle::Oracle;
+use crate::queue::EventQueue;
 use crate::scenario::{Scenario, Views};
 use detector::Detector;
 use log::{CommittedView, ViewLog};
@@ -81,10 +81,11 @@ pub(crate) enum Arrival {
     View(Rc<CommittedView>),
 }
 
+/// An event of the whole simulation.
 #[derive(Clone, Debug)]
-enum SimEvent {
+pub(crate) enum SimEvent {
     Arrive(usize, Arrival),
-    FaultEvent(FaultEvent),
+    Fault(FaultEvent),
     /// Two hosts connect, if they can reach each other.
     Connect(usize, usize),
     /// The connection between two hosts times out, if it is still cut.
@@ -111,11 +112,7 @@ enum SimEvent {
 pub struct Simulation {
     pub(crate) rng: Rng,
     pub(crate) now_us: u64,
-    sequence: u64,
-    /// Time, sequence number, and index in `events`.
-    queue: BinaryHeap<Reverse<(u64, u64, usize)>>,
-    events: Vec<Option<SimEvent>>,
-    vacant: Vec<usize>,
+    queue: EventQueue<SimEvent>,
     pub(crate) hosts: Vec<Host>,
     waiting: Vec<VecDeque<Arrival>>,
     connected: Vec<bool>,
@@ -208,10 +205,7 @@ impl Simulation {
         let mut simulation = Self {
             rng,
             now_us: 0,
-            sequence: 0,
-            queue: BinaryHeap::new(),
-            events: Vec::new(),
-            vacant: Vec::new(),
+            queue: EventQueue::new(),
             hosts,
             waiting: vec![VecDeque::new(); nodes],
             connected: vec![false; nodes * nodes],
@@ -263,7 +257,7 @@ impl Simulation {
             schedule::schedule(&mut self.rng, &kinds, nodes, self.scenario.storm_ms)
         };
         for (at, fault) in faults {
-            self.schedule(at * 1_000, SimEvent::FaultEvent(fault));
+            self.schedule(at * 1_000, SimEvent::Fault(fault));
         }
         self.schedule(100_000, SimEvent::Request);
         self.schedule(1_000_000, SimEvent::Inspect);
@@ -273,10 +267,7 @@ impl Simulation {
     fn begin_log(&mut self, hosts: usize) {
         let copies = match self.scenario.views {
             Views::Fixed | Views::AgreedAll => Copies::All,
-            Views::AgreedBackups => {
-                let count = std::num::NonZeroU16::new(self.rng.u16(1..=4));
-                count.map_or(Copies::All, Copies::Count)
-            }
+            Views::AgreedBackups => crate::copies(self.rng.u16(1..=4)),
         };
         let zones = if self.kinds.contains(&FaultKind::Zones) { self.rng.usize(2..=3) } else { 1 };
         for host in 0..self.hosts.len() {
@@ -287,14 +278,7 @@ impl Simulation {
             let in_us = self.rng.u64(1_000..700_000);
             self.schedule(in_us, SimEvent::Poll(host));
         }
-        self.schedule(
-            0,
-            SimEvent::Propose(MembershipCommand::Begin {
-                generation: 1,
-                copies,
-                protocol: protocol::wire::WIRE_VERSION,
-            }),
-        );
+        self.schedule(0, SimEvent::Propose(log::begin(copies)));
         for host in 0..hosts {
             let at = self.rng.u64(1_000..300_000);
             self.schedule(at, SimEvent::Start(host));
@@ -341,82 +325,53 @@ impl Simulation {
     }
 
     pub(crate) fn run_until(&mut self, until_us: u64) -> Result<(), Violation> {
-        while let Some(Reverse((at, _, position))) = self.queue.peek().copied() {
-            if at > until_us {
-                break;
-            }
-            self.queue.pop();
-            self.now_us = at;
-            self.vacant.push(position);
-            if let Some(event) = self.events[position].take() {
-                self.handle_event(event)?;
-            }
+        while let Some((at_us, event)) = self.queue.pop(until_us) {
+            self.now_us = at_us;
+            self.handle_event(event)?;
         }
         self.now_us = until_us;
         Ok(())
     }
 
-    fn schedule(&mut self, at_us: u64, event: SimEvent) {
-        self.sequence += 1;
-        let position = self.vacant.pop().unwrap_or_else(|| {
-            self.events.push(None);
-            self.events.len() - 1
-        });
-        self.events[position] = Some(event);
-        self.queue.push(Reverse((at_us, self.sequence, position)));
+    /// Schedules an event in `in_us` microseconds.
+    pub(crate) fn schedule(&mut self, in_us: u64, event: SimEvent) {
+        self.queue.push(self.now_us + in_us, event);
     }
 
     pub(crate) fn schedule_arrival(&mut self, in_us: u64, host: usize, arrival: Arrival) {
-        self.schedule(self.now_us + in_us, SimEvent::Arrive(host, arrival));
-    }
-
-    pub(crate) fn schedule_give_up(&mut self, in_us: u64, request: u64) {
-        self.schedule(self.now_us + in_us, SimEvent::GiveUp(request));
+        self.schedule(in_us, SimEvent::Arrive(host, arrival));
     }
 
     fn handle_event(&mut self, event: SimEvent) -> Result<(), Violation> {
         match event {
-            SimEvent::Arrive(host, arrival) => self.arrive(host, arrival),
-            SimEvent::FaultEvent(fault) => {
-                self.inject(&fault)?;
-                Ok(())
-            }
-            SimEvent::Connect(a, b) => self.connect(a, b),
+            SimEvent::Arrive(host, arrival) => self.arrive(host, arrival)?,
+            SimEvent::Fault(fault) => self.inject(&fault)?,
+            SimEvent::Connect(a, b) => self.connect(a, b)?,
             SimEvent::Idle(a, b) => {
                 if self.phase == Phase::Storm && self.network.is_cut(a, b) {
                     self.disconnect(a, b)?;
                 }
-                Ok(())
             }
             SimEvent::Request => {
                 if self.phase != Phase::Quiet {
-                    let mean = 1_000_000 / self.scenario.requests_per_second.max(1);
-                    let next = self.now_us + self.rng.u64(1..mean * 2);
-                    self.schedule(next, SimEvent::Request);
+                    let mean_us = 1_000_000 / self.scenario.requests_per_second.max(1);
+                    let in_us = self.rng.u64(1..mean_us * 2);
+                    self.schedule(in_us, SimEvent::Request);
                     self.make_request();
                 }
-                Ok(())
             }
-            SimEvent::GiveUp(request) => {
-                self.give_up(request);
-                Ok(())
-            }
+            SimEvent::GiveUp(request) => self.give_up(request),
             SimEvent::Inspect => {
-                self.schedule(self.now_us + 1_000_000, SimEvent::Inspect);
-                self.inspect()
+                self.schedule(1_000_000, SimEvent::Inspect);
+                self.inspect()?;
             }
-            SimEvent::Propose(command) => self.decide(&command).map(|_| ()),
-            SimEvent::Poll(host) => {
-                self.poll(host);
-                Ok(())
-            }
-            SimEvent::Detect => self.detect(),
-            SimEvent::Start(host) => {
-                self.start(host);
-                Ok(())
-            }
-            SimEvent::Recover(lost_hosts) => self.recover(&lost_hosts),
+            SimEvent::Propose(command) => _ = self.decide(&command)?,
+            SimEvent::Poll(host) => self.poll(host),
+            SimEvent::Detect => self.detect()?,
+            SimEvent::Start(host) => self.start(host),
+            SimEvent::Recover(lost_hosts) => self.recover(&lost_hosts)?,
         }
+        Ok(())
     }
 
     // --- output ---

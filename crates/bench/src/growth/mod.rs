@@ -2,8 +2,6 @@
 
 mod plot;
 
-use std::num::NonZeroU16;
-
 use anyhow::Result;
 use bench::{Output, Progress, Results};
 use clap::Args;
@@ -38,11 +36,10 @@ struct Series {
 }
 
 pub(crate) fn run(settings: &Settings) -> Result<()> {
-    let count = |copies| NonZeroU16::new(copies).map_or(Copies::All, Copies::Count);
     let kinds = [
         ("all-to-all", Copies::All, settings.all_up_to),
-        ("2 backups", count(3), settings.two_backups_up_to),
-        ("1 backup", count(2), u16::MAX),
+        ("2 backups", sim::copies(3), settings.two_backups_up_to),
+        ("1 backup", sim::copies(2), u16::MAX),
     ];
     let sizes = |max: u16| settings.members.iter().filter(move |members| **members <= max);
     let progress = Progress::new(kinds.iter().map(|(.., max)| sizes(*max).count()).sum());

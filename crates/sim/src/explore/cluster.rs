@@ -12,6 +12,7 @@ use session::{Incarnation, SessionKey, Slot, Time};
 use super::fingerprint::StateHasher;
 use super::ledger::Ledger;
 use super::plan::{EventBudget, Plan, PlannedChange, SLOTS, names};
+use crate::simulation::log;
 
 /// The only session.
 pub(super) const KEY: SessionKey = SessionKey([0; SessionKey::BYTES]);
@@ -67,7 +68,6 @@ pub(super) struct InFlight {
 #[derive(Clone)]
 pub(super) struct Log {
     pub(super) membership_state: MembershipState,
-    index: u64,
     /// All views so far.
     pub(super) views: Vec<View>,
     /// Number of planned commands that have been applied.
@@ -82,9 +82,9 @@ impl Log {
 
     /// Applies a command; returns false if it changes nothing.
     fn decide(&mut self, command: &MembershipCommand) -> bool {
-        let done = self.membership_state.apply(self.index + 1, command).is_ok();
+        let index = self.membership_state.view().epoch + 1;
+        let done = self.membership_state.apply(index, command).is_ok();
         if done {
-            self.index += 1;
             self.views.push(self.membership_state.view().clone());
         }
         done
@@ -108,17 +108,12 @@ impl Cluster {
     pub(super) fn empty(plan: &Plan) -> Self {
         let mut log = Log {
             membership_state: MembershipState::new(SLOTS, plan.rules),
-            index: 0,
             views: vec![View::fixed(names(plan.hosts), plan.copies)],
             decided: 0,
         };
         if !plan.fixed {
             log.views.clear();
-            log.decide(&MembershipCommand::Begin {
-                generation: 1,
-                copies: plan.copies,
-                protocol: protocol::wire::WIRE_VERSION,
-            });
+            log.decide(&log::begin(plan.copies));
         }
         Self {
             now: BEGIN,
@@ -146,8 +141,7 @@ impl Cluster {
             .collect();
         let in_flight: Vec<u128> =
             self.in_flight.iter().map(|message| message.fingerprint).collect();
-        let log =
-            (&self.log.membership_state, self.log.views.len(), self.log.decided, self.log.index);
+        let log = (&self.log.membership_state, self.log.views.len(), self.log.decided);
         StateHasher::of(&(self.now, hosts, in_flight, log, &self.ledger, self.budget))
     }
 
@@ -195,15 +189,8 @@ impl Cluster {
             log.views[last].started(&name, incarnation);
             incarnation
         } else {
-            let zone = Zone::default();
-            log.decide(&MembershipCommand::Join {
-                name: name.clone(),
-                address: "".into(),
-                zone,
-                start: starts,
-                version: protocol::wire::WIRE_VERSION,
-            });
-            Incarnation(log.index)
+            log.decide(&log::join(name.clone(), Zone::default(), starts));
+            Incarnation(log.view().epoch)
         };
         self.ledger.note_layouts(self.log.view());
         let view = self.log.view().clone();
@@ -258,9 +245,9 @@ impl Cluster {
             }
             PlannedChange::Remove(host) => member(*host)
                 .map(|incarnation| MembershipCommand::Remove { incarnation, accept_loss: false }),
-            PlannedChange::Resize(copies) => std::num::NonZeroU16::new(*copies).map(|copies| {
-                MembershipCommand::Resize { copies: protocol::Copies::Count(copies) }
-            }),
+            PlannedChange::Resize(count) => {
+                Some(MembershipCommand::Resize { copies: crate::copies(*count) })
+            }
         };
         if let Some(command) = command {
             let done = Rc::make_mut(&mut self.log).decide(&command);

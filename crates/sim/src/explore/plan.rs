@@ -1,7 +1,5 @@
 //! The scenario of an exploration: a small cluster, its membership changes, and the events allowed.
 
-use std::num::NonZeroU16;
-
 use protocol::{Ack, Copies, MemberName, Placement, Rules, View};
 use session::Slot;
 
@@ -96,10 +94,6 @@ const NO_EVENTS: EventBudget = EventBudget {
     intervals: 0,
 };
 
-fn count(copies: u16) -> Copies {
-    NonZeroU16::new(copies).map_or(Copies::All, Copies::Count)
-}
-
 impl Plan {
     /// All plans for two or three nodes.
     #[must_use]
@@ -171,28 +165,28 @@ impl Plan {
                 "move",
                 "a node joins and replaces an owner",
                 &initial,
-                count(node_count - 1),
+                crate::copies(node_count - 1),
                 &[PlannedChange::Join(0)],
             ),
             plan(
                 "drain",
                 "the first owner is drained, then removed",
                 &all,
-                count(node_count - 1),
+                crate::copies(node_count - 1),
                 &[PlannedChange::Drain(0), PlannedChange::Remove(0)],
             ),
             plan(
                 "resize",
                 "two copies, then one, then two again",
                 &all,
-                count(2),
+                crate::copies(2),
                 &[PlannedChange::Resize(1), PlannedChange::Resize(2)],
             ),
             plan(
                 "remove",
                 "the first owner is removed",
                 &all,
-                count(2),
+                crate::copies(2),
                 &[PlannedChange::Remove(0)],
             ),
         ]

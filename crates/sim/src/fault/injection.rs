@@ -1,7 +1,5 @@
 //! The fault schedule with agreed views, including membership changes.
 
-use std::num::NonZeroU16;
-
 use fastrand::Rng;
 use protocol::Copies;
 
@@ -197,10 +195,10 @@ fn resize(rng: &mut Rng, mut at: u64, faults: &mut Vec<(u64, FaultEvent)>) {
 }
 
 /// One to four copies, or a copy on every member.
-pub(crate) fn draw_copies(rng: &mut Rng) -> Copies {
+fn draw_copies(rng: &mut Rng) -> Copies {
     match rng.u8(0..4) {
         0 => Copies::All,
-        _ => NonZeroU16::new(rng.u16(1..=4)).map_or(Copies::All, Copies::Count),
+        _ => crate::copies(rng.u16(1..=4)),
     }
 }
 

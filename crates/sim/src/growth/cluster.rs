@@ -19,6 +19,8 @@ use super::load::Visitors;
 use super::traffic::Traffic;
 use crate::host::{self, BEGIN_MS};
 use crate::network::Network;
+use crate::queue::EventQueue;
+use crate::simulation::log;
 
 /// Shards of a process, as in the library.
 const SHARDS: u16 = 16;
@@ -31,7 +33,7 @@ struct Machine {
     shards: Vec<Node>,
 }
 
-enum SimEvent {
+pub(super) enum SimEvent {
     /// A message arrives at a process.
     Message(usize, Box<Envelope>),
     /// A heartbeat arrives at the first process from the second.
@@ -52,9 +54,7 @@ enum SimEvent {
 pub(super) struct Cluster {
     pub(super) rng: Rng,
     now_us: u64,
-    sequence: u64,
-    /// Ordered by time, then by sequence number.
-    queue: BTreeMap<(u64, u64), SimEvent>,
+    queue: EventQueue<SimEvent>,
     network: Network,
     /// Ordered by name.
     machines: Vec<Machine>,
@@ -78,8 +78,7 @@ impl Cluster {
         let mut cluster = Self {
             rng,
             now_us: 0,
-            sequence: 0,
-            queue: BTreeMap::new(),
+            queue: EventQueue::new(),
             network,
             machines,
             indexes,
@@ -132,25 +131,15 @@ impl Cluster {
 
     pub(super) fn run_for(&mut self, ms: u64) {
         let until_us = self.now_us + ms * 1_000;
-        while let Some(next) = self.queue.first_entry().filter(|next| next.key().0 <= until_us) {
-            let ((at_us, _), event) = next.remove_entry();
+        while let Some((at_us, event)) = self.queue.pop(until_us) {
             self.now_us = at_us;
             self.handle_event(event);
         }
         self.now_us = until_us;
     }
 
-    fn schedule(&mut self, in_us: u64, event: SimEvent) {
-        self.sequence += 1;
-        self.queue.insert((self.now_us + in_us, self.sequence), event);
-    }
-
-    pub(super) fn schedule_creation(&mut self, in_us: u64, visitor: usize) {
-        self.schedule(in_us, SimEvent::Create(visitor));
-    }
-
-    pub(super) fn schedule_write(&mut self, in_us: u64, home: usize) {
-        self.schedule(in_us, SimEvent::Write(home));
+    pub(super) fn schedule(&mut self, in_us: u64, event: SimEvent) {
+        self.queue.push(self.now_us + in_us, event);
     }
 
     fn handle_event(&mut self, event: SimEvent) {
@@ -226,18 +215,13 @@ impl Cluster {
         }
     }
 
-    /// Runs an action on the shard of a key.
-    pub(super) fn drive_at(
+    /// Runs an action on a shard, then sends its messages and handles its events.
+    pub(super) fn drive(
         &mut self,
         machine: usize,
-        key: SessionKey,
+        shard: usize,
         act: impl FnOnce(&mut Node, Time),
     ) {
-        self.drive(machine, shard_of(key), act);
-    }
-
-    /// Runs an action on a shard, then sends its messages and handles its events.
-    fn drive(&mut self, machine: usize, shard: usize, act: impl FnOnce(&mut Node, Time)) {
         let now = self.now();
         let node = &mut self.machines[machine].shards[shard];
         act(node, now);
@@ -263,7 +247,7 @@ impl Cluster {
     fn post(&mut self, from: usize, to: usize, event: SimEvent) {
         let [at_us, _] = self.network.arrivals(&mut self.rng, from, to, self.now_us);
         if let Some(at_us) = at_us {
-            self.schedule(at_us - self.now_us, event);
+            self.queue.push(at_us, event);
         }
     }
 }
@@ -299,41 +283,25 @@ fn machine(view: &View, name: MemberName, incarnation: Incarnation, seed: u64) -
 
 /// The view after all members have joined and the transition has ended.
 fn view(members: usize, copies: Copies) -> View {
-    let mut membership_state = MembershipState::new(Slot::COUNT, Rules::default());
-    let mut index = 0;
-    let mut decide = |membership_state: &mut MembershipState, command: &MembershipCommand| {
-        index += 1;
-        let done = membership_state.apply(index, command);
+    let mut state = MembershipState::new(Slot::COUNT, Rules::default());
+    let decide = |state: &mut MembershipState, command: MembershipCommand| {
+        let done = state.apply(state.view().epoch + 1, &command);
         debug_assert!(done.is_ok(), "{done:?}");
     };
-    decide(
-        &mut membership_state,
-        &MembershipCommand::Begin { generation: 1, copies, protocol: protocol::wire::WIRE_VERSION },
-    );
+    decide(&mut state, log::begin(copies));
     for member in 0..u16::try_from(members).unwrap_or(u16::MAX) {
-        let (address, zone) = ("".into(), Zone::default());
-        let name = host::name(member);
-        decide(
-            &mut membership_state,
-            &MembershipCommand::Join {
-                name,
-                address,
-                zone,
-                start: 1,
-                version: protocol::wire::WIRE_VERSION,
-            },
-        );
+        decide(&mut state, log::join(host::name(member), Zone::default(), 1));
     }
     // There are no sessions, so every owner has caught up.
-    while let Some(epoch) = membership_state.view().next_layout().map(|layout| layout.epoch) {
-        for incarnation in membership_state.unsynced().collect::<Vec<Incarnation>>() {
-            decide(&mut membership_state, &MembershipCommand::Synced { incarnation, epoch });
+    while let Some(epoch) = state.view().next_layout().map(|layout| layout.epoch) {
+        for incarnation in state.unsynced().collect::<Vec<Incarnation>>() {
+            decide(&mut state, MembershipCommand::Synced { incarnation, epoch });
         }
     }
-    membership_state.view().clone()
+    state.view().clone()
 }
 
 /// The shard that holds the slot of `key`.
-fn shard_of(key: SessionKey) -> usize {
+pub(super) fn shard_of(key: SessionKey) -> usize {
     usize::from(key.slot().number() / (Slot::COUNT / SHARDS))
 }

@@ -7,7 +7,7 @@ use session::{
     Edit, EncodedValue, SessionHeader, SessionId, SessionKey, VersionToken, VersionVector,
 };
 
-use super::cluster::Cluster;
+use super::cluster::{Cluster, SimEvent, shard_of};
 use super::{CREATION_MS, Plan};
 use crate::client::name;
 
@@ -106,7 +106,7 @@ impl Cluster {
     pub(super) fn create_sessions(&mut self) {
         for visitor in 0..self.visitors.list.len() {
             let in_us = self.rng.u64(0..CREATION_MS * 1_000);
-            self.schedule_creation(in_us, visitor);
+            self.schedule(in_us, SimEvent::Create(visitor));
         }
     }
 
@@ -124,7 +124,7 @@ impl Cluster {
     fn schedule_next_write(&mut self, home: usize) {
         let mean_us = 1_000_000 / self.visitors.plan.writes_per_second.max(1);
         let in_us = self.rng.u64(1..mean_us * 2);
-        self.schedule_write(in_us, home);
+        self.schedule(in_us, SimEvent::Write(home));
     }
 
     /// Creates a session. The node draws ids until it is authoritative for one.
@@ -142,7 +142,7 @@ impl Cluster {
         self.visitors.list[visitor].cookie =
             Some((key, VersionToken { version: VersionVector::new(), may_expire }));
         let ticket = self.visitors.begin_request(visitor, machine);
-        self.drive_at(machine, key, |node, now| {
+        self.drive(machine, shard_of(key), |node, now| {
             let (created, hard_deadline) = (node.next_timestamp(now), now.plus(LIFE_MS));
             let header = SessionHeader { created, hard_deadline, idle_ms: LIFE_MS, user: None };
             let (lifecycle, edits) = (Lifecycle::Create(header), edits.to_vec());
@@ -167,7 +167,7 @@ impl Cluster {
         };
         let (key, token) = (*key, token.clone());
         let ticket = self.visitors.begin_request(visitor, machine);
-        self.drive_at(machine, key, |node, now| {
+        self.drive(machine, shard_of(key), |node, now| {
             node.open(ticket, key, Some(token), now.plus(DEADLINE_MS), now);
         });
     }
@@ -198,7 +198,7 @@ impl Cluster {
         let register = REGISTERS[self.rng.usize(0..REGISTERS.len())];
         let edits = vec![Edit::SetRegister(name(register), self.draw_value())];
         let commit = Commit { key, lifecycle: Lifecycle::Keep, context, edits, level: Ack::One };
-        self.drive_at(machine, key, |node, now| {
+        self.drive(machine, shard_of(key), |node, now| {
             node.commit(ticket, commit, now.plus(DEADLINE_MS), now);
         });
     }

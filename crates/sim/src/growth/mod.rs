@@ -171,7 +171,6 @@ fn held(cluster: &Cluster) -> NodeMemory {
 
 #[cfg(test)]
 mod tests {
-    use std::num::NonZeroU16;
 
     use protocol::limits::NEIGHBOURS_PER_SIDE;
 
@@ -189,7 +188,7 @@ mod tests {
     #[test]
     fn the_cost_per_node_does_not_grow_with_the_cluster() {
         for (backups, sizes) in [(1, [4, 8]), (2, [5, 20])] {
-            let copies = NonZeroU16::new(backups + 1).map_or(Copies::All, Copies::Count);
+            let copies = crate::copies(backups + 1);
             let [few, many] = sizes.map(|members| measure(&small(members, copies), 1));
             let expected = f64::from(2 * backups);
             for figures in [few, many] {
@@ -216,9 +215,8 @@ mod tests {
     /// Tests rule suspect-silent-peers (D1): two heartbeats per second to each neighbour.
     #[test]
     fn heartbeats_go_to_neighbours_only() {
-        let two = NonZeroU16::new(2).map_or(Copies::All, Copies::Count);
         for members in [2, 8, 17, 30] {
-            let plan = Plan { sessions: 5, ..small(members, two) };
+            let plan = Plan { sessions: 5, ..small(members, crate::copies(2)) };
             let figures = measure(&plan, 1);
             let neighbours = (members - 1).min(2 * NEIGHBOURS_PER_SIDE) as f64;
             assert!(near(figures.idle_heartbeats.messages, 2.0 * neighbours), "{figures:?}");

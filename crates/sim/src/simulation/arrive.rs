@@ -219,7 +219,7 @@ impl Simulation {
         let sent = self.network.sent_by(from, to, self.now_us, bytes);
         let arrivals = self.network.arrivals(&mut self.rng, from, to, sent);
         for at in arrivals.into_iter().flatten() {
-            self.schedule(at, SimEvent::Arrive(to, arrival.clone()));
+            self.queue.push(at, SimEvent::Arrive(to, arrival.clone()));
         }
     }
 }

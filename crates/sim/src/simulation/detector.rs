@@ -34,7 +34,7 @@ impl Detector {
 
 impl Simulation {
     pub(super) fn detect(&mut self) -> Result<(), Violation> {
-        self.schedule(self.now_us + CHECK_INTERVAL_US, SimEvent::Detect);
+        self.schedule(CHECK_INTERVAL_US, SimEvent::Detect);
         if !self.has_leader() {
             return Ok(());
         }

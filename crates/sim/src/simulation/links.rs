@@ -25,7 +25,7 @@ impl Simulation {
             FaultEvent::Cut(directions) => {
                 for &(a, b) in directions {
                     self.network.cut(a, b);
-                    self.schedule(self.now_us + 5_000_000, SimEvent::Idle(a, b));
+                    self.schedule(5_000_000, SimEvent::Idle(a, b));
                 }
             }
             FaultEvent::Heal(directions) => {
@@ -103,11 +103,11 @@ impl Simulation {
             for other in (0..self.hosts.len()).filter(|other| !hosts.contains(other)) {
                 self.network.cut(host, other);
                 self.network.cut(other, host);
-                self.schedule(self.now_us + 5_000_000, SimEvent::Idle(host, other));
+                self.schedule(5_000_000, SimEvent::Idle(host, other));
             }
         }
         let in_us = self.rng.u64(500_000..1_900_000);
-        self.schedule(self.now_us + in_us, SimEvent::Recover(hosts.to_vec()));
+        self.schedule(in_us, SimEvent::Recover(hosts.to_vec()));
         Ok(())
     }
 
@@ -156,9 +156,8 @@ impl Simulation {
             return;
         }
         self.hosts[host].paused = false;
-        let waiting = std::mem::take(&mut self.waiting[host]);
-        for arrival in waiting {
-            self.schedule(self.now_us, SimEvent::Arrive(host, arrival));
+        for arrival in std::mem::take(&mut self.waiting[host]) {
+            self.schedule_arrival(0, host, arrival);
         }
     }
 
@@ -257,7 +256,7 @@ impl Simulation {
             for b in a + 1..self.hosts.len() {
                 if !self.connected[self.pair(a, b)] {
                     let in_us = self.rng.u64(1_000..200_000);
-                    self.schedule(self.now_us + in_us, SimEvent::Connect(a, b));
+                    self.schedule(in_us, SimEvent::Connect(a, b));
                 }
             }
         }
@@ -272,7 +271,7 @@ impl Simulation {
         if !ready(&self.hosts[a]) || !ready(&self.hosts[b]) {
             // A paused host answers later.
             if self.hosts[a].process.is_some() && self.hosts[b].process.is_some() {
-                self.schedule(self.now_us + 200_000, SimEvent::Connect(a, b));
+                self.schedule(200_000, SimEvent::Connect(a, b));
             }
             return Ok(());
         }

@@ -4,7 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use protocol::{CommandError, MembershipCommand, MembershipState, Placement, Rules, View};
+use protocol::wire::WIRE_VERSION;
+use protocol::{
+    CommandError, Copies, MemberName, MembershipCommand, MembershipState, Placement, Rules, View,
+    Zone,
+};
 use session::{Incarnation, Slot};
 
 /// A view from the log, and its placement.
@@ -125,4 +129,14 @@ impl ViewLog {
         }
         unnoticed.filter(|_| self.begun)
     }
+}
+
+/// The command that founds a cluster.
+pub(crate) const fn begin(copies: Copies) -> MembershipCommand {
+    MembershipCommand::Begin { generation: 1, copies, protocol: WIRE_VERSION }
+}
+
+/// The command with which a process joins.
+pub(crate) fn join(name: MemberName, zone: Zone, start: u64) -> MembershipCommand {
+    MembershipCommand::Join { name, address: "".into(), zone, start, version: WIRE_VERSION }
 }

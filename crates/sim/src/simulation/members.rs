@@ -6,7 +6,7 @@ use protocol::limits::TICK_MS;
 use protocol::{Member, MembershipCommand};
 use session::Incarnation;
 
-use super::log::CommittedView;
+use super::log::{self, CommittedView};
 use super::{Arrival, Phase, SimEvent, Simulation, Violation};
 use crate::coverage::CoveragePoint;
 use crate::fault::FaultKind;
@@ -50,7 +50,7 @@ impl Simulation {
             let late = lossy && self.rng.u8(0..5) == 0;
             let in_us =
                 if late { self.rng.u64(500_000..6_000_000) } else { self.rng.u64(500..20_000) };
-            self.schedule(self.now_us + in_us, SimEvent::Propose(command.clone()));
+            self.schedule(in_us, SimEvent::Propose(command.clone()));
         }
     }
 
@@ -58,14 +58,7 @@ impl Simulation {
     fn wanted_commands(&self, host: usize) -> Vec<MembershipCommand> {
         let machine = &self.hosts[host];
         if let Some(start) = machine.joining {
-            let (name, zone) = (machine.name.clone(), machine.zone.clone());
-            return vec![MembershipCommand::Join {
-                name,
-                address: "".into(),
-                zone,
-                start,
-                version: protocol::wire::WIRE_VERSION,
-            }];
+            return vec![log::join(machine.name.clone(), machine.zone.clone(), start)];
         }
         let Some(process) = &machine.process else { return Vec::new() };
         let (incarnation, view) = (process.incarnation, process.node.view());
@@ -94,7 +87,7 @@ impl Simulation {
     /// A host requests the view and repeats its proposals.
     pub(super) fn poll(&mut self, host: usize) {
         let in_us = self.rng.u64(POLL_US / 2..POLL_US * 3 / 2);
-        self.schedule(self.now_us + in_us, SimEvent::Poll(host));
+        self.schedule(in_us, SimEvent::Poll(host));
         let machine = &self.hosts[host];
         if machine.paused
             || (machine.process.is_none() && machine.joining.is_none())
@@ -328,7 +321,7 @@ impl Simulation {
         self.crash(host, true)?;
         let max_us = if self.phase == Phase::Storm { 5_000_000 } else { 1_500_000 };
         let in_us = self.rng.u64(20_000..max_us);
-        self.schedule(self.now_us + in_us, SimEvent::Start(host));
+        self.schedule(in_us, SimEvent::Start(host));
         Ok(())
     }
 }
