@@ -12,11 +12,12 @@ use protocol::limits::{FORWARDED_COMMITS_MAX, PENDING_COMMITS_MAX, PENDING_READS
 use protocol::{CommitOutcome, DeltaRefusal, Envelope, Message, OpenOutcome, StateRef};
 use session::{AttributeValue, DeltaBody, Session, SessionKey, Time, Timestamp, VersionVector};
 
+use crate::Violation;
 use crate::client::{COUNTER, Purpose, Request, Stage, name};
 use crate::fault::FaultKind;
 use crate::host::Process;
 use crate::oracle::{AckedWrite, CrashedHolder};
-use crate::simulation::{Simulation, Violation};
+use crate::simulation::Simulation;
 
 impl Simulation {
     /// Hosts whose copy covers `version` and is far from expiry. Each comes with its start number
@@ -71,7 +72,7 @@ impl Simulation {
                         token.version,
                         session.version
                     );
-                    return Err(self.violation("I-RYW", detail));
+                    return Err(Violation::new("I-RYW", detail));
                 }
                 if !lost.is_empty() {
                     self.check_no_copy(host, *key, &request, "K3")?;
@@ -97,7 +98,7 @@ impl Simulation {
             OpenOutcome::Ended(_) => {}
             OpenOutcome::Unavailable if self.must_serve_since(&request) => {
                 let detail = format!("{key:?} at n{} is unavailable in calm", host + 1);
-                return Err(self.violation("L-SERVE", detail));
+                return Err(Violation::new("L-SERVE", detail));
             }
             OpenOutcome::Unavailable => {}
         }
@@ -117,17 +118,17 @@ impl Simulation {
         let at = || format!("{key:?} at n{}", host + 1);
         let incarnation = self.hosts[host].process.as_ref().map(|process| process.incarnation);
         let Some(record) = self.oracle.records.get(&key) else {
-            return Err(self.violation("I-PHANTOM", format!("{} was never created", at())));
+            return Err(Violation::new("I-PHANTOM", format!("{} was never created", at())));
         };
         if incarnation.is_some_and(|incarnation| record.ended_at.contains_key(&incarnation)) {
-            return Err(self.violation("I-TERM", format!("{} is served after its end", at())));
+            return Err(Violation::new("I-TERM", format!("{} is served after its end", at())));
         }
         for (_, content) in session.present() {
             if let AttributeValue::Register(value) = content
                 && !record.values.contains(&value)
             {
                 let detail = format!("{} has a value that no client wrote", at());
-                return Err(self.violation("I-PHANTOM", detail));
+                return Err(Violation::new("I-PHANTOM", detail));
             }
         }
         Ok(())
@@ -171,12 +172,8 @@ impl Simulation {
                 && (rule == "I-NF" || self.is_known_to(host, holder, key))
                 && self.live_copy(holder, key).is_some();
             if holds {
-                let detail = format!(
-                    "n{} did not find {key:?}, which n{} held throughout",
-                    host + 1,
-                    holder + 1
-                );
-                return Err(self.violation(rule, detail));
+                let detail = format!("did not find {key:?}, which n{} held throughout", holder + 1);
+                return Err(Violation::by(host, rule, detail));
             }
         }
         Ok(())
@@ -202,7 +199,7 @@ impl Simulation {
         match outcome {
             CommitOutcome::Done(_) if request.stage == Stage::Ending && request.is_late => {
                 let detail = format!("request {id} replaced {key:?}, which had already ended");
-                return Err(self.violation("D2", detail));
+                return Err(Violation::new("D2", detail));
             }
             CommitOutcome::Done(acked) => {
                 let ends = match request.stage {
@@ -221,7 +218,7 @@ impl Simulation {
                     || has(FaultKind::Slow);
                 if calm && got < usize::from(asked) && !excused {
                     let detail = format!("request {id} was acknowledged by {got} of {asked}");
-                    return Err(self.violation("L-SERVE", detail));
+                    return Err(Violation::new("L-SERVE", detail));
                 }
                 let moved = request.given_up != self.oracle.given_up;
                 let (host, crashed) = (request.host, request.crashes != self.oracle.crashes);
@@ -244,7 +241,7 @@ impl Simulation {
             }
             CommitOutcome::Unavailable | CommitOutcome::Unknown if calm => {
                 let detail = format!("request {id} ended with {outcome:?} in calm");
-                return Err(self.violation("L-SERVE", detail));
+                return Err(Violation::new("L-SERVE", detail));
             }
             CommitOutcome::Gone
             | CommitOutcome::Refused(_)
@@ -289,7 +286,7 @@ impl Simulation {
         if got > 0 && holders < got + 1 && !expiring {
             let detail =
                 format!("{key:?}: {got} other hosts acknowledged it, only {holders} hosts have it");
-            return Err(self.violation("I-ACK", detail));
+            return Err(Violation::new("I-ACK", detail));
         }
         Ok(())
     }
@@ -344,8 +341,8 @@ impl Simulation {
                 *refused == key && !matches!(why, DeltaRefusal::MissingBase(_))
             });
             if !is_reported {
-                let detail = format!("n{} accepts a write to {key:?}, which has ended", host + 1);
-                return Err(self.violation("T5", detail));
+                let detail = format!("accepts a write to {key:?}, which has ended");
+                return Err(Violation::by(host, "T5", detail));
             }
         }
         Ok(())
@@ -372,14 +369,14 @@ impl Simulation {
                 && dirty <= self.settings.options.outbox_sessions_max;
             if !bounded {
                 let detail = format!("{reads} reads, {pending_commits} commits, {dirty} dirty");
-                return Err(self.violation("I-MEM", detail));
+                return Err(Violation::new("I-MEM", detail));
             }
             let store = process.node.store();
             // Recomputing is slow, and a wrong digest stays wrong: check each host every ninth
             // second.
             let turn = self.now_us / 1_000_000 % 9 == u64::from(host.index) % 9;
             if turn && store.root() != store.recomputed_root() {
-                return Err(self.violation("I-DIGEST", format!("n{}", host.index + 1)));
+                return Err(Violation::new("I-DIGEST", format!("n{}", host.index + 1)));
             }
         }
         Ok(())
@@ -420,9 +417,8 @@ impl Simulation {
                         && !node.may_lack(peer.incarnation, key)
                         && self.must_have((a, peer), key, own)
                     {
-                        let detail =
-                            format!("n{} assumes that n{} has its write to {key:?}", a + 1, b + 1);
-                        return Err(self.violation("B1", detail));
+                        let detail = format!("assumes that n{} has its write to {key:?}", b + 1);
+                        return Err(Violation::by(a, "B1", detail));
                     }
                 }
             }
@@ -465,12 +461,12 @@ impl Simulation {
         let Some(copy) = self.live_copy(host, key) else { return Ok(()) };
         let at = || format!("{key:?} at n{}, {:?}", host + 1, copy.version);
         let Some(expected) = self.oracle.expected(key, &copy.version) else {
-            return Err(self.violation("I-PHANTOM", format!("{} was never created", at())));
+            return Err(Violation::new("I-PHANTOM", format!("{} was never created", at())));
         };
         if expected.attributes != copy.attributes {
             let (held, expected) = (&copy.attributes, &expected.attributes);
             let detail = format!("{}: {held:?}, expected {expected:?}", at());
-            return Err(self.violation("I-COV", detail));
+            return Err(Violation::new("I-COV", detail));
         }
         let Some(record) = self.oracle.records.get(&key) else { return Ok(()) };
         let covered = record.log.iter().filter(|write| write.is_in(&copy.version));
@@ -485,7 +481,7 @@ impl Simulation {
                 at(),
                 record.attempted_additions
             );
-            return Err(self.violation("I-COV counter", detail));
+            return Err(Violation::new("I-COV counter", detail));
         }
         Ok(())
     }

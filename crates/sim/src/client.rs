@@ -13,8 +13,9 @@ use session::{
     Edit, EndReason, RefreshSecret, Session, SessionKey, Time, VersionToken, VersionVector,
 };
 
+use crate::Violation;
 use crate::fault::FaultKind;
-use crate::simulation::{Arrival, Phase, SimEvent, Simulation, Violation};
+use crate::simulation::{Arrival, Phase, SimEvent, Simulation};
 pub(crate) use draw::name;
 pub(crate) use refresh::{BrowserToken, SecretExchange};
 

@@ -34,6 +34,7 @@ mod oracle;
 mod queue;
 mod scenario;
 mod simulation;
+mod violation;
 
 use std::num::NonZeroU16;
 
@@ -42,14 +43,15 @@ use protocol::Copies;
 pub use coverage::{Coverage, CoveragePoint};
 pub use fault::FaultKind;
 pub use scenario::{Scenario, Views, name_of};
-pub use simulation::{Report, Simulation, Violation};
+pub use simulation::Report;
+pub use violation::Violation;
 
 /// Runs one seed to its end.
 ///
 /// # Errors
 /// Returns the first promise that was violated.
 pub fn run(scenario: &Scenario, seed: u64) -> Result<Report, Violation> {
-    Simulation::new(scenario, seed).run()
+    simulation::Simulation::new(scenario, seed).run()
 }
 
 /// This number of copies of each session; 0 stands for a copy on every member.

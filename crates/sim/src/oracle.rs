@@ -12,11 +12,12 @@ use session::{
     SKEW_MS_MAX, Session, SessionHeader, SessionKey, SessionState, Time, Timestamp, VersionVector,
 };
 
+use crate::Violation;
 use crate::check::lifecycle::EventLog;
 use crate::client::{COUNTER, SecretExchange, name};
 use crate::coverage::CoveragePoint;
 use crate::explore::StateHasher;
-use crate::simulation::{Simulation, Violation};
+use crate::simulation::Simulation;
 
 /// A write and its stamp.
 pub(crate) struct LoggedWrite {
@@ -320,8 +321,7 @@ impl Simulation {
             None => now < seen.purge_after,
         });
         if early {
-            let detail = format!("n{} deleted {key:?} too early", host + 1);
-            return Err(self.violation("T3", detail));
+            return Err(Violation::by(host, "T3", format!("deleted {key:?} too early")));
         }
         // An evicted session may return after its tombstone is deleted. For all others, rule T2 is
         // checked.
@@ -342,39 +342,39 @@ impl Simulation {
         before: Option<&LastObserved>,
         now: Time,
     ) -> Result<(), Violation> {
-        let fail = |simulation: &Self, rule, what: &str| {
-            Err(simulation.violation(rule, format!("{key:?} at n{} {what}", host + 1)))
+        let fail = |rule, what: &str| {
+            Err(Violation::new(rule, format!("{key:?} at n{} {what}", host + 1)))
         };
         // By a clock that was ahead, the session may have been over when its user was signed out.
         let is_lasting = now.plus(5_000) < session.header.hard_deadline;
         if is_lasting && self.is_signed_out(host, &session.header) {
-            return fail(self, "D8", "survived its user's sign-out everywhere");
+            return fail("D8", "survived its user's sign-out everywhere");
         }
         let record = self.oracle.records.entry(key).or_default();
         if record.ended_at.contains_key(&incarnation) {
-            return fail(self, "I-TERM", "exists again after its end");
+            return fail("I-TERM", "exists again after its end");
         }
         if now > session.header.hard_deadline {
-            return fail(self, "T2", "was merged after its deadline");
+            return fail("T2", "was merged after its deadline");
         }
         // Only check new stamps: older ones may seem to lie in the future after a clock correction.
         let newest = session.version.newest();
         let is_new = before.is_none_or(|seen| seen.version.newest() < newest);
         if is_new && newest.time() > now.plus(SKEW_MS_MAX) {
-            return fail(self, "I-HLC", "holds a stamp from the future");
+            return fail("I-HLC", "holds a stamp from the future");
         }
         if let Some(seen) = before {
             let grew = seen.ended.is_none()
                 && session.version.covers_all(&seen.version)
                 && session.last_access >= seen.last_access;
             if !grew {
-                return fail(self, "I-MONO", "went back to an earlier state");
+                return fail("I-MONO", "went back to an earlier state");
             }
         }
         let (content, version) =
             (StateHasher::of(&session.attributes), StateHasher::of(&session.version));
         if *record.contents.entry(version).or_insert(content) != content {
-            return fail(self, "I-DET", &format!("has other content at {:?}", session.version));
+            return fail("I-DET", &format!("has other content at {:?}", session.version));
         }
         let node = self.hosts[host].process.as_ref().map(|process| &process.node);
         let began = session.header.created.hlc;
@@ -427,7 +427,7 @@ impl Simulation {
         // A stamp identifies one write to one session.
         if *self.oracle.stamps.entry((incarnation, hlc)).or_insert(key) != key {
             let detail = format!("{incarnation:?} used the stamp {hlc:?} twice");
-            return Err(self.violation("I-HLC", detail));
+            return Err(Violation::new("I-HLC", detail));
         }
         if let Some(seen) = before {
             self.check_removals(host, key, session, seen)?;
@@ -440,7 +440,7 @@ impl Simulation {
         let record = self.oracle.records.entry(key).or_default();
         if let Some(first) = record.written_before(&delta, stamp) {
             let detail = format!("{key:?}: {stamp:?} repeats the write of {first:?}");
-            return Err(self.violation("F1", detail));
+            return Err(Violation::new("F1", detail));
         }
         let record = self.oracle.records.entry(key).or_default();
         let version = &session.version;
@@ -472,8 +472,8 @@ impl Simulation {
                     .iter()
                     .any(|(e, seen)| e == element && (is_everything(seen) || seen.covers(stamp)));
                 if !wanted {
-                    let detail = format!("n{} removed an unseen addition of {key:?}", host + 1);
-                    return Err(self.violation("A3", detail));
+                    let detail = format!("removed an unseen addition of {key:?}");
+                    return Err(Violation::by(host, "A3", detail));
                 }
             }
         }

@@ -7,7 +7,6 @@ pub(crate) mod log;
 mod members;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::fmt;
 use std::rc::Rc;
 
 use fastrand::Rng;
@@ -17,6 +16,7 @@ use protocol::limits::{
 use protocol::{Copies, Envelope, Heartbeat, MembershipCommand, Options, Zone};
 use session::{Incarnation, SessionKey, Slot, UserName, VersionToken};
 
+use crate::Violation;
 use crate::check::heal::HealedState;
 use crate::client::{Browser, BrowserToken, Request, users};
 use crate::coverage::Coverage;
@@ -32,23 +32,6 @@ use log::{CommittedView, ViewLog};
 
 /// Clock offset in either direction that is just tolerated, in milliseconds.
 const EDGE_MS: i64 = 100;
-
-/// A violated promise.
-#[derive(Clone, Debug)]
-pub struct Violation {
-    /// The invariant or rule.
-    pub rule: &'static str,
-    /// Details.
-    pub detail: String,
-    /// Simulated time, in milliseconds.
-    pub at_ms: u64,
-}
-
-impl fmt::Display for Violation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} at {} ms: {}", self.rule, self.at_ms, self.detail)
-    }
-}
 
 /// The result of a run.
 #[derive(Clone, Debug, Default)]
@@ -109,7 +92,7 @@ pub(crate) enum SimEvent {
 }
 
 /// A cluster, its clients, and everything the checks know about them.
-pub struct Simulation {
+pub(crate) struct Simulation {
     pub(crate) rng: Rng,
     pub(crate) now_us: u64,
     queue: EventQueue<SimEvent>,
@@ -166,8 +149,7 @@ pub(crate) enum Phase {
 
 impl Simulation {
     /// Creates the simulation of one seed.
-    #[must_use]
-    pub fn new(scenario: &Scenario, seed: u64) -> Self {
+    pub(crate) fn new(scenario: &Scenario, seed: u64) -> Self {
         let mut rng = Rng::with_seed(seed);
         let kinds: Vec<FaultKind> =
             scenario.faults.iter().copied().filter(|_| rng.u8(0..100) < 35).collect();
@@ -286,11 +268,20 @@ impl Simulation {
         self.schedule(500_000, SimEvent::Detect);
     }
 
-    /// Runs the storm and the calm.
-    ///
-    /// # Errors
-    /// Returns the first promise that was violated.
-    pub fn run(mut self) -> Result<Report, Violation> {
+    /// Runs the seed to its end, or to the first violation.
+    pub(crate) fn run(mut self) -> Result<Report, Violation> {
+        if let Err(Violation { rule, detail }) = self.run_phases() {
+            let mut lines = vec![format!("at {} ms: {detail}", self.now_us / 1_000)];
+            lines.extend(self.report.trace);
+            return Err(Violation::new(rule, lines.join("\n")));
+        }
+        self.report.ticks = self.now_us / 1_000;
+        (0..self.hosts.len()).for_each(|host| self.note_counters(host));
+        self.report.coverage = self.coverage;
+        Ok(self.report)
+    }
+
+    fn run_phases(&mut self) -> Result<(), Violation> {
         self.run_until(self.scenario.storm_ms * 1_000)?;
         self.calm();
         self.check_calm()?;
@@ -298,13 +289,7 @@ impl Simulation {
         self.phase = Phase::Quiet;
         self.converge()?;
         self.check_end()?;
-        self.check_healed()?;
-        self.report.ticks = self.now_us / 1_000;
-        for host in 0..self.hosts.len() {
-            self.note_counters(host);
-        }
-        self.report.coverage = self.coverage;
-        Ok(self.report)
+        self.check_healed()
     }
 
     /// Repairs all faults; the clients continue.
@@ -381,15 +366,6 @@ impl Simulation {
             let line = format!("{:>9.3} {}", self.now_us as f64 / 1_000.0, line(self));
             self.report.trace.push(line);
         }
-    }
-
-    /// Creates a violation; with a trace, its details include the trace.
-    pub(crate) fn violation(&self, rule: &'static str, mut detail: String) -> Violation {
-        for line in &self.report.trace {
-            detail.push('\n');
-            detail.push_str(line);
-        }
-        Violation { rule, detail, at_ms: self.now_us / 1_000 }
     }
 }
 

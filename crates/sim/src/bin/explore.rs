@@ -70,7 +70,7 @@ fn run_plan(plan: &Plan, arguments: &Arguments) -> bool {
         plan.about, plan.budget, explored.skipped_events, explored.convergence_checks
     );
     let Some(found) = &explored.found else { return true };
-    println!("{}: {}", found.violation.rule, found.violation.detail);
+    println!("{}", found.violation);
     for line in &found.trace {
         println!("{line}");
     }

@@ -4,8 +4,9 @@ use protocol::StateRef;
 use protocol::limits::{REPAIR_INTERVAL_MS, USER_LIMIT_GRACE_MS};
 use session::SessionKey;
 
+use crate::Violation;
 use crate::fault::FaultKind;
-use crate::simulation::{Simulation, Violation};
+use crate::simulation::Simulation;
 
 /// Time limit until every host is a member again and one layout is in force, in microseconds.
 const FINAL_US: u64 = 14_000_000;
@@ -23,7 +24,7 @@ impl Simulation {
             let until = self.calm_since_us + FINAL_US + if slow { FINAL_SLOW_US } else { 0 };
             while let Some(detail) = self.pending_change() {
                 if self.now_us >= until {
-                    return Err(self.violation("L-FINAL", detail));
+                    return Err(Violation::new("L-FINAL", detail));
                 }
                 self.run_until(self.now_us + 250_000)?;
             }
@@ -38,7 +39,7 @@ impl Simulation {
         let (begun, refused) = (self.begun_after, self.refused_after);
         if self.scenario.is_agreed() && refused * 20 > begun {
             let detail = format!("{refused} of {begun} requests were not served");
-            return Err(self.violation("L-GOODPUT", detail));
+            return Err(Violation::new("L-GOODPUT", detail));
         }
         Ok(())
     }
@@ -53,14 +54,14 @@ impl Simulation {
             let behind = process.node.lags().map(|lag| lag.slots).sum::<usize>();
             if !process.node.is_synced() || process.node.sync_pending() > 0 {
                 let detail = format!("n{} has not caught up under load", host.index + 1);
-                return Err(self.violation("S1", detail));
+                return Err(Violation::new("S1", detail));
             }
             // A slow host may still be comparing, and a small outbox overflows again.
             let has = |kind| self.kinds.contains(&kind);
             let excused = has(FaultKind::SmallOutbox) || has(FaultKind::Slow);
             if behind > 0 && !excused {
                 let detail = format!("n{}: {behind} slots behind under load", host.index + 1);
-                return Err(self.violation("P3", detail));
+                return Err(Violation::new("P3", detail));
             }
         }
         Ok(())
@@ -82,7 +83,7 @@ impl Simulation {
             match self.difference() {
                 None => break,
                 Some(detail) if self.now_us >= until => {
-                    return Err(self.violation("L-CONV", detail));
+                    return Err(Violation::new("L-CONV", detail));
                 }
                 Some(_) => {}
             }
@@ -103,7 +104,7 @@ impl Simulation {
                 "{} messages in twelve idle seconds, {}",
                 self.oracle.idle_messages, self.oracle.last_idle_message
             );
-            return Err(self.violation("L-QUIET", detail));
+            return Err(Violation::new("L-QUIET", detail));
         }
         Ok(())
     }
@@ -178,7 +179,7 @@ impl Simulation {
                 && crashed <= got
             {
                 let detail = format!("{key:?} exists after its end was acknowledged");
-                return Err(self.violation("I-NORES", detail));
+                return Err(Violation::new("I-NORES", detail));
             }
             let short = record.header.as_ref().is_none_or(|header| {
                 header.idle_ms < 60_000 || now.plus(5_000) > header.hard_deadline
@@ -193,7 +194,7 @@ impl Simulation {
                         "{key:?}: {:?} was acknowledged and no owner has it",
                         write.version
                     );
-                    return Err(self.violation("I-DUR", detail));
+                    return Err(Violation::new("I-DUR", detail));
                 }
             }
         }

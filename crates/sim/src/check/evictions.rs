@@ -6,8 +6,9 @@ use std::collections::BTreeSet;
 use protocol::limits::{EVICT_ABOVE_PERCENT, EVICT_SAMPLE_MAX};
 use session::{Incarnation, SessionKey, Time};
 
+use crate::Violation;
 use crate::host::Process;
-use crate::simulation::{Simulation, Violation};
+use crate::simulation::Simulation;
 
 /// How much a store may grow in the step that evicts, in bytes: waiting creations are executed in
 /// the same step.
@@ -33,19 +34,17 @@ impl Simulation {
     ) -> Result<(), Violation> {
         let now = self.hosts[host].now(self.now_us);
         let Some(process) = &self.hosts[host].process else { return Ok(()) };
-        let fail = |what: String| {
-            Err(self.violation("M1", format!("n{} evicts {key:?} {what}", host + 1)))
-        };
+        let fail = |what: &str| Err(Violation::by(host, "M1", format!("evicts {key:?} {what}")));
         let header = self.oracle.records.get(&key).and_then(|record| record.header.as_ref());
         if header.is_some_and(|header| header.user.is_some()) {
-            return fail("although its user is signed in".to_owned());
+            return fail("although its user is signed in");
         }
         if !is_first_owner(process, key) {
-            return fail("and is not the first reachable owner".to_owned());
+            return fail("and is not the first reachable owner");
         }
         let short = self.short_owners((host, process), key, GROWTH_BYTES, now);
         if short.is_empty() {
-            return fail("although no owner is short of memory".to_owned());
+            return fail("although no owner is short of memory");
         }
         // In a large store, a search sees only a sample. If other sessions were removed in the same
         // step, memory may be sufficient again.
@@ -66,7 +65,7 @@ impl Simulation {
         });
         match older {
             None => Ok(()),
-            Some((older, _)) => fail(format!("and keeps {older:?}, which was used less recently")),
+            Some((older, _)) => fail(&format!("and keeps {older:?}, which was used less recently")),
         }
     }
 

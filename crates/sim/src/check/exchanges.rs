@@ -9,8 +9,9 @@ use protocol::limits::{
 use protocol::{Envelope, MemoryPressure, Message, View};
 use session::{Incarnation, SessionKey, Slot, Time};
 
+use crate::Violation;
 use crate::host::Process;
-use crate::simulation::{Simulation, Violation};
+use crate::simulation::Simulation;
 
 /// During a comparison, the node that started it sends a request at least this often, in
 /// milliseconds: it repeats a request after one second without an answer.
@@ -145,8 +146,8 @@ impl Simulation {
         let Some(process) = &self.hosts[host].process else { return Ok(()) };
         let (resent, due) = (process.node.counters().batches_resent, process.exchanges.overdue);
         if resent < due {
-            let detail = format!("n{} has resent {resent} batches, {due} were due", host + 1);
-            return Err(self.violation("B1 delay", detail));
+            let detail = format!("has resent {resent} batches, {due} were due");
+            return Err(Violation::by(host, "B1 delay", detail));
         }
         Ok(())
     }
@@ -185,11 +186,8 @@ impl Simulation {
         match idle.find(|incarnation| self.share_a_slot(host, process.incarnation, *incarnation)) {
             None => Ok(()),
             Some(peer) => {
-                let detail = format!(
-                    "n{} suspects a peer and does not compare itself with {peer:?}",
-                    host + 1
-                );
-                Err(self.violation("P3 suspected", detail))
+                let detail = format!("suspects a peer and does not compare itself with {peer:?}");
+                Err(Violation::by(host, "P3 suspected", detail))
             }
         }
     }

@@ -6,8 +6,9 @@ use std::collections::BTreeMap;
 use protocol::StateRef;
 use session::{SessionKey, Time, VersionVector};
 
+use crate::Violation;
 use crate::fault::FaultKind;
-use crate::simulation::{Simulation, Violation};
+use crate::simulation::Simulation;
 
 /// What the living processes hold of one session, taken together.
 #[derive(Clone, Default)]
@@ -88,7 +89,7 @@ impl Simulation {
                     owner + 1,
                     self.held(owner, *key)
                 );
-                return Err(self.violation("I-HEAL", detail));
+                return Err(Violation::new("I-HEAL", detail));
             }
         }
         Ok(())

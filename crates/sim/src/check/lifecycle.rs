@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use protocol::{REFRESH_TOKEN, SessionChange, SessionEvent, StateRef};
 use session::{EndReason, Incarnation, SessionKey};
 
+use crate::Violation;
 use crate::oracle::Record;
-use crate::simulation::{Simulation, Violation};
+use crate::simulation::Simulation;
 
 /// An application may take this long to handle an event, in microseconds. If its process crashes
 /// before, the event is lost.
@@ -143,7 +144,7 @@ impl Simulation {
             };
             if is_broken {
                 let detail = format!("only one of {session:?} and its token {token:?} has ended");
-                return Err(self.violation("D10", detail));
+                return Err(Violation::new("D10", detail));
             }
         }
         Ok(())
@@ -172,9 +173,10 @@ impl Simulation {
                 None => continue,
             };
             if !is_reported {
-                return Err(
-                    self.violation("D11", format!("no event reports the {what} of {key:?}"))
-                );
+                return Err(Violation::new(
+                    "D11",
+                    format!("no event reports the {what} of {key:?}"),
+                ));
             }
         }
         Ok(())

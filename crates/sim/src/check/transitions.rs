@@ -3,9 +3,10 @@
 use protocol::StateRef;
 use session::{Incarnation, SessionKey, VersionVector};
 
+use crate::Violation;
 use crate::client::Request;
+use crate::simulation::Simulation;
 use crate::simulation::log::CommittedView;
-use crate::simulation::{Simulation, Violation};
 
 /// What a process held when it adopted a view with a transition.
 pub(crate) struct SealedState {
@@ -71,7 +72,7 @@ impl Simulation {
                     host + 1,
                     agreed.view.layouts[age].epoch
                 );
-                return Err(self.violation("I-ACK", detail));
+                return Err(Violation::new("I-ACK", detail));
             }
         }
         Ok(())
@@ -80,8 +81,7 @@ impl Simulation {
     /// V2: an acknowledgement from a later epoch does not complete a commit yet.
     pub(crate) fn check_not_fenced(&self, host: usize, reported: usize) -> Result<(), Violation> {
         if self.handling_later_ack && reported > 0 {
-            let detail = format!("n{} counts an acknowledgement of a later epoch", host + 1);
-            return Err(self.violation("V2", detail));
+            return Err(Violation::by(host, "V2", "counts an acknowledgement of a later epoch"));
         }
         Ok(())
     }
@@ -134,12 +134,9 @@ impl Simulation {
                 continue;
             }
             let Some(sealed) = peer.sealed.iter().find(|sealed| sealed.epoch >= epoch) else {
-                let detail = format!(
-                    "n{} is synced in epoch {epoch}, which n{} has not adopted",
-                    host + 1,
-                    other + 1
-                );
-                return Err(self.violation("V6", detail));
+                let detail =
+                    format!("is synced in epoch {epoch}, which n{} has not adopted", other + 1);
+                return Err(Violation::by(host, "V6", detail));
             };
             for (key, version) in sealed.held.iter().filter(|(key, _)| owned_before(key.slot())) {
                 self.check_caught_up(host, other, *key, version.as_ref())?;
@@ -161,12 +158,9 @@ impl Simulation {
             (Some(StateRef::Alive(_)), None) | (None, _) => false,
         };
         if !has && !self.may_be_expired(key) {
-            let detail = format!(
-                "n{} is synced and lacks {key:?} at {version:?}, which n{} held",
-                host + 1,
-                other + 1
-            );
-            return Err(self.violation("V7", detail));
+            let detail =
+                format!("is synced and lacks {key:?} at {version:?}, which n{} held", other + 1);
+            return Err(Violation::by(host, "V7", detail));
         }
         Ok(())
     }

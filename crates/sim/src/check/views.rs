@@ -5,10 +5,11 @@ use std::rc::Rc;
 use protocol::Placement;
 use session::{SESSION_BYTES_MAX, SessionKey, Slot};
 
+use crate::Violation;
 use crate::client::Request;
 use crate::fault::FaultKind;
+use crate::simulation::Simulation;
 use crate::simulation::log::CommittedView;
-use crate::simulation::{Simulation, Violation};
 
 impl Simulation {
     // --- ownership according to the log ---
@@ -93,8 +94,8 @@ impl Simulation {
         let view = process.node.view();
         let same = self.adopted(host).is_some_and(|agreed| agreed.view == *view);
         if !same {
-            let detail = format!("n{} has adopted {view:?}, which is not in the log", host + 1);
-            return Err(self.violation("I-VIEW", detail));
+            let detail = format!("has adopted {view:?}, which is not in the log");
+            return Err(Violation::by(host, "I-VIEW", detail));
         }
         Ok(())
     }
@@ -109,8 +110,8 @@ impl Simulation {
         let Some(process) = &self.hosts[host].process else { return Ok(()) };
         let is_authoritative = process.node.is_authoritative_for(key);
         if !is_authoritative || !self.owns_by_own_view(host, key) {
-            let detail = format!("n{} writes to {key:?} and is not authoritative for it", host + 1);
-            return Err(self.violation("I-OWN", detail));
+            let detail = format!("writes to {key:?} and is not authoritative for it");
+            return Err(Violation::by(host, "I-OWN", detail));
         }
         Ok(())
     }
@@ -146,11 +147,9 @@ impl Simulation {
                 && matches!(self.held(*h, key), Some(protocol::StateRef::Alive(_)))
         };
         if !authoritative_hosts.is_empty() && authoritative_hosts.iter().all(held) {
-            let detail = format!(
-                "n{} answers that {key:?} does not exist; all authoritative owners have it",
-                host + 1
-            );
-            return Err(self.violation("I-NF", detail));
+            let detail =
+                format!("answers that {key:?} does not exist; all authoritative owners have it");
+            return Err(Violation::by(host, "I-NF", detail));
         }
         Ok(())
     }
@@ -164,8 +163,7 @@ impl Simulation {
         if process.node.store_mut().drain_journal().is_empty() {
             return Ok(());
         }
-        let detail = format!("n{} accepts a message from another generation", host + 1);
-        Err(self.violation("I-GEN", detail))
+        Err(Violation::by(host, "I-GEN", "accepts a message from another generation"))
     }
 
     // --- every second ---
@@ -183,9 +181,8 @@ impl Simulation {
             let last = if self.has_large_values() { SESSION_BYTES_MAX } else { 4 * 1_024 };
             let allowed = (2 + u64::from(is_corrected)) * rate + last as u64;
             if spent > allowed {
-                let detail =
-                    format!("n{} answers {spent} bytes in a second, {rate} are allowed", host + 1);
-                return Err(self.violation("B4", detail));
+                let detail = format!("answers {spent} bytes in a second, {rate} are allowed");
+                return Err(Violation::by(host, "B4", detail));
             }
         }
         Ok(())

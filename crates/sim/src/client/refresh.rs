@@ -7,8 +7,9 @@ use session::{
 };
 
 use super::{Purpose, Request, name};
+use crate::Violation;
 use crate::fault::FaultKind;
-use crate::simulation::{Simulation, Violation};
+use crate::simulation::Simulation;
 
 /// Grace period in which an exchanged secret yields the same successor, in milliseconds. The
 /// library uses 30 s, which is longer than the calm.
@@ -173,8 +174,7 @@ impl Simulation {
                 .map(|_| "accepts an old"),
         };
         what.map_or(Ok(()), |what| {
-            let detail = format!("n{} {what} secret of {:?}", host + 1, token.key);
-            Err(self.violation("D12", detail))
+            Err(Violation::by(host, "D12", format!("{what} secret of {:?}", token.key)))
         })
     }
 }

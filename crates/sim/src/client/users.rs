@@ -12,9 +12,10 @@ use session::{
 
 use super::visitors::PROPAGATION_US;
 use super::{DEADLINE_MS, Purpose, Request, Stage, name};
+use crate::Violation;
 use crate::fault::FaultKind;
 use crate::host::BEGIN_MS;
-use crate::simulation::{Simulation, Violation};
+use crate::simulation::Simulation;
 
 /// Clients that sign in as the same user.
 const CLIENTS_PER_USER: usize = 3;
@@ -202,7 +203,7 @@ impl Simulation {
                 if self.must_serve_since(request) =>
             {
                 let detail = format!("request {id} ended with {outcome:?} in calm");
-                Err(self.violation("L-SERVE", detail))
+                Err(Violation::new("L-SERVE", detail))
             }
             CommitOutcome::Unavailable
             | CommitOutcome::Unknown
@@ -235,8 +236,7 @@ impl Simulation {
             let names =
                 |listed: SessionKey| listed == *key || self.oracle.tokens.get(&listed) == Some(key);
             if is_alive && !listed.iter().any(|session| names(session.key)) {
-                let detail = format!("n{} does not list {key:?}", request.host + 1);
-                return Err(self.violation("D3", detail));
+                return Err(Violation::by(request.host, "D3", format!("does not list {key:?}")));
             }
         }
         Ok(())
@@ -261,8 +261,8 @@ impl Simulation {
         let is_over =
             header.created.hlc.time() < *time && at_us + PROPAGATION_US < request.began_us;
         if is_known && is_over && self.must_serve_since(request) {
-            let detail = format!("n{} serves {key:?}, whose user was signed out", host + 1);
-            return Err(self.violation("D8 served", detail));
+            let detail = format!("serves {key:?}, whose user was signed out");
+            return Err(Violation::by(host, "D8 served", detail));
         }
         Ok(())
     }
@@ -279,8 +279,7 @@ impl Simulation {
                 let Some(store) = self.hosts[host].store() else { continue };
                 let live = devices(store, user, now);
                 if live.len() > limit.sessions_max {
-                    let detail = format!("n{} has {live:?} of {user:?}", host + 1);
-                    return Err(self.violation("D9", detail));
+                    return Err(Violation::by(host, "D9", format!("has {live:?} of {user:?}")));
                 }
             }
         }

@@ -3,7 +3,8 @@
 
 use session::{SessionKey, VersionToken};
 
-use crate::simulation::{Simulation, Violation};
+use crate::Violation;
+use crate::simulation::Simulation;
 
 use super::Request;
 
@@ -54,8 +55,8 @@ impl Simulation {
         let is_old = |at: u64| at + PROPAGATION_US < request.began_us;
         let ended = is_known && record.causes.ended_us.is_some_and(is_old);
         if ended && self.must_serve_since(request) {
-            let detail = format!("n{} serves {key:?}, whose end was acknowledged", host + 1);
-            return Err(self.violation("I-NORES served", detail));
+            let detail = format!("serves {key:?}, whose end was acknowledged");
+            return Err(Violation::by(host, "I-NORES served", detail));
         }
         Ok(())
     }

@@ -12,6 +12,7 @@ use session::{Incarnation, SessionKey, Slot, Time};
 use super::fingerprint::StateHasher;
 use super::ledger::Ledger;
 use super::plan::{EventBudget, Plan, PlannedChange, SLOTS, names};
+use crate::Violation;
 use crate::simulation::log;
 
 /// The only session.
@@ -25,21 +26,6 @@ pub(super) const SETUP_TICKET: Ticket = Ticket(1_000);
 
 /// Ticket of read requests.
 pub(super) const READ_TICKET: Ticket = Ticket(2_000);
-
-/// A violated invariant.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct InvariantViolation {
-    /// The invariant or rule.
-    pub rule: &'static str,
-    /// Details.
-    pub detail: String,
-}
-
-impl InvariantViolation {
-    pub(super) const fn new(rule: &'static str, detail: String) -> Self {
-        Self { rule, detail }
-    }
-}
 
 /// A running process.
 #[derive(Clone)]
@@ -175,7 +161,7 @@ impl Cluster {
     // --- events ---
 
     /// Starts a process on that host. With agreed views, it joins.
-    pub(super) fn start(&mut self, plan: &Plan, host: usize) -> Result<(), InvariantViolation> {
+    pub(super) fn start(&mut self, plan: &Plan, host: usize) -> Result<(), Violation> {
         let name = names(plan.hosts)[host].clone();
         self.hosts[host].starts += 1;
         let starts = self.hosts[host].starts;
@@ -220,7 +206,7 @@ impl Cluster {
     }
 
     /// The process of that host crashes, and its peers notice.
-    pub(super) fn crash(&mut self, host: usize) -> Result<(), InvariantViolation> {
+    pub(super) fn crash(&mut self, host: usize) -> Result<(), Violation> {
         let Some(process) = self.hosts[host].process.take() else { return Ok(()) };
         self.ledger.crashed(&process);
         self.in_flight.retain(|message| message.envelope.to != process.incarnation);
@@ -231,7 +217,7 @@ impl Cluster {
     }
 
     /// Applies the next command of the plan.
-    pub(super) fn decide(&mut self, plan: &Plan) -> Result<(), InvariantViolation> {
+    pub(super) fn decide(&mut self, plan: &Plan) -> Result<(), Violation> {
         let Some(change) = plan.commands.get(self.log.decided) else { return Ok(()) };
         Rc::make_mut(&mut self.log).decided += 1;
         let member = |host: usize| {
@@ -260,7 +246,7 @@ impl Cluster {
     }
 
     /// The host adopts the next view, or the latest one.
-    pub(super) fn adopt(&mut self, host: usize, latest: bool) -> Result<(), InvariantViolation> {
+    pub(super) fn adopt(&mut self, host: usize, latest: bool) -> Result<(), Violation> {
         let Some(process) = self.hosts[host].process.as_mut() else { return Ok(()) };
         process.adopted = if latest { self.log.views.len() } else { process.adopted + 1 };
         let view = self.log.views[process.adopted - 1].clone();
@@ -268,13 +254,13 @@ impl Cluster {
     }
 
     /// Time passes, and every node handles a tick.
-    pub(super) fn advance(&mut self, ms: u64) -> Result<(), InvariantViolation> {
+    pub(super) fn advance(&mut self, ms: u64) -> Result<(), Violation> {
         self.now = self.now.plus(ms);
         (0..self.hosts.len()).try_for_each(|host| self.drive(host, Node::handle_tick))
     }
 
     /// Delivers the message with that index.
-    pub(super) fn deliver(&mut self, number: usize) -> Result<(), InvariantViolation> {
+    pub(super) fn deliver(&mut self, number: usize) -> Result<(), Violation> {
         let message = self.in_flight.remove(number);
         let Some(host) = self.host_of(message.envelope.to) else { return Ok(()) };
         let envelope = message.envelope.clone();
@@ -287,7 +273,7 @@ impl Cluster {
         &mut self,
         host: usize,
         act: impl FnOnce(&mut Node, Time),
-    ) -> Result<(), InvariantViolation> {
+    ) -> Result<(), Violation> {
         let now = self.now;
         let Some(process) = self.hosts[host].process.as_mut() else { return Ok(()) };
         let before = Rc::clone(&process.node);
@@ -325,7 +311,7 @@ impl Cluster {
         number > 0 && self.in_flight[number].fingerprint == self.in_flight[number - 1].fingerprint
     }
 
-    fn handle_event(&mut self, host: usize, event: Event) -> Result<(), InvariantViolation> {
+    fn handle_event(&mut self, host: usize, event: Event) -> Result<(), Violation> {
         match event {
             Event::Committed(ticket, outcome) => self.committed(host, ticket, outcome),
             Event::Opened(ticket, opened) => self.opened(host, ticket, &opened),
@@ -338,9 +324,10 @@ impl Cluster {
                 }
                 Ok(())
             }
-            Event::Violation(peer, violation) => Err(InvariantViolation::new(
+            Event::Violation(peer, violation) => Err(Violation::by(
+                host,
                 "V10",
-                format!("n{} reports a violation by {peer:?}: {violation}", host + 1),
+                format!("reports a violation by {peer:?}: {violation}"),
             )),
             Event::Session(_) | Event::Behind(..) | Event::LossAccepted(_) | Event::Removed => {
                 Ok(())

@@ -1,8 +1,8 @@
 //! The cluster must converge if nothing more happens.
 
-use super::cluster::{Cluster, InvariantViolation, KEY};
-use super::ledger::violated;
+use super::cluster::{Cluster, KEY};
 use super::plan::Plan;
+use crate::Violation;
 
 /// Ticks in 30 seconds: two comparisons with every peer.
 const TICKS: usize = 600;
@@ -14,11 +14,7 @@ impl Cluster {
     /// Returns an error if the cluster does not converge.
     // Tests rules catch-up-before-switch (V7), drop-after-handoff (V9), dirty-until-acked (B1),
     // pull-repair (P3).
-    pub(super) fn converge(
-        &mut self,
-        plan: &Plan,
-        drop_in_flight: bool,
-    ) -> Result<(), InvariantViolation> {
+    pub(super) fn converge(&mut self, plan: &Plan, drop_in_flight: bool) -> Result<(), Violation> {
         if drop_in_flight {
             self.in_flight.clear();
         }
@@ -29,7 +25,7 @@ impl Cluster {
         }
         self.settle(TICKS)?;
         if self.log.view().layouts.len() > 1 {
-            return Err(InvariantViolation::new("V7", "a transition does not end".to_owned()));
+            return Err(Violation::new("V7", "a transition does not end"));
         }
         let mut first_state = None;
         for (number, host) in self.hosts.iter().enumerate() {
@@ -38,22 +34,30 @@ impl Cluster {
             let (node, state) = (&process.node, process.node.store().get(KEY));
             if !node.owns(KEY) {
                 if state.is_some() {
-                    return Err(violated("V9", number, "still has a session that it does not own"));
+                    return Err(Violation::by(
+                        number,
+                        "V9",
+                        "still has a session that it does not own",
+                    ));
                 }
                 continue;
             }
             if !node.is_authoritative_for(KEY) {
-                return Err(violated("V7", number, "never becomes authoritative for its slot"));
+                return Err(Violation::by(
+                    number,
+                    "V7",
+                    "never becomes authoritative for its slot",
+                ));
             }
             if node.waiting() != (0, 0, 0) || !node.is_drained() {
-                return Err(violated(
-                    "L-DRAIN",
+                return Err(Violation::by(
                     number,
+                    "L-DRAIN",
                     "still has pending requests or a non-empty outbox",
                 ));
             }
             if *first_state.get_or_insert(state) != state {
-                return Err(violated("L-CONV", number, "differs from the other owners"));
+                return Err(Violation::by(number, "L-CONV", "differs from the other owners"));
             }
         }
         Ok(())

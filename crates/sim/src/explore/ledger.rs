@@ -7,9 +7,10 @@ use session::{
     AttributeName, AttributeValue, Incarnation, Session, Timestamp, VersionToken, VersionVector,
 };
 
-use super::cluster::{Cluster, InvariantViolation, KEY, Process, READ_TICKET, SETUP_TICKET, slot};
+use super::cluster::{Cluster, KEY, Process, READ_TICKET, SETUP_TICKET, slot};
 use super::fingerprint::StateHasher;
 use super::plan::SLOTS;
+use crate::Violation;
 
 /// A write, or the end of the session.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -132,14 +133,14 @@ impl Cluster {
     }
 
     /// Checks the changes of a node since `before`.
-    pub(super) fn observe(&mut self, host: usize, before: &Node) -> Result<(), InvariantViolation> {
+    pub(super) fn observe(&mut self, host: usize, before: &Node) -> Result<(), Violation> {
         let Some(process) = self.hosts[host].process.clone() else { return Ok(()) };
         let (node, incarnation) = (&process.node, process.incarnation);
         let held = before.store().get(KEY).filter(|_| before.incarnation() == incarnation);
         match (held, node.store().get(KEY)) {
             (_, None) => self.check_absence(host, node)?,
             (Some(StateRef::Ended(_)), Some(StateRef::Alive(_))) => {
-                return Err(violated("I-TERM", host, "has the session again after its end"));
+                return Err(Violation::by(host, "I-TERM", "has the session again after its end"));
             }
             (_, Some(StateRef::Ended(_))) => {
                 self.ledger.ended.insert(incarnation);
@@ -148,9 +149,9 @@ impl Cluster {
             }
             (held, Some(StateRef::Alive(copy))) => {
                 if self.ledger.ended.contains(&incarnation) {
-                    return Err(violated(
-                        "I-TERM",
+                    return Err(Violation::by(
                         host,
+                        "I-TERM",
                         "has the session again after an earlier end",
                     ));
                 }
@@ -158,7 +159,7 @@ impl Cluster {
                     && (!copy.version.covers_all(&old.version)
                         || copy.last_access < old.last_access)
                 {
-                    return Err(violated("I-MONO", host, "has an older copy than before"));
+                    return Err(Violation::by(host, "I-MONO", "has an older copy than before"));
                 }
                 self.observe_stamp(host, node, copy)?;
                 self.check_content(host, copy)?;
@@ -168,12 +169,7 @@ impl Cluster {
     }
 
     /// Notes the writes that this node has stamped.
-    fn observe_stamp(
-        &mut self,
-        host: usize,
-        node: &Node,
-        copy: &Session,
-    ) -> Result<(), InvariantViolation> {
+    fn observe_stamp(&mut self, host: usize, node: &Node, copy: &Session) -> Result<(), Violation> {
         let sum = counter(copy);
         let incarnation = node.incarnation();
         for (number, write) in self.ledger.writes.iter_mut().enumerate() {
@@ -182,11 +178,11 @@ impl Cluster {
                 continue;
             }
             let Some(hlc) = copy.version.get(incarnation) else {
-                return Err(violated("I-COV", host, "has a write without a stamp"));
+                return Err(Violation::by(host, "I-COV", "has a write without a stamp"));
             };
             write.stamp = Some(Timestamp { hlc, incarnation });
             if !node.owns(KEY) {
-                return Err(violated("I-OWN", host, "writes to a slot that it does not own"));
+                return Err(Violation::by(host, "I-OWN", "writes to a slot that it does not own"));
             }
         }
         Ok(())
@@ -194,24 +190,24 @@ impl Cluster {
 
     /// I-COV: a copy has exactly the writes that its version covers. I-DET: equal versions have
     /// equal content.
-    fn check_content(&mut self, host: usize, copy: &Session) -> Result<(), InvariantViolation> {
+    fn check_content(&mut self, host: usize, copy: &Session) -> Result<(), Violation> {
         let covered = |write: &Write| write.stamp.is_some_and(|s| copy.version.covers(s));
         let writes = self.ledger.writes.iter().enumerate().filter(|(_, write)| covered(write));
         let expected: i64 = writes.map(|(number, _)| 1_i64 << number).sum();
         if counter(copy) != expected {
             let detail =
                 format!("has the sum {}, but its version covers {expected}", counter(copy));
-            return Err(violated("I-COV", host, &detail));
+            return Err(Violation::by(host, "I-COV", detail));
         }
         let has = |number: usize| {
             register(number as u64).is_ok_and(|name| copy.attributes.contains_key(&name))
         };
         let mut writes = self.ledger.writes.iter().enumerate();
         if let Some((number, _)) = writes.find(|(number, write)| covered(write) != has(*number)) {
-            return Err(violated(
-                "I-COV",
+            return Err(Violation::by(
                 host,
-                &format!("has only one of w{number} and its stamp"),
+                "I-COV",
+                format!("has only one of w{number} and its stamp"),
             ));
         }
         let (version, content) = (
@@ -219,20 +215,20 @@ impl Cluster {
             StateHasher::of(&(&copy.header, &copy.attributes)) as u64,
         );
         if *self.ledger.contents.entry(version).or_insert(content) != content {
-            return Err(violated("I-DET", host, "differs from a copy with the same version"));
+            return Err(Violation::by(host, "I-DET", "differs from a copy with the same version"));
         }
         Ok(())
     }
 
     /// I-NF: a node without a copy does not answer "not found" while another member has the
     /// session.
-    fn check_absence(&self, host: usize, node: &Node) -> Result<(), InvariantViolation> {
+    fn check_absence(&self, host: usize, node: &Node) -> Result<(), Violation> {
         let mut probe = node.clone();
         probe.open(READ_TICKET, KEY, None, self.now.plus(2_000), self.now);
         let denies = std::iter::from_fn(|| probe.poll_event())
             .any(|event| event == protocol::Event::Opened(READ_TICKET, OpenOutcome::NotFound));
         if denies && !node.is_authoritative_for(KEY) {
-            return Err(violated("I-NF", host, "answers NotFound but is not authoritative"));
+            return Err(Violation::by(host, "I-NF", "answers NotFound but is not authoritative"));
         }
         let holds =
             |p: &&Process| self.is_member(p.incarnation) && p.node.store().session(KEY).is_some();
@@ -241,7 +237,7 @@ impl Cluster {
                 if denies && self.ledger.existed_at_start() && !self.is_loss_accepted() =>
             {
                 let detail = format!("answers NotFound, but {:?} has a copy", holder.incarnation);
-                Err(violated("I-NF", host, &detail))
+                Err(Violation::by(host, "I-NF", detail))
             }
             Some(_) | None => Ok(()),
         }
@@ -253,7 +249,7 @@ impl Cluster {
         host: usize,
         ticket: Ticket,
         outcome: CommitOutcome,
-    ) -> Result<(), InvariantViolation> {
+    ) -> Result<(), Violation> {
         let CommitOutcome::Done(acked) = outcome else { return Ok(()) };
         let others = self.ledger.others;
         let number = usize::try_from(ticket.0).unwrap_or(usize::MAX);
@@ -272,7 +268,7 @@ impl Cluster {
                 "reports {got} acknowledgements, but only {} members have it",
                 holders.len()
             );
-            return Err(violated("I-ACK", host, &detail));
+            return Err(Violation::by(host, "I-ACK", detail));
         }
         let incarnation =
             nodes.iter().find(|p| self.host_of(p.incarnation) == Some(host)).map(|p| p.incarnation);
@@ -287,11 +283,7 @@ impl Cluster {
 
     /// V5: a reached level holds in each layout that the coordinator knows: if a layout has other
     /// owners, one of them has the write.
-    fn check_layouts(
-        &self,
-        host: usize,
-        holders: &BTreeSet<Incarnation>,
-    ) -> Result<(), InvariantViolation> {
+    fn check_layouts(&self, host: usize, holders: &BTreeSet<Incarnation>) -> Result<(), Violation> {
         let Some(process) = self.process(host) else {
             return Ok(());
         };
@@ -305,7 +297,7 @@ impl Cluster {
             if others.peek().is_some() && !others.any(|owner| holders.contains(&owner)) {
                 let epoch = view.layouts[age].epoch;
                 let detail = format!("no other owner in the layout of epoch {epoch} has the write");
-                return Err(violated("V5", host, &detail));
+                return Err(Violation::by(host, "V5", detail));
             }
         }
         Ok(())
@@ -318,7 +310,7 @@ impl Cluster {
         host: usize,
         _ticket: Ticket,
         opened: &OpenOutcome,
-    ) -> Result<(), InvariantViolation> {
+    ) -> Result<(), Violation> {
         let Some(read) = self.ledger.read.take() else { return Ok(()) };
         let still_held_by = |since: &BTreeSet<Incarnation>, has: &dyn Fn(&Node) -> bool| {
             self.processes()
@@ -334,14 +326,18 @@ impl Cluster {
                 {
                     let detail =
                         format!("does not find the session, which {holder:?} held throughout");
-                    return Err(violated("I-NF", host, &detail));
+                    return Err(Violation::by(host, "I-NF", detail));
                 }
             }
             OpenOutcome::Session { session, lost } => {
                 let mut has = session.version.clone();
                 has.join(lost);
                 if !has.covers_all(&read.token) {
-                    return Err(violated("I-RYW", host, "serves an older version than the token"));
+                    return Err(Violation::by(
+                        host,
+                        "I-RYW",
+                        "serves an older version than the token",
+                    ));
                 }
                 for (write, since) in self.ledger.writes.iter().zip(&read.holders_of) {
                     // For each writer, the writes after the served ones are lost.
@@ -349,7 +345,7 @@ impl Cluster {
                     let Some(stamp) = write.stamp.filter(is_lost) else { continue };
                     if let Some(holder) = still_held_by(since, &|node| write.is_held_by(node)) {
                         let detail = format!("reports {stamp:?} as lost, but {holder:?} has it");
-                        return Err(violated("K3", host, &detail));
+                        return Err(Violation::by(host, "K3", detail));
                     }
                 }
             }
@@ -359,14 +355,14 @@ impl Cluster {
     }
 
     /// Invariants of the state as a whole.
-    pub(super) fn check(&mut self) -> Result<(), InvariantViolation> {
+    pub(super) fn check(&mut self) -> Result<(), Violation> {
         self.check_survival()?;
         self.check_outboxes()
     }
 
     /// I-DUR: a member holds each stamped write, unless more of its holders failed than the
     /// acknowledged level survives.
-    fn check_survival(&mut self) -> Result<(), InvariantViolation> {
+    fn check_survival(&mut self) -> Result<(), Violation> {
         let processes: Vec<Process> = self.processes().cloned().collect();
         let view = self.log.view().clone();
         for (number, write) in self.ledger.writes.iter_mut().enumerate() {
@@ -381,14 +377,14 @@ impl Cluster {
                 let detail = format!(
                     "no member has {what} after {failed} failures; it must survive {survives}"
                 );
-                return Err(InvariantViolation::new("I-DUR", detail));
+                return Err(Violation::new("I-DUR", detail));
             }
         }
         Ok(())
     }
 
     /// B1: if another owner lacks a write of this node, the outbox knows it.
-    fn check_outboxes(&self) -> Result<(), InvariantViolation> {
+    fn check_outboxes(&self) -> Result<(), Violation> {
         for a in self.processes() {
             let Some(copy) = a.node.store().session(KEY) else { continue };
             let Some(hlc) = copy.version.get(a.incarnation) else { continue };
@@ -409,7 +405,7 @@ impl Cluster {
                         "{:?} assumes that {:?} has its write",
                         a.incarnation, b.incarnation
                     );
-                    return Err(InvariantViolation::new("B1", detail));
+                    return Err(Violation::new("B1", detail));
                 }
             }
         }
@@ -418,7 +414,7 @@ impl Cluster {
 
     /// V8: after a removal, an authoritative owner is left or the loss is recorded. The log may not
     /// know yet that a member has crashed.
-    pub(super) fn check_removal(&self, removed: Incarnation) -> Result<(), InvariantViolation> {
+    pub(super) fn check_removal(&self, removed: Incarnation) -> Result<(), Violation> {
         let view = self.log.view();
         let is_authoritative = |incarnation: Incarnation| {
             self.host_of(incarnation)
@@ -432,12 +428,8 @@ impl Cluster {
         }
         let detail =
             format!("{removed:?} was the last authoritative owner, and no loss is recorded");
-        Err(InvariantViolation::new("V8", detail))
+        Err(Violation::new("V8", detail))
     }
-}
-
-pub(super) fn violated(rule: &'static str, host: usize, what: &str) -> InvariantViolation {
-    InvariantViolation::new(rule, format!("n{} {what}", host + 1))
 }
 
 /// Name of the register that a write sets.

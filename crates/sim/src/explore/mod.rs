@@ -10,7 +10,7 @@
 //! search    breadth-first over hashed states, so that traces are as short as possible
 //! ```
 //!
-//! Storms ([`crate::Simulation`]) reach distant states but miss many near ones; the exploration
+//! Storms ([`crate::run`]) reach distant states but miss many near ones; the exploration
 //! visits all near ones. A message in flight may arrive at any later time and in any order.
 //! Dropping it only makes room for another message.
 
@@ -22,7 +22,6 @@ mod plan;
 mod search;
 mod step;
 
-pub use cluster::InvariantViolation;
 pub(crate) use fingerprint::StateHasher;
 pub use plan::{EventBudget, Plan, PlannedChange};
 pub use search::{Bounds, Counterexample, Explored, explore};

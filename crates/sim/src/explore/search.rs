@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use super::cluster::{Cluster, InvariantViolation};
+use super::cluster::Cluster;
 use super::plan::Plan;
 use super::step::Step;
+use crate::Violation;
 
 /// Limits of a search.
 #[derive(Clone, Copy, Debug)]
@@ -26,7 +27,7 @@ impl Default for Bounds {
 #[derive(Clone, Debug)]
 pub struct Counterexample {
     /// The violated invariant.
-    pub violation: InvariantViolation,
+    pub violation: Violation,
     /// A shortest trace: one event per line, each followed by the state of the nodes.
     pub trace: Vec<String>,
 }

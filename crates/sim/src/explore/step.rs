@@ -3,9 +3,10 @@
 use protocol::{Commit, Lifecycle, Message, Node, StateRef};
 use session::{AttributeName, Edit, EncodedValue, EndReason, SessionHeader, Time, VersionVector};
 
-use super::cluster::{Cluster, InvariantViolation, KEY, READ_TICKET, SETUP_TICKET};
+use super::cluster::{Cluster, KEY, READ_TICKET, SETUP_TICKET};
 use super::ledger::{counter, register};
 use super::plan::Plan;
+use crate::Violation;
 
 /// Slightly more than the retransmission delay and the acknowledgement timeout.
 const SECOND_MS: u64 = 1_100;
@@ -74,14 +75,14 @@ impl Cluster {
     }
 
     /// The state after that event, or the invariant that it violates.
-    pub(super) fn after(&self, plan: &Plan, step: Step) -> Result<Self, InvariantViolation> {
+    pub(super) fn after(&self, plan: &Plan, step: Step) -> Result<Self, Violation> {
         let mut next = self.clone();
         next.apply(plan, step)?;
         next.check()?;
         Ok(next)
     }
 
-    fn apply(&mut self, plan: &Plan, step: Step) -> Result<(), InvariantViolation> {
+    fn apply(&mut self, plan: &Plan, step: Step) -> Result<(), Violation> {
         match step {
             Step::Write(host) => {
                 self.budget.writes -= 1;
@@ -130,7 +131,7 @@ impl Cluster {
     }
 
     /// Write `n` adds 2ⁿ to the counter and sets its own register.
-    fn write(&mut self, plan: &Plan, host: usize) -> Result<(), InvariantViolation> {
+    fn write(&mut self, plan: &Plan, host: usize) -> Result<(), Violation> {
         let ticket = self.begin_write(false);
         let number = ticket.0;
         let first = number == 0 && !plan.created;
@@ -149,7 +150,7 @@ impl Cluster {
         })
     }
 
-    fn end(&mut self, plan: &Plan, host: usize) -> Result<(), InvariantViolation> {
+    fn end(&mut self, plan: &Plan, host: usize) -> Result<(), Violation> {
         let ticket = self.begin_write(true);
         let level = plan.level;
         self.drive(host, |node, now| {
@@ -162,7 +163,7 @@ impl Cluster {
 
     /// The initial state of a plan: all members are synced and, unless the plan says otherwise,
     /// have the session.
-    pub(super) fn begin(plan: &Plan) -> Result<Self, InvariantViolation> {
+    pub(super) fn begin(plan: &Plan) -> Result<Self, Violation> {
         let mut cluster = Self::empty(plan);
         for host in &plan.members {
             cluster.start(plan, *host)?;
@@ -188,7 +189,7 @@ impl Cluster {
     }
 
     /// Lets this many ticks pass. All messages arrive at once, and all views are adopted.
-    pub(super) fn settle(&mut self, ticks: usize) -> Result<(), InvariantViolation> {
+    pub(super) fn settle(&mut self, ticks: usize) -> Result<(), Violation> {
         for _ in 0..ticks {
             for host in 0..self.hosts.len() {
                 let behind = self.process(host).is_some_and(|p| p.adopted < self.log.views.len());

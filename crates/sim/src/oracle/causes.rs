@@ -7,10 +7,11 @@ use protocol::{Commit, Lifecycle, StateRef};
 use session::{EndReason, SKEW_MS_MAX, Session, SessionKey, Time, Tombstone, touch_granularity_ms};
 
 use super::LastObserved;
+use crate::Violation;
 use crate::client::Request;
 use crate::fault::FaultKind;
 use crate::host::BEGIN_MS;
-use crate::simulation::{Simulation, Violation};
+use crate::simulation::Simulation;
 
 /// Maximum error of a wrong clock, in milliseconds.
 const CLOCK_ERROR_MS: u64 = 2_500;
@@ -112,11 +113,10 @@ impl Simulation {
     ) -> Result<(), Violation> {
         if session.last_access < now.minus(touch_granularity_ms(session.header.idle_ms)) {
             let detail = format!(
-                "n{} writes to {key:?} at {now:?} and leaves its last access at {:?}",
-                host + 1,
+                "writes to {key:?} at {now:?} and leaves its last access at {:?}",
                 session.last_access
             );
-            return Err(self.violation("E1", detail));
+            return Err(Violation::by(host, "E1", detail));
         }
         Ok(())
     }
@@ -147,8 +147,8 @@ impl Simulation {
             }
             EndReason::Expired => {
                 if let Some(ms) = self.recent_use_ms(key) {
-                    let detail = format!("n{} ends {key:?}, used {ms} ms ago", host + 1);
-                    return Err(self.violation("E1 expired", detail));
+                    let detail = format!("ends {key:?}, used {ms} ms ago");
+                    return Err(Violation::by(host, "E1 expired", detail));
                 }
             }
             // No process may write to the session any more, which requires an earlier loss (rule
@@ -161,11 +161,8 @@ impl Simulation {
             | EndReason::Conflict => {
                 if !is_wanted {
                     let why = tombstone.reason;
-                    let detail = format!(
-                        "n{} ends {key:?} with {why:?}, which no request asked for",
-                        host + 1
-                    );
-                    return Err(self.violation("unasked end", detail));
+                    let detail = format!("ends {key:?} with {why:?}, which no request asked for");
+                    return Err(Violation::by(host, "unasked end", detail));
                 }
             }
         }
@@ -191,8 +188,8 @@ impl Simulation {
         let uninformed = process.others(key).into_iter().find(|o| !process.node.may_lack(*o, key));
         match uninformed {
             Some(owner) if process.node.owns(key) => {
-                let detail = format!("n{} ends {key:?} and does not tell {owner:?}", host + 1);
-                Err(self.violation("B1 end", detail))
+                let detail = format!("ends {key:?} and does not tell {owner:?}");
+                Err(Violation::by(host, "B1 end", detail))
             }
             Some(_) | None => Ok(()),
         }
@@ -227,8 +224,8 @@ impl Simulation {
         match self.recent_use_ms(key) {
             None => Ok(()),
             Some(ms) => {
-                let detail = format!("n{} does not find {key:?}, used {ms} ms ago", host + 1);
-                Err(self.violation("E1 denied", detail))
+                let detail = format!("does not find {key:?}, used {ms} ms ago");
+                Err(Violation::by(host, "E1 denied", detail))
             }
         }
     }

@@ -3,8 +3,9 @@
 use session::{Incarnation, SessionKey, Time};
 
 use super::{AckedWrite, CrashedHolder, LastObserved};
+use crate::Violation;
+use crate::simulation::Simulation;
 use crate::simulation::log::CommittedView;
-use crate::simulation::{Simulation, Violation};
 
 impl Simulation {
     /// A process is about to crash. Data that only this process held is lost; this must be within
@@ -62,7 +63,7 @@ impl Simulation {
                         write.got,
                         write.crashed + 1
                     );
-                    return Err(self.violation("I-DUR", detail));
+                    return Err(Violation::new("I-DUR", detail));
                 }
                 lost.push(index);
             }
@@ -208,7 +209,7 @@ impl Simulation {
         if ended {
             let is_held = others().any(|h| has(h, &|_| false)) || version_in_flight(&|_| false);
             if !is_held && record.end_acked.is_some_and(|(got, crashed)| crashed <= got) {
-                return Err(self.violation("V9", format!("{at}, and no owner has its tombstone")));
+                return Err(Violation::new("V9", format!("{at}, and no owner has its tombstone")));
             }
             return Ok(());
         }
@@ -220,7 +221,7 @@ impl Simulation {
                 && !version_in_flight(&covers)
             {
                 let detail = format!("{at}, and no owner has {:?}", write.version);
-                return Err(self.violation("V9", detail));
+                return Err(Violation::new("V9", detail));
             }
         }
         for write in record.log.iter().filter(|write| seen.version.covers(write.stamp)) {
@@ -232,7 +233,7 @@ impl Simulation {
                 && !version_in_flight(&covers)
             {
                 let detail = format!("{at}, and no owner has {:?}", write.stamp);
-                return Err(self.violation("V9", detail));
+                return Err(Violation::new("V9", detail));
             }
         }
         Ok(())

@@ -154,9 +154,8 @@ impl Simulation {
                 }
                 Event::Removed => removed = true,
                 Event::Violation(peer, violation) => {
-                    let detail =
-                        format!("n{} reports a violation by {peer:?}: {violation}", host + 1);
-                    return Err(self.violation("false report of a violation", detail));
+                    let detail = format!("reports a violation by {peer:?}: {violation}");
+                    return Err(Violation::by(host, "false report of a violation", detail));
                 }
             }
         }
@@ -195,8 +194,7 @@ impl Simulation {
             match Frame::decode(&bytes) {
                 Ok(Frame::Envelope(decoded)) if decoded == envelope => envelope = decoded,
                 other => {
-                    let detail = format!("{envelope:?} became {other:?}");
-                    return Err(self.violation("W1", detail));
+                    return Err(Violation::new("W1", format!("{envelope:?} became {other:?}")));
                 }
             }
         }

@@ -168,7 +168,7 @@ impl Simulation {
                     let detail = format!(
                         "{slot:?} has no authoritative owner, and the view records no loss"
                     );
-                    return Err(self.violation("V8", detail));
+                    return Err(Violation::new("V8", detail));
                 }
                 self.note_decided(&before, &agreed)?;
                 self.announce(&agreed);
@@ -283,7 +283,7 @@ impl Simulation {
         agreed: &CommittedView,
     ) -> Result<(), Violation> {
         if !self.oracle.incarnations.insert(incarnation) {
-            return Err(self.violation("I-INC", format!("{incarnation:?} is used twice")));
+            return Err(Violation::new("I-INC", format!("{incarnation:?} is used twice")));
         }
         self.hosts[host].join(incarnation, agreed.view.clone(), &self.settings, self.now_us);
         self.trace(|_| {
