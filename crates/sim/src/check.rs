@@ -13,10 +13,10 @@ use protocol::{CommitOutcome, DeltaRefusal, Envelope, Message, OpenOutcome, Stat
 use session::{AttributeValue, DeltaBody, Session, SessionKey, Time, Timestamp, VersionVector};
 
 use crate::Violation;
-use crate::client::{COUNTER, Purpose, Request, Stage, name};
+use crate::client::{COUNTER, Purpose, Request, Stage};
 use crate::fault::FaultKind;
 use crate::host::Process;
-use crate::oracle::{AckedWrite, CrashedHolder};
+use crate::oracle::{AckedWrite, CrashedHolder, counter, has_write};
 use crate::simulation::Simulation;
 
 impl Simulation {
@@ -116,7 +116,7 @@ impl Simulation {
         session: &Session,
     ) -> Result<(), Violation> {
         let at = || format!("{key:?} at n{}", host + 1);
-        let incarnation = self.hosts[host].process.as_ref().map(|process| process.incarnation);
+        let incarnation = self.hosts[host].incarnation();
         let Some(record) = self.oracle.records.get(&key) else {
             return Err(Violation::new("I-PHANTOM", format!("{} was never created", at())));
         };
@@ -144,7 +144,7 @@ impl Simulation {
         request: &Request,
         rule: &'static str,
     ) -> Result<(), Violation> {
-        if self.kinds.contains(&FaultKind::ShortReturnWindow)
+        if self.has(FaultKind::ShortReturnWindow)
             || (rule == "I-NF" && self.forgets_before_touches_arrive())
         {
             return Ok(());
@@ -186,70 +186,53 @@ impl Simulation {
         outcome: &CommitOutcome,
     ) -> Result<(), Violation> {
         let calm = self.must_serve_since(request);
+        if calm && matches!(outcome, CommitOutcome::Unavailable | CommitOutcome::Unknown) {
+            let detail = format!("request {id} ended with {outcome:?} in calm");
+            return Err(Violation::new("L-SERVE", detail));
+        }
         if let Some(user) = request.target_user() {
-            return self.check_user(id, request, user, outcome);
+            return self.check_user(request, user, outcome);
         }
         let key = match (request.stage, &request.fresh, &request.cookie) {
             (Stage::Creating, Some((key, _)), _) | (_, _, Some((key, _))) => *key,
             _ => return Ok(()),
         };
-        if let CommitOutcome::Done(acked) = outcome {
-            self.check_not_fenced(request.host, usize::from(acked.report.got))?;
+        let CommitOutcome::Done(acked) = outcome else { return Ok(()) };
+        let (asked, got) = (acked.report.asked, usize::from(acked.report.got));
+        self.check_not_fenced(request.host, got)?;
+        if request.stage == Stage::Ending && request.is_late {
+            let detail = format!("request {id} replaced {key:?}, which had already ended");
+            return Err(Violation::new("D2", detail));
         }
-        match outcome {
-            CommitOutcome::Done(_) if request.stage == Stage::Ending && request.is_late => {
-                let detail = format!("request {id} replaced {key:?}, which had already ended");
-                return Err(Violation::new("D2", detail));
-            }
-            CommitOutcome::Done(acked) => {
-                let ends = match request.stage {
-                    Stage::Normal => {
-                        matches!(request.purpose, Purpose::Logout | Purpose::LogoutAll)
-                    }
-                    Stage::Creating => false,
-                    Stage::Ending | Stage::Undoing => true,
-                };
-                let (asked, got) = (acked.report.asked, usize::from(acked.report.got));
-                let has = |kind| self.kinds.contains(&kind);
-                // Excused: a slot in the outbox instead of single sessions, and a session about to
-                // expire, get no acknowledgement; a slow host acknowledges too late.
-                let excused = has(FaultKind::SmallOutbox)
-                    || has(FaultKind::ShortLifetimes)
-                    || has(FaultKind::Slow);
-                if calm && got < usize::from(asked) && !excused {
-                    let detail = format!("request {id} was acknowledged by {got} of {asked}");
-                    return Err(Violation::new("L-SERVE", detail));
-                }
-                let moved = request.given_up != self.oracle.given_up;
-                let (host, crashed) = (request.host, request.crashes != self.oracle.crashes);
-                if !crashed && !moved {
-                    let end = ends && acked.version.is_empty();
-                    let since = if end { 0 } else { request.began_us };
-                    self.check_ack(key, &acked.version, since, got)?;
-                }
-                // An owner in the newest view still has its copy, unless it lost the slot and got
-                // it back. Then `has_newest_view` is false.
-                if !crashed && (!moved || self.has_newest_view(host)) && self.scenario.is_agreed() {
-                    self.check_ack_in_layouts(host, key, &acked.version, request, got)?;
-                }
-                if request.stage == Stage::Normal && !ends {
-                    self.note_use(key, request);
-                }
-                if got > 0 {
-                    self.note_acked(key, &acked.version, got);
-                }
-            }
-            CommitOutcome::Unavailable | CommitOutcome::Unknown if calm => {
-                let detail = format!("request {id} ended with {outcome:?} in calm");
-                return Err(Violation::new("L-SERVE", detail));
-            }
-            CommitOutcome::Gone
-            | CommitOutcome::Refused(_)
-            | CommitOutcome::TooManySessions
-            | CommitOutcome::Sessions(_)
-            | CommitOutcome::Full
-            | CommitOutcome::Unavailable
-            | CommitOutcome::Unknown => {}
+        let ends = match request.stage {
+            Stage::Normal => matches!(request.purpose, Purpose::Logout | Purpose::LogoutAll),
+            Stage::Creating => false,
+            Stage::Ending | Stage::Undoing => true,
+        };
+        // Excused: a slot in the outbox instead of single sessions, and a session about to expire,
+        // get no acknowledgement; a slow host acknowledges too late.
+        let excused = [FaultKind::SmallOutbox, FaultKind::ShortLifetimes, FaultKind::Slow];
+        if calm && got < usize::from(asked) && !self.has_any(&excused) {
+            let detail = format!("request {id} was acknowledged by {got} of {asked}");
+            return Err(Violation::new("L-SERVE", detail));
+        }
+        let moved = request.given_up != self.oracle.given_up;
+        let (host, crashed) = (request.host, request.crashes != self.oracle.crashes);
+        if !crashed && !moved {
+            let end = ends && acked.version.is_empty();
+            let since = if end { 0 } else { request.began_us };
+            self.check_ack(key, &acked.version, since, got)?;
+        }
+        // An owner in the newest view still has its copy, unless it lost the slot and got it back.
+        // Then `has_newest_view` is false.
+        if !crashed && (!moved || self.has_newest_view(host)) && self.scenario.is_agreed() {
+            self.check_ack_in_layouts(host, key, &acked.version, request, got)?;
+        }
+        if request.stage == Stage::Normal && !ends {
+            self.note_use(key, request);
+        }
+        if got > 0 {
+            self.note_acked(key, &acked.version, got);
         }
         Ok(())
     }
@@ -266,7 +249,7 @@ impl Simulation {
     ) -> Result<(), Violation> {
         let record = self.oracle.records.get(&key);
         let ended_since = |host: usize| {
-            let incarnation = self.hosts[host].process.as_ref().map(|process| process.incarnation);
+            let incarnation = self.hosts[host].incarnation();
             let at = record
                 .zip(incarnation)
                 .and_then(|(record, incarnation)| record.ended_at.get(&incarnation));
@@ -279,11 +262,7 @@ impl Simulation {
         };
         let holders = (0..self.hosts.len()).filter(has).count();
         let now = self.hosts[0].now(self.now_us);
-        let expiring =
-            self.oracle.records.get(&key).and_then(|r| r.header.as_ref()).is_none_or(|header| {
-                now.plus(5_000) > header.hard_deadline || header.idle_ms < 60_000
-            });
-        if got > 0 && holders < got + 1 && !expiring {
+        if got > 0 && holders < got + 1 && !self.oracle.may_be_expired(key, now) {
             let detail =
                 format!("{key:?}: {got} other hosts acknowledged it, only {holders} hosts have it");
             return Err(Violation::new("I-ACK", detail));
@@ -293,11 +272,8 @@ impl Simulation {
 
     pub(crate) fn note_acked(&mut self, key: SessionKey, version: &VersionVector, got: usize) {
         // A host that acknowledged may have crashed before the client got its answer.
-        let has = |host: &usize| match self.held(*host, key) {
-            Some(StateRef::Ended(_)) => true,
-            Some(StateRef::Alive(copy)) => !version.is_empty() && copy.version.covers_all(version),
-            None => false,
-        };
+        let covers = |held: &VersionVector| !version.is_empty() && held.covers_all(version);
+        let has = |host: &usize| has_write(self.held(*host, key), covers);
         // A coordinator that no longer owns the slot is about to delete its copy.
         let lasting = |h: &usize| self.is_member(*h) && self.is_owner(*h, key);
         let holders = (0..self.hosts.len()).filter(lasting).filter(has).count();
@@ -408,12 +384,7 @@ impl Simulation {
                     continue;
                 }
                 for (b, peer) in &peers {
-                    let has = match peer.node.store().get(key) {
-                        Some(StateRef::Ended(_)) => true,
-                        Some(StateRef::Alive(copy)) => copy.version.covers(own),
-                        None => false,
-                    };
-                    if !has
+                    if !has_write(peer.node.store().get(key), |held| held.covers(own))
                         && !node.may_lack(peer.incarnation, key)
                         && self.must_have((a, peer), key, own)
                     {
@@ -469,12 +440,9 @@ impl Simulation {
             return Err(Violation::new("I-COV", detail));
         }
         let Some(record) = self.oracle.records.get(&key) else { return Ok(()) };
-        let covered = record.log.iter().filter(|write| write.is_in(&copy.version));
+        let covered = record.log.iter().filter(|write| copy.version.covers(write.stamp));
         let sum: i64 = covered.map(|write| write.added).sum();
-        let value = match copy.content(&name(COUNTER)) {
-            AttributeValue::Counter(counter) => counter.value(),
-            AttributeValue::Absent | AttributeValue::Set(_) | AttributeValue::Register(_) => 0,
-        };
+        let value = counter(copy, COUNTER);
         if sum != value || sum > record.attempted_additions {
             let detail = format!(
                 "{}: the counter is {value}, {sum} were added, {} attempted",

@@ -101,6 +101,20 @@ pub(crate) struct Request {
     pub(crate) abandoned: bool,
 }
 
+impl Browser {
+    /// Deletes the cookie if it names this session.
+    fn forget(&mut self, key: Option<SessionKey>) {
+        self.cookie.take_if(|(held, _)| Some(*held) == key);
+    }
+}
+
+impl Request {
+    /// The session that its cookie names.
+    fn key(&self) -> Option<SessionKey> {
+        self.cookie.as_ref().map(|(key, _)| *key)
+    }
+}
+
 impl Simulation {
     /// An idle client sends one request, or several at once.
     pub(crate) fn make_request(&mut self) {
@@ -118,7 +132,7 @@ impl Simulation {
                 None => (self.draw_purpose(browser), self.browsers[browser].cookie.clone()),
             };
             // With few clients, only commits that do not wait create a high load.
-            let local = if self.kinds.contains(&FaultKind::Hot) { 7 } else { 1 };
+            let local = if self.has(FaultKind::Hot) { 7 } else { 1 };
             let level = match self.rng.u8(0..10) {
                 n if n < local => Ack::Local,
                 7 => Ack::All,
@@ -168,20 +182,14 @@ impl Simulation {
             return;
         };
         let holders = self.holders_of(key, &token.version);
-        let (crashes, given_up) = (self.oracle.crashes, self.oracle.given_up);
-        let decided = self.log.index;
+        let token = (is_refresh || self.rng.u8(0..50) > 0).then_some(token);
         if let Some(request) = self.requests.get_mut(&id) {
             request.holders = holders.into();
-            request.crashes = crashes;
-            request.given_up = given_up;
-            request.decided = decided;
-        }
-        let token = (is_refresh || self.rng.u8(0..50) > 0).then_some(token);
-        if token.is_none() {
+            request.crashes = self.oracle.crashes;
+            request.given_up = self.oracle.given_up;
+            request.decided = self.log.index;
             // A browser without its token has seen nothing.
-            if let Some(request) = self.requests.get_mut(&id) {
-                request.cookie = Some((key, VersionToken::default()));
-            }
+            request.cookie = Some((key, token.clone().unwrap_or_default()));
         }
         let Some(process) = &mut self.hosts[host].process else { return self.done(id) };
         process.node.open(Ticket(id), key, token, now.plus(DEADLINE_MS), now);
@@ -217,13 +225,9 @@ impl Simulation {
                 self.schedule_arrival(in_us, host, Arrival::Finish(id));
             }
             OpenOutcome::Ended(_) | OpenOutcome::NotFound => {
-                let (browser, key) = (request.browser, request.cookie.as_ref().map(|c| c.0));
-                if self.browsers[browser].refresh_token.as_ref().map(|token| token.key) == key {
-                    self.browsers[browser].refresh_token = None;
-                }
-                if self.browsers[browser].cookie.as_ref().map(|c| c.0) == key {
-                    self.browsers[browser].cookie = None;
-                }
+                let browser = &mut self.browsers[request.browser];
+                browser.refresh_token.take_if(|token| Some(token.key) == request.key());
+                browser.forget(request.key());
                 self.done(id);
             }
             OpenOutcome::Unavailable => {
@@ -302,13 +306,16 @@ impl Simulation {
         edits: Vec<Edit>,
         level: Ack,
     ) {
-        let now = self.hosts[host].now(self.now_us);
-        let Some(key) = self.requests.get(&id).and_then(|r| r.cookie.as_ref()).map(|c| c.0) else {
-            return self.done(id);
-        };
+        let Some(key) = self.requests.get(&id).and_then(Request::key) else { return self.done(id) };
         let commit = Commit { key, lifecycle, context: session.version.clone(), edits, level };
-        self.oracle.attempted(&commit);
         self.trace(|_| format!("request {id} commits {commit:?}"));
+        self.submit(host, id, commit);
+    }
+
+    /// Tells the oracle about the commit of a request, and passes it to the host.
+    fn submit(&mut self, host: usize, id: u64, commit: Commit) {
+        let now = self.hosts[host].now(self.now_us);
+        self.oracle.attempted(&commit);
         let Some(process) = &mut self.hosts[host].process else { return self.done(id) };
         process.node.commit(Ticket(id), commit, now.plus(DEADLINE_MS), now);
     }
@@ -351,10 +358,7 @@ impl Simulation {
             (Stage::Ending, CommitOutcome::Done(_)) => self.logged_in(id, &request),
             (Stage::Ending, CommitOutcome::Gone) => {
                 // Another login of the same browser may have been faster.
-                let (browser, old) = (request.browser, request.cookie.as_ref().map(|c| c.0));
-                if self.browsers[browser].cookie.as_ref().map(|c| c.0) == old {
-                    self.browsers[browser].cookie = None;
-                }
+                self.browsers[request.browser].forget(request.key());
                 self.undo(host, id);
             }
             (

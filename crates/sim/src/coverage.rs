@@ -37,6 +37,15 @@ points! {
     Evicted "a session is evicted",
     Expired "an idle session expires",
     Retired "a deleted copy comes back to its former holder",
+    JoinerCrashed "a new member crashes before it is synced",
+    RotateCrashCreating "a host crashes while a login creates the new session",
+    RotateCrashEnding "a host crashes while a login ends the old session",
+    NonMember "a message from a non-member is dropped",
+    Forwarded "a commit is forwarded",
+    ForwardRefused "a forwarded commit is refused",
+    ForwardRepeated "a forwarded commit is resent",
+    ForwardTwice "a forwarded commit arrives twice",
+    // The remaining points need agreed views.
     ThreeLayouts "two transitions overlap",
     RemovedWithLoss "a member is removed although data is lost",
     LossNoticed "a node reports lost slots",
@@ -45,17 +54,9 @@ points! {
     NotOwner "a delta is refused because its receiver is not an owner",
     GivenUp "a node deletes copies of slots that it no longer owns",
     SealDuringWrite "a view is adopted during a write",
-    JoinerCrashed "a new member crashes before it is synced",
-    RotateCrashCreating "a host crashes while a login creates the new session",
-    RotateCrashEnding "a host crashes while a login ends the old session",
     GenerationChange "the cluster is recovered",
     SurvivorsTogether "the cluster is recovered with several survivors",
     OtherGeneration "a message from another generation is dropped",
-    NonMember "a message from a non-member is dropped",
-    Forwarded "a commit is forwarded",
-    ForwardRefused "a forwarded commit is refused",
-    ForwardRepeated "a forwarded commit is resent",
-    ForwardTwice "a forwarded commit arrives twice",
     RunningRemoved "a running process is removed",
     Drained "a node drains completely and leaves",
     Resized "the number of copies changes under load",
@@ -67,27 +68,8 @@ points! {
 impl CoveragePoint {
     /// True if it cannot happen with a fixed view of three nodes.
     #[must_use]
-    pub const fn needs_agreed_views(self) -> bool {
-        matches!(
-            self,
-            Self::ThreeLayouts
-                | Self::RemovedWithLoss
-                | Self::LossNoticed
-                | Self::Fenced
-                | Self::Unsealed
-                | Self::NotOwner
-                | Self::GivenUp
-                | Self::SealDuringWrite
-                | Self::GenerationChange
-                | Self::SurvivorsTogether
-                | Self::OtherGeneration
-                | Self::RunningRemoved
-                | Self::Drained
-                | Self::Resized
-                | Self::LastAuthoritativeCrashed
-                | Self::BudgetSpent
-                | Self::DistantSilent
-        )
+    pub fn needs_agreed_views(self) -> bool {
+        self >= Self::ThreeLayouts
     }
 }
 
@@ -100,8 +82,8 @@ impl Coverage {
         self.0 |= 1 << point as u64;
     }
 
-    fn note(&mut self, count: u64, point: CoveragePoint) {
-        if count > 0 {
+    pub(crate) fn hit_if(&mut self, occurs: bool, point: CoveragePoint) {
+        if occurs {
             self.hit(point);
         }
     }
@@ -114,26 +96,26 @@ impl Coverage {
 
     /// Adds the counters of a process.
     pub(crate) fn add_counters(&mut self, counters: &Counters) {
-        self.note(counters.gaps, CoveragePoint::NeedSent);
-        self.note(counters.slots_degraded, CoveragePoint::SlotDegraded);
-        self.note(counters.slots_recovered, CoveragePoint::SlotRecovered);
-        self.note(counters.tombstones_sent_back, CoveragePoint::TombstoneSentBack);
-        self.note(counters.dead_on_arrival, CoveragePoint::DeadOnArrival);
-        self.note(counters.writes_lost, CoveragePoint::LostWrite);
-        self.note(counters.skew_refused, CoveragePoint::SkewRefused);
-        self.note(counters.batches_resent, CoveragePoint::BatchResent);
-        self.note(counters.rounds_failed, CoveragePoint::RoundFailed);
-        self.note(counters.evicted, CoveragePoint::Evicted);
-        self.note(counters.expired, CoveragePoint::Expired);
-        self.note(counters.losses_accepted, CoveragePoint::LossNoticed);
-        self.note(counters.fenced, CoveragePoint::Fenced);
-        self.note(counters.unsealed, CoveragePoint::Unsealed);
-        self.note(counters.not_owned, CoveragePoint::NotOwner);
-        self.note(counters.handed_over, CoveragePoint::GivenUp);
-        self.note(counters.forwarded, CoveragePoint::Forwarded);
-        self.note(counters.forwards_refused, CoveragePoint::ForwardRefused);
-        self.note(counters.forwards_repeated, CoveragePoint::ForwardRepeated);
-        self.note(counters.strangers, CoveragePoint::NonMember);
+        self.hit_if(counters.gaps > 0, CoveragePoint::NeedSent);
+        self.hit_if(counters.slots_degraded > 0, CoveragePoint::SlotDegraded);
+        self.hit_if(counters.slots_recovered > 0, CoveragePoint::SlotRecovered);
+        self.hit_if(counters.tombstones_sent_back > 0, CoveragePoint::TombstoneSentBack);
+        self.hit_if(counters.dead_on_arrival > 0, CoveragePoint::DeadOnArrival);
+        self.hit_if(counters.writes_lost > 0, CoveragePoint::LostWrite);
+        self.hit_if(counters.skew_refused > 0, CoveragePoint::SkewRefused);
+        self.hit_if(counters.batches_resent > 0, CoveragePoint::BatchResent);
+        self.hit_if(counters.rounds_failed > 0, CoveragePoint::RoundFailed);
+        self.hit_if(counters.evicted > 0, CoveragePoint::Evicted);
+        self.hit_if(counters.expired > 0, CoveragePoint::Expired);
+        self.hit_if(counters.losses_accepted > 0, CoveragePoint::LossNoticed);
+        self.hit_if(counters.fenced > 0, CoveragePoint::Fenced);
+        self.hit_if(counters.unsealed > 0, CoveragePoint::Unsealed);
+        self.hit_if(counters.not_owned > 0, CoveragePoint::NotOwner);
+        self.hit_if(counters.handed_over > 0, CoveragePoint::GivenUp);
+        self.hit_if(counters.forwarded > 0, CoveragePoint::Forwarded);
+        self.hit_if(counters.forwards_refused > 0, CoveragePoint::ForwardRefused);
+        self.hit_if(counters.forwards_repeated > 0, CoveragePoint::ForwardRepeated);
+        self.hit_if(counters.strangers > 0, CoveragePoint::NonMember);
     }
 }
 

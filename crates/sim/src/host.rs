@@ -20,8 +20,6 @@ pub(crate) struct Process {
     pub(crate) start: u64,
     pub(crate) node: Node,
     pub(crate) liveness: Liveness,
-    /// The fixed view, with the processes seen so far.
-    pub(crate) view: View,
     /// Epochs of layouts in which it is synced; to be reported to the log.
     pub(crate) synced: BTreeSet<u64>,
     /// What it held when it adopted views with a transition.
@@ -168,19 +166,18 @@ impl Host {
             ..settings.options.clone()
         };
         let mut node = match self.snapshot.take() {
-            Some(snapshot) => Node::restore(options, view.clone(), snapshot, now),
-            None => Node::new(options, view.clone(), now),
+            Some(snapshot) => Node::restore(options, view, snapshot, now),
+            None => Node::new(options, view, now),
         };
         node.store_mut().keep_journal();
         let mut liveness = Liveness::new(incarnation);
-        liveness.begin_clock_check(view.members.len(), now);
+        liveness.begin_clock_check(node.view().members.len(), now);
         node.handle_clock(liveness.clock());
         self.process = Some(Process {
             incarnation,
             start: 0,
             node,
             liveness,
-            view,
             synced: BTreeSet::new(),
             sealed: Vec::new(),
             removed: false,
@@ -215,14 +212,13 @@ impl Host {
         self.name == member.name && start == Some(member.start)
     }
 
-    /// The process, if it runs as `incarnation`.
-    pub(crate) fn process_of(&self, incarnation: Incarnation) -> Option<&Process> {
-        self.process.as_ref().filter(|process| process.incarnation == incarnation)
+    /// The incarnation of its process, if one runs.
+    pub(crate) fn incarnation(&self) -> Option<Incarnation> {
+        self.process.as_ref().map(|process| process.incarnation)
     }
 }
 
 pub(crate) fn name(index: u16) -> MemberName {
-    ["n1", "n2", "n3", "n4", "n5", "n6", "n7"]
-        .get(usize::from(index))
-        .map_or_else(|| format!("m{index}").as_str().into(), |name| (*name).into())
+    let name = if index < 7 { format!("n{}", index + 1) } else { format!("m{index}") };
+    name.as_str().into()
 }

@@ -29,13 +29,6 @@ pub(crate) struct LoggedWrite {
     pub(crate) crashes: u64,
 }
 
-impl LoggedWrite {
-    /// True if a copy at `version` includes this write.
-    pub(crate) fn is_in(&self, version: &VersionVector) -> bool {
-        version.covers(self.stamp)
-    }
-}
-
 /// A write that was acknowledged to a client.
 pub(crate) struct AckedWrite {
     pub(crate) version: VersionVector,
@@ -80,7 +73,9 @@ pub(crate) struct Record {
     /// Values that requests tried to write.
     pub(crate) values: BTreeSet<EncodedValue>,
     /// Elements that requests tried to remove, and the version they had seen.
-    pub(crate) removals: Vec<(EncodedValue, VersionVector)>,
+    removals: Vec<(EncodedValue, VersionVector)>,
+    /// True once a request tried to remove the whole set, and so any element.
+    is_set_removed: bool,
     /// Sum of the additions that clients attempted.
     pub(crate) attempted_additions: i64,
     /// True once an acknowledged write was lost, because more hosts crashed than it can survive.
@@ -128,6 +123,7 @@ pub(crate) struct LastObserved {
     elements: Vec<(EncodedValue, VersionVector)>,
 }
 
+#[derive(Default)]
 pub(crate) struct Oracle {
     pub(crate) records: BTreeMap<SessionKey, Record>,
     /// What each host held at the last check.
@@ -160,23 +156,19 @@ pub(crate) struct Oracle {
 
 impl Oracle {
     pub(crate) fn new(nodes: usize) -> Self {
-        Self {
-            records: BTreeMap::new(),
-            seen: vec![BTreeMap::new(); nodes],
-            stamps: BTreeMap::new(),
-            serial: 0,
-            crashes: 0,
-            given_up: 0,
-            signed_out: BTreeMap::new(),
-            tokens: BTreeMap::new(),
-            exchanged: BTreeMap::new(),
-            reports: EventLog::default(),
-            incarnations: BTreeSet::new(),
-            forwards: BTreeSet::new(),
-            idle_messages: 0,
-            last_idle_message: String::new(),
-            expects_idle: false,
-        }
+        Self { seen: vec![BTreeMap::new(); nodes], ..Self::default() }
+    }
+
+    /// The header of a session that a request tried to create.
+    pub(crate) fn header(&self, key: SessionKey) -> Option<&SessionHeader> {
+        self.records.get(&key)?.header.as_ref()
+    }
+
+    /// True if the session may have expired at `now`, or soon will, by some clock. Touches are not
+    /// acknowledged, so a short idle time may be over on all hosts but one.
+    pub(crate) fn may_be_expired(&self, key: SessionKey, now: Time) -> bool {
+        self.header(key)
+            .is_none_or(|header| header.idle_ms < 60_000 || now.plus(5_000) > header.hard_deadline)
     }
 
     pub(crate) fn started(&mut self, host: usize) {
@@ -206,12 +198,7 @@ impl Oracle {
                 Edit::RemoveElement(_, element) => {
                     record.removals.push((element.clone(), commit.context.clone()));
                 }
-                Edit::Remove(set) if set.as_str() == "s" => {
-                    // This may remove every element.
-                    for element in ["w", "x", "y", "z"] {
-                        record.removals.push((element.into(), all_of(Incarnation(u64::MAX))));
-                    }
-                }
+                Edit::Remove(set) if set.as_str() == "s" => record.is_set_removed = true,
                 Edit::CompareAndSet { value, .. } => {
                     record.values.insert(value.clone());
                 }
@@ -237,7 +224,7 @@ impl Oracle {
         let record = self.records.get(&key)?;
         let mut session = Session::new(record.header.clone()?);
         let mut writes: Vec<&LoggedWrite> =
-            record.log.iter().filter(|write| write.is_in(version)).collect();
+            record.log.iter().filter(|write| version.covers(write.stamp)).collect();
         writes.sort_by_key(|write| write.stamp);
         for write in writes {
             if let DeltaBody::Fragment(change) = &write.delta.body {
@@ -248,25 +235,31 @@ impl Oracle {
     }
 }
 
-/// A version that stands for "everything".
-fn all_of(incarnation: Incarnation) -> VersionVector {
-    Timestamp { hlc: HybridTime(u64::MAX), incarnation }.into()
-}
-
-pub(crate) fn is_everything(version: &VersionVector) -> bool {
-    version.get(Incarnation(u64::MAX)).is_some()
-}
-
 /// How much one writer added to the counter that is never reset.
-fn added_by(session: Option<&Session>, incarnation: Incarnation) -> i64 {
-    match session.map(|session| session.content(&name(COUNTER))) {
-        Some(AttributeValue::Counter(counter)) => counter.totals(incarnation).map_or(0, |tally| {
-            i64::try_from(tally.plus).unwrap_or(i64::MAX)
-                - i64::try_from(tally.minus).unwrap_or(i64::MAX)
-        }),
-        Some(AttributeValue::Absent | AttributeValue::Set(_) | AttributeValue::Register(_))
-        | None => 0,
+fn added_by(session: &Session, incarnation: Incarnation) -> i64 {
+    let AttributeValue::Counter(counter) = session.content(&name(COUNTER)) else { return 0 };
+    let signed = |total: u64| i64::try_from(total).unwrap_or(i64::MAX);
+    counter.totals(incarnation).map_or(0, |tally| signed(tally.plus) - signed(tally.minus))
+}
+
+/// The value of a counter; 0 if the session has none of this name.
+pub(crate) fn counter(session: &Session, text: &str) -> i64 {
+    if let AttributeValue::Counter(counter) = session.content(&name(text)) {
+        counter.value()
+    } else {
+        0
     }
+}
+
+/// True if a host with this state has a write: it has the tombstone, or a version that `covers` it.
+pub(crate) fn has_write(
+    state: Option<StateRef<'_>>,
+    covers: impl FnOnce(&VersionVector) -> bool,
+) -> bool {
+    state.is_some_and(|state| match state {
+        StateRef::Alive(copy) => covers(&copy.version),
+        StateRef::Ended(_) => true,
+    })
 }
 
 impl Simulation {
@@ -281,7 +274,7 @@ impl Simulation {
             None if !process.node.owns(key) => {
                 self.observe_given_up(host, incarnation, key, before.as_ref())
             }
-            None => self.observe_purge(host, key, before.as_ref(), now),
+            None => self.observe_purge(host, incarnation, key, before.as_ref(), now),
             Some(SessionState::Ended(tombstone)) => {
                 self.check_cause(host, key, tombstone, before.as_ref())?;
                 let now_us = self.now_us;
@@ -299,8 +292,7 @@ impl Simulation {
             }
             Some(SessionState::Alive(session)) => {
                 // Rule wrong-clock (H3): a node with a wrong clock uses cluster time.
-                let process = self.hosts[host].process.as_ref();
-                let time = process.map_or(now, |it| it.node.clock().to_cluster(now));
+                let time = process.node.clock().to_cluster(now);
                 self.observe_alive(host, incarnation, key, &session, before.as_ref(), time)
             }
         }
@@ -311,11 +303,11 @@ impl Simulation {
     fn observe_purge(
         &mut self,
         host: usize,
+        incarnation: Incarnation,
         key: SessionKey,
         before: Option<&LastObserved>,
         now: Time,
     ) -> Result<(), Violation> {
-        self.oracle.seen[host].remove(&key);
         let early = before.is_some_and(|seen| match seen.ended {
             Some(deadline) => now <= deadline.plus(2 * SKEW_MS_MAX),
             None => now < seen.purge_after,
@@ -325,9 +317,7 @@ impl Simulation {
         }
         // An evicted session may return after its tombstone is deleted. For all others, rule T2 is
         // checked.
-        let incarnation = self.hosts[host].process.as_ref().map(|process| process.incarnation);
-        if let (Some(record), Some(incarnation)) = (self.oracle.records.get_mut(&key), incarnation)
-        {
+        if let Some(record) = self.oracle.records.get_mut(&key) {
             record.ended_at.remove(&incarnation);
         }
         Ok(())
@@ -378,9 +368,8 @@ impl Simulation {
         }
         let node = self.hosts[host].process.as_ref().map(|process| &process.node);
         let began = session.header.created.hlc;
-        if node.is_some_and(|node| node.store().edition(key, began) > 0) {
-            self.coverage.hit(CoveragePoint::Retired);
-        }
+        let is_back = node.is_some_and(|node| node.store().edition(key, began) > 0);
+        self.coverage.hit_if(is_back, CoveragePoint::Retired);
         self.observe_write(host, incarnation, key, session, before)?;
         let seen = LastObserved {
             version: session.version.clone(),
@@ -442,12 +431,13 @@ impl Simulation {
             let detail = format!("{key:?}: {stamp:?} repeats the write of {first:?}");
             return Err(Violation::new("F1", detail));
         }
-        let record = self.oracle.records.entry(key).or_default();
         let version = &session.version;
-        let mine =
-            record.log.iter().filter(|w| w.stamp.incarnation == incarnation && w.is_in(version));
+        let mine = record
+            .log
+            .iter()
+            .filter(|w| w.stamp.incarnation == incarnation && version.covers(w.stamp));
         let previous = mine.map(|w| w.added).sum();
-        let added = added_by(Some(session), incarnation).saturating_sub(previous);
+        let added = added_by(session, incarnation).saturating_sub(previous);
         record.log.push(LoggedWrite { stamp, delta, added, crashes });
         Ok(())
     }
@@ -467,11 +457,8 @@ impl Simulation {
         for (element, stamps) in seen.elements.iter().filter(|(element, _)| gone(element)) {
             for (incarnation, hlc) in stamps.iter() {
                 let stamp = Timestamp { hlc, incarnation };
-                let wanted = record
-                    .removals
-                    .iter()
-                    .any(|(e, seen)| e == element && (is_everything(seen) || seen.covers(stamp)));
-                if !wanted {
+                let removes = |(e, seen): &(_, VersionVector)| e == element && seen.covers(stamp);
+                if !record.is_set_removed && !record.removals.iter().any(removes) {
                     let detail = format!("removed an unseen addition of {key:?}");
                     return Err(Violation::by(host, "A3", detail));
                 }
@@ -482,15 +469,7 @@ impl Simulation {
 }
 
 fn elements(session: &Session) -> Vec<(EncodedValue, VersionVector)> {
-    match session.content(&name("s")) {
-        AttributeValue::Set(set) => set
-            .iter_stamps()
-            .map(|(element, stamps)| {
-                (element.clone(), stamps.iter().map(|s| (s.incarnation, s.hlc)).collect())
-            })
-            .collect(),
-        AttributeValue::Absent | AttributeValue::Counter(_) | AttributeValue::Register(_) => {
-            Vec::new()
-        }
-    }
+    let AttributeValue::Set(set) = session.content(&name("s")) else { return Vec::new() };
+    let version = |stamps: &[Timestamp]| stamps.iter().map(|s| (s.incarnation, s.hlc)).collect();
+    set.iter_stamps().map(|(element, stamps)| (element.clone(), version(stamps))).collect()
 }

@@ -14,7 +14,7 @@ use protocol::limits::{
     NEIGHBOURS_PER_SIDE, OUTBOX_SESSIONS_MAX, REPAIR_BYTES_PER_SECOND, RETURN_WITHIN_MS,
 };
 use protocol::{Copies, Envelope, Heartbeat, MembershipCommand, Options, Zone};
-use session::{Incarnation, SessionKey, Slot, UserName, VersionToken};
+use session::{Incarnation, SessionKey, Slot, Time, UserName, VersionToken};
 
 use crate::Violation;
 use crate::check::heal::HealedState;
@@ -22,7 +22,7 @@ use crate::client::{Browser, BrowserToken, Request, users};
 use crate::coverage::Coverage;
 use crate::fault::injection::FaultEvent;
 use crate::fault::{FaultKind, injection, schedule};
-use crate::host::{Host, Settings};
+use crate::host::{BEGIN_MS, Host, Settings};
 use crate::network::Network;
 use crate::oracle::Oracle;
 use crate::queue::EventQueue;
@@ -251,12 +251,11 @@ impl Simulation {
             Views::Fixed | Views::AgreedAll => Copies::All,
             Views::AgreedBackups => crate::copies(self.rng.u16(1..=4)),
         };
-        let zones = if self.kinds.contains(&FaultKind::Zones) { self.rng.usize(2..=3) } else { 1 };
+        let zones = if self.has(FaultKind::Zones) { self.rng.usize(2..=3) } else { 1 };
         for host in 0..self.hosts.len() {
             let zone = ["", "z1", "z2"][host % zones];
             self.hosts[host].zone = Zone::from(zone);
-            self.hosts[host].late =
-                self.kinds.contains(&FaultKind::LateViews) && self.rng.u8(0..5) < 3;
+            self.hosts[host].late = self.has(FaultKind::LateViews) && self.rng.u8(0..5) < 3;
             let in_us = self.rng.u64(1_000..700_000);
             self.schedule(in_us, SimEvent::Poll(host));
         }
@@ -357,6 +356,20 @@ impl Simulation {
             SimEvent::Recover(lost_hosts) => self.recover(&lost_hosts)?,
         }
         Ok(())
+    }
+
+    /// True if the seed has drawn this kind of fault.
+    pub(crate) fn has(&self, kind: FaultKind) -> bool {
+        self.kinds.contains(&kind)
+    }
+
+    pub(crate) fn has_any(&self, kinds: &[FaultKind]) -> bool {
+        kinds.iter().any(|kind| self.has(*kind))
+    }
+
+    /// The time on a clock without skew.
+    pub(crate) const fn true_time(&self) -> Time {
+        Time(BEGIN_MS + self.now_us / 1_000)
     }
 
     // --- output ---

@@ -20,7 +20,7 @@ impl Simulation {
     pub(crate) fn check_calm(&mut self) -> Result<(), Violation> {
         if self.scenario.is_agreed() {
             let slow = [FaultKind::Slow, FaultKind::SmallBudget, FaultKind::SmallOutbox];
-            let slow = slow.iter().any(|kind| self.kinds.contains(kind));
+            let slow = self.has_any(&slow);
             let until = self.calm_since_us + FINAL_US + if slow { FINAL_SLOW_US } else { 0 };
             while let Some(detail) = self.pending_change() {
                 if self.now_us >= until {
@@ -57,9 +57,7 @@ impl Simulation {
                 return Err(Violation::new("S1", detail));
             }
             // A slow host may still be comparing, and a small outbox overflows again.
-            let has = |kind| self.kinds.contains(&kind);
-            let excused = has(FaultKind::SmallOutbox) || has(FaultKind::Slow);
-            if behind > 0 && !excused {
+            if behind > 0 && !self.has_any(&[FaultKind::SmallOutbox, FaultKind::Slow]) {
                 let detail = format!("n{}: {behind} slots behind under load", host.index + 1);
                 return Err(Violation::new("P3", detail));
             }
@@ -97,8 +95,7 @@ impl Simulation {
         self.run_until(self.now_us + 12_000_000)?;
         // Copies that are about to expire differ for a moment, because each host expires them by
         // its own clock. Memory pressure is reported with the next comparison.
-        let mut excused = [FaultKind::ShortLifetimes, FaultKind::SmallMemory].iter();
-        let is_excused = excused.any(|kind| self.kinds.contains(kind));
+        let is_excused = self.has_any(&[FaultKind::ShortLifetimes, FaultKind::SmallMemory]);
         if self.oracle.idle_messages > 0 && !is_excused {
             let detail = format!(
                 "{} messages in twelve idle seconds, {}",
@@ -117,26 +114,8 @@ impl Simulation {
                 return Some(format!("L-DRAIN: n{} keeps {lags:?}", host.index + 1));
             }
         }
-        if self.scenario.is_agreed() {
-            return self.unowned_data().or_else(|| self.difference_of_owners());
-        }
-        let first = self.hosts.first()?;
-        let reference = first.process.as_ref()?.node.store();
-        for host in &self.hosts[1..] {
-            let store = host.process.as_ref()?.node.store();
-            if store.iter().eq(reference.iter()) {
-                continue;
-            }
-            let mut keys = store.iter().chain(reference.iter()).map(|(key, _)| key);
-            let key = keys.find(|key| store.get(*key) != reference.get(*key))?;
-            return Some(format!(
-                "n1 has {:?}, n{} has {:?} under {key:?}",
-                reference.get(key),
-                host.index + 1,
-                store.get(key)
-            ));
-        }
-        None
+        let unowned = self.scenario.is_agreed().then(|| self.unowned_data()).flatten();
+        unowned.or_else(|| self.difference_of_owners())
     }
 
     /// All owners of a slot hold the same data.
@@ -145,15 +124,11 @@ impl Simulation {
         let keys: std::collections::BTreeSet<SessionKey> =
             stores.flat_map(|store| store.iter().map(|(key, _)| key)).collect();
         for key in keys {
-            let mut owners = (0..self.hosts.len()).filter(|host| self.is_owner(*host, key));
-            let first = owners.next()?;
-            if let Some(other) = owners.find(|o| self.held(*o, key) != self.held(first, key)) {
+            let mut states = self.owners(key).map(|owner| (owner + 1, self.held(owner, key)));
+            let (first, expected) = states.next()?;
+            if let Some((other, state)) = states.find(|(_, state)| *state != expected) {
                 return Some(format!(
-                    "n{} has {:?}, n{} has {:?} under {key:?}",
-                    first + 1,
-                    self.held(first, key),
-                    other + 1,
-                    self.held(other, key)
+                    "n{first} has {expected:?}, n{other} has {state:?} under {key:?}"
                 ));
             }
         }
@@ -173,7 +148,7 @@ impl Simulation {
                 self.check_coverage(host, key)?;
             }
             let Some(record) = self.oracle.records.get(&key) else { continue };
-            let owner = (0..self.hosts.len()).find(|host| self.is_owner(*host, key)).unwrap_or(0);
+            let owner = self.owners(key).next().unwrap_or(0);
             let copy = self.live_copy(owner, key);
             if let (Some((got, crashed)), Some(_)) = (record.end_acked, copy)
                 && crashed <= got
@@ -181,9 +156,7 @@ impl Simulation {
                 let detail = format!("{key:?} exists after its end was acknowledged");
                 return Err(Violation::new("I-NORES", detail));
             }
-            let short = record.header.as_ref().is_none_or(|header| {
-                header.idle_ms < 60_000 || now.plus(5_000) > header.hard_deadline
-            });
+            let short = self.oracle.may_be_expired(key, now);
             let ended = matches!(self.held(owner, key), Some(StateRef::Ended(_)));
             if short || ended || record.causes.was_evicted || record.lost {
                 continue;

@@ -35,7 +35,7 @@ impl Simulation {
         let now = self.hosts[host].now(self.now_us);
         let Some(process) = &self.hosts[host].process else { return Ok(()) };
         let fail = |what: &str| Err(Violation::by(host, "M1", format!("evicts {key:?} {what}")));
-        let header = self.oracle.records.get(&key).and_then(|record| record.header.as_ref());
+        let header = self.oracle.header(key);
         if header.is_some_and(|header| header.user.is_some()) {
             return fail("although its user is signed in");
         }

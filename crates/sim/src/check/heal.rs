@@ -64,7 +64,7 @@ impl Simulation {
                 && losses.get(&key.slot()).is_some_and(|lost_in| lost_in > epoch)
         };
         for (key, combined) in sessions.iter().filter(|(key, _)| !is_reported(key)) {
-            let Some(owner) = (0..self.hosts.len()).find(|host| self.is_owner(*host, *key)) else {
+            let Some(owner) = self.owners(*key).next() else {
                 continue;
             };
             if self.oracle.records.get(key).is_some_and(|record| record.causes.was_evicted) {
@@ -77,9 +77,7 @@ impl Simulation {
                     (!copy.version.covers_all(&combined.version)).then_some("a write")
                 }
                 // Touches are not acknowledged, so a short idle time may be over on some hosts.
-                None if combined.has_ended || self.kinds.contains(&FaultKind::ShortLifetimes) => {
-                    None
-                }
+                None if combined.has_ended || self.has(FaultKind::ShortLifetimes) => None,
                 None => (now < combined.purge_after).then_some("the session"),
             };
             if let Some(lost) = lost {

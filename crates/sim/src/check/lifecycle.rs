@@ -103,8 +103,7 @@ impl Simulation {
         let same_user =
             |(session, token): &(&SessionKey, &SessionKey)| session.prefix() == token.prefix();
         for (session, token) in self.oracle.tokens.iter().filter(same_user) {
-            let Some(owner) = (0..self.hosts.len()).find(|host| self.is_owner(*host, *token))
-            else {
+            let Some(owner) = self.owners(*token).next() else {
                 continue;
             };
             let ends = |tombstone: session::Tombstone| match tombstone.reason {
@@ -166,7 +165,7 @@ impl Simulation {
             if record.header.is_none() || is_lost || reports.lost.contains(key) {
                 continue;
             }
-            let owner = (0..self.hosts.len()).find(|host| self.is_owner(*host, *key)).unwrap_or(0);
+            let owner = self.owners(*key).next().unwrap_or(0);
             let (is_reported, what) = match self.held(owner, *key) {
                 Some(StateRef::Alive(_)) => (reports.created.contains(key), "creation"),
                 Some(StateRef::Ended(_)) => (reports.ended.contains(key), "end"),

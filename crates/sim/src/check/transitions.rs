@@ -5,6 +5,7 @@ use session::{Incarnation, SessionKey, VersionVector};
 
 use crate::Violation;
 use crate::client::Request;
+use crate::oracle::has_write;
 use crate::simulation::Simulation;
 use crate::simulation::log::CommittedView;
 
@@ -43,7 +44,7 @@ impl Simulation {
         // A removed process reports owners of an older view, which may run under new incarnations
         // now.
         let is_counted = self.is_member(host) && process.node.is_authoritative_for(key);
-        if got == 0 || !own || !is_counted || self.may_be_expired(key) {
+        if got == 0 || !own || !is_counted || self.oracle.may_be_expired(key, self.true_time()) {
             return Ok(());
         }
         let has = |owner: Incarnation| {
@@ -51,11 +52,8 @@ impl Simulation {
             let mut members = agreed.view.layouts.iter().flat_map(|layout| &layout.members);
             let member = members.find(|member| member.incarnation == Some(owner));
             let other = self.hosts.iter().position(|h| member.is_some_and(|member| h.runs(member)));
-            other.is_some_and(|other| match self.held(other, key) {
-                Some(StateRef::Ended(_)) => true,
-                Some(StateRef::Alive(copy)) => !ends && copy.version.covers_all(version),
-                None => false,
-            })
+            let covers = |held: &VersionVector| !ends && held.covers_all(version);
+            other.is_some_and(|other| has_write(self.held(other, key), covers))
         };
         for age in 0..agreed.view.layouts.len() {
             let others =
@@ -139,28 +137,15 @@ impl Simulation {
                 return Err(Violation::by(host, "V6", detail));
             };
             for (key, version) in sealed.held.iter().filter(|(key, _)| owned_before(key.slot())) {
-                self.check_caught_up(host, other, *key, version.as_ref())?;
+                let covers =
+                    |held: &VersionVector| version.as_ref().is_some_and(|v| held.covers_all(v));
+                if !has_write(self.held(host, *key), covers)
+                    && !self.oracle.may_be_expired(*key, self.true_time())
+                {
+                    let what = format!("lacks {key:?} at {version:?}, which n{} held", other + 1);
+                    return Err(Violation::by(host, "V7", format!("is synced and {what}")));
+                }
             }
-        }
-        Ok(())
-    }
-
-    fn check_caught_up(
-        &self,
-        host: usize,
-        other: usize,
-        key: SessionKey,
-        version: Option<&VersionVector>,
-    ) -> Result<(), Violation> {
-        let has = match (self.held(host, key), version) {
-            (Some(StateRef::Ended(_)), _) => true,
-            (Some(StateRef::Alive(copy)), Some(version)) => copy.version.covers_all(version),
-            (Some(StateRef::Alive(_)), None) | (None, _) => false,
-        };
-        if !has && !self.may_be_expired(key) {
-            let detail =
-                format!("is synced and lacks {key:?} at {version:?}, which n{} held", other + 1);
-            return Err(Violation::by(host, "V7", detail));
         }
         Ok(())
     }

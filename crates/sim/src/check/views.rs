@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use protocol::Placement;
-use session::{SESSION_BYTES_MAX, SessionKey, Slot};
+use session::{Incarnation, SESSION_BYTES_MAX, SessionKey, Slot};
 
 use crate::Violation;
 use crate::client::Request;
@@ -37,6 +37,19 @@ impl Simulation {
         })
     }
 
+    /// The hosts that own the slot in the newest view.
+    pub(crate) fn owners(&self, key: SessionKey) -> impl Iterator<Item = usize> {
+        (0..self.hosts.len()).filter(move |host| self.is_owner(*host, key))
+    }
+
+    /// True if the process of this host considers itself authoritative for the key.
+    pub(crate) fn is_authoritative(&self, host: usize, key: SessionKey) -> bool {
+        self.hosts[host]
+            .process
+            .as_ref()
+            .is_some_and(|process| process.node.is_authoritative_for(key))
+    }
+
     /// True if the host is a former owner that may drop its copy at any moment (rule V9), and no
     /// promise depends on that copy. Writers and processes that return must always be asked.
     pub(super) fn has_leftover_copy(&self, host: usize, key: SessionKey) -> bool {
@@ -56,7 +69,7 @@ impl Simulation {
 
     /// True if the copy of `holder` counts, and `host` knows the holder as a member.
     pub(super) fn is_known_to(&self, host: usize, holder: usize, key: SessionKey) -> bool {
-        let incarnation = self.hosts[holder].process.as_ref().map(|process| process.incarnation);
+        let incarnation = self.hosts[holder].incarnation();
         let knows = |incarnation| {
             self.adopted(host).is_some_and(|agreed| agreed.view.contains(incarnation))
         };
@@ -65,23 +78,12 @@ impl Simulation {
             && (!self.scenario.is_agreed() || incarnation.is_some_and(knows))
     }
 
-    /// True if this host owns the slot in its own view.
-    pub(crate) fn owns_by_own_view(&self, host: usize, key: SessionKey) -> bool {
-        if !self.scenario.is_agreed() {
-            return true;
-        }
-        let incarnation = self.hosts[host].process.as_ref().map(|process| process.incarnation);
-        let adopted = self.adopted(host).zip(incarnation);
-        adopted
-            .is_some_and(|(agreed, incarnation)| owns(&agreed.placement, key.slot(), incarnation))
-    }
-
     /// True if `incarnation` owns the slot in the view of that host.
     pub(crate) fn is_owner_in(
         &self,
         host: usize,
         key: SessionKey,
-        incarnation: session::Incarnation,
+        incarnation: Incarnation,
     ) -> bool {
         self.adopted(host).is_some_and(|agreed| owns(&agreed.placement, key.slot(), incarnation))
     }
@@ -108,8 +110,7 @@ impl Simulation {
             return Ok(());
         }
         let Some(process) = &self.hosts[host].process else { return Ok(()) };
-        let is_authoritative = process.node.is_authoritative_for(key);
-        if !is_authoritative || !self.owns_by_own_view(host, key) {
+        if !self.is_authoritative(host, key) || !self.is_owner_in(host, key, process.incarnation) {
             let detail = format!("writes to {key:?} and is not authoritative for it");
             return Err(Violation::by(host, "I-OWN", detail));
         }
@@ -129,18 +130,16 @@ impl Simulation {
         let moved = request.crashes != self.oracle.crashes
             || request.given_up != self.oracle.given_up
             || request.decided != self.log.index;
-        let has_short_window = self.kinds.contains(&FaultKind::ShortReturnWindow);
-        if !self.scenario.is_agreed() || moved || has_short_window || self.may_be_expired(key) {
+        let has_short_window = self.has(FaultKind::ShortReturnWindow);
+        if !self.scenario.is_agreed()
+            || moved
+            || has_short_window
+            || self.oracle.may_be_expired(key, self.true_time())
+        {
             return Ok(());
         }
-        let is_authoritative = |h: &usize| {
-            self.hosts[*h]
-                .process
-                .as_ref()
-                .is_some_and(|process| process.node.is_authoritative_for(key))
-        };
         let authoritative_hosts: Vec<usize> =
-            (0..self.hosts.len()).filter(is_authoritative).collect();
+            (0..self.hosts.len()).filter(|h| self.is_authoritative(*h, key)).collect();
         let held = |h: &usize| {
             let start = self.hosts[*h].starts;
             request.holders.iter().any(|(holder, at, _)| holder == h && *at == start)
@@ -201,13 +200,12 @@ impl Simulation {
             return Some(format!("{} is still leaving", member.name));
         }
         for host in &self.hosts {
-            let incarnation =
-                host.process.as_ref().filter(|p| !p.removed).map(|process| process.incarnation);
-            let member = incarnation.is_some_and(|incarnation| view.contains(incarnation));
-            if !member {
+            let process = host.process.as_ref();
+            let Some(process) = process.filter(|p| !p.removed && view.contains(p.incarnation))
+            else {
                 return Some(format!("{} is not a member", host.name));
-            }
-            let epoch = host.process.as_ref().map_or(0, |process| process.node.view().epoch);
+            };
+            let epoch = process.node.view().epoch;
             if epoch != view.epoch {
                 return Some(format!("{} is at epoch {epoch}, not {}", host.name, view.epoch));
             }
@@ -245,6 +243,6 @@ impl Simulation {
     }
 }
 
-fn owns(placement: &Placement, slot: Slot, incarnation: session::Incarnation) -> bool {
+fn owns(placement: &Placement, slot: Slot, incarnation: Incarnation) -> bool {
     placement.owners(slot).any(|owner| owner == incarnation)
 }

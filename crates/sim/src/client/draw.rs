@@ -71,8 +71,8 @@ impl Simulation {
     /// True if some values have the maximum size. Not if memory or repair bandwidth is small: one
     /// session would use all of it.
     pub(crate) fn has_large_values(&self) -> bool {
-        let has = |kind| self.kinds.contains(&kind);
-        has(FaultKind::LargeValues) && !has(FaultKind::SmallMemory) && !has(FaultKind::SmallBudget)
+        self.has(FaultKind::LargeValues)
+            && !self.has_any(&[FaultKind::SmallMemory, FaultKind::SmallBudget])
     }
 
     /// A new key in this shard: for a user, beside the user's other sessions; otherwise usually one
@@ -90,7 +90,7 @@ impl Simulation {
                 return id.with_prefix(user.key().prefix()).key();
             }
             key = id.key();
-            if self.hosts[host].process.as_ref().is_some_and(|p| p.node.is_authoritative_for(key)) {
+            if self.is_authoritative(host, key) {
                 break;
             }
         }
@@ -98,7 +98,7 @@ impl Simulation {
     }
 
     pub(super) fn draw_timeouts(&mut self) -> (u64, u64) {
-        if self.kinds.contains(&FaultKind::ShortLifetimes) {
+        if self.has(FaultKind::ShortLifetimes) {
             (self.rng.u64(3_000..30_000), self.rng.u64(1_000..15_000))
         } else {
             (3_600_000, 600_000)

@@ -1,12 +1,12 @@
 //! Logins: a new session, and the end of the old one.
 
-use protocol::{Ack, Commit, Lifecycle, StateRef, Ticket};
+use protocol::{Ack, Commit, Lifecycle, StateRef};
 use session::{
     EndReason, SKEW_MS_MAX, Session, SessionHeader, VersionToken, VersionVector,
     touch_granularity_ms,
 };
 
-use super::{BrowserToken, DEADLINE_MS, Request, Stage};
+use super::{BrowserToken, Request, Stage};
 use crate::fault::FaultKind;
 use crate::simulation::Simulation;
 
@@ -19,7 +19,7 @@ impl Simulation {
         let edits = request.opened.as_deref().map(Session::to_edits).unwrap_or_default();
         // If memory is short, most sessions are anonymous, so that there is a choice of what to
         // evict.
-        let signed_in_sixths = if self.kinds.contains(&FaultKind::SmallMemory) { 1 } else { 4 };
+        let signed_in_sixths = if self.has(FaultKind::SmallMemory) { 1 } else { 4 };
         let signed_in = self.rng.u8(0..6) < signed_in_sixths;
         let user = signed_in.then(|| self.user_of(request.browser));
         let edits = match user {
@@ -34,7 +34,6 @@ impl Simulation {
         let lifecycle = self.login_lifecycle(id, header);
         let commit =
             Commit { key, lifecycle, context: VersionVector::new(), edits, level: request.level };
-        self.oracle.attempted(&commit);
         self.trace(|_| format!("request {id} creates {key:?}"));
         let expire =
             created.hlc.time().plus(idle_ms + touch_granularity_ms(idle_ms) + 2 * SKEW_MS_MAX);
@@ -43,13 +42,12 @@ impl Simulation {
             request.fresh = Some((key, VersionToken { version: created.into(), may_expire }));
             request.stage = Stage::Creating;
         }
-        let Some(process) = &mut self.hosts[host].process else { return self.done(id) };
-        process.node.commit(Ticket(id), commit, now.plus(DEADLINE_MS), now);
+        self.submit(host, id, commit);
     }
 
     /// The new session exists; ends the old one at level `all` (D2).
     pub(super) fn created(&mut self, host: usize, id: u64, version: VersionVector) {
-        let old = self.requests.get(&id).and_then(|request| request.cookie.as_ref()).map(|c| c.0);
+        let old = self.requests.get(&id).and_then(Request::key);
         let is_late =
             old.is_some_and(|key| matches!(self.held(host, key), Some(StateRef::Ended(_))));
         let Some(request) = self.requests.get_mut(&id) else { return };
@@ -70,17 +68,14 @@ impl Simulation {
 
     /// Rule login-rotates-id (D2): deletes the new session, whose id no client has received.
     pub(super) fn undo(&mut self, host: usize, id: u64) {
-        let now = self.hosts[host].now(self.now_us);
         let Some(request) = self.requests.get_mut(&id) else { return };
         request.stage = Stage::Undoing;
         request.cookie = request.fresh.take();
         let Some((key, token)) = request.cookie.clone() else { return self.done(id) };
         let (lifecycle, edits) = (Lifecycle::End(EndReason::Rotated), Vec::new());
         let commit = Commit { key, lifecycle, context: token.version, edits, level: Ack::All };
-        self.oracle.attempted(&commit);
         self.trace(|_| format!("request {id} rolls back {key:?}"));
-        let Some(process) = &mut self.hosts[host].process else { return self.done(id) };
-        process.node.commit(Ticket(id), commit, now.plus(DEADLINE_MS), now);
+        self.submit(host, id, commit);
     }
 
     pub(super) fn logged_in(&mut self, id: u64, request: &Request) {

@@ -152,7 +152,7 @@ impl Simulation {
         token: &BrowserToken,
         verdict: &RefreshVerdict,
     ) -> Result<(), Violation> {
-        if !self.must_serve_since(request) || self.kinds.contains(&FaultKind::ShortLifetimes) {
+        if !self.must_serve_since(request) || self.has(FaultKind::ShortLifetimes) {
             return Ok(());
         }
         let exchanged = self.oracle.exchanged.get(&token.secret);

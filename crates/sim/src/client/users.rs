@@ -11,7 +11,7 @@ use session::{
 };
 
 use super::visitors::PROPAGATION_US;
-use super::{DEADLINE_MS, Purpose, Request, Stage, name};
+use super::{Purpose, Request, Stage, name};
 use crate::Violation;
 use crate::fault::FaultKind;
 use crate::host::BEGIN_MS;
@@ -106,7 +106,7 @@ impl Simulation {
     /// True if a refresh token is neither ended nor expired. Nothing uses it but this client.
     fn may_be_valid(&self, key: SessionKey) -> bool {
         let Some(record) = self.oracle.records.get(&key) else { return false };
-        let now = Time(BEGIN_MS + self.now_us / 1_000).plus(2 * SKEW_MS_MAX);
+        let now = self.true_time().plus(2 * SKEW_MS_MAX);
         let is_valid = |header: &SessionHeader| {
             now < header.hard_deadline.min(header.created.hlc.time().plus(header.idle_ms))
         };
@@ -121,16 +121,13 @@ impl Simulation {
         session: &Session,
         purpose: &Purpose,
     ) {
-        let now = self.hosts[host].now(self.now_us);
         let Some(key) = session.user_key() else { return self.done(id) };
         let ends_all = *purpose == Purpose::LogoutAll;
         let lifecycle = if ends_all { Lifecycle::EndAll(Time(u64::MAX)) } else { Lifecycle::List };
         let (context, edits, level) = (VersionVector::new(), Vec::new(), Ack::All);
         let commit = Commit { key, lifecycle, context, edits, level };
-        self.oracle.attempted(&commit);
         self.trace(|_| format!("request {id} lists or ends sessions: {commit:?}"));
-        let Some(process) = &mut self.hosts[host].process else { return self.done(id) };
-        process.node.commit(protocol::Ticket(id), commit, now.plus(DEADLINE_MS), now);
+        self.submit(host, id, commit);
     }
 
     // --- checks ---
@@ -146,7 +143,7 @@ impl Simulation {
     /// logins beyond the session limit.
     pub(crate) fn has_user_cause(&self, host: usize, key: SessionKey, reason: EndReason) -> bool {
         let records = &self.oracle.records;
-        let header = records.get(&key).and_then(|record| record.header.as_ref());
+        let header = self.oracle.header(key);
         let Some(user) = header.and_then(|header| header.user.as_ref()) else { return false };
         match (reason, self.settings.options.user_limit) {
             (EndReason::Forced, _) => {
@@ -160,11 +157,10 @@ impl Simulation {
                 // another session may have counted as idle for a moment, and a slow owner may be
                 // suspected.
                 let excused = [FaultKind::ShortLifetimes, FaultKind::Slow];
-                let is_excused = excused.iter().any(|kind| self.kinds.contains(kind));
                 let calm = Time(BEGIN_MS + (self.calm_since_us + self.settle_us()) / 1_000);
                 let began_in_calm = |created: &Timestamp| created.hlc.time() > calm;
                 let is_accepted = limit.refuses
-                    && !is_excused
+                    && !self.has_any(&excused)
                     && self.must_serve()
                     && left.values().any(began_in_calm);
                 // Sessions of one refresh token end together, and more than one token may end at
@@ -184,34 +180,20 @@ impl Simulation {
     /// Checks the answer to a request that lists or ends all sessions of a user.
     pub(crate) fn check_user(
         &mut self,
-        id: u64,
         request: &Request,
         user: SessionKey,
         outcome: &CommitOutcome,
     ) -> Result<(), Violation> {
-        match outcome {
-            CommitOutcome::Done(acked) => {
-                let held = self.held(request.host, user);
-                if let Some(StateRef::Ended(all)) = held {
-                    self.oracle.signed_out.insert(user, (all.signed_out_at(), self.now_us));
-                }
-                self.note_acked(user, &VersionVector::new(), usize::from(acked.report.got));
-                Ok(())
-            }
-            CommitOutcome::Sessions(listed) => self.check_list(request, user, listed),
-            CommitOutcome::Unavailable | CommitOutcome::Unknown
-                if self.must_serve_since(request) =>
-            {
-                let detail = format!("request {id} ended with {outcome:?} in calm");
-                Err(Violation::new("L-SERVE", detail))
-            }
-            CommitOutcome::Unavailable
-            | CommitOutcome::Unknown
-            | CommitOutcome::Gone
-            | CommitOutcome::Refused(_)
-            | CommitOutcome::Full
-            | CommitOutcome::TooManySessions => Ok(()),
+        if let CommitOutcome::Sessions(listed) = outcome {
+            return self.check_list(request, user, listed);
         }
+        if let CommitOutcome::Done(acked) = outcome {
+            if let Some(StateRef::Ended(all)) = self.held(request.host, user) {
+                self.oracle.signed_out.insert(user, (all.signed_out_at(), self.now_us));
+            }
+            self.note_acked(user, &VersionVector::new(), usize::from(acked.report.got));
+        }
+        Ok(())
     }
 
     /// D3: in calm, a list has every session that the user can use.
@@ -222,7 +204,7 @@ impl Simulation {
         listed: &[UserSession],
     ) -> Result<(), Violation> {
         let excused = [FaultKind::ShortLifetimes, FaultKind::SmallMemory, FaultKind::SmallOutbox];
-        if !self.must_serve_since(request) || excused.iter().any(|kind| self.kinds.contains(kind)) {
+        if !self.must_serve_since(request) || self.has_any(&excused) {
             return Ok(());
         }
         let known = Time(BEGIN_MS + request.began_us / 1_000).minus(PROPAGATION_US / 1_000);
@@ -251,7 +233,7 @@ impl Simulation {
         request: &Request,
     ) -> Result<(), Violation> {
         let records = &self.oracle.records;
-        let header = records.get(&key).and_then(|record| record.header.as_ref());
+        let header = self.oracle.header(key);
         let Some((header, user)) = header.and_then(|h| Some((h, h.user.as_ref()?.key()))) else {
             return Ok(());
         };

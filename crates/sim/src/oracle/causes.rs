@@ -172,10 +172,10 @@ impl Simulation {
     /// B1: a host that ends a session tells all its other owners.
     fn check_end_is_replicated(&self, host: usize, key: SessionKey) -> Result<(), Violation> {
         let Some(process) = &self.hosts[host].process else { return Ok(()) };
-        let header = self.oracle.records.get(&key).and_then(|record| record.header.as_ref());
+        let header = self.oracle.header(key);
         let knows = |header| (0..self.hosts.len()).any(|host| self.is_signed_out(host, header));
         // A refresh token past its deadline needs no tombstone.
-        let now = Time(BEGIN_MS + self.now_us / 1_000);
+        let now = self.true_time();
         let is_over = |other| {
             let past = |session: &Session| session.is_past_deadline(now);
             matches!(self.held(host, other), Some(StateRef::Alive(session)) if past(session))
@@ -210,14 +210,14 @@ impl Simulation {
         let created =
             record.and_then(|record| record.header.as_ref()).map(|header| header.created.hlc);
         let began = Time(BEGIN_MS + request.began_us / 1_000);
-        let is_slow = self.kinds.contains(&FaultKind::SmallOutbox);
+        let is_slow = self.has(FaultKind::SmallOutbox);
         let is_new = created.is_none_or(|created| created.time().plus(PROPAGATION_MS) > began);
         if (!seen && (is_slow || is_new)) || self.forgets_before_touches_arrive() {
             return Ok(());
         }
         let moved =
             request.crashes != self.oracle.crashes || request.given_up != self.oracle.given_up;
-        let has_short_window = self.kinds.contains(&FaultKind::ShortReturnWindow);
+        let has_short_window = self.has(FaultKind::ShortReturnWindow);
         if has_ended || moved || has_short_window || !self.is_member(host) {
             return Ok(());
         }
@@ -233,8 +233,7 @@ impl Simulation {
     /// True if touches spread too slowly for the idle timeouts of this run: an outbox that holds
     /// slots instead of sessions waits for the next comparison.
     pub(crate) fn forgets_before_touches_arrive(&self) -> bool {
-        self.kinds.contains(&FaultKind::SmallOutbox)
-            && self.kinds.contains(&FaultKind::ShortLifetimes)
+        self.has(FaultKind::SmallOutbox) && self.has(FaultKind::ShortLifetimes)
     }
 
     /// Milliseconds since the last use, if that is within the idle time by every clock, and nothing
@@ -246,12 +245,12 @@ impl Simulation {
         let is_intact = last.crashes == self.oracle.crashes
             && last.given_up == self.oracle.given_up
             && !self.log.newest.view.losses.contains_key(&key.slot());
-        let error_ms = match self.kinds.contains(&FaultKind::WrongClock) {
+        let error_ms = match self.has(FaultKind::WrongClock) {
             true => 2 * (SKEW_MS_MAX + CLOCK_ERROR_MS),
             false => 2 * SKEW_MS_MAX,
         };
         let ago_ms = (self.now_us - last.at_us) / 1_000;
-        let now = Time(BEGIN_MS + self.now_us / 1_000);
+        let now = self.true_time();
         // Shortly before the idle time is over, one node may serve a session that another has
         // already expired, because it has not heard of the last use.
         let has_propagated = ago_ms >= PROPAGATION_MS;

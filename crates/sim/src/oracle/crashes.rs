@@ -1,6 +1,6 @@
 //! Which data may be lost when a process crashes, is removed, or gives up a slot.
 
-use session::{Incarnation, SessionKey, Time};
+use session::{Incarnation, SessionKey};
 
 use super::{AckedWrite, CrashedHolder, LastObserved};
 use crate::Violation;
@@ -29,15 +29,6 @@ impl Simulation {
         self.hosts[host].process.as_ref().is_some_and(|process| !process.removed)
     }
 
-    /// True if the session may have expired, or soon will, by some clock. Touches are not
-    /// acknowledged, so a short idle time may be over on all hosts but one.
-    pub(crate) fn may_be_expired(&self, key: SessionKey) -> bool {
-        let now = Time(crate::host::BEGIN_MS + self.now_us / 1_000);
-        let header = self.oracle.records.get(&key).and_then(|record| record.header.as_ref());
-        header
-            .is_none_or(|header| header.idle_ms < 60_000 || now.plus(5_000) > header.hard_deadline)
-    }
-
     fn crash_of_holder(&mut self, host: usize, key: SessionKey) -> Result<(), Violation> {
         let holds = |h: usize, version: &session::VersionVector| {
             self.oracle.seen[h]
@@ -45,7 +36,7 @@ impl Simulation {
                 .is_some_and(|seen| seen.ended.is_some() || seen.version.covers_all(version))
                 && self.has_data(h)
         };
-        let over = self.may_be_expired(key);
+        let over = self.oracle.may_be_expired(key, self.true_time());
         let Some(record) = self.oracle.records.get(&key) else { return Ok(()) };
         let mut crashed = Vec::new();
         let mut lost = Vec::new();
@@ -68,7 +59,7 @@ impl Simulation {
                 lost.push(index);
             }
         }
-        let incarnation = self.hosts[host].process.as_ref().map(|process| process.incarnation);
+        let incarnation = self.hosts[host].incarnation();
         let seen = self.oracle.seen[host].get(&key);
         let died = incarnation.zip(seen).map(|(incarnation, seen)| CrashedHolder {
             incarnation,
@@ -113,9 +104,7 @@ impl Simulation {
             return false;
         }
         let owners: Vec<Incarnation> = agreed.placement.owners_in(newest, key.slot()).collect();
-        let lasts = |h: usize| {
-            self.hosts[h].process.as_ref().is_some_and(|p| owners.contains(&p.incarnation))
-        };
+        let lasts = |h: usize| self.hosts[h].incarnation().is_some_and(|it| owners.contains(&it));
         let died = self.oracle.records.get(&key).map_or(&[][..], |record| &record.died);
         !(0..self.hosts.len()).any(|h| lasts(h) && has(h))
             && died.iter().any(|dead| owners.contains(&dead.incarnation) && had(dead))
@@ -162,7 +151,6 @@ impl Simulation {
         before: Option<&LastObserved>,
     ) -> Result<(), Violation> {
         self.oracle.given_up += 1;
-        self.oracle.seen[host].remove(&key);
         let Some(record) = self.oracle.records.get_mut(&key) else { return Ok(()) };
         // The host may get the session again from a peer that has not heard of its end.
         record.ended_at.remove(&incarnation);
@@ -170,7 +158,7 @@ impl Simulation {
         let own = record.log.iter().map(|write| (write.stamp.incarnation, write.stamp.hlc));
         record.given_up.extend(own.filter(|(writer, _)| writer.process() == incarnation));
         // Data of a removed process was already counted as lost.
-        let over = self.may_be_expired(key) || !self.is_member(host);
+        let over = self.oracle.may_be_expired(key, self.true_time()) || !self.is_member(host);
         let (Some(seen), false) = (before, over) else { return Ok(()) };
         let Some(record) = self.oracle.records.get(&key) else { return Ok(()) };
         let ended = seen.ended.is_some();

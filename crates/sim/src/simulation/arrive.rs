@@ -25,17 +25,16 @@ impl Simulation {
                 self.trace(|_| format!("n{} ← {from:?} {:?}", host + 1, envelope.message));
                 self.ended_before = self.ended_in(host, &envelope);
                 let Some(process) = &mut self.hosts[host].process else { return Ok(()) };
-                if let protocol::Message::Forward { request, .. } = &envelope.message
-                    && !self.oracle.forwards.insert((from, *request))
-                {
-                    self.coverage.hit(CoveragePoint::ForwardTwice);
+                if let Message::Forward { request, .. } = &envelope.message {
+                    let is_new = self.oracle.forwards.insert((from, *request));
+                    self.coverage.hit_if(!is_new, CoveragePoint::ForwardTwice);
                 }
                 let foreign = process.node.view().generation != envelope.generation;
                 let view = process.node.view();
-                let later_ack = matches!(envelope.message, protocol::Message::Ack { .. })
+                let later_ack = matches!(envelope.message, Message::Ack { .. })
                     && envelope.generation == view.generation
                     && envelope.epoch > view.epoch;
-                let forwarded = matches!(envelope.message, protocol::Message::Forwarded { .. });
+                let forwarded = matches!(envelope.message, Message::Forwarded { .. });
                 let (pressure, acked) =
                     (envelope.memory_pressure, exchanges::acked(&envelope.message));
                 let strangers = process.node.counters().strangers;
@@ -53,8 +52,7 @@ impl Simulation {
                 }
             }
             Arrival::Heartbeat(peer, incarnation, beat) => {
-                let present =
-                    self.hosts[peer].process.as_ref().map(|p| p.incarnation) == Some(incarnation);
+                let present = self.hosts[peer].incarnation() == Some(incarnation);
                 let name = self.hosts[peer].name.clone();
                 let connected = self.is_connected(host, peer);
                 let Some(process) = &mut self.hosts[host].process else { return Ok(()) };
@@ -98,9 +96,8 @@ impl Simulation {
                     process.note_connection(incarnation, true, now);
                 }
                 LivenessEvent::Suspected(name, incarnation) => {
-                    if !process.liveness.is_neighbour(&name) {
-                        self.coverage.hit(CoveragePoint::DistantSilent);
-                    }
+                    let is_distant = !process.liveness.is_neighbour(&name);
+                    self.coverage.hit_if(is_distant, CoveragePoint::DistantSilent);
                     process.note_connection(incarnation, false, now);
                     suspected = Some(incarnation);
                 }
@@ -140,11 +137,9 @@ impl Simulation {
                 }
                 Event::Synced(epoch) => {
                     process.synced.insert(epoch);
-                    if self.scenario.is_agreed() {
-                        self.check_synced(host, epoch)?;
-                    }
                     self.trace(|_| format!("n{} synced in {epoch}", host + 1));
                     if self.scenario.is_agreed() {
+                        self.check_synced(host, epoch)?;
                         self.propose_wanted_commands(host);
                     }
                 }
@@ -187,7 +182,7 @@ impl Simulation {
         self.note_sent_message(host, &envelope);
         self.count(&envelope);
         self.check_ended_refused(host, &envelope)?;
-        let is_target = |h: &Host| h.process.as_ref().is_some_and(|p| p.incarnation == to);
+        let is_target = |h: &Host| h.incarnation() == Some(to);
         let Some(target) = self.hosts.iter().position(is_target) else { return Ok(()) };
         if self.encode_messages {
             let bytes = Frame::Envelope(envelope.clone()).encode(WIRE_VERSION);
@@ -206,9 +201,8 @@ impl Simulation {
     fn count(&mut self, envelope: &Envelope) {
         self.report.messages += 1;
         self.oracle.count_idle_message(&envelope.message);
-        let deferred = matches!(&envelope.message, Message::Supplied { supply, .. } if !supply.deferred.is_empty());
-        if deferred {
-            self.coverage.hit(CoveragePoint::BudgetSpent);
+        if let Message::Supplied { supply, .. } = &envelope.message {
+            self.coverage.hit_if(!supply.deferred.is_empty(), CoveragePoint::BudgetSpent);
         }
     }
 

@@ -46,7 +46,7 @@ impl Simulation {
         for member in &members {
             let host = self.hosts.iter().position(|host| host.name == member.name);
             let (Some(incarnation), Some(host)) = (member.incarnation, host) else { continue };
-            let dead = self.hosts[host].process_of(incarnation).is_none();
+            let dead = self.hosts[host].incarnation() != Some(incarnation);
             let answers = !self.hosts[host].paused && self.reaches_log(host);
             if !dead && answers && !self.is_less_connected(host, incarnation) {
                 self.detector.silent_since.remove(&incarnation);
@@ -79,9 +79,8 @@ impl Simulation {
         let mine = (cut(host), incarnation);
         let others = (0..self.hosts.len())
             .filter(|other| self.network.is_cut(host, *other) && self.reaches_log(*other));
-        let mut running = others.filter_map(|other| {
-            Some((cut(other), self.hosts[other].process.as_ref()?.incarnation))
-        });
+        let mut running =
+            others.filter_map(|other| Some((cut(other), self.hosts[other].incarnation()?)));
         running.any(|theirs| mine > theirs)
     }
 
@@ -94,9 +93,7 @@ impl Simulation {
 
     /// Removes a running process by mistake.
     pub(super) fn remove_wrongly(&mut self, host: usize) -> Result<(), Violation> {
-        let Some(incarnation) =
-            self.hosts[host].process.as_ref().map(|process| process.incarnation)
-        else {
+        let Some(incarnation) = self.hosts[host].incarnation() else {
             return Ok(());
         };
         if self.phase == Phase::Storm

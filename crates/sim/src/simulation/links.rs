@@ -131,11 +131,9 @@ impl Simulation {
             return Ok(());
         }
         let generation = view.generation + 1;
-        if self.decide(&MembershipCommand::Recover { generation, survivors })?
-            && self.log.newest.view.members.len() > 1
-        {
-            self.coverage.hit(CoveragePoint::SurvivorsTogether);
-        }
+        let is_recovered = self.decide(&MembershipCommand::Recover { generation, survivors })?;
+        let are_several = self.log.newest.view.members.len() > 1;
+        self.coverage.hit_if(is_recovered && are_several, CoveragePoint::SurvivorsTogether);
         Ok(())
     }
 
@@ -185,11 +183,8 @@ impl Simulation {
         self.fail_requests_of(host);
         for other in 0..self.hosts.len() {
             let pair = self.pair(host, other);
-            if self.connected[pair] {
-                self.connected[pair] = false;
-                if noticed {
-                    self.link_down(other, host)?;
-                }
+            if std::mem::take(&mut self.connected[pair]) && noticed {
+                self.link_down(other, host)?;
             }
         }
         Ok(())
@@ -220,18 +215,11 @@ impl Simulation {
         let Some(process) = &self.hosts[host].process else { return };
         let joiner = process.node.sync_pending() > 0 && !process.removed;
         let drained = process.draining.is_some() && process.node.store().is_vacant();
-        let stages: Vec<Stage> =
-            self.requests.values().filter(|r| r.host == host).map(|r| r.stage).collect();
-        for (met, point) in [
-            (joiner, CoveragePoint::JoinerCrashed),
-            (drained, CoveragePoint::Drained),
-            (stages.contains(&Stage::Creating), CoveragePoint::RotateCrashCreating),
-            (stages.contains(&Stage::Ending), CoveragePoint::RotateCrashEnding),
-        ] {
-            if met {
-                self.coverage.hit(point);
-            }
-        }
+        let has = |stage| self.requests.values().any(|r| r.host == host && r.stage == stage);
+        self.coverage.hit_if(joiner, CoveragePoint::JoinerCrashed);
+        self.coverage.hit_if(drained, CoveragePoint::Drained);
+        self.coverage.hit_if(has(Stage::Creating), CoveragePoint::RotateCrashCreating);
+        self.coverage.hit_if(has(Stage::Ending), CoveragePoint::RotateCrashEnding);
     }
 
     pub(super) fn note_counters(&mut self, host: usize) {
@@ -283,14 +271,13 @@ impl Simulation {
     fn link_up(&mut self, host: usize, peer: usize) -> Result<(), Violation> {
         let now = self.hosts[host].now(self.now_us);
         let name = self.hosts[peer].name.clone();
-        let Some(incarnation) =
-            self.hosts[peer].process.as_ref().map(|process| process.incarnation)
-        else {
+        let Some(incarnation) = self.hosts[peer].incarnation() else {
             return Ok(());
         };
         let Some(process) = &mut self.hosts[host].process else { return Ok(()) };
-        if process.view.is_fixed() && process.view.started(&name, incarnation) {
-            process.node.handle_view(process.view.clone(), now);
+        let mut view = process.node.view().clone();
+        if view.is_fixed() && view.started(&name, incarnation) {
+            process.node.handle_view(view, now);
         }
         process.liveness.handle_up(&name, incarnation, now);
         self.settle(host)

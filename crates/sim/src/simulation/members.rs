@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use protocol::limits::TICK_MS;
-use protocol::{Member, MembershipCommand};
+use protocol::{Layout, Member, MembershipCommand, View};
 use session::Incarnation;
 
 use super::log::{self, CommittedView};
@@ -40,7 +40,7 @@ impl Simulation {
         if !self.reaches_log(host) {
             return;
         }
-        let lossy = self.phase == Phase::Storm && self.kinds.contains(&FaultKind::LostDecisions);
+        let lossy = self.phase == Phase::Storm && self.has(FaultKind::LostDecisions);
         let times = match self.rng.u8(0..10) {
             0..4 if lossy => 0,
             4..6 if lossy => 2,
@@ -111,26 +111,20 @@ impl Simulation {
     /// A peer of this host has a later view: the host requests one at least as new from any
     /// connected peer.
     pub(super) fn pull(&mut self, host: usize, generation: u64, epoch: u64) {
-        let mut sources = Vec::new();
-        for other in 0..self.hosts.len() {
-            let Some(process) = &self.hosts[other].process else { continue };
-            let view = process.node.view();
-            let has_view = (view.generation, view.epoch) >= (generation, epoch);
-            if has_view && !self.hosts[other].paused && self.is_connected(host, other) {
-                sources.push(other);
-            }
-        }
-        if sources.is_empty() {
+        let source = |other: usize| {
+            let is_available = !self.hosts[other].paused && self.is_connected(host, other);
+            let agreed = self.adopted(other).filter(|_| is_available)?;
+            ((agreed.view.generation, agreed.view.epoch) >= (generation, epoch))
+                .then(|| Rc::clone(agreed))
+        };
+        let mut views: Vec<_> = (0..self.hosts.len()).filter_map(source).collect();
+        if views.is_empty() {
             return;
         }
-        let other = sources[self.rng.usize(0..sources.len())];
-        let Some(process) = &self.hosts[other].process else { return };
-        let (generation, epoch) = (process.node.view().generation, process.node.view().epoch);
-        if let Some(agreed) = self.log.view(generation, epoch).map(Rc::clone) {
-            let max_us = if self.is_late(host) { 4_000_000 } else { 20_000 };
-            let in_us = self.rng.u64(2_000..max_us);
-            self.schedule_arrival(in_us, host, Arrival::View(agreed));
-        }
+        let agreed = views.swap_remove(self.rng.usize(0..views.len()));
+        let max_us = if self.is_late(host) { 4_000_000 } else { 20_000 };
+        let in_us = self.rng.u64(2_000..max_us);
+        self.schedule_arrival(in_us, host, Arrival::View(agreed));
     }
 
     // --- the log ---
@@ -147,72 +141,48 @@ impl Simulation {
         }
         let before = Rc::clone(&self.log.newest);
         let gap = self.rng.u64(0..3);
-        match self.log.decide(gap, command) {
+        let agreed = match self.log.decide(gap, command) {
+            Ok(agreed) => agreed,
             Err(refused) => {
                 self.trace(|_| format!("{command:?} refused: {refused}"));
-                Ok(false)
+                return Ok(false);
             }
-            Ok(agreed) => {
-                self.trace(|_| format!("{command:?} yields {}", describe_view(&agreed)));
-                if let MembershipCommand::Remove { accept_loss: true, .. } = command
-                    && agreed.view.losses != before.view.losses
-                {
-                    self.coverage.hit(CoveragePoint::RemovedWithLoss);
-                }
-                if let MembershipCommand::Join { .. } = command
-                    && agreed.view.losses != before.view.losses
-                {
-                    self.coverage.hit(CoveragePoint::LastAuthoritativeCrashed);
-                }
-                if let Some(slot) = self.log.unnoticed_loss() {
-                    let detail = format!(
-                        "{slot:?} has no authoritative owner, and the view records no loss"
-                    );
-                    return Err(Violation::new("V8", detail));
-                }
-                self.note_decided(&before, &agreed)?;
-                self.announce(&agreed);
-                Ok(true)
-            }
+        };
+        self.trace(|_| format!("{command:?} yields {}", describe_view(&agreed)));
+        let has_lost = agreed.view.losses != before.view.losses;
+        let is_forced = matches!(command, MembershipCommand::Remove { accept_loss: true, .. });
+        let is_join = matches!(command, MembershipCommand::Join { .. });
+        self.coverage.hit_if(has_lost && is_forced, CoveragePoint::RemovedWithLoss);
+        self.coverage.hit_if(has_lost && is_join, CoveragePoint::LastAuthoritativeCrashed);
+        if let Some(slot) = self.log.unnoticed_loss() {
+            let detail =
+                format!("{slot:?} has no authoritative owner, and the view records no loss");
+            return Err(Violation::new("V8", detail));
         }
+        self.note_decided(&before, &agreed);
+        self.announce(&agreed);
+        Ok(true)
     }
 
     /// Tells the oracle about a new view.
-    fn note_decided(
-        &mut self,
-        before: &CommittedView,
-        agreed: &CommittedView,
-    ) -> Result<(), Violation> {
-        if agreed.view.layouts.len() > 2 {
-            self.coverage.hit(CoveragePoint::ThreeLayouts);
-        }
-        if agreed.view.generation > before.view.generation && before.view.generation > 0 {
-            self.coverage.hit(CoveragePoint::GenerationChange);
-        }
-        let gone = before.view.members.iter().filter_map(|member| member.incarnation);
-        let gone: Vec<Incarnation> =
-            gone.filter(|incarnation| !agreed.view.contains(*incarnation)).collect();
-        for host in 0..self.hosts.len() {
-            let removed = self.hosts[host]
-                .process
-                .as_ref()
-                .is_some_and(|p| gone.contains(&p.incarnation) && !p.removed);
-            if removed {
+    fn note_decided(&mut self, before: &CommittedView, agreed: &CommittedView) {
+        let is_recovery = (1..agreed.view.generation).contains(&before.view.generation);
+        self.coverage.hit_if(is_recovery, CoveragePoint::GenerationChange);
+        self.coverage.hit_if(agreed.view.layouts.len() > 2, CoveragePoint::ThreeLayouts);
+        for process in self.hosts.iter_mut().filter_map(|host| host.process.as_mut()) {
+            let is_gone = before.view.contains(process.incarnation)
+                && !agreed.view.contains(process.incarnation);
+            if is_gone && !process.removed {
                 // From here on, acknowledgements and copies are recounted.
                 self.oracle.crashes += 1;
-                if let Some(process) = &mut self.hosts[host].process {
-                    process.removed = true;
-                    if process.draining.is_none() {
-                        self.coverage.hit(CoveragePoint::RunningRemoved);
-                    }
-                }
+                process.removed = true;
+                self.coverage.hit_if(process.draining.is_none(), CoveragePoint::RunningRemoved);
             }
         }
         let newest = |agreed: &CommittedView| agreed.view.layouts.last().map(|layout| layout.epoch);
         if newest(agreed) != newest(before) {
             self.cap_acknowledged(agreed);
         }
-        Ok(())
     }
 
     /// Sends the view to every host, with its own delay.
@@ -254,9 +224,7 @@ impl Simulation {
         if number <= (view.generation, view.epoch) {
             return Ok(());
         }
-        if process.node.waiting().1 > 0 {
-            self.coverage.hit(CoveragePoint::SealDuringWrite);
-        }
+        self.coverage.hit_if(process.node.waiting().1 > 0, CoveragePoint::SealDuringWrite);
         self.note_sealed(host, agreed);
         let Some(process) = &mut self.hosts[host].process else { return Ok(()) };
         process.node.handle_view(agreed.view.clone(), now);
@@ -327,30 +295,15 @@ impl Simulation {
 }
 
 fn describe_view(agreed: &CommittedView) -> String {
-    let view = &agreed.view;
-    let members: Vec<String> = view
-        .members
-        .iter()
-        .map(|m| format!("{}={}{}", m.name, number(m), if m.leaving { "-" } else { "" }))
-        .collect();
-    let layouts: Vec<String> = view
-        .layouts
-        .iter()
-        .map(|l| {
-            let owners: Vec<String> = l.members.iter().map(|m| format!("{}", number(m))).collect();
-            format!("@{} of {}", l.epoch, owners.join(","))
-        })
-        .collect();
-    format!(
-        "view {}.{} [{}] layouts [{}] {} losses",
-        view.generation,
-        view.epoch,
-        members.join(" "),
-        layouts.join("; "),
-        view.losses.len()
-    )
-}
-
-fn number(member: &protocol::Member) -> u64 {
-    member.incarnation.map_or(0, |incarnation| incarnation.0)
+    let View { generation, epoch, members, layouts, losses, .. } = &agreed.view;
+    let number = |member: &Member| member.incarnation.map_or(0, |incarnation| incarnation.0);
+    let member =
+        |m: &Member| format!("{}={}{}", m.name, number(m), if m.leaving { "-" } else { "" });
+    let layout = |layout: &Layout| {
+        let owners: Vec<String> = layout.members.iter().map(|m| number(m).to_string()).collect();
+        format!("@{} of {}", layout.epoch, owners.join(","))
+    };
+    let members = members.iter().map(member).collect::<Vec<_>>().join(" ");
+    let layouts = layouts.iter().map(layout).collect::<Vec<_>>().join("; ");
+    format!("view {generation}.{epoch} [{members}] layouts [{layouts}] {} losses", losses.len())
 }
