@@ -3,14 +3,14 @@
 use sim::explore::{Bounds, Explored, Plan, explore};
 
 fn explored(plan: &Plan, depth: usize) -> Explored {
-    explore(plan, Bounds { depth, convergence_sample: 50 }, &mut |_| true)
+    explore(plan, Bounds { depth, convergence_sample: 50 }, &|| true)
 }
 
 /// Three events in any order violate no invariant, in any plan.
 #[test]
 fn three_events_in_any_order_break_nothing() {
     for nodes in [2, 3] {
-        for plan in Plan::all(nodes).into_iter().chain(Plan::deep(nodes)) {
+        for plan in Plan::all(nodes) {
             let explored = explored(&plan, 3);
             let found = explored.found.map(|found| (found.violation, found.trace.join("\n")));
             assert!(found.is_none(), "{} of {nodes} nodes: {found:?}", plan.name);

@@ -40,7 +40,7 @@ fn main() -> ExitCode {
         if arguments.nodes.is_some_and(|only| usize::from(only) != nodes) {
             continue;
         }
-        for plan in Plan::all(nodes).into_iter().chain(Plan::deep(nodes)) {
+        for plan in Plan::all(nodes) {
             if arguments.only.as_ref().is_some_and(|only| *only != plan.name) {
                 continue;
             }
@@ -55,9 +55,9 @@ fn main() -> ExitCode {
 fn run_plan(plan: &Plan, arguments: &Arguments) -> bool {
     let began = Instant::now();
     let depth = arguments.depth.unwrap_or(plan.depth);
-    let bounds = Bounds { depth, ..Bounds::default() };
-    let mut keep_going = |_| began.elapsed().as_secs() < arguments.seconds;
-    let explored = explore(plan, bounds, &mut keep_going);
+    let bounds = Bounds { depth, convergence_sample: 1_000 };
+    let keep_going = || began.elapsed().as_secs() < arguments.seconds;
+    let explored = explore(plan, bounds, &keep_going);
     let seconds = began.elapsed().as_secs_f64();
     let (name, nodes, states) = (plan.name, plan.hosts, explored.states());
     let end = if explored.complete { "" } else { " (time limit reached)" };

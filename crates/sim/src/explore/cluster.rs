@@ -21,7 +21,7 @@ pub(super) const KEY: SessionKey = SessionKey([0; SessionKey::BYTES]);
 /// Time at the start.
 pub(super) const BEGIN: Time = Time(1_800_000_000_000);
 
-/// Ticket of the commit that creates the session before the exploration begins.
+/// Ticket of the commit that creates the session before the exploration begins. It names no write.
 pub(super) const SETUP_TICKET: Ticket = Ticket(1_000);
 
 /// Ticket of read requests.
@@ -113,18 +113,9 @@ impl Cluster {
 
     /// A hash of everything that influences the future.
     pub(super) fn fingerprint(&self) -> u128 {
-        let hosts: Vec<_> = self
-            .hosts
-            .iter()
-            .map(|host| {
-                let process = host.process.as_ref();
-                (
-                    host.starts,
-                    process
-                        .map(|process| (process.incarnation, process.fingerprint, process.adopted)),
-                )
-            })
-            .collect();
+        let process = |p: &Process| (p.incarnation, p.fingerprint, p.adopted);
+        let host = |host: &Host| (host.starts, host.process.as_ref().map(process));
+        let hosts: Vec<_> = self.hosts.iter().map(host).collect();
         let in_flight: Vec<u128> =
             self.in_flight.iter().map(|message| message.fingerprint).collect();
         let log = (&self.log.membership_state, self.log.views.len(), self.log.decided);
@@ -143,9 +134,8 @@ impl Cluster {
 
     /// The host that runs this process.
     pub(super) fn host_of(&self, incarnation: Incarnation) -> Option<usize> {
-        self.hosts
-            .iter()
-            .position(|host| host.process.as_ref().is_some_and(|p| p.incarnation == incarnation))
+        (0..self.hosts.len())
+            .find(|host| self.process(*host).is_some_and(|p| p.incarnation == incarnation))
     }
 
     /// True if that process is a member in the latest view.
@@ -314,7 +304,7 @@ impl Cluster {
     fn handle_event(&mut self, host: usize, event: Event) -> Result<(), Violation> {
         match event {
             Event::Committed(ticket, outcome) => self.committed(host, ticket, outcome),
-            Event::Opened(ticket, opened) => self.opened(host, ticket, &opened),
+            Event::Opened(_, opened) => self.opened(host, &opened),
             Event::Synced(epoch) => {
                 let incarnation = self.process(host).map(|process| process.incarnation);
                 if let Some(incarnation) = incarnation.filter(|_| !self.log.view().is_fixed()) {

@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::{CommitOutcome, Layout, Node, OpenOutcome, Placement, StateRef, Ticket, View};
-use session::{
-    AttributeName, AttributeValue, Incarnation, Session, Timestamp, VersionToken, VersionVector,
-};
+use session::{AttributeName, Incarnation, Session, Timestamp, VersionToken, VersionVector};
 
-use super::cluster::{Cluster, KEY, Process, READ_TICKET, SETUP_TICKET, slot};
+use super::cluster::{Cluster, KEY, Process, READ_TICKET, slot};
 use super::fingerprint::StateHasher;
 use super::plan::SLOTS;
 use crate::Violation;
+use crate::client::name;
+use crate::oracle::{counter, has_write};
 
 /// A write, or the end of the session.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -170,7 +170,7 @@ impl Cluster {
 
     /// Notes the writes that this node has stamped.
     fn observe_stamp(&mut self, host: usize, node: &Node, copy: &Session) -> Result<(), Violation> {
-        let sum = counter(copy);
+        let sum = counter(copy, SUM);
         let incarnation = node.incarnation();
         for (number, write) in self.ledger.writes.iter_mut().enumerate() {
             let here = sum >> number & 1 == 1;
@@ -194,14 +194,12 @@ impl Cluster {
         let covered = |write: &Write| write.stamp.is_some_and(|s| copy.version.covers(s));
         let writes = self.ledger.writes.iter().enumerate().filter(|(_, write)| covered(write));
         let expected: i64 = writes.map(|(number, _)| 1_i64 << number).sum();
-        if counter(copy) != expected {
+        if counter(copy, SUM) != expected {
             let detail =
-                format!("has the sum {}, but its version covers {expected}", counter(copy));
+                format!("has the sum {}, but its version covers {expected}", counter(copy, SUM));
             return Err(Violation::by(host, "I-COV", detail));
         }
-        let has = |number: usize| {
-            register(number as u64).is_ok_and(|name| copy.attributes.contains_key(&name))
-        };
+        let has = |number: usize| copy.attributes.contains_key(&register(number as u64));
         let mut writes = self.ledger.writes.iter().enumerate();
         if let Some((number, _)) = writes.find(|(number, write)| covered(write) != has(*number)) {
             return Err(Violation::by(
@@ -253,9 +251,6 @@ impl Cluster {
         let CommitOutcome::Done(acked) = outcome else { return Ok(()) };
         let others = self.ledger.others;
         let number = usize::try_from(ticket.0).unwrap_or(usize::MAX);
-        if ticket == SETUP_TICKET {
-            return Ok(());
-        }
         let nodes: Vec<Process> = self.processes().cloned().collect();
         let Some(write) = self.ledger.writes.get_mut(number) else { return Ok(()) };
         let got = usize::from(acked.report.got);
@@ -270,8 +265,7 @@ impl Cluster {
             );
             return Err(Violation::by(host, "I-ACK", detail));
         }
-        let incarnation =
-            nodes.iter().find(|p| self.host_of(p.incarnation) == Some(host)).map(|p| p.incarnation);
+        let incarnation = self.process(host).map(|process| process.incarnation);
         let stamped_here =
             self.ledger.writes[number].stamp.map(|stamp| stamp.incarnation.process())
                 == incarnation;
@@ -305,12 +299,7 @@ impl Cluster {
 
     /// Checks the answer to a read request.
     // Rules report-lost-writes (K3), confirm-absence (N1).
-    pub(super) fn opened(
-        &mut self,
-        host: usize,
-        _ticket: Ticket,
-        opened: &OpenOutcome,
-    ) -> Result<(), Violation> {
+    pub(super) fn opened(&mut self, host: usize, opened: &OpenOutcome) -> Result<(), Violation> {
         let Some(read) = self.ledger.read.take() else { return Ok(()) };
         let still_held_by = |since: &BTreeSet<Incarnation>, has: &dyn Fn(&Node) -> bool| {
             self.processes()
@@ -395,11 +384,7 @@ impl Cluster {
             for b in self.processes().filter(|b| b.incarnation != a.incarnation) {
                 let owns = a.node.owners(KEY).contains(&b.incarnation) && b.node.owns(KEY);
                 let is_authoritative = a.node.view().is_fixed() || b.node.is_authoritative_for(KEY);
-                let has = match b.node.store().get(KEY) {
-                    Some(StateRef::Ended(_)) => true,
-                    Some(StateRef::Alive(copy)) => copy.version.covers(own),
-                    None => false,
-                };
+                let has = has_write(b.node.store().get(KEY), |held| held.covers(own));
                 if owns && is_authoritative && !has && !a.node.may_lack(b.incarnation, KEY) {
                     let detail = format!(
                         "{:?} assumes that {:?} has its write",
@@ -432,16 +417,10 @@ impl Cluster {
     }
 }
 
-/// Name of the register that a write sets.
-pub(super) fn register(write: u64) -> Result<AttributeName, session::NameError> {
-    AttributeName::new(format!("w{write}"))
-}
+/// The counter to which write `n` adds 2ⁿ.
+pub(super) const SUM: &str = "sum";
 
-/// Value of the counter in this copy.
-pub(super) fn counter(copy: &Session) -> i64 {
-    let Ok(name) = AttributeName::new("sum") else { return 0 };
-    match copy.content(&name) {
-        AttributeValue::Counter(counter) => counter.value(),
-        AttributeValue::Absent | AttributeValue::Set(_) | AttributeValue::Register(_) => 0,
-    }
+/// Name of the register that a write sets.
+pub(super) fn register(write: u64) -> AttributeName {
+    name(&format!("w{write}"))
 }

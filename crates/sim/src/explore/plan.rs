@@ -20,7 +20,7 @@ pub enum PlannedChange {
 }
 
 /// How often each kind of event may occur. This makes the number of states finite.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct EventBudget {
     /// Writes to the session, at any node.
     pub writes: u8,
@@ -82,18 +82,6 @@ const DEFAULT_BUDGET: EventBudget = EventBudget {
     intervals: 1,
 };
 
-/// The base for plans with few events and a large depth.
-const NO_EVENTS: EventBudget = EventBudget {
-    writes: 0,
-    ends: 0,
-    reads: 0,
-    crashes: 0,
-    drops: 0,
-    duplicates: 0,
-    seconds: 0,
-    intervals: 0,
-};
-
 impl Plan {
     /// All plans for two or three nodes.
     #[must_use]
@@ -129,97 +117,64 @@ impl Plan {
             },
             fixed.clone(),
         ];
-        plans.extend(fixed.changing());
+        let changing = fixed.changing();
+        plans.extend(changing.iter().map(|(_, plan)| plan.clone()));
+        // The same plans with few other events and a larger depth follow a whole transition.
+        let budget = EventBudget { writes: 1, crashes: 1, ..EventBudget::default() };
+        let depth = if nodes > 2 { 8 } else { 11 };
+        plans.extend(changing.map(|(name, plan)| Self { name, budget, depth, ..plan }));
         plans
     }
 
-    /// The plans in which members or copies change; otherwise like this one.
-    fn changing(&self) -> Vec<Self> {
-        let nodes = self.hosts;
-        let all: Vec<usize> = (0..nodes).collect();
-        let node_count = u16::try_from(nodes).unwrap_or(u16::MAX);
-        let agreed = Self {
-            fixed: false,
-            budget: EventBudget { reads: 1, duplicates: 0, drops: 1, ..DEFAULT_BUDGET },
-            depth: if nodes > 2 { 6 } else { 8 },
-            ..self.clone()
-        };
-        let initial = all[1..].to_vec();
-        let plan = |name, about, members: &[usize], copies, commands: &[PlannedChange]| Self {
+    /// The plans in which members or copies change, otherwise like this one. Each comes with the name
+    /// of its deep variant.
+    fn changing(&self) -> [(&'static str, Self); 5] {
+        use PlannedChange::{Drain, Join, Remove, Resize};
+        let (all, others) = (&self.members[..], &self.members[1..]);
+        let (two, all_but_one) = (crate::copies(2), crate::copies(others.len() as u16));
+        let plan = |name, members: &[usize], copies, commands: &[PlannedChange], about| Self {
             name,
             about,
+            fixed: false,
             members: members.to_vec(),
             copies,
             commands: commands.to_vec(),
-            ..agreed.clone()
+            budget: EventBudget { reads: 1, duplicates: 0, drops: 1, ..DEFAULT_BUDGET },
+            ..self.clone()
         };
-        vec![
-            plan(
-                "join",
-                "a node joins, all are owners",
-                &initial,
-                Copies::All,
-                &[PlannedChange::Join(0)],
-            ),
-            plan(
-                "move",
-                "a node joins and replaces an owner",
-                &initial,
-                crate::copies(node_count - 1),
-                &[PlannedChange::Join(0)],
-            ),
-            plan(
-                "drain",
-                "the first owner is drained, then removed",
-                &all,
-                crate::copies(node_count - 1),
-                &[PlannedChange::Drain(0), PlannedChange::Remove(0)],
-            ),
-            plan(
-                "resize",
-                "two copies, then one, then two again",
-                &all,
-                crate::copies(2),
-                &[PlannedChange::Resize(1), PlannedChange::Resize(2)],
-            ),
-            plan(
-                "remove",
-                "the first owner is removed",
-                &all,
-                crate::copies(2),
-                &[PlannedChange::Remove(0)],
-            ),
+        let join = plan("join", others, Copies::All, &[Join(0)], "a node joins, all are owners");
+        let moved =
+            plan("move", others, all_but_one, &[Join(0)], "a node joins and replaces an owner");
+        let drain = plan(
+            "drain",
+            all,
+            all_but_one,
+            &[Drain(0), Remove(0)],
+            "the first owner is drained, then removed",
+        );
+        let resize = plan(
+            "resize",
+            all,
+            two,
+            &[Resize(1), Resize(2)],
+            "two copies, then one, then two again",
+        );
+        let remove = plan("remove", all, two, &[Remove(0)], "the first owner is removed");
+        [
+            ("join-far", join),
+            ("move-far", moved),
+            ("drain-far", drain),
+            ("resize-far", resize),
+            ("remove-far", remove),
         ]
-    }
-
-    /// The same plans with few other events and a larger depth: they follow a whole transition.
-    #[must_use]
-    pub fn deep(nodes: usize) -> Vec<Self> {
-        let deep = |name, plan: Self| Self {
-            name,
-            budget: EventBudget { writes: 1, crashes: 1, ..NO_EVENTS },
-            depth: if nodes > 2 { 8 } else { 11 },
-            ..plan
-        };
-        let of = |name| Self::all(nodes).into_iter().find(|plan| plan.name == name);
-        let pairs = [
-            ("join-far", "join"),
-            ("move-far", "move"),
-            ("drain-far", "drain"),
-            ("resize-far", "resize"),
-            ("remove-far", "remove"),
-        ];
-        pairs.into_iter().filter_map(|(name, base)| Some(deep(name, of(base)?))).collect()
     }
 
     /// Plans that detect a disabled rule: few events and a large depth.
     #[must_use]
     pub fn targeted() -> Vec<Self> {
-        let writes = |writes| EventBudget { writes, ..NO_EVENTS };
-        let targeted = |nodes, base, budget, depth| {
-            let plan = Self::all(nodes).into_iter().find(|plan| plan.name == base)?;
-            Some(Self { budget, depth, ..plan })
-        };
+        let writes = |writes| EventBudget { writes, ..EventBudget::default() };
+        let targeted =
+            |nodes, base, budget, depth| Some(Self { budget, depth, ..Self::named(base, nodes)? });
         let plans = [
             targeted(
                 2,
@@ -245,8 +200,7 @@ impl Plan {
     /// Finds a plan by name.
     #[must_use]
     pub fn named(name: &str, nodes: usize) -> Option<Self> {
-        let plans = Self::all(nodes).into_iter().chain(Self::deep(nodes));
-        plans.into_iter().find(|plan| plan.name == name)
+        Self::all(nodes).into_iter().find(|plan| plan.name == name)
     }
 }
 

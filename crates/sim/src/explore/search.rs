@@ -17,12 +17,6 @@ pub struct Bounds {
     pub convergence_sample: u128,
 }
 
-impl Default for Bounds {
-    fn default() -> Self {
-        Self { depth: 6, convergence_sample: 1_000 }
-    }
-}
-
 /// A violation, and how to reach it.
 #[derive(Clone, Debug)]
 pub struct Counterexample {
@@ -72,10 +66,9 @@ struct Search<'a> {
     explored: Explored,
 }
 
-/// Explores a plan. `keep_going` is called from time to time with the number of states so far; it
-/// returns false when time is up.
+/// Explores a plan. `keep_going` is called from time to time; it returns false when time is up.
 #[must_use]
-pub fn explore(plan: &Plan, bounds: Bounds, keep_going: &mut dyn FnMut(usize) -> bool) -> Explored {
+pub fn explore(plan: &Plan, bounds: Bounds, keep_going: &dyn Fn() -> bool) -> Explored {
     let begin = match Cluster::begin(plan) {
         Ok(begin) => begin,
         Err(violation) => {
@@ -92,13 +85,13 @@ pub fn explore(plan: &Plan, bounds: Bounds, keep_going: &mut dyn FnMut(usize) ->
 }
 
 impl Search<'_> {
-    fn run(mut self, keep_going: &mut dyn FnMut(usize) -> bool) -> Explored {
+    fn run(mut self, keep_going: &dyn Fn() -> bool) -> Explored {
         let mut frontier = vec![None];
         for depth in 1..=self.bounds.depth {
             let mut next = Vec::new();
             self.explored.levels.push(0);
             for (number, path) in frontier.into_iter().enumerate() {
-                let time_left = number % 64 != 0 || keep_going(self.seen.len());
+                let time_left = number % 64 != 0 || keep_going();
                 if !time_left {
                     return self.explored;
                 }

@@ -1,12 +1,14 @@
 //! The events: which are possible, and what they do.
 
-use protocol::{Commit, Lifecycle, Message, Node, StateRef};
-use session::{AttributeName, Edit, EncodedValue, EndReason, SessionHeader, Time, VersionVector};
+use protocol::{Ack, Commit, Lifecycle, Message, Node, StateRef, Ticket};
+use session::{Edit, EndReason, SessionHeader, Time};
 
 use super::cluster::{Cluster, KEY, READ_TICKET, SETUP_TICKET};
-use super::ledger::{counter, register};
+use super::ledger::{SUM, register};
 use super::plan::Plan;
 use crate::Violation;
+use crate::client::name;
+use crate::oracle::counter;
 
 /// Slightly more than the retransmission delay and the acknowledgement timeout.
 const SECOND_MS: u64 = 1_100;
@@ -20,18 +22,18 @@ const TIME_LIMIT_MS: u64 = 2_000;
 /// An event. Hosts and messages are given by index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    Write(u8),
-    End(u8),
-    Read(u8),
-    Deliver(u8),
-    Drop(u8),
-    Duplicate(u8),
-    Crash(u8),
-    Start(u8),
+    Write(usize),
+    End(usize),
+    Read(usize),
+    Deliver(usize),
+    Drop(usize),
+    Duplicate(usize),
+    Crash(usize),
+    Start(usize),
     Decide,
-    Adopt(u8),
-    AdoptLatest(u8),
-    Tick(u8),
+    Adopt(usize),
+    AdoptLatest(usize),
+    Tick(usize),
     Second,
     Interval,
 }
@@ -41,17 +43,13 @@ impl Cluster {
     pub(super) fn steps(&self, plan: &Plan) -> Vec<Step> {
         let budget = self.budget;
         let mut steps = Vec::new();
-        for number in 0..self.in_flight.len() {
-            if !self.is_repeated(number) {
-                let message = narrow(number);
-                steps.push(Step::Deliver(message));
-                steps.extend((budget.drops > 0).then_some(Step::Drop(message)));
-                let is_allowed = budget.duplicates > 0 && self.in_flight.len() < plan.in_flight_max;
-                steps.extend(is_allowed.then_some(Step::Duplicate(message)));
-            }
+        for message in (0..self.in_flight.len()).filter(|message| !self.is_repeated(*message)) {
+            steps.push(Step::Deliver(message));
+            steps.extend((budget.drops > 0).then_some(Step::Drop(message)));
+            let is_allowed = budget.duplicates > 0 && self.in_flight.len() < plan.in_flight_max;
+            steps.extend(is_allowed.then_some(Step::Duplicate(message)));
         }
-        for (number, state) in self.hosts.iter().enumerate() {
-            let host = narrow(number);
+        for (host, state) in self.hosts.iter().enumerate() {
             let Some(process) = &state.process else {
                 let may_start = state.starts > 0;
                 steps.extend(may_start.then_some(Step::Start(host)));
@@ -86,39 +84,40 @@ impl Cluster {
         match step {
             Step::Write(host) => {
                 self.budget.writes -= 1;
-                self.write(plan, usize::from(host))
+                self.write(plan, host)
             }
             Step::End(host) => {
                 self.budget.ends -= 1;
-                self.end(plan, usize::from(host))
+                let (ticket, end) = (self.begin_write(true), Lifecycle::End(EndReason::Logout));
+                self.commit(host, ticket, Some(end), Vec::new(), plan.level)
             }
             Step::Read(host) => {
                 self.budget.reads -= 1;
                 let token = self.begin_read();
-                self.drive(usize::from(host), |node, now| {
+                self.drive(host, |node, now| {
                     node.open(READ_TICKET, KEY, Some(token), now.plus(TIME_LIMIT_MS), now);
                 })
             }
-            Step::Deliver(message) => self.deliver(usize::from(message)),
+            Step::Deliver(message) => self.deliver(message),
             Step::Drop(message) => {
                 self.budget.drops -= 1;
-                self.in_flight.remove(usize::from(message));
+                self.in_flight.remove(message);
                 Ok(())
             }
             Step::Duplicate(message) => {
                 self.budget.duplicates -= 1;
-                self.duplicate(usize::from(message));
+                self.duplicate(message);
                 Ok(())
             }
             Step::Crash(host) => {
                 self.budget.crashes -= 1;
-                self.crash(usize::from(host))
+                self.crash(host)
             }
-            Step::Start(host) => self.start(plan, usize::from(host)),
+            Step::Start(host) => self.start(plan, host),
             Step::Decide => self.decide(plan),
-            Step::Adopt(host) => self.adopt(usize::from(host), false),
-            Step::AdoptLatest(host) => self.adopt(usize::from(host), true),
-            Step::Tick(host) => self.drive(usize::from(host), Node::handle_tick),
+            Step::Adopt(host) => self.adopt(host, false),
+            Step::AdoptLatest(host) => self.adopt(host, true),
+            Step::Tick(host) => self.drive(host, Node::handle_tick),
             Step::Second => {
                 self.budget.seconds -= 1;
                 self.advance(SECOND_MS)
@@ -132,31 +131,26 @@ impl Cluster {
 
     /// Write `n` adds 2ⁿ to the counter and sets its own register.
     fn write(&mut self, plan: &Plan, host: usize) -> Result<(), Violation> {
-        let ticket = self.begin_write(false);
-        let number = ticket.0;
-        let first = number == 0 && !plan.created;
-        let (Ok(sum), Ok(own)) = (AttributeName::new("sum"), register(ticket.0)) else {
-            return Ok(());
-        };
+        let ticket @ Ticket(number) = self.begin_write(false);
         let edits =
-            vec![Edit::Add(sum, 1 << number), Edit::SetRegister(own, EncodedValue::from(""))];
-        let level = plan.level;
-        self.drive(host, |node, now| {
-            let lifecycle =
-                if first { Lifecycle::Create(header(node, now)) } else { Lifecycle::Keep };
-            let context = node.store().version(KEY);
-            let commit = Commit { key: KEY, lifecycle, context, edits, level };
-            node.commit(ticket, commit, now.plus(TIME_LIMIT_MS), now);
-        })
+            vec![Edit::Add(name(SUM), 1 << number), Edit::SetRegister(register(number), "".into())];
+        let lifecycle = (number > 0 || plan.created).then_some(Lifecycle::Keep);
+        self.commit(host, ticket, lifecycle, edits, plan.level)
     }
 
-    fn end(&mut self, plan: &Plan, host: usize) -> Result<(), Violation> {
-        let ticket = self.begin_write(true);
-        let level = plan.level;
+    /// Commits at the version that the host has. Without a lifecycle, it creates the session.
+    fn commit(
+        &mut self,
+        host: usize,
+        ticket: Ticket,
+        lifecycle: Option<Lifecycle>,
+        edits: Vec<Edit>,
+        level: Ack,
+    ) -> Result<(), Violation> {
         self.drive(host, |node, now| {
-            let context = node.store().version(KEY);
-            let lifecycle = Lifecycle::End(EndReason::Logout);
-            let commit = Commit { key: KEY, lifecycle, context, edits: Vec::new(), level };
+            let lifecycle = lifecycle.unwrap_or_else(|| Lifecycle::Create(header(node, now)));
+            let commit =
+                Commit { key: KEY, lifecycle, context: node.store().version(KEY), edits, level };
             node.commit(ticket, commit, now.plus(TIME_LIMIT_MS), now);
         })
     }
@@ -174,12 +168,7 @@ impl Cluster {
                 cluster.process(*host).is_some_and(|process| process.node.is_authoritative_for(KEY))
             };
             let host = plan.members.iter().copied().find(is_authoritative).unwrap_or(0);
-            cluster.drive(host, |node, now| {
-                let lifecycle = Lifecycle::Create(header(node, now));
-                let (context, level) = (VersionVector::new(), protocol::Ack::All);
-                let commit = Commit { key: KEY, lifecycle, context, edits: Vec::new(), level };
-                node.commit(SETUP_TICKET, commit, now.plus(TIME_LIMIT_MS), now);
-            })?;
+            cluster.commit(host, SETUP_TICKET, None, Vec::new(), Ack::All)?;
             cluster.settle(240)?;
             let version = cluster.process(host).map(|p| p.node.store().version(KEY));
             cluster.ledger.set_initial(version.unwrap_or_default());
@@ -212,7 +201,7 @@ impl Cluster {
 
     /// Describes an event in the state before it.
     pub(super) fn describe(&self, plan: &Plan, step: Step) -> String {
-        let node = |host: u8| format!("n{}", host + 1);
+        let node = |host: usize| format!("n{}", host + 1);
         match step {
             Step::Write(host) => {
                 format!("{} is asked to write w{}", node(host), self.ledger.writes.len())
@@ -233,8 +222,8 @@ impl Cluster {
         }
     }
 
-    fn describe_message(&self, message: u8) -> String {
-        let envelope = &self.in_flight[usize::from(message)].envelope;
+    fn describe_message(&self, message: usize) -> String {
+        let envelope = &self.in_flight[message].envelope;
         let name = |incarnation| {
             self.host_of(incarnation)
                 .map_or_else(|| format!("{incarnation:?}"), |h| format!("n{}", h + 1))
@@ -264,7 +253,7 @@ impl Cluster {
             let holds = match node.store().get(KEY) {
                 None => "-".to_owned(),
                 Some(StateRef::Ended(_)) => "ended".to_owned(),
-                Some(StateRef::Alive(copy)) => self.writes_in(counter(copy)),
+                Some(StateRef::Alive(copy)) => self.writes_in(counter(copy, SUM)),
             };
             let view = node.view();
             let role = match (node.owns(KEY), node.is_authoritative_for(KEY)) {
@@ -288,9 +277,4 @@ impl Cluster {
 fn header(node: &mut Node, now: Time) -> SessionHeader {
     let created = node.next_timestamp(now);
     SessionHeader { created, hard_deadline: now.plus(80_000_000), idle_ms: 40_000_000, user: None }
-}
-
-/// Host and message indices are small.
-fn narrow(number: usize) -> u8 {
-    u8::try_from(number).unwrap_or(u8::MAX)
 }
