@@ -10,7 +10,7 @@ use protocol::{
 use session::{Edit, EndReason, Incarnation, SessionKey, VersionToken, VersionVector};
 
 use super::support::membership::{copies, few_shards};
-use super::support::{Net, bytes, key_in, name};
+use super::support::{Net, REQUEST_MS, bytes, key_in, name};
 
 /// Messages in flight. Beyond the limit, the oldest are lost.
 const IN_FLIGHT_MAX: usize = 128;
@@ -37,14 +37,9 @@ pub struct FuzzedCluster<'a> {
 impl<'a> FuzzedCluster<'a> {
     /// Two nodes under a fixed view that have just started.
     pub fn fixed(input: &'a [u8]) -> Self {
-        let mut cluster = Self {
-            net: Net::down(2, small),
-            is_agreed: false,
-            input,
-            sessions: 128,
-            created: BTreeSet::new(),
-        };
-        cluster.cut(true);
+        let (net, created) = (Net::down(2, small), BTreeSet::new());
+        let mut cluster = Self { net, is_agreed: false, input, sessions: 128, created };
+        cluster.cut_all();
         (0..2).for_each(|host| cluster.join(host, false));
         cluster
     }
@@ -59,14 +54,12 @@ impl<'a> FuzzedCluster<'a> {
         net.hold_views();
         net.log.clear();
         let mut cluster = Self { net, is_agreed: true, input, sessions: 2, created: keys.into() };
-        cluster.cut(true);
+        cluster.cut_all();
         cluster
     }
 
-    fn cut(&mut self, is_cut: bool) {
-        for (a, b) in [(0, 1), (0, 2), (1, 2)] {
-            if is_cut { self.net.cut(a, b) } else { self.net.reconnect(a, b) }
-        }
+    fn cut_all(&mut self) {
+        (0..self.net.hosts.len()).for_each(|host| self.net.isolate(host));
     }
 
     // --- the input ---
@@ -244,7 +237,7 @@ impl<'a> FuzzedCluster<'a> {
     /// For a while all messages arrive. If `delivers_views`, the nodes also report and get all
     /// views.
     fn run_connected(&mut self, ms: u64, delivers_views: bool) {
-        self.cut(false);
+        self.net.reconnect();
         if delivers_views {
             self.net.release_views();
         }
@@ -252,7 +245,7 @@ impl<'a> FuzzedCluster<'a> {
         self.net.run_ms(ms);
         self.net.hold_views();
         self.net.log.clear();
-        self.cut(true);
+        self.cut_all();
     }
 
     fn deliver_all(&mut self) {
@@ -315,7 +308,7 @@ impl<'a> FuzzedCluster<'a> {
                 version: self.net.version(seen_at, key),
                 may_expire: self.net.now.plus(60_000),
             });
-            self.net.ask_open(target, key, token);
+            self.net.ask_open_within(target, key, token, REQUEST_MS);
         }
     }
 
@@ -327,8 +320,7 @@ impl<'a> FuzzedCluster<'a> {
 
     fn drive(&mut self, host: usize, act: impl FnOnce(&mut Node)) {
         if self.net.runs(host) {
-            act(self.net.node_mut(host));
-            self.net.drain(host);
+            self.net.drive(host, act);
         }
     }
 
@@ -373,7 +365,7 @@ impl<'a> FuzzedCluster<'a> {
         if self.is_agreed {
             self.settle_members();
         }
-        self.cut(false);
+        self.net.reconnect();
         for host in 0..self.net.hosts.len() {
             self.drive(host, |node| node.handle_clock(ClockState::Right));
             (0..self.net.hosts.len()).for_each(|peer| self.set_host_reachable(host, peer, true));

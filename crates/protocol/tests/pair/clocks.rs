@@ -1,9 +1,9 @@
 //! Nodes with wrong clocks: by a minute, or by more than the idle timeout.
 
 use protocol::{ClockState, Message, Node, OpenOutcome};
-use session::{Edit, Time, VersionToken};
+use session::Edit;
 
-use crate::support::{IDLE_MS, LIFE_MS, Net, REQUEST_MS, key, name, set};
+use crate::support::{IDLE_MS, LIFE_MS, Net, REQUEST_MS, is_forward, key, name, set};
 
 const MINUTE_MS: u64 = 60_000;
 
@@ -87,16 +87,12 @@ fn a_wrong_clock_purges_no_session() {
 #[test]
 fn a_login_that_every_owner_would_refuse_fails_at_once() {
     let mut net = Net::synced(2);
-    let stamp = |net: &mut Net, ahead_ms| {
-        let now = Time(net.now.0 + ahead_ms);
-        net.node_mut(1).next_timestamp(now)
-    };
-    stamp(&mut net, MINUTE_MS);
+    let ahead = net.now.plus(MINUTE_MS);
+    net.node_mut(1).next_timestamp(ahead);
     net.node_mut(1).handle_clock(ClockState::Wrong { cluster_ahead_ms: 0 });
     let begin = net.now;
     let creation = net.creation(1, key(1), vec![set("register", "x")]);
-    let ticket = net.ask(1, creation);
-    assert_eq!(net.outcome(1, ticket), protocol::CommitOutcome::Unavailable);
+    assert_eq!(net.try_commit(1, creation), protocol::CommitOutcome::Unavailable);
     assert_eq!(net.now, begin);
 }
 
@@ -112,7 +108,7 @@ fn edits_count_once_though_the_clock_is_corrected() {
     net.run_ms(100);
     net.node_mut(1).handle_clock(ClockState::Wrong { cluster_ahead_ms: 0 });
     net.run_ms(REQUEST_MS);
-    assert!(net.count(|envelope| matches!(envelope.message, Message::Forward { .. })) > 2);
+    assert!(net.count(is_forward) > 2);
     assert_eq!(net.counter(0, key(1), "counter"), 1);
 }
 
@@ -138,9 +134,8 @@ fn edits_count_once_though_the_executing_clock_was_ahead() {
 #[test]
 fn an_old_cookie_is_not_an_error_on_a_starting_node() {
     let mut net = Net::with_session(3);
-    let token = VersionToken { version: net.version(0, key(1)), may_expire: net.now.plus(LIFE_MS) };
     net.node_mut(2).handle_clock(ClockState::Unknown);
-    let ticket = net.ask_open(2, key(2), Some(token));
+    let ticket = net.ask_open(2, key(2), Some(net.version(0, key(1))));
     net.run_ms(200);
     net.node_mut(2).handle_clock(ClockState::Right);
     assert_eq!(net.opened(2, ticket), OpenOutcome::NotFound);

@@ -4,11 +4,7 @@ use protocol::limits::{EDITS_MAX, FORWARD_RETRY_MS, REQUEST_MS_MAX};
 use protocol::{Ack, AckReport, CommitOutcome, Message, Node};
 use session::{AttributeValue, Edit, SKEW_MS_MAX, SessionKey, Time, VersionVector};
 
-use crate::support::{Net, REQUEST_MS, is_deltas, is_repair, key, name, set};
-
-fn is_forward(envelope: &protocol::Envelope) -> bool {
-    matches!(envelope.message, Message::Forward { .. })
-}
+use crate::support::{Net, REQUEST_MS, is_deltas, is_forward, is_repair, key, name, set};
 
 fn is_forwarded(envelope: &protocol::Envelope) -> bool {
     matches!(envelope.message, Message::Forwarded { .. })
@@ -30,7 +26,7 @@ fn add() -> Vec<Edit> {
 }
 
 /// A key whose first owner is `host`.
-fn key_of(net: &Net, host: usize) -> SessionKey {
+fn key_with_primary(net: &Net, host: usize) -> SessionKey {
     let owned =
         (1..4_000).map(key).find(|key| net.node(host).owners(*key)[0] == net.incarnation(host));
     owned.expect("every member is primary somewhere")
@@ -40,8 +36,7 @@ fn key_of(net: &Net, host: usize) -> SessionKey {
 #[test]
 fn an_unsynced_node_forwards_its_edits_to_a_synced_owner() {
     let mut net = unsynced_c();
-    let commit = net.edits(0, key(1), add());
-    let acked = net.commit(2, commit);
+    let acked = net.commit(2, net.edits(0, key(1), add()));
     assert_eq!(acked.version.get(net.incarnation(2)), None, "c does not stamp the write");
     assert_eq!(net.count(is_forward), 1);
     net.run_until("a and b have it", |net| net.version(0, key(1)) == net.version(1, key(1)));
@@ -57,10 +52,8 @@ fn conditional_edits_are_stamped_by_the_primary() {
         let primary = net.host_of(net.node(0).owners(key(1))[0]).expect("the node is running");
         net.create_everywhere(host, key(1));
         let edit = Edit::CompareAndSet { name: name("once"), value: "x".into(), expected: None };
-        let tickets = [0, 1, 2].map(|host| {
-            let commit = net.edits(host, key(1), vec![edit.clone()]);
-            net.ask(host, commit)
-        });
+        let tickets =
+            [0, 1, 2].map(|host| net.ask_save(host, key(1), Ack::Local, vec![edit.clone()]));
         let outcomes = [0, 1, 2].map(|host| net.outcome(host, tickets[host]));
         let done =
             outcomes.iter().filter(|outcome| matches!(outcome, CommitOutcome::Done(_))).count();
@@ -93,8 +86,7 @@ fn a_node_whose_clock_is_wrong_stamps_nothing() {
 fn a_forwarded_edit_is_executed_once_however_often_it_is_sent() {
     let mut net = unsynced_c();
     net.lose(|e| is_repair(e) || is_forwarded(e));
-    let commit = net.edits(0, key(1), add());
-    let ticket = net.ask(2, commit);
+    let ticket = net.ask(2, net.edits(0, key(1), add()));
     net.run_ms(8 * FORWARD_RETRY_MS);
     assert!(net.count(is_forward) >= 4);
     net.lose(is_repair);
@@ -135,13 +127,10 @@ fn a_forwarded_edit_without_an_answer_is_unknown() {
 fn a_forwarded_edit_is_not_resent_to_a_restarted_owner() {
     let mut net = unsynced_c();
     net.lose(|e| is_repair(e) || is_forwarded(e));
-    let primary = net.host_of(net.node(2).owners(key(1))[0]).filter(|host| *host != 2).unwrap_or(0);
-    let commit = net.edits(0, key(1), add());
-    let ticket = net.ask(2, commit);
+    let ticket = net.ask(2, net.edits(0, key(1), add()));
     net.run_ms(50);
     let target = net.log.iter().find(|e| is_forward(e)).expect("it was sent").to;
-    let host = net.host_of(target).unwrap_or(primary);
-    net.restart(host);
+    net.restart(net.host_of(target).expect("the node is running"));
     assert_eq!(net.outcome(2, ticket), CommitOutcome::Unknown);
 }
 
@@ -149,7 +138,7 @@ fn a_forwarded_edit_is_not_resent_to_a_restarted_owner() {
 #[test]
 fn an_edit_refused_by_one_owner_goes_to_the_next() {
     let mut net = Net::synced(3);
-    let key = key_of(&net, 1);
+    let key = key_with_primary(&net, 1);
     net.create_everywhere(0, key);
     for host in [1, 2] {
         net.restart(host);
@@ -157,8 +146,7 @@ fn an_edit_refused_by_one_owner_goes_to_the_next() {
     net.lose(is_repair);
     net.run_ms(100);
     net.log.clear();
-    let commit = net.edits(0, key, add());
-    net.commit(2, commit);
+    net.commit(2, net.edits(0, key, add()));
     assert_eq!(net.counter(0, key, "counter"), 1);
     let targets: Vec<_> = net.log.iter().filter(|e| is_forward(e)).map(|e| e.to).collect();
     assert_eq!(targets, [net.incarnation(1), net.incarnation(0)]);
@@ -208,8 +196,7 @@ fn edits_wait_for_their_causal_context() {
         edit(name("tags"), "x".into())
     };
     net.save(0, key(1), Ack::Local, vec![tags(Edit::Insert)]);
-    let removal = net.edits(0, key(1), vec![tags(Edit::RemoveElement)]);
-    net.commit(1, removal);
+    net.commit(1, net.edits(0, key(1), vec![tags(Edit::RemoveElement)]));
     net.lose_nothing();
     net.run_until_converged();
     let session = net.session(0, key(1)).expect("the session is alive");
@@ -287,8 +274,7 @@ fn a_write_to_an_ended_session_is_gone() {
     assert_eq!(net.log_out(0, key(1), Ack::All).report, AckReport { asked: 1, got: 1 });
     for host in 0..2 {
         for commit in [&late, &creation] {
-            let ticket = net.ask(host, commit.clone());
-            assert_eq!(net.outcome(host, ticket), CommitOutcome::Gone);
+            assert_eq!(net.try_commit(host, commit.clone()), CommitOutcome::Gone);
         }
     }
     assert!(net.has_ended(0, key(1)) && net.has_ended(1, key(1)));
@@ -313,12 +299,10 @@ fn without_an_owner_that_may_stamp_a_commit_is_unavailable() {
     let mut net = unsynced_c();
     let c = net.incarnation(2);
     net.lose(move |e| e.to == c);
-    net.cut(2, 0);
-    net.cut(2, 1);
+    net.isolate(2);
     net.run_ms(1_000);
     let commit = net.edits(2, key(1), add());
-    let ticket = net.ask(2, protocol::Commit { context: VersionVector::new(), ..commit });
-    let outcome = net.outcome(2, ticket);
+    let outcome = net.try_commit(2, protocol::Commit { context: VersionVector::new(), ..commit });
     assert!(
         matches!(
             outcome,
@@ -364,8 +348,7 @@ fn bound_bytes_max() {
     let mut created = 0;
     let full = loop {
         let creation = net.creation(0, key(created), vec![set("register", &"x".repeat(500))]);
-        let ticket = net.ask(0, creation);
-        match net.outcome(0, ticket) {
+        match net.try_commit(0, creation) {
             CommitOutcome::Done(_) => created += 1,
             other => break other,
         }

@@ -3,7 +3,9 @@
 use protocol::{Ack, AckReport, Commit, CommitOutcome, Envelope, Lifecycle, Message, OpenOutcome};
 use session::{ABSOLUTE_TIMEOUT_MS_MAX, DeltaBody, EndReason, SKEW_MS_MAX, SessionKey};
 
-use crate::support::{LIFE_MS, Net, is_deltas, is_repair, key, set};
+use crate::support::{
+    LIFE_MS, Net, is_deltas, is_forward, is_repair, is_replication, key, set, user,
+};
 
 /// Tests rule hard-deadline (T1): the tombstone of such a session would have to be kept just as
 /// long.
@@ -11,14 +13,10 @@ use crate::support::{LIFE_MS, Net, is_deltas, is_repair, key, set};
 fn a_session_that_would_live_too_long_is_not_created() {
     let mut net = Net::synced(2);
     for (ms, created) in [(ABSOLUTE_TIMEOUT_MS_MAX, true), (ABSOLUTE_TIMEOUT_MS_MAX + 1, false)] {
-        let mut creation = net.creation(0, key(1), Vec::new());
-        let Lifecycle::Create(header) = &mut creation.lifecycle else {
-            unreachable!("the commit is a creation");
-        };
-        header.hard_deadline = header.created.hlc.time().plus(ms);
-        creation.key = key(u16::from(created));
-        let ticket = net.ask(0, creation);
-        let outcome = net.outcome(0, ticket);
+        let creation = net.creation_with(0, key(u16::from(created)), Vec::new(), |header| {
+            header.hard_deadline = header.created.hlc.time().plus(ms);
+        });
+        let outcome = net.try_commit(0, creation);
         assert_eq!(matches!(outcome, CommitOutcome::Done(_)), created, "{outcome:?}");
     }
     net.run_until_converged();
@@ -31,10 +29,9 @@ fn a_session_that_would_live_too_long_is_not_created() {
 fn a_delta_that_arrives_after_its_deadline_is_dropped() {
     let mut net = Net::synced(2);
     net.set_ahead(1, 190);
-    let mut creation = net.creation(0, key(1), Vec::new());
-    if let Lifecycle::Create(header) = &mut creation.lifecycle {
-        header.hard_deadline = net.now.plus(100);
-    }
+    let deadline = net.now.plus(100);
+    let creation =
+        net.creation_with(0, key(1), Vec::new(), |header| header.hard_deadline = deadline);
     net.commit(0, creation);
     net.run_ms(50);
     assert_eq!(net.node(1).counters().dead_on_arrival, 1);
@@ -56,8 +53,7 @@ fn a_refusal_with_a_tombstone_acknowledges_an_end() {
     net.lose(move |envelope| ends(envelope) || (envelope.from == b && is_deltas(envelope)));
     net.log_out(1, key(1), Ack::Local);
     let write = net.ask_save(0, key(1), Ack::One, vec![set("register", "late")]);
-    let end = net.end(0, key(1), Ack::One);
-    let end = net.ask(0, end);
+    let end = net.ask(0, net.end(0, key(1), Ack::One));
     assert_eq!(net.done(0, end).report, AckReport { asked: 1, got: 1 });
     assert_eq!(net.outcome(0, write), CommitOutcome::Gone);
 }
@@ -83,7 +79,7 @@ fn a_starting_node_receives_tombstones() {
 #[test]
 fn a_write_to_a_session_that_ended_elsewhere_gets_the_tombstone() {
     let mut net = Net::with_session(2);
-    net.lose(|e| is_deltas(e) || is_repair(e));
+    net.lose(is_replication);
     net.log_out(0, key(1), Ack::Local);
     net.write(1, key(1), "late");
     net.run_ms(100);
@@ -124,8 +120,7 @@ fn a_login_from_an_ended_session_is_refused() {
         let first = Commit { lifecycle: Lifecycle::End(reason), ..net.end(0, key(1), Ack::All) };
         assert_eq!(net.commit(0, first).report, AckReport { asked: 2, got: 2 });
         for host in 0..3 {
-            let ticket = net.ask(host, late.clone());
-            assert_eq!(net.outcome(host, ticket), CommitOutcome::Gone, "after {reason:?}");
+            assert_eq!(net.try_commit(host, late.clone()), CommitOutcome::Gone, "after {reason:?}");
             for again in [EndReason::Logout, EndReason::Forced] {
                 let end = Commit { lifecycle: Lifecycle::End(again), ..late.clone() };
                 assert_eq!(net.commit(host, end).report, AckReport { asked: 2, got: 2 });
@@ -146,8 +141,7 @@ fn a_forwarded_login_from_an_ended_session_is_refused() {
     net.lose(is_repair);
     net.run_ms(100);
     assert!(!net.node(2).is_synced());
-    let ticket = net.ask(2, late);
-    assert_eq!(net.outcome(2, ticket), CommitOutcome::Gone);
+    assert_eq!(net.try_commit(2, late), CommitOutcome::Gone);
 }
 
 /// Tests rules login-rotates-id (D2), no-write-after-end (D4): a node that knows of the end answers
@@ -165,10 +159,9 @@ fn a_node_with_a_tombstone_answers_locally() {
     assert!(!net.node(2).is_synced());
     net.log.clear();
     for late in [login, edits] {
-        let ticket = net.ask(2, late);
-        assert_eq!(net.outcome(2, ticket), CommitOutcome::Gone);
+        assert_eq!(net.try_commit(2, late), CommitOutcome::Gone);
     }
-    assert_eq!(net.count(|e| matches!(e.message, Message::Forward { .. })), 0);
+    assert_eq!(net.count(is_forward), 0);
     let again = net.end(2, key(1), Ack::All);
     assert!(matches!(net.commit(2, again).report, AckReport { asked: 2, got: 1.. }));
 }
@@ -190,7 +183,7 @@ fn a_repeated_rotation_succeeds() {
     assert!(!net.node(2).is_synced());
     net.log.clear();
     let acked = net.commit(2, rotation);
-    assert_eq!(net.count(|e| matches!(e.message, Message::Forward { .. })), 2);
+    assert_eq!(net.count(is_forward), 2);
     assert!(acked.report.got >= 1);
 }
 
@@ -220,8 +213,7 @@ fn a_delta_from_the_future_is_retried_until_it_is_accepted() {
 #[test]
 fn a_session_that_ended_does_not_come_back_after_a_partition() {
     let mut net = Net::with_session(3);
-    net.cut(2, 0);
-    net.cut(2, 1);
+    net.isolate(2);
     net.run_ms(3_000);
     net.log_out(0, key(1), Ack::One);
     for number in 0..5 {
@@ -229,8 +221,7 @@ fn a_session_that_ended_does_not_come_back_after_a_partition() {
         net.run_ms(1_000);
     }
     net.run_ms(LIFE_MS / 60);
-    net.reconnect(2, 0);
-    net.reconnect(2, 1);
+    net.reconnect();
     net.run_until_converged();
     assert!((0..3).all(|host| net.has_ended(host, key(1))));
     assert!(matches!(net.open(2, key(1), None), OpenOutcome::Ended(_)));
@@ -241,12 +232,11 @@ fn a_session_that_ended_does_not_come_back_after_a_partition() {
 #[test]
 fn bound_evict() {
     let mut net = Net::synced_with(2, |options| options.bytes_max = 60_000);
-    let user = session::UserName::new("ann").expect("a short name");
     for number in 0..40 {
-        let mut creation = net.creation(0, key(number), vec![set("register", &"x".repeat(500))]);
-        if let Lifecycle::Create(header) = &mut creation.lifecycle {
-            header.user = Some(user.clone()).filter(|_| number % 2 == 0);
-        }
+        let creation =
+            net.creation_with(0, key(number), vec![set("register", &"x".repeat(500))], |header| {
+                header.user = (number % 2 == 0).then(|| user("ann"));
+            });
         net.commit(0, creation);
         net.run_ms(100);
     }

@@ -1,30 +1,24 @@
 //! Floods of messages: what a node remembers and does for one peer is limited.
 
 use protocol::limits::ANSWERS_MAX;
-use protocol::{Ack, Batch, Commit, CommitOutcome, Envelope, Lifecycle, Message, OpenOutcome};
+use protocol::{Ack, Batch, Commit, CommitOutcome, Envelope, Message, OpenOutcome};
 use session::{HybridTime, Incarnation, Timestamp, VersionVector};
 
-use crate::support::{FIXED, Net, START, envelope, is_deltas, is_repair, key, set};
-
-/// Two nodes with a session.
-fn pair() -> Net {
-    let mut net = Net::with_session(2);
-    net.lose(|e| is_deltas(e) || is_repair(e));
-    net
-}
+use crate::support::{FIXED, Net, START, envelope, is_replication, key, set};
 
 /// A hundred thousand messages from `b`, while `a` sends nothing.
 fn flood(net: &mut Net, message: impl Fn(u64) -> Message) {
     let (a, b, now) = (net.incarnation(0), net.incarnation(1), net.now);
     for number in 1..=100_000 {
-        net.hosts[0].handle(b, envelope(FIXED, b, a, message(number)), now);
+        net.node_mut(0).handle_message(b, envelope(FIXED, b, a, message(number)), now);
     }
 }
 
 /// Tests rule repair-budget (B4): the number of waiting answers is limited.
 #[test]
 fn bound_answers_max() {
-    let mut net = pair();
+    let mut net = Net::with_session(2);
+    net.lose(is_replication);
     let requests: [fn(u64) -> Message; 4] = [
         |request| Message::Fetch { request, key: key(1), have: VersionVector::new() },
         |request| Message::Need { request, wants: vec![(key(1), VersionVector::new())] },
@@ -44,23 +38,11 @@ fn bound_answers_max() {
 
 /// `b` forwards many edits that build on a version that no node has.
 fn flood_with_forwarded_commits(net: &mut Net) {
-    let (deadline, context) = (
-        net.now.plus(5_000),
-        VersionVector::from(Timestamp {
-            hlc: HybridTime::at(net.now),
-            incarnation: Incarnation(9),
-        }),
-    );
-    flood(net, |request| {
-        let commit = Commit {
-            key: key(1),
-            lifecycle: Lifecycle::Keep,
-            context: context.clone(),
-            edits: vec![set("register", "x")],
-            level: Ack::All,
-        };
-        Message::Forward { request, deadline, commit }
-    });
+    let unknown = Timestamp { hlc: HybridTime::at(net.now), incarnation: Incarnation(9) };
+    let edits = net.edits(0, key(1), vec![set("register", "x")]);
+    let commit = Commit { context: unknown.into(), level: Ack::All, ..edits };
+    let deadline = net.now.plus(5_000);
+    flood(net, |request| Message::Forward { request, deadline, commit: commit.clone() });
 }
 
 /// Tests rule share-per-peer (F2): requests of this node and of other members continue, even those
@@ -71,7 +53,7 @@ fn a_flood_of_forwarded_commits_does_not_block_others() {
     flood_with_forwarded_commits(&mut net);
     net.drain(0);
     let (a, c) = (net.incarnation(0), net.incarnation(2));
-    net.lose(move |e| e.from == c && (is_deltas(e) || is_repair(e)));
+    net.lose(move |e| e.from == c && is_replication(e));
     let seen = net.write(2, key(1), "of c").version;
     let context = seen.clone();
     let edits = Commit { context, ..net.edits(0, key(1), vec![set("other", "of c, through a")]) };

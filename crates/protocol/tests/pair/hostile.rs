@@ -13,7 +13,8 @@ use session::{
 };
 
 use crate::support::{
-    FIXED, LIFE_MS, Net, bytes, envelope, is_deltas, is_repair, key, key_in, name, set,
+    FIXED, LIFE_MS, Net, bare_commit, bytes, envelope, is_deltas, is_replication, key, key_in,
+    name, set,
 };
 
 /// Two nodes with a session; `b` misbehaves. Another session of `a` is dirty for `b`, and a commit
@@ -22,7 +23,7 @@ fn pair_and_commit() -> (Net, Ticket) {
     let mut net = Net::synced_with(2, |options| options.shards = 4);
     net.create_everywhere(0, key(1));
     net.create_everywhere(0, key(2));
-    net.lose(|e| is_deltas(e) || is_repair(e));
+    net.lose(is_replication);
     let ticket = net.ask_save(0, key(2), Ack::One, vec![set("register", "dirty")]);
     net.log.clear();
     (net, ticket)
@@ -60,12 +61,16 @@ pub(super) fn assert_ignored(net: &mut Net, message: Message) {
     assert_eq!(state(net), before);
 }
 
-fn batch(deltas: Vec<Delta>) -> Message {
+pub(super) fn batch(deltas: Vec<Delta>) -> Message {
     Message::Deltas(Batch { number: 1, deltas })
 }
 
-pub(super) fn end_delta(key: SessionKey, deadline: Time) -> Delta {
-    Delta { key, body: DeltaBody::End(Tombstone { deadline, reason: EndReason::Logout }) }
+pub(super) const fn logout(deadline: Time) -> Tombstone {
+    Tombstone { deadline, reason: EndReason::Logout }
+}
+
+pub(super) const fn end_delta(key: SessionKey, deadline: Time) -> Delta {
+    Delta { key, body: DeltaBody::End(logout(deadline)) }
 }
 
 /// A key outside the first of four shards.
@@ -98,22 +103,12 @@ fn change(key: SessionKey, change: SessionFragment) -> Delta {
 fn keys_of_another_shard_are_a_violation() {
     let mut net = pair();
     let deadline = net.now.plus(1_000);
-    let end = end_delta(foreign(), deadline);
-    let DeltaBody::End(tombstone) = end.body else {
-        unreachable!("end_delta returns a tombstone");
-    };
-    assert_violation(&mut net, batch(vec![end.clone()]), Violation::WrongShard);
+    assert_violation(&mut net, batch(vec![end_delta(foreign(), deadline)]), Violation::WrongShard);
     let whole = change(foreign(), whole(&net, foreign()));
     assert_violation(&mut net, batch(vec![whole]), Violation::WrongShard);
-    let refused = vec![(foreign(), DeltaRefusal::Ended(tombstone))];
+    let refused = vec![(foreign(), DeltaRefusal::Ended(logout(deadline)))];
     assert_violation(&mut net, Message::Ack { batch: 1, refused }, Violation::WrongShard);
-    let commit = Commit {
-        key: foreign(),
-        lifecycle: Lifecycle::Keep,
-        context: VersionVector::new(),
-        edits: vec![],
-        level: Ack::One,
-    };
+    let commit = Commit { level: Ack::One, ..bare_commit(foreign(), Lifecycle::Keep) };
     let message = Message::Forward { request: 1, deadline, commit };
     assert_violation(&mut net, message, Violation::WrongShard);
 }
@@ -173,8 +168,7 @@ fn deltas_that_contradict_themselves_are_a_violation() {
             batch(vec![end_delta(key(9), deadline)]),
             Violation::MalformedDelta,
         );
-        let tombstone = Tombstone { deadline, reason: EndReason::Logout };
-        let refused = vec![(key(1), DeltaRefusal::Ended(tombstone))];
+        let refused = vec![(key(1), DeltaRefusal::Ended(logout(deadline)))];
         assert_violation(&mut net, Message::Ack { batch: 99, refused }, Violation::MalformedDelta);
     }
 }
@@ -184,14 +178,11 @@ fn deltas_that_contradict_themselves_are_a_violation() {
 #[test]
 fn a_violation_rejects_the_whole_message() {
     let mut net = pair();
-    let wrong = end_delta(key(9), Time(u64::MAX));
-    let good = end_delta(key(1), net.now.plus(1_000));
-    assert_violation(&mut net, batch(vec![good.clone(), wrong.clone()]), Violation::MalformedDelta);
-    let ends = [good, wrong].map(|delta| match delta.body {
-        DeltaBody::End(tombstone) => (delta.key, DeltaRefusal::Ended(tombstone)),
-        DeltaBody::Fragment(_) => unreachable!("both are ends"),
-    });
-    let message = Message::Ack { batch: 3, refused: ends.into() };
+    let ends = [(key(1), net.now.plus(1_000)), (key(9), Time(u64::MAX))];
+    let deltas = ends.map(|(key, deadline)| end_delta(key, deadline));
+    assert_violation(&mut net, batch(deltas.into()), Violation::MalformedDelta);
+    let refused = ends.map(|(key, deadline)| (key, DeltaRefusal::Ended(logout(deadline))));
+    let message = Message::Ack { batch: 3, refused: refused.into() };
     assert_violation(&mut net, message, Violation::MalformedDelta);
 }
 
@@ -241,14 +232,7 @@ fn invalid_headers_create_nothing() {
         SessionHeader { created: stamp(HybridTime(0)), ..good.clone() },
     ];
     for (header, request) in absurd.into_iter().zip(1..) {
-        let lifecycle = Lifecycle::Create(header);
-        let commit = Commit {
-            key: key(9),
-            lifecycle,
-            context: VersionVector::new(),
-            edits: vec![],
-            level: Ack::All,
-        };
+        let commit = Commit { level: Ack::All, ..bare_commit(key(9), Lifecycle::Create(header)) };
         net.inject(1, 0, Message::Forward { request, deadline: Time(u64::MAX), commit });
         assert!(net.session(0, key(9)).is_none());
         let answer = net.log.last().map(|envelope| envelope.message.clone());
@@ -263,23 +247,22 @@ fn invalid_headers_create_nothing() {
 fn messages_beyond_their_bounds_are_a_violation() {
     let mut net = pair();
     let (now, slot) = (net.now, key(1).slot());
-    let end = end_delta(key(9), now.plus(1_000));
-    let many = vec![end.clone(); BATCH_DELTAS_MAX + 1];
-    assert_violation(&mut net, batch(many), Violation::LimitExceeded);
     let refused = vec![(key(1), DeltaRefusal::Expired); BATCH_DELTAS_MAX + 1];
-    assert_violation(&mut net, Message::Ack { batch: 1, refused }, Violation::LimitExceeded);
-    let wants = vec![(key(1), VersionVector::new()); NEED_KEYS_MAX + 1];
-    assert_violation(&mut net, Message::Need { request: 1, wants }, Violation::LimitExceeded);
-    let edits = vec![set("register", "x"); EDITS_MAX + 1];
-    let commit = Commit { edits, ..net.edits(0, key(1), vec![]) };
-    let message = Message::Forward { request: 1, deadline: now.plus(1_000), commit };
-    assert_violation(&mut net, message, Violation::LimitExceeded);
-    let entries = vec![(key(1), 0); LIST_KEYS_MAX + 1];
-    let message = Message::List { round: 1, slot, after: None, entries, more: false };
-    assert_violation(&mut net, message, Violation::LimitExceeded);
-    let entries = vec![(key(1), 0), (key(2), 0)];
-    let message = Message::List { round: 1, slot, after: None, entries, more: false };
-    assert_violation(&mut net, message, Violation::LimitExceeded);
+    let commit = net.edits(0, key(1), vec![set("register", "x"); EDITS_MAX + 1]);
+    let list = |entries| Message::List { round: 1, slot, after: None, entries, more: false };
+    for message in [
+        batch(vec![end_delta(key(9), now.plus(1_000)); BATCH_DELTAS_MAX + 1]),
+        Message::Ack { batch: 1, refused },
+        Message::Need {
+            request: 1,
+            wants: vec![(key(1), VersionVector::new()); NEED_KEYS_MAX + 1],
+        },
+        Message::Forward { request: 1, deadline: now.plus(1_000), commit },
+        list(vec![(key(1), 0); LIST_KEYS_MAX + 1]),
+        list(vec![(key(1), 0), (key(2), 0)]),
+    ] {
+        assert_violation(&mut net, message, Violation::LimitExceeded);
+    }
     let digest = |number| (Slot::new(number).expect("a slot"), Digest::default());
     for (label, numbers) in [
         ("a slot twice", vec![3, 3]),
@@ -299,16 +282,10 @@ fn acks_of_batches_that_were_never_sent_confirm_nothing() {
     let mut net = pair();
     for batch in [0, 2, 99, u64::MAX] {
         assert_ignored(&mut net, Message::Ack { batch, refused: Vec::new() });
-        assert_ignored(
-            &mut net,
-            Message::Ack { batch, refused: vec![(key(9), DeltaRefusal::FromFuture)] },
-        );
-        assert_ignored(
-            &mut net,
-            Message::Ack { batch, refused: vec![(key(9), DeltaRefusal::Expired)] },
-        );
-        let need = DeltaRefusal::MissingBase(VersionVector::new());
-        assert_ignored(&mut net, Message::Ack { batch, refused: vec![(key(9), need)] });
+        let gap = DeltaRefusal::MissingBase(VersionVector::new());
+        for refusal in [DeltaRefusal::FromFuture, DeltaRefusal::Expired, gap] {
+            assert_ignored(&mut net, Message::Ack { batch, refused: vec![(key(9), refusal)] });
+        }
     }
 }
 
@@ -365,14 +342,10 @@ fn a_supply_defers_only_what_was_asked_for() {
     net.lose(|e| is_deltas(e) || matches!(e.message, Message::Supplied { .. }));
     net.create(1, key(3));
     let b = net.incarnation(1);
-    let asked = |net: &Net| {
-        net.log.iter().find_map(|e| match &e.message {
-            Message::Need { request, .. } if e.to == b => Some(*request),
-            _ => None,
-        })
-    };
-    net.run_until("a asks", |net| asked(net).is_some());
-    let request = asked(&net).expect("a sent the request");
+    let request = net.await_request(|e| match e.message {
+        Message::Need { request, .. } if e.to == b => Some(request),
+        _ => None,
+    });
     net.log.clear();
     let keys = |count| (0..count).map(|number| key_in(9, number)).collect();
     let supply = |deferred: Vec<SessionKey>| Supply { deferred, ..Supply::default() };
@@ -400,7 +373,7 @@ fn a_supply_defers_only_what_was_asked_for() {
 #[test]
 fn unfinished_comparisons_leave_slots_dirty() {
     let mut net = Net::synced_with(2, |options| options.outbox_sessions_max = 2);
-    net.lose(|e| is_repair(e) || is_deltas(e));
+    net.lose(is_replication);
     for number in 0..20 {
         net.create(0, key(number));
     }

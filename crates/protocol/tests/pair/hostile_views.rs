@@ -1,14 +1,12 @@
 //! Messages about views and slots that no correct peer sends: they are reported or ignored, and
 //! change no copy.
 
-use protocol::{
-    Ack, AckReport, Batch, Commit, DeltaRefusal, Digest, Envelope, Lifecycle, Message, Supply,
-};
+use protocol::{Ack, AckReport, Commit, DeltaRefusal, Digest, Lifecycle, Message, Supply};
 use protocol::{Violation, limits};
-use session::{Delta, DeltaBody, SessionKey, Slot, VersionVector};
+use session::{Delta, Edit, SessionKey, Slot, VersionVector};
 
-use super::hostile::{assert_ignored, assert_violation, end_delta, state};
-use crate::support::{Net, envelope, is_deltas, is_repair, key, key_in, set};
+use super::hostile::{assert_ignored, assert_violation, batch, end_delta, logout, state};
+use crate::support::{Net, bytes, envelope, is_deltas, is_replication, key, key_in, name, set};
 
 /// Three members with two copies of each session; `b` misbehaves towards `a`. Also a key that both
 /// own, and one that `a` does not own.
@@ -19,19 +17,19 @@ fn three_members() -> (Net, SessionKey, SessionKey) {
     net.create(1, foreign);
     net.settle();
     net.hold_views();
-    net.lose(|e| is_deltas(e) || is_repair(e));
+    net.lose(is_replication);
     net.log.clear();
     (net, shared, foreign)
 }
 
-/// A message from `b` in a view of this generation and epoch.
-fn addressed(net: &Net, view: (u64, u64), message: Message) -> Envelope {
-    envelope(view, net.incarnation(1), net.incarnation(0), message)
+/// `a` gets a message from `b` in a view of this generation and epoch.
+fn receive(net: &mut Net, view: (u64, u64), message: Message) {
+    let (a, b) = (net.incarnation(0), net.incarnation(1));
+    net.handle(0, b, envelope(view, b, a, message));
 }
 
 fn ending(net: &Net, key: SessionKey) -> Message {
-    let deltas = vec![end_delta(key, net.now.plus(1_000))];
-    Message::Deltas(Batch { number: 1, deltas })
+    batch(vec![end_delta(key, net.now.plus(1_000))])
 }
 
 /// Tests rule view-epochs (V1): messages of another generation are ignored, and a later generation
@@ -39,10 +37,10 @@ fn ending(net: &Net, key: SessionKey) -> Message {
 #[test]
 fn messages_of_another_generation_change_nothing() {
     let (mut net, key, _) = three_members();
-    let (before, b, epoch) = (state(&net), net.incarnation(1), net.view().epoch);
+    let (before, epoch) = (state(&net), net.view().epoch);
     for generation in [0, 2, u64::MAX] {
-        let envelope = addressed(&net, (generation, epoch), ending(&net, key));
-        net.handle(0, b, envelope);
+        let message = ending(&net, key);
+        receive(&mut net, (generation, epoch), message);
         assert_eq!(state(&net), before, "generation {generation}");
     }
     assert_eq!(net.node(0).counters().strangers, 3);
@@ -54,10 +52,9 @@ fn messages_of_another_generation_change_nothing() {
 #[test]
 fn bound_newer_view_report_ms() {
     let (mut net, _, _) = three_members();
-    let (b, epoch) = (net.incarnation(1), net.view().epoch);
+    let epoch = net.view().epoch;
     let receive_epoch = |net: &mut Net, epoch| {
-        let envelope = addressed(net, (1, epoch), Message::Pull);
-        net.handle(0, b, envelope);
+        receive(net, (1, epoch), Message::Pull);
         std::mem::take(&mut net.hosts[0].behind)
     };
     assert_eq!(receive_epoch(&mut net, u64::MAX), [u64::MAX]);
@@ -75,8 +72,8 @@ fn another_epoch_under_a_fixed_view_is_a_violation() {
     let mut net = Net::with_session(2);
     let (before, b) = (state(&net), net.incarnation(1));
     for epoch in [0, 2, u64::MAX] {
-        let envelope = addressed(&net, (0, epoch), ending(&net, key(1)));
-        net.handle(0, b, envelope);
+        let message = ending(&net, key(1));
+        receive(&mut net, (0, epoch), message);
         assert_eq!(std::mem::take(&mut net.hosts[0].violations), [(b, Violation::WrongEpoch)]);
         assert_eq!(state(&net), before, "epoch {epoch}");
     }
@@ -88,11 +85,9 @@ fn another_epoch_under_a_fixed_view_is_a_violation() {
 fn an_epoch_that_goes_back_confirms_nothing_that_was_not_sent() {
     let (mut net, key, _) = three_members();
     let ticket = net.ask_save(0, key, Ack::All, vec![set("register", "x")]);
-    let (before, b, epoch) = (state(&net), net.incarnation(1), net.view().epoch);
+    let (before, epoch) = (state(&net), net.view().epoch);
     for epoch in [epoch, 1, 0, epoch] {
-        let ack = Message::Ack { batch: 99, refused: Vec::new() };
-        let envelope = addressed(&net, (1, epoch), ack);
-        net.handle(0, b, envelope);
+        receive(&mut net, (1, epoch), Message::Ack { batch: 99, refused: Vec::new() });
     }
     assert_eq!(state(&net), before);
     assert!(!net.hosts[0].committed.contains_key(&ticket));
@@ -140,14 +135,10 @@ fn digests_of_slots_that_a_node_does_not_own_are_ignored() {
     let (mut net, _, foreign) = three_members();
     net.lose(move |e| is_deltas(e) || matches!(e.message, Message::Same { .. }));
     let (a, b) = (net.incarnation(0), net.incarnation(1));
-    let asked = move |net: &Net| {
-        net.log.iter().find_map(|e| match e.message {
-            Message::Root { round, .. } if (e.from, e.to) == (a, b) => Some(round),
-            _ => None,
-        })
-    };
-    net.run_until("a compares", |net| asked(net).is_some());
-    let round = asked(&net).expect("a sent the request");
+    let round = net.await_request(|e| match e.message {
+        Message::Root { round, .. } if (e.from, e.to) == (a, b) => Some(round),
+        _ => None,
+    });
     net.log.clear();
     let mut digests = protocol::Store::new(0, Slot::COUNT, 1, protocol::Rules::default());
     digests.apply(end_delta(foreign, net.now.plus(1_000)), net.now);
@@ -167,15 +158,12 @@ fn deltas_for_a_slot_that_a_node_does_not_own_are_not_kept() {
     let (mut net, _, foreign) = three_members();
     let whole = net.node(1).store().extract(foreign, &VersionVector::new()).expect("b has it");
     for delta in [whole, end_delta(foreign, net.now.plus(1_000))] {
-        assert_ignored(&mut net, Message::Deltas(Batch { number: 1, deltas: vec![delta] }));
+        assert_ignored(&mut net, batch(vec![delta]));
         let answer = net.log.last().map(|envelope| envelope.message.clone());
         let refused = vec![(foreign, DeltaRefusal::NotOwner)];
         assert_eq!(answer, Some(Message::Ack { batch: 1, refused }));
     }
-    let DeltaBody::End(end) = end_delta(foreign, net.now.plus(1_000)).body else {
-        unreachable!("end_delta returns a tombstone")
-    };
-    let refused = vec![(foreign, DeltaRefusal::Ended(end))];
+    let refused = vec![(foreign, DeltaRefusal::Ended(logout(net.now.plus(1_000))))];
     assert_ignored(&mut net, Message::Ack { batch: 7, refused });
     assert_eq!(net.node(0).counters().not_owned, 2);
 }
@@ -189,14 +177,10 @@ fn supplies_of_a_slot_that_a_node_does_not_own_are_not_kept() {
     net.lose(|e| is_deltas(e) || matches!(e.message, Message::Supplied { .. }));
     net.create(1, shared);
     let (a, b) = (net.incarnation(0), net.incarnation(1));
-    let asked = move |net: &Net| {
-        net.log.iter().find_map(|e| match e.message {
-            Message::Need { request, .. } if (e.from, e.to) == (a, b) => Some(request),
-            _ => None,
-        })
-    };
-    net.run_until("a asks", |net| asked(net).is_some());
-    let request = asked(&net).expect("a sent the request");
+    let request = net.await_request(|e| match e.message {
+        Message::Need { request, .. } if (e.from, e.to) == (a, b) => Some(request),
+        _ => None,
+    });
     let deltas: Vec<Delta> = vec![end_delta(foreign, net.now.plus(1_000))];
     let supply = Supply { deltas, ..Supply::default() };
     net.inject(1, 0, Message::Supplied { request, supply });
@@ -227,11 +211,7 @@ fn edits_for_a_slot_that_a_node_does_not_own_are_refused() {
 #[test]
 fn a_flood_of_needs_gets_no_more_than_the_budget() {
     let mut net = Net::agreed(2, 0, 0);
-    let large = |number: u16| {
-        session::Edit::SetRegister(crate::support::name("large"), {
-            crate::support::bytes(10_000 + usize::from(number))
-        })
-    };
+    let large = |number| Edit::SetRegister(name("large"), bytes(10_000 + usize::from(number)));
     for number in 0..20 {
         net.create_with(0, key(number), vec![large(number)]);
     }

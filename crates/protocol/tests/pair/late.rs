@@ -1,20 +1,14 @@
 //! Messages that arrive after several view changes: they may refer to an ownership that is over.
 
 use protocol::limits::NEWCOMER_MS;
-use protocol::{
-    Ack, AckReport, Commit, CommitOutcome, Envelope, Message, OpenOutcome, StateRef, Ticket,
-};
-use session::{HybridTime, Incarnation, SessionKey, Time, Timestamp, VersionToken, VersionVector};
+use protocol::{Ack, AckReport, Commit, CommitOutcome, Envelope, Message, OpenOutcome, Ticket};
+use session::{HybridTime, Incarnation, SessionKey, Time, Timestamp, VersionVector};
 
 use crate::support::membership::few_shards;
-use crate::support::{LIFE_MS, Net, is_deltas, is_repair, key, key_in, set};
+use crate::support::{Net, is_deltas, is_repair, is_replication, key, key_in, set};
 
 fn is_fetched(envelope: &Envelope) -> bool {
     matches!(envelope.message, Message::Fetched { .. })
-}
-
-fn deliver_view(net: &mut Net, hosts: &[usize]) {
-    hosts.iter().for_each(|host| net.deliver_view(*host));
 }
 
 /// The next layout becomes the only one. No node knows that yet.
@@ -25,9 +19,7 @@ fn finish(net: &mut Net) {
 
 /// Opens a session at `b`, which must not answer yet.
 fn open_pending(net: &mut Net, key: SessionKey, seen: Option<&VersionVector>, why: &str) -> Ticket {
-    let may_expire = net.now.plus(LIFE_MS);
-    let token = seen.map(|version| VersionToken { version: version.clone(), may_expire });
-    let ticket = net.ask_open(1, key, token);
+    let ticket = net.ask_open(1, key, seen.cloned());
     net.run_ms(200);
     assert!(!net.hosts[1].opened.contains_key(&ticket), "{why}");
     ticket
@@ -53,11 +45,11 @@ fn a_comparison_from_before_a_slot_was_dropped_and_regained_does_not_count() {
         begun(net, a).is_some() && begun(net, b).is_some()
     });
     let roots = [(0, begun(&net, a)), (1, begun(&net, b))];
-    deliver_view(&mut net, &[0, 1, 2]);
+    net.deliver_view(&[0, 1, 2]);
     net.run_ms(100);
     assert!(!net.holds(2, key) && net.holds(0, key), "c does not own it any more");
     net.resize(3);
-    deliver_view(&mut net, &[0, 1, 2]);
+    net.deliver_view(&[0, 1, 2]);
     for (host, root) in roots {
         net.handle(host, c, root.expect("a root message"));
     }
@@ -82,15 +74,15 @@ fn an_ack_stops_counting_when_its_sender_drops_the_slot() {
     let ticket = net.ask_save(0, key, Ack::All, vec![set("register", "x")]);
     net.run_ms(50);
     net.resize(1);
-    deliver_view(&mut net, &[0, 1, 2]);
+    net.deliver_view(&[0, 1, 2]);
     finish(&mut net);
-    deliver_view(&mut net, &[1, 2]);
+    net.deliver_view(&[1, 2]);
     net.run_ms(100);
     assert!(!net.holds(1, key), "b dropped the slot after its ack");
     assert!(!net.hosts[0].committed.contains_key(&ticket));
     net.resize(2);
-    net.lose(move |e| e.to == b && (is_deltas(e) || is_repair(e)));
-    deliver_view(&mut net, &[0, 1, 2]);
+    net.lose(move |e| e.to == b && is_replication(e));
+    net.deliver_view(&[0, 1, 2]);
     net.run_ms(100);
     assert!(!net.holds(1, key) && net.node(1).owns(key));
     assert!(!net.hosts[0].committed.contains_key(&ticket), "only a has the write");
@@ -116,19 +108,17 @@ fn a_late_ack_from_an_earlier_ownership_does_not_count() {
     net.run_ms(50);
     let late = sent(&net, c, |message| matches!(message, Message::Ack { .. })).expect("c has it");
     net.resize(2);
-    deliver_view(&mut net, &[0, 1, 2]);
+    net.deliver_view(&[0, 1, 2]);
     finish(&mut net);
-    deliver_view(&mut net, &[0, 1, 2]);
+    net.deliver_view(&[0, 1, 2]);
     net.run_ms(100);
     assert!(!net.holds(2, key), "c dropped the slot");
     net.resize(3);
-    net.lose(move |e| e.to == c && (is_deltas(e) || is_repair(e)));
-    deliver_view(&mut net, &[0, 1, 2]);
+    net.lose(move |e| e.to == c && is_replication(e));
+    net.deliver_view(&[0, 1, 2]);
     net.handle(0, c, late);
     net.run_until("b has it", |net| {
-        net.log
-            .iter()
-            .any(|e| e.from != c && !is_deltas(e) && matches!(e.message, Message::Ack { .. }))
+        net.count(|e| e.from != c && matches!(e.message, Message::Ack { .. })) > 0
     });
     net.run_ms(100);
     assert!(!net.holds(2, key) && net.node(2).owns(key));
@@ -149,12 +139,12 @@ fn an_old_denial_of_a_new_owner_does_not_count() {
     let key = net.key_owned_by(&[0, 2]);
     net.hold_views();
     net.resize(1);
-    deliver_view(&mut net, &[0, 1, 2]);
+    net.deliver_view(&[0, 1, 2]);
     finish(&mut net);
     net.resize(2);
-    deliver_view(&mut net, &[0, 1]);
+    net.deliver_view(&[0, 1]);
     let (a, c) = (net.incarnation(0), net.incarnation(2));
-    net.lose(move |e| e.to == c && (is_deltas(e) || is_repair(e)) || e.from == a && is_fetched(e));
+    net.lose(move |e| e.to == c && is_replication(e) || e.from == a && is_fetched(e));
     net.create(0, key);
     assert!(net.node(2).is_authoritative_for(key) && !net.holds(2, key), "c has an old view");
     let ticket = open_pending(&mut net, key, None, "a has it");
@@ -179,7 +169,7 @@ fn a_session_is_not_denied_without_the_writer_that_the_token_names() {
     net.cut(1, 2);
     net.run_ms(3_000);
     assert_eq!(net.open(1, key, Some(seen)), OpenOutcome::Unavailable, "c is silent");
-    net.reconnect(1, 2);
+    net.reconnect();
     net.calm();
 }
 
@@ -193,21 +183,19 @@ fn a_session_is_not_denied_without_the_executor_of_its_creation() {
     net.settle();
     net.hold_views();
     net.drain_member(0);
-    deliver_view(&mut net, &[0, 2, 3]);
+    net.deliver_view(&[0, 2, 3]);
     net.run_until("c has caught up", |net| net.node(2).is_authoritative_for(key));
     net.cut(0, 3);
     net.run_ms(3_000);
     let (a, c, d) = (net.incarnation(0), net.incarnation(2), net.incarnation(3));
-    net.lose(move |e| {
-        e.to == a && (is_deltas(e) || is_repair(e)) || e.from == c && e.to != d && is_fetched(e)
-    });
+    net.lose(move |e| e.to == a && is_replication(e) || e.from == c && e.to != d && is_fetched(e));
     let seen = net.create(3, key).version;
     assert!(net.holds(2, key) && !net.holds(0, key) && net.owners(1, key) == [0]);
     assert!(seen.get(d).is_some() && seen.get(c).is_some(), "creator and executor: {seen:?}");
     let ticket = open_pending(&mut net, key, Some(&seen), "c has it");
     net.lose_nothing();
     assert!(matches!(net.opened(1, ticket), OpenOutcome::Session { .. }));
-    net.reconnect(0, 3);
+    net.reconnect();
     net.calm();
 }
 
@@ -218,17 +206,17 @@ fn a_session_is_not_denied_for_a_writer_that_joined_later() {
     let mut net = Net::agreed(2, 1, 1);
     net.hold_views();
     net.join(2);
-    net.deliver_view(0);
+    net.deliver_view(&[0]);
     let key = net.key_owned_by(&[0, 2]);
     net.run_until("c has caught up", |net| net.node(2).is_authoritative_for(key));
     let a = net.incarnation(0);
-    net.lose(move |e| e.to == a && (is_deltas(e) || is_repair(e)));
+    net.lose(move |e| e.to == a && is_replication(e));
     let seen = net.create(2, key).version;
     assert!(
         net.owners(1, key) == [0] && net.node(0).is_authoritative_for(key) && !net.holds(0, key)
     );
     let ticket = open_pending(&mut net, key, Some(&seen), "b has not heard of c");
-    net.deliver_view(1);
+    net.deliver_view(&[1]);
     assert!(matches!(net.opened(1, ticket), OpenOutcome::Session { .. }));
     net.calm();
 }
@@ -254,7 +242,7 @@ fn a_writer_unknown_for_long_is_not_waited_for() {
     assert_eq!(lost, long_ago);
     net.hold_views();
     net.resize(1);
-    net.deliver_view(0);
+    net.deliver_view(&[0]);
     net.run_ms(600);
     assert_eq!(
         net.open(1, key(2), Some(long_ago)),
@@ -274,7 +262,7 @@ fn repeating_the_start_of_an_outdated_comparison_cleans_no_slot() {
     let (a, b) = (net.incarnation(0), net.incarnation(1));
     net.hold_views();
     net.resize(2);
-    net.deliver_view(0);
+    net.deliver_view(&[0]);
     net.lose(move |e| e.from == a && !matches!(e.message, Message::Pull));
     net.log.clear();
     net.inject(0, 1, Message::Pull);
@@ -286,7 +274,7 @@ fn repeating_the_start_of_an_outdated_comparison_cleans_no_slot() {
     (0..4).for_each(|number| drop(net.create(0, key_in(7, number))));
     let lag = net.node(0).lags().next().expect("b");
     assert!(lag.slots == 1 && !net.holds(1, key(7)), "a has noted the slot: {lag:?}");
-    net.deliver_view(1);
+    net.deliver_view(&[1]);
     net.run_until("b repeats its request", |net| net.count(begun) == 2);
     net.run_ms(20);
     net.handle(1, a, answer);
@@ -305,31 +293,29 @@ fn an_end_that_arrives_during_a_fetch_wins() {
     let (mut net, key) = Net::owned_by(3, 2, &[0, 1]);
     net.hold_views();
     net.drain_member(0);
-    deliver_view(&mut net, &[0, 1, 2]);
+    net.deliver_view(&[0, 1, 2]);
     net.run_until("the others have caught up", |net| {
         [1, 2].iter().all(|host| !net.hosts[*host].synced.is_empty())
     });
     let (a, b, c) = (net.incarnation(0), net.incarnation(1), net.incarnation(2));
-    net.lose(move |e| e.from == a && (is_deltas(e) || is_repair(e)));
+    net.lose_replication_from(0);
     net.write(0, key, "late");
     net.report(1);
     net.report(2);
-    deliver_view(&mut net, &[0, 1, 2]);
+    net.deliver_view(&[0, 1, 2]);
     let is_apart = move |e: &Envelope| {
-        let untold = e.from == b && e.to == c && (is_deltas(e) || is_repair(e));
+        let untold = e.from == b && e.to == c && is_replication(e);
         untold || (e.from == b && e.to == a && is_fetched(e))
     };
     net.lose(move |e| is_apart(e) || e.from == a || (e.to == a && is_fetched(e)));
     let ticket = net.ask_open(0, key, None);
     net.commit(1, net.end(1, key, Ack::Local));
     net.lose(move |e| is_apart(e) || (e.to == a && is_fetched(e)));
-    net.run_until("a hears of the end", |net| {
-        matches!(net.node(0).store().get(key), Some(StateRef::Ended(_)))
-    });
+    net.run_until("a hears of the end", |net| net.has_ended(0, key));
     assert!(!net.node(0).owns(key) && !net.hosts[0].opened.contains_key(&ticket));
     net.lose(is_apart);
     assert!(matches!(net.opened(0, ticket), OpenOutcome::Ended(_)), "c missed the logout");
-    assert!(matches!(net.node(2).store().get(key), Some(StateRef::Alive(_))));
+    assert!(net.session(2, key).is_some());
 }
 
 /// Tests rule confirm-with-next-owner (N4): the other members may already have ended the older
@@ -350,8 +336,7 @@ fn an_owner_in_an_old_layout_edits_no_ended_session() {
     let (mut net, key) = late_owner();
     let edits = net.edits(2, key, vec![set("register", "too late")]);
     net.log_out(0, key, Ack::All);
-    let ticket = net.ask(2, Commit { level: Ack::Local, ..edits });
-    assert_eq!(net.outcome(2, ticket), CommitOutcome::Gone);
+    assert_eq!(net.try_commit(2, Commit { level: Ack::Local, ..edits }), CommitOutcome::Gone);
 }
 
 /// Tests rule confirm-with-next-owner (N4): if no newer owner is reachable, the node serves its own
@@ -359,8 +344,7 @@ fn an_owner_in_an_old_layout_edits_no_ended_session() {
 #[test]
 fn an_owner_in_an_old_layout_serves_while_no_newer_owner_answers() {
     let (mut net, key) = late_owner();
-    net.cut(2, 0);
-    net.cut(2, 1);
+    net.isolate(2);
     assert!(matches!(net.open(2, key, None), OpenOutcome::Session { .. }));
 }
 
@@ -370,7 +354,7 @@ fn owned_by_two() -> (Net, SessionKey) {
     let (mut net, key) = Net::owned_by(3, 3, &[0, 1, 2]);
     net.hold_views();
     net.resize(2);
-    deliver_view(&mut net, &[0, 1, 2]);
+    net.deliver_view(&[0, 1, 2]);
     finish(&mut net);
     (net, key)
 }
@@ -379,7 +363,7 @@ fn owned_by_two() -> (Net, SessionKey) {
 /// session, does not.
 fn late_owner() -> (Net, SessionKey) {
     let (mut net, key) = owned_by_two();
-    deliver_view(&mut net, &[0, 1]);
+    net.deliver_view(&[0, 1]);
     assert!(net.node(2).is_authoritative_for(key), "c still uses the old layout");
     assert_eq!(net.owners(0, key), [0, 1]);
     (net, key)

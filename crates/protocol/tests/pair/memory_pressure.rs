@@ -1,10 +1,9 @@
 //! Owners with different memory limits.
 
 use protocol::limits::{EVICTED_KEPT_MS, MEMORY_PRESSURE_VALID_MS};
-use protocol::{Ack, AckReport, Commit, CommitOutcome, Lifecycle, Options};
-use session::UserName;
+use protocol::{Ack, AckReport, Commit, CommitOutcome, Options};
 
-use crate::support::{IDLE_MS, Net, key, key_in, set};
+use crate::support::{IDLE_MS, Net, key, key_in, set, user};
 
 /// The second of two nodes has this memory limit, the first has plenty.
 fn small(options: &mut Options, bytes_max: usize) {
@@ -14,11 +13,9 @@ fn small(options: &mut Options, bytes_max: usize) {
 }
 
 fn creation(net: &mut Net, host: usize, number: u16, is_signed_in: bool) -> Commit {
-    let mut creation = net.creation(host, key(number), vec![set("register", &"x".repeat(500))]);
-    if let Lifecycle::Create(header) = &mut creation.lifecycle {
-        header.user = is_signed_in.then(|| UserName::new("ann").expect("a short name"));
-    }
-    creation
+    net.creation_with(host, key(number), vec![set("register", &"x".repeat(500))], |header| {
+        header.user = is_signed_in.then(|| user("ann"));
+    })
 }
 
 /// Creates sessions of signed-in users, which are never evicted, until creation fails. Returns
@@ -26,8 +23,7 @@ fn creation(net: &mut Net, host: usize, number: u16, is_signed_in: bool) -> Comm
 fn fill(net: &mut Net, host: usize) -> u16 {
     for number in 0..100 {
         let creation = creation(net, host, number, true);
-        let ticket = net.ask(host, creation);
-        match net.outcome(host, ticket) {
+        match net.try_commit(host, creation) {
             CommitOutcome::Done(_) => net.run_until_converged(),
             full => {
                 assert_eq!(full, CommitOutcome::Full);
@@ -47,8 +43,7 @@ fn no_session_begins_that_exceeds_an_owners_limit() {
     assert!((4..=6).contains(&created), "{created}");
     assert!(net.node(1).store().bytes() < 4_000 + 1_000);
     let more = creation(&mut net, 1, created, true);
-    let ticket = net.ask(1, more);
-    assert_eq!(net.outcome(1, ticket), CommitOutcome::Full);
+    assert_eq!(net.try_commit(1, more), CommitOutcome::Full);
     net.write(0, key(0), "still here");
     for number in 0..2 {
         assert_eq!(net.log_out(0, key(number), Ack::All).report, AckReport { asked: 1, got: 1 });
@@ -67,8 +62,7 @@ fn bound_memory_pressure_valid_ms() {
     net.crash(1);
     net.run_ms(MEMORY_PRESSURE_VALID_MS / 2);
     let more = creation(&mut net, 0, created, true);
-    let ticket = net.ask(0, more);
-    assert_eq!(net.outcome(0, ticket), CommitOutcome::Full, "the last report is still valid");
+    assert_eq!(net.try_commit(0, more), CommitOutcome::Full, "the last report is still valid");
     net.run_ms(MEMORY_PRESSURE_VALID_MS / 2);
     net.create(0, key(created));
 }
@@ -162,7 +156,7 @@ fn a_short_lived_tombstone_outlasts_idle_copies() {
         net.cut(0, 1);
         net.log_out(1, key(0), Ack::Local);
         net.run_ms(cut_ms);
-        net.reconnect(0, 1);
+        net.reconnect();
         net.run_until_converged();
         assert_eq!((net.session(0, key(0)), net.session(1, key(0))), (None, None), "{cut_ms}");
         assert_eq!(net.has_ended(0, key(0)), cut_ms < IDLE_MS, "{cut_ms}");
@@ -188,7 +182,7 @@ fn an_evicted_session_may_return() {
     assert!(net.has_ended(1, key(0)));
     net.run_ms(EVICTED_KEPT_MS + 2_000);
     assert!(!net.has_ended(1, key(0)));
-    net.reconnect(0, 1);
+    net.reconnect();
     net.run_until("the session is back", |net| net.session(1, key(0)).is_some());
     net.write(1, key(0), "new");
     net.run_until_converged();
@@ -232,7 +226,7 @@ fn sessions_do_not_grow_beyond_the_limit() {
     net.cut(0, 1);
     net.run_ms(MEMORY_PRESSURE_VALID_MS);
     assert!(matches!(grown(&mut net, 0, 19), CommitOutcome::Done(_)), "b's report expired");
-    net.reconnect(0, 1);
+    net.reconnect();
     net.run_until_converged();
     assert_eq!(net.register(1, key(19), "theme"), "dark");
 }

@@ -72,8 +72,7 @@ fn a_session_on_any_owner_is_found() {
 #[test]
 fn a_write_whose_writer_is_silent_is_not_given_up() {
     let (mut net, seen) = written_at_a_alone(3);
-    net.cut(0, 1);
-    net.cut(0, 2);
+    net.isolate(0);
     let opened = net.open(1, key(1), Some(seen));
     assert_eq!(opened, OpenOutcome::Unavailable);
     assert_eq!(net.node(1).counters().writes_lost, 0);
@@ -120,8 +119,7 @@ fn an_unsynced_node_asks_others_before_it_denies_a_session() {
 #[test]
 fn with_a_token_every_owner_must_deny_a_session() {
     let mut net = Net::synced(3);
-    let a = net.incarnation(0);
-    net.lose(move |e| e.from == a && (is_deltas(e) || is_repair(e)));
+    net.lose_replication_from(0);
     let seen = net.create(0, key(1)).version;
     assert_eq!(net.open(1, key(1), None), OpenOutcome::NotFound, "no token, so no fetch");
     assert!(matches!(net.open(1, key(1), Some(seen.clone())), OpenOutcome::Session { .. }));
@@ -141,8 +139,8 @@ fn an_expired_token_causes_no_search() {
     net.log.clear();
     net.crash(2);
     let may_expire = net.now.minus(1);
-    let ticket =
-        net.ask_open(1, key(1), Some(VersionToken { version: VersionVector::new(), may_expire }));
+    let token = VersionToken { version: VersionVector::new(), may_expire };
+    let ticket = net.ask_open_within(1, key(1), Some(token), REQUEST_MS);
     assert_eq!(net.opened(1, ticket), OpenOutcome::NotFound);
     assert_eq!(net.count(is_fetch), 0);
 }
@@ -151,14 +149,10 @@ fn an_expired_token_causes_no_search() {
 /// lost.
 fn with_idle_session() -> Net {
     let mut net = Net::synced(2);
-    let mut creation = net.creation(0, key(1), Vec::new());
-    if let protocol::Lifecycle::Create(header) = &mut creation.lifecycle {
-        header.idle_ms = 10_000;
-    }
+    let creation = net.creation_with(0, key(1), Vec::new(), |header| header.idle_ms = 10_000);
     net.commit(0, creation);
     net.run_until_converged();
-    let a = net.incarnation(0);
-    net.lose(move |e| e.from == a && (is_deltas(e) || is_repair(e)));
+    net.lose_replication_from(0);
     net.log.clear();
     net
 }
@@ -235,10 +229,10 @@ fn a_use_that_one_owner_missed_is_repaired() {
 #[test]
 fn a_session_past_its_deadline_is_not_served() {
     let mut net = Net::synced(2);
-    let mut creation = net.creation(0, key(1), vec![set("register", "x")]);
-    if let protocol::Lifecycle::Create(header) = &mut creation.lifecycle {
-        header.hard_deadline = net.now.plus(REQUEST_MS);
-    }
+    let deadline = net.now.plus(REQUEST_MS);
+    let creation = net.creation_with(0, key(1), vec![set("register", "x")], |header| {
+        header.hard_deadline = deadline;
+    });
     net.commit(0, creation);
     net.run_until_converged();
     let deadline = net.session(0, key(1)).expect("the session is alive").header.hard_deadline;
@@ -254,8 +248,7 @@ fn bound_hedge_after_ms_min() {
     let (mut net, seen) = written_at_a_alone(4);
     let b = net.incarnation(1);
     net.lose(move |e| e.to == b);
-    let token = Some(VersionToken { version: seen, may_expire: net.now.plus(60_000) });
-    net.ask_open(1, key(1), token);
+    net.ask_open(1, key(1), Some(seen));
     let asked = |net: &Net| net.count(|e| is_fetch(e) && e.from == b);
     let likely = asked(&net);
     assert!((1..=2).contains(&likely), "the primary and the writer");

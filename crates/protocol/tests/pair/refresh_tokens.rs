@@ -1,23 +1,17 @@
 //! Refresh tokens end together with the sessions that they started.
 
 use protocol::{Ack, Commit, CommitOutcome, Lifecycle, REFRESH_TOKEN, STARTED_BY, SessionChange};
-use session::{
-    AttributeName, Edit, EndReason, SessionId, SessionKey, Time, UserName, VersionVector,
-};
+use session::{Edit, EndReason, SessionKey, Time, UserName};
 
-use crate::support::{Net, is_deltas, is_repair};
+use crate::support::{Net, bare_commit, is_deltas, is_repair, key_of, name, user};
 
 fn ada() -> UserName {
-    UserName::new("ada").expect("a short name")
+    user("ada")
 }
 
 /// The key of one of Ada's sessions. Number 0 is the refresh token.
 fn key(number: u8) -> SessionKey {
     key_of(&ada(), number)
-}
-
-fn key_of(user: &UserName, number: u8) -> SessionKey {
-    SessionId::from_random([number; SessionId::BYTES]).with_prefix(user.key().prefix()).key()
 }
 
 /// The commit that creates the refresh token, or a session that it starts.
@@ -26,16 +20,14 @@ fn creation(net: &mut Net, host: usize, number: u8) -> Commit {
 }
 
 fn creation_of(net: &mut Net, host: usize, user: &UserName, number: u8) -> Commit {
-    let (name, value) = match number {
+    let (register, value) = match number {
         0 => (REFRESH_TOKEN, b"a hash".as_slice().into()),
         _ => (STARTED_BY, key_of(user, 0).0.as_slice().into()),
     };
-    let edit = Edit::SetRegister(AttributeName::new(name).expect("a short name"), value);
-    let mut creation = net.creation(host, key_of(user, number), vec![edit]);
-    if let Lifecycle::Create(header) = &mut creation.lifecycle {
+    let edit = Edit::SetRegister(name(register), value);
+    net.creation_with(host, key_of(user, number), vec![edit], |header| {
         header.user = Some(user.clone());
-    }
-    creation
+    })
 }
 
 fn create(net: &mut Net, host: usize, number: u8) {
@@ -44,16 +36,17 @@ fn create(net: &mut Net, host: usize, number: u8) {
 }
 
 fn sign_out_everywhere(net: &mut Net, host: usize) {
-    let (lifecycle, context) = (Lifecycle::EndAll(Time(u64::MAX)), VersionVector::new());
-    net.commit(
-        host,
-        Commit { key: ada().key(), lifecycle, context, edits: Vec::new(), level: Ack::Local },
-    );
+    net.commit(host, bare_commit(ada().key(), Lifecycle::EndAll(Time(u64::MAX))));
 }
 
-/// Which of the token and its sessions have ended at `host`.
-fn ended(net: &Net, host: usize) -> [bool; 3] {
-    [0, 1, 2].map(|number| net.has_ended(host, key(number)))
+/// Restores all links, and asserts which of the token and its sessions have then ended on all hosts.
+#[track_caller]
+fn assert_ended_everywhere(net: &mut Net, expected: [bool; 3]) {
+    net.reconnect();
+    net.run_until_converged();
+    for host in 0..net.hosts.len() {
+        assert_eq!([0, 1, 2].map(|number| net.has_ended(host, key(number))), expected, "at {host}");
+    }
 }
 
 /// Tests rule refresh-token-ends (D10).
@@ -69,10 +62,8 @@ fn a_token_and_its_sessions_end_together_except_at_a_rotation() {
         net.run_until_converged();
         let end = Commit { lifecycle: Lifecycle::End(reason), ..net.end(1, key(ends), Ack::All) };
         net.commit(1, end);
-        net.run_until_converged();
-        for host in 0..3 {
-            assert_eq!(ended(&net, host), expected, "{ends} ends with {reason:?}");
-        }
+        println!("{ends} ends with {reason:?}");
+        assert_ended_everywhere(&mut net, expected);
     }
 }
 
@@ -85,16 +76,11 @@ fn the_token_ends_where_its_session_never_arrived() {
     create(&mut net, 0, 0);
     create(&mut net, 1, 1);
     net.log_out(1, key(1), Ack::Local);
-    net.reconnect(0, 1);
-    net.run_until_converged();
-    for host in 0..2 {
-        assert_eq!(ended(&net, host), [true, true, false]);
-    }
+    assert_ended_everywhere(&mut net, [true, true, false]);
     // It starts nothing any more, on either node.
     for host in 0..2 {
         let late = creation(&mut net, host, 2);
-        let ticket = net.ask(host, late);
-        assert_eq!(net.outcome(host, ticket), CommitOutcome::Gone);
+        assert_eq!(net.try_commit(host, late), CommitOutcome::Gone);
     }
 }
 
@@ -107,11 +93,7 @@ fn a_session_that_arrives_after_the_end_of_its_token_ends() {
     net.cut(0, 1);
     create(&mut net, 0, 1);
     net.log_out(1, key(0), Ack::Local);
-    net.reconnect(0, 1);
-    net.run_until_converged();
-    for host in 0..2 {
-        assert_eq!(ended(&net, host), [true, true, false]);
-    }
+    assert_ended_everywhere(&mut net, [true, true, false]);
 }
 
 /// Tests rule refresh-token-ends (D10): the user is signed out everywhere by a node that knows
@@ -125,11 +107,7 @@ fn a_token_from_before_a_sign_out_everywhere_takes_later_sessions_with_it() {
     sign_out_everywhere(&mut net, 1);
     net.run_ms(20);
     create(&mut net, 0, 1);
-    net.reconnect(0, 1);
-    net.run_until_converged();
-    for host in 0..2 {
-        assert_eq!(ended(&net, host), [true, true, false]);
-    }
+    assert_ended_everywhere(&mut net, [true, true, false]);
 }
 
 /// Tests rule refresh-token-ends (D10): a sign-in creates its session first and its token next. If
@@ -146,13 +124,9 @@ fn a_sign_out_everywhere_ends_the_younger_token_of_a_session() {
         sign_out_everywhere(&mut net, 1);
         net.run_ms(20);
         let token = creation(&mut net, 0, 0);
-        let ticket = net.ask(0, token);
-        assert_eq!(net.outcome(0, ticket) == CommitOutcome::Gone, !is_cut);
-        net.reconnect(0, 1);
-        net.run_until_converged();
-        for host in 0..2 {
-            assert_eq!(ended(&net, host), [true, true, false], "cut: {is_cut}");
-        }
+        assert_eq!(net.try_commit(0, token) == CommitOutcome::Gone, !is_cut);
+        println!("cut: {is_cut}");
+        assert_ended_everywhere(&mut net, [true, true, false]);
     }
 }
 
@@ -182,9 +156,7 @@ fn a_token_ends_after_a_logout_without_a_copy() {
         }
     }
     let seen: Vec<_> = users.iter().map(|user| net.version(2, key_of(user, 1))).collect();
-    net.cut(0, 2);
-    net.cut(1, 2);
-    net.cut(3, 2);
+    net.isolate(2);
     net.remove(net.incarnation(2));
     net.join(3);
     net.settle();
@@ -192,9 +164,7 @@ fn a_token_ends_after_a_logout_without_a_copy() {
         let end = net.end(0, key_of(user, 1), Ack::One);
         net.commit(0, Commit { context: seen, ..end });
     }
-    net.reconnect(0, 2);
-    net.reconnect(1, 2);
-    net.reconnect(3, 2);
+    net.reconnect();
     net.rejoin(2);
     net.settle();
     assert!(users.iter().any(|user| net.owners(0, key_of(user, 0)) == [3]));

@@ -1,22 +1,15 @@
 //! Edits that this node may not stamp, and sessions that a node may have forgotten.
 
+use protocol::CommitOutcome;
 use protocol::limits::RECONNECT_GRACE_MS;
-use protocol::{CommitOutcome, Lifecycle};
-use session::{Edit, SessionKey, VersionVector};
+use session::Edit;
 
 use crate::support::{Net, key, key_in, name};
 
-/// The outcome of an edit, and the milliseconds until then.
-fn outcome_of_add(
-    net: &mut Net,
-    host: usize,
-    key: SessionKey,
-    context: VersionVector,
-) -> (CommitOutcome, u64) {
-    let (before, commit) = (net.now, net.edits(host, key, vec![Edit::Add(name("counter"), 1)]));
-    let ticket = net.ask(host, protocol::Commit { context, ..commit });
-    let outcome = net.outcome(host, ticket);
-    (outcome, net.now.since(before))
+/// The outcome of an edit of `key(1)`, and the milliseconds until then.
+fn outcome_of_add(net: &mut Net, host: usize) -> (CommitOutcome, u64) {
+    let (before, commit) = (net.now, net.edits(host, key(1), vec![Edit::Add(name("counter"), 1)]));
+    (net.try_commit(host, commit), net.now.since(before))
 }
 
 /// Tests rule writer-edition (E4): writes to a session that this node may have written to and
@@ -28,17 +21,14 @@ fn writes_to_a_possibly_forgotten_session_use_another_edition() {
     net.cut(0, 1);
     net.create(1, key(1));
     let younger = key_in(key(1).slot().number(), 3_000);
-    let mut creation = net.creation(0, younger, Vec::new());
-    if let Lifecycle::Create(header) = &mut creation.lifecycle {
-        header.idle_ms = 1_000;
-    }
+    let creation = net.creation_with(0, younger, Vec::new(), |header| header.idle_ms = 1_000);
     net.commit(0, creation);
     net.run_until("a forgets the younger session", |net| net.session(0, younger).is_none());
-    net.reconnect(0, 1);
+    net.reconnect();
     net.run_until("both have the older one", |net| net.session(0, key(1)).is_some());
     net.run_until_converged();
-    let (a, context) = (net.incarnation(0), net.version(0, key(1)));
-    let (outcome, took) = outcome_of_add(&mut net, 0, key(1), context);
+    let a = net.incarnation(0);
+    let (outcome, took) = outcome_of_add(&mut net, 0);
     let CommitOutcome::Done(acked) = outcome else { panic!("{outcome:?} after {took} ms") };
     assert_eq!(acked.version.get(a), None);
     assert!(acked.version.get(a.edition(1)).is_some() && took < 100, "{took} ms");
@@ -51,11 +41,9 @@ fn an_isolated_node_with_a_wrong_clock_is_soon_unavailable() {
     let mut net = Net::with_session(3);
     net.set_ahead(1, 300);
     net.run_ms(3_000);
-    net.cut(1, 0);
-    net.cut(1, 2);
+    net.isolate(1);
     net.run_ms(2_500);
-    let context = net.version(1, key(1));
-    let (outcome, took) = outcome_of_add(&mut net, 1, key(1), context);
+    let (outcome, took) = outcome_of_add(&mut net, 1);
     assert_eq!(outcome, CommitOutcome::Unavailable);
     assert!(took.abs_diff(RECONNECT_GRACE_MS) < 100, "{took} ms");
 }

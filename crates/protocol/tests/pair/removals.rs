@@ -102,11 +102,10 @@ fn edits_are_forwarded_to_an_owner_that_stays() {
     net.hold_views();
     net.lose(is_repair);
     net.drain_member(0);
-    (0..3).for_each(|host| net.deliver_view(host));
+    net.deliver_view(&[0, 1, 2]);
     assert!(!net.node(2).is_authoritative_for(key) && net.owners(2, key)[0] == 0);
     net.log.clear();
-    let edits = net.edits(1, key, vec![set("register", "x")]);
-    net.commit(2, edits);
+    net.commit(2, net.edits(1, key, vec![set("register", "x")]));
     let forwarded = |net: &Net, host| {
         let incarnation = net.incarnation(host);
         net.count(|e| e.to == incarnation && matches!(e.message, Message::Forward { .. }))
@@ -114,7 +113,6 @@ fn edits_are_forwarded_to_an_owner_that_stays() {
     assert_eq!((forwarded(&net, 0), forwarded(&net, 1)), (0, 1));
     net.cut(1, 2);
     net.run_ms(3_000);
-    let edits = net.edits(1, key, vec![set("register", "y")]);
-    net.commit(2, edits);
+    net.commit(2, net.edits(1, key, vec![set("register", "y")]));
     assert_eq!(forwarded(&net, 0), 1, "only the leaving owner is reachable");
 }

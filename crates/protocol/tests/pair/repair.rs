@@ -22,7 +22,7 @@ fn the_outbox_counts_sessions_and_not_writes() {
         net.write(0, key(1), &number.to_string());
     }
     assert_eq!((lag(&net, 0, 1).sessions, lag(&net, 0, 1).slots), (1, 0));
-    net.reconnect(0, 1);
+    net.reconnect();
     net.run_until_converged();
     assert_eq!(net.register(1, key(1), "register"), "49");
 }
@@ -184,7 +184,7 @@ fn a_started_node_skips_silent_members() {
 /// Tests rule catch-up-on-start (S1): comparing two empty stores is a comparison.
 #[test]
 fn nodes_that_start_together_serve_at_once() {
-    let mut net = Net::started(3);
+    let mut net = Net::started(3, |_| {});
     net.run_until("all nodes are synced", |net| net.nodes().all(Node::is_synced));
     assert!(net.now.since(crate::support::START) < 500);
 }
@@ -208,9 +208,7 @@ fn after_a_partition_all_copies_become_equal() {
         }
     }
     net.run_ms(UNREACHABLE_MS + 1_000);
-    for (a, b) in [(0, 2), (0, 3), (1, 2), (1, 3)] {
-        net.reconnect(a, b);
-    }
+    net.reconnect();
     let healed = net.now;
     net.run_until_converged();
     assert!(net.now.since(healed) < 25_000, "{} ms", net.now.since(healed));
@@ -233,15 +231,9 @@ fn a_joining_node_gets_its_sessions_about_once() {
     let before = sent(&net);
     net.join(3);
     net.settle();
-    let whole: usize = net
-        .node(3)
-        .store()
-        .iter()
-        .map(|(key, _)| {
-            let delta = net.node(3).store().extract(key, &VersionVector::new());
-            delta.expect("the session is stored").size_bytes()
-        })
-        .sum();
+    let store = net.node(3).store();
+    let whole = |(key, _)| store.extract(key, &VersionVector::new()).expect("a stored session");
+    let whole: usize = store.iter().map(whole).map(|delta| delta.size_bytes()).sum();
     let ratio = (sent(&net) - before) as f64 / whole as f64;
     assert!((1.0..1.5).contains(&ratio), "{ratio} times the data");
 }

@@ -6,12 +6,15 @@ use session::{SessionKey, VersionVector};
 
 use crate::support::{Net, set};
 
-/// Host 2 of three is isolated, and the others will remove it.
-fn cut_off(copies: u16) -> Net {
-    let mut net = Net::agreed(3, copies, 0);
-    net.cut(0, 2);
-    net.cut(1, 2);
-    net
+/// Host 2 of three creates a session in isolation, with the only copy, and is removed. Also returns
+/// the version that the client has seen.
+fn with_absent_holder() -> (Net, SessionKey, VersionVector) {
+    let mut net = Net::agreed(3, 1, 0);
+    net.isolate(2);
+    let key = key_with_primary(&net, 2);
+    let seen = net.create(2, key).version;
+    remove(&mut net);
+    (net, key, seen)
 }
 
 /// The others continue without host 2, which does not know that.
@@ -20,7 +23,7 @@ fn remove(net: &mut Net) {
     net.hold_views();
     net.remove(gone);
     for _ in 0..2 {
-        [0, 1].into_iter().for_each(|host| net.deliver_view(host));
+        net.deliver_view(&[0, 1]);
         net.run_ms(500);
         [0, 1].into_iter().for_each(|host| net.report(host));
     }
@@ -28,15 +31,14 @@ fn remove(net: &mut Net) {
 
 /// Host 2 learns that it was removed, and joins again.
 fn heal(net: &mut Net) {
-    net.reconnect(0, 2);
-    net.reconnect(1, 2);
+    net.reconnect();
     net.release_views();
     assert!(net.hosts[2].removed, "c knows that it was removed");
     net.rejoin(2);
     net.settle();
 }
 
-fn key_of(net: &Net, host: usize) -> SessionKey {
+fn key_with_primary(net: &Net, host: usize) -> SessionKey {
     let mut keys = (0..60).map(crate::support::key);
     keys.find(|key| net.owners(host, *key)[0] == host).expect("a key with this primary")
 }
@@ -47,16 +49,12 @@ fn key_of(net: &Net, host: usize) -> SessionKey {
 fn after_a_partition_all_have_the_writes_of_both_sides() {
     for copies in [0, 1, 2] {
         let mut net = Net::agreed(3, copies, 0);
-        let (shared, ended) = (key_of(&net, 2), {
-            let used = key_of(&net, 2);
-            let mut keys = (0..60).map(crate::support::key);
-            keys.find(|key| *key != used && net.owners(2, *key)[0] == 2).expect("a second key")
-        });
+        let mut keys = (0..60).map(crate::support::key).filter(|key| net.owners(2, *key)[0] == 2);
+        let (shared, ended) = keys.next().zip(keys.next()).expect("two keys with this primary");
         net.create(2, shared);
         net.create(2, ended);
         net.settle();
-        net.cut(0, 2);
-        net.cut(1, 2);
+        net.isolate(2);
         remove(&mut net);
         let written = net.write(2, shared, "beyond the cut").version;
         net.log_out(2, ended, Ack::One);
@@ -80,10 +78,7 @@ fn after_a_partition_all_have_the_writes_of_both_sides() {
 /// a while and then lost. It works again when that process returns.
 #[test]
 fn bound_return_within_ms() {
-    let mut net = cut_off(1);
-    let key = key_of(&net, 2);
-    let seen = net.create(2, key).version;
-    remove(&mut net);
+    let (mut net, key, seen) = with_absent_holder();
     let began = net.now;
     assert_eq!(net.open(0, key, Some(seen.clone())), OpenOutcome::Unavailable);
     assert_eq!(
@@ -101,14 +96,10 @@ fn bound_return_within_ms() {
 /// data is lost.
 #[test]
 fn a_restart_ends_the_wait_for_the_previous_process() {
-    let mut net = cut_off(1);
-    let key = key_of(&net, 2);
-    let seen = net.create(2, key).version;
-    remove(&mut net);
+    let (mut net, key, seen) = with_absent_holder();
     assert_eq!(net.open(0, key, Some(seen.clone())), OpenOutcome::Unavailable);
     net.crash(2);
-    net.reconnect(0, 2);
-    net.reconnect(1, 2);
+    net.reconnect();
     net.release_views();
     net.join(2);
     net.settle();
@@ -119,17 +110,12 @@ fn a_restart_ends_the_wait_for_the_previous_process() {
 /// holds it. It stays ended when its holder returns.
 #[test]
 fn a_logout_needs_no_copy() {
-    let mut net = cut_off(1);
-    let key = key_of(&net, 2);
-    let seen = net.create(2, key).version;
-    remove(&mut net);
+    let (mut net, key, seen) = with_absent_holder();
     let logout = Commit { context: seen.clone(), ..net.end(0, key, Ack::One) };
-    let ticket = net.ask(0, logout);
-    assert!(matches!(net.outcome(0, ticket), CommitOutcome::Done(_)));
+    assert!(matches!(net.try_commit(0, logout), CommitOutcome::Done(_)));
     let without_token =
         Commit { context: VersionVector::new(), ..net.end(0, crate::support::key(61), Ack::One) };
-    let ticket = net.ask(0, without_token);
-    assert!(!matches!(net.outcome(0, ticket), CommitOutcome::Done(_)), "without a token");
+    assert!(!matches!(net.try_commit(0, without_token), CommitOutcome::Done(_)), "without a token");
     heal(&mut net);
     for host in 0..3 {
         assert!(
@@ -143,10 +129,8 @@ fn a_logout_needs_no_copy() {
 /// crashed.
 #[test]
 fn bound_forward_without_probe_ms() {
-    let mut net = Net::agreed(3, 2, 0);
-    let key = net.key_owned_by(&[0, 1]);
-    let context = net.create(0, key).version;
-    net.settle();
+    let (mut net, key) = Net::owned_by(3, 2, &[0, 1]);
+    let context = net.version(0, key);
     net.crash(0);
     net.run_ms(100);
     let edits = Commit { context, ..net.edits(2, key, vec![set("register", "after the crash")]) };
@@ -184,7 +168,7 @@ fn bound_stalled_ms() {
 #[test]
 fn the_last_member_keeps_its_data() {
     let mut net = Net::agreed(3, 0, 0);
-    let kept = key_of(&net, 2);
+    let kept = key_with_primary(&net, 2);
     net.create_everywhere(2, kept);
     net.settle();
     let mut view = net.view().clone();

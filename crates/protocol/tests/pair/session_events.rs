@@ -66,7 +66,7 @@ fn an_event_is_reported_though_the_first_owner_changes() {
     net.join(2);
     let [a, b, c] = [0, 1, 2].map(|host| net.incarnation(host));
     net.lose(move |e| is_repair(e) && (e.to == c || e.from == c));
-    (0..2).for_each(|host| net.deliver_view(host));
+    net.deliver_view(&[0, 1]);
     net.report_first(2);
     let is_supply = |e: &Envelope| matches!(e.message, Message::Supplied { .. });
     net.lose(move |e| {

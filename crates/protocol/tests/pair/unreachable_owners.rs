@@ -2,9 +2,9 @@
 
 use protocol::limits::{PENDING_READS_MAX, RECONNECT_GRACE_MS, TICK_MS};
 use protocol::{Ack, Commit, CommitOutcome, Message, OpenOutcome, Ticket};
-use session::{SessionKey, VersionToken, VersionVector};
+use session::{VersionToken, VersionVector};
 
-use crate::support::{LIFE_MS, Net, is_deltas, is_repair, key, set};
+use crate::support::{LIFE_MS, Net, is_replication, key, set};
 
 /// How long a link is down while it reconnects, in milliseconds.
 const LINK_MS: u64 = 60;
@@ -13,17 +13,11 @@ const LINK_MS: u64 = 60;
 /// version after it, which a client has seen.
 fn with_unreachable_owner(hosts: usize) -> (Net, VersionVector) {
     let mut net = Net::with_session(hosts);
-    let a = net.incarnation(0);
-    net.lose(move |e| e.from == a && (is_deltas(e) || is_repair(e)));
+    net.lose_replication_from(0);
     let seen = net.write(0, key(1), "seen").version;
     net.run_ms(10);
     net.set_link(0, 1, false);
     (net, seen)
-}
-
-fn ask_open(net: &mut Net, host: usize, key: SessionKey, seen: &VersionVector) -> Ticket {
-    let (version, may_expire) = (seen.clone(), net.now.plus(LIFE_MS));
-    net.ask_open(host, key, Some(VersionToken { version, may_expire }))
 }
 
 fn ask_edit(net: &mut Net, host: usize, seen: &VersionVector) -> Ticket {
@@ -47,7 +41,7 @@ fn assert_grace_period(took: u64) {
 #[test]
 fn an_owner_serves_if_a_needed_link_reconnects_within_the_grace_period() {
     let (mut net, seen) = with_unreachable_owner(2);
-    let (open, edit) = (ask_open(&mut net, 1, key(1), &seen), ask_edit(&mut net, 1, &seen));
+    let (open, edit) = (net.ask_open(1, key(1), Some(seen.clone())), ask_edit(&mut net, 1, &seen));
     net.run_ms(LINK_MS);
     assert!(net.hosts[1].opened.is_empty(), "a is about to come back");
     net.set_link(0, 1, true);
@@ -62,7 +56,7 @@ fn an_owner_serves_if_a_needed_link_reconnects_within_the_grace_period() {
 #[test]
 fn bound_reconnect_grace_ms() {
     let (mut net, seen) = with_unreachable_owner(2);
-    let (open, edit) = (ask_open(&mut net, 1, key(1), &seen), ask_edit(&mut net, 1, &seen));
+    let (open, edit) = (net.ask_open(1, key(1), Some(seen.clone())), ask_edit(&mut net, 1, &seen));
     let took = wait(&mut net, "both are answered", |net| {
         let host = &net.hosts[1];
         host.opened.contains_key(&open) && host.committed.contains_key(&edit)
@@ -89,8 +83,7 @@ fn a_deadline_within_the_grace_period_is_kept() {
 #[test]
 fn an_idle_copy_is_not_refused_during_a_reconnect() {
     let mut net = Net::with_session(2);
-    let a = net.incarnation(0);
-    net.lose(move |e| e.from == a && (is_deltas(e) || is_repair(e)));
+    net.lose_replication_from(0);
     net.run_ms(590_000);
     net.save(0, key(1), Ack::Local, Vec::new());
     net.run_ms(40_500);
@@ -108,17 +101,17 @@ fn an_idle_copy_is_not_refused_during_a_reconnect() {
 fn a_writer_that_is_not_yet_an_owner_gets_the_grace_period_too() {
     let (mut net, key) = Net::owned_later();
     let a = net.incarnation(0);
-    net.lose(move |e| e.to == a && (is_deltas(e) || is_repair(e)));
+    net.lose(move |e| e.to == a && is_replication(e));
     let seen = net.create(2, key).version;
     assert_eq!(net.owners(1, key), [0], "b asks a, which has nothing");
     net.set_link(1, 2, false);
-    let ticket = ask_open(&mut net, 1, key, &seen);
+    let ticket = net.ask_open(1, key, Some(seen.clone()));
     net.run_ms(LINK_MS);
     assert!(!net.hosts[1].opened.contains_key(&ticket), "c is about to come back");
     net.set_link(1, 2, true);
     assert!(matches!(net.opened(1, ticket), OpenOutcome::Session { .. }));
     net.set_link(1, 2, false);
-    let ticket = ask_open(&mut net, 1, key, &seen);
+    let ticket = net.ask_open(1, key, Some(seen.clone()));
     let took = wait(&mut net, "b answers", |net| net.hosts[1].opened.contains_key(&ticket));
     assert_grace_period(took);
     assert_eq!(net.opened(1, ticket), OpenOutcome::Unavailable);
@@ -131,7 +124,7 @@ fn forwarded_edits_are_refused_without_a_grace_period() {
     let (mut net, key) = Net::owned_by(3, 2, &[0, 1]);
     let (a, b) = (net.incarnation(0), net.incarnation(1));
     assert_eq!(net.owners(2, key)[0], 0, "a is asked first");
-    net.lose(move |e| (e.from == b || e.to == b) && (is_deltas(e) || is_repair(e)));
+    net.lose(move |e| (e.from == b || e.to == b) && is_replication(e));
     let seen = net.write(1, key, "seen").version;
     net.set_link(0, 1, false);
     net.log.clear();
@@ -152,7 +145,7 @@ fn forwarded_edits_are_refused_without_a_grace_period() {
 fn requests_that_wait_for_an_owner_that_stays_away_are_bounded() {
     let (mut net, seen) = with_unreachable_owner(2);
     let tickets: Vec<Ticket> =
-        (0..PENDING_READS_MAX + 10).map(|_| ask_open(&mut net, 1, key(1), &seen)).collect();
+        (0..PENDING_READS_MAX + 10).map(|_| net.ask_open(1, key(1), Some(seen.clone()))).collect();
     assert_eq!((net.node(1).waiting().0, net.hosts[1].opened.len()), (PENDING_READS_MAX, 10));
     let took = wait(&mut net, "all are answered", |net| net.hosts[1].opened.len() == tickets.len());
     assert_grace_period(took);

@@ -1,41 +1,30 @@
 //! All sessions of one user: listed, ended and limited.
 
-use protocol::{Ack, Batch, Commit, CommitOutcome, Lifecycle, Message, UserLimit, Violation};
-use session::{
-    Delta, DeltaBody, EndReason, SKEW_MS_MAX, SessionId, SessionKey, Time, Tombstone, UserName,
-    VersionVector,
-};
+use protocol::{Ack, Commit, CommitOutcome, Lifecycle, Message, UserLimit, Violation};
+use session::{EndReason, SKEW_MS_MAX, SessionKey, Time, UserName};
 
-use crate::hostile::assert_violation;
-use crate::support::{Net, is_deltas, is_repair};
-
-fn user(name: &str) -> UserName {
-    UserName::new(name).expect("a short name")
-}
-
-/// The key of one of the user's sessions.
-fn key(user: &UserName, number: u8) -> SessionKey {
-    SessionId::from_random([number; SessionId::BYTES]).with_prefix(user.key().prefix()).key()
-}
+use crate::hostile::{assert_violation, batch, end_delta};
+use crate::support::{Net, bare_commit, is_replication, key_of, user};
 
 /// The commit with which a user signs in.
-fn sign_in(net: &mut Net, host: usize, user: &UserName, number: u8) -> Commit {
-    let mut creation = net.creation(host, key(user, number), Vec::new());
-    if let Lifecycle::Create(header) = &mut creation.lifecycle {
+fn login(net: &mut Net, host: usize, user: &UserName, number: u8) -> Commit {
+    net.creation_with(host, key_of(user, number), Vec::new(), |header| {
         header.user = Some(user.clone());
-    }
-    creation
+    })
 }
 
-fn ask_for(net: &mut Net, host: usize, user: &UserName, lifecycle: Lifecycle) -> CommitOutcome {
-    let (context, edits, level) = (VersionVector::new(), Vec::new(), Ack::Local);
-    let ticket = net.ask(host, Commit { key: user.key(), lifecycle, context, edits, level });
-    net.outcome(host, ticket)
+fn sign_in(net: &mut Net, host: usize, user: &UserName, number: u8) {
+    let creation = login(net, host, user, number);
+    net.commit(host, creation);
+}
+
+fn sign_out_everywhere(net: &mut Net, host: usize, user: &UserName) -> CommitOutcome {
+    net.try_commit(host, bare_commit(user.key(), Lifecycle::EndAll(Time(u64::MAX))))
 }
 
 /// The keys in the user's list, in order.
 fn listed(net: &mut Net, host: usize, user: &UserName) -> Vec<SessionKey> {
-    match ask_for(net, host, user, Lifecycle::List) {
+    match net.try_commit(host, bare_commit(user.key(), Lifecycle::List)) {
         CommitOutcome::Sessions(sessions) => sessions.into_iter().map(|s| s.key).collect(),
         other => panic!("expected a list, got {other:?}"),
     }
@@ -48,29 +37,24 @@ fn one_write_ends_the_sessions_of_one_user() {
     let (ada, bob) = (user("ada"), user("bob"));
     for number in 0..3 {
         for user in [&ada, &bob] {
-            let creation = sign_in(&mut net, usize::from(number), user, number);
-            net.commit(usize::from(number), creation);
+            sign_in(&mut net, usize::from(number), user, number);
         }
         net.run_ms(2);
     }
     net.run_until_converged();
-    let latest_first = [2, 1, 0].map(|number| key(&ada, number));
+    let latest_first = [2, 1, 0].map(|number| key_of(&ada, number));
     for host in 0..3 {
         assert_eq!(listed(&mut net, host, &ada), latest_first);
     }
-    assert!(matches!(
-        ask_for(&mut net, 1, &ada, Lifecycle::EndAll(Time(u64::MAX))),
-        CommitOutcome::Done(_)
-    ));
+    assert!(matches!(sign_out_everywhere(&mut net, 1, &ada), CommitOutcome::Done(_)));
     net.run_until_converged();
     for host in 0..3 {
-        assert!((0..3).all(|number| net.has_ended(host, key(&ada, number))));
+        assert!((0..3).all(|number| net.has_ended(host, key_of(&ada, number))));
         assert_eq!((listed(&mut net, host, &ada), listed(&mut net, host, &bob).len()), (vec![], 3));
     }
-    let again = sign_in(&mut net, 2, &ada, 9);
-    net.commit(2, again);
+    sign_in(&mut net, 2, &ada, 9);
     net.run_until_converged();
-    assert_eq!(listed(&mut net, 0, &ada), [key(&ada, 9)]);
+    assert_eq!(listed(&mut net, 0, &ada), [key_of(&ada, 9)]);
 }
 
 /// Tests rule sign-out-everywhere (D8): the session had not reached the node that ended all.
@@ -78,15 +62,14 @@ fn one_write_ends_the_sessions_of_one_user() {
 fn a_session_that_arrives_after_a_sign_out_everywhere_ends_too() {
     let mut net = Net::synced(2);
     let ada = user("ada");
-    net.lose(|e| is_deltas(e) || is_repair(e));
-    let creation = sign_in(&mut net, 0, &ada, 1);
-    net.commit(0, creation);
+    net.lose(is_replication);
+    sign_in(&mut net, 0, &ada, 1);
     net.run_ms(50);
-    ask_for(&mut net, 1, &ada, Lifecycle::EndAll(Time(u64::MAX)));
-    assert!(net.session(0, key(&ada, 1)).is_some() && !net.has_ended(1, key(&ada, 1)));
+    sign_out_everywhere(&mut net, 1, &ada);
+    assert!(net.session(0, key_of(&ada, 1)).is_some() && !net.has_ended(1, key_of(&ada, 1)));
     net.lose_nothing();
     net.run_until_converged();
-    assert!((0..2).all(|host| net.has_ended(host, key(&ada, 1))));
+    assert!((0..2).all(|host| net.has_ended(host, key_of(&ada, 1))));
 }
 
 /// Tests rule sign-out-everywhere (D8): the clock of the creating node is behind.
@@ -94,13 +77,11 @@ fn a_session_that_arrives_after_a_sign_out_everywhere_ends_too() {
 fn a_session_stamped_before_a_sign_out_everywhere_is_not_created() {
     let mut net = Net::synced(2);
     let ada = user("ada");
-    let early = sign_in(&mut net, 0, &ada, 1);
+    let early = login(&mut net, 0, &ada, 1);
     net.run_ms(5);
-    ask_for(&mut net, 0, &ada, Lifecycle::EndAll(Time(u64::MAX)));
-    let ticket = net.ask(0, early);
-    assert_eq!(net.outcome(0, ticket), CommitOutcome::Gone);
-    let later = sign_in(&mut net, 0, &ada, 1);
-    net.commit(0, later);
+    sign_out_everywhere(&mut net, 0, &ada);
+    assert_eq!(net.try_commit(0, early), CommitOutcome::Gone);
+    sign_in(&mut net, 0, &ada, 1);
 }
 
 /// Tests rule sign-out-everywhere (D8): with such a time, a wrong clock or a hostile member would
@@ -110,11 +91,10 @@ fn a_sign_out_everywhere_does_not_reach_into_the_future() {
     let mut net = Net::synced(2);
     let ada = user("ada");
     net.set_ahead(0, SKEW_MS_MAX + 100);
-    ask_for(&mut net, 0, &ada, Lifecycle::EndAll(Time(u64::MAX)));
+    sign_out_everywhere(&mut net, 0, &ada);
     net.run_ms(20);
     assert_eq!(net.node(1).store().tombstones(), 0);
-    let creation = sign_in(&mut net, 1, &ada, 1);
-    net.commit(1, creation);
+    sign_in(&mut net, 1, &ada, 1);
 }
 
 /// Tests rule sign-out-everywhere (D8): a tombstone with another reason would win against all later
@@ -123,22 +103,15 @@ fn a_sign_out_everywhere_does_not_reach_into_the_future() {
 fn the_key_of_a_user_stores_only_a_sign_out_everywhere() {
     let mut net = Net::synced(2);
     let (ada, deadline) = (user("ada"), net.now.plus(1_000));
-    let end = DeltaBody::End(Tombstone { deadline, reason: EndReason::Logout });
-    let deltas = vec![Delta { key: ada.key(), body: end }];
-    assert_violation(
-        &mut net,
-        Message::Deltas(Batch { number: 1, deltas }),
-        Violation::MalformedDelta,
-    );
-    let (context, edits, level) = (VersionVector::new(), Vec::new(), Ack::Local);
+    let message = batch(vec![end_delta(ada.key(), deadline)]);
+    assert_violation(&mut net, message, Violation::MalformedDelta);
     for (key, lifecycle) in [
         (ada.key(), Lifecycle::End(EndReason::Logout)),
         (ada.key(), Lifecycle::Keep),
-        (key(&ada, 1), Lifecycle::EndAll(Time(u64::MAX))),
-        (key(&ada, 1), Lifecycle::List),
+        (key_of(&ada, 1), Lifecycle::EndAll(Time(u64::MAX))),
+        (key_of(&ada, 1), Lifecycle::List),
     ] {
-        let commit =
-            Commit { key, lifecycle, context: context.clone(), edits: edits.clone(), level };
+        let commit = bare_commit(key, lifecycle);
         let message = Message::Forward { request: 1, deadline, commit };
         assert_violation(&mut net, message, Violation::MalformedDelta);
     }
@@ -158,20 +131,18 @@ fn one_more_sign_in_ends_the_oldest_session() {
         };
         let ada = user("ada");
         for number in 0..2 {
-            let creation = sign_in(&mut net, 1, &ada, number);
-            net.commit(1, creation);
+            sign_in(&mut net, 1, &ada, number);
             net.run_ms(2);
         }
         net.run_until_converged();
-        let third = sign_in(&mut net, 1, &ada, 2);
-        let ticket = net.ask(1, third.clone());
-        let outcome = net.outcome(1, ticket);
-        let left = if refuses { [1, 0] } else { [2, 1] }.map(|number| key(&ada, number));
+        let third = login(&mut net, 1, &ada, 2);
+        let outcome = net.try_commit(1, third.clone());
+        let left = if refuses { [1, 0] } else { [2, 1] }.map(|number| key_of(&ada, number));
         assert_eq!(outcome == CommitOutcome::TooManySessions, refuses, "{outcome:?}");
         assert_eq!(listed(&mut net, 1, &ada), left);
         // A session that replaces another one of the same user does not count as an extra one.
         let old = left[0];
-        let mut renewal = sign_in(&mut net, 1, &ada, 7);
+        let mut renewal = login(&mut net, 1, &ada, 7);
         if let Lifecycle::Create(header) = renewal.lifecycle {
             renewal.lifecycle = Lifecycle::Replace(header, old);
         }
@@ -180,7 +151,7 @@ fn one_more_sign_in_ends_the_oldest_session() {
             Commit { lifecycle: Lifecycle::End(EndReason::Rotated), ..net.end(1, old, Ack::All) };
         net.commit(1, end);
         net.run_ms(8_000);
-        assert_eq!(listed(&mut net, 0, &ada), [key(&ada, 7), left[1]]);
+        assert_eq!(listed(&mut net, 0, &ada), [key_of(&ada, 7), left[1]]);
     }
 }
 
@@ -193,7 +164,7 @@ fn sign_ins_at_the_same_time_stay_within_the_limit() {
     let ada = user("ada");
     for round in 0..4 {
         let sign_ins = [0, 1, 2].map(|host| {
-            let creation = sign_in(&mut net, host, &ada, 3 * round + host as u8);
+            let creation = login(&mut net, host, &ada, 3 * round + host as u8);
             (host, net.ask(host, creation))
         });
         for (host, ticket) in sign_ins {
@@ -207,7 +178,7 @@ fn sign_ins_at_the_same_time_stay_within_the_limit() {
     let first = net.node(0).owners(ada.key())[0];
     net.lose(move |envelope| envelope.to == first);
     let host = (0..3).find(|host| net.incarnation(*host) != first).expect("another host");
-    let creation = sign_in(&mut net, host, &ada, 99);
+    let creation = login(&mut net, host, &ada, 99);
     let (ticket, asked) = (net.ask(host, creation), net.now);
     net.done(host, ticket);
     assert!(net.now.since(asked) < 1_000);
@@ -224,13 +195,12 @@ fn after_a_partition_the_oldest_sessions_end() {
     net.run_ms(3_000);
     for number in 0..4 {
         let host = usize::from(number % 2);
-        let creation = sign_in(&mut net, host, &ada, number);
-        net.commit(host, creation);
+        sign_in(&mut net, host, &ada, number);
         net.run_ms(20);
     }
-    net.reconnect(0, 1);
+    net.reconnect();
     net.run_ms(15_000);
     for host in 0..2 {
-        assert_eq!(listed(&mut net, host, &ada), [key(&ada, 3), key(&ada, 2)]);
+        assert_eq!(listed(&mut net, host, &ada), [key_of(&ada, 3), key_of(&ada, 2)]);
     }
 }

@@ -7,11 +7,9 @@ use protocol::{
 use session::{Edit, SessionKey};
 
 use crate::support::membership::{SLOTS, copies};
-use crate::support::{Net, envelope, is_deltas, is_repair, key, name, set};
-
-fn is_forward(envelope: &protocol::Envelope) -> bool {
-    matches!(envelope.message, Message::Forward { .. })
-}
+use crate::support::{
+    Net, envelope, is_deltas, is_forward, is_repair, is_replication, key, name, set,
+};
 
 pub(super) fn keys() -> impl Iterator<Item = SessionKey> {
     (0..SLOTS).map(key)
@@ -36,11 +34,8 @@ pub(super) fn is_authoritative_for_all(node: &Node) -> bool {
 }
 
 fn deliver_view_to_all(net: &mut Net) {
-    for host in 0..net.hosts.len() {
-        if net.runs(host) {
-            net.deliver_view(host);
-        }
-    }
+    let running: Vec<usize> = (0..net.hosts.len()).filter(|host| net.runs(*host)).collect();
+    net.deliver_view(&running);
 }
 
 /// Tests rules catch-up-before-switch (V7) and confirm-absence (N1).
@@ -77,7 +72,7 @@ fn copies_on_leaving_owners_are_not_reported() {
         let (mut net, key) = Net::owned_by(3, 2, &[0, 1]);
         net.hold_views();
         let c = net.incarnation(2);
-        net.lose(move |e| e.to == c && (is_deltas(e) || is_repair(e)));
+        net.lose(move |e| e.to == c && is_replication(e));
         net.drain_member(0);
         deliver_view_to_all(&mut net);
         let ticket = net.ask_save(1, key, Ack::One, vec![set("register", "x")]);
@@ -122,7 +117,7 @@ fn an_ack_from_a_later_epoch_counts_once_the_epoch_is_adopted() {
     net.settle();
     net.hold_views();
     net.drain_member(2);
-    net.deliver_view(1);
+    net.deliver_view(&[1]);
     let c = net.incarnation(2);
     net.lose(move |e| e.to == c && is_deltas(e));
     let ticket = net.ask_save(0, key(1), Ack::One, vec![set("register", "x")]);
@@ -132,7 +127,7 @@ fn an_ack_from_a_later_epoch_counts_once_the_epoch_is_adopted() {
     assert!(net.node(0).counters().fenced > 0);
     let epoch = net.view().epoch;
     assert_eq!(net.hosts[0].behind, [epoch], "a is told once to ask for the view");
-    net.deliver_view(0);
+    net.deliver_view(&[0]);
     assert!(net.hosts[0].committed.contains_key(&ticket));
     assert_eq!(net.done(0, ticket).report, AckReport { asked: 1, got: 1 });
 }
@@ -149,10 +144,10 @@ fn a_source_that_has_not_adopted_the_layout_does_not_count() {
     deliver_view_to_all(&mut net);
     net.report_first(3);
     assert_eq!(net.view().layouts.last().map(|layout| layout.members.len()), Some(4));
-    [1, 2, 3].into_iter().for_each(|host| net.deliver_view(host));
+    net.deliver_view(&[1, 2, 3]);
     net.run_ms(5_000);
     assert!(net.hosts[3].synced.is_empty(), "a knows d as a member, and not as an owner");
-    net.deliver_view(0);
+    net.deliver_view(&[0]);
     net.run_until("d has caught up", |net| !net.hosts[3].synced.is_empty());
     let owned = |net: &Net, key| net.node(3).owns(key);
     assert!(keys().all(|key| !owned(&net, key) || net.session(3, key).is_some()));
@@ -202,8 +197,8 @@ fn new_owners_ask_each_other_when_no_earlier_one_is_left() {
         net.decide(MembershipCommand::Remove { incarnation, accept_loss: false })
             .expect("c has everything");
     }
-    net.deliver_view(2);
-    net.deliver_view(3);
+    net.deliver_view(&[2]);
+    net.deliver_view(&[3]);
     net.run_ms(1_000);
     let denies = |key: &SessionKey| net.node(3).is_authoritative_for(*key) && !net.holds(3, *key);
     assert_eq!(keys().find(denies), None, "d is not authoritative for data that only c has");
@@ -226,8 +221,7 @@ fn a_non_owner_fetches_each_time_and_keeps_nothing() {
     }
     assert_eq!(net.count(|e| matches!(e.message, Message::Fetch { .. })), 2);
     let (a, b) = (net.incarnation(0), net.incarnation(1));
-    let edits = net.edits(0, key, vec![set("register", "x")]);
-    let acked = net.commit(1, edits);
+    let acked = net.commit(1, net.edits(0, key, vec![set("register", "x")]));
     assert!(acked.version.get(a).is_some() && acked.version.get(b).is_none());
     assert_eq!(net.count(is_forward), 1);
     net.run_ms(100);
@@ -254,8 +248,7 @@ fn only_authoritative_owners_deny_a_session() {
     net.join(2);
     deliver_view_to_all(&mut net);
     net.run_ms(100);
-    net.cut(2, 0);
-    net.cut(2, 1);
+    net.isolate(2);
     net.run_ms(3_000);
     for number in [1, 2] {
         assert_eq!(
@@ -308,7 +301,7 @@ fn a_former_owner_drops_its_data_after_its_writes_have_arrived() {
     net.run_ms(1_000);
     assert!(net.holds(0, key), "its layout is still in force");
     let a = net.incarnation(0);
-    net.lose(move |e| e.from == a && (is_deltas(e) || is_repair(e)));
+    net.lose_replication_from(0);
     assert!(net.write(0, key, "late").version.get(a).is_some(), "a still stamps writes");
     net.report(1);
     net.report(2);

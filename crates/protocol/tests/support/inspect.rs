@@ -68,6 +68,12 @@ impl Net {
         roots.all(|root| Some(root) == first) && self.nodes().all(Node::is_drained)
     }
 
+    /// The number of the first logged request that `number_of` recognises. Waits until there is one.
+    pub(crate) fn await_request(&mut self, number_of: impl Fn(&Envelope) -> Option<u64>) -> u64 {
+        self.run_until("the request is sent", |net| net.log.iter().any(|e| number_of(e).is_some()));
+        self.log.iter().find_map(number_of).expect("a logged request")
+    }
+
     /// Number of logged messages that match.
     pub(crate) fn count(&self, matching: impl Fn(&Envelope) -> bool) -> usize {
         self.log.iter().filter(|envelope| matching(envelope)).count()
@@ -76,6 +82,15 @@ impl Net {
 
 pub(crate) fn is_deltas(envelope: &Envelope) -> bool {
     matches!(envelope.message, Message::Deltas(_))
+}
+
+pub(crate) fn is_forward(envelope: &Envelope) -> bool {
+    matches!(envelope.message, Message::Forward { .. })
+}
+
+/// True if the message spreads writes without a request that asks for them.
+pub(crate) fn is_replication(envelope: &Envelope) -> bool {
+    is_deltas(envelope) || is_repair(envelope)
 }
 
 /// True unless a request waits for the message.

@@ -2,11 +2,11 @@
 
 use std::num::NonZeroU16;
 
+use protocol::wire::WIRE_VERSION;
 use protocol::{
-    CommandError, Copies, MembershipCommand, MembershipState, Options, Rules, Snapshot, StateRef,
-    View, Zone,
+    CommandError, Copies, MembershipCommand, MembershipState, Options, Rules, Snapshot, View, Zone,
 };
-use session::{Incarnation, Slot};
+use session::{Incarnation, SessionKey, Slot};
 
 use super::{Host, Net};
 
@@ -60,12 +60,9 @@ impl Net {
             auto_deliver: true,
             views: Vec::new(),
         });
-        net.decide(MembershipCommand::Begin {
-            generation: 1,
-            copies: copies(number),
-            protocol: protocol::wire::WIRE_VERSION,
-        })
-        .expect("the log is empty");
+        let (copies, protocol) = (copies(number), WIRE_VERSION);
+        net.decide(MembershipCommand::Begin { generation: 1, copies, protocol })
+            .expect("the log is empty");
         for host in 0..count {
             net.join(host);
         }
@@ -76,11 +73,7 @@ impl Net {
 
     /// `count` members with `number` copies of each session, and a session that exactly these hosts
     /// own, in this order.
-    pub(crate) fn owned_by(
-        count: usize,
-        number: u16,
-        hosts: &[usize],
-    ) -> (Self, session::SessionKey) {
+    pub(crate) fn owned_by(count: usize, number: u16, hosts: &[usize]) -> (Self, SessionKey) {
         let mut net = Self::agreed(count, number, 0);
         let key = net.key_owned_by(hosts);
         net.create(hosts[0], key);
@@ -156,32 +149,13 @@ impl Net {
         let auto_deliver = std::mem::replace(&mut self.membership_mut().auto_deliver, false);
         let (name, incarnation) =
             (self.hosts[host].name.clone(), Incarnation(self.membership().index + 1));
-        self.decide(MembershipCommand::Join {
-            name,
-            address: "".into(),
-            zone: Zone::default(),
-            start,
-            version: protocol::wire::WIRE_VERSION,
-        })
-        .expect("the join succeeds");
+        let (address, zone) = ("".into(), Zone::default());
+        self.decide(MembershipCommand::Join { name, address, zone, start, version: WIRE_VERSION })
+            .expect("the join succeeds");
         self.start_as(host, incarnation, self.view().clone(), snapshot);
         self.hosts[host].start = start;
-        for other in 0..self.hosts.len() {
-            if other != host && self.hosts[other].node.is_some() {
-                self.connect(host, other);
-                self.connect(other, host);
-            }
-        }
-        self.drain(host);
         self.membership_mut().auto_deliver = auto_deliver;
         self.propagate_views();
-    }
-
-    fn connect(&mut self, host: usize, other: usize) {
-        let (name, incarnation, now) =
-            (self.hosts[other].name.clone(), self.incarnation(other), self.time(host));
-        self.hosts[host].liveness.handle_up(&name, incarnation, now);
-        self.drain(host);
     }
 
     /// A member starts to hand over its data.
@@ -204,29 +178,27 @@ impl Net {
 
     /// Three members and a key that only `a` owns, which is leaving. In the next view `c` owns the
     /// key; it has that view and has caught up. `b` still has the previous view.
-    pub(crate) fn owned_later() -> (Self, session::SessionKey) {
+    pub(crate) fn owned_later() -> (Self, SessionKey) {
         let mut net = Self::agreed(3, 2, 0);
         let key = net.key_owned_by(&[0, 2]);
         net.resize(1);
         net.settle();
         net.hold_views();
         net.drain_member(0);
-        [0, 2].into_iter().for_each(|host| net.deliver_view(host));
+        net.deliver_view(&[0, 2]);
         net.run_until("c has caught up", |net| net.node(2).is_authoritative_for(key));
         (net, key)
     }
 
-    /// `host` gets the latest view.
-    pub(crate) fn deliver_view(&mut self, host: usize) {
-        let view = self.view().clone();
-        self.deliver_given_view(host, view);
+    /// These hosts get the latest view.
+    pub(crate) fn deliver_view(&mut self, hosts: &[usize]) {
+        hosts.iter().for_each(|host| self.deliver_given_view(*host, self.view().clone()));
     }
 
     /// `host` gets this view.
     pub(crate) fn deliver_given_view(&mut self, host: usize, view: View) {
         let now = self.time(host);
-        self.hosts[host].node.as_mut().expect("the node is running").handle_view(view, now);
-        self.drain(host);
+        self.drive(host, |node| node.handle_view(view, now));
     }
 
     /// Reports all layouts in which the process of `host` is synced.
@@ -255,7 +227,7 @@ impl Net {
                 !host.removed && host.node.as_ref().is_some_and(|node| behind(node.view()))
             };
             match self.hosts.iter().position(late) {
-                Some(host) => self.deliver_view(host),
+                Some(host) => self.deliver_view(&[host]),
                 None => return,
             }
         }
@@ -288,20 +260,19 @@ impl Net {
     }
 
     /// The hosts that own a key in the view of `host`, in order.
-    pub(crate) fn owners(&self, host: usize, key: session::SessionKey) -> Vec<usize> {
+    pub(crate) fn owners(&self, host: usize, key: SessionKey) -> Vec<usize> {
         let owners = self.node(host).owners(key);
         owners.into_iter().filter_map(|incarnation| self.host_of(incarnation)).collect()
     }
 
     /// A key that exactly these hosts own, in this order, in the view of the first one.
-    pub(crate) fn key_owned_by(&self, hosts: &[usize]) -> session::SessionKey {
+    pub(crate) fn key_owned_by(&self, hosts: &[usize]) -> SessionKey {
         let mut keys = (0..SLOTS).map(super::key);
         keys.find(|key| self.owners(hosts[0], *key) == hosts).expect("a slot of these owners")
     }
 
     /// True if the host holds a session or a tombstone under the key.
-    pub(crate) fn holds(&self, host: usize, key: session::SessionKey) -> bool {
-        let state: Option<StateRef<'_>> = self.node(host).store().get(key);
-        state.is_some()
+    pub(crate) fn holds(&self, host: usize, key: SessionKey) -> bool {
+        self.node(host).store().get(key).is_some()
     }
 }

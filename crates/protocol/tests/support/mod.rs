@@ -20,11 +20,13 @@ use protocol::{
     Violation,
 };
 use session::{
-    AttributeName, Edit, EncodedValue, Incarnation, SessionKey, Slot, Time, VersionVector,
+    AttributeName, Edit, EncodedValue, Incarnation, SessionId, SessionKey, Slot, Time, UserName,
+    VersionVector,
 };
 
-pub(crate) use inspect::{is_deltas, is_repair};
+pub(crate) use inspect::{is_deltas, is_forward, is_repair, is_replication};
 use membership::Membership;
+pub(crate) use requests::bare_commit;
 
 /// When the first node starts.
 pub(crate) const START: Time = Time(1_800_000_000_000);
@@ -115,25 +117,13 @@ pub(crate) fn key_in(slot: u16, number: u16) -> SessionKey {
     SessionKey(key)
 }
 
-impl Host {
-    /// An envelope arrives. The resulting output is not collected.
-    pub(crate) fn handle(&mut self, from: Incarnation, envelope: Envelope, now: Time) {
-        self.node.as_mut().expect("the node is running").handle_message(from, envelope, now);
-    }
-}
-
 impl Net {
-    /// `count` nodes that have just started and know each other.
-    pub(crate) fn started(count: usize) -> Self {
-        Self::with(count, |_| {})
-    }
-
     pub(crate) fn synced(count: usize) -> Self {
         Self::synced_with(count, |_| {})
     }
 
     pub(crate) fn synced_with(count: usize, options: fn(&mut Options)) -> Self {
-        let mut net = Self::with(count, options);
+        let mut net = Self::started(count, options);
         net.run_until("all nodes are synced", |net| {
             net.nodes().all(Node::is_synced) && net.has_converged()
         });
@@ -142,7 +132,8 @@ impl Net {
         net
     }
 
-    pub(crate) fn with(count: usize, options: fn(&mut Options)) -> Self {
+    /// `count` nodes that have just started and know each other.
+    pub(crate) fn started(count: usize, options: fn(&mut Options)) -> Self {
         let mut net = Self::down(count, options);
         for host in 0..count {
             net.start(host);
@@ -191,9 +182,14 @@ impl Net {
         self.cut.extend([(a, b), (b, a)]);
     }
 
-    pub(crate) fn reconnect(&mut self, a: usize, b: usize) {
-        self.cut.remove(&(a, b));
-        self.cut.remove(&(b, a));
+    /// Cuts the links between a host and all others.
+    pub(crate) fn isolate(&mut self, host: usize) {
+        (0..self.hosts.len()).for_each(|other| self.cut(host, other));
+    }
+
+    /// Restores all links.
+    pub(crate) fn reconnect(&mut self) {
+        self.cut.clear();
     }
 
     /// The connection between two hosts goes down or up, and both notice at once, as with QUIC.
@@ -201,15 +197,19 @@ impl Net {
     pub(crate) fn set_link(&mut self, a: usize, b: usize, up: bool) {
         for (host, other) in [(a, b), (b, a)] {
             let (peer, now) = (self.incarnation(other), self.time(host));
-            let node = self.hosts[host].node.as_mut().expect("the node is running");
-            node.handle_reachable(peer, up, now);
-            self.drain(host);
+            self.drive(host, |node| node.handle_reachable(peer, up, now));
         }
     }
 
     /// Messages for which `loses` returns true are lost. Heartbeats are not affected.
     pub(crate) fn lose(&mut self, loses: impl FnMut(&Envelope) -> bool + 'static) {
         self.loses = Some(Box::new(loses));
+    }
+
+    /// The deltas and the repair messages of this host are lost, so its writes stay there.
+    pub(crate) fn lose_replication_from(&mut self, host: usize) {
+        let sender = self.incarnation(host);
+        self.lose(move |envelope| envelope.from == sender && is_replication(envelope));
     }
 
     pub(crate) fn lose_nothing(&mut self) {
@@ -239,15 +239,9 @@ impl Net {
         let mut view = View::fixed(names, Copies::All);
         view.started(&self.hosts[host].name, incarnation);
         self.start_as(host, incarnation, view, None);
-        for other in 0..self.hosts.len() {
-            if other != host && self.hosts[other].node.is_some() {
-                self.introduce(host, other);
-                self.introduce(other, host);
-            }
-        }
-        self.drain(host);
     }
 
+    /// Starts a process, and connects it to all others.
     fn start_as(
         &mut self,
         host: usize,
@@ -271,18 +265,26 @@ impl Net {
         target.seen.clear();
         target.synced.clear();
         target.removed = false;
+        for other in 0..self.hosts.len() {
+            if other != host && self.runs(other) {
+                self.introduce(host, other);
+                self.introduce(other, host);
+            }
+        }
+        self.drain(host);
     }
 
     /// `host` learns the incarnation of `other`.
     fn introduce(&mut self, host: usize, other: usize) {
         let (name, incarnation, now) =
             (self.hosts[other].name.clone(), self.incarnation(other), self.time(host));
-        let target = &mut self.hosts[host];
-        let node = target.node.as_mut().expect("the node is running");
-        let mut view = node.view().clone();
-        view.started(&name, incarnation);
-        node.handle_view(view, now);
-        target.liveness.handle_up(&name, incarnation, now);
+        let node = self.node_mut(host);
+        if node.view().is_fixed() {
+            let mut view = node.view().clone();
+            view.started(&name, incarnation);
+            node.handle_view(view, now);
+        }
+        self.hosts[host].liveness.handle_up(&name, incarnation, now);
         self.drain(host);
     }
 
@@ -354,6 +356,12 @@ impl Net {
         self.drain(packet.to);
     }
 
+    /// Calls the node of a host, and collects the output.
+    pub(crate) fn drive(&mut self, host: usize, act: impl FnOnce(&mut Node)) {
+        act(self.node_mut(host));
+        self.drain(host);
+    }
+
     /// Collects all output of a node and its liveness.
     pub(crate) fn drain(&mut self, host: usize) {
         let now = self.time(host);
@@ -400,21 +408,18 @@ impl Net {
     }
 
     fn observe(&mut self, host: usize, event: LivenessEvent, now: Time) {
-        let member = |hosts: &[Host], name| hosts.iter().position(|host| host.name == name);
-        if let LivenessEvent::Send(name, beat) = event {
-            let to = member(&self.hosts, name).expect("a member");
-            return self.post(host, to, Payload::Heartbeat(beat));
-        }
-        let node = self.hosts[host].node.as_mut().expect("the node is running");
         match event {
-            LivenessEvent::Reachable(_, incarnation) => {
-                node.handle_reachable(incarnation, true, now);
+            LivenessEvent::Send(name, beat) => {
+                let to = self.hosts.iter().position(|host| host.name == name).expect("a member");
+                self.post(host, to, Payload::Heartbeat(beat));
             }
-            LivenessEvent::Suspected(_, incarnation) => {
-                node.handle_reachable(incarnation, false, now);
+            LivenessEvent::Reachable(_, peer) => {
+                self.node_mut(host).handle_reachable(peer, true, now);
             }
-            LivenessEvent::Clock(state) => node.handle_clock(state),
-            LivenessEvent::Send(..) => {}
+            LivenessEvent::Suspected(_, peer) => {
+                self.node_mut(host).handle_reachable(peer, false, now);
+            }
+            LivenessEvent::Clock(state) => self.node_mut(host).handle_clock(state),
         }
     }
 
@@ -444,8 +449,7 @@ impl Net {
     /// An envelope arrives at `to`, on the connection with the process `from`.
     pub(crate) fn handle(&mut self, to: usize, from: Incarnation, envelope: Envelope) {
         let now = self.time(to);
-        self.hosts[to].handle(from, envelope, now);
-        self.drain(to);
+        self.drive(to, |node| node.handle_message(from, envelope, now));
     }
 }
 
@@ -459,15 +463,17 @@ pub(crate) fn envelope(
     to: Incarnation,
     message: Message,
 ) -> Envelope {
-    Envelope {
-        generation,
-        epoch,
-        from,
-        to,
-        shard: 0,
-        memory_pressure: MemoryPressure::Low,
-        message,
-    }
+    let memory_pressure = MemoryPressure::Low;
+    Envelope { generation, epoch, from, to, shard: 0, memory_pressure, message }
+}
+
+pub(crate) fn user(name: &str) -> UserName {
+    UserName::new(name).expect("a short name")
+}
+
+/// The key of one of the user's sessions.
+pub(crate) fn key_of(user: &UserName, number: u8) -> SessionKey {
+    SessionId::from_random([number; SessionId::BYTES]).with_prefix(user.key().prefix()).key()
 }
 
 pub(crate) fn bytes(count: usize) -> EncodedValue {

@@ -5,6 +5,11 @@ use session::{Edit, EndReason, SessionHeader, SessionKey, VersionToken, VersionV
 
 use super::{IDLE_MS, LIFE_MS, Net, REQUEST_MS, key, set};
 
+/// A commit without edits and causal context, which waits for no other owner.
+pub(crate) fn bare_commit(key: SessionKey, lifecycle: Lifecycle) -> Commit {
+    Commit { key, lifecycle, context: VersionVector::new(), edits: Vec::new(), level: Ack::Local }
+}
+
 impl Net {
     /// `count` synced nodes that have the session `key(1)`.
     pub(crate) fn with_session(count: usize) -> Self {
@@ -21,9 +26,7 @@ impl Net {
     /// Sends a commit; the answer goes to [`Host::committed`].
     pub(crate) fn ask(&mut self, host: usize, commit: Commit) -> Ticket {
         let (ticket, now) = (self.ticket(), self.time(host));
-        let node = self.hosts[host].node.as_mut().expect("the node is running");
-        node.commit(ticket, commit, now.plus(REQUEST_MS), now);
-        self.drain(host);
+        self.drive(host, |node| node.commit(ticket, commit, now.plus(REQUEST_MS), now));
         ticket
     }
 
@@ -41,6 +44,12 @@ impl Net {
             CommitOutcome::Done(receipt) => receipt,
             other => panic!("expected Done, got {other:?}"),
         }
+    }
+
+    /// Commits, and waits for the answer.
+    pub(crate) fn try_commit(&mut self, host: usize, commit: Commit) -> CommitOutcome {
+        let ticket = self.ask(host, commit);
+        self.outcome(host, ticket)
     }
 
     /// Commits, and waits until the commit is done.
@@ -76,26 +85,32 @@ impl Net {
     /// A header for a new session, made by this node.
     pub(crate) fn header(&mut self, host: usize) -> SessionHeader {
         let now = self.time(host);
-        let node = self.hosts[host].node.as_mut().expect("the node is running");
-        let created = node.next_timestamp(now);
-        SessionHeader {
-            created,
-            hard_deadline: created.hlc.time().plus(LIFE_MS),
-            idle_ms: IDLE_MS,
-            user: None,
-        }
+        let created = self.node_mut(host).next_timestamp(now);
+        let hard_deadline = created.hlc.time().plus(LIFE_MS);
+        SessionHeader { created, hard_deadline, idle_ms: IDLE_MS, user: None }
     }
 
     /// The commit that creates a session with some edits.
     pub(crate) fn creation(&mut self, host: usize, key: SessionKey, edits: Vec<Edit>) -> Commit {
-        let lifecycle = Lifecycle::Create(self.header(host));
-        Commit { key, lifecycle, context: VersionVector::new(), edits, level: Ack::Local }
+        self.creation_with(host, key, edits, |_| {})
+    }
+
+    /// The same with a header that `change` has adjusted.
+    pub(crate) fn creation_with(
+        &mut self,
+        host: usize,
+        key: SessionKey,
+        edits: Vec<Edit>,
+        change: impl FnOnce(&mut SessionHeader),
+    ) -> Commit {
+        let mut header = self.header(host);
+        change(&mut header);
+        Commit { edits, ..bare_commit(key, Lifecycle::Create(header)) }
     }
 
     /// The commit with these edits, by a request that has just opened the session at `host`.
     pub(crate) fn edits(&self, host: usize, key: SessionKey, edits: Vec<Edit>) -> Commit {
-        let context = self.version(host, key);
-        Commit { key, lifecycle: Lifecycle::Keep, context, edits, level: Ack::Local }
+        Commit { context: self.version(host, key), edits, ..bare_commit(key, Lifecycle::Keep) }
     }
 
     /// Creates a session at `host`.
@@ -137,17 +152,20 @@ impl Net {
         self.commit(host, commit)
     }
 
-    /// Sends a request to open a session; the answer goes to [`Host::opened`].
+    /// Sends a request to open a session for a client that has seen this version, if any. The answer
+    /// goes to [`Host::opened`].
     pub(crate) fn ask_open(
         &mut self,
         host: usize,
         key: SessionKey,
-        token: Option<VersionToken>,
+        seen: Option<VersionVector>,
     ) -> Ticket {
+        let token =
+            seen.map(|version| VersionToken { version, may_expire: self.now.plus(LIFE_MS) });
         self.ask_open_within(host, key, token, REQUEST_MS)
     }
 
-    /// The same with a deadline in `ms` milliseconds.
+    /// The same with any token, and a deadline in `ms` milliseconds.
     pub(crate) fn ask_open_within(
         &mut self,
         host: usize,
@@ -156,22 +174,18 @@ impl Net {
         ms: u64,
     ) -> Ticket {
         let (ticket, now) = (self.ticket(), self.time(host));
-        let node = self.hosts[host].node.as_mut().expect("the node is running");
-        node.open(ticket, key, token, now.plus(ms), now);
-        self.drain(host);
+        self.drive(host, |node| node.open(ticket, key, token, now.plus(ms), now));
         ticket
     }
 
-    /// Opens a session for a client that has seen `version`, if any.
+    /// Opens a session for a client that has seen this version, if any.
     pub(crate) fn open(
         &mut self,
         host: usize,
         key: SessionKey,
         seen: Option<VersionVector>,
     ) -> OpenOutcome {
-        let may_expire = self.now.plus(LIFE_MS);
-        let token = seen.map(|version| VersionToken { version, may_expire });
-        let ticket = self.ask_open(host, key, token);
+        let ticket = self.ask_open(host, key, seen);
         self.opened(host, ticket)
     }
 
