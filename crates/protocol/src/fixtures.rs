@@ -5,7 +5,9 @@ use session::{
     Session, SessionHeader, SessionKey, SessionLimits, Slot, Time, Timestamp, VersionVector,
 };
 
+use crate::event::Ack;
 use crate::membership::{Copies, Layout, Member, View};
+use crate::message::{Commit, Lifecycle};
 use crate::rules::Rules;
 use crate::store::Store;
 
@@ -50,6 +52,17 @@ pub(crate) fn written(mut session: Session, incarnation: u64, at: Time, bytes: u
 /// The whole session as a delta.
 pub(crate) fn whole(session: &Session, key: SessionKey) -> Delta {
     session.extract(key, &VersionVector::new())
+}
+
+/// A commit without edits.
+pub(crate) fn commit() -> Commit {
+    let (context, edits) = (VersionVector::new(), Vec::new());
+    Commit { key: key(0, 0), lifecycle: Lifecycle::Keep, context, edits, level: Ack::One }
+}
+
+/// This number of copies; 0 for all.
+pub(crate) fn copies(count: u16) -> Copies {
+    std::num::NonZeroU16::new(count).map_or(Copies::All, Copies::Count)
 }
 
 /// A member of an agreed view with this incarnation and no zone.

@@ -237,42 +237,32 @@ impl ForwardedCommits {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::event::Ack;
-    use crate::fixtures::{NOW, key};
-    use crate::message::Lifecycle;
+    use crate::fixtures::{NOW, commit};
 
-    fn commit() -> Commit {
-        let (context, edits) = (session::VersionVector::new(), Vec::new());
-        Commit { key: key(0, 0), lifecycle: Lifecycle::Keep, context, edits, level: Ack::One }
-    }
-
-    fn add(forwarded_commits: &mut ForwardedCommits) -> Option<u64> {
-        forwarded_commits.add(Ticket(1), commit(), NOW.plus(1_000), NOW)
+    fn add(commits: &mut ForwardedCommits) -> Option<u64> {
+        commits.add(Ticket(1), commit(), NOW.plus(1_000), NOW)
     }
 
     /// Tests rule execute-once (F1): a commit is new once, then in progress, then always gets the
     /// same answer.
     #[test]
     fn edits_that_arrive_again_are_recognised() {
-        let mut forwarded_commits = ForwardedCommits::default();
-        let receive = |forwarded_commits: &mut ForwardedCommits, from, number| {
-            forwarded_commits.receive(Incarnation(from), number, NOW)
+        let mut commits = ForwardedCommits::default();
+        let receive = |commits: &mut ForwardedCommits, from, number| {
+            commits.receive(Incarnation(from), number, NOW)
         };
-        assert!(matches!(receive(&mut forwarded_commits, 2, 1), ForwardState::New));
-        assert!(matches!(receive(&mut forwarded_commits, 2, 1), ForwardState::InProgress));
+        assert!(matches!(receive(&mut commits, 2, 1), ForwardState::New));
+        assert!(matches!(receive(&mut commits, 2, 1), ForwardState::InProgress));
         assert!(
-            matches!(receive(&mut forwarded_commits, 3, 1), ForwardState::New),
+            matches!(receive(&mut commits, 3, 1), ForwardState::New),
             "another sender's number 1"
         );
-        forwarded_commits.answer(Incarnation(2), 1, &Some(CommitOutcome::Gone));
-        forwarded_commits.answer(Incarnation(3), 1, &None);
+        commits.answer(Incarnation(2), 1, &Some(CommitOutcome::Gone));
+        commits.answer(Incarnation(3), 1, &None);
         for _ in 0..2 {
-            let known = receive(&mut forwarded_commits, 2, 1);
+            let known = receive(&mut commits, 2, 1);
             assert!(matches!(known, ForwardState::Answered(Some(CommitOutcome::Gone))));
-            assert!(
-                matches!(receive(&mut forwarded_commits, 3, 1), ForwardState::Answered(None)),
-                "refused"
-            );
+            assert!(matches!(receive(&mut commits, 3, 1), ForwardState::Answered(None)), "refused");
         }
     }
 
@@ -281,14 +271,14 @@ mod tests {
     /// executed.
     #[test]
     fn a_forgotten_commit_is_not_new() {
-        let mut forwarded_commits = ForwardedCommits::default();
-        forwarded_commits.receive(Incarnation(2), 7, NOW);
-        forwarded_commits.handle_tick(NOW.plus(2 * SKEW_MS_MAX));
-        assert_eq!(forwarded_commits.len(), 1, "by its own clock the sender may still wait");
-        forwarded_commits.handle_tick(NOW.plus(2 * SKEW_MS_MAX + 1));
-        assert_eq!(forwarded_commits.len(), 0);
+        let mut commits = ForwardedCommits::default();
+        commits.receive(Incarnation(2), 7, NOW);
+        commits.handle_tick(NOW.plus(2 * SKEW_MS_MAX));
+        assert_eq!(commits.len(), 1, "by its own clock the sender may still wait");
+        commits.handle_tick(NOW.plus(2 * SKEW_MS_MAX + 1));
+        assert_eq!(commits.len(), 0);
         let mut receive =
-            |from, number| forwarded_commits.receive(Incarnation(from), number, NOW.plus(60_000));
+            |from, number| commits.receive(Incarnation(from), number, NOW.plus(60_000));
         assert!(matches!(receive(2, 7), ForwardState::Dropped));
         assert!(matches!(receive(2, 8), ForwardState::New));
         assert!(matches!(receive(3, 7), ForwardState::New), "another sender's number 7");
@@ -298,16 +288,13 @@ mod tests {
     /// refused.
     #[test]
     fn refused_edits_are_retried_with_a_new_request_number() {
-        let mut forwarded_commits = ForwardedCommits::default();
-        let first = add(&mut forwarded_commits).expect("below the limit");
-        forwarded_commits
-            .get_mut(first)
-            .expect("the commit is pending")
-            .note_sent(Incarnation(2), NOW);
-        forwarded_commits.get_mut(first).expect("the commit is pending").note_refused(NOW);
-        let second = forwarded_commits.renumber(first).expect("the commit is pending");
-        assert!(forwarded_commits.get(first).is_none() && second != first);
-        let outgoing = forwarded_commits.get(second).expect("the commit is still pending");
+        let mut commits = ForwardedCommits::default();
+        let first = add(&mut commits).expect("below the limit");
+        commits.get_mut(first).expect("the commit is pending").note_sent(Incarnation(2), NOW);
+        commits.get_mut(first).expect("the commit is pending").note_refused(NOW);
+        let second = commits.renumber(first).expect("the commit is pending");
+        assert!(commits.get(first).is_none() && second != first);
+        let outgoing = commits.get(second).expect("the commit is still pending");
         assert_eq!(outgoing.target, None);
         assert!(!outgoing.may_ask(Incarnation(2), NOW) && outgoing.may_ask(Incarnation(3), NOW));
         assert!(outgoing.may_ask(Incarnation(2), NOW.plus(FORWARD_RETRY_MS)));
@@ -316,9 +303,9 @@ mod tests {
     /// Tests rule execute-once (F1).
     #[test]
     fn bound_forward_retry_ms() {
-        let mut forwarded_commits = ForwardedCommits::default();
-        let number = add(&mut forwarded_commits).expect("below the limit");
-        let outgoing = forwarded_commits.get_mut(number).expect("the commit is pending");
+        let mut commits = ForwardedCommits::default();
+        let number = add(&mut commits).expect("below the limit");
+        let outgoing = commits.get_mut(number).expect("the commit is pending");
         outgoing.note_sent(Incarnation(2), NOW);
         assert!(!outgoing.is_late(NOW.plus(FORWARD_RETRY_MS - 1)));
         assert!(outgoing.is_late(NOW.plus(FORWARD_RETRY_MS)));
@@ -327,55 +314,51 @@ mod tests {
     /// Tests rule execute-once (F1): in both directions.
     #[test]
     fn bound_forwarded_commits_max() {
-        let mut forwarded_commits = ForwardedCommits::default();
+        let mut commits = ForwardedCommits::default();
         for number in 0..FORWARDED_COMMITS_MAX as u64 {
-            assert!(add(&mut forwarded_commits).is_some());
+            assert!(add(&mut commits).is_some());
             let peer = Incarnation(number % 5);
-            assert!(matches!(forwarded_commits.receive(peer, number, NOW), ForwardState::New));
+            assert!(matches!(commits.receive(peer, number, NOW), ForwardState::New));
         }
-        assert_eq!(add(&mut forwarded_commits), None);
-        assert!(matches!(
-            forwarded_commits.receive(Incarnation(2), u64::MAX, NOW),
-            ForwardState::Dropped
-        ));
+        assert_eq!(add(&mut commits), None);
+        assert!(matches!(commits.receive(Incarnation(2), u64::MAX, NOW), ForwardState::Dropped));
         assert!(
-            matches!(forwarded_commits.receive(Incarnation(1), 1, NOW), ForwardState::InProgress),
+            matches!(commits.receive(Incarnation(1), 1, NOW), ForwardState::InProgress),
             "a known commit is recognised even at the limit"
         );
-        assert_eq!(forwarded_commits.len(), 2 * FORWARDED_COMMITS_MAX);
+        assert_eq!(commits.len(), 2 * FORWARDED_COMMITS_MAX);
     }
 
     /// Tests rule share-per-peer (F2): a peer that floods this node uses up only its own share.
     #[test]
     fn bound_forwarded_commits_per_peer_max() {
-        let mut forwarded_commits = ForwardedCommits::default();
-        let fill = |forwarded_commits: &mut ForwardedCommits, peer, first| {
-            let new = |number: &u64| {
-                matches!(forwarded_commits.receive(peer, *number, NOW), ForwardState::New)
-            };
+        let mut commits = ForwardedCommits::default();
+        let fill = |commits: &mut ForwardedCommits, peer, first| {
+            let new =
+                |number: &u64| matches!(commits.receive(peer, *number, NOW), ForwardState::New);
             (first..).take_while(new).count()
         };
-        assert_eq!(fill(&mut forwarded_commits, Incarnation(2), 0), FORWARDED_COMMITS_PER_PEER_MAX);
+        assert_eq!(fill(&mut commits, Incarnation(2), 0), FORWARDED_COMMITS_PER_PEER_MAX);
         assert!(
-            matches!(forwarded_commits.receive(Incarnation(2), 1, NOW), ForwardState::InProgress),
+            matches!(commits.receive(Incarnation(2), 1, NOW), ForwardState::InProgress),
             "a known commit is recognised even at the limit"
         );
         assert_eq!(
-            fill(&mut forwarded_commits, Incarnation(3), 0),
+            fill(&mut commits, Incarnation(3), 0),
             FORWARDED_COMMITS_PER_PEER_MAX,
             "each peer has its own share"
         );
-        forwarded_commits.forget(Incarnation(3));
-        assert_eq!(forwarded_commits.len(), FORWARDED_COMMITS_PER_PEER_MAX);
+        commits.forget(Incarnation(3));
+        assert_eq!(commits.len(), FORWARDED_COMMITS_PER_PEER_MAX);
         assert_eq!(
-            fill(&mut forwarded_commits, Incarnation(4), 0),
+            fill(&mut commits, Incarnation(4), 0),
             FORWARDED_COMMITS_PER_PEER_MAX,
             "a new peer gets a full share"
         );
-        forwarded_commits.handle_tick(NOW.plus(2 * SKEW_MS_MAX + 1));
-        assert_eq!(forwarded_commits.len(), 0);
+        commits.handle_tick(NOW.plus(2 * SKEW_MS_MAX + 1));
+        assert_eq!(commits.len(), 0);
         assert_eq!(
-            fill(&mut forwarded_commits, Incarnation(2), 1 << 32),
+            fill(&mut commits, Incarnation(2), 1 << 32),
             FORWARDED_COMMITS_PER_PEER_MAX,
             "expired commits free the share"
         );

@@ -237,13 +237,16 @@ mod tests {
     const WRITE: Timestamp = Timestamp { hlc: HybridTime(50), incarnation: Incarnation(1) };
 
     fn pending_commit(ticket: u64, target: Target, level: Ack) -> PendingCommit {
-        PendingCommit::new(
-            Requester::Local(Ticket(ticket)),
-            target,
-            VersionVector::new(),
-            level,
-            NOW.plus(1_000),
-        )
+        let requester = Requester::Local(Ticket(ticket));
+        PendingCommit::new(requester, target, VersionVector::new(), level, NOW.plus(1_000))
+    }
+
+    fn write(ticket: u64, level: Ack) -> PendingCommit {
+        pending_commit(ticket, Target::Write(WRITE), level)
+    }
+
+    fn end(ticket: u64, reason: EndReason) -> PendingCommit {
+        pending_commit(ticket, Target::End(reason), Ack::One)
     }
 
     /// The processes of each layout own every slot, the oldest layout first.
@@ -272,19 +275,15 @@ mod tests {
     fn an_ack_counts_for_the_writes_that_it_covers() {
         let placement = placement(&[&[1, 2, 3]]);
         let quorum = quorum(&placement);
-        let mut pending_commits = PendingCommits::new(Rules::default());
-        let waiting = pending_commits.add(
-            key(0, 0),
-            pending_commit(1, Target::Write(WRITE), Ack::All),
-            quorum,
-        );
+        let mut commits = PendingCommits::new(Rules::default());
+        let waiting = commits.add(key(0, 0), write(1, Ack::All), quorum);
         assert!(waiting.is_none());
         let older = VersionVector::from(Timestamp { hlc: HybridTime(49), ..WRITE });
         let other = VersionVector::from(Timestamp { incarnation: Incarnation(9), ..WRITE });
         let newer = VersionVector::from(Timestamp { hlc: HybridTime(51), ..WRITE });
         let mut acknowledge =
             |incarnation: u64, key: SessionKey, version: Option<&VersionVector>| {
-                pending_commits.acknowledge((Incarnation(incarnation), 7), key, version, quorum)
+                commits.acknowledge((Incarnation(incarnation), 7), key, version, quorum)
             };
         for version in [Some(&older), Some(&other), None] {
             assert!(acknowledge(2, key(0, 0), version).is_empty(), "{version:?}");
@@ -295,7 +294,7 @@ mod tests {
         assert!(acknowledge(3, key(0, 1), Some(&newer)).is_empty(), "another key");
         let answers = acknowledge(3, key(0, 0), Some(&newer));
         assert_eq!(done(&answers), [(1, 2)]);
-        assert_eq!(pending_commits.len(), 0);
+        assert_eq!(commits.len(), 0);
     }
 
     /// Tests rule no-write-after-end (D4): after an end, waiting writes are gone, and the end waits
@@ -304,16 +303,12 @@ mod tests {
     fn an_end_fails_pending_writes_and_waits_for_its_own_acks() {
         let placement = placement(&[&[1, 2]]);
         let quorum = quorum(&placement);
-        let mut pending_commits = PendingCommits::new(Rules::default());
-        pending_commits.add(key(0, 0), pending_commit(1, Target::Write(WRITE), Ack::One), quorum);
-        pending_commits.add(
-            key(0, 0),
-            pending_commit(2, Target::End(EndReason::Logout), Ack::One),
-            quorum,
-        );
-        let gone = pending_commits.end(key(0, 0), EndReason::Logout, quorum);
+        let mut commits = PendingCommits::new(Rules::default());
+        commits.add(key(0, 0), write(1, Ack::One), quorum);
+        commits.add(key(0, 0), end(2, EndReason::Logout), quorum);
+        let gone = commits.end(key(0, 0), EndReason::Logout, quorum);
         assert_eq!(gone, [(Requester::Local(Ticket(1)), CommitOutcome::Gone)]);
-        let answers = pending_commits.acknowledge((Incarnation(2), 7), key(0, 0), None, quorum);
+        let answers = commits.acknowledge((Incarnation(2), 7), key(0, 0), None, quorum);
         assert_eq!(done(&answers), [(2, 1)]);
     }
 
@@ -323,14 +318,10 @@ mod tests {
     fn a_logout_fails_a_pending_login() {
         let placement = placement(&[&[1, 2]]);
         let quorum = quorum(&placement);
-        let mut pending_commits = PendingCommits::new(Rules::default());
-        pending_commits.add(
-            key(0, 0),
-            pending_commit(1, Target::End(EndReason::Rotated), Ack::One),
-            quorum,
-        );
-        assert_eq!(pending_commits.end(key(0, 0), EndReason::Rotated, quorum), []);
-        let gone = pending_commits.end(key(0, 0), EndReason::Logout, quorum);
+        let mut commits = PendingCommits::new(Rules::default());
+        commits.add(key(0, 0), end(1, EndReason::Rotated), quorum);
+        assert_eq!(commits.end(key(0, 0), EndReason::Rotated, quorum), []);
+        let gone = commits.end(key(0, 0), EndReason::Logout, quorum);
         assert_eq!(gone, [(Requester::Local(Ticket(1)), CommitOutcome::Gone)]);
     }
 
@@ -339,16 +330,16 @@ mod tests {
     fn a_pending_commit_ends_at_its_deadline_or_when_no_ack_can_arrive() {
         let placement = placement(&[&[1, 2, 3]]);
         let quorum = quorum(&placement);
-        let mut pending_commits = PendingCommits::new(Rules::default());
+        let mut commits = PendingCommits::new(Rules::default());
         let has = VersionVector::from(WRITE);
-        pending_commits.add(key(0, 0), pending_commit(1, Target::Write(WRITE), Ack::All), quorum);
-        pending_commits.add(key(0, 1), pending_commit(2, Target::Write(WRITE), Ack::All), quorum);
-        pending_commits.acknowledge((Incarnation(2), 7), key(0, 0), Some(&has), quorum);
-        assert!(pending_commits.expire(NOW.plus(999), quorum, |_, _| false).is_empty());
-        let answers = pending_commits
+        commits.add(key(0, 0), write(1, Ack::All), quorum);
+        commits.add(key(0, 1), write(2, Ack::All), quorum);
+        commits.acknowledge((Incarnation(2), 7), key(0, 0), Some(&has), quorum);
+        assert!(commits.expire(NOW.plus(999), quorum, |_, _| false).is_empty());
+        let answers = commits
             .expire(NOW, quorum, |_, pending_commit| pending_commit.acks == [(Incarnation(2), 7)]);
         assert_eq!(done(&answers), [(1, 1)]);
-        let answers = pending_commits.expire(NOW.plus(1_000), quorum, |_, _| false);
+        let answers = commits.expire(NOW.plus(1_000), quorum, |_, _| false);
         assert_eq!(done(&answers), [(2, 0)]);
     }
 
@@ -358,32 +349,28 @@ mod tests {
     fn bound_pending_commits_max() {
         let placement = placement(&[&[1, 2]]);
         let quorum = quorum(&placement);
-        let mut pending_commits = PendingCommits::new(Rules::default());
-        let add = |pending_commits: &mut PendingCommits, number| {
-            pending_commits.add(
-                key(0, 0),
-                pending_commit(number, Target::End(EndReason::Logout), Ack::One),
-                quorum,
-            )
+        let mut commits = PendingCommits::new(Rules::default());
+        let add = |commits: &mut PendingCommits, number| {
+            commits.add(key(0, 0), end(number, EndReason::Logout), quorum)
         };
         for number in 0..PENDING_COMMITS_MAX as u64 {
-            assert!(add(&mut pending_commits, number).is_none());
+            assert!(add(&mut commits, number).is_none());
         }
-        let answer = add(&mut pending_commits, 99_999);
+        let answer = add(&mut commits, 99_999);
         assert_eq!(done(&[answer.expect("an answer")]), [(99_999, 0)]);
-        assert_eq!(pending_commits.len(), PENDING_COMMITS_MAX);
-        pending_commits.acknowledge((Incarnation(2), 7), key(0, 0), None, quorum);
-        assert!(add(&mut pending_commits, 1).is_none(), "there is room");
+        assert_eq!(commits.len(), PENDING_COMMITS_MAX);
+        commits.acknowledge((Incarnation(2), 7), key(0, 0), None, quorum);
+        assert!(add(&mut commits, 1).is_none(), "there is room");
     }
 
     #[test]
     fn a_local_commit_does_not_wait() {
         let placement = placement(&[&[1, 2]]);
-        let mut pending_commits = PendingCommits::new(Rules::default());
-        let local = pending_commit(1, Target::Write(WRITE), Ack::Local);
-        let answer = pending_commits.add(key(0, 0), local, quorum(&placement));
+        let mut commits = PendingCommits::new(Rules::default());
+        let local = write(1, Ack::Local);
+        let answer = commits.add(key(0, 0), local, quorum(&placement));
         assert_eq!(done(&[answer.expect("an answer")]), [(1, 0)]);
-        assert_eq!(pending_commits.len(), 0);
+        assert_eq!(commits.len(), 0);
     }
 
     /// Tests rules acks-from-owners (V3) and write-to-each-layout (V5): acknowledgements are
@@ -391,15 +378,11 @@ mod tests {
     #[test]
     fn a_pending_commit_is_counted_in_the_current_layouts() {
         let (before, during) = (placement(&[&[1, 2]]), placement(&[&[1, 2], &[3, 4]]));
-        let (has, mut pending_commits) =
+        let (has, mut commits) =
             (VersionVector::from(WRITE), PendingCommits::new(Rules::default()));
-        pending_commits.add(
-            key(0, 0),
-            pending_commit(1, Target::Write(WRITE), Ack::One),
-            quorum(&before),
-        );
-        let acknowledge = |pending_commits: &mut PendingCommits, incarnation, placement| {
-            pending_commits.acknowledge(
+        commits.add(key(0, 0), write(1, Ack::One), quorum(&before));
+        let acknowledge = |commits: &mut PendingCommits, incarnation, placement| {
+            commits.acknowledge(
                 (Incarnation(incarnation), 7),
                 key(0, 0),
                 Some(&has),
@@ -407,22 +390,18 @@ mod tests {
             )
         };
         assert!(
-            acknowledge(&mut pending_commits, 2, &during).is_empty(),
+            acknowledge(&mut commits, 2, &during).is_empty(),
             "no owner in the new layout has acknowledged"
         );
-        assert_eq!(done(&acknowledge(&mut pending_commits, 4, &during)), [(1, 1)]);
+        assert_eq!(done(&acknowledge(&mut commits, 4, &during)), [(1, 1)]);
 
-        pending_commits.add(
-            key(0, 0),
-            pending_commit(2, Target::Write(WRITE), Ack::One),
-            quorum(&during),
-        );
+        commits.add(key(0, 0), write(2, Ack::One), quorum(&during));
         assert!(
-            acknowledge(&mut pending_commits, 3, &during).is_empty(),
+            acknowledge(&mut commits, 3, &during).is_empty(),
             "no other owner in the old layout has acknowledged"
         );
         let after = placement(&[&[3, 4]]);
-        let answers = pending_commits.expire(NOW, quorum(&after), |_, _| false);
+        let answers = commits.expire(NOW, quorum(&after), |_, _| false);
         assert_eq!(done(&answers), [(2, 1)], "only the new layout counts now");
     }
 
@@ -431,22 +410,14 @@ mod tests {
     #[test]
     fn an_ack_of_a_later_epoch_waits_for_its_view() {
         let placement = placement(&[&[1, 2]]);
-        let (has, mut pending_commits) =
+        let (has, mut commits) =
             (VersionVector::from(WRITE), PendingCommits::new(Rules::default()));
-        pending_commits.add(
-            key(0, 0),
-            pending_commit(1, Target::Write(WRITE), Ack::One),
-            quorum(&placement),
-        );
-        let fenced = pending_commits.acknowledge(
-            (Incarnation(2), 8),
-            key(0, 0),
-            Some(&has),
-            quorum(&placement),
-        );
+        commits.add(key(0, 0), write(1, Ack::One), quorum(&placement));
+        let fenced =
+            commits.acknowledge((Incarnation(2), 8), key(0, 0), Some(&has), quorum(&placement));
         assert!(fenced.is_empty());
-        assert!(pending_commits.expire(NOW, quorum(&placement), |_, _| false).is_empty());
+        assert!(commits.expire(NOW, quorum(&placement), |_, _| false).is_empty());
         let adopted = Quorum { epoch: 8, ..quorum(&placement) };
-        assert_eq!(done(&pending_commits.expire(NOW, adopted, |_, _| false)), [(1, 1)]);
+        assert_eq!(done(&commits.expire(NOW, adopted, |_, _| false)), [(1, 1)]);
     }
 }

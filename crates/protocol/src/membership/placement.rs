@@ -305,20 +305,15 @@ impl<'a> Ranking<'a> {
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
-    use std::num::NonZeroU16;
 
     use super::*;
-    use crate::fixtures::{agreed, member};
+    use crate::fixtures::{self, agreed, member};
     use crate::membership::Zone;
 
     const SLOTS: u16 = 1_024;
 
     fn slots() -> impl Iterator<Item = Slot> {
         (0..SLOTS).filter_map(Slot::new)
-    }
-
-    fn count(copies: u16) -> Copies {
-        NonZeroU16::new(copies).map_or(Copies::All, Copies::Count)
     }
 
     /// One layout of these processes, assigned to `zones` zones in turn.
@@ -328,7 +323,7 @@ mod tests {
         for member in view.members.iter_mut().chain(&mut view.layouts[0].members) {
             member.zone = Zone::from(format!("z{}", member.start % zones).as_str());
         }
-        view.layouts[0].copies = count(copies);
+        view.layouts[0].copies = fixtures::copies(copies);
         view
     }
 
@@ -351,7 +346,7 @@ mod tests {
         let (one, two) = (agreed(6, &[&[1, 2, 3]]), agreed(7, &[&[1, 2, 3], &[2, 3, 4]]));
         let later = View { layouts: two.layouts[1..].to_vec(), ..two.clone() };
         let mut other = one.clone();
-        other.layouts[0].copies = count(2);
+        other.layouts[0].copies = fixtures::copies(2);
         let views = [without(&two, 2), without(&one, 1), one, two, later, other];
         for before in &views {
             for view in &views {

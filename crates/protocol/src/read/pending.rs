@@ -261,133 +261,106 @@ impl PendingReads {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::event::Ack;
-    use crate::fixtures::{NOW, key};
-    use crate::message::Lifecycle;
+    use crate::fixtures::{NOW, commit, key};
 
     fn read() -> PendingRead {
         let purpose = Purpose::Open(Ticket(1));
         PendingRead::new(key(0, 0), purpose, VersionVector::new(), None, NOW, NOW.plus(1_000))
     }
 
+    /// Tries to ask a peer `ms` after the start. Returns true if a request is to be sent.
+    fn ask(reads: &mut PendingReads, number: u64, peer: u64, ms: u64) -> bool {
+        let read = reads.get_mut(number).expect("the read is pending");
+        read.ask(Incarnation(peer), NOW.plus(ms), || true)
+    }
+
     /// Tests rule read-covers-token (K2): a request is repeated only while it has no answer.
     #[test]
     fn bound_fetch_retry_ms() {
-        let mut pending_reads = PendingReads::default();
-        let number = pending_reads.add(read()).expect("below the limit");
-        let ask = |pending_reads: &mut PendingReads, ms| {
-            pending_reads
-                .get_mut(number)
-                .is_some_and(|read| read.ask(Incarnation(2), NOW.plus(ms), || true))
-        };
-        assert!(ask(&mut pending_reads, 0));
-        assert!(!ask(&mut pending_reads, FETCH_RETRY_MS - 1));
-        assert!(ask(&mut pending_reads, FETCH_RETRY_MS));
-        assert!(pending_reads.answer(number, Incarnation(2), false, NOW));
-        assert!(!ask(&mut pending_reads, 10 * FETCH_RETRY_MS));
+        let mut reads = PendingReads::default();
+        let number = reads.add(read()).expect("below the limit");
+        assert!(ask(&mut reads, number, 2, 0));
+        assert!(!ask(&mut reads, number, 2, FETCH_RETRY_MS - 1));
+        assert!(ask(&mut reads, number, 2, FETCH_RETRY_MS));
+        assert!(reads.answer(number, Incarnation(2), false, NOW));
+        assert!(!ask(&mut reads, number, 2, 10 * FETCH_RETRY_MS));
     }
 
     /// Tests rule confirm-absence (N1): only a synced owner can confirm that a session does not
     /// exist.
     #[test]
     fn only_an_answer_of_a_queried_node_counts() {
-        let mut pending_reads = PendingReads::default();
-        let number = pending_reads.add(read()).expect("below the limit");
-        assert!(!pending_reads.answer(number, Incarnation(2), true, NOW), "not asked");
-        assert!(!pending_reads.answer(number + 1, Incarnation(2), true, NOW), "unknown request");
-        pending_reads.get_mut(number).expect("the read is pending").ask(
-            Incarnation(2),
-            NOW,
-            || true,
-        );
-        pending_reads.get_mut(number).expect("the read is pending").ask(
-            Incarnation(3),
-            NOW,
-            || true,
-        );
-        assert!(pending_reads.answer(number, Incarnation(2), false, NOW));
-        let read = pending_reads.get(number).expect("the read is pending");
+        let mut reads = PendingReads::default();
+        let number = reads.add(read()).expect("below the limit");
+        assert!(!reads.answer(number, Incarnation(2), true, NOW), "not asked");
+        assert!(!reads.answer(number + 1, Incarnation(2), true, NOW), "unknown request");
+        ask(&mut reads, number, 2, 0);
+        ask(&mut reads, number, 3, 0);
+        assert!(reads.answer(number, Incarnation(2), false, NOW));
+        let read = reads.get(number).expect("the read is pending");
         assert!(
             read.has_answered(Incarnation(2)) && !read.is_confirmed() && !read.has_all_answers()
         );
-        assert!(pending_reads.answer(number, Incarnation(3), true, NOW));
-        let read = pending_reads.get(number).expect("the read is pending");
+        assert!(reads.answer(number, Incarnation(3), true, NOW));
+        let read = reads.get(number).expect("the read is pending");
         assert!(read.is_confirmed() && read.has_all_answers());
     }
 
     /// Tests rule read-covers-token (K2): if answers are slow, other owners are asked later.
     #[test]
     fn bound_hedge_after_ms_min() {
-        let mut pending_reads = PendingReads::default();
-        assert_eq!(pending_reads.hedge_after_ms(), HEDGE_AFTER_MS_MIN);
+        let mut reads = PendingReads::default();
+        assert_eq!(reads.hedge_after_ms(), HEDGE_AFTER_MS_MIN);
         for _ in 0..100 {
-            let number = pending_reads.add(read()).expect("below the limit");
-            pending_reads.get_mut(number).expect("the read is pending").ask(
-                Incarnation(2),
-                NOW,
-                || true,
-            );
-            assert!(pending_reads.answer(number, Incarnation(2), true, NOW.plus(200)));
-            pending_reads.remove(number);
+            let number = reads.add(read()).expect("below the limit");
+            ask(&mut reads, number, 2, 0);
+            assert!(reads.answer(number, Incarnation(2), true, NOW.plus(200)));
+            reads.remove(number);
         }
-        assert!(
-            (300..=400).contains(&pending_reads.hedge_after_ms()),
-            "{}",
-            pending_reads.hedge_after_ms()
-        );
+        assert!((300..=400).contains(&reads.hedge_after_ms()), "{}", reads.hedge_after_ms());
     }
 
     /// Tests rule read-covers-token (K2).
     #[test]
     fn bound_pending_reads_max() {
-        let mut pending_reads = PendingReads::default();
+        let mut reads = PendingReads::default();
         for _ in 0..PENDING_READS_MAX {
-            pending_reads.add(read()).expect("below the limit");
+            reads.add(read()).expect("below the limit");
         }
-        assert!(pending_reads.add(read()).is_err());
-        assert_eq!(pending_reads.len(), PENDING_READS_MAX);
-        assert!(pending_reads.remove(1).is_some());
-        assert!(pending_reads.add(read()).is_ok());
+        assert!(reads.add(read()).is_err());
+        assert_eq!(reads.len(), PENDING_READS_MAX);
+        assert!(reads.remove(1).is_some());
+        assert!(reads.add(read()).is_ok());
     }
 
     /// Tests rule share-per-peer (F2): one peer uses up only its own share, all peers together only
     /// theirs, and requests of this process still have room.
     #[test]
     fn bound_pending_reads_per_peer_max_and_pending_reads_for_peers_max() {
-        let mut pending_reads = PendingReads::default();
-        let on_behalf = |pending_reads: &mut PendingReads, peer: u64, number: u64| {
-            let commit = Commit {
-                key: key(0, 0),
-                lifecycle: Lifecycle::Keep,
-                context: VersionVector::new(),
-                edits: Vec::new(),
-                level: Ack::One,
-            };
+        let mut reads = PendingReads::default();
+        let on_behalf = |reads: &mut PendingReads, peer: u64, number: u64| {
             let purpose =
-                Purpose::Commit(Requester::Peer(Incarnation(peer), number), Box::new(commit));
-            pending_reads.add(PendingRead { purpose, ..read() })
+                Purpose::Commit(Requester::Peer(Incarnation(peer), number), Box::new(commit()));
+            reads.add(PendingRead { purpose, ..read() })
         };
-        let fill = |pending_reads: &mut PendingReads, peer| {
-            (0..).take_while(|number| on_behalf(pending_reads, peer, *number).is_ok()).count()
+        let fill = |reads: &mut PendingReads, peer| {
+            (0..).take_while(|number| on_behalf(reads, peer, *number).is_ok()).count()
         };
-        assert_eq!(fill(&mut pending_reads, 2), PENDING_READS_PER_PEER_MAX);
+        assert_eq!(fill(&mut reads, 2), PENDING_READS_PER_PEER_MAX);
         for peer in 3..6 {
             assert_eq!(
-                fill(&mut pending_reads, peer),
+                fill(&mut reads, peer),
                 PENDING_READS_PER_PEER_MAX,
                 "the others have their share"
             );
         }
-        assert_eq!(
-            (fill(&mut pending_reads, 6), pending_reads.len()),
-            (0, PENDING_READS_FOR_PEERS_MAX)
-        );
-        assert!(pending_reads.remove(1).is_some());
-        assert_eq!(fill(&mut pending_reads, 2), 1, "a finished read makes room for one more");
-        pending_reads.forget(Incarnation(2));
-        assert_eq!(pending_reads.len(), PENDING_READS_FOR_PEERS_MAX - PENDING_READS_PER_PEER_MAX);
-        assert_eq!(fill(&mut pending_reads, 6), PENDING_READS_PER_PEER_MAX);
-        let local_reads = (0..).take_while(|_| pending_reads.add(read()).is_ok()).count();
+        assert_eq!((fill(&mut reads, 6), reads.len()), (0, PENDING_READS_FOR_PEERS_MAX));
+        assert!(reads.remove(1).is_some());
+        assert_eq!(fill(&mut reads, 2), 1, "a finished read makes room for one more");
+        reads.forget(Incarnation(2));
+        assert_eq!(reads.len(), PENDING_READS_FOR_PEERS_MAX - PENDING_READS_PER_PEER_MAX);
+        assert_eq!(fill(&mut reads, 6), PENDING_READS_PER_PEER_MAX);
+        let local_reads = (0..).take_while(|_| reads.add(read()).is_ok()).count();
         assert_eq!(local_reads, PENDING_READS_MAX - PENDING_READS_FOR_PEERS_MAX);
     }
 }

@@ -113,20 +113,11 @@ fn a_sweep_uses_the_last_access() {
     store.apply(alive.touch(key(0, 1), NOW.plus(60_000)), NOW.plus(60_000));
     let idle = alive.purge_after();
     assert_eq!(store.sweep(idle, 10), SweepResult::default());
-    assert_eq!(
-        store.sweep(idle.plus(1), 10).expired.into_iter().map(|(key, _)| key).collect::<Vec<_>>(),
-        [key(0, 0)]
-    );
+    let keys =
+        |swept: SweepResult| swept.expired.into_iter().map(|(key, _)| key).collect::<Vec<_>>();
+    assert_eq!(keys(store.sweep(idle.plus(1), 10)), [key(0, 0)]);
     assert_eq!(store.sweep(idle.plus(60_000), 10), SweepResult::default());
-    assert_eq!(
-        store
-            .sweep(idle.plus(60_001), 10)
-            .expired
-            .into_iter()
-            .map(|(key, _)| key)
-            .collect::<Vec<_>>(),
-        [key(0, 1)]
-    );
+    assert_eq!(keys(store.sweep(idle.plus(60_001), 10)), [key(0, 1)]);
 }
 
 /// Tests rule forget-idle (E2): each tick removes a limited number, and later ticks remove the

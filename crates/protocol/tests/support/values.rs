@@ -224,24 +224,13 @@ fn repair_messages() -> Vec<(String, Message)> {
 
 /// One frame per message, and heartbeats.
 pub(crate) fn frames() -> Vec<(String, Frame)> {
+    let (from, to) = (Incarnation::of_start(NOW, 0), Incarnation::of_start(NOW.plus(9), 1));
+    let (generation, epoch, shard, memory_pressure) = (1, 70, 15, MemoryPressure::High);
+    let envelope =
+        |message| Envelope { generation, epoch, from, to, shard, memory_pressure, message };
     let messages = live_messages().into_iter().chain(repair_messages());
-    let mut frames: Vec<(String, Frame)> = messages
-        .map(|(label, message)| {
-            let (from, to) = (Incarnation::of_start(NOW, 0), Incarnation::of_start(NOW.plus(9), 1));
-            (
-                label,
-                Frame::Envelope(Envelope {
-                    generation: 1,
-                    epoch: 70,
-                    from,
-                    to,
-                    shard: 15,
-                    memory_pressure: MemoryPressure::High,
-                    message,
-                }),
-            )
-        })
-        .collect();
+    let mut frames: Vec<_> =
+        messages.map(|(label, message)| (label, Frame::Envelope(envelope(message)))).collect();
     for (label, echo) in [("first", None), ("answering", Some((NOW, 12)))] {
         let beat = Heartbeat { sent: NOW.plus(500), echo };
         frames.push((format!("heartbeat-{label}"), Frame::Heartbeat(beat)));

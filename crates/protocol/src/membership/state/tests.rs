@@ -2,15 +2,10 @@
 
 mod any_order;
 
-use std::num::NonZeroU16;
-
 use super::*;
+use crate::fixtures::copies;
 
 const SLOTS: u16 = 32;
-
-fn copies(count: u16) -> Copies {
-    NonZeroU16::new(count).map_or(Copies::All, Copies::Count)
-}
 
 fn join(name: &str, start: u64) -> MembershipCommand {
     join_of(name, start, crate::wire::WIRE_VERSION)
@@ -428,8 +423,7 @@ fn a_removed_process_is_absent_until_its_name_joins() {
         log.view().absent.iter().map(|member| member.name.to_string()).collect()
     };
     for start in [1, 99] {
-        let remove = log.remove("c", true);
-        log.ok(remove);
+        log.ok(log.remove("c", true));
         assert_eq!(absent(&log), ["c"]);
         log.ok(join("c", start));
         assert_eq!(absent(&log), [""; 0], "by process {start}");
@@ -447,8 +441,7 @@ fn bound_absent_max() {
     for number in 0..=ABSENT_MAX {
         let name = format!("m{number}");
         log.ok(join(&name, 1_000 + number as u64));
-        let remove = log.remove(&name, true);
-        log.ok(remove);
+        log.ok(log.remove(&name, true));
     }
     let absent = &log.view().absent;
     assert_eq!((absent.len(), absent[0].name.to_string()), (ABSENT_MAX, "m1".to_owned()));

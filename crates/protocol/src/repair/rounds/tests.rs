@@ -32,10 +32,14 @@ fn started() -> (Repair, u64) {
     (repair, round)
 }
 
+fn running(repair: &mut Repair, number: u64) -> &mut Round {
+    repair.round_mut(PEER, number).expect("a running comparison")
+}
+
 /// A comparison in which this many slots differ, its number and its first requests.
 fn differing(count: usize) -> (Repair, u64, Vec<Step>) {
     let (mut repair, number) = started();
-    repair.round_mut(PEER, number).expect("a running comparison").note_differing(slots(count), NOW);
+    running(&mut repair, number).note_differing(slots(count), NOW);
     let asked = steps(&mut repair);
     (repair, number, asked)
 }
@@ -52,8 +56,7 @@ fn answer_lists(
     for ms in (0..=ROUND_REPEAT_MS).step_by(every_ms).skip(1) {
         let now = NOW.plus(ms);
         let Step::Compare(slot, after) = asked.remove(0) else { panic!("expected a list request") };
-        let round = repair.round_mut(PEER, number).expect("a running comparison");
-        round.note_list(slot, after, [], None, now);
+        running(repair, number).note_list(slot, after, [], None, now);
         asked.extend(steps_at(repair, now));
         repeated.extend(repair.handle_tick(now));
     }
@@ -75,16 +78,15 @@ fn steps_at(repair: &mut Repair, now: Time) -> Vec<Step> {
 fn a_comparison_ends_when_everything_listed_has_arrived() {
     let (mut repair, number) = started();
     assert!(steps(&mut repair).is_empty(), "the peer has not sent its digests");
-    repair.round_mut(PEER, number).expect("a running comparison").note_differing(slots(1), NOW);
+    running(&mut repair, number).note_differing(slots(1), NOW);
     let slot = key(0, 0).slot();
     assert_eq!(steps(&mut repair), [Step::Compare(slot, None)]);
-    let round = repair.round_mut(PEER, number).expect("a running comparison");
+    let round = running(&mut repair, number);
     assert!(round.awaits(slot, None) && !round.awaits(slot, Some(key(0, 1))));
     round.note_list(slot, None, [(key(0, 1), 9)], Some(key(0, 1)), NOW);
     let expected = [Step::Need(1, vec![key(0, 1)]), Step::Compare(slot, Some(key(0, 1)))];
     assert_eq!(steps(&mut repair), expected);
-    let round = repair.round_mut(PEER, number).expect("a running comparison");
-    round.note_list(slot, Some(key(0, 1)), [], None, NOW);
+    running(&mut repair, number).note_list(slot, Some(key(0, 1)), [], None, NOW);
     assert!(steps(&mut repair).is_empty(), "a session is still awaited");
     assert!(repair.round_needing(PEER, 7).is_none());
     let round = repair.round_needing(PEER, 1).expect("a pending request");
@@ -97,7 +99,7 @@ fn a_comparison_ends_when_everything_listed_has_arrived() {
 #[test]
 fn equal_sides_are_done_at_once() {
     let (mut repair, number) = started();
-    repair.round_mut(PEER, number).expect("a running comparison").note_differing(Vec::new(), NOW);
+    running(&mut repair, number).note_differing(Vec::new(), NOW);
     assert_eq!(steps(&mut repair), [Step::Complete(u64::MAX)]);
 }
 
@@ -106,13 +108,17 @@ fn equal_sides_are_done_at_once() {
 fn data_received_from_another_peer_is_not_requested() {
     let (mut repair, number) = started();
     let ([empty, full], slots) = (stores(), slots(2));
-    let round = repair.round_mut(PEER, number).expect("a running comparison");
-    round.note_differing(slots.clone(), NOW);
+    running(&mut repair, number).note_differing(slots.clone(), NOW);
     let next = repair.next_step(PEER, &full, NOW);
     assert_eq!(next, Some((number, Step::Compare(slots[1].0, None))));
     let hash = full.short_hash(key(0, 1)).expect("the session is stored");
-    let round = repair.round_mut(PEER, number).expect("a running comparison");
-    round.note_list(slots[1].0, None, [(key(0, 1), hash), (key(0, 2), hash)], None, NOW);
+    running(&mut repair, number).note_list(
+        slots[1].0,
+        None,
+        [(key(0, 1), hash), (key(0, 2), hash)],
+        None,
+        NOW,
+    );
     let next = repair.next_step(PEER, &full, NOW);
     assert_eq!(next, Some((number, Step::Need(1, vec![key(0, 2)]))));
     assert_eq!(repair.next_step(PEER, &empty, NOW), None);
@@ -138,8 +144,7 @@ fn a_node_that_lacks_everything_gets_a_part_from_each_peer() {
 fn bound_need_keys_max_and_needs_in_flight_max() {
     let (mut repair, number, _) = differing(1);
     let wanted = (0..1_000).map(|number| (key(0, number), 9));
-    let round = repair.round_mut(PEER, number).expect("a running comparison");
-    round.note_list(key(0, 0).slot(), None, wanted, None, NOW);
+    running(&mut repair, number).note_list(key(0, 0).slot(), None, wanted, None, NOW);
     let needs: Vec<usize> = steps(&mut repair)
         .iter()
         .map(|step| if let Step::Need(_, keys) = step { keys.len() } else { 0 })
@@ -156,8 +161,13 @@ fn bound_list_keys_max_and_lists_in_flight_max() {
     let (mut repair, number, asked) = differing(2 * LISTS_IN_FLIGHT_MAX);
     assert_eq!(asked.len(), LISTS_IN_FLIGHT_MAX);
     let count = 2 * u32::try_from(LIST_KEYS_MAX).expect("a small number");
-    let round = repair.round_mut(PEER, number).expect("a running comparison");
-    round.note_list(key(0, 0).slot(), None, (0..count).map(|n| (key(0, n), 9)), None, NOW);
+    running(&mut repair, number).note_list(
+        key(0, 0).slot(),
+        None,
+        (0..count).map(|n| (key(0, n), 9)),
+        None,
+        NOW,
+    );
     let compares = steps(&mut repair);
     assert!(compares.iter().all(|step| matches!(step, Step::Need(..))), "{compares:?}");
 }
@@ -166,8 +176,13 @@ fn bound_list_keys_max_and_lists_in_flight_max() {
 #[test]
 fn only_deferred_sessions_are_requested_again() {
     let (mut repair, number, _) = differing(1);
-    let round = repair.round_mut(PEER, number).expect("a running comparison");
-    round.note_list(key(0, 0).slot(), None, [key(0, 1), key(0, 2)].map(|key| (key, 9)), None, NOW);
+    running(&mut repair, number).note_list(
+        key(0, 0).slot(),
+        None,
+        [key(0, 1), key(0, 2)].map(|key| (key, 9)),
+        None,
+        NOW,
+    );
     steps(&mut repair);
     let round = repair.round_needing(PEER, 1).expect("a pending request");
     round.note_supply(1, vec![key(0, 2), key(9, 9)], NOW);
@@ -202,8 +217,7 @@ fn a_lost_request_is_repeated_while_others_are_answered() {
 #[test]
 fn a_lost_need_is_repeated_while_lists_are_answered() {
     let (mut repair, number, mut asked) = differing(4 * LISTS_IN_FLIGHT_MAX);
-    let round = repair.round_mut(PEER, number).expect("a running comparison");
-    round.note_list(slots(1)[0].0, None, [(key(0, 1), 9)], None, NOW);
+    running(&mut repair, number).note_list(slots(1)[0].0, None, [(key(0, 1), 9)], None, NOW);
     let mut later = steps(&mut repair);
     let lost = later.remove(0);
     assert_eq!(lost, Step::Need(1, vec![key(0, 1)]));
@@ -221,8 +235,7 @@ fn a_slow_answer_is_not_requested_twice() {
         let now = NOW.plus(index * (ROUND_REPEAT_MS - 1));
         assert_eq!(repair.handle_tick(now), [], "{index} of {LISTS_IN_FLIGHT_MAX}");
         let Step::Compare(slot, after) = step else { panic!("expected a list request") };
-        let round = repair.round_mut(PEER, number).expect("a running comparison");
-        round.note_list(slot, after, [], None, now);
+        running(&mut repair, number).note_list(slot, after, [], None, now);
     }
 }
 
