@@ -4,36 +4,13 @@
 #[path = "../fuzz/src/lib.rs"]
 mod targets;
 
-/// The named files of a corpus folder, compiled in.
-macro_rules! inputs {
-    ($folder:literal: $($file:literal)*) => {
-        [$(($file, include_bytes!(concat!("../fuzz/corpus/", $folder, "/", $file)).as_slice())),*]
-    };
-}
+#[path = "../../protocol/tests/support/replay.rs"]
+mod replay;
 
 /// Tests rule ignore-bad-tokens (K4): the decoder never panics, and every value has only one valid
 /// encoding.
 #[test]
 fn every_cookie_value_has_one_valid_encoding() {
-    let inputs = inputs!("token":
-        "body-empty-version"
-        "body-four-writers"
-        "body-of-another-layout"
-        "body-one-writer"
-        "body-with-half-an-entry"
-        "body-with-too-many-writers"
-        "body-with-writers-out-of-order"
-        "body-with-writers-of-64"
-        "empty"
-        "id"
-        "id-with-unused-bits"
-        "not-utf8"
-        "token"
-        "token-padded"
-        "token-truncated"
-    );
-    for (file, bytes) in inputs {
-        println!("{file}");
-        targets::token(bytes);
-    }
+    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/fuzz/corpus/token");
+    assert!(replay::replay(folder, targets::token) >= 15);
 }

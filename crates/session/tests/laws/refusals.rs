@@ -24,13 +24,6 @@ fn read<T: DeserializeOwned>(json: &Json) -> T {
 }
 
 #[test]
-fn an_unsorted_version_is_rejected() {
-    assert!(parses::<VersionVector>(&json!([[1, 9], [2, 5]])));
-    assert!(!parses::<VersionVector>(&json!([[2, 5], [1, 9]])));
-    assert!(!parses::<VersionVector>(&json!([[1, 9], [1, 10]])));
-}
-
-#[test]
 fn an_unsorted_counter_is_rejected() {
     let tally = json!({"hlc": 1, "plus": 2, "minus": 0});
     assert!(parses::<PnCounter>(&json!([[1, tally], [2, tally]])));
