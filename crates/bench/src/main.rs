@@ -9,7 +9,6 @@ mod processes;
 mod record;
 
 use std::alloc::System;
-use std::ffi::OsString;
 use std::process::ExitCode;
 
 use anyhow::Result;
@@ -47,25 +46,13 @@ enum Command {
     },
     /// Compares the service with the same service on Redis and on Tomcat, under load
     #[command(disable_help_flag = true)]
-    Service {
-        /// See `cargo x bench service --help`
-        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
-        arguments: Vec<OsString>,
-    },
+    Service(processes::Arguments),
     /// Measures clusters of the service: replicated writes, joins, and crashes
     #[command(disable_help_flag = true)]
-    Cluster {
-        /// See `cargo x bench cluster --help`
-        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
-        arguments: Vec<OsString>,
-    },
+    Cluster(processes::Arguments),
     /// Measures how the write throughput of a single node scales with threads
     #[command(disable_help_flag = true)]
-    Scale {
-        /// See `cargo x bench scale --help`
-        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
-        arguments: Vec<OsString>,
-    },
+    Scale(processes::Arguments),
     /// Makes the calls that the other commands measure.
     #[command(hide = true)]
     Calls,
@@ -81,9 +68,9 @@ fn main() -> Result<ExitCode> {
             memory::report(sessions);
             Ok(ExitCode::SUCCESS)
         }
-        Command::Service { arguments } => processes::run("service", &arguments),
-        Command::Cluster { arguments } => processes::run("cluster", &arguments),
-        Command::Scale { arguments } => processes::run("scale", &arguments),
+        Command::Service(arguments) => processes::run("service", &arguments),
+        Command::Cluster(arguments) => processes::run("cluster", &arguments),
+        Command::Scale(arguments) => processes::run("scale", &arguments),
         Command::Calls => {
             calls::run_all();
             Ok(ExitCode::SUCCESS)

@@ -7,8 +7,15 @@ use std::process::{Command, ExitCode};
 
 use anyhow::{Context as _, Result};
 
+#[derive(clap::Args)]
+pub(crate) struct Arguments {
+    /// Passed on to the benchmark; `--help` lists them
+    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+    arguments: Vec<OsString>,
+}
+
 /// Builds the program and runs one of its commands.
-pub(crate) fn run(command: &str, arguments: &[OsString]) -> Result<ExitCode> {
+pub(crate) fn run(command: &str, Arguments { arguments }: &Arguments) -> Result<ExitCode> {
     let folder = std::env::var_os("CARGO_MANIFEST_DIR")
         .context("CARGO_MANIFEST_DIR is not set: start this program with `cargo x bench`")?;
     let manifest = Path::new(&folder).join("processes/Cargo.toml");
