@@ -1,24 +1,27 @@
-//! A browser, controlled through the system's chromedriver with a few WebDriver commands.
+//! A browser, controlled through the system's chromedriver, with blocking calls.
 
-use std::io::Write as _;
-use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use fantoccini::elements::Element;
+use fantoccini::error::CmdError;
+use fantoccini::wd::WebDriverCompatibleCommand;
+use fantoccini::{Client, ClientBuilder, Locator};
+use hyper_util::client::legacy::connect::HttpConnector;
 use serde_json::{Value, json};
 use tempfile::TempDir;
+use tokio::runtime::Runtime;
+use tokio::time::timeout;
+use url::{ParseError, Url};
 
-use crate::client::{connect, read_response};
 use crate::process::Process;
+use crate::wait::TIMEOUT;
 
 const BROWSERS: [&str; 3] = ["chromium", "chromium-browser", "google-chrome"];
 const DRIVER: &str = "chromedriver";
-
-/// The key of an element reference in WebDriver.
-const ELEMENT: &str = "element-6066-11e4-a52e-4f735466cecf";
 
 /// Waits for the end of all CSS transitions.
 const WAIT_FOR_TRANSITIONS: &str = "
@@ -49,8 +52,8 @@ fn find_program(name: &str) -> Option<PathBuf> {
 /// A browser with one window. Dropping this closes it.
 #[derive(Debug)]
 pub struct Browser {
-    driver: SocketAddr,
-    session: String,
+    client: Client,
+    runtime: Runtime,
     _process: Process,
     _profile: TempDir,
 }
@@ -60,7 +63,6 @@ impl Browser {
         let process = Process::start(Command::new(&programs.driver).arg("--port=0"))?;
         let line = process.wait_for_line("successfully on port ")?;
         let port = line.rsplit("on port ").next().unwrap_or_default().trim_end_matches('.');
-        let driver = SocketAddr::from((Ipv4Addr::LOCALHOST, port.parse()?));
         let profile = tempfile::tempdir()?;
         let args = [
             "--headless=new",
@@ -71,21 +73,24 @@ impl Browser {
             "--hide-scrollbars",
             &format!("--user-data-dir={}", profile.path().display()),
         ];
-        let capabilities = json!({ "capabilities": { "alwaysMatch": {
+        let mut builder = ClientBuilder::new(HttpConnector::new());
+        builder.capabilities(serde_json::from_value(json!({
             "goog:chromeOptions": { "binary": programs.browser, "args": args },
             "goog:loggingPrefs": { "browser": "ALL" },
-        } } });
-        let started = command(driver, "POST", "/session", &capabilities)?;
-        let session = started["sessionId"].as_str().context("the driver started no session")?;
-        Ok(Self { driver, session: session.to_owned(), _process: process, _profile: profile })
+        }))?);
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let client = runtime.block_on(builder.connect(&format!("http://127.0.0.1:{port}")))?;
+        Ok(Self { client, runtime, _process: process, _profile: profile })
     }
 
-    fn post(&self, path: &str, body: &Value) -> Result<Value> {
-        command(self.driver, "POST", &format!("/session/{}/{path}", self.session), body)
+    /// Waits for the result of a command.
+    fn wait<T>(&self, command: impl Future<Output = Result<T, CmdError>>) -> Result<T> {
+        let result = self.runtime.block_on(async { timeout(TIMEOUT, command).await });
+        Ok(result.context("the driver does not answer")??)
     }
 
     pub fn open(&self, url: &str) -> Result<()> {
-        self.post("url", &json!({ "url": url })).map(drop)
+        self.wait(self.client.goto(url))
     }
 
     /// Sets the size of the page in pixels.
@@ -97,19 +102,18 @@ impl Browser {
 
     /// Sends a command of the Chrome DevTools protocol.
     fn devtools(&self, command: &str, params: &Value) -> Result<Value> {
-        self.post("goog/cdp/execute", &json!({ "cmd": command, "params": params }))
+        let body = json!({ "cmd": command, "params": params });
+        self.wait(self.client.issue_cmd(ChromeCommand("goog/cdp/execute", body)))
     }
 
     /// Runs the body of a function in the page. Returns its result, or the value of its promise.
     pub fn run(&self, script: &str) -> Result<Value> {
-        self.post("execute/sync", &json!({ "script": script, "args": [] }))
+        self.wait(self.client.execute(script, Vec::new()))
     }
 
     /// The visible text of an element.
     pub fn text(&self, selector: &str) -> Result<String> {
-        let path = format!("/session/{}/element/{}/text", self.session, self.element(selector)?);
-        let text = command(self.driver, "GET", &path, &Value::Null)?;
-        Ok(text.as_str().unwrap_or_default().to_owned())
+        self.wait(self.element(selector)?.text())
     }
 
     /// Scrolls to an element and clicks it. The driver alone would scroll it under a sticky
@@ -117,24 +121,22 @@ impl Browser {
     pub fn click(&self, selector: &str) -> Result<()> {
         let script = "scrollIntoView({ block: 'center' })";
         self.run(&format!("document.querySelector({selector:?}).{script}"))?;
-        self.post(&format!("element/{}/click", self.element(selector)?), &json!({})).map(drop)
+        self.wait(self.element(selector)?.click())
     }
 
     pub fn type_into(&self, selector: &str, text: &str) -> Result<()> {
-        let path = format!("element/{}/value", self.element(selector)?);
-        self.post(&path, &json!({ "text": text })).map(drop)
+        self.wait(self.element(selector)?.send_keys(text))
     }
 
-    fn element(&self, selector: &str) -> Result<String> {
-        let found = self.post("element", &json!({ "using": "css selector", "value": selector }))?;
-        let element = found[ELEMENT].as_str().with_context(|| format!("no element {selector}"))?;
-        Ok(element.to_owned())
+    fn element(&self, selector: &str) -> Result<Element> {
+        self.wait(self.client.find(Locator::Css(selector)))
     }
 
     /// Errors of scripts and of the content security policy since the last call. Error responses
     /// are not included, because the page shows them itself.
     pub fn script_errors(&self) -> Result<Vec<String>> {
-        let entries = self.post("se/log", &json!({ "type": "browser" }))?;
+        let command = ChromeCommand("se/log", json!({ "type": "browser" }));
+        let entries = self.wait(self.client.issue_cmd(command))?;
         let entries = entries.as_array().context("the log is not a list")?.iter();
         let errors =
             entries.filter(|entry| entry["level"] == "SEVERE" && entry["source"] != "network");
@@ -158,23 +160,20 @@ impl Browser {
 impl Drop for Browser {
     fn drop(&mut self) {
         // The browser is a process of the driver, and ends with its session.
-        let _ = command(self.driver, "DELETE", &format!("/session/{}", self.session), &Value::Null);
+        let _ = self.wait(self.client.clone().close());
     }
 }
 
-/// Sends a command to the driver and returns its result.
-fn command(driver: SocketAddr, method: &str, path: &str, body: &Value) -> Result<Value> {
-    let body = if body.is_null() { String::new() } else { body.to_string() };
-    let mut stream = connect(driver)?;
-    write!(
-        stream,
-        "{method} {path} HTTP/1.1\r\nHost: {driver}\r\nContent-Type: application/json\r\n\
-         Content-Length: {}\r\n\r\n{body}",
-        body.len()
-    )?;
-    let response = read_response(&mut stream)?;
-    let mut value: Value = serde_json::from_str(&response.body)?;
-    let value = value["value"].take();
-    ensure!(response.status == 200, "{method} {path}: {}", value["message"]);
-    Ok(value)
+/// The path and body of a command that is not part of the WebDriver standard.
+#[derive(Debug)]
+struct ChromeCommand(&'static str, Value);
+
+impl WebDriverCompatibleCommand for ChromeCommand {
+    fn endpoint(&self, driver: &Url, session: Option<&str>) -> Result<Url, ParseError> {
+        driver.join(&format!("session/{}/{}", session.unwrap_or_default(), self.0))
+    }
+
+    fn method_and_body(&self, _: &Url) -> (http::Method, Option<String>) {
+        (http::Method::POST, Some(self.1.to_string()))
+    }
 }
