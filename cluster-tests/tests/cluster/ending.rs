@@ -1,77 +1,70 @@
 //! Logouts while other requests of the session are being served: promise P3.
 
-use std::io::Write as _;
-use std::net::TcpStream;
+use std::io::Read;
 
-use cluster_tests::client::{Client, CookieJar, connect, read_response};
+use cluster_tests::client::{Client, CookieJar, Response};
 use cluster_tests::cluster::{Cluster, Nodes as _};
+use ureq::SendBody;
 
 use super::{is_ended, program};
 
-/// A logged-in user, and a request whose body the node still waits for.
-struct SlowRequest {
-    client: Client,
-    stream: TcpStream,
-    body: String,
+/// An empty part of a request body. Calls a function when it is sent.
+struct Interruption<F>(F);
+
+impl<F: FnMut()> Read for Interruption<F> {
+    fn read(&mut self, _: &mut [u8]) -> std::io::Result<usize> {
+        self.0();
+        Ok(0)
+    }
 }
 
-impl SlowRequest {
-    /// Sends all but the body. The node asks for it only after it has opened the session.
-    fn begin(cluster: &Cluster, node: usize) -> Self {
-        let http = cluster.http(node);
-        let mut client = Client::logged_in(http, "ada").unwrap();
-        let shop = client.get_ok(http, "/shop/state").unwrap().body;
-        let shop: serde_json::Value = serde_json::from_str(&shop).unwrap();
-        let body = format!("csrf={}", shop["csrf"].as_str().unwrap());
-        let request = Client::with_jar(client.jar.clone())
-            .with_headers(&[("Expect", "100-continue"), ("Accept", "application/json")])
-            .request_text(http, "/shop/visit", Some(&body));
-        let mut stream = connect(http).unwrap();
-        stream.write_all(request.strip_suffix(&body).unwrap().as_bytes()).unwrap();
-        assert_eq!(read_response(&mut stream).unwrap().status, 100);
-        Self { client, stream, body }
-    }
+/// Sends a form to n2, and calls `meanwhile` when the node asks for the body. It asks only after it
+/// has opened the session.
+fn post_slowly(cluster: &Cluster, jar: &CookieJar, meanwhile: impl FnMut()) -> Response {
+    let mut client = Client::with_jar(jar.clone());
+    let shop = client.get_ok(cluster.http(1), "/shop/state").unwrap().json().unwrap();
+    let form = format!("csrf={}", shop["csrf"].as_str().unwrap());
+    let mut body = Interruption(meanwhile).chain(form.as_bytes());
+    client = client.with_headers(&[("Expect", "100-continue"), ("Accept", "application/json")]);
+    client.post(cluster.http(1), "/shop/visit", SendBody::from_reader(&mut body)).unwrap()
+}
 
-    fn send_body(&mut self) {
-        self.stream.write_all(self.body.as_bytes()).unwrap();
-    }
-
-    /// Returns the cookies of the ended session, and who acknowledged its end.
-    fn log_out(&mut self, cluster: &Cluster, node: usize) -> (CookieJar, Option<(u32, u32)>) {
-        let ended = self.client.jar.clone();
-        let response = self.client.get_ok(cluster.http(node), "/logout").unwrap();
-        (ended, response.ack())
-    }
+/// Logs out on n1, and returns who acknowledged that.
+fn log_out(cluster: &Cluster, jar: &CookieJar) -> Option<(u32, u32)> {
+    Client::with_jar(jar.clone()).get_ok(cluster.http(0), "/logout").unwrap().ack()
 }
 
 #[test]
 fn a_slow_request_does_not_bring_back_a_session_that_was_logged_out_meanwhile() {
     let cluster = Cluster::start(&program(), 3).unwrap();
-    let mut slow = SlowRequest::begin(&cluster, 1);
-    let (ended, ack) = slow.log_out(&cluster, 0);
-    assert_eq!(ack, Some((2, 2)));
-    slow.send_body();
-    let response = read_response(&mut slow.stream).unwrap();
+    let jar = Client::logged_in(cluster.http(1), "ada").unwrap().jar;
+    let response =
+        post_slowly(&cluster, &jar, || assert_eq!(log_out(&cluster, &jar), Some((2, 2))));
     assert_eq!((response.status, response.header("cache-control")), (410, Some("no-store")));
-    assert!(is_ended(&cluster, &ended));
+    assert!(is_ended(&cluster, &jar));
     cluster.wait_until_converged().unwrap();
-    assert!(is_ended(&cluster, &ended));
+    assert!(is_ended(&cluster, &jar));
 }
 
 #[test]
 fn a_node_that_hung_during_a_request_does_not_bring_back_its_session() {
     let cluster = Cluster::start(&program(), 3).unwrap();
-    let mut slow = SlowRequest::begin(&cluster, 1);
-    cluster.pause(1).unwrap();
-    slow.send_body();
-    let (ended, ack) = slow.log_out(&cluster, 0);
-    assert_eq!(ack, Some((1, 2)), "the node that hangs cannot acknowledge the logout");
-    cluster.resume(1).unwrap();
+    let jar = Client::logged_in(cluster.http(1), "ada").unwrap().jar;
+    let log_out_and_resume = || {
+        let ack = log_out(&cluster, &jar);
+        cluster.resume(1).unwrap();
+        assert_eq!(ack, Some((1, 2)), "the node that hangs cannot acknowledge the logout");
+    };
+    let response = std::thread::scope(|scope| {
+        post_slowly(&cluster, &jar, || {
+            cluster.pause(1).unwrap();
+            scope.spawn(log_out_and_resume);
+        })
+    });
     // The node may learn of the logout before or after it serves the request.
-    let status = read_response(&mut slow.stream).unwrap().status;
-    assert!([200, 410].contains(&status), "{status}");
+    assert!([200, 410].contains(&response.status), "{response:?}");
     cluster.wait_until_converged().unwrap();
-    assert!(is_ended(&cluster, &ended));
+    assert!(is_ended(&cluster, &jar));
 }
 
 /// Promise P12, on a node that served none of the logins.
