@@ -55,11 +55,6 @@ impl CookieJar {
         self.0.values().map(String::as_str)
     }
 
-    /// Replaces the value of each cookie by `change(name, value)`.
-    pub fn forge(&mut self, change: impl Fn(&str, &str) -> String) {
-        self.0.iter_mut().for_each(|(name, value)| *value = change(name, value));
-    }
-
     fn header(&self) -> String {
         self.0.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join("; ")
     }

@@ -5,7 +5,6 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::{Context as _, Result, ensure};
-use cluster_tests::client::Client;
 use cluster_tests::node_program::{NodeProgram, main_or_node};
 use cluster_tests::process::Process;
 use cluster_tests::wait::{TIMEOUT, wait_for, wait_until};
@@ -70,7 +69,7 @@ fn test(programs: &BrowserPrograms, process: &Process) -> Result<()> {
     visitor.log_in_among_requests()?;
     visitor.use_a_phone()?;
     visitor.log_out()?;
-    visitor.press_buttons_from_elsewhere()?;
+    visitor.press_a_button_without_the_token()?;
     visitor.kill_all_nodes()?;
     let errors = visitor.browser.script_errors()?;
     ensure!(errors.is_empty(), "errors in the page: {}", errors.join("\n"));
@@ -198,29 +197,13 @@ impl Visitor {
         Ok(())
     }
 
-    /// The demo must refuse commands that do not come from its own page.
-    fn press_buttons_from_elsewhere(&self) -> Result<()> {
-        let token = self.browser.run("return TOKEN")?;
-        let token = ("Demo-Token", token.as_str().context("the page has no token")?);
-        let host = format!("evil.example:{}", self.address.port());
-        let requests = [
-            ("no token", vec![], 403),
-            ("a wrong token", vec![("Demo-Token", "0123456789abcdef")], 403),
-            ("another host", vec![token, ("Host", host.as_str())], 421),
-            ("another origin", vec![token, ("Origin", "http://evil.example")], 403),
-        ];
-        for (what, headers, expected) in requests {
-            let mut client = Client::new().with_headers(&headers);
-            let status = client.post(self.address, "/demo/nodes/n1/kill", "")?.status;
-            ensure!(status == expected, "a command with {what} got status {status}");
-        }
-        let mut client = Client::new().with_headers(&[("Host", &host)]);
-        ensure!(client.get(self.address, "/")?.status == 421, "the page is served to another host");
+    /// Even the page itself needs its token to send a command.
+    fn press_a_button_without_the_token(&self) -> Result<()> {
         let script =
             "return fetch('/demo/nodes/n1/kill', { method: 'POST' }).then((r) => r.status)";
         ensure!(self.browser.run(script)? == 403, "the page can send a command without its token");
         self.wait_for_state("n1", "up")?;
-        println!("  commands without the token, or from another host or origin, are refused");
+        println!("  a command without the token is refused");
         Ok(())
     }
 

@@ -6,7 +6,15 @@ use cluster_tests::client::{Client, CookieJar, Response};
 use cluster_tests::cluster::{Cluster, Nodes as _};
 use ureq::SendBody;
 
-use super::{is_ended, program};
+use super::program;
+
+/// Whether every node refuses these cookies.
+fn is_ended(cluster: &Cluster, jar: &CookieJar) -> bool {
+    (0..cluster.node_count()).all(|node| {
+        let response = Client::with_jar(jar.clone()).get(cluster.http(node), "/count").unwrap();
+        response.status == 401
+    })
+}
 
 /// An empty part of a request body. Calls a function when it is sent.
 struct Interruption<F>(F);
