@@ -9,9 +9,11 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use rustix::process::Signal;
 use tempfile::TempDir;
+use test_support::program::ready_field;
 
-use crate::addresses::{NodeAddresses, free_udp_ports};
+use crate::addresses::NodeAddresses;
 use crate::node_program::NodeProgram;
+use crate::ports::free_udp_ports;
 use crate::process::Process;
 use crate::proxy::Proxy;
 use crate::wait::TIMEOUT;
@@ -19,6 +21,7 @@ use crate::wait::TIMEOUT;
 mod nodes;
 
 pub use nodes::{Nodes, members, voters};
+pub use test_support::program::node_name;
 
 /// Nodes `n1`, `n2` …, with indexes from 0. Dropping this kills their processes.
 #[derive(Debug)]
@@ -95,24 +98,23 @@ impl Cluster {
     }
 
     fn create_certificates(&self, founders: usize, has_fixed_members: bool) -> Result<()> {
-        let ca = self.path_text("ca");
-        self.program.run(["cert", "ca", "--cluster", "test", "--out", &ca])?;
-        let member = |node| {
-            let direct = Ok(self.quic(node));
-            let address = self.proxy.as_ref().map_or(direct, |proxy| proxy.address_of(node))?;
-            Ok(format!("--member={}={address}", node_name(node)))
+        let address = |node| match &self.proxy {
+            Some(proxy) => proxy.address_of(node),
+            None => Ok(self.quic(node)),
         };
-        let members = (0..founders).map(member).collect::<Result<Vec<String>>>()?;
-        for node in 0..self.node_count() {
-            let (name, out) = (node_name(node), self.path_text(&node_name(node)));
-            let listen = format!("--listen={}", self.quic(node));
-            let mut args = vec!["cert", "node", &name, &listen, "--http", "127.0.0.1:0"];
-            args.extend(["--ca", &ca, "--out", &out]);
-            args.extend(members.iter().map(String::as_str));
-            args.extend(has_fixed_members.then_some("--fixed"));
-            self.program.run(args)?;
-        }
-        Ok(())
+        let founders = (0..founders).map(address).collect::<Result<Vec<_>>>()?;
+        self.program.create_certificates(
+            self.folder.path(),
+            "test",
+            &founders,
+            self.node_count(),
+            |node| {
+                let mut options =
+                    vec![format!("--listen={}", self.quic(node)), "--http=127.0.0.1:0".into()];
+                options.extend(has_fixed_members.then(|| "--fixed".into()));
+                options
+            },
+        )
     }
 
     /// A file or folder of the cluster: `ca`, `n1`, `n2` …
@@ -144,8 +146,7 @@ impl Cluster {
     /// Waits until a spawned node serves.
     pub fn wait_until_serving(&self, node: usize) -> Result<()> {
         let line = self.process(node)?.wait_for_line("ready ")?;
-        let http = line.split(' ').find_map(|field| field.strip_prefix("http="));
-        self.http.set(node, http.context("the ready line has no HTTP address")?.parse()?);
+        self.http.set(node, ready_field(&line, "http")?.parse()?);
         Ok(())
     }
 
@@ -265,10 +266,6 @@ impl Drop for Cluster {
             eprintln!("{}", self.logs());
         }
     }
-}
-
-pub fn node_name(node: usize) -> String {
-    format!("n{}", node + 1)
 }
 
 /// The names of some nodes: `n1, n4`.

@@ -7,9 +7,10 @@ use std::os::unix::fs::FileExt as _;
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 
 use crate::cluster::{Cluster, node_name};
+use crate::process;
 
 const SOURCE: &str = include_str!("system_faults.c");
 
@@ -31,9 +32,7 @@ impl SystemFaults {
         std::fs::write(&source, SOURCE)?;
         let mut compiler = Command::new("cc");
         compiler.args(["-shared", "-fPIC", "-O1", "-o"]).arg(&library).arg(&source);
-        let compiled = compiler.output().context("cannot start the C compiler `cc`")?;
-        let errors = String::from_utf8_lossy(&compiled.stderr);
-        ensure!(compiled.status.success(), "cannot compile system_faults.c: {errors}");
+        process::run(&mut compiler).context("cannot compile system_faults.c with `cc`")?;
         let nodes = 0..cluster.node_count();
         let prepare = |node| {
             let path = cluster.path(&format!("faults-{}", node_name(node)));

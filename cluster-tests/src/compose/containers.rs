@@ -78,16 +78,18 @@ impl<'e> Containers<'e> {
     fn create_certificates(&self, program: &NodeProgram) -> Result<()> {
         let path = |name: &str| self.certificates.join(name).display().to_string();
         let ca = path("ca");
-        program.run(["cert", "ca", "--cluster", "compose", "--out", &ca])?;
-        let member = |node| format!("--member={}={}", node_name(node), quic_address(node));
-        let members: Vec<String> = (0..NODES_MAX).map(member).collect();
+        let members: Vec<String> = (0..NODES_MAX).map(quic_address).collect();
+        program.create_certificates(
+            &self.certificates,
+            "compose",
+            &members,
+            NODES_MAX,
+            |_| vec![],
+        )?;
         for node in (0..NODES_MAX).map(node_name) {
-            let (out, operator) = (path(&node), path(&format!("{node}/operator")));
-            let mut args = vec!["cert", "node", &node, "--ca", &ca, "--out", &out];
-            args.extend(members.iter().map(String::as_str));
-            program.run(args)?;
+            let operator = path(&format!("{node}/operator"));
             program.run(["cert", "operator", "ann", "--ca", &ca, "--out", &operator])?;
-            chown_to_container_user(Path::new(&out))?;
+            chown_to_container_user(&self.certificates.join(node))?;
         }
         Ok(())
     }

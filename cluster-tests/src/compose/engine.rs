@@ -4,7 +4,9 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, anyhow, ensure};
+use anyhow::{Context as _, Result, anyhow};
+
+use crate::process;
 
 /// Label of everything that `compose.yaml` creates, so that `down` finds it.
 const LABEL: &str = "replica.compose=yes";
@@ -118,10 +120,5 @@ fn run(command: &[&str], variables: &[(&str, String)]) -> Result<String> {
 fn execute(args: &[&str], variables: &[(&str, String)]) -> Result<String> {
     let mut command = Command::new("timeout");
     command.args(["--foreground", TIMEOUT_S]).args(args).stdin(Stdio::null());
-    command.envs(variables.iter().map(|(name, value)| (name, value)));
-    let output = command.output().context("cannot start `timeout`")?;
-    let errors = String::from_utf8_lossy(&output.stderr);
-    let (status, errors) = (output.status, errors.trim());
-    ensure!(status.success(), "`{}` ended with {status}: {errors}", args.join(" "));
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    process::run(command.envs(variables.iter().cloned()))
 }

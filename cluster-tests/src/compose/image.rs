@@ -2,10 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
+use test_support::program::cargo;
 
 use super::engine::Engine;
-use crate::node_program::cargo;
+use crate::process;
 
 /// The name in `compose.yaml`.
 const IMAGE: &str = "replica-node:compose";
@@ -74,8 +75,8 @@ fn compile(folders: &BuildFolders, package: &str, program: &str) -> Result<PathB
     let mut command = cargo();
     command.args(["rustc", "-q", "-p", package, "--bin", program]).args(STATIC);
     command.current_dir(&folders.package).env("CARGO_TARGET_DIR", &folders.target);
-    let status = command.status().context("cannot start cargo")?;
-    ensure!(status.success(), "cannot build {program} as a static program");
+    process::run(&mut command)
+        .with_context(|| format!("cannot build {program} as a static program"))?;
     Ok(folders.target.join("debug").join(program))
 }
 

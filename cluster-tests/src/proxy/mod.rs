@@ -29,7 +29,7 @@ use parking_lot::{Condvar, Mutex};
 
 use link::LinkState;
 
-use crate::addresses::random_loopback_ip;
+use crate::ports::random_loopback_ip;
 pub use link::{Conditions, DatagramCounts};
 
 /// One direction between two nodes: sender and receiver.

@@ -5,8 +5,8 @@ use std::time::Instant;
 use anyhow::{Result, ensure};
 
 use super::{LoadTest, Role, ScenarioReport, ScenarioRun};
-use crate::addresses::free_udp_ports;
 use crate::cluster::{Nodes as _, members, node_name};
+use crate::ports::free_udp_ports;
 
 /// With three voters, four nodes include each role.
 const NODES: usize = 4;

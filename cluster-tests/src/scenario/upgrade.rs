@@ -4,10 +4,12 @@
 use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
+use test_support::program::cargo;
 
 use super::{LoadTest, Role, ScenarioReport, ScenarioRun};
 use crate::cluster::{Cluster, Nodes as _, node_name};
 use crate::node_program::NodeProgram;
+use crate::process;
 
 const NODES: usize = 3;
 
@@ -22,7 +24,7 @@ enum Leader {
 /// wire version, and the old release cannot return.
 pub(super) fn upgrade(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
     run.status.step("building the next release");
-    let next = NodeProgram::next_release()?;
+    let next = build_next_release()?;
     let mut cluster = run.start(NODES)?;
     let old_version = cluster.counter(0, "protocol")?;
     run.under_load(&mut cluster, None, |test| {
@@ -40,6 +42,13 @@ pub(super) fn upgrade(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
         check_decoding(test.cluster)?;
         check_refusal(test, run.program, &next)
     })
+}
+
+fn build_next_release() -> Result<NodeProgram> {
+    const PROGRAM: &str = "replica-node-next";
+    let build = ["build", "--quiet", "-p", "replica-node", "--bin", PROGRAM, "--features", "next"];
+    process::run(cargo().args(build).args((!cfg!(debug_assertions)).then_some("--release")))?;
+    Ok(NodeProgram::at(std::env::current_exe()?.with_file_name(PROGRAM)))
 }
 
 /// Replaces the program of one node after another.

@@ -121,8 +121,7 @@ fn one_survivor_can_recover_the_cluster() {
     increment(&cluster, &mut clients, 2, 2);
     // A lost node cannot return with its old directory.
     cluster.spawn(0).unwrap();
-    let errors = || cluster.process(0).unwrap().errors();
-    wait_until("n1 says what to do", || errors().contains("move the directory away")).unwrap();
+    cluster.process(0).unwrap().wait_for_error("move the directory away").unwrap();
     cluster.kill(0).unwrap();
     for node in [0, 1] {
         let data = cluster.path(&node_name(node)).join("data");
@@ -151,8 +150,7 @@ fn every_survivor_of_a_recovery_can_vote_again() {
     wait_for_voters(&cluster, 3);
     cluster.kill(0).unwrap();
     cluster.kill(1).unwrap();
-    let errors = || cluster.process(3).unwrap().errors();
-    wait_until("n4 says what to do", || errors().contains("members recover")).unwrap();
+    cluster.process(3).unwrap().wait_for_error("members recover").unwrap();
     let output = cluster.operate(3, &["members", "recover", "--yes"]).unwrap();
     assert!(output.contains("members now: n3, n4"), "{output}");
     wait_for_voters(&cluster, 1);
@@ -168,8 +166,7 @@ fn a_sole_voter_that_returns_after_a_recovery_forms_no_second_cluster() {
     let survivor = 1 - voter;
     let mut clients = log_in(&cluster, 4);
     cluster.pause(voter).unwrap();
-    let errors = || cluster.process(survivor).unwrap().errors();
-    wait_until("the survivor says what to do", || errors().contains("members recover")).unwrap();
+    cluster.process(survivor).unwrap().wait_for_error("members recover").unwrap();
     cluster.operate(survivor, &["members", "recover", "--yes"]).unwrap();
     increment(&cluster, &mut clients, survivor, 1);
     cluster.resume(voter).unwrap();

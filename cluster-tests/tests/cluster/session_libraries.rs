@@ -2,7 +2,7 @@
 //! nodes.
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::LazyLock;
 
 use cluster_tests::client::{Client, Response};
@@ -11,21 +11,12 @@ use cluster_tests::node_program::NodeProgram;
 use cluster_tests::process::Process;
 use cluster_tests::wait::{TIMEOUT, wait_until};
 use rustix::process::Signal;
+use test_support::program::build_examples;
 
 use super::program;
 
-/// The folder with the programs. Builds them, so that the tests never run an outdated build. With
-/// the features of the whole workspace, `cargo test --workspace` has built them already.
-static EXAMPLES: LazyLock<PathBuf> = LazyLock::new(|| {
-    let build = cluster_tests::node_program::cargo()
-        .args(["build", "--quiet", "--offline", "--workspace"])
-        .args(["--example=axum_login", "--example=actix_identity"])
-        .status();
-    assert!(build.unwrap().success());
-    // target/PROFILE/test_node
-    let target = Path::new(env!("CARGO_BIN_EXE_test_node")).ancestors().nth(2).unwrap();
-    target.join("debug/examples")
-});
+static EXAMPLES: LazyLock<PathBuf> =
+    LazyLock::new(|| build_examples(&["axum_login", "actix_identity"]).unwrap());
 
 struct Node {
     process: Process,

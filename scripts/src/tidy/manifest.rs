@@ -8,19 +8,23 @@ use super::tree::{File, Tree};
 
 /// Each crate of the workspace with the workspace crates that it may use, including tests and
 /// builds. Add a new edge in a separate commit that explains it.
-const EDGES: [(&str, &[&str]); 15] = [
+const EDGES: [(&str, &[&str]); 16] = [
     ("session", &[]),
     ("protocol", &["session"]),
     ("transport", &[]),
     ("membership", &["session", "protocol"]),
     ("sim", &["session", "protocol"]),
-    ("replica", &["session", "protocol", "membership", "transport"]),
+    ("replica", &["session", "protocol", "membership", "transport", "test-support"]),
     ("replica-stores", &["replica", "session-conformance"]),
     ("session-conformance", &[]),
     ("races", &["replica", "replica-stores", "session-conformance"]),
     ("service", &["replica"]),
-    ("node", &["replica", "service", "transport"]),
-    ("cluster-tests", &["session", "protocol", "membership", "replica", "node", "transport"]),
+    ("node", &["replica", "service", "transport", "test-support"]),
+    (
+        "cluster-tests",
+        &["session", "protocol", "membership", "replica", "node", "transport", "test-support"],
+    ),
+    ("test-support", &[]),
     ("bench", &["session", "protocol", "sim"]),
     ("processes", &["bench", "cluster-tests", "replica", "service"]),
     ("scripts", &[]),

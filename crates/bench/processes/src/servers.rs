@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::ValueEnum;
-use cluster_tests::addresses::free_tcp_ports;
+use cluster_tests::ports::free_tcp_ports;
 use cluster_tests::client::Client;
 use cluster_tests::cluster::{Cluster, Nodes as _, Setup};
 use cluster_tests::node_program::NodeProgram;

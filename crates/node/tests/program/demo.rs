@@ -5,12 +5,15 @@ use std::net::SocketAddr;
 use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
+use test_support::client::{Client, Response};
+use test_support::process::Process;
+use test_support::wait::wait_until;
 
-use super::support::{Client, Running, program, refused, wait_until};
+use super::support::{exit_code, program, refused};
 
 /// A demo with all nodes up.
 struct Demo {
-    running: Running,
+    running: Process,
     page: SocketAddr,
     token: String,
     /// The parent of its temporary folder, which stays if the demo is killed.
@@ -26,19 +29,19 @@ impl Demo {
         let nodes = nodes.to_string();
         let folder = tempfile::tempdir().unwrap();
         let mut command = program(["demo", "--nodes", &nodes, "--mode", mode]);
-        let running = Running::start(command.env("TMPDIR", folder.path()));
-        let line = running.line_with("http://");
+        let running = Process::start(command.env("TMPDIR", folder.path())).unwrap();
+        let line = running.wait_for_line("http://").unwrap();
         let address = line.split("http://").nth(1).unwrap().trim_end_matches('/');
         let page: SocketAddr = address.parse().unwrap();
-        let document = Client::default().get(page, "/").body;
+        let document = Client::new().get(page, "/").unwrap().body;
         let token = document.split("data-token=\"").nth(1).unwrap().split('"').next().unwrap();
         let demo = Self { running, page, token: token.to_owned(), folder };
-        wait_until("all nodes up", || demo.nodes().iter().all(is_up));
+        wait_until("all nodes up", || demo.nodes().iter().all(is_up)).unwrap();
         demo
     }
 
     fn nodes(&self) -> Vec<Value> {
-        let state = Client::default().get(self.page, "/demo/state").json();
+        let state = Client::new().get(self.page, "/demo/state").unwrap().json().unwrap();
         state["nodes"].as_array().unwrap().clone()
     }
 
@@ -51,8 +54,8 @@ impl Demo {
     }
 
     fn press(&self, node: &str, action: &str) -> u16 {
-        let mut client = Client::with(&[("Demo-Token", &self.token)]);
-        client.post(self.page, &format!("/demo/nodes/{node}/{action}"), "").status
+        let mut client = Client::new().with_headers(&[("Demo-Token", &self.token)]);
+        client.post(self.page, &format!("/demo/nodes/{node}/{action}"), "").unwrap().status
     }
 }
 
@@ -79,7 +82,7 @@ struct Visitor<'a> {
 impl<'a> Visitor<'a> {
     fn new(demo: &'a Demo) -> Self {
         let mut visitor = Self {
-            client: Client::with(&[("Accept", "application/json")]),
+            client: Client::new().with_headers(&[("Accept", "application/json")]),
             demo,
             csrf: String::new(),
             served_by: String::new(),
@@ -90,26 +93,26 @@ impl<'a> Visitor<'a> {
     }
 
     fn choose(&mut self, node: &str) {
-        self.client.headers.retain(|(name, _)| *name != "Demo-Node");
-        self.client.headers.push(("Demo-Node", node.to_owned()));
+        let headers = [("Accept", "application/json"), ("Demo-Node", node)];
+        self.client = Client::with_jar(self.client.jar.clone()).with_headers(&headers);
     }
 
     fn get_state(&mut self) -> Value {
-        let answer = self.client.get(self.demo.page, "/shop/state");
+        let answer = self.client.get(self.demo.page, "/shop/state").unwrap();
         self.record(&answer)
     }
 
     fn send(&mut self, form: &str, fields: &str) -> Value {
         let body = format!("csrf={}&{fields}", self.csrf);
-        let answer = self.client.post(self.demo.page, &format!("/shop/{form}"), &body);
+        let answer = self.client.post(self.demo.page, &format!("/shop/{form}"), &body).unwrap();
         self.record(&answer)
     }
 
-    fn record(&mut self, answer: &super::support::Answer) -> Value {
+    fn record(&mut self, answer: &Response) -> Value {
         assert_eq!(answer.status, 200, "{answer:?}");
         self.served_by = answer.header("replica-node").unwrap().to_owned();
         self.skipped = answer.header("demo-passed").unwrap_or_default().to_owned();
-        let shop = answer.json();
+        let shop = answer.json().unwrap();
         self.csrf = shop["csrf"].as_str().unwrap().to_owned();
         shop
     }
@@ -140,7 +143,7 @@ fn a_session_survives_killed_paused_and_restarted_nodes() {
     assert_eq!(demo.press(&second, "resume"), 200);
 
     assert_eq!(demo.press(&first, "restart"), 200);
-    wait_until("up again", || is_up(&demo.node(&first)));
+    wait_until("up again", || is_up(&demo.node(&first))).unwrap();
     visitor.choose(&first);
     let shop = visitor.get_state();
     assert_eq!(visitor.served_by, first);
@@ -167,21 +170,22 @@ fn each_node_says_whether_it_holds_the_session() {
     visitor.send("login", "user=ada");
     let mut is_held_by = |node: &str| {
         visitor.choose(node);
-        let answer = visitor.client.get(demo.page, "/shop/held");
+        let answer = visitor.client.get(demo.page, "/shop/held").unwrap();
         assert_eq!(answer.header("replica-node"), Some(node));
-        answer.json() == true
+        answer.json().unwrap() == true
     };
     wait_until("a primary and its backup hold the session", || {
         ["n1", "n2", "n3"].into_iter().filter(|node| is_held_by(node)).count() == 2
-    });
-    assert_eq!(Client::default().get(demo.page, "/shop/held").json(), false);
+    })
+    .unwrap();
+    assert_eq!(Client::new().get(demo.page, "/shop/held").unwrap().json().unwrap(), false);
 }
 
 #[test]
 fn a_node_says_what_it_waits_for_before_it_is_ready() {
     let demo = Demo::start(2);
     assert_eq!(demo.press("n1", "kill"), 200);
-    wait_until("n1 is dead", || demo.node("n1")["phase"] == "dead");
+    wait_until("n1 is dead", || demo.node("n1")["phase"] == "dead").unwrap();
     // While n2 is paused, n1 cannot catch up.
     assert_eq!(demo.press("n2", "pause"), 200);
     assert_eq!(demo.press("n1", "restart"), 200);
@@ -189,18 +193,19 @@ fn a_node_says_what_it_waits_for_before_it_is_ready() {
         let node = demo.node("n1");
         let health = node["status"]["health"].as_str().unwrap_or_default();
         node["phase"] == "starting" && node["answers"] == true && health.starts_with("starting: ")
-    });
+    })
+    .unwrap();
     assert_eq!(demo.press("n2", "resume"), 200);
-    wait_until("n1 has caught up", || is_up(&demo.node("n1")));
+    wait_until("n1 has caught up", || is_up(&demo.node("n1"))).unwrap();
 }
 
 #[test]
 fn a_button_needs_the_right_token_host_and_origin() {
     let demo = Demo::start(1);
-    let kill = |headers: &[(&'static str, &str)]| {
-        Client::with(headers).post(demo.page, "/demo/nodes/n1/kill", "")
+    let kill = |headers: &[(&str, &str)]| {
+        Client::new().with_headers(headers).post(demo.page, "/demo/nodes/n1/kill", "").unwrap()
     };
-    let status = |headers: &[(&'static str, &str)]| kill(headers).status;
+    let status = |headers: &[(&str, &str)]| kill(headers).status;
     let (token, page) = (demo.token.as_str(), demo.page);
     assert_eq!(status(&[]), 403);
     let answer = kill(&[("Demo-Token", "0123456789abcdef0123456789abcdef")]);
@@ -210,9 +215,9 @@ fn a_button_needs_the_right_token_host_and_origin() {
     let evil = format!("evil.example:{}", page.port());
     assert_eq!(status(&[("Demo-Token", token), ("Host", &evil)]), 421);
     assert!(is_up(&demo.node("n1")));
-    let mut rebound = Client::with(&[("Host", &evil)]);
+    let mut rebound = Client::new().with_headers(&[("Host", &evil)]);
     for path in ["/", "/demo/state", "/shop/state"] {
-        let answer = rebound.get(page, path);
+        let answer = rebound.get(page, path).unwrap();
         assert_eq!(answer.status, 421, "{path}");
         assert_eq!(answer.header("access-control-allow-origin"), None);
     }
@@ -224,7 +229,7 @@ fn a_button_needs_the_right_token_host_and_origin() {
 #[test]
 fn the_page_is_complete_and_loads_no_external_resources() {
     let demo = Demo::start(1);
-    let page = Client::default().get(demo.page, "/");
+    let page = Client::new().get(demo.page, "/").unwrap();
     assert!(!page.body.contains("{{"), "a placeholder is left");
     let elsewhere = ["src=", "@import", "url(", "//cdn"];
     assert!(elsewhere.iter().all(|mark| !page.body.contains(mark)));
@@ -237,8 +242,8 @@ fn ctrl_c_ends_every_process() {
     let mut demo = Demo::start(3);
     assert_eq!(demo.press("n2", "pause"), 200);
     let pids = demo.pids();
-    demo.running.signal(Signal::INT);
-    assert_eq!(demo.running.ended().code(), Some(0));
+    demo.running.signal(Signal::INT).unwrap();
+    assert_eq!(exit_code(&mut demo.running), Some(0));
     assert!(pids.iter().all(|pid| !is_running(*pid)));
     assert_eq!(std::fs::read_dir(demo.folder.path()).unwrap().count(), 0);
 }
@@ -247,8 +252,8 @@ fn ctrl_c_ends_every_process() {
 fn a_closed_terminal_ends_every_process() {
     let mut demo = Demo::start(1);
     let pids = demo.pids();
-    demo.running.signal(Signal::HUP);
-    assert_eq!(demo.running.ended().code(), Some(0));
+    demo.running.signal(Signal::HUP).unwrap();
+    assert_eq!(exit_code(&mut demo.running), Some(0));
     assert!(pids.iter().all(|pid| !is_running(*pid)));
 }
 
@@ -256,9 +261,9 @@ fn a_closed_terminal_ends_every_process() {
 fn no_node_outlives_a_demonstration_that_was_killed() {
     let mut demo = Demo::start(3);
     let pids = demo.pids();
-    demo.running.signal(Signal::KILL);
-    assert!(!demo.running.ended().success());
-    wait_until("no node is left", || pids.iter().all(|pid| !is_running(*pid)));
+    demo.running.signal(Signal::KILL).unwrap();
+    assert_eq!(exit_code(&mut demo.running), None);
+    wait_until("no node is left", || pids.iter().all(|pid| !is_running(*pid))).unwrap();
 }
 
 #[test]

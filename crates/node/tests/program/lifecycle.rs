@@ -1,11 +1,14 @@
 //! The life cycle of a node: ready, healthy, draining, ended.
 
 use std::net::TcpStream;
-use std::process::Stdio;
 
 use rustix::process::Signal;
+use test_support::client::Client;
+use test_support::process::Process;
+use test_support::program::ready_field;
+use test_support::wait::wait_until;
 
-use super::support::{Client, Cluster, Running, field, program, run_ok, wait_until};
+use super::support::{Cluster, exit_code, program, run_ok, start, wait_until_ready};
 
 #[test]
 fn the_version_includes_the_wire_version() {
@@ -24,26 +27,28 @@ fn shells_can_complete_commands() {
 #[test]
 fn a_node_is_ready_healthy_and_ends_with_status_0() {
     let cluster = Cluster::new(1);
-    let mut node = Running::start(&mut cluster.node("n1"));
-    let line = node.line_with("ready ");
-    assert_eq!(field(&line, "name"), "n1");
-    let quic = field(&line, "quic");
+    let mut node = Process::start(&mut cluster.node("n1")).unwrap();
+    // Without --end-with-stdin, this does not end the node.
+    node.close_stdin();
+    let line = node.wait_for_line("ready ").unwrap();
+    assert_eq!(ready_field(&line, "name").unwrap(), "n1");
+    let quic = ready_field(&line, "quic").unwrap();
     let text = std::fs::read_to_string(cluster.config("n1")).unwrap();
     assert!(text.contains(&format!("listen = \"{quic}\"")), "{quic} in {text}");
-    let http = field(&line, "http");
-    assert_eq!(run_ok(["health", "--http", &http]), "ok\n");
-    node.signal(Signal::TERM);
-    assert_eq!(node.ended().code(), Some(0));
-    let down = program(["health", "--http", &http]).output().unwrap();
+    let http = ready_field(&line, "http").unwrap();
+    assert_eq!(run_ok(["health", "--http", http]), "ok\n");
+    node.signal(Signal::TERM).unwrap();
+    assert_eq!(exit_code(&mut node), Some(0));
+    let down = program(["health", "--http", http]).output().unwrap();
     assert_eq!(down.status.code(), Some(1));
 }
 
 #[test]
 fn ctrl_c_drains_as_well() {
     let cluster = Cluster::new(1);
-    let (mut node, _) = Running::node(&mut cluster.node("n1"));
-    node.signal(Signal::INT);
-    assert_eq!(node.ended().code(), Some(0));
+    let (mut node, _) = start(&mut cluster.node("n1"));
+    node.signal(Signal::INT).unwrap();
+    assert_eq!(exit_code(&mut node), Some(0));
 }
 
 #[test]
@@ -51,15 +56,15 @@ fn a_draining_node_serves_until_a_second_signal_ends_it() {
     let cluster = Cluster::new(1);
     let mut command = cluster.node("n1");
     command.env("REPLICA__NODE__DRAIN_GRACE", "5m");
-    let (mut node, http) = Running::node(&mut command);
-    let mut client = Client::default();
-    assert_eq!(client.get(http, "/login?user=u").status, 200);
-    node.signal(Signal::TERM);
-    wait_until("draining", || client.get(http, "/health").status == 503);
-    assert_eq!(client.get(http, "/health").body, "draining");
-    assert_eq!(client.get(http, "/incr").body, "1");
-    node.signal(Signal::TERM);
-    assert_eq!(node.ended().code(), Some(3));
+    let (mut node, http) = start(&mut command);
+    let mut client = Client::new();
+    client.get_ok(http, "/login?user=u").unwrap();
+    node.signal(Signal::TERM).unwrap();
+    wait_until("draining", || client.get(http, "/health").unwrap().status == 503).unwrap();
+    assert_eq!(client.get(http, "/health").unwrap().body, "draining");
+    assert_eq!(client.get(http, "/incr").unwrap().body, "1");
+    node.signal(Signal::TERM).unwrap();
+    assert_eq!(exit_code(&mut node), Some(3));
 }
 
 /// The first thing that a new user does.
@@ -68,24 +73,25 @@ fn a_waiting_node_names_its_missing_peer_and_stops_at_the_first_signal() {
     let cluster = Cluster::new(2);
     let mut command = cluster.node("n1");
     command.env("REPLICA__NODE__DRAIN_GRACE", "5m");
-    let mut node = Running::start(&mut command);
-    node.error_with("n1 serves http://127.0.0.1:");
-    let line = node.error_with("waiting for nodes: 1 of 2 are up (no answer from 127.0.0.1:");
+    let mut node = Process::start(&mut command).unwrap();
+    node.wait_for_error("n1 serves http://127.0.0.1:").unwrap();
+    let line =
+        node.wait_for_error("waiting for nodes: 1 of 2 are up (no answer from 127.").unwrap();
     let other = std::fs::read_to_string(cluster.config("n2")).unwrap();
     let missing = line.rsplit(' ').next().unwrap().trim_end_matches(')');
     assert!(other.contains(&format!("listen = \"{missing}\"")), "{missing} in {other}");
-    node.signal(Signal::INT);
-    assert_eq!(node.ended().code(), Some(0));
+    node.signal(Signal::INT).unwrap();
+    assert_eq!(exit_code(&mut node), Some(0));
 }
 
 #[test]
 fn a_node_ends_when_its_standard_input_is_closed() {
     let cluster = Cluster::new(1);
     let mut command = cluster.node("n1");
-    command.arg("--end-with-stdin").stdin(Stdio::piped());
-    let (mut node, http) = Running::node(&mut command);
-    drop(node.take_stdin());
-    assert_eq!(node.ended().code(), Some(4));
+    command.arg("--end-with-stdin");
+    let (mut node, http) = start(&mut command);
+    node.close_stdin();
+    assert_eq!(exit_code(&mut node), Some(4));
     assert!(TcpStream::connect(http).is_err());
 }
 
@@ -94,9 +100,9 @@ fn log_lines_can_be_json() {
     let cluster = Cluster::new(1);
     let mut command = cluster.node("n1");
     command.args(["--log", "json"]);
-    let (mut node, _) = Running::node(&mut command);
-    node.signal(Signal::TERM);
-    assert!(node.ended().success());
+    let (mut node, _) = start(&mut command);
+    node.signal(Signal::TERM).unwrap();
+    assert_eq!(exit_code(&mut node), Some(0));
     let lines = node.error_lines();
     assert!(!lines.is_empty());
     for line in lines {
@@ -107,17 +113,14 @@ fn log_lines_can_be_json() {
 #[test]
 fn two_folders_make_a_cluster_that_shares_a_session() {
     let cluster = Cluster::new(2);
-    let starting =
-        [Running::start(&mut cluster.node("n1")), Running::start(&mut cluster.node("n2"))];
-    let [n1, n2] = starting.each_ref().map(|node| {
-        field(&node.line_with("ready "), "http").parse::<std::net::SocketAddr>().unwrap()
-    });
-    let mut client = Client::default();
-    assert_eq!(client.get(n1, "/login?user=u&colour=blue").status, 200);
-    assert_eq!(client.get(n2, "/get?k=colour").body, "blue");
-    let written = client.get(n2, "/incr");
+    let nodes = ["n1", "n2"].map(|name| Process::start(&mut cluster.node(name)).unwrap());
+    let [n1, n2] = nodes.each_ref().map(wait_until_ready);
+    let mut client = Client::new();
+    client.get_ok(n1, "/login?user=u&colour=blue").unwrap();
+    assert_eq!(client.get(n2, "/get?k=colour").unwrap().body, "blue");
+    let written = client.get(n2, "/incr").unwrap();
     assert_eq!((written.body.as_str(), written.header("replica-ack")), ("1", Some("1/1")));
-    assert_eq!(client.get(n1, "/count").body, "1");
-    assert_eq!(client.get(n1, "/logout").status, 200);
-    assert_eq!(client.get(n2, "/get?k=colour").status, 401);
+    assert_eq!(client.get(n1, "/count").unwrap().body, "1");
+    client.get_ok(n1, "/logout").unwrap();
+    assert_eq!(client.get(n2, "/get?k=colour").unwrap().status, 401);
 }

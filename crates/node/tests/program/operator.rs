@@ -1,14 +1,17 @@
 //! The operator commands.
 
-use super::support::{Cluster, Running, field, run_ok};
+use test_support::process::Process;
+use test_support::program::ready_field;
+
+use super::support::{Cluster, run_ok};
 
 /// A running node, and the arguments with which an operator reaches it.
-fn node_with_operator(cluster: &Cluster) -> (Running, [String; 4]) {
+fn node_with_operator(cluster: &Cluster) -> (Process, [String; 4]) {
     let (ca, operator) = (cluster.path("ca"), cluster.path("operator"));
     let [ca, operator] = [ca, operator].map(|path| path.to_str().unwrap().to_owned());
     run_ok(["cert", "operator", "ann", "--ca", &ca, "--out", &operator]);
-    let node = Running::start(&mut cluster.node("n1"));
-    let quic = field(&node.line_with("ready "), "quic");
+    let node = Process::start(&mut cluster.node("n1")).unwrap();
+    let quic = ready_field(&node.wait_for_line("ready ").unwrap(), "quic").unwrap().to_owned();
     (node, ["--node".to_owned(), quic, "--as".to_owned(), operator])
 }
 
@@ -34,5 +37,8 @@ fn a_mode_that_needs_more_nodes_is_reported() {
     assert!(changed.contains(expected), "{changed}");
     let status = run_ok(["status"].into_iter().chain(to_node()));
     assert!(status.contains(expected), "{status}");
-    node.error_with("replication.backups = 5, but there are only enough nodes for 0: start more");
+    node.wait_for_error(
+        "replication.backups = 5, but there are only enough nodes for 0: start more",
+    )
+    .unwrap();
 }

@@ -1,8 +1,9 @@
 //! Users, values, ids and tokens appear in no log line, metric, status or error message.
 
-use std::net::SocketAddr;
+use test_support::client::Client;
+use test_support::process::{ERROR_LINES_MAX, Process};
 
-use super::support::{Client, Cluster, Running, field};
+use super::support::{Cluster, wait_until_ready};
 
 const USER: &str = "wilhelmina";
 const VALUE: &str = "lavender-honey";
@@ -12,19 +13,18 @@ fn sessions_leave_no_trace_in_logs_metrics_and_errors() {
     let cluster = Cluster::fixed(2);
     let nodes = ["n1", "n2"].map(|name| {
         let level = "trace,hyper=info,quinn=info,quinn_proto=info,rustls=info";
-        Running::start(cluster.node(name).env("RUST_LOG", level))
+        let variables = [("RUST_LOG", level), ("REPLICA__SESSION__SESSION_BYTES_MAX", "4KiB")];
+        Process::start(cluster.node(name).envs(variables)).unwrap()
     });
-    let http = nodes
-        .each_ref()
-        .map(|node| -> SocketAddr { field(&node.line_with("ready "), "http").parse().unwrap() });
-    let mut client = Client::default();
+    let http = nodes.each_ref().map(wait_until_ready);
+    let mut client = Client::new();
     let mut secrets = vec![USER.to_owned(), VALUE.to_owned()];
     let mut texts = Vec::new();
     let paths = [
         format!("/remember?user={USER}&k={VALUE}"),
         format!("/set?k=k&v={VALUE}"),
         format!("/add?k=k&v={VALUE}"), // refused: it is a register
-        format!("/set?k=large&v={}", VALUE.repeat(30_000)),
+        format!("/set?k=large&v={}", VALUE.repeat(1_000)), // refused: it is too large
         format!("/login?user={}", USER.repeat(20)),
         "/count".to_owned(),
         format!("/logout-user?user={USER}"),
@@ -32,14 +32,14 @@ fn sessions_leave_no_trace_in_logs_metrics_and_errors() {
     ];
     for path in &paths {
         for address in http {
-            let answer = client.get(address, path);
+            let answer = client.get(address, path).unwrap();
             texts.extend((answer.status >= 400).then_some(answer.body));
-            secrets.extend(client.cookie_values());
+            secrets.extend(client.jar.values().map(str::to_owned));
         }
     }
     for address in http {
-        texts.push(client.get(address, "/metrics").body);
-        texts.push(client.get(address, "/status.json").body);
+        texts.push(client.get(address, "/metrics").unwrap().body);
+        texts.push(client.get(address, "/status.json").unwrap().body);
     }
     // A refresh token consists of parts, each of which could be logged separately.
     secrets = secrets.iter().flat_map(|secret| secret.split('.')).map(str::to_owned).collect();
@@ -48,6 +48,7 @@ fn sessions_leave_no_trace_in_logs_metrics_and_errors() {
     for node in &nodes {
         let lines = node.error_lines();
         assert!(lines.iter().any(|line| line.contains("is reachable")), "{lines:?}");
+        assert!(lines.len() < ERROR_LINES_MAX, "the first lines were dropped");
         texts.extend(lines);
     }
     for text in texts {

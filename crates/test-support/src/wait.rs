@@ -44,7 +44,7 @@ pub fn run_for(length: Duration) {
 }
 
 /// Polls on another thread while `act` runs, and once more after it.
-pub(crate) fn while_polling<T>(
+pub fn while_polling<T>(
     interval: Duration,
     mut poll: impl FnMut() + Send,
     act: impl FnOnce() -> T,

@@ -4,20 +4,22 @@ use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, Read, Write as _};
 use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use parking_lot::Mutex;
-use rustix::process::{Pid, Signal, kill_process};
+pub use rustix::process::Signal;
+use rustix::process::{Pid, kill_process};
 
-use crate::wait::{TIMEOUT, wait_for_within, wait_until};
+use crate::wait::{TIMEOUT, wait_for, wait_for_within, wait_until};
 
-/// The last lines of standard error that are kept in memory.
-const ERROR_LINES_MAX: usize = 200;
+/// The last lines of standard error that are kept in memory, and that a failure shows.
+pub const ERROR_LINES_MAX: usize = 20_000;
+const ERROR_LINES_SHOWN: usize = 200;
 
 /// If this variable names a folder, each process writes its whole standard error to a file there.
 const LOG_FOLDER: &str = "CLUSTER_TESTS_LOGS";
@@ -34,8 +36,6 @@ pub struct Process {
     output: Mutex<Receiver<String>>,
     errors: Arc<Mutex<VecDeque<String>>>,
     panics: Arc<AtomicU64>,
-    /// A process with `--end-with-stdin` ends when this is closed.
-    _stdin: Option<ChildStdin>,
 }
 
 impl Process {
@@ -63,8 +63,7 @@ impl Process {
                 errors.push_back(line);
             });
         }
-        let stdin = child.stdin.take();
-        Ok(Self { child, output: Mutex::new(output), errors, panics, _stdin: stdin })
+        Ok(Self { child, output: Mutex::new(output), errors, panics })
     }
 
     /// Waits for a line of standard output that contains `text`.
@@ -79,13 +78,30 @@ impl Process {
         }
     }
 
-    /// The last lines of standard error.
+    /// Waits for a line of standard error that contains `text`.
+    pub fn wait_for_error(&self, text: &str) -> Result<String> {
+        let find = || self.errors.lock().iter().find(|line| line.contains(text)).cloned();
+        wait_for(&format!("a line with {text:?}"), find).with_context(|| self.errors())
+    }
+
+    pub fn error_lines(&self) -> Vec<String> {
+        self.errors.lock().iter().cloned().collect()
+    }
+
+    /// The last lines of standard error, for error messages.
     pub fn errors(&self) -> String {
-        self.errors.lock().iter().map(|line| format!("    {line}\n")).collect()
+        let lines = self.errors.lock();
+        let shown = lines.range(lines.len().saturating_sub(ERROR_LINES_SHOWN)..);
+        shown.map(|line| format!("    {line}\n")).collect()
+    }
+
+    /// A process with `--end-with-stdin` ends after this.
+    pub fn close_stdin(&mut self) {
+        self.child.stdin = None;
     }
 
     /// Number of panics, which end a thread and not always the process.
-    pub(crate) fn panics(&self) -> u64 {
+    pub fn panics(&self) -> u64 {
         self.panics.load(Ordering::Relaxed)
     }
 
@@ -95,7 +111,7 @@ impl Process {
 
     /// Stops the process with SIGSTOP, and waits until all threads have stopped. Otherwise a thread
     /// could still answer a peer.
-    pub(crate) fn pause(&self) -> Result<()> {
+    pub fn pause(&self) -> Result<()> {
         self.signal(Signal::STOP)?;
         let threads = self.proc("task");
         wait_until("all threads have stopped", || {
@@ -121,7 +137,7 @@ impl Process {
     /// Limits the size of files that the process writes; `None` removes the limit. A write beyond
     /// it fails, and raises SIGXFSZ.
     #[cfg(target_os = "linux")]
-    pub(crate) fn limit_file_size(&self, bytes_max: Option<u64>) -> Result<()> {
+    pub fn limit_file_size(&self, bytes_max: Option<u64>) -> Result<()> {
         use rustix::process::{Resource, Rlimit, getrlimit, prlimit};
         let maximum = getrlimit(Resource::Fsize).maximum;
         let limit = Rlimit { current: bytes_max.or(maximum), maximum };
@@ -130,7 +146,7 @@ impl Process {
     }
 
     #[cfg(not(target_os = "linux"))]
-    pub(crate) fn limit_file_size(&self, _: Option<u64>) -> Result<()> {
+    pub fn limit_file_size(&self, _: Option<u64>) -> Result<()> {
         anyhow::bail!("this needs Linux")
     }
 
@@ -141,7 +157,7 @@ impl Process {
         Ok(Duration::from_millis(ticks * MS_PER_TICK))
     }
 
-    pub(crate) fn resident_bytes(&self) -> Result<u64> {
+    pub fn resident_bytes(&self) -> Result<u64> {
         let status = std::fs::read_to_string(self.proc("status"))?;
         let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
         let kib = line.and_then(|line| line.trim().strip_suffix(" kB"));
@@ -159,6 +175,14 @@ impl Drop for Process {
         // It may have ended already.
         let _ = self.kill();
     }
+}
+
+/// Runs a command to its end and returns its output. Fails unless its exit status is 0.
+pub fn run(command: &mut Command) -> Result<String> {
+    let output = command.output().with_context(|| format!("cannot start {command:?}"))?;
+    let (status, errors) = (output.status, String::from_utf8_lossy(&output.stderr));
+    ensure!(status.success(), "{command:?} ended with {status}: {}", errors.trim());
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 fn log_file(id: u32) -> Result<Option<File>> {
