@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::addresses::NodeAddresses;
 use crate::client::Client;
+use crate::wait::{IsOver, in_background};
 
 /// Pause between two health checks: much shorter than any `node.drain_grace`.
 const HEALTH_INTERVAL: Duration = Duration::from_millis(100);
@@ -38,24 +39,18 @@ impl Balancer {
         &self.addresses
     }
 
-    /// Checks the health of all nodes until `is_over` is set. Each node has its own thread, so that
-    /// one that hangs does not delay the others.
-    pub fn check_health(&self, is_over: &AtomicBool) {
-        if !self.checks_health {
-            return;
-        }
-        std::thread::scope(|scope| {
-            for (node, is_healthy) in self.is_healthy.iter().enumerate() {
-                scope.spawn(move || {
-                    let mut client = Client::new().with_timeout(HEALTH_TIMEOUT);
-                    while !is_over.load(Ordering::Relaxed) {
-                        let is_ok = client.get_ok(self.addresses.of(node), "/health").is_ok();
-                        is_healthy.store(is_ok, Ordering::Relaxed);
-                        std::thread::sleep(HEALTH_INTERVAL);
-                    }
-                });
+    /// Checks the health of all nodes while `act` runs. Each node has its own thread, so that one
+    /// that hangs does not delay the others.
+    pub fn check_health_during<T>(&self, act: impl FnOnce() -> T) -> T {
+        let check = |node: usize, is_over: IsOver<'_>| {
+            let mut client = Client::new().with_timeout(HEALTH_TIMEOUT);
+            while self.checks_health && !is_over() {
+                let is_ok = client.get_ok(self.addresses.of(node), "/health").is_ok();
+                self.is_healthy[node].store(is_ok, Ordering::Relaxed);
+                std::thread::sleep(HEALTH_INTERVAL);
             }
-        });
+        };
+        in_background(self.is_healthy.len(), check, act).1
     }
 
     /// Separates these nodes and their clients from all others.

@@ -1,16 +1,16 @@
 //! Load: clients that move from node to node, each sending one request after another.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 
 use crate::addresses::NodeAddresses;
 use crate::balancer::Balancer;
 use crate::client::{Client, CookieJar, RequestError, Response};
 use crate::history::{Call, History, Op, Outcome, REGISTERS};
-use crate::wait::TIMEOUT;
+use crate::wait::{IsOver, TIMEOUT, in_background};
 
 /// Ended sessions that a client remembers, to check at the end that they stay ended.
 const ENDED_SESSIONS_MAX: usize = 32;
@@ -40,14 +40,13 @@ pub struct LoadSettings {
 pub struct LoadProgress {
     /// Requests that were answered or failed.
     pub requests: AtomicU64,
-    is_over: AtomicBool,
     /// All times in the history are relative to this.
     pub started: Instant,
 }
 
 impl LoadProgress {
     pub fn since(started: Instant) -> Self {
-        Self { requests: AtomicU64::new(0), is_over: AtomicBool::new(false), started }
+        Self { requests: AtomicU64::new(0), started }
     }
 
     /// Waits for more requests. Fails if no request is answered for a long time.
@@ -77,27 +76,19 @@ pub fn run_during<T>(
     settings: &LoadSettings,
     progress: &LoadProgress,
     act: impl FnOnce() -> T,
-) -> Result<(FinishedLoad, T)> {
-    let run_client = |number| {
+) -> (FinishedLoad, T) {
+    let run_client = |number, is_over: IsOver<'_>| {
         let mut client = LoadClient::new(number, settings.seed, balancer, progress.started);
-        while !progress.is_over.load(Ordering::Relaxed) {
+        while !is_over() {
             client.send_next(balancer);
             std::thread::sleep(settings.think_time);
             progress.requests.fetch_add(1, Ordering::Relaxed);
         }
         client
     };
-    std::thread::scope(|scope| {
-        let run_client = &run_client;
-        scope.spawn(|| balancer.check_health(&progress.is_over));
-        let clients: Vec<_> =
-            (0..settings.clients).map(|number| scope.spawn(move || run_client(number))).collect();
-        let result = act();
-        progress.is_over.store(true, Ordering::Relaxed);
-        let clients = clients.into_iter().map(|client| client.join().ok());
-        let clients = clients.collect::<Option<_>>().context("a client panicked")?;
-        Ok((FinishedLoad(clients), result))
-    })
+    let (clients, result) =
+        balancer.check_health_during(|| in_background(settings.clients, run_client, act));
+    (FinishedLoad(clients), result)
 }
 
 impl FinishedLoad {

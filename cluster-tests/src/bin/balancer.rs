@@ -3,9 +3,7 @@
 //! `balancer --listen 0.0.0.0:8080 n1:8080 n2:8080 n3:8080`
 
 use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs as _};
-use std::process::ExitCode;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
@@ -32,27 +30,17 @@ struct Arguments {
     nodes: Vec<String>,
 }
 
-fn main() -> ExitCode {
-    let arguments = Arguments::parse();
-    let runtime = tokio::runtime::Runtime::new().context("cannot start the runtime");
-    let result = runtime.and_then(|runtime| runtime.block_on(serve(arguments)));
-    result.map_or_else(
-        |error| {
-            eprintln!("error: {error:#}");
-            ExitCode::FAILURE
-        },
-        |()| ExitCode::SUCCESS,
-    )
-}
-
-async fn serve(Arguments { listen, nodes }: Arguments) -> Result<()> {
+#[tokio::main]
+async fn main() -> Result<()> {
+    let Arguments { listen, nodes } = Arguments::parse();
     let listener = TcpListener::bind(listen).await;
     let listener = listener.with_context(|| format!("cannot listen on {listen}"))?;
     let addresses = NodeAddresses::unknown(nodes.len());
     let balancer = Arc::new(Balancer::new(&addresses));
-    std::thread::spawn(move || resolve_repeatedly(&addresses, &nodes));
     let checked = Arc::clone(&balancer);
-    std::thread::spawn(move || checked.check_health(&AtomicBool::new(false)));
+    std::thread::spawn(move || {
+        checked.check_health_during(|| resolve_repeatedly(&addresses, &nodes));
+    });
     for number in 0.. {
         let (client, _) = listener.accept().await?;
         tokio::spawn(forward(client, Arc::clone(&balancer), number));
@@ -73,7 +61,7 @@ async fn forward(mut client: TcpStream, balancer: Arc<Balancer>, number: usize) 
     let _ = client.write_all(NO_NODE).await;
 }
 
-fn resolve_repeatedly(addresses: &NodeAddresses, nodes: &[String]) -> ! {
+fn resolve_repeatedly(addresses: &NodeAddresses, nodes: &[String]) {
     loop {
         for (node, name) in nodes.iter().enumerate() {
             let found = name.to_socket_addrs().ok().and_then(|mut found| found.next());

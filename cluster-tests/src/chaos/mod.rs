@@ -142,7 +142,7 @@ pub fn run(
             let link_faults = link_faults.join().map_err(|_| anyhow!("link fault thread panicked"));
             injected.and(link_faults)
         })
-    })?;
+    });
     let elapsed = progress.started.elapsed();
     proxy.heal();
     status.step("waiting until all nodes have all writes");

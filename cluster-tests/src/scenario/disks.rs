@@ -9,15 +9,12 @@ use super::{LoadTest, Role, ScenarioReport, ScenarioRun};
 use crate::client::Client;
 use crate::cluster::{Cluster, Nodes as _, Setup, node_name, voters};
 use crate::system_faults::SystemFaults;
-use crate::wait::while_polling;
 
 /// With three voters, five nodes include each role.
 const NODES: usize = 5;
 
 /// Delay of each sync. A change of the log needs several.
 const SYNC_DELAY: Duration = Duration::from_secs(2);
-
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Leader changes while a disk is slow: one because of it, one because others are slow.
 const LEADER_CHANGES_MAX: usize = 2;
@@ -112,17 +109,8 @@ fn leaders_during(
 ) -> Result<Vec<String>> {
     let voters = voters(&test.cluster.status(slow)?);
     let observer = (0..NODES).find(|node| *node != slow && voters.contains(&node_name(*node)));
-    let observer = test.cluster.http(observer.context("there is only one voter")?);
-    let (mut client, mut leaders) = (Client::new(), Vec::<String>::new());
-    let poll = || {
-        let response = client.get(observer, "/status.json").ok();
-        let status = response.and_then(|response| serde_json::from_str(&response.body).ok());
-        let leader = status
-            .and_then(|status: serde_json::Value| status["leader"].as_str().map(str::to_owned));
-        leaders.extend(leader.filter(|leader| leaders.last() != Some(leader)));
-    };
-    while_polling(POLL_INTERVAL, poll, || act(test))?;
-    Ok(leaders)
+    let leaders = test.watch_status(observer.context("there is only one voter")?, "leader", act)?;
+    Ok(leaders.iter().filter_map(|leader| leader.as_str().map(str::to_owned)).collect())
 }
 
 /// Removes a node that does not vote, and lets it join again.

@@ -1,17 +1,16 @@
 //! One session gets more requests than all others together, and one user has more sessions than
 //! anyone else. Other users must not be slowed down.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 
 use super::measurements::Ratio;
 use super::untouched_sessions::UntouchedSessions;
 use super::{LoadTest, ScenarioReport, ScenarioRun, Settings};
-use crate::balancer::Balancer;
 use crate::client::{Client, CookieJar};
 use crate::cluster::{Cluster, Nodes as _};
+use crate::wait::{IsOver, in_background};
 
 const NODES: usize = 5;
 
@@ -64,50 +63,31 @@ fn increment(
 ) -> Result<()> {
     test.step(&format!("extra load on {} sessions for {:?}", sessions.len(), settings.fault));
     let before = sessions.iter().map(|jar| count(test.cluster, jar, 0));
-    let before = before.collect::<Result<Vec<u64>>>()?;
-    let expected: Vec<AtomicU64> = before.iter().copied().map(AtomicU64::new).collect();
-    let (is_over, balancer, started) = (AtomicBool::new(false), test.balancer, Instant::now());
-    let send = |client: usize| {
-        let session = client % sessions.len();
-        send_increments(balancer, client, &sessions[session], &expected[session], &is_over)
-    };
-    std::thread::scope(|scope| {
-        let send = &send;
-        let clients: Vec<_> =
-            (0..settings.clients).map(|client| scope.spawn(move || send(client))).collect();
-        let measured = test.measure_for(name, settings.fault);
-        is_over.store(true, Ordering::Relaxed);
-        for client in clients {
-            client.join().ok().context("a client panicked")??;
+    let mut expected = before.collect::<Result<Vec<u64>>>()?;
+    let (balancer, started) = (test.balancer, Instant::now());
+    let send = |number: usize, is_over: IsOver<'_>| {
+        let mut client = Client::with_jar(sessions[number % sessions.len()].clone());
+        let (mut next, mut sent) = (number, 0);
+        while !is_over() {
+            let node = balancer.choose(next, next);
+            client.get_ok(balancer.addresses().of(node), "/incr")?;
+            (next, sent) = (node + 1, sent + 1);
         }
-        measured
-    })?;
-    let seconds = started.elapsed().as_secs_f64();
-    let expected: Vec<u64> = expected.into_iter().map(AtomicU64::into_inner).collect();
-    let increments = expected.iter().sum::<u64>() - before.iter().sum::<u64>();
+        Ok(sent)
+    };
+    let (sent, measured) =
+        in_background(settings.clients, send, || test.measure_for(name, settings.fault));
+    let sent = measured.and_then(|()| sent.into_iter().collect::<Result<Vec<u64>>>())?;
+    for (number, sent) in sent.iter().enumerate() {
+        expected[number % sessions.len()] += sent;
+    }
+    let (increments, seconds) = (sent.iter().sum::<u64>(), started.elapsed().as_secs_f64());
     test.note(format!("{name}: {:.0} increments per second", increments as f64 / seconds));
     test.wait_until("every counter is exact on every node", |cluster| {
         sessions.iter().zip(&expected).all(|(jar, expected)| {
             (0..NODES).all(|node| count(cluster, jar, node).is_ok_and(|count| count == *expected))
         })
     })
-}
-
-fn send_increments(
-    balancer: &Balancer,
-    first: usize,
-    session: &CookieJar,
-    expected: &AtomicU64,
-    is_over: &AtomicBool,
-) -> Result<()> {
-    let (mut client, mut next) = (Client::with_jar(session.clone()), first);
-    while !is_over.load(Ordering::Relaxed) {
-        let node = balancer.choose(next, next);
-        next = node + 1;
-        client.get_ok(balancer.addresses().of(node), "/incr")?;
-        expected.fetch_add(1, Ordering::Relaxed);
-    }
-    Ok(())
 }
 
 fn count(cluster: &Cluster, session: &CookieJar, node: usize) -> Result<u64> {

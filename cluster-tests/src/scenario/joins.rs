@@ -1,7 +1,7 @@
 //! Nodes join a cluster with many sessions.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::{Result, ensure};
 use serde_json::Value;
@@ -9,9 +9,7 @@ use serde_json::Value;
 use super::load_test::start_founders;
 use super::untouched_sessions::UntouchedSessions;
 use super::{LoadTest, ScenarioReport, ScenarioRun};
-use crate::client::Client;
-use crate::cluster::{Nodes as _, Setup};
-use crate::wait::while_polling;
+use crate::cluster::Setup;
 
 const FOUNDERS: usize = 3;
 
@@ -22,9 +20,6 @@ const MANY: usize = 20;
 /// processes do not start at the same moment, one layout for every two nodes is allowed.
 const LAYOUTS_MAX: usize = MANY / 2;
 
-/// Much shorter than the time until all members have caught up with a layout.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
-
 /// Two nodes join.
 pub(super) fn join(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
     with_joining_nodes(run, 2, start_joining)
@@ -34,18 +29,10 @@ pub(super) fn join(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
 pub(super) fn join_many(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
     with_joining_nodes(run, MANY, |test| {
         test.measure_for("before the joins", run.settings.fault)?;
-        let (mut client, mut layouts) = (Client::new(), BTreeSet::new());
-        let node = test.cluster.http(0);
-        let poll = || {
-            let response = client.get(node, "/status.json").ok();
-            let status = response.and_then(|response| serde_json::from_str(&response.body).ok());
-            let status: Value = status.unwrap_or_default();
-            let epochs = status["layouts"].as_array().into_iter().flatten();
-            layouts.extend(epochs.filter_map(Value::as_u64));
-        };
-        test.measure("during the joins", |test| {
-            while_polling(POLL_INTERVAL, poll, || start_joining(test))
-        })?;
+        let lists = test
+            .measure("during the joins", |test| test.watch_status(0, "layouts", start_joining))?;
+        let epochs = lists.iter().filter_map(Value::as_array).flatten();
+        let layouts: BTreeSet<u64> = epochs.filter_map(Value::as_u64).collect();
         test.measure_for("after the joins", run.settings.fault)?;
         // The first layout is older than the joins.
         let new = layouts.len().saturating_sub(1);

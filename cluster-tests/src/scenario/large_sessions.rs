@@ -2,18 +2,17 @@
 //! began with users who change the node. Both use the cluster at the same time, so that the speed
 //! of the machine does not matter.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 
 use super::{ScenarioReport, ScenarioRun};
 use crate::addresses::NodeAddresses;
-use crate::client::Client;
+use crate::client::{Client, CookieJar};
 use crate::cluster::Nodes as _;
 use crate::latency::percentile_ms;
 use crate::proxy::Conditions;
-use crate::wait::run_for;
+use crate::wait::{IsOver, in_background, run_for};
 
 const NODES: usize = 5;
 
@@ -38,20 +37,14 @@ pub(super) fn large_sessions(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
     let (addresses, proxy) = (cluster.addresses(), cluster.proxy()?);
     for (name, conditions) in CONDITIONS {
         run.status.step(name);
-        let users = (0..USERS).map(|number| User::create(number, &addresses));
-        let users = users.collect::<Result<Vec<User<'_>>>>()?;
+        let sessions = (0..USERS).map(|user| create_session(user, &addresses));
+        let sessions = sessions.collect::<Result<Vec<CookieJar>>>()?;
         cluster.wait_until_converged()?;
         proxy.set_conditions(&proxy.links(), conditions);
-        let is_over = AtomicBool::new(false);
-        let results = std::thread::scope(|scope| {
-            let is_over = &is_over;
-            let users: Vec<_> =
-                users.into_iter().map(|user| scope.spawn(move || user.run(is_over))).collect();
-            run_for(run.settings.fault);
-            is_over.store(true, Ordering::Relaxed);
-            users.into_iter().map(|user| user.join().ok()).collect::<Option<Vec<Requests>>>()
-        });
-        let results = results.context("a user panicked")?;
+        let work = |user: usize, is_over: IsOver<'_>| {
+            increment(user, &sessions[user], &addresses, is_over)
+        };
+        let (results, ()) = in_background(USERS, work, || run_for(run.settings.fault));
         proxy.heal();
         let merge = |first: usize| {
             let mut all = Requests::default();
@@ -90,35 +83,35 @@ struct Requests {
     failed: u64,
 }
 
-/// A user with a large session.
-struct User<'c> {
-    client: Client,
-    addresses: &'c NodeAddresses,
-    node: usize,
-    changes_node: bool,
+/// The node where the session of a user begins.
+const fn home(user: usize) -> usize {
+    user / 2 % NODES
 }
 
-impl<'c> User<'c> {
-    fn create(number: usize, addresses: &'c NodeAddresses) -> Result<Self> {
-        let (node, value) = (number / 2 % NODES, "v".repeat(VALUE_BYTES));
-        let mut client = Client::logged_in(addresses.of(node), &format!("t{number}"))?;
-        for key in 0..VALUES {
-            client.get_ok(addresses.of(node), &format!("/set?k=k{key}&v={value}"))?;
-        }
-        Ok(Self { client, addresses, node, changes_node: number % 2 == 1 })
+fn create_session(user: usize, addresses: &NodeAddresses) -> Result<CookieJar> {
+    let (node, value) = (addresses.of(home(user)), "v".repeat(VALUE_BYTES));
+    let mut client = Client::logged_in(node, &format!("t{user}"))?;
+    for key in 0..VALUES {
+        client.get_ok(node, &format!("/set?k=k{key}&v={value}"))?;
     }
+    Ok(client.jar)
+}
 
-    /// Increments the counter again and again.
-    fn run(mut self, is_over: &AtomicBool) -> Requests {
-        let mut requests = Requests::default();
-        while !is_over.load(Ordering::Relaxed) {
-            self.node = (self.node + usize::from(self.changes_node)) % NODES;
-            let sent = Instant::now();
-            let response = self.client.get_ok(self.addresses.of(self.node), "/incr");
-            requests.latencies.push(sent.elapsed());
-            requests.failed += u64::from(response.is_err());
-            std::thread::sleep(THINK_TIME);
-        }
-        requests
+/// Increments the counter again and again. Users with odd numbers change the node each time.
+fn increment(
+    user: usize,
+    jar: &CookieJar,
+    addresses: &NodeAddresses,
+    is_over: IsOver<'_>,
+) -> Requests {
+    let (mut client, mut node) = (Client::with_jar(jar.clone()), home(user));
+    let mut requests = Requests::default();
+    while !is_over() {
+        node = (node + user % 2) % NODES;
+        let sent = Instant::now();
+        requests.failed += u64::from(client.get_ok(addresses.of(node), "/incr").is_err());
+        requests.latencies.push(sent.elapsed());
+        std::thread::sleep(THINK_TIME);
     }
+    requests
 }

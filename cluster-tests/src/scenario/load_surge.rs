@@ -28,7 +28,7 @@ pub(super) fn surge(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
             test.step(&format!("{extra} extra clients for {length:?}"));
             let (before, started) = (test.requests(), Instant::now());
             let extra_requests = test.measure("during the surge", |test| {
-                test.with_extra_clients(extra, || run_for(length))
+                Ok(test.with_extra_clients(extra, || run_for(length)))
             })?;
             let usual = test.requests() - before;
             ensure!(extra_requests >= usual, "only {extra_requests} requests beside {usual}");

@@ -11,11 +11,12 @@ use super::measurements::Measurements;
 use super::untouched_sessions::UntouchedSessions;
 use super::{ScenarioReport, Settings, StatusLine};
 use crate::balancer::Balancer;
+use crate::client::Client;
 use crate::cluster::{Cluster, Nodes, Setup, node_name, node_names, voters};
 use crate::history::{FaultPeriod, History};
 use crate::load::{self, FinishedLoad, LoadProgress, LoadSettings};
 use crate::node_program::NodeProgram;
-use crate::wait::{run_for, wait_for_within};
+use crate::wait::{IsOver, in_background, run_for, wait_for_within};
 
 /// Requests between two steps of a scenario.
 const REQUESTS_BETWEEN_STEPS: u64 = 300;
@@ -24,6 +25,9 @@ const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Pause between two polls of nodes under load.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Much shorter than an election, or the time until all members have caught up with a layout.
+const WATCH_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Log level of the nodes, without the details of Raft.
 pub(crate) const LOG_LEVEL: &str = "info,openraft=error";
@@ -118,7 +122,7 @@ impl ScenarioRun<'_> {
             let mut test = LoadTest { cluster: &mut *cluster, status, progress, balancer, record };
             let result = test.wait_for_requests().and_then(|()| act(&mut test));
             (result.and_then(|()| test.wait_for_requests()), test.record)
-        })?;
+        });
         status.step("checking");
         for error in [result.err(), cluster.wait_until_converged().err()].into_iter().flatten() {
             report.fail(format!("{error:#}"));
@@ -324,12 +328,12 @@ impl<C: Nodes> LoadTest<'_, C> {
     }
 
     /// Adds clients without think time while `act` runs. Returns the number of their requests.
-    pub(super) fn with_extra_clients(&mut self, clients: usize, act: impl FnOnce()) -> Result<u64> {
+    pub(super) fn with_extra_clients(&mut self, clients: usize, act: impl FnOnce()) -> u64 {
         let progress = LoadProgress::since(self.progress.started);
         let load = load_settings(clients, Duration::ZERO);
-        let (load, ()) = load::run_during(self.balancer, &load, &progress, act)?;
+        let (load, ()) = load::run_during(self.balancer, &load, &progress, act);
         self.record.extra_loads.push(load);
-        Ok(progress.requests.load(Ordering::Relaxed))
+        progress.requests.load(Ordering::Relaxed)
     }
 
     /// The incarnation of each member, as one node sees it. A member that was removed and returned
@@ -341,6 +345,33 @@ impl<C: Nodes> LoadTest<'_, C> {
             Some((member["name"].as_str()?.to_owned(), member["incarnation"].as_u64()?))
         };
         Ok(members.filter_map(incarnation).collect())
+    }
+
+    /// The values that a field in the status of a node has during `act` and right after it, without
+    /// repetitions.
+    pub(super) fn watch_status(
+        &mut self,
+        node: usize,
+        field: &str,
+        act: impl FnOnce(&mut Self) -> Result<()>,
+    ) -> Result<Vec<Value>> {
+        let http = self.cluster.http(node);
+        let watch = |_, is_over: IsOver<'_>| {
+            let (mut client, mut values, mut is_last) = (Client::new(), Vec::new(), false);
+            while !is_last {
+                is_last = is_over();
+                let status =
+                    client.get_ok(http, "/status.json").and_then(|response| response.json());
+                let value = status.unwrap_or_default()[field].take();
+                if !value.is_null() && values.last() != Some(&value) {
+                    values.push(value);
+                }
+                std::thread::sleep(WATCH_INTERVAL);
+            }
+            values
+        };
+        let (values, result) = in_background(1, watch, || act(self));
+        result.map(|()| values.concat())
     }
 
     /// Fails if a member is removed during `act`, even if it returns.

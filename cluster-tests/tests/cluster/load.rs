@@ -42,8 +42,7 @@ fn run(
         };
         let downtimes = (0..times).map(restart).collect::<Result<Vec<FaultPeriod>>>()?;
         progress.wait_for_requests(REQUESTS).map(|()| downtimes)
-    })
-    .unwrap();
+    });
     cluster.wait_until_converged().unwrap();
     let history = History { downtimes: downtimes.unwrap(), ..load.into_history() };
     let findings = check(&history);

@@ -1,10 +1,8 @@
 //! Operator commands on a running cluster.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-
 use cluster_tests::client::Client;
 use cluster_tests::cluster::{Cluster, Nodes as _, Setup, node_name, voters};
-use cluster_tests::wait::wait_until;
+use cluster_tests::wait::{IsOver, in_background, wait_until};
 
 use super::program;
 
@@ -66,24 +64,19 @@ fn a_node_that_is_removed_while_it_runs_serves_until_it_returns() {
     let cluster = Cluster::start(&program(), 3).unwrap();
     let incarnation = || cluster.counter(2, "incarnation").unwrap_or_default();
     let (clients, before) = (log_in(&cluster, 6), incarnation());
-    let is_over = AtomicBool::new(false);
-    std::thread::scope(|scope| {
-        for mut client in clients {
-            let (is_over, node) = (&is_over, cluster.http(2));
-            scope.spawn(move || {
-                while !is_over.load(Ordering::Relaxed) {
-                    assert_eq!(client.get_ok(node, "/count").unwrap().body, "0");
-                    let login = Client::new().get(node, "/login?user=new").unwrap();
-                    // The removal can interrupt the wait for acknowledgements.
-                    let is_unknown = login.body.starts_with("it is not known");
-                    assert!(login.status == 200 || is_unknown, "{login:?}");
-                }
-            });
+    let use_n3 = |number: usize, is_over: IsOver<'_>| {
+        let (mut client, node) = (Client::with_jar(clients[number].jar.clone()), cluster.http(2));
+        while !is_over() {
+            assert_eq!(client.get_ok(node, "/count").unwrap().body, "0");
+            let login = Client::new().get(node, "/login?user=new").unwrap();
+            // The removal can interrupt the wait for acknowledgements.
+            let is_unknown = login.body.starts_with("it is not known");
+            assert!(login.status == 200 || is_unknown, "{login:?}");
         }
+    };
+    in_background(clients.len(), use_n3, || {
         cluster.operate(0, &["members", "remove", "n3"]).unwrap();
-        let has_returned = wait_until("n3 is a member again", || incarnation() > before);
-        is_over.store(true, Ordering::Relaxed);
-        has_returned.unwrap();
+        wait_until("n3 is a member again", || incarnation() > before).unwrap();
     });
 }
 

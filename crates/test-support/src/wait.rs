@@ -1,5 +1,6 @@
 //! Waiting for conditions.
 
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -43,24 +44,39 @@ pub fn run_for(length: Duration) {
     std::thread::sleep(length);
 }
 
-/// Polls on another thread while `act` runs, and once more after it.
-pub fn while_polling<T>(
-    interval: Duration,
-    mut poll: impl FnMut() + Send,
+/// Runs `work` on several threads while `act` runs, and returns the results of both. Each thread
+/// gets its number, and a function that says whether `act` has ended.
+pub fn in_background<W: Send, T>(
+    threads: usize,
+    work: impl Fn(usize, IsOver<'_>) -> W + Sync,
     act: impl FnOnce() -> T,
-) -> T {
-    let is_over = AtomicBool::new(false);
+) -> (Vec<W>, T) {
+    let flag = AtomicBool::new(false);
+    let (work, is_over) = (&work, &|| flag.load(Ordering::Relaxed));
     std::thread::scope(|scope| {
-        scope.spawn(|| {
-            let mut is_last = false;
-            while !is_last {
-                is_last = is_over.load(Ordering::Relaxed);
-                poll();
-                std::thread::sleep(interval);
-            }
-        });
-        let result = act();
-        is_over.store(true, Ordering::Relaxed);
-        result
+        let threads: Vec<_> =
+            (0..threads).map(|number| scope.spawn(move || work(number, is_over))).collect();
+        // The threads must also end after a panic, because the scope waits for them.
+        let result = catch_unwind(AssertUnwindSafe(act));
+        flag.store(true, Ordering::Relaxed);
+        let results = threads.into_iter().map(|thread| thread.join().expect("a thread panicked"));
+        (results.collect(), result.unwrap_or_else(|panic| resume_unwind(panic)))
     })
+}
+
+pub type IsOver<'f> = &'f (dyn Fn() -> bool + Sync);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[should_panic = "the test has failed"]
+    fn background_threads_end_after_a_panic() {
+        in_background::<(), ()>(
+            1,
+            |_, is_over| while !is_over() {},
+            || panic!("the test has failed"),
+        );
+    }
 }
