@@ -98,13 +98,6 @@ impl FaultPeriod {
         Self { nodes, from, until: Duration::MAX }
     }
 
-    /// Ends the open periods of one node.
-    pub(crate) fn end(periods: &mut [Self], node: usize, until: Duration) {
-        for period in periods.iter_mut().filter(|period| period.nodes == [node]) {
-            period.until = period.until.min(until);
-        }
-    }
-
     /// Whether it overlaps a call.
     fn overlaps(&self, call: &Call) -> bool {
         self.from <= call.answered && call.sent <= self.until

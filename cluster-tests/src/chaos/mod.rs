@@ -17,11 +17,9 @@ mod plot;
 mod report;
 mod summary;
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, anyhow};
-use parking_lot::Mutex;
+use anyhow::{Context as _, Result};
 use serde::Serialize;
 
 pub use faults::PartitionLength;
@@ -29,16 +27,15 @@ pub use plot::plot;
 pub use report::markdown;
 pub use summary::Summary;
 
-use crate::balancer::Balancer;
 use crate::cluster::{Cluster, Nodes as _, Setup};
 use crate::history::{CRASH_DETECTED_WITHIN, FaultPeriod, History};
-use crate::load::{self, LoadProgress, LoadSettings};
+use crate::load::LoadSettings;
 use crate::node_program::NodeProgram;
 use crate::proxy::{Conditions, DatagramCounts, Proxy};
-use crate::scenario::{LOG_LEVEL, Mode, StatusLine};
-use crate::wait::wait_for_within;
+use crate::scenario::{LOG_LEVEL, LoadTest, Mode, StatusLine};
+use crate::wait::{IsOver, in_background, wait_for_within};
 use faults::FaultGenerator;
-use inject::NodeFaultInjector;
+use inject::inject_node_faults;
 
 const NODES: usize = 5;
 
@@ -95,15 +92,6 @@ pub struct InjectedFault {
     datagrams: DatagramCounts,
 }
 
-#[derive(Debug, Default)]
-struct Faults {
-    faults: Vec<InjectedFault>,
-    downtimes: Vec<FaultPeriod>,
-    disruptions: Vec<FaultPeriod>,
-}
-
-type FaultLog = Mutex<Faults>;
-
 #[derive(Debug)]
 pub struct ChaosRun {
     pub settings: ChaosSettings,
@@ -124,26 +112,24 @@ pub fn run(
 ) -> Result<ChaosRun> {
     let mut cluster = start(program, settings)?;
     let proxy = std::sync::Arc::clone(cluster.proxy()?);
-    let progress = LoadProgress::since(Instant::now());
-    let balancer = Balancer::new(&cluster.addresses());
     let ChaosSettings { clients, seed, think_time, .. } = *settings;
     let load = LoadSettings { clients, seed, think_time };
-    let (log, is_over) = (FaultLog::default(), AtomicBool::new(false));
-    let (load, injected) = load::run_during(&balancer, &load, &progress, || {
-        std::thread::scope(|scope| {
-            let link_faults =
-                scope.spawn(|| inject_link_faults(settings, &proxy, &progress, &log, &is_over));
-            let (cluster, proxy, balancer) = (&mut cluster, &*proxy, &balancer);
-            let (progress, log) = (&progress, &log);
-            let mut injector =
-                NodeFaultInjector { settings, cluster, proxy, balancer, progress, log, status };
-            let injected = injector.run();
-            is_over.store(true, Ordering::Relaxed);
-            let link_faults = link_faults.join().map_err(|_| anyhow!("link fault thread panicked"));
-            injected.and(link_faults)
-        })
+    let (mut faults, mut disruptions, started) = (Vec::new(), Vec::new(), Instant::now());
+    let (load, record, injected) = LoadTest::run(&mut cluster, status, &load, |test| {
+        let started = test.progress.started;
+        let (link_faults, injected) = in_background(
+            1,
+            |_, is_over| inject_link_faults(settings, &proxy, started, is_over),
+            || inject_node_faults(test, settings, &mut faults),
+        );
+        for (fault, disruption) in link_faults.into_iter().flatten() {
+            faults.push(fault);
+            disruptions.extend(disruption);
+        }
+        injected
     });
-    let elapsed = progress.started.elapsed();
+    let elapsed = started.elapsed();
+    faults.sort_by_key(|fault| fault.until);
     proxy.heal();
     status.step("waiting until all nodes have all writes");
     let since = Instant::now();
@@ -158,7 +144,7 @@ pub fn run(
         problems.push(format!("last log lines of the nodes:\n{}", cluster.logs()));
     }
     status.step("checking");
-    let Faults { faults, downtimes, disruptions } = log.into_inner();
+    let (downtimes, disruptions) = (record.downtimes, [record.disruptions, disruptions].concat());
     let removed_nodes_keep_writes = settings.partitions == PartitionLength::UntilRemoval;
     let history =
         History { downtimes, disruptions, removed_nodes_keep_writes, ..load.into_history() };
@@ -187,42 +173,41 @@ fn wait_for_recovery(cluster: &Cluster, condition: impl Fn() -> bool) -> Result<
         .with_context(|| cluster.describe())
 }
 
-/// Injects one link fault after another until `is_over`.
+/// Injects one link fault after another. Returns each with the disruption that it may cause.
 fn inject_link_faults(
     settings: &ChaosSettings,
     proxy: &Proxy,
-    progress: &LoadProgress,
-    log: &FaultLog,
-    is_over: &AtomicBool,
-) {
+    started: Instant,
+    is_over: IsOver<'_>,
+) -> Vec<(InjectedFault, Option<FaultPeriod>)> {
     let ChaosSettings { seed, partitions, .. } = *settings;
     let mut generator =
         FaultGenerator::new(seed ^ 0x5eed, NODES, settings.crashes_max(), partitions);
     let mut random = fastrand::Rng::with_seed(seed ^ 0xfa12);
-    while !is_over.load(Ordering::Relaxed) {
+    let mut injected = Vec::new();
+    while !is_over() {
         wait(Duration::from_millis(random.u64(LINK_PAUSE_MS)), is_over);
         let fault = generator.next_link_fault();
-        let (from, before) = (progress.started.elapsed(), proxy.total(&fault.links));
+        let (from, before) = (started.elapsed(), proxy.total(&fault.links));
         proxy.set_conditions(&fault.links, fault.conditions);
         wait(fault.length, is_over);
         proxy.set_conditions(&fault.links, Conditions::PERFECT);
-        let until = progress.started.elapsed();
+        let until = started.elapsed();
         let datagrams = proxy.total(&fault.links).since(before);
-        let mut log = log.lock();
-        if fault.conditions.loss_percent > TOLERATED_LOSS_PERCENT {
-            let until = until.saturating_add(CRASH_DETECTED_WITHIN);
-            log.disruptions.push(FaultPeriod { nodes: (0..NODES).collect(), from, until });
-        }
+        let disruption = (fault.conditions.loss_percent > TOLERATED_LOSS_PERCENT).then(|| {
+            FaultPeriod { nodes: (0..NODES).collect(), from, until: until + CRASH_DETECTED_WITHIN }
+        });
         let (name, nodes) = (fault.name, fault.node.into_iter().collect());
         let fault = InjectedFault { is_link_fault: true, name, nodes, from, until, datagrams };
-        log.faults.push(fault);
+        injected.push((fault, disruption));
     }
+    injected
 }
 
 /// Waits for this time, or until `is_over`.
-fn wait(length: Duration, is_over: &AtomicBool) {
+fn wait(length: Duration, is_over: IsOver<'_>) {
     let started = Instant::now();
-    while !is_over.load(Ordering::Relaxed) && started.elapsed() < length {
+    while !is_over() && started.elapsed() < length {
         std::thread::sleep(POLL_INTERVAL);
     }
 }

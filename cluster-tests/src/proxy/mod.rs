@@ -40,6 +40,9 @@ pub(crate) const DATAGRAM_BYTES_MAX: usize = 65_536;
 /// Wait of the sending thread if no datagram is delayed.
 const IDLE_WAIT: Duration = Duration::from_secs(3600);
 
+/// The links of a flapping node are cut for this long, and then work for this long.
+const FLAP_PERIOD: Duration = Duration::from_millis(500);
+
 /// A proxy between some nodes. Dropping this stops it.
 #[derive(Debug)]
 pub struct Proxy {
@@ -142,14 +145,21 @@ impl Proxy {
         self.for_each(links, |link| link.is_cut_off = false);
     }
 
+    /// Lets these links fail and return once.
+    pub(crate) fn flap(&self, links: &[Link]) {
+        self.cut(links);
+        std::thread::sleep(FLAP_PERIOD);
+        self.reconnect(links);
+        std::thread::sleep(FLAP_PERIOD);
+    }
+
     fn for_each(&self, links: &[Link], change: impl Fn(&mut LinkState)) {
         links.iter().for_each(|(from, to)| change(&mut self.shared.pairs[*from][*to].link.lock()));
     }
 
     pub(crate) fn links(&self) -> Vec<Link> {
-        let all = 0..self.shared.nodes.len();
-        let links = all.clone().flat_map(|from| all.clone().map(move |to| (from, to)));
-        links.filter(|(from, to)| from != to).collect()
+        let all: Vec<usize> = (0..self.shared.nodes.len()).collect();
+        links(&all, &all)
     }
 
     /// Makes all links perfect. Delayed datagrams still arrive when they are due.
@@ -290,6 +300,17 @@ impl Shared {
         // A datagram that cannot be sent is lost, as on any network.
         let _ = socket.send_to(bytes, self.nodes[to]);
     }
+}
+
+/// The links from each of the senders to each of the receivers.
+pub(crate) fn links(senders: &[usize], receivers: &[usize]) -> Vec<Link> {
+    let links = senders.iter().flat_map(|from| receivers.iter().map(move |to| (*from, *to)));
+    links.filter(|(from, to)| from != to).collect()
+}
+
+/// The links between two groups in both directions.
+pub(crate) fn links_between(some: &[usize], others: &[usize]) -> Vec<Link> {
+    [links(some, others), links(others, some)].concat()
 }
 
 fn bind(ip: IpAddr) -> Result<Arc<UdpSocket>> {

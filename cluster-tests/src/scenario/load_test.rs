@@ -114,14 +114,11 @@ impl ScenarioRun<'_> {
     ) -> Result<ScenarioReport> {
         let Self { settings, status, .. } = self;
         let mut report = self.new_report();
-        let progress = LoadProgress::since(Instant::now());
-        let balancer = Balancer::new(&cluster.addresses());
         let load = load_settings(settings.clients, settings.think_time);
-        let (load, (result, record)) = load::run_during(&balancer, &load, &progress, || {
-            let (progress, balancer, record) = (&progress, &balancer, Record::default());
-            let mut test = LoadTest { cluster: &mut *cluster, status, progress, balancer, record };
-            let result = test.wait_for_requests().and_then(|()| act(&mut test));
-            (result.and_then(|()| test.wait_for_requests()), test.record)
+        let (load, record, result) = LoadTest::run(cluster, status, &load, |test| {
+            test.wait_for_requests()?;
+            act(test)?;
+            test.wait_for_requests()
         });
         status.step("checking");
         for error in [result.err(), cluster.wait_until_converged().err()].into_iter().flatten() {
@@ -183,16 +180,16 @@ impl Role {
 pub(crate) struct LoadTest<'t, C = Cluster> {
     pub(crate) cluster: &'t mut C,
     status: &'t StatusLine,
-    progress: &'t LoadProgress,
-    pub(super) balancer: &'t Balancer,
+    pub(crate) progress: &'t LoadProgress,
+    pub(crate) balancer: &'t Balancer,
     record: Record,
 }
 
 /// The faults that were injected, and what was observed.
 #[derive(Default)]
-struct Record {
-    downtimes: Vec<FaultPeriod>,
-    disruptions: Vec<FaultPeriod>,
+pub(crate) struct Record {
+    pub(crate) downtimes: Vec<FaultPeriod>,
+    pub(crate) disruptions: Vec<FaultPeriod>,
     measurements: Measurements,
     notes: Vec<String>,
     recovery: Duration,
@@ -200,6 +197,20 @@ struct Record {
 }
 
 impl<C: Nodes> LoadTest<'_, C> {
+    /// Lets clients use a cluster through a balancer while `act` runs.
+    pub(crate) fn run(
+        cluster: &mut C,
+        status: &StatusLine,
+        load: &LoadSettings,
+        act: impl FnOnce(&mut LoadTest<'_, C>) -> Result<()>,
+    ) -> (FinishedLoad, Record, Result<()>) {
+        let (progress, balancer) =
+            (&LoadProgress::since(Instant::now()), &Balancer::new(&cluster.addresses()));
+        let mut test = LoadTest { cluster, status, progress, balancer, record: Record::default() };
+        let (load, result) = load::run_during(balancer, load, progress, || act(&mut test));
+        (load, test.record, result)
+    }
+
     /// Shows the current step.
     pub(crate) fn step(&self, step: &str) {
         self.status.step(&format!("{step} ({} requests)", self.requests()));
@@ -237,8 +248,14 @@ impl<C: Nodes> LoadTest<'_, C> {
     }
 
     pub(crate) fn end_downtime(&mut self, node: usize) {
-        let now = self.elapsed();
-        FaultPeriod::end(&mut self.record.downtimes, node, now);
+        self.end_downtime_after(node, Duration::ZERO);
+    }
+
+    fn end_downtime_after(&mut self, node: usize, delay: Duration) {
+        let until = self.elapsed() + delay;
+        for period in self.record.downtimes.iter_mut().filter(|period| period.nodes == [node]) {
+            period.until = period.until.min(until);
+        }
     }
 
     /// From now on, these nodes may not reach all others, and may refuse requests.
@@ -254,7 +271,7 @@ impl<C: Nodes> LoadTest<'_, C> {
     }
 
     /// Time since the start of the load.
-    pub(super) fn elapsed(&self) -> Duration {
+    pub(crate) fn elapsed(&self) -> Duration {
         self.progress.started.elapsed()
     }
 
@@ -389,7 +406,7 @@ impl<C: Nodes> LoadTest<'_, C> {
 
 impl LoadTest<'_> {
     /// Kills several nodes at the same moment.
-    pub(super) fn kill_together(&mut self, nodes: &[usize]) -> Result<()> {
+    pub(crate) fn kill_together(&mut self, nodes: &[usize]) -> Result<()> {
         self.step(&format!("killing {} together", node_names(nodes)));
         nodes.iter().for_each(|node| self.begin_downtime(*node));
         self.cluster.kill_together(nodes)
@@ -403,14 +420,19 @@ impl LoadTest<'_> {
         Ok(())
     }
 
-    /// Lets a node hang for a while.
-    pub(super) fn pause_for(&mut self, node: usize, length: Duration) -> Result<()> {
+    /// Lets a node hang for a while. Its requests may fail until `grace` after that.
+    pub(crate) fn pause_for(
+        &mut self,
+        node: usize,
+        length: Duration,
+        grace: Duration,
+    ) -> Result<()> {
         self.step(&format!("{} hangs for {length:?}", node_name(node)));
         self.begin_downtime(node);
         self.cluster.pause(node)?;
         run_for(length);
         self.cluster.resume(node)?;
-        self.end_downtime(node);
+        self.end_downtime_after(node, grace);
         Ok(())
     }
 }

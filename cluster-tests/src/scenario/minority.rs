@@ -6,11 +6,10 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use serde_json::Value;
 
-use super::partitions::links_between;
 use super::session_audit::{Fault, SessionAudit, SessionCounts};
 use super::{ScenarioReport, ScenarioRun};
 use crate::cluster::{Cluster, Nodes as _, members, node_name};
-use crate::proxy::Conditions;
+use crate::proxy::{Conditions, links_between};
 use crate::wait::{run_for, wait_until};
 
 /// Longest time from the end of the fault until all nodes have everything of both sides.

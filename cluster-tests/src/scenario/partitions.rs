@@ -6,30 +6,16 @@ use anyhow::{Result, ensure};
 
 use super::{LoadTest, Mode, ScenarioReport, ScenarioRun};
 use crate::cluster::{node_name, node_names};
-use crate::proxy::Link;
+use crate::proxy::{Link, links, links_between};
 use crate::wait::run_for;
 
 const NODES: usize = 5;
-
-/// The links of a flapping node are cut for this long, and then work for this long.
-const FLAP_PERIOD: Duration = Duration::from_millis(500);
 
 /// Shortest time between two membership changes while links are flapping.
 const MEMBER_CHANGE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Time between two changes of ports: longer than nodes need to remove a member.
 const PORT_CHANGE_INTERVAL: Duration = Duration::from_secs(8);
-
-/// The links from each of the senders to each of the receivers.
-fn links(senders: &[usize], receivers: &[usize]) -> Vec<Link> {
-    let links = senders.iter().flat_map(|from| receivers.iter().map(move |to| (*from, *to)));
-    links.filter(|(from, to)| from != to).collect()
-}
-
-/// The links between two groups in both directions.
-pub(super) fn links_between(some: &[usize], others: &[usize]) -> Vec<Link> {
-    [links(some, others), links(others, some)].concat()
-}
 
 fn all_except(nodes: &[usize]) -> Vec<usize> {
     (0..NODES).filter(|node| !nodes.contains(node)).collect()
@@ -119,10 +105,7 @@ pub(super) fn flapping(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
         let (mut members, mut changes) = (test.incarnations(0)?, 0);
         let (started, before) = (Instant::now(), test.cluster.proxy()?.total(&links));
         while started.elapsed() < length {
-            test.cluster.proxy()?.cut(&links);
-            run_for(FLAP_PERIOD);
-            test.cluster.proxy()?.reconnect(&links);
-            run_for(FLAP_PERIOD);
+            test.cluster.proxy()?.flap(&links);
             let now = test.incarnations(0)?;
             changes += u64::from(now != members);
             members = now;

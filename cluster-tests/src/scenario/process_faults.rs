@@ -58,7 +58,7 @@ pub(super) fn pause(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
         for (role, length) in Role::ALL.into_iter().cycle().zip(&run.settings.pauses) {
             let node = test.node_with(role)?;
             test.step(&format!("suspending the {role:?}"));
-            test.pause_for(node, *length)?;
+            test.pause_for(node, *length, Duration::ZERO)?;
             test.wait_for_full_copies(Instant::now())?;
             test.wait_for_requests()?;
         }

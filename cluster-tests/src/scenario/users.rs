@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 
-use super::partitions::links_between;
 use super::untouched_sessions::in_parallel;
 use super::{ScenarioReport, ScenarioRun};
 use crate::client::{Client, CookieJar};
 use crate::cluster::{Cluster, Nodes as _, node_name};
+use crate::proxy::links_between;
 use crate::wait::run_for;
 
 const NODES: usize = 3;
