@@ -16,16 +16,15 @@
 
 mod link;
 
-use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::thread::JoinHandle;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
-use parking_lot::{Condvar, Mutex};
+use parking_lot::Mutex;
 
 use link::LinkState;
 
@@ -37,9 +36,6 @@ pub type Link = (usize, usize);
 
 pub(crate) const DATAGRAM_BYTES_MAX: usize = 65_536;
 
-/// Wait of the sending thread if no datagram is delayed.
-const IDLE_WAIT: Duration = Duration::from_secs(3600);
-
 /// The links of a flapping node are cut for this long, and then work for this long.
 const FLAP_PERIOD: Duration = Duration::from_millis(500);
 
@@ -47,7 +43,6 @@ const FLAP_PERIOD: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub struct Proxy {
     shared: Arc<Shared>,
-    threads: Mutex<Vec<JoinHandle<()>>>,
     ip: IpAddr,
 }
 
@@ -58,13 +53,8 @@ struct Shared {
     public_sockets: Vec<Arc<UdpSocket>>,
     /// By sender and receiver. Those from a node to itself are not used.
     pairs: Vec<Vec<Pair>>,
-    delayed: Mutex<BinaryHeap<Reverse<Delayed>>>,
-    /// Signals that the first delayed datagram has changed.
-    first_has_changed: Condvar,
-    next_order: AtomicU64,
+    delayed: Sender<(Instant, Datagram)>,
     is_over: AtomicBool,
-    /// Datagrams from unknown addresses, which are dropped.
-    from_unknown: AtomicU64,
 }
 
 #[derive(Debug)]
@@ -73,7 +63,7 @@ struct Pair {
     relay: Mutex<Arc<UdpSocket>>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy)]
 struct Route {
     from: usize,
     to: usize,
@@ -81,14 +71,7 @@ struct Route {
     is_reply: bool,
 }
 
-/// A delayed datagram. The first one that is due comes first.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Delayed {
-    due: Instant,
-    order: u64,
-    route: Route,
-    bytes: Vec<u8>,
-}
+type Datagram = (Route, Vec<u8>);
 
 impl Proxy {
     /// Connects nodes that listen on these addresses, with perfect conditions.
@@ -104,17 +87,17 @@ impl Proxy {
         };
         let all = 0..nodes.len();
         let pairs = all.clone().map(|from| all.clone().map(|to| pair(from, to)).collect());
+        let (delayed, to_send) = channel();
         let shared = Arc::new(Shared {
             nodes: nodes.to_vec(),
             public_sockets: all.clone().map(|_| bind(ip)).collect::<Result<_>>()?,
             pairs: pairs.collect::<Result<_>>()?,
-            delayed: Mutex::default(),
-            first_has_changed: Condvar::new(),
-            next_order: AtomicU64::new(0),
+            delayed,
             is_over: AtomicBool::new(false),
-            from_unknown: AtomicU64::new(0),
         });
-        let proxy = Self { shared, threads: Mutex::default(), ip };
+        let weak = Arc::downgrade(&shared);
+        std::thread::spawn(move || send_when_due(&weak, &to_send));
+        let proxy = Self { shared, ip };
         for to in all {
             proxy.spawn(move |shared| shared.receive_at_public_address(to));
         }
@@ -122,7 +105,6 @@ impl Proxy {
             let relay = Arc::clone(&proxy.shared.pairs[from][to].relay.lock());
             proxy.spawn(move |shared| shared.receive_replies(&relay, from, to));
         }
-        proxy.spawn(Shared::send_delayed);
         Ok(proxy)
     }
 
@@ -190,52 +172,42 @@ impl Proxy {
 
     fn spawn(&self, work: impl FnOnce(&Shared) + Send + 'static) {
         let shared = Arc::clone(&self.shared);
-        self.threads.lock().push(std::thread::spawn(move || work(&shared)));
+        std::thread::spawn(move || work(&shared));
     }
 }
 
 impl Drop for Proxy {
     fn drop(&mut self) {
         self.shared.is_over.store(true, Ordering::Relaxed);
-        // The lock ensures that the sending thread does not miss the signal.
-        drop(self.shared.delayed.lock());
-        self.shared.first_has_changed.notify_all();
         self.shared.public_sockets.iter().for_each(|socket| wake(socket));
         self.shared.pairs.iter().flatten().for_each(|pair| wake(&pair.relay.lock()));
-        for thread in self.threads.lock().drain(..) {
-            // A panic has already been printed.
-            let _ = thread.join();
-        }
     }
 }
 
 impl Shared {
     /// Receives the datagrams of nodes that have opened a connection to this one.
     fn receive_at_public_address(&self, to: usize) {
-        let is_current = || true;
-        self.receive(&self.public_sockets[to], is_current, |sender, bytes| {
+        let route = |sender| {
             let from = self.nodes.iter().position(|node| *node == sender)?;
-            self.forward(Route { from, to, is_reply: false }, bytes);
-            Some(())
-        });
+            Some(Route { from, to, is_reply: false })
+        };
+        self.receive(&self.public_sockets[to], || true, route);
     }
 
     /// Receives the replies to a node that has opened a connection, until the relay is replaced.
     fn receive_replies(&self, relay: &Arc<UdpSocket>, opener: usize, peer: usize) {
         let current = &self.pairs[opener][peer].relay;
         let is_current = || Arc::ptr_eq(relay, &current.lock());
-        self.receive(relay, is_current, |sender, bytes| {
-            let route = Route { from: peer, to: opener, is_reply: true };
-            (sender == self.nodes[peer]).then(|| self.forward(route, bytes))
-        });
+        let route = Route { from: peer, to: opener, is_reply: true };
+        self.receive(relay, is_current, |sender| (sender == self.nodes[peer]).then_some(route));
     }
 
-    /// `handle` returns `None` for an unknown sender.
+    /// Drops datagrams from senders without a `route`.
     fn receive(
         &self,
         socket: &UdpSocket,
         is_current: impl Fn() -> bool,
-        handle: impl Fn(SocketAddr, &[u8]) -> Option<()>,
+        route: impl Fn(SocketAddr) -> Option<Route>,
     ) {
         let mut bytes = vec![0; DATAGRAM_BYTES_MAX];
         loop {
@@ -245,9 +217,9 @@ impl Shared {
             }
             // An empty datagram only wakes the thread. An error concerns an earlier datagram.
             if let Ok((count @ 1.., sender)) = received
-                && handle(sender, &bytes[..count]).is_none()
+                && let Some(route) = route(sender)
             {
-                self.from_unknown.fetch_add(1, Ordering::Relaxed);
+                self.forward(route, &bytes[..count]);
             }
         }
     }
@@ -260,32 +232,8 @@ impl Shared {
             if due <= now {
                 self.send(route, bytes);
             } else {
-                self.delay(due, route, bytes.to_vec());
-            }
-        }
-    }
-
-    fn delay(&self, due: Instant, route: Route, bytes: Vec<u8>) {
-        let order = self.next_order.fetch_add(1, Ordering::Relaxed);
-        let mut delayed = self.delayed.lock();
-        let is_first = delayed.peek().is_none_or(|Reverse(first)| due < first.due);
-        delayed.push(Reverse(Delayed { due, order, route, bytes }));
-        if is_first {
-            self.first_has_changed.notify_one();
-        }
-    }
-
-    fn send_delayed(&self) {
-        let mut delayed = self.delayed.lock();
-        while !self.is_over.load(Ordering::Relaxed) {
-            let now = Instant::now();
-            let due = delayed.peek().map_or(now + IDLE_WAIT, |Reverse(first)| first.due);
-            if due > now {
-                self.first_has_changed.wait_until(&mut delayed, due);
-            } else if let Some(Reverse(first)) = delayed.pop() {
-                parking_lot::MutexGuard::unlocked(&mut delayed, || {
-                    self.send(first.route, &first.bytes);
-                });
+                // The receiver lives as long as `self`.
+                let _ = self.delayed.send((due, (route, bytes.to_vec())));
             }
         }
     }
@@ -299,6 +247,22 @@ impl Shared {
         };
         // A datagram that cannot be sent is lost, as on any network.
         let _ = socket.send_to(bytes, self.nodes[to]);
+    }
+}
+
+/// Sends delayed datagrams until the proxy is gone. Those with the same time keep their order.
+fn send_when_due(shared: &Weak<Shared>, delayed: &Receiver<(Instant, Datagram)>) {
+    let mut waiting: BTreeMap<(Instant, u64), Datagram> = BTreeMap::new();
+    for order in 0.. {
+        let wait = waiting.keys().next().map_or(Duration::MAX, |(due, _)| *due - Instant::now());
+        waiting.extend(delayed.recv_timeout(wait).map(|(due, datagram)| ((due, order), datagram)));
+        let Some(shared) = shared.upgrade() else { return };
+        while let Some(first) =
+            waiting.first_entry().filter(|first| first.key().0 <= Instant::now())
+        {
+            let (route, bytes) = first.remove();
+            shared.send(route, &bytes);
+        }
     }
 }
 

@@ -130,7 +130,5 @@ fn datagrams_from_unknown_addresses_are_dropped() {
     let pair = TwoNodes::start();
     let unknown = bind(random_loopback_ip()).unwrap();
     unknown.send_to(&[1], pair.proxy.address_of(1).unwrap()).unwrap();
-    let is_counted = || pair.proxy.shared.from_unknown.load(Ordering::Relaxed) == 1;
-    wait_until("it is counted", is_counted).unwrap();
     assert!(pair.receive_all().is_empty());
 }
