@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 
 use super::load_test::start_founders;
-use super::untouched_sessions::in_parallel;
+use super::untouched_sessions::{in_parallel, log_in_all};
 use super::{ScenarioReport, ScenarioRun};
-use crate::client::{Client, CookieJar, Response};
+use crate::client::{CookieJar, Response};
 use crate::cluster::{Cluster, Nodes as _, Setup, node_name, voters};
 use crate::wait::run_for;
 
@@ -74,11 +74,7 @@ pub(super) fn double_crash(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
 
 fn crash(cluster: &mut Cluster, killed_voters: usize, report: &mut ScenarioReport) -> Result<()> {
     let (nodes, addresses) = (cluster.running(), cluster.addresses());
-    let log_in = |number: usize, _: &mut Client| {
-        let node = addresses.of(nodes[number % NODES]);
-        Ok(Client::logged_in(node, &format!("d{number}"))?.jar)
-    };
-    let sessions = in_parallel(SESSIONS, log_in).into_iter().collect::<Result<Vec<CookieJar>>>()?;
+    let sessions = log_in_all(cluster, SESSIONS, |number| format!("user=d{number}"))?;
     cluster.wait_until_converged()?;
     report.sessions += SESSIONS as u64;
     let voter_names = voters(&cluster.status(0)?);

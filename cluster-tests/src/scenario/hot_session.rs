@@ -6,7 +6,7 @@ use std::time::Instant;
 use anyhow::{Result, ensure};
 
 use super::measurements::Ratio;
-use super::untouched_sessions::UntouchedSessions;
+use super::untouched_sessions::{UntouchedSessions, log_in_all};
 use super::{LoadTest, ScenarioReport, ScenarioRun, Settings};
 use crate::client::{Client, CookieJar};
 use crate::cluster::{Cluster, Nodes as _};
@@ -42,11 +42,7 @@ pub(super) fn hot_session_and_user(run: &ScenarioRun<'_>) -> Result<ScenarioRepo
 fn hot_session(test: &mut LoadTest<'_>, settings: &Settings) -> Result<()> {
     test.step(&format!("usual load for {:?}", settings.fault));
     test.measure_for(NO_EXTRA_LOAD, settings.fault)?;
-    let log_in = |number: usize| {
-        let client = Client::logged_in(test.cluster.http(number % NODES), &format!("s{number}"));
-        Ok(client?.jar)
-    };
-    let sessions = (0..settings.clients).map(log_in).collect::<Result<Vec<CookieJar>>>()?;
+    let sessions = log_in_all(test.cluster, settings.clients, |number| format!("user=s{number}"))?;
     increment(test, MANY_SESSIONS, &sessions, settings)?;
     increment(test, ONE_SESSION, &sessions[..1], settings)?;
     test.measurements().limit(ONE_SESSION, MANY_SESSIONS, Ratio::P99(P99_RATIO_MAX));

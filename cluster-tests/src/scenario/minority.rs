@@ -12,9 +12,6 @@ use crate::cluster::{Cluster, Nodes as _, members, node_name};
 use crate::proxy::{Conditions, links_between};
 use crate::wait::{run_for, wait_until};
 
-/// Longest time from the end of the fault until all nodes have everything of both sides.
-const CORRECT_WITHIN: Duration = Duration::from_secs(25);
-
 const ON_BOTH_SIDES: SessionCounts =
     SessionCounts { untouched: 500, minority: 20, majority: 20, ..SessionCounts::NONE };
 
@@ -86,7 +83,7 @@ fn partition(
     report.note(format!("{what}:"));
     let fault = Fault::new(&few, &many, length);
     let since = cut(&cluster, &audit, &fault, &few, &many)?;
-    audit.report_losses(&cluster, Some(&fault), since, CORRECT_WITHIN, report);
+    audit.report_losses(&cluster, &fault, since, report);
     Ok(())
 }
 
@@ -109,7 +106,7 @@ pub(super) fn hang(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
             few.iter().try_for_each(|node| cluster.resume(*node))?;
             Ok(Instant::now())
         })?;
-        audit.report_losses(&cluster, Some(&fault), since, CORRECT_WITHIN, &mut report);
+        audit.report_losses(&cluster, &fault, since, &mut report);
     }
     Ok(report)
 }
@@ -132,7 +129,7 @@ pub(super) fn crash(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
     let name = node_name(victim);
     report.note(format!("{name} crashed when the others lacked {left} of {initial} entries"));
     audit.ignore_writes_on_one_node();
-    audit.report_losses(&cluster, Some(&fault), since, CORRECT_WITHIN, &mut report);
+    audit.report_losses(&cluster, &fault, since, &mut report);
     Ok(report)
 }
 

@@ -43,17 +43,13 @@ impl UntouchedSessions {
         status: &StatusLine,
         user: impl Fn(usize) -> String + Sync,
     ) -> Result<Self> {
-        let (nodes, addresses) = (cluster.running(), cluster.addresses());
-        let jars = in_parallel(count, |number, client| {
+        let jars = log_in_all(cluster, count, |number| {
             if number.is_multiple_of(STATUS_INTERVAL) {
                 status.step(&format!("{number} of {count} sessions created"));
             }
-            client.jar = CookieJar::default();
-            let node = addresses.of(nodes[number % nodes.len()]);
-            client.get_ok(node, &format!("/login?user={}&k0={number}", user(number)))?;
-            Ok(client.jar.clone())
+            format!("user={}&k0={number}", user(number))
         });
-        Ok(Self(jars.into_iter().collect::<Result<_>>()?))
+        jars.map(Self)
     }
 
     pub(super) const fn count(&self) -> usize {
@@ -134,6 +130,21 @@ fn check_response(what: &str, number: usize, response: Result<Response, RequestE
         },
         Err(error) => Finding::Failed(format!("{what}: {error}")),
     }
+}
+
+/// Creates sessions on all nodes in turn. `query` returns the query of each login.
+pub(super) fn log_in_all(
+    cluster: &Cluster,
+    count: usize,
+    query: impl Fn(usize) -> String + Sync,
+) -> Result<Vec<CookieJar>> {
+    let nodes = cluster.running();
+    let jars = in_parallel(count, |number, client| {
+        let node = cluster.http(nodes[number % nodes.len()]);
+        client.get_ok(node, &format!("/login?{}", query(number)))?;
+        Ok(std::mem::take(&mut client.jar))
+    });
+    jars.into_iter().collect()
 }
 
 /// Does some work for each number, with several clients at once. Returns the results in order.

@@ -13,7 +13,6 @@
 mod losses;
 mod user;
 
-use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
@@ -26,8 +25,11 @@ use user::User;
 use super::untouched_sessions::in_parallel;
 use super::{ScenarioReport, StatusLine};
 use crate::addresses::NodeAddresses;
-use crate::client::{Client, CookieJar, Response};
+use crate::client::{Client, CookieJar};
 use crate::cluster::{Cluster, Nodes as _};
+
+/// Longest time from the end of the fault until all nodes have everything of both sides.
+const CORRECT_WITHIN: Duration = Duration::from_secs(25);
 
 /// Pause between two checks of the sessions that are not correct yet.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -47,8 +49,6 @@ pub(super) struct SessionCounts {
     pub(super) majority: usize,
     /// Additional sessions that are created on the side of the minority.
     pub(super) created_on_minority: usize,
-    /// Sessions that [`SessionAudit::increment_all`] uses.
-    pub(super) incremented_by_test: usize,
     /// Length of a value in each session.
     pub(super) value_bytes: usize,
 }
@@ -103,29 +103,6 @@ struct Increments {
     unknown: u64,
 }
 
-/// The result of a write by the test.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Write {
-    pub(super) latency: Duration,
-    pub(super) has_failed: bool,
-}
-
-impl Increments {
-    fn count(&mut self, response: Option<&Response>) {
-        match response.filter(|response| response.status == 200).map(Response::ack) {
-            Some(Some((got, asked))) if got < asked => self.partially_acknowledged += 1,
-            Some(_) => self.acknowledged += 1,
-            None => self.unknown += 1,
-        }
-    }
-
-    const fn add(&mut self, other: Self) {
-        self.acknowledged += other.acknowledged;
-        self.partially_acknowledged += other.partially_acknowledged;
-        self.unknown += other.unknown;
-    }
-}
-
 /// The combined responses of all nodes for a session.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Finding {
@@ -145,14 +122,8 @@ impl Finding {
 }
 
 impl SessionCounts {
-    pub(super) const NONE: Self = Self {
-        untouched: 0,
-        minority: 0,
-        majority: 0,
-        created_on_minority: 0,
-        incremented_by_test: 0,
-        value_bytes: 10,
-    };
+    pub(super) const NONE: Self =
+        Self { untouched: 0, minority: 0, majority: 0, created_on_minority: 0, value_bytes: 10 };
 
     fn plan(&self) -> Vec<AuditedSession> {
         let mut sessions = Vec::new();
@@ -166,7 +137,6 @@ impl SessionCounts {
         add(self.untouched, Action::None, Side::Neither, &[]);
         let create = [(Side::Minority, Action::Create)];
         add(self.created_on_minority, Action::Create, Side::Minority, &create);
-        add(self.incremented_by_test, Action::Increment, Side::Majority, &[]);
         let both = self.minority.min(self.majority);
         for (side, other, count) in [
             (Side::Minority, Side::Majority, self.minority),
@@ -236,21 +206,6 @@ impl SessionAudit {
         })
     }
 
-    /// Increments the counters of the sessions that are reserved for this, all at once.
-    pub(super) fn increment_all(&self, nodes: &[usize], addresses: &NodeAddresses) -> Vec<Write> {
-        let reserved = self
-            .0
-            .iter()
-            .filter(|session| session.action == Action::Increment && session.users.is_empty());
-        std::thread::scope(|scope| {
-            let writes: Vec<_> = reserved
-                .zip(nodes.iter().cycle())
-                .map(|(session, node)| scope.spawn(|| session.increment(addresses.of(*node))))
-                .collect();
-            writes.into_iter().map(|write| write.join().expect("a client panicked")).collect()
-        })
-    }
-
     /// After a crash, ignores everything that only one node had.
     pub(super) fn ignore_writes_on_one_node(&self) {
         for session in &self.0 {
@@ -267,14 +222,13 @@ impl SessionAudit {
     pub(super) fn report_losses(
         &self,
         cluster: &Cluster,
-        fault: Option<&Fault>,
+        fault: &Fault,
         since: Instant,
-        timeout: Duration,
         report: &mut ScenarioReport,
     ) {
         let mut incorrect: Vec<&AuditedSession> = self.0.iter().collect();
         let mut findings = check(&incorrect, cluster);
-        while !findings.iter().all(Finding::is_correct) && since.elapsed() <= timeout {
+        while !findings.iter().all(Finding::is_correct) && since.elapsed() <= CORRECT_WITHIN {
             std::thread::sleep(CHECK_INTERVAL);
             let remaining = incorrect.into_iter().zip(&findings);
             let remaining = remaining.filter(|(_, finding)| !finding.is_correct());
@@ -292,8 +246,7 @@ impl SessionAudit {
             report.fail(format!("{error:#}"));
         }
         let all: Vec<&AuditedSession> = self.0.iter().collect();
-        let during_fault = fault.map(Fault::losses).unwrap_or_default();
-        let losses = losses(&all, &check(&all, cluster)).worst(&first).worst(&during_fault);
+        let losses = losses(&all, &check(&all, cluster)).worst(&first).worst(&fault.losses());
         report.sessions += self.0.len() as u64;
         losses.table().into_iter().for_each(|line| report.note(line));
         losses.problems().for_each(|problem| report.fail(problem));
@@ -314,19 +267,6 @@ fn losses(sessions: &[&AuditedSession], findings: &[Finding]) -> Losses {
 impl AuditedSession {
     fn login_path(&self) -> String {
         format!("/login?user={}&k0={}", self.name, self.value)
-    }
-
-    fn increment(&self, node: SocketAddr) -> Write {
-        let jar = self.state.lock().valid.pop().unwrap_or_default();
-        let mut client = Client::with_jar(jar.clone());
-        let sent = Instant::now();
-        let response = client.get(node, "/incr").ok();
-        let latency = sent.elapsed();
-        let has_failed = response.as_ref().is_none_or(|response| response.status != 200);
-        let mut state = self.state.lock();
-        state.increments.count(response.as_ref());
-        state.valid.push(if has_failed { jar } else { client.jar });
-        Write { latency, has_failed }
     }
 
     /// Tries all cookies on all nodes.

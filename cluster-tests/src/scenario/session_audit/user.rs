@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 use super::losses::{LossKind, Losses, Side};
-use super::{Action, AuditedSession, Increments};
+use super::{Action, AuditedSession};
 use crate::addresses::NodeAddresses;
 use crate::client::{Client, CookieJar, Response};
 
@@ -122,17 +122,19 @@ impl<'f> User<'f> {
     }
 
     fn increment(&mut self, session: &AuditedSession) {
-        let mut increments = Increments::default();
         while self.fault.think() {
-            match self.send(self.side, "/incr") {
-                Reply::Done(response) => increments.count(Some(&response)),
+            let reply = self.send(self.side, "/incr");
+            let increments = &mut session.state.lock().increments;
+            match reply {
+                Reply::Done(response) if response.ack().is_some_and(|(got, asked)| got < asked) => {
+                    increments.partially_acknowledged += 1;
+                }
+                Reply::Done(_) => increments.acknowledged += 1,
                 Reply::Denied => {}
-                Reply::Unknown => increments.count(None),
+                Reply::Unknown => increments.unknown += 1,
             }
         }
-        let mut state = session.state.lock();
-        state.increments.add(increments);
-        state.valid_unless_ended.push(self.client.jar.clone());
+        session.state.lock().valid_unless_ended.push(self.client.jar.clone());
     }
 
     fn create(&mut self, moment: f64, session: &AuditedSession) {
