@@ -12,9 +12,7 @@ use cluster_tests::compose::{
     BuildFolders, ContainerScenario, Containers, Engine, build_image, project_prefix,
 };
 use cluster_tests::node_program::{NodeProgram, main_or_node};
-use cluster_tests::scenario::{
-    Mode, ScenarioReport, ScenarioRun, Settings, StatusLine, print_table,
-};
+use cluster_tests::scenario::{Mode, Options, ScenarioRun, Settings, StatusLine, print_table};
 use tokio::signal::unix::{SignalKind, signal};
 
 /// Compose project for containers that outlive this program.
@@ -134,11 +132,9 @@ fn run_scenarios(engine: &Engine, folders: &BuildFolders, args: &TestArgs) -> Re
             if args.mode.is_some_and(|only| only != mode) {
                 continue;
             }
-            let (name, settings) = (scenario.name(), &Settings::new(mode));
-            let run = ScenarioRun { name: name.clone(), program, settings, status };
-            let title = format!("{name} {}", mode.name());
-            let report = status.during(&title, || scenario.run(&run, engine, folders));
-            reports.push(report.unwrap_or_else(|error| ScenarioReport::error(name, mode, &error)));
+            let settings = &Settings::new(mode, &Options::default());
+            let run = ScenarioRun { name: scenario.name(), program, settings, status };
+            reports.push(run.report(|run| scenario.run(run, engine, folders)));
         }
     }
     println!("{}", engine.versions);

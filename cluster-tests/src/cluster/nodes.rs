@@ -49,8 +49,7 @@ pub trait Nodes {
 
     /// The `/status.json` of a node.
     fn status(&self, node: usize) -> Result<Value> {
-        let response = Client::new().get_ok(self.http(node), "/status.json")?;
-        Ok(serde_json::from_str(&response.body)?)
+        Client::new().get_ok(self.http(node), "/status.json")?.json()
     }
 
     /// One number of the status, by its path: `network.datagrams`.

@@ -85,10 +85,8 @@ pub fn project_prefix() -> String {
 
 fn kill(test: &mut LoadTest<'_, Containers<'_>>) -> Result<()> {
     for role in [Role::Leader, Role::NonVoter] {
-        let (node, since) = (test.node_with(role)?, Instant::now());
-        test.kill(node)?;
-        test.wait_for_full_copies(since)?;
-        test.wait_for_requests()?;
+        let node = test.node_with(role)?;
+        test.kill_and_recover(node)?;
         test.start(node)?;
         test.wait_for_full_copies(Instant::now())?;
     }

@@ -37,7 +37,7 @@ enum Variant {
 pub(super) fn bootstrap(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
     let mut report = run.new_report();
     let variants = [Variant::AllTogether, Variant::LateNode, Variant::WipedDisk, Variant::Crash];
-    for (round, variant) in (1..=run.settings.rounds).zip(variants.into_iter().cycle()) {
+    for (round, variant) in (1..=run.settings.options.rounds).zip(variants.into_iter().cycle()) {
         let (nodes, seed) = (3 + round % 3, fastrand::u64(..1 << 32));
         let what = format!("round {round}: {nodes} nodes, {variant:?}, seed {seed}");
         run.status.step(&what);

@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
-use super::load_test::start_founders;
 use super::untouched_sessions::{in_parallel, log_in_all};
 use super::{ScenarioReport, ScenarioRun};
 use crate::client::{CookieJar, Response};
@@ -62,8 +61,7 @@ pub(super) fn double_crash(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
     for killed_voters in [2, 1] {
         let return_within = format!("{}s", RETURN_WITHIN.as_secs());
         let variables = &[("REPLICA__CLUSTER__RETURN_WITHIN", return_within.as_str())];
-        let mut cluster = run.prepare(NODES, Setup { variables, ..Setup::default() })?;
-        start_founders(&mut cluster, NODES)?;
+        let mut cluster = run.start_with(NODES, Setup { variables, ..Setup::default() })?;
         let what = format!("two nodes crash, {killed_voters} of 3 voters");
         run.status.step(&what);
         report.note(format!("{what}:"));

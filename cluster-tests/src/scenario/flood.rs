@@ -3,7 +3,6 @@
 
 use anyhow::{Context as _, Result, ensure};
 
-use super::load_test::start_founders;
 use super::untouched_sessions::in_parallel;
 use super::{ScenarioReport, ScenarioRun};
 use crate::client::{Client, CookieJar};
@@ -22,11 +21,10 @@ const LOGIN_INTERVAL: usize = 5;
 const PROGRAM_BYTES: u64 = 64 << 20;
 
 pub(super) fn flood(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
-    let (visits, limit_mib) = (run.settings.visits, run.settings.memory_mib);
+    let (visits, limit_mib) = (run.settings.options.visits, run.settings.options.memory);
     let limit = format!("{limit_mib}MiB");
     let variables = &[("REPLICA__LIMITS__MEMORY", limit.as_str())];
-    let mut cluster = run.prepare(NODES, Setup { variables, ..Setup::default() })?;
-    start_founders(&mut cluster, NODES)?;
+    let mut cluster = run.start_with(NODES, Setup { variables, ..Setup::default() })?;
     run.under_load(&mut cluster, None, |test| {
         let bytes_max = (limit_mib << 20) * 3 / 2 + PROGRAM_BYTES;
         let mut peak = 0;

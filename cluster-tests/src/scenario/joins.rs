@@ -6,7 +6,6 @@ use std::time::Instant;
 use anyhow::{Result, ensure};
 use serde_json::Value;
 
-use super::load_test::start_founders;
 use super::untouched_sessions::UntouchedSessions;
 use super::{LoadTest, ScenarioReport, ScenarioRun};
 use crate::cluster::Setup;
@@ -47,8 +46,7 @@ fn with_joining_nodes(
     joining_later: usize,
     act: impl FnOnce(&mut LoadTest<'_>) -> Result<()>,
 ) -> Result<ScenarioReport> {
-    let mut cluster = run.prepare(FOUNDERS, Setup { joining_later, ..Setup::default() })?;
-    start_founders(&mut cluster, FOUNDERS)?;
+    let mut cluster = run.start_with(FOUNDERS, Setup { joining_later, ..Setup::default() })?;
     let sessions = UntouchedSessions::create(&cluster, run.settings.sessions, run.status)?;
     run.under_load(&mut cluster, Some(&sessions), act)
 }

@@ -36,7 +36,6 @@ pub(crate) const LOG_LEVEL: &str = "info,openraft=error";
 const VOTERS: usize = 3;
 
 /// One run of a scenario.
-#[derive(Clone)]
 pub struct ScenarioRun<'r> {
     pub name: String,
     pub program: &'r NodeProgram,
@@ -45,6 +44,16 @@ pub struct ScenarioRun<'r> {
 }
 
 impl ScenarioRun<'_> {
+    /// Runs a scenario and shows its steps. An error becomes a problem in the report.
+    pub fn report(&self, scenario: impl FnOnce(&Self) -> Result<ScenarioReport>) -> ScenarioReport {
+        let title = format!("{} {}", self.name, self.settings.mode.name());
+        self.status.during(&title, || scenario(self)).unwrap_or_else(|error| {
+            let mut report = self.new_report();
+            report.fail(format!("{error:#}"));
+            report
+        })
+    }
+
     pub(crate) fn new_report(&self) -> ScenarioReport {
         ScenarioReport::new(self.name.clone(), self.settings.mode)
     }
@@ -114,7 +123,8 @@ impl ScenarioRun<'_> {
     ) -> Result<ScenarioReport> {
         let Self { settings, status, .. } = self;
         let mut report = self.new_report();
-        let load = load_settings(settings.clients, settings.think_time);
+        let load =
+            load_settings(settings.clients, Duration::from_millis(settings.options.think_time));
         let (load, record, result) = LoadTest::run(cluster, status, &load, |test| {
             test.wait_for_requests()?;
             act(test)?;
@@ -226,6 +236,14 @@ impl<C: Nodes> LoadTest<'_, C> {
         self.step(&format!("killing {}", node_name(node)));
         self.begin_downtime(node);
         self.cluster.kill(node)
+    }
+
+    /// Kills a node, and waits until the others have full copies and have served more requests.
+    pub(crate) fn kill_and_recover(&mut self, node: usize) -> Result<()> {
+        let since = Instant::now();
+        self.kill(node)?;
+        self.wait_for_full_copies(since)?;
+        self.wait_for_requests()
     }
 
     /// Stops a node with SIGTERM. This does not count as downtime, because no request may fail.

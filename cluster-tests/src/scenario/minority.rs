@@ -53,7 +53,7 @@ pub(super) fn cut_off(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
     let [short, long] = [15, 60].map(Duration::from_secs);
     let all = [(2, 5, short), (1, 3, short), (2, 5, long), (1, 3, long)];
     let quick = [(2, 5, run.settings.fault)];
-    let partitions = if run.settings.is_quick { &quick[..] } else { &all };
+    let partitions = if run.settings.options.quick { &quick[..] } else { &all };
     for &(minority, nodes, length) in partitions {
         partition(run, minority, nodes, length, ON_BOTH_SIDES, &mut report)?;
     }
@@ -90,7 +90,7 @@ fn partition(
 /// Two of five nodes hang until they are removed, and continue.
 pub(super) fn hang(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
     let mut report = run.new_report();
-    let seconds = if run.settings.is_quick { &[6][..] } else { &[6, 10] };
+    let seconds = if run.settings.options.quick { &[6][..] } else { &[6, 10] };
     for length in seconds.iter().copied().map(Duration::from_secs) {
         let (few, many) = split(5, 2);
         let cluster = run.start(5)?;

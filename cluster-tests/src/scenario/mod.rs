@@ -39,7 +39,7 @@ mod writes_after_crash;
 use std::time::Duration;
 
 use anyhow::Result;
-use clap::ValueEnum;
+use clap::{Parser, ValueEnum};
 
 pub(crate) use load_test::LOG_LEVEL;
 pub use load_test::ScenarioRun;
@@ -48,8 +48,6 @@ pub(crate) use mode_change::change_mode;
 pub(crate) use process_faults::restart_each;
 pub use report::{ScenarioReport, print_table};
 pub use status_line::StatusLine;
-
-use crate::node_program::NodeProgram;
 
 /// The comments are the help of `cargo x cluster`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -188,13 +186,7 @@ impl Scenario {
         self.to_possible_value().map_or_else(String::new, |value| value.get_name().to_owned())
     }
 
-    pub fn run(
-        self,
-        program: &NodeProgram,
-        settings: &Settings,
-        status: &StatusLine,
-    ) -> Result<ScenarioReport> {
-        let run = &ScenarioRun { name: self.name(), program, settings, status };
+    pub fn run(self, run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
         match self {
             Self::RollingRestart => process_faults::rolling_restart(run),
             Self::Upgrade => upgrade::upgrade(run),
@@ -281,6 +273,45 @@ impl Mode {
     }
 }
 
+// The comments of the fields are the help of `cargo x cluster`.
+#[derive(Debug, Clone, Parser)]
+pub struct Options {
+    /// Run five short scenarios, each in its shortest form
+    #[arg(long)]
+    pub quick: bool,
+    /// Concurrent clients: 16, in most scenarios
+    #[arg(long, value_name = "N")]
+    clients: Option<usize>,
+    /// Pause of each client between two requests, in milliseconds
+    #[arg(long, value_name = "MS", default_value_t = 20)]
+    think_time: u64,
+    /// Sessions that exist before the fault: 10,000, in some scenarios fewer
+    #[arg(long, value_name = "N")]
+    sessions: Option<usize>,
+    /// Length of each fault, attack, load or measurement, in seconds: 12, in most scenarios
+    #[arg(long, value_name = "SECONDS")]
+    fault_seconds: Option<u64>,
+    /// How long nodes hang in `pause`, in seconds: the leader, a voter, another node, and so on
+    #[arg(long, value_name = "SECONDS", value_delimiter = ',', default_values_t = [1, 3, 8])]
+    pauses: Vec<u64>,
+    /// Number of clusters that `bootstrap` forms
+    #[arg(long, value_name = "N", default_value_t = 5)]
+    rounds: usize,
+    /// Visits in `flood`; one in five logs in and out
+    #[arg(long, value_name = "N", default_value_t = 5_000_000)]
+    visits: usize,
+    /// Memory limit of `flood` (limits.memory), in MiB
+    #[arg(long, value_name = "MIB", default_value_t = 256)]
+    memory: u64,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        Self::parse_from(["cluster"])
+    }
+}
+
+/// The options, completed with the defaults of a scenario.
 #[derive(Debug, Clone)]
 pub struct Settings {
     /// The mode at the start.
@@ -288,45 +319,23 @@ pub struct Settings {
     /// Backups of each session in [`Mode::PrimaryBackup`].
     backups: usize,
     pub clients: usize,
-    /// Pause of each client between two requests.
-    pub think_time: Duration,
     /// Sessions that exist before the fault, in scenarios that need many.
     pub sessions: usize,
     /// Length of each fault, attack, load or measurement.
     pub fault: Duration,
-    /// How long nodes hang in [`Scenario::Pause`], one after another.
-    pub pauses: Vec<Duration>,
-    /// Clusters that [`Scenario::Bootstrap`] forms.
-    pub rounds: usize,
-    /// Visits in [`Scenario::Flood`].
-    pub visits: usize,
-    /// `limits.memory` in [`Scenario::Flood`].
-    pub memory_mib: u64,
-    /// Runs only the shortest of several variants of a scenario.
-    pub is_quick: bool,
+    options: Options,
 }
 
 impl Settings {
-    pub fn new(mode: Mode) -> Self {
-        Self {
-            mode,
-            backups: 1,
-            clients: 16,
-            think_time: Duration::from_millis(20),
-            sessions: 10_000,
-            fault: Duration::from_secs(12),
-            pauses: [1, 3, 8].map(Duration::from_secs).to_vec(),
-            rounds: 5,
-            visits: 5_000_000,
-            memory_mib: 256,
-            is_quick: false,
-        }
+    pub fn new(mode: Mode, options: &Options) -> Self {
+        let (fault, options) = (Duration::from_secs(12), options.clone());
+        Self { mode, backups: 1, clients: 16, sessions: 10_000, fault, options }
     }
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "most scenarios use the defaults")]
-    pub fn for_scenario(scenario: Scenario, mode: Mode) -> Self {
-        let (default, fault) = (Self::new(mode), Duration::from_secs);
-        match scenario {
+    pub fn for_scenario(scenario: Scenario, mode: Mode, options: &Options) -> Self {
+        let (default, fault) = (Self::new(mode, options), Duration::from_secs);
+        let default = match scenario {
             // All nodes share a few cores, and the load is not what is tested.
             Scenario::Scale | Scenario::JoinMany => {
                 Self { backups: 2, clients: 4, sessions: 3_000, ..default }
@@ -342,6 +351,12 @@ impl Settings {
             Scenario::Surge => Self { fault: fault(20), ..default },
             Scenario::Flapping => Self { fault: fault(30), ..default },
             _ => default,
+        };
+        Self {
+            clients: options.clients.unwrap_or(default.clients),
+            sessions: options.sessions.unwrap_or(default.sessions),
+            fault: options.fault_seconds.map_or(default.fault, fault),
+            ..default
         }
     }
 }

@@ -55,10 +55,10 @@ pub(crate) fn restart_each<'t, C: Nodes>(
 /// Suspends a node of each role, for shorter and longer than the other nodes tolerate.
 pub(super) fn pause(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
     run.on(NODES, |test| {
-        for (role, length) in Role::ALL.into_iter().cycle().zip(&run.settings.pauses) {
+        for (role, seconds) in Role::ALL.into_iter().cycle().zip(&run.settings.options.pauses) {
             let node = test.node_with(role)?;
             test.step(&format!("suspending the {role:?}"));
-            test.pause_for(node, *length, Duration::ZERO)?;
+            test.pause_for(node, Duration::from_secs(*seconds), Duration::ZERO)?;
             test.wait_for_full_copies(Instant::now())?;
             test.wait_for_requests()?;
         }
@@ -95,11 +95,8 @@ pub(super) fn crash(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
 pub(super) fn voter_loss(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
     run.on(NODES, |test| {
         let first = test.node_with(Role::Leader)?;
-        let since = Instant::now();
-        test.kill(first)?;
         // Sessions survive the second crash only if they have two copies again.
-        test.wait_for_full_copies(since)?;
-        test.wait_for_requests()?;
+        test.kill_and_recover(first)?;
         let second = test.node_with(Role::Leader)?;
         test.kill(second)?;
         for _ in 0..3 {

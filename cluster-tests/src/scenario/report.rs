@@ -37,13 +37,8 @@ pub struct ScenarioReport {
 }
 
 impl ScenarioReport {
-    pub fn new(scenario: String, mode: Mode) -> Self {
+    pub(super) fn new(scenario: String, mode: Mode) -> Self {
         Self { scenario, mode, ..Self::default() }
-    }
-
-    /// The report of a scenario that did not finish.
-    pub fn error(scenario: String, mode: Mode, error: &anyhow::Error) -> Self {
-        Self { problems: vec![format!("{error:#}")], ..Self::new(scenario, mode) }
     }
 
     /// Checks a history and adds the result.

@@ -46,11 +46,8 @@ fn crash_one_after_another(test: &mut LoadTest<'_>) -> Result<()> {
     let mut crashed = Vec::new();
     for role in Role::ALL {
         let node = test.node_with(role)?;
-        let since = Instant::now();
-        test.kill(node)?;
-        test.wait_for_full_copies(since)?;
+        test.kill_and_recover(node)?;
         wait_for_voters(test.cluster, VOTERS)?;
-        test.wait_for_requests()?;
         crashed.push(node);
     }
     restart(test, &crashed)

@@ -11,7 +11,6 @@ const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub struct StatusLine {
     bar: ProgressBar,
-    prints_steps: bool,
     title_and_start: Mutex<(String, Instant)>,
 }
 
@@ -21,16 +20,11 @@ impl Default for StatusLine {
         if let Ok(style) = ProgressStyle::with_template("{spinner} {elapsed:>4} {msg}") {
             bar.set_style(style);
         }
-        Self { prints_steps: bar.is_hidden(), bar, ..Self::silent() }
+        Self { bar, title_and_start: Mutex::new((String::new(), Instant::now())) }
     }
 }
 
 impl StatusLine {
-    pub fn silent() -> Self {
-        let title_and_start = Mutex::new((String::new(), Instant::now()));
-        Self { bar: ProgressBar::hidden(), prints_steps: false, title_and_start }
-    }
-
     /// Shows the steps of `act` under a title.
     pub fn during<T>(&self, title: &str, act: impl FnOnce() -> T) -> T {
         *self.title_and_start.lock() = (title.to_owned(), Instant::now());
@@ -46,7 +40,7 @@ impl StatusLine {
     pub fn step(&self, step: &str) {
         let (title, started) = &*self.title_and_start.lock();
         self.bar.set_message(format!("{title}: {step}"));
-        if self.prints_steps {
+        if self.bar.is_hidden() {
             eprintln!("{:>6.1} {title}: {step}", started.elapsed().as_secs_f64());
         }
     }
