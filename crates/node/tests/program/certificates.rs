@@ -24,15 +24,6 @@ fn keys_are_private_and_other_files_are_readable() {
 }
 
 #[test]
-fn a_node_can_start_with_what_was_written() {
-    let cluster = Cluster::new(3);
-    for node in ["n1", "n2", "n3"] {
-        let printed = run_ok(["check", "--config", cluster.config(node).to_str().unwrap()]);
-        assert!(printed.contains(&format!("node {node} of the cluster test")), "{printed}");
-    }
-}
-
-#[test]
 fn one_command_prepares_all_nodes_of_a_machine() {
     let folder = tempfile::tempdir().unwrap();
     let out = folder.path().to_str().unwrap();

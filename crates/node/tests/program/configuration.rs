@@ -10,21 +10,19 @@ use transport::issue::{Ca, Validity};
 use super::support::{Cluster, edit, program, refused};
 
 /// The error must contain every part.
-fn assert_error(cluster: &Cluster, parts: &[&str]) {
+fn assert_error(cluster: &Cluster, parts: &[&str]) -> String {
     let printed = refused(&mut cluster.node("n1"));
     for part in parts {
         assert!(printed.contains(part), "{part} in {printed}");
     }
+    printed
 }
 
 /// The error must begin with the file, the key and its value, and contain every part.
 fn assert_error_at(cluster: &Cluster, key: &str, value: &str, parts: &[&str]) {
-    let printed = refused(&mut cluster.node("n1"));
+    let printed = assert_error(cluster, parts);
     let beginning = format!("error: {}: {key} = {value:?} ", cluster.config("n1").display());
     assert!(printed.starts_with(&beginning), "{beginning} in {printed}");
-    for part in parts {
-        assert!(printed.contains(part), "{part} in {printed}");
-    }
 }
 
 /// The files named in the configuration of a node.
@@ -36,27 +34,18 @@ const FILES: [(&str, &str); 4] = [
 ];
 
 #[test]
-fn an_unknown_key_is_reported_with_a_suggestion() {
-    let cluster = Cluster::new(2);
-    edit(&cluster.config("n1"), "ack =", "akc =");
-    assert_error(&cluster, &["node.toml", "replication.akc", "did you mean", "ack"]);
-}
-
-#[test]
-fn an_unknown_key_of_this_program_is_reported() {
-    let cluster = Cluster::new(2);
-    edit(&cluster.config("n1"), "http =", "htpt =");
-    assert_error(&cluster, &["node.toml", "app.htpt", "http"]);
-}
-
-#[test]
-fn a_wrong_type_is_reported_with_the_expected_one() {
-    let cluster = Cluster::new(2);
-    edit(&cluster.config("n1"), "ack = \"one\"", "ack = 1");
-    assert_error(&cluster, &["node.toml", "replication.ack", "1", "must be"]);
-    let cluster = Cluster::new(2);
-    edit(&cluster.config("n1"), "http = \"127.0.0.1:0\"", "http = \"localhost\"");
-    assert_error(&cluster, &["node.toml", "app.http", "localhost", "must be", "127.0.0.1:8080"]);
+fn unknown_keys_and_wrong_types_are_reported_with_a_suggestion() {
+    let cases: [(&str, &str, &[&str]); 4] = [
+        ("ack =", "akc =", &["replication.akc", "did you mean", "ack"]),
+        ("http =", "htpt =", &["app.htpt", "http"]),
+        ("ack = \"one\"", "ack = 1", &["replication.ack", "1", "must be"]),
+        ("127.0.0.1:0", "localhost", &["app.http", "localhost", "must be", "127.0.0.1:8080"]),
+    ];
+    for (from, to, parts) in cases {
+        let cluster = Cluster::new(2);
+        edit(&cluster.config("n1"), from, to);
+        assert_error(&cluster, &[&["node.toml"], parts].concat());
+    }
 }
 
 #[test]

@@ -238,23 +238,16 @@ fn the_page_is_complete_and_loads_no_external_resources() {
 }
 
 #[test]
-fn ctrl_c_ends_every_process() {
-    let mut demo = Demo::start(3);
-    assert_eq!(demo.press("n2", "pause"), 200);
-    let pids = demo.pids();
-    demo.running.signal(Signal::INT).unwrap();
-    assert_eq!(exit_code(&mut demo.running), Some(0));
-    assert!(pids.iter().all(|pid| !is_running(*pid)));
-    assert_eq!(std::fs::read_dir(demo.folder.path()).unwrap().count(), 0);
-}
-
-#[test]
-fn a_closed_terminal_ends_every_process() {
-    let mut demo = Demo::start(1);
-    let pids = demo.pids();
-    demo.running.signal(Signal::HUP).unwrap();
-    assert_eq!(exit_code(&mut demo.running), Some(0));
-    assert!(pids.iter().all(|pid| !is_running(*pid)));
+fn ctrl_c_or_a_closed_terminal_ends_every_process() {
+    for signal in [Signal::INT, Signal::HUP] {
+        let mut demo = Demo::start(3);
+        assert_eq!(demo.press("n2", "pause"), 200);
+        let pids = demo.pids();
+        demo.running.signal(signal).unwrap();
+        assert_eq!(exit_code(&mut demo.running), Some(0), "{signal:?}");
+        assert!(pids.iter().all(|pid| !is_running(*pid)));
+        assert_eq!(std::fs::read_dir(demo.folder.path()).unwrap().count(), 0);
+    }
 }
 
 #[test]
