@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result};
 use session::{SessionId, Slot};
 
 use super::{ScenarioReport, StatusLine};
-use crate::client::{Client, CookieJar, RequestError, Response};
+use crate::client::{Client, CookieJar};
 use crate::cluster::{Cluster, Nodes, node_name};
 
 /// Clients of [`in_parallel`].
@@ -22,13 +22,6 @@ const PROBLEMS_MAX: usize = 5;
 /// The cookies of sessions that each contain their own number.
 #[derive(Debug)]
 pub(crate) struct UntouchedSessions(Vec<CookieJar>);
-
-enum Finding {
-    Correct,
-    Missing(String),
-    Wrong(String),
-    Failed(String),
-}
 
 impl UntouchedSessions {
     /// Creates sessions on all nodes, each for a different user.
@@ -82,53 +75,32 @@ impl UntouchedSessions {
         report: &mut ScenarioReport,
     ) {
         let (nodes, addresses) = (cluster.running(), cluster.addresses());
-        let findings = in_parallel(self.0.len(), |number, client| {
-            client.jar = self.0[number].clone();
-            let mut check = |node: usize| {
-                let response = client.get(addresses.of(node), "/get?k=k0");
-                check_response(
-                    &format!("session {number} on {}", node_name(node)),
-                    number,
-                    response,
-                )
-            };
-            if !lost.contains(&number) {
-                return check(nodes[(number / nodes.len()) % nodes.len()]);
-            }
-            let mut findings = nodes.iter().map(|node| (node, check(*node)));
-            let unexpected = findings.find(|(_, found)| !matches!(found, Finding::Missing(_)));
-            match unexpected {
-                None => Finding::Correct,
-                Some((node, Finding::Correct)) => {
-                    Finding::Wrong(format!("lost session {number} is on {}", node_name(*node)))
-                }
-                Some((_, finding)) => finding,
-            }
+        let wrong = in_parallel(self.0.len(), |number, client| {
+            let is_lost = lost.contains(&number);
+            let asked =
+                if is_lost { &nodes } else { &nodes[number / nodes.len() % nodes.len()..][..1] };
+            asked.iter().find_map(|node| {
+                client.jar = self.0[number].clone();
+                let response = client.get(addresses.of(*node), "/get?k=k0");
+                let is_correct = response.as_ref().is_ok_and(|response| match is_lost {
+                    true => response.status == 401,
+                    false => response.status == 200 && response.body == number.to_string(),
+                });
+                (!is_correct).then(|| (number, *node, response.map(|it| (it.status, it.body))))
+            })
         });
-        for finding in findings {
-            let (count, problem) = match finding {
-                Finding::Correct => continue,
-                Finding::Missing(problem) => (&mut report.lost, problem),
-                Finding::Wrong(problem) => (&mut report.stale, problem),
-                Finding::Failed(problem) => (&mut report.failed, problem),
-            };
-            *count += 1;
+        for (number, node, response) in wrong.into_iter().flatten() {
+            match response {
+                Ok((401, _)) => report.lost += 1,
+                Ok((200 | 404, _)) => report.stale += 1,
+                Ok(_) | Err(_) => report.failed += 1,
+            }
             if report.problems.len() < PROBLEMS_MAX {
-                report.fail(problem);
+                let kind = if lost.contains(&number) { "lost" } else { "untouched" };
+                report
+                    .fail(format!("{kind} session {number} on {}: {response:?}", node_name(node)));
             }
         }
-    }
-}
-
-fn check_response(what: &str, number: usize, response: Result<Response, RequestError>) -> Finding {
-    match response {
-        Ok(response) => match response.status {
-            200 if response.body == number.to_string() => Finding::Correct,
-            401 => Finding::Missing(format!("{what} is missing")),
-            200 | 404 => Finding::Wrong(format!("{what}: {}", response.body)),
-            _ => Finding::Failed(format!("{what}: {}", response.body)),
-        },
-        Err(error) => Finding::Failed(format!("{what}: {error}")),
     }
 }
 
