@@ -76,8 +76,11 @@ impl ScenarioReport {
     /// Adds the times of faults, which help to understand the problems.
     fn add_periods(&mut self, periods: &[FaultPeriod], what: &str) {
         self.problems.extend(periods.iter().map(|FaultPeriod { nodes, from, until }| {
-            let (nodes, from, until) = (node_names(nodes), from.as_millis(), until.as_millis());
-            format!("{what} from {from} to {until} ms: {nodes}")
+            let until = match *until {
+                Duration::MAX => "the end".to_owned(),
+                until => format!("{} ms", until.as_millis()),
+            };
+            format!("{what} from {} ms to {until}: {}", from.as_millis(), node_names(nodes))
         }));
     }
 
