@@ -2,11 +2,12 @@
 //! Tests rule voters-decide (V14).
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use cluster_tests::client::Client;
 use cluster_tests::cluster::{Cluster, Nodes as _, Setup, members, node_name, voters};
 use cluster_tests::hostile::{Attack, RunningAttack, StolenIdentity};
-use cluster_tests::wait::{TIMEOUT, wait_for};
+use cluster_tests::wait::{TIMEOUT, run_for, wait_for};
 use tokio::runtime::Runtime;
 use tokio::time::Instant;
 
@@ -14,6 +15,9 @@ use super::{program, runtime};
 
 /// Each node must refuse this many snapshots. That includes every kind of forgery.
 const REFUSALS: u64 = 100;
+
+/// Long enough for a node to count its peers as unreachable.
+const HANG: Duration = Duration::from_secs(5);
 
 struct AttackedCluster {
     _attack: RunningAttack,
@@ -89,6 +93,16 @@ fn forged_snapshots_are_refused_during_an_election_and_a_restart() {
     test.cluster.stop(leader).unwrap();
     test.wait_until("the leader has left", || test.cluster.members_are_running());
     test.cluster.start_node(leader).unwrap();
+    test.check_every_node_refuses_and_serves();
+}
+
+#[test]
+fn forged_snapshots_are_refused_while_the_other_voters_hang() {
+    let mut test = AttackedCluster::start(3, 3);
+    test.check_every_node_refuses_and_serves();
+    [1, 2].into_iter().for_each(|node| test.cluster.pause(node).unwrap());
+    run_for(HANG);
+    [1, 2].into_iter().for_each(|node| test.cluster.resume(node).unwrap());
     test.check_every_node_refuses_and_serves();
 }
 

@@ -43,8 +43,9 @@ pub struct SnapshotTrust<'a> {
     pub logged: Option<VoterConfig>,
     /// The nodes that it reaches, including itself.
     pub reachable: BTreeMap<MemberName, ReachableNode>,
-    /// True while this process is so new that running nodes may not have connected yet.
-    pub is_starting: bool,
+    /// True if [`is_cut_off`](Self::is_cut_off) has held for longer than a start, a pause or an
+    /// overload lasts. An attacker can cause those, or wait for them.
+    pub is_cut_off_for_long: bool,
 }
 
 impl SnapshotTrust<'_> {
@@ -53,23 +54,28 @@ impl SnapshotTrust<'_> {
     #[must_use]
     pub fn accepts(&self, sender: &MemberName, offered: RaftGroup) -> bool {
         let Some((group, voters)) = self.latest_voters() else { return true };
-        let names = || voters.values().map(|voter| &voter.name);
-        let is_voter = names().any(|name| name == sender);
-        let leads = |name: &MemberName| {
-            self.reachable.get(name).is_some_and(|node| node.leads && node.group == Some(group))
-        };
-        let is_sole_voter = names().all(|name| *name == self.local);
-        if is_sole_voter && offered.generation > group.generation && self.is_superseded(sender) {
-            true
-        } else if names().any(leads) {
-            is_voter && leads(sender) && offered == group
-        } else if self.reaches_quorum(voters) {
-            // A change of the voters needs a quorum of the old ones, so one of these knows of it.
-            is_voter
-        } else {
+        if self.is_cut_off_for_long && self.is_cut_off() {
             // All voters may have been replaced, or an operator may have recovered the cluster.
-            true
+            return !self.is_sole_voter(voters)
+                || offered.generation > group.generation && self.is_or_was_member(sender);
         }
+        // A change of the voters needs a quorum of the old ones, so one of these knows of it.
+        let is_voter = voters.values().any(|voter| voter.name == *sender);
+        if voters.values().any(|voter| self.leads(&voter.name, group)) {
+            return is_voter && self.leads(sender, group) && offered == group;
+        }
+        is_voter
+    }
+
+    /// True if the voters that this node knows cannot tell it the latest snapshot.
+    #[must_use]
+    pub fn is_cut_off(&self) -> bool {
+        let Some((group, voters)) = self.latest_voters() else { return true };
+        if self.is_sole_voter(voters) {
+            // It always leads, and no other voter can tell it of a recovery.
+            return !self.reaches_member_of_own_generation();
+        }
+        !voters.values().any(|voter| self.leads(&voter.name, group)) && !self.reaches_quorum(voters)
     }
 
     fn latest_voters(&self) -> Option<(RaftGroup, &BTreeMap<RaftId, RaftNode>)> {
@@ -79,28 +85,35 @@ impl SnapshotTrust<'_> {
         latest.map(|(group, _, voters)| (group, voters))
     }
 
+    fn leads(&self, name: &MemberName, group: RaftGroup) -> bool {
+        self.reachable.get(name).is_some_and(|node| node.leads && node.group == Some(group))
+    }
+
+    fn is_sole_voter(&self, voters: &BTreeMap<RaftId, RaftNode>) -> bool {
+        voters.values().all(|voter| voter.name == self.local) && self.reaches_quorum(voters)
+    }
+
     /// Counts Raft ids and not names: a node that lost its disk is no longer the same voter.
     fn reaches_quorum(&self, voters: &BTreeMap<RaftId, RaftNode>) -> bool {
         let reachable = voters.iter().filter(|(id, voter)| {
-            let node = self.reachable.get(&voter.name);
-            node.map_or(self.is_starting, |node| node.raft_id == Some(**id))
+            self.reachable.get(&voter.name).is_some_and(|node| node.raft_id == Some(**id))
         });
         2 * reachable.count() > voters.len()
     }
 
-    /// A sole voter always leads, and no other voter can tell it of a recovery. It believes a
-    /// current or former member, once no other member is left in its own generation.
-    fn is_superseded(&self, sender: &MemberName) -> bool {
+    fn reaches_member_of_own_generation(&self) -> bool {
         let Some(known) = self.known else { return false };
-        let View { members, absent, .. } = &known.view;
-        let members = || members.iter().map(|member| &member.name);
         let is_later = |group: RaftGroup| group.generation > known.group.generation;
-        let remains = |name: &MemberName| {
-            let node = self.reachable.get(name);
-            node.map_or(self.is_starting, |node| !node.group.is_some_and(is_later))
+        let others = known.view.members.iter().filter(|member| member.name != self.local);
+        let mut reachable = others.filter_map(|member| self.reachable.get(&member.name));
+        reachable.any(|node| !node.group.is_some_and(is_later))
+    }
+
+    fn is_or_was_member(&self, name: &MemberName) -> bool {
+        let Some(View { members, absent, .. }) = self.known.map(|known| &known.view) else {
+            return false;
         };
-        members().chain(absent.iter().map(|absent| &absent.name)).any(|name| name == sender)
-            && !members().filter(|name| **name != self.local).any(remains)
+        members.iter().any(|it| it.name == *name) || absent.iter().any(|it| it.name == *name)
     }
 }
 
@@ -142,7 +155,7 @@ mod tests {
             known: Some(known),
             logged: None,
             reachable: nodes.chars().map(node).collect(),
-            is_starting: false,
+            is_cut_off_for_long: true,
         }
     }
 
@@ -170,6 +183,14 @@ mod tests {
     }
 
     #[test]
+    fn a_node_that_has_just_lost_its_voters_still_accepts_only_them() {
+        let known = snapshot("abcd", "abc");
+        let trust = SnapshotTrust { is_cut_off_for_long: false, ..reaching("adrx", &known) };
+        assert!(trust.is_cut_off());
+        assert_eq!(trust.senders(), ["bc"; 2]);
+    }
+
+    #[test]
     fn only_a_voter_of_the_same_group_counts_as_the_leader() {
         let known = snapshot("abcd", "abc");
         let mut trust = reaching("abcd", &known);
@@ -192,11 +213,12 @@ mod tests {
     #[test]
     fn a_restarted_voter_waits_for_the_voters_in_its_log() {
         let unused = snapshot("", "");
-        let mut trust = SnapshotTrust { known: None, is_starting: true, ..reaching("ax", &unused) };
+        let mut trust =
+            SnapshotTrust { known: None, is_cut_off_for_long: false, ..reaching("ax", &unused) };
         assert_eq!(trust.senders(), [ALL_PEERS; 2], "a new node knows no voters");
         trust.logged = Some(config("abc", 5));
         assert_eq!(trust.senders(), ["bc"; 2]);
-        trust.is_starting = false;
+        trust.is_cut_off_for_long = true;
         assert_eq!(trust.senders(), [ALL_PEERS; 2]);
     }
 
@@ -221,7 +243,7 @@ mod tests {
         assert_eq!(trust.senders(), [""; 2]);
         trust.node('b').group = Some(RECOVERED);
         assert_eq!(trust.senders(), ["", "bcr"]);
-        trust.is_starting = true;
+        trust.is_cut_off_for_long = false;
         assert_eq!(trust.senders(), [""; 2], "c may be about to connect");
     }
 }

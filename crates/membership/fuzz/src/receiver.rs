@@ -96,7 +96,7 @@ impl Receiver {
                     known: self.known.as_ref(),
                     logged: None,
                     reachable: BTreeMap::new(),
-                    is_starting: false,
+                    is_cut_off_for_long: true,
                 };
                 let _ = trust.accepts(&NAMES[1].into(), snapshot.group);
                 let is_later = self.known.as_ref().is_none_or(|k| k.version() < snapshot.version());

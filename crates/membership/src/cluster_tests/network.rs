@@ -65,7 +65,7 @@ impl Network {
                     known,
                     logged: voter.logged_voters(),
                     reachable: reachable.clone(),
-                    is_starting: false,
+                    is_cut_off_for_long: true,
                 };
                 if trust.accepts(sender, received.group) {
                     snapshots.insert(name.clone(), received.clone());

@@ -15,9 +15,12 @@ use crate::cluster::peers::member_name;
 /// Delay between two requests for a snapshot.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Time for the voters to connect with a new process. Before it is over, an attacker that connects
-/// first does not count as the only node that is left.
+/// Time for a new process to start its voter, which reads the voters from the Raft log.
 const START_GRACE: Duration = Duration::from_secs(5);
+
+/// A node that is cut off from its voters still trusts only them for this many ticks: 10 s, time to
+/// connect and to recover from an overload. Ticks do not pass while this process is paused.
+const CUT_OFF_TICKS_MAX: u32 = 100;
 
 #[derive(Default)]
 pub(super) struct KnownCluster {
@@ -25,6 +28,8 @@ pub(super) struct KnownCluster {
     /// When a newer snapshot was last requested from a peer.
     requested: Option<Instant>,
     is_founded: bool,
+    /// Consecutive ticks at which this node was cut off from its voters.
+    cut_off_ticks: u32,
 }
 
 impl KnownCluster {
@@ -93,9 +98,12 @@ impl MembershipTask {
         }
     }
 
-    /// While a peer has a newer snapshot, finds out whether the voters still answer. In a large
-    /// cluster, most of them send this node no heartbeats.
-    pub(super) fn probe_voters(&self) {
+    /// Measures how long this node is cut off from its voters. While a peer has a newer snapshot,
+    /// also probes them: in a large cluster, most of them send this node no heartbeats.
+    pub(super) fn watch_voters(&mut self) {
+        let is_cut_off = self.trust().is_none_or(|trust| trust.is_cut_off());
+        let ticks = &mut self.known.cut_off_ticks;
+        *ticks = if is_cut_off { ticks.saturating_add(1) } else { 0 };
         if let Some(known) = self.known.snapshot()
             && !self.peers.newer_snapshots(Some(known.version())).is_empty()
         {
@@ -134,9 +142,8 @@ impl MembershipTask {
     /// yet to read its voters from the Raft log.
     // Rule voters-decide (V14).
     fn trust(&self) -> Option<SnapshotTrust<'_>> {
-        let is_starting = self.started.elapsed() < START_GRACE;
         let voter = self.raft.voter();
-        if is_starting && voter.is_none() && self.raft.group().is_some() {
+        if self.started.elapsed() < START_GRACE && voter.is_none() && self.raft.group().is_some() {
             return None;
         }
         let node = |status: &NodeStatus, leads| ReachableNode {
@@ -154,7 +161,7 @@ impl MembershipTask {
             local,
             known: self.known.snapshot(),
             logged: voter.and_then(|voter| voter.logged_voters()),
-            is_starting,
+            is_cut_off_for_long: self.known.cut_off_ticks >= CUT_OFF_TICKS_MAX,
         })
     }
 

@@ -263,7 +263,7 @@ impl MembershipTask {
         let unreachable = self.driver.unreachable_members();
         self.suspected.update(self.known.view(), unreachable, Instant::now());
         self.disconnect_silent_peers();
-        self.probe_voters();
+        self.watch_voters();
         self.lead();
         self.peers.forget_silent(self.known.view());
     }
