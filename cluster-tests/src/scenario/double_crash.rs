@@ -1,6 +1,6 @@
 //! Two of five nodes crash at once, and some sessions lose both copies. All other sessions must
-//! work, every user must be able to log in and out, and lost sessions must be reported after a
-//! while.
+//! work, every user must be able to log out, and lost sessions must be reported after a while.
+//! Every user must be able to log in, unless the dead owners of that user cannot be replaced.
 
 use std::time::{Duration, Instant};
 
@@ -16,9 +16,6 @@ const NODES: usize = 5;
 
 /// Sessions before the crash. One in ten has both copies on two given nodes.
 const SESSIONS: usize = 200;
-
-/// Users who log in for the first time after the crash.
-const NEW_USERS: usize = 40;
 
 /// `cluster.return_within`: until then, sessions without a reachable copy are not reported lost.
 const RETURN_WITHIN: Duration = Duration::from_secs(15);
@@ -82,41 +79,48 @@ fn crash(cluster: &mut Cluster, killed_voters: usize, report: &mut ScenarioRepor
     cluster.kill_together(&victims)?;
     let (since, survivors) = (Instant::now(), cluster.running());
 
-    // Sends a request for each session to the next surviving node. `#` in the path is its number.
-    let send = |jars: &[CookieJar], path: &str| -> Vec<State> {
+    // Sends a request for each of these users to the next surviving node. `#` is the user's number.
+    let send = |users: &[usize], jars: &[CookieJar], path: &str| -> Vec<State> {
         let first = fastrand::usize(..survivors.len());
-        in_parallel(jars.len(), |number, client| {
-            client.jar = jars[number].clone();
-            let node = survivors[(number + first) % survivors.len()];
-            let path = path.replace('#', &number.to_string());
+        in_parallel(users.len(), |index, client| {
+            client.jar = jars[users[index]].clone();
+            let node = survivors[(index + first) % survivors.len()];
+            let path = path.replace('#', &users[index].to_string());
             State::of(client.get(addresses.of(node), &path).ok().as_ref())
         })
     };
+    let all: Vec<usize> = (0..SESSIONS).collect();
     let mut rounds = Vec::new();
     while since.elapsed() < RETURN_WITHIN / 2 {
-        rounds.push(send(&sessions, "/count"));
+        rounds.push(send(&all, &sessions, "/count"));
         run_for(PAUSE);
     }
     let unreachable = check_availability(&rounds, report);
+    let reachable: Vec<usize> =
+        all.iter().copied().filter(|it| !unreachable.contains(it)).collect();
     // A third of the users log in again, a third log out, and a third wait.
-    let third = |part: usize| -> Vec<CookieJar> {
-        sessions.iter().skip(part).step_by(3).cloned().collect()
+    let third = |users: &[usize], part| -> Vec<usize> {
+        users.iter().copied().filter(|user| user % 3 == part).collect()
     };
-    for (what, jars, path) in [
-        ("refused logins of users with a session", third(0), "/login?user=l#"),
-        ("refused logouts", third(1), "/logout"),
-        ("refused logins of new users", vec![CookieJar::default(); NEW_USERS], "/login?user=l#"),
+    // The sessions of a user share their owners, and only a majority of the voters replaces those.
+    let with_owner = if killed_voters == 1 { all.clone() } else { reachable.clone() };
+    let new_browsers = vec![CookieJar::default(); SESSIONS];
+    for (what, users, jars, path) in [
+        // `/login` keeps the attributes, so it needs the old session.
+        ("refused logins with a session", third(&reachable, 0), &sessions, "/login?user=d#"),
+        ("refused logouts", third(&all, 1), &sessions, "/logout"),
+        ("refused logins in a new browser", with_owner, &new_browsers, "/login?user=d#"),
     ] {
-        expect_none(report, what, send(&jars, path).iter().filter(|s| **s != State::Available));
+        let states = send(&users, jars, path);
+        expect_none(report, what, states.iter().filter(|state| **state != State::Available));
     }
-    let waiting = unreachable.into_iter().filter(|number| number % 3 == 2);
-    let waiting: Vec<CookieJar> = waiting.map(|number| sessions[number].clone()).collect();
-    let mut states = send(&waiting, "/count");
+    let waiting = third(&unreachable, 2);
+    let mut states = send(&waiting, &sessions, "/count");
     while states.iter().any(|state| *state != State::Lost)
         && since.elapsed() < RETURN_WITHIN + REPORTED_WITHIN
     {
         run_for(PAUSE);
-        states = send(&waiting, "/count");
+        states = send(&waiting, &sessions, "/count");
     }
     let seconds = since.elapsed().as_secs();
     report.note(format!("{} sessions were reported lost within {seconds} s", waiting.len()));
