@@ -179,6 +179,15 @@ impl Node {
         self.send(target, Lane::Live, message);
     }
 
+    /// When a commit stops waiting for acknowledgements. A forwarded one stops before its sender
+    /// gives up: a later answer would make an applied commit look like a failure.
+    // Rule ack-level (C1).
+    pub(crate) fn ack_deadline(&self, requester: Requester, now: Time) -> Time {
+        let deadline = now.plus(self.options.ack_timeout_ms);
+        let Requester::Peer(peer, request) = requester else { return deadline };
+        self.forwarded_commits.answer_by(peer, request).map_or(deadline, |by| by.min(deadline))
+    }
+
     fn finish_forward(&mut self, number: u64, outcome: CommitOutcome) {
         if let Some(outgoing) = self.forwarded_commits.remove(number) {
             self.answer(Requester::Local(outgoing.ticket), outcome);

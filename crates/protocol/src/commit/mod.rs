@@ -353,13 +353,7 @@ impl Node {
         level: Ack,
         now: Time,
     ) {
-        let mut deadline = now.plus(self.options.ack_timeout_ms);
-        // Rule ack-level (C1): a later answer would make an applied commit look like a failure.
-        if let Requester::Peer(peer, request) = requester
-            && let Some(answer_by) = self.forwarded_commits.answer_by(peer, request)
-        {
-            deadline = deadline.min(answer_by);
-        }
+        let deadline = self.ack_deadline(requester, now);
         let pending_commit = PendingCommit::new(requester, target, version, level, deadline);
         let quorum = quorum(&self.placement, &self.view, &self.options);
         if let Some((requester, outcome)) = self.pending_commits.add(key, pending_commit, quorum) {
