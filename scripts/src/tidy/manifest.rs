@@ -32,7 +32,7 @@ const EDGES: [(&str, &[&str]); 16] = [
 
 /// Folders of crates whose names were taken on crates.io, or are too general for it, and the names of
 /// their packages. The libraries are named as the folders.
-const PACKAGES: [(&str, &str); 8] = [
+const PACKAGES: [(&str, &str); 9] = [
     ("session", "replica-session"),
     ("protocol", "replica-protocol"),
     ("transport", "replica-transport"),
@@ -41,6 +41,7 @@ const PACKAGES: [(&str, &str); 8] = [
     ("sim", "replica-sim"),
     ("service", "replica-service"),
     ("node", "replica-node"),
+    ("test-support", "replica-test-support"),
 ];
 
 /// External crates that only one crate may use.
