@@ -15,8 +15,13 @@ pub(super) const VOTERS: usize = 5;
 
 /// Starts only the founders.
 pub(super) fn start_founders(run: &ScenarioRun<'_>) -> Result<Cluster> {
-    // A write that all owners have survives if all but one of them crash.
-    let variables = &[("REPLICA__REPLICATION__ACK", "all"), ("REPLICA__CLUSTER__VOTERS", "5")];
+    let variables = &[
+        // A write that all owners have survives if all but one of them crash.
+        ("REPLICA__REPLICATION__ACK", "all"),
+        ("REPLICA__CLUSTER__VOTERS", "5"),
+        // Until then, sessions whose owners have all crashed are unavailable and not lost.
+        ("REPLICA__CLUSTER__RETURN_WITHIN", "15s"),
+    ];
     let joining_later = NODES - FOUNDERS;
     let setup = Setup { variables, joining_later, ..Setup::default() };
     let mut cluster = run.prepare(FOUNDERS, setup)?;

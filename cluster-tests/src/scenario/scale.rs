@@ -77,6 +77,9 @@ fn crash_all_owners(
     let recovery = since.elapsed();
     cluster.wait_until_converged()?;
     report.recovery = report.recovery.max(recovery);
+    cluster.wait_until("no node waits for the dead owners", || {
+        !sessions.is_any_unavailable(cluster, &lost)
+    })?;
     sessions.check_with_lost(cluster, &lost, report);
     check_lost_slots(cluster, slots, report)?;
     report.note(format!(

@@ -67,6 +67,16 @@ impl UntouchedSessions {
         self.check_with_lost(cluster, &BTreeSet::new(), report);
     }
 
+    /// True if a node answers 503 for one of these sessions.
+    pub(super) fn is_any_unavailable(&self, cluster: &Cluster, numbers: &BTreeSet<usize>) -> bool {
+        numbers.iter().any(|number| {
+            cluster.running().into_iter().any(|node| {
+                let mut client = Client::with_jar(self.0[*number].clone());
+                client.get(cluster.http(node), "/get?k=k0").is_ok_and(|it| it.status == 503)
+            })
+        })
+    }
+
     /// Like [`check`](Self::check), but every node must say that the sessions `lost` are lost.
     pub(super) fn check_with_lost(
         &self,
