@@ -1,15 +1,12 @@
-//! Two releases in one cluster: this one and a simulated next one, which has an additional
-//! message and an additional field.
+//! Two releases in one cluster: the previous one and this one.
 
 use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
-use test_support::program::cargo;
 
 use super::{LoadTest, Role, ScenarioReport, ScenarioRun};
 use crate::cluster::{Cluster, Nodes as _, node_name};
 use crate::node_program::NodeProgram;
-use crate::process;
 
 const NODES: usize = 3;
 
@@ -23,32 +20,26 @@ enum Leader {
 /// Upgrades all nodes, downgrades them, and upgrades them again. Then an operator enables the next
 /// wire version, and the old release cannot return.
 pub(super) fn upgrade(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
-    run.status.step("building the next release");
-    let next = build_next_release()?;
-    let mut cluster = run.start(NODES)?;
+    let released = std::env::var_os("REPLICA_RELEASED").context("set REPLICA_RELEASED")?;
+    let released = NodeProgram::at(std::path::PathBuf::from(released));
+    let next = run.program;
+    let mut cluster =
+        ScenarioRun { name: run.name.clone(), program: &released, ..*run }.start(NODES)?;
     let old_version = cluster.counter(0, "protocol")?;
     run.under_load(&mut cluster, None, |test| {
-        replace_all(test, &next, Leader::First, old_version)?;
-        replace_all(test, run.program, Leader::Last, old_version)?;
-        replace_all(test, &next, Leader::Last, old_version)?;
+        replace_all(test, next, Leader::First, old_version)?;
+        replace_all(test, &released, Leader::Last, old_version)?;
+        replace_all(test, next, Leader::Last, old_version)?;
         test.step("enabling the next wire version");
         test.cluster.operate(0, &["upgrade"])?;
         let all = |cluster: &Cluster, counter: &str, min: u64| {
             (0..NODES).all(|node| cluster.counter(node, counter).is_ok_and(|value| value >= min))
         };
         test.wait_until("all nodes use it", |cluster| all(cluster, "protocol", old_version + 1))?;
-        test.wait_until("all nodes get its new message", |cluster| all(cluster, "trials", 1))?;
         test.wait_for_requests()?;
         check_decoding(test.cluster)?;
-        check_refusal(test, run.program, &next)
+        check_refusal(test, &released, next)
     })
-}
-
-fn build_next_release() -> Result<NodeProgram> {
-    const PROGRAM: &str = "replica-node-next";
-    let build = ["build", "--quiet", "-p", "replica-node", "--bin", PROGRAM, "--features", "next"];
-    process::run(cargo().args(build).args((!cfg!(debug_assertions)).then_some("--release")))?;
-    Ok(NodeProgram::at(std::env::current_exe()?.with_file_name(PROGRAM)))
 }
 
 /// Replaces the program of one node after another.
@@ -72,9 +63,6 @@ fn replace_all(
         for node in 0..NODES {
             let version = test.cluster.counter(node, "protocol")?;
             ensure!(version == old_version, "{} already uses {version}", node_name(node));
-            // The old release does not have this counter.
-            let trials = test.cluster.counter(node, "trials").unwrap_or(0);
-            ensure!(trials == 0, "{} already got the new message", node_name(node));
         }
         if replaced + 1 < NODES {
             let early = test.cluster.operate(node, &["upgrade"]);

@@ -3,8 +3,6 @@
 //! `golden.txt` records the bytes.
 
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
-#[cfg(feature = "next")]
-use protocol::wire::NEXT_VERSION;
 use protocol::wire::{WIRE_VERSION, WIRE_VERSION_MIN};
 use protocol::{MembershipCommand, MembershipState, codec, limits};
 use serde::de::DeserializeOwned;
@@ -85,15 +83,10 @@ pub(crate) enum RequestRejection {
 
 /// Encodes a message in this wire version:
 /// [`RaftTransport::wire_version_for`](crate::RaftTransport::wire_version_for) for a request, the
-/// version of the request for a response. The `next` feature appends a field to every message.
+/// version of the request for a response.
 // Rule version-overlap (W2).
 pub(crate) fn encode(version: u8, message: &impl Serialize) -> Vec<u8> {
     let mut bytes = vec![version];
-    #[cfg(feature = "next")]
-    if version >= NEXT_VERSION {
-        codec::encode(&(message, version), &mut bytes);
-        return bytes;
-    }
     codec::encode(message, &mut bytes);
     bytes
 }
@@ -104,17 +97,7 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, RequestReje
     if !(WIRE_VERSION_MIN..=WIRE_VERSION).contains(version) {
         return Err(RequestRejection::UnsupportedVersion);
     }
-    let undecodable = |_| RequestRejection::Undecodable;
-    #[cfg(feature = "next")]
-    if *version >= NEXT_VERSION {
-        let (message, inner_version): (T, u8) = codec::decode(body).map_err(undecodable)?;
-        return if inner_version == *version {
-            Ok(message)
-        } else {
-            Err(RequestRejection::Undecodable)
-        };
-    }
-    codec::decode(body).map_err(undecodable)
+    codec::decode(body).map_err(|_| RequestRejection::Undecodable)
 }
 
 /// Version for the response to these bytes: their own if supported.
@@ -159,14 +142,11 @@ mod tests {
 
     /// Tests rule version-overlap (W2): the previous version is still spoken and understood; a
     /// response uses the version of its request.
-    #[cfg(feature = "next")]
     #[test]
-    fn new_fields_are_encoded_only_in_the_new_version() {
+    fn requests_are_understood_in_both_versions() {
         for (_, request) in requests() {
             let encoded = |version| encode(version, &(HEADER, &request));
-            let (before, after) = (encoded(WIRE_VERSION_MIN), encoded(WIRE_VERSION));
-            assert_eq!(after.len(), before.len() + 1, "one extra field");
-            for bytes in [before, after] {
+            for bytes in [WIRE_VERSION_MIN, WIRE_VERSION].map(encoded) {
                 assert_eq!(round_trip(&bytes), Ok(bytes));
             }
         }

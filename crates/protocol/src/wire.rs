@@ -11,7 +11,7 @@ use crate::membership::Copies;
 use crate::message::Envelope;
 
 /// Latest wire version of this release. Any change to the golden bytes needs a new version.
-pub const WIRE_VERSION: u8 = if cfg!(feature = "next") { 5 } else { 4 };
+pub const WIRE_VERSION: u8 = 5;
 
 /// Oldest wire version of this release, so that it can run beside the previous release. Members use
 /// the older version until all of them support a later one and have agreed on it
@@ -26,12 +26,6 @@ const ENVELOPE: u8 = 1;
 const HEARTBEAT: u8 = 2;
 const HELLO: u8 = 3;
 const MEMBERSHIP_MESSAGE: u8 = 4;
-#[cfg(feature = "next")]
-const TRIAL: u8 = 5;
-
-/// The version with the changes that only the trial build of a next release has.
-#[cfg(feature = "next")]
-pub const NEXT_VERSION: u8 = WIRE_VERSION;
 
 /// Introduction that two processes exchange when they connect.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,9 +56,6 @@ pub enum Frame {
     Heartbeat(Heartbeat),
     /// A membership message, encoded by the crate `membership`.
     MembershipMessage(Vec<u8>),
-    /// A message that only the next release has, for upgrade tests.
-    #[cfg(feature = "next")]
-    Trial(u64),
 }
 
 /// Why a frame was refused.
@@ -114,14 +105,8 @@ impl Frame {
     pub fn encode(&self, version: u8) -> Vec<u8> {
         match self {
             Self::Envelope(envelope) => encode(version, ENVELOPE, envelope),
-            #[cfg(feature = "next")]
-            Self::Heartbeat(heartbeat) if version >= NEXT_VERSION => {
-                encode(version, HEARTBEAT, &(heartbeat, version))
-            }
             Self::Heartbeat(heartbeat) => encode(version, HEARTBEAT, heartbeat),
             Self::MembershipMessage(bytes) => encode(version, MEMBERSHIP_MESSAGE, bytes),
-            #[cfg(feature = "next")]
-            Self::Trial(number) => encode(version, TRIAL, number),
         }
     }
 
@@ -137,17 +122,8 @@ impl Frame {
         }
         match kind {
             ENVELOPE => Ok(Self::Envelope(decode(body)?)),
-            #[cfg(feature = "next")]
-            HEARTBEAT if version >= NEXT_VERSION => match decode::<(Heartbeat, u8)>(body)? {
-                (heartbeat, sender_version) if sender_version == version => {
-                    Ok(Self::Heartbeat(heartbeat))
-                }
-                _ => Err(WireError::Undecodable),
-            },
             HEARTBEAT => Ok(Self::Heartbeat(decode(body)?)),
             MEMBERSHIP_MESSAGE => Ok(Self::MembershipMessage(decode(body)?)),
-            #[cfg(feature = "next")]
-            TRIAL if version >= NEXT_VERSION => Ok(Self::Trial(decode(body)?)),
             kind => Err(WireError::Kind(kind)),
         }
     }

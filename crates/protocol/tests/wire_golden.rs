@@ -49,8 +49,6 @@ fn every_kind_of_message_is_recorded() {
         .filter_map(|(_, frame)| match frame {
             Frame::Envelope(envelope) => Some(kind(&envelope.message)),
             Frame::Heartbeat(_) | Frame::MembershipMessage(_) => None,
-            #[cfg(feature = "next")]
-            Frame::Trial(_) => None,
         })
         .collect();
     assert!(kinds.into_iter().eq(0..15));

@@ -7,7 +7,7 @@ use super::Finding;
 use super::manifest::{dependencies, parse_all};
 use super::tree::{File, Tree};
 
-const SWITCHES: [&str; 3] = ["mutants", "next", "hostile-testing"];
+const SWITCHES: [&str; 2] = ["mutants", "hostile-testing"];
 
 /// Packages that contain only tests.
 const TESTS: [&str; 2] = ["cluster-tests/Cargo.toml", "fuzz/Cargo.toml"];
@@ -76,7 +76,7 @@ mod tests {
         let dependency = "[dependencies]\nsim = { workspace = true, features = [\"mutants\"] }\n";
         assert_eq!(findings("crates/node/Cargo.toml", dependency), 1);
         assert_eq!(findings("cluster-tests/Cargo.toml", dependency), 0);
-        let default = "[features]\ndefault = [\"protocol/next\"]\n";
+        let default = "[features]\ndefault = [\"protocol/mutants\"]\n";
         assert_eq!(findings("crates/sim/Cargo.toml", default), 1);
         let shared = "[workspace.dependencies]\nsim = { path = \"a\", features = [\"mutants\"] }\n";
         assert_eq!(findings("Cargo.toml", shared), 1);

@@ -135,7 +135,9 @@ pub struct View {
     /// Removed processes that may return with their data, the earliest removal first; at most
     /// [`ABSENT_MAX`](crate::limits::ABSENT_MAX).
     pub absent: Vec<AbsentMember>,
-    /// Wire version that all members use. It never decreases.
+    /// Wire version that all members support. Check it before you create anything that only a newer
+    /// version can carry. In an agreed view it never decreases; in a fixed view it follows the
+    /// members, see [`note_version`](Self::note_version).
     pub protocol: u8,
 }
 
@@ -173,6 +175,15 @@ impl View {
                 .for_each(|member| member.incarnation = Some(incarnation));
         }
         is_new
+    }
+
+    /// Notes the latest wire version that the fixed member `name` is known to support.
+    // Rule version-overlap (W2).
+    pub fn note_version(&mut self, name: &MemberName, version: u8) {
+        if let Some(member) = self.members.iter_mut().find(|member| member.name == *name) {
+            member.version = version;
+        }
+        self.protocol = self.possible_protocol();
     }
 
     /// True if `incarnation` is the current process of a member.

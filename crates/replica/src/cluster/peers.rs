@@ -79,8 +79,7 @@ pub(crate) struct PeerDirectory {
     is_fixed: bool,
     cluster: Mutex<ClusterState>,
     names: ReadMostly<Names>,
-    /// The wire version of the cluster. With fixed members there is none: each connection uses the
-    /// latest version that both ends support.
+    /// A copy of [`View::protocol`] that needs no lock.
     protocol: AtomicU8,
 }
 
@@ -130,6 +129,10 @@ impl PeerDirectory {
     ) -> Self {
         let mut view = View::fixed(members.iter().map(member_name), copies);
         view.started(&member_name(own), incarnation);
+        // Until its handshake, a member may be a process of the previous release.
+        for other in members.iter().filter(|member| *member != own) {
+            view.note_version(&member_name(other), WIRE_VERSION_MIN);
+        }
         let view_hash = hash_of(cluster, members, "view");
         Self::new(own, hello(incarnation, copies, view_hash), view, true)
     }
@@ -146,9 +149,9 @@ impl PeerDirectory {
         let mut liveness = Liveness::new(hello.incarnation);
         let near = neighbours(&view, &member_name(own), NEIGHBOURS_PER_SIDE);
         liveness.handle_neighbours(near, Time(0));
+        let protocol = AtomicU8::new(if is_fixed { view.protocol } else { WIRE_VERSION_MIN });
         let (connections, replaced) = Default::default();
         let cluster = Mutex::new(ClusterState { view, liveness, connections, replaced });
-        let protocol = AtomicU8::new(if is_fixed { WIRE_VERSION } else { WIRE_VERSION_MIN });
         Self { hello, own: own.clone(), is_fixed, cluster, names: ReadMostly::default(), protocol }
     }
 
@@ -158,7 +161,7 @@ impl PeerDirectory {
         self.protocol.store(protocol, Ordering::Relaxed);
     }
 
-    /// The wire version of the cluster.
+    /// The wire version that every member is known to support.
     pub(crate) fn protocol(&self) -> u8 {
         self.protocol.load(Ordering::Relaxed)
     }
@@ -171,6 +174,11 @@ impl PeerDirectory {
 
     fn limited(&self, common: Option<&u8>) -> u8 {
         let common = common.copied().unwrap_or(WIRE_VERSION_MIN);
+        // Fixed members do not agree on a version: a peer may know more of them than this process,
+        // and already hold data that needs the newer one.
+        if self.is_fixed {
+            return common;
+        }
         common.min(self.protocol.load(Ordering::Relaxed)).max(WIRE_VERSION_MIN)
     }
 
@@ -453,6 +461,26 @@ mod tests {
         assert_eq!(versions(), (min + 1, Some(min + 1)));
         directory.note_version(&peer, None);
         assert_eq!(directory.version_for(&peer), WIRE_VERSION_MIN, "peer version unknown");
+    }
+
+    /// Tests rule version-overlap (W2).
+    #[test]
+    fn fixed_members_have_the_new_version_once_all_are_known_to_support_it() {
+        assert_eq!(fixed("a", 4096, &["a"]).protocol(), WIRE_VERSION, "a node alone");
+        let directory = fixed("a", 4096, &THREE);
+        assert_eq!(directory.protocol(), WIRE_VERSION_MIN);
+        directory.note_version(&name("b"), Some(WIRE_VERSION));
+        assert_eq!(directory.version_for(&name("b")), WIRE_VERSION);
+        let view = &mut directory.cluster().view;
+        for (member, version, protocol) in [
+            ("b", WIRE_VERSION, WIRE_VERSION_MIN),
+            ("c", WIRE_VERSION_MIN, WIRE_VERSION_MIN),
+            ("c", WIRE_VERSION, WIRE_VERSION),
+            ("b", WIRE_VERSION_MIN, WIRE_VERSION_MIN),
+        ] {
+            view.note_version(&member.into(), version);
+            assert_eq!(view.protocol, protocol, "{member} supports {version}");
+        }
     }
 
     #[test]

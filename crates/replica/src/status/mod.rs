@@ -91,9 +91,6 @@ pub struct Status {
     pub meters: MeterStatus,
     /// Network counters.
     pub network: NetworkStatus,
-    /// Received frames that only a trial build of the next release sends.
-    #[cfg(feature = "next")]
-    pub trials: u64,
 }
 
 /// A member of the view.
@@ -198,8 +195,6 @@ impl Replica {
             counters,
             meters: driver.meters.snapshot(),
             network: NetworkStatus::of(&driver.endpoint.counters()),
-            #[cfg(feature = "next")]
-            trials: driver.trials.value(),
         }
     }
 

@@ -27,6 +27,8 @@ impl Driver {
             let name = member_name(peer);
             let incarnation = if self.peers.is_fixed() {
                 if cluster.view.started(&name, announced) {
+                    cluster.view.note_version(&name, hello.version);
+                    self.peers.set_protocol(cluster.view.protocol);
                     let view = cluster.view.clone();
                     self.call_all(|node, now| node.handle_view(view.clone(), now));
                 }

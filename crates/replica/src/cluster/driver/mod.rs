@@ -71,9 +71,6 @@ pub(crate) struct Driver {
     session_events: OnceLock<broadcast::Sender<Report>>,
     /// True from when memory for sessions runs out until enough is free again.
     is_full: AtomicBool,
-    /// Frames received that only a trial build of the next release sends.
-    #[cfg(feature = "next")]
-    pub(crate) trials: crate::status::meters::Meter,
 }
 
 /// Events for the membership task.
@@ -116,8 +113,6 @@ impl Driver {
             refuses_wall_clock: AtomicBool::new(false),
             is_full: AtomicBool::new(false),
             session_events: OnceLock::new(),
-            #[cfg(feature = "next")]
-            trials: crate::status::meters::Meter::default(),
         };
         if driver.peers.is_fixed() {
             let (view, clock) = {
@@ -308,8 +303,6 @@ impl Driver {
                 let _ = self.peers.sender(peer);
                 self.queue_membership_message(peer, message);
             }
-            #[cfg(feature = "next")]
-            (Ok(Frame::Trial(_)), _) => self.trials.count(),
             (Ok(Frame::Heartbeat(_) | Frame::Envelope(_) | Frame::MembershipMessage(_)), _) => {
                 self.meters.frames_undecodable.count();
                 self.endpoint
@@ -347,15 +340,6 @@ impl Driver {
         !self.shards.read().is_empty()
     }
 
-    /// Sends a frame that only a trial build of the next release knows, to peers that understand
-    /// it.
-    #[cfg(feature = "next")]
-    fn send_trial(&self, peer: &NodeName) {
-        if self.peers.version_for(peer) == protocol::wire::WIRE_VERSION {
-            self.send(peer, transport::Lane::Control, &Frame::Trial(0));
-        }
-    }
-
     // --- internals ---
 
     /// Changes the cluster state and informs all shards, before the next change can start.
@@ -367,8 +351,6 @@ impl Driver {
                 LivenessEvent::Send(name, beat) => {
                     if let Ok(peer) = name.0.parse() {
                         self.send(&peer, transport::Lane::Control, &Frame::Heartbeat(beat));
-                        #[cfg(feature = "next")]
-                        self.send_trial(&peer);
                     }
                 }
                 LivenessEvent::Reachable(name, incarnation) => {
