@@ -3,8 +3,9 @@
 use super::Finding;
 use super::tree::Tree;
 
-/// Maximum number of lines without inline tests.
-const LINES_MAX: usize = 500;
+/// Maximum number of lines without inline tests. It is far above a usual file, so that nobody packs
+/// statements to stay below it.
+const LINES_MAX: usize = 800;
 
 pub(super) fn check(tree: &Tree) -> Vec<Finding> {
     let mut findings = Vec::new();
@@ -41,6 +42,6 @@ mod tests {
         let tests = format!("#[cfg(test)]\nmod tests {{\n{}}}\n", "fn b() {}\n".repeat(100));
         assert!(check(&planted(&[("a.rs", &format!("{code}{tests}"))])).is_empty());
         let findings = check(&planted(&[("a.rs", &format!("{code}fn c() {{}}\n{tests}"))]));
-        assert_eq!(findings[0].message, "501 lines without tests, at most 500");
+        assert_eq!(findings[0].message, "801 lines without tests, at most 800");
     }
 }
