@@ -17,8 +17,8 @@ pub type IdPrefix = [u8; SessionId::PREFIX_BYTES];
 /// The secret in the browser's cookie: 256 random bits. In the id of a signed-in user, the first 24
 /// depend on the user instead.
 ///
-/// Only the browser and the node that serves its request know it. It is never stored or logged
-/// (I-SECRET). `Debug` prints four hex digits of the *key*: enough to follow a session through a
+/// Only the browser and the node that serves its request know it. It is never stored or logged.
+/// `Debug` prints four hex digits of the *key*: enough to follow a session through a
 /// log, useless to a thief.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SessionId([u8; Self::BYTES]);

@@ -64,7 +64,7 @@ impl fmt::Debug for AttributeName {
     }
 }
 
-/// The user that a session is signed in as. `Debug` hides it (I-SECRET).
+/// The user that a session is signed in as. `Debug` hides it.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "SmolStr", into = "SmolStr")]
 pub struct UserName(SmolStr);

@@ -41,8 +41,7 @@ pub enum EndReason {
     Evicted,
     /// Idle too long.
     Expired,
-    /// Two different sessions have one key, which random ids rule out; or, after an accepted loss,
-    /// no node is left that may write to it (rule V9).
+    /// Two different sessions have one key, which random ids rule out.
     Conflict,
 }
 

@@ -8,7 +8,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// The encoded value of a register or one element of a set.
 ///
-/// A clone shares the bytes. `Debug` prints the length only (I-SECRET).
+/// A clone shares the bytes. `Debug` prints the length only.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct EncodedValue(Arc<[u8]>);
 
