@@ -3,6 +3,7 @@
 
 mod fence;
 mod layout;
+mod links;
 mod manifest;
 mod markers;
 mod message_hash;
@@ -49,7 +50,7 @@ impl Display for Finding {
 
 type Check = fn(&Tree) -> Vec<Finding>;
 
-const CHECKS: [(&str, Check); 10] = [
+const CHECKS: [(&str, Check); 11] = [
     ("crate edges", manifest::check),
     ("determinism fence", fence::check),
     ("fenced words", vocabulary::check),
@@ -57,6 +58,7 @@ const CHECKS: [(&str, Check); 10] = [
     ("rule citations", rules::check),
     ("hash of message.rs", message_hash::check),
     ("named tests", named_tests::check),
+    ("links", links::check),
     ("paths", paths::check),
     ("markers", markers::check),
     ("test switches", switches::check),

@@ -1,5 +1,5 @@
-//! Web sessions that are replicated to every node of a service. Embed this crate, and any node can
-//! answer any request.
+//! Web sessions that the nodes of a service share. Embed this crate, and any node can answer any
+//! request.
 //!
 //! - [`Replica`] is your node. [`Replica::start`] joins the cluster that a [`Config`] describes.
 //! - A [`Session`] holds [registers](Register), [counters](Counter) and [sets](Set). A request
@@ -56,3 +56,8 @@ pub use status::{MemberStatus, PeerStatus, Status};
 pub use web::{
     AuthUser, Csrf, FailedRequest, LoginSession, SessionLayer, SessionService, long_poll,
 };
+
+/// Compiles the code of the guide, and runs its tests.
+#[cfg(all(doctest, feature = "testing"))]
+#[doc = include_str!("../../../docs/guide.md")]
+struct Guide;

@@ -6,7 +6,7 @@ use super::Finding;
 use super::tree::Tree;
 
 /// Documents that name tests.
-const DOCUMENTS: [&str; 2] = ["docs/promises.md", "docs/security.md"];
+const DOCUMENTS: [&str; 2] = ["docs/faults.md", "docs/security.md"];
 
 /// A name in backticks with at least this many underscores counts as the name of a test. Shorter
 /// ones may be configuration keys.

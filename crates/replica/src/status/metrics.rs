@@ -1,5 +1,5 @@
 //! The metrics of a node in the text format of Prometheus. One table defines them, and is also
-//! their documentation in `docs/operations.md`.
+//! their documentation in `docs/monitoring.md`.
 
 use std::fmt;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -237,7 +237,7 @@ fn each_peer(status: &Status, read: fn(&PeerStatus) -> Option<f64>) -> Vec<(&str
 
 impl Replica {
     /// The metrics of this node in the text format of Prometheus (version 0.0.4).
-    /// `docs/operations.md` explains them. They contain names of nodes, and nothing about single
+    /// `docs/monitoring.md` explains them. They contain names of nodes, and nothing about single
     /// sessions or users.
     #[must_use]
     pub fn metrics(&self) -> String {
@@ -289,7 +289,7 @@ mod tests {
 
     use super::*;
 
-    const OPERATIONS: &str = include_str!("../../../../docs/operations.md");
+    const MONITORING: &str = include_str!("../../../../docs/monitoring.md");
 
     fn documentation() -> String {
         let mut table = String::from("| metric | type | meaning |\n|---|---|---|\n");
@@ -305,8 +305,8 @@ mod tests {
     fn the_documented_table_matches_the_code() {
         let table = documentation();
         assert!(
-            OPERATIONS.contains(&format!("\n\n{table}\n")),
-            "paste this table into the section \"Metrics\" of docs/operations.md:\n\n{table}"
+            MONITORING.contains(&format!("\n\n{table}\n")),
+            "paste this table into the section \"Metrics\" of docs/monitoring.md:\n\n{table}"
         );
     }
 
@@ -316,7 +316,7 @@ mod tests {
         let mut names: BTreeSet<String> = METRICS.iter().map(|metric| metric.name.into()).collect();
         names.insert("replica_commit_seconds_bucket".to_owned());
         let is_part = |character: char| character.is_ascii_alphanumeric() || character == '_';
-        let words = OPERATIONS.split(|character| !is_part(character));
+        let words = MONITORING.split(|character| !is_part(character));
         let used: Vec<&str> = words.filter(|word| word.starts_with("replica_")).collect();
         assert!(used.len() > METRICS.len(), "the table and the alerts");
         for name in used {

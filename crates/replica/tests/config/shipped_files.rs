@@ -77,3 +77,29 @@ fn the_two_ways_to_replicate_differ_in_one_line() {
         assert_eq!(read(&primary).unwrap().replication().copies, copies);
     }
 }
+
+/// The documents explain no key themselves, but they name keys.
+#[test]
+fn documents_name_only_keys_that_exist() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let keys = Config::keys();
+    let is_section = |name: &str| keys.iter().any(|key| key.starts_with(&format!("{name}.")));
+    let is_file =
+        |name: &str| [".toml", ".pem", ".key", ".rs"].iter().any(|end| name.ends_with(end));
+    let pages = fs::read_dir(root.join("docs")).unwrap().map(|entry| entry.unwrap().path());
+    let pages = pages.filter(|path| path.extension().is_some_and(|end| end == "md"));
+    let mut named = 0;
+    for page in pages.chain([root.join("README.md")]) {
+        let text = fs::read_to_string(&page).unwrap();
+        for code in text.lines().flat_map(|line| line.split('`').skip(1).step_by(2)) {
+            let name = code.split([' ', ':']).next().unwrap();
+            let has_section = name.split_once('.').is_some_and(|(first, _)| is_section(first));
+            if has_section && !is_file(name) && !name.contains('(') {
+                let exists = keys.iter().any(|key| key == name) || is_section(name);
+                assert!(exists, "{} names `{name}`, which is not a key", page.display());
+                named += 1;
+            }
+        }
+    }
+    assert!(named > 0);
+}
