@@ -1,22 +1,22 @@
-//! The command line and its dispatch.
+//! The commands and their arguments.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::process::ExitCode;
+use std::str::FromStr;
 use std::sync::LazyLock;
 
-use clap::{Args, CommandFactory as _, Parser, Subcommand, ValueEnum};
+use clap::{Args, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
 use transport::{ClusterName, NodeName};
-
-use crate::cert::{self, MemberAddress};
-use crate::{Result, demo, operate, run};
 
 /// Default validity of certificates in days: of a CA, and of issued certificates.
 const AUTHORITY_DAYS: u16 = 3650;
 const CERTIFICATE_DAYS: u16 = 365;
 
-const PROGRAM: &str = "replica-node";
+/// Maximum number of nodes that fit into the picture.
+const DEMO_NODES_MAX: u8 = 9;
+
+pub(crate) const PROGRAM: &str = "replica-node";
 
 static VERSION: LazyLock<String> =
     LazyLock::new(|| format!("{} (wire {})", env!("CARGO_PKG_VERSION"), replica::WIRE_VERSION));
@@ -26,13 +26,15 @@ static VERSION: LazyLock<String> =
 #[command(name = PROGRAM, version = VERSION.as_str(), about, propagate_version = true)]
 pub(crate) struct Cli {
     #[command(subcommand)]
-    command: Command,
+    pub(crate) command: Command,
 }
 
 #[derive(Debug, Subcommand)]
-enum Command {
+pub(crate) enum Command {
     /// Start a cluster on this machine, with a page to try it in a browser
     Demo(DemoArgs),
+    /// Print a new secret for a cluster, the value of REPLICA__CLUSTER__SECRET
+    Secret,
     /// Run one node
     Run(RunArgs),
     /// Check a configuration and all files it names
@@ -61,15 +63,19 @@ enum Command {
     },
 }
 
-/// The node to connect to, and the operator's certificate.
+/// The node to connect to, and the operator's secret or certificate.
 #[derive(Debug, Args)]
 pub(crate) struct OperateArgs {
     /// Address of the node (QUIC, UDP)
     #[arg(long, global = true, value_name = "HOST:PORT", default_value = "127.0.0.1:7001")]
     pub(crate) node: String,
-    /// Folder that `cert operator` wrote
-    #[arg(long = "as", global = true, value_name = "DIR", default_value = "operator")]
-    pub(crate) certificate: PathBuf,
+    /// Folder that `cert operator` wrote. Default: the secret in REPLICA__CLUSTER__SECRET or
+    /// REPLICA__CLUSTER__SECRET_FILE, else the folder "operator"
+    #[arg(long = "as", global = true, value_name = "DIR")]
+    pub(crate) certificate: Option<PathBuf>,
+    /// Configuration file with the secret of the cluster
+    #[arg(long, global = true, value_name = "FILE", conflicts_with = "certificate")]
+    pub(crate) config: Option<PathBuf>,
     /// Cluster name, to check that the certificate belongs to it
     #[arg(long, global = true, value_name = "NAME")]
     pub(crate) cluster: Option<ClusterName>,
@@ -126,7 +132,7 @@ pub(crate) struct ModeArgs {
 pub(crate) struct DemoArgs {
     /// Number of nodes
     #[arg(long, value_name = "N", default_value_t = 3,
-          value_parser = clap::value_parser!(u8).range(1..=i64::from(demo::NODES_MAX)))]
+          value_parser = clap::value_parser!(u8).range(1..=i64::from(DEMO_NODES_MAX)))]
     pub(crate) nodes: u8,
     /// "all-to-all": every node keeps every session; "primary-backup": two nodes keep each one
     #[arg(long = "mode", value_name = "MODE", default_value = "all-to-all")]
@@ -162,9 +168,10 @@ pub(crate) enum LogFormat {
 /// A configuration file.
 #[derive(Debug, Args)]
 pub(crate) struct ConfigArgs {
-    /// Configuration file; variables such as REPLICA__APP__HTTP override it
-    #[arg(long = "config", value_name = "FILE", default_value = "node.toml")]
-    pub(crate) path: PathBuf,
+    /// Configuration file; variables such as REPLICA__APP__HTTP override it. Default: node.toml if
+    /// it exists, else only the variables
+    #[arg(long = "config", value_name = "FILE")]
+    pub(crate) path: Option<PathBuf>,
 }
 
 /// The node that `health` checks.
@@ -173,13 +180,14 @@ pub(crate) struct HealthArgs {
     /// HTTP address of the node
     #[arg(long, value_name = "ADDR", conflicts_with = "config")]
     pub(crate) http: Option<SocketAddr>,
-    /// Configuration file of the node, instead of its address
-    #[arg(long, value_name = "FILE", default_value = "node.toml")]
-    pub(crate) config: PathBuf,
+    /// Configuration file of the node, instead of its address. Default: node.toml if it exists,
+    /// else only the variables
+    #[arg(long, value_name = "FILE")]
+    pub(crate) config: Option<PathBuf>,
 }
 
 #[derive(Debug, Subcommand)]
-enum CertCommand {
+pub(crate) enum CertCommand {
     /// Create the CA and the token keys of a new cluster
     Ca(AuthorityArgs),
     /// Create a folder with all files that a node needs, or one for each node
@@ -240,10 +248,12 @@ pub(crate) struct NodeArgs {
     /// node, and use the same list for all. Nodes that join later need only some of the addresses
     #[arg(long = "member", value_name = "NAME=HOST:PORT")]
     pub(crate) members: Vec<MemberAddress>,
-    /// Fix the members to those given: there is no membership log and no data on disk, and every
-    /// node keeps every session
+    /// Fix the members to those given: no node can join later, and every node keeps every session
     #[arg(long)]
     pub(crate) fixed: bool,
+    /// "all-to-all": every node keeps every session; "primary-backup": two nodes keep each one
+    #[arg(long, value_name = "MODE", default_value = "all-to-all")]
+    pub(crate) mode: String,
     /// HTTP address of `replica-node run`. Default: 127.0.0.1:8080, and the following ports for
     /// other members on the same host
     #[arg(long, value_name = "ADDR", requires = "name")]
@@ -285,41 +295,20 @@ pub(crate) struct RevokeArgs {
     pub(crate) ca: PathBuf,
 }
 
-impl Cli {
-    pub(crate) fn run(self) -> Result<ExitCode> {
-        match self.command {
-            Command::Demo(args) => demo::demo(&args),
-            Command::Run(args) => run::run(&args),
-            Command::Check(args) => run::check(&args.path),
-            Command::Health(args) => run::health(&args),
-            Command::Status(args) => operate::status(&args),
-            Command::Members(args) => operate::members(&args.operate, args.command.as_ref()),
-            Command::Mode(args) => operate::set_mode(&args),
-            Command::Drain(args) => operate::drain(&args),
-            Command::Upgrade(args) => operate::upgrade(&args),
-            Command::Cert(command) => {
-                crate::print_line(command.run()?.trim_end());
-                Ok(ExitCode::SUCCESS)
-            }
-            Command::Completions { shell } => {
-                let mut script = Vec::new();
-                clap_complete::generate(shell, &mut Self::command(), PROGRAM, &mut script);
-                crate::print_line(String::from_utf8_lossy(&script).trim_end());
-                Ok(ExitCode::SUCCESS)
-            }
-        }
-    }
+/// `--member NAME=HOST:PORT`. The address is checked as part of the configuration.
+#[derive(Debug, Clone)]
+pub(crate) struct MemberAddress {
+    pub(crate) name: NodeName,
+    pub(crate) address: String,
 }
 
-impl CertCommand {
-    /// Returns the message for the user.
-    fn run(&self) -> Result<String> {
-        match self {
-            Self::Ca(args) => cert::authority(args),
-            Self::Node(args) => cert::node(args),
-            Self::Operator(args) => cert::operator(args),
-            Self::Renew(args) => cert::renew(args),
-            Self::Revoke(args) => cert::revoke(args),
-        }
+impl FromStr for MemberAddress {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let (name, address) =
+            text.split_once('=').ok_or("expected NAME=HOST:PORT, such as n1=10.0.0.1:7001")?;
+        let name = name.parse().map_err(|error| format!("{error}"))?;
+        Ok(Self { name, address: address.to_owned() })
     }
 }

@@ -2,7 +2,8 @@
 //! commands. It is a library so that tests can start it from their own program.
 //!
 //! ```text
-//! cli       command line
+//! cli       commands and their arguments
+//! dispatch  runs a command
 //! cert      certificates, token keys and configuration files
 //! run       starts and drains a node; its HTTP routes are in the crate `service`
 //! demo      a local cluster: processes, a web page, a load balancer
@@ -14,6 +15,7 @@ mod cert;
 mod cli;
 mod client;
 mod demo;
+mod dispatch;
 mod operate;
 mod run;
 
@@ -30,7 +32,7 @@ type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 /// per line, with exit status 1. Invalid arguments cause status 2.
 #[must_use]
 pub fn main() -> ExitCode {
-    cli::Cli::parse().run().unwrap_or_else(|failure| {
+    dispatch::dispatch(cli::Cli::parse().command).unwrap_or_else(|failure| {
         for line in failure.to_string().lines() {
             eprintln!("error: {line}");
         }

@@ -1,11 +1,12 @@
 //! Operator commands: `status`, `members`, `mode`, `drain`, `upgrade`. They connect to the QUIC
-//! port of a node with a certificate from `cert operator`.
+//! port of a node with the secret of the cluster, or a certificate from `cert operator`.
 
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use replica::config::copies;
+use replica::Config;
+use replica::config::{copies, operator_from_env};
 use replica::operate::{Request, read_answer};
 use serde_json::Value;
 use tokio::runtime::Builder;
@@ -19,7 +20,7 @@ use crate::{Result, print_line, runtime};
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 async fn connect(args: &OperateArgs, address: &str) -> Result<Operator> {
-    let identity = identity(&args.certificate, args.cluster.as_ref())?;
+    let identity = identity(args)?;
     Ok(Operator::connect(&identity, address, &Limits::default()).await?)
 }
 
@@ -52,12 +53,32 @@ fn voters_to_try(status: &Value) -> Vec<String> {
     voters.map(|voter| text(&voter["address"])).collect()
 }
 
+fn identity(args: &OperateArgs) -> Result<OperatorIdentity> {
+    let from_secret = match (&args.certificate, &args.config) {
+        (Some(_), _) => None,
+        (None, Some(file)) => Config::load(file)?.operator_identity()?,
+        (None, None) => operator_from_env()?,
+    };
+    let Some(identity) = from_secret else {
+        let folder = args.certificate.as_deref().unwrap_or_else(|| Path::new("operator"));
+        return load_identity(folder, args.cluster.as_ref());
+    };
+    match &args.cluster {
+        Some(asked) if asked != identity.cluster() => Err(format!(
+            "--cluster {asked}: the secret is used for the cluster {}; set REPLICA__CLUSTER__NAME",
+            identity.cluster()
+        )
+        .into()),
+        Some(_) | None => Ok(identity),
+    }
+}
+
 /// Loads the operator's files in the folder: `NAME.pem` and its key, next to the CA certificate.
-fn identity(folder: &Path, cluster: Option<&ClusterName>) -> Result<OperatorIdentity> {
+fn load_identity(folder: &Path, cluster: Option<&ClusterName>) -> Result<OperatorIdentity> {
     let missing = || {
         format!(
             "--as {0}: there is no operator certificate; create one: replica-node cert operator \
-             NAME --ca DIR --out {0}",
+             NAME --ca DIR --out {0}; for a cluster with a secret, set REPLICA__CLUSTER__SECRET",
             folder.display()
         )
     };
@@ -153,8 +174,13 @@ pub(crate) fn set_mode(args: &ModeArgs) -> Result<ExitCode> {
                 break status;
             }
             if began.elapsed() > Duration::from_secs(args.wait) {
-                print_line("accepted; sessions are still moving (see `replica-node status`)");
-                return Ok(ExitCode::SUCCESS);
+                return Err(format!(
+                    "the change was accepted, but has not finished after {} s; follow it with \
+                     `replica-node status` (health now: {})",
+                    args.wait,
+                    text(&status["health"])
+                )
+                .into());
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         };

@@ -1,6 +1,5 @@
 //! The handle of a running node: start, open sessions, read the health, stop.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
@@ -69,13 +68,19 @@ impl Replica {
     ///
     /// # Panics
     /// Outside of a tokio runtime with time and I/O enabled.
-    #[expect(clippy::unused_async, reason = "later releases may need to await")]
     pub async fn start(config: Config) -> Result<Self, StartError> {
         let secrets = Secrets::load(&config)?;
-        Self::start_with(config, secrets)
+        let host = config.find_own_host().await;
+        Self::start_at(host.as_deref(), config, secrets)
     }
 
+    #[cfg(feature = "local")]
     pub(crate) fn start_with(config: Config, secrets: Secrets) -> Result<Self, StartError> {
+        Self::start_at(None, config, secrets)
+    }
+
+    /// `host` is advertised instead of the address of the socket.
+    fn start_at(host: Option<&str>, config: Config, secrets: Secrets) -> Result<Self, StartError> {
         let cluster = config.cluster();
         let Secrets { identity, revocation, key_file, keys } = secrets;
         let store = config.open_store(identity.name())?;
@@ -98,7 +103,7 @@ impl Replica {
         let every = config.node().reload_interval;
         let mut tasks = tasks::start(&driver, events, keys.clone(), key_file, every, &fatal);
         let membership = received.map(|received| {
-            let local = local_node(&config, &name, &driver, start);
+            let local = local_node(&config, host, &name, &driver, start);
             let (membership, task) =
                 MembershipHandle::new(&driver, local, config.cluster(), store, &fatal, received);
             tasks.spawn(fatal.on_panic(task));
@@ -399,12 +404,20 @@ fn peers(config: &Config, name: &NodeName, clock: &Clock) -> Result<PeerDirector
 }
 
 /// This process as it introduces itself to the cluster.
-fn local_node(config: &Config, name: &NodeName, driver: &Driver, start: u64) -> LocalNode {
+fn local_node(
+    config: &Config,
+    host: Option<&str>,
+    name: &NodeName,
+    driver: &Driver,
+    start: u64,
+) -> LocalNode {
     let node = config.node();
-    let bound = || SocketAddr::new(node.listen.ip(), driver.endpoint.local_addr().port());
+    let bound = driver.endpoint.local_addr();
+    let found =
+        || host.map_or_else(|| bound.to_string(), |host| format!("{host}:{}", bound.port()));
     LocalNode {
         name: name.clone(),
-        address: node.advertise.as_ref().map_or_else(|| bound().to_string(), ToString::to_string),
+        address: node.advertise.as_ref().map_or_else(found, ToString::to_string),
         zone: node.zone.as_deref().unwrap_or_default().into(),
         start,
         replication: config.replication().clone(),

@@ -1,4 +1,5 @@
-//! The keys and certificates of a node: from files, or generated for nodes in this process.
+//! The keys and certificates of a node: from the cluster's secret, from files, or generated for nodes
+//! in this process.
 
 use session::TokenKeys;
 #[cfg(feature = "local")]
@@ -22,11 +23,11 @@ pub(crate) struct Secrets {
 }
 
 impl Secrets {
-    /// Reads the files that the configuration names.
+    /// Derives them from the secret, or reads the files that the configuration names.
     pub(crate) fn load(config: &Config) -> Result<Self, StartError> {
         let (identity, revocation) = (config.identity()?, config.revocation());
         let (key_file, keys) = config.open_token_keys()?;
-        Ok(Self { identity, revocation, key_file: Some(key_file), keys })
+        Ok(Self { identity, revocation, key_file, keys })
     }
 
     /// Generates the secrets of all `cluster.members`. They exist only in this process, so no other

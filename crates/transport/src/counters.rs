@@ -91,7 +91,10 @@ impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::NoCertificate => "it presented no certificate",
-            Self::OtherAuthority => "its certificate was issued by another authority",
+            Self::OtherAuthority => {
+                "it has another cluster.secret or cluster.name, or its certificate was issued by \
+                 another authority"
+            }
             Self::OutsideValidity => "its certificate has expired or is not valid yet",
             Self::OtherCluster => "its certificate is for another cluster",
             Self::NotANode => "its certificate is not a node's",

@@ -60,6 +60,8 @@ pub use name::{ClusterName, NAME_BYTES_MAX, NameError, NodeName};
 pub use operators::client::{Operator, OperatorError};
 pub use operators::exchange::RequestRejection;
 pub use operators::{OperatorRequest, Operators};
+#[cfg(feature = "issue")]
+pub use tls::cluster_secret::{ClusterSecret, SecretAuthority};
 pub use tls::credentials::exposed_permissions;
 pub use tls::identity::{
     Holder, Identity, IdentityError, OperatorIdentity, PEM_BYTES_MAX, TlsFile, TlsPaths,

@@ -7,14 +7,13 @@ mod replace;
 
 use std::io;
 use std::path::Path;
-use std::str::FromStr;
 
 use transport::issue::FileAccess::{Public, Secret};
 use transport::issue::{Ca, Validity};
 use transport::{ClusterName, NodeName};
 
 use crate::Result;
-use crate::cli::{AuthorityArgs, IssueArgs, NodeArgs, OperatorArgs};
+use crate::cli::{AuthorityArgs, IssueArgs, MemberAddress, NodeArgs, OperatorArgs};
 use files::write_all;
 use node_config::NodeConfig;
 pub(crate) use replace::{renew, revoke};
@@ -27,24 +26,6 @@ const NODE_KEY: &str = "node.key";
 
 /// Name of the configuration file that `cert node` writes.
 pub(crate) const NODE_CONFIG: &str = "node.toml";
-
-/// `--member NAME=HOST:PORT`. The address is checked as part of the configuration.
-#[derive(Debug, Clone)]
-pub(crate) struct MemberAddress {
-    pub(crate) name: NodeName,
-    pub(crate) address: String,
-}
-
-impl FromStr for MemberAddress {
-    type Err = String;
-
-    fn from_str(text: &str) -> std::result::Result<Self, String> {
-        let (name, address) =
-            text.split_once('=').ok_or("expected NAME=HOST:PORT, such as n1=10.0.0.1:7001")?;
-        let name = name.parse().map_err(|error| format!("{error}"))?;
-        Ok(Self { name, address: address.to_owned() })
-    }
-}
 
 /// `cert ca`
 pub(crate) fn authority(args: &AuthorityArgs) -> Result<String> {
@@ -86,10 +67,12 @@ pub(crate) fn node(args: &NodeArgs) -> Result<String> {
 
 /// Writes the folder of one node. Returns the list of files, and the command that runs the node.
 fn node_folder(ca: &Ca, name: &NodeName, args: &NodeArgs, out: &Path) -> Result<(String, String)> {
+    replica::config::copies(&args.mode, 1)
+        .map_err(|error| format!("--mode {}: {error}", args.mode))?;
     let config = NodeConfig::new(ca.cluster(), name, args)?;
     let text = config.to_string();
     // Report wrong names and addresses now, not when the node starts.
-    replica::Config::from_toml(&text, out)?;
+    replica::Config::from_toml(&text, out)?.check_start(name)?;
     let token_keys = read(&args.issue.ca.join(TOKEN_KEYS))?;
     let issued = ca.node(name, Validity::days(args.issue.days))?;
     let files = [

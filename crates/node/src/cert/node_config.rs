@@ -6,9 +6,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use transport::{ClusterName, NodeName};
 
-use super::{CA_CERT, MemberAddress, NODE_CERT, NODE_KEY, TOKEN_KEYS};
+use super::{CA_CERT, NODE_CERT, NODE_KEY, TOKEN_KEYS};
 use crate::Result;
-use crate::cli::NodeArgs;
+use crate::cli::{MemberAddress, NodeArgs};
 use crate::run::HTTP_PORT;
 
 /// Default QUIC port for the other nodes (UDP).
@@ -21,6 +21,7 @@ pub(super) struct NodeConfig {
     listen: SocketAddr,
     members: BTreeMap<NodeName, String>,
     is_fixed: bool,
+    mode: String,
     http: SocketAddr,
 }
 
@@ -60,6 +61,7 @@ impl NodeConfig {
             listen,
             members,
             is_fixed: args.fixed,
+            mode: args.mode.clone(),
             http,
         })
     }
@@ -100,7 +102,7 @@ fn listen_for(own: &str) -> SocketAddr {
 
 impl fmt::Display for NodeConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { cluster, name, listen, http, .. } = self;
+        let Self { cluster, name, listen, .. } = self;
         writeln!(
             f,
             "# Node {name} of the cluster {cluster}. Missing keys have their defaults;\n\
@@ -113,7 +115,7 @@ impl fmt::Display for NodeConfig {
                 f,
                 "# Address of this node for the other nodes (UDP).\n\
                  advertise = {}\n\
-                 # Membership data, on a disk that survives restarts.\n\
+                 # Keeps the list of revoked certificates across restarts.\n\
                  data_dir = \"data\"",
                 quoted(own),
             )?;
@@ -146,6 +148,22 @@ impl fmt::Display for NodeConfig {
                 seeds.len(),
             )?;
         }
+        self.write_settings(f)
+    }
+}
+
+impl NodeConfig {
+    /// Writes the sections after `[cluster]`.
+    fn write_settings(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mode = quoted(&self.mode);
+        let http = self.http;
+        // A node on another machine may well serve HTTP on loopback, behind a proxy with TLS.
+        let cookie = if self.listen.ip().is_loopback() && http.ip().is_loopback() {
+            "# Safari drops Secure cookies on http://localhost. Remove this line behind TLS.\n\
+             cookie.secure = false\n"
+        } else {
+            ""
+        };
         let ack = if self.is_fixed && self.is_alone() {
             "# \"local\" is for a single node; use \"one\" for two nodes or more.\nack = \"local\""
         } else {
@@ -154,8 +172,10 @@ impl fmt::Display for NodeConfig {
         };
         writeln!(
             f,
-            "\n[replication]\n{ack}\n\n\
-             [session]\ntoken_keys = \"{TOKEN_KEYS}\"\n\n\
+            "\n[replication]\n\
+             # \"all-to-all\": every node keeps every session. \"primary-backup\": two nodes do.\n\
+             mode = {mode}\n{ack}\n\n\
+             [session]\ntoken_keys = \"{TOKEN_KEYS}\"\n{cookie}\n\
              [tls]\nca = \"{CA_CERT}\"\ncert = \"{NODE_CERT}\"\nkey = \"{NODE_KEY}\"\n\n\
              # Settings of the application; replica-node serves HTTP at this address.\n\
              [app]\nhttp = \"{http}\""

@@ -34,9 +34,6 @@ use crate::{Result, print_line, runtime};
 use fleet::Fleet;
 use setup::Setup;
 
-/// Maximum number of nodes that fit into the picture.
-pub(crate) const NODES_MAX: u8 = 9;
-
 /// Default port of the page, if it is free.
 const PAGE_PORT: u16 = 8080;
 

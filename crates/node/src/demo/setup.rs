@@ -6,14 +6,13 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::path::PathBuf;
 
-use replica::Config;
 use tempfile::TempDir;
 use transport::NodeName;
 
 use super::no_free_port;
 use crate::Result;
-use crate::cert::{self, MemberAddress};
-use crate::cli::{AuthorityArgs, DemoArgs, IssueArgs, NodeArgs};
+use crate::cert;
+use crate::cli::{AuthorityArgs, DemoArgs, IssueArgs, MemberAddress, NodeArgs};
 
 const CLUSTER: &str = "demo";
 
@@ -107,22 +106,16 @@ fn make_node(
         listen: None,
         members: members.to_vec(),
         fixed: false,
+        mode: demo.replication.clone(),
         http: Some(http),
     };
     cert::node(&args)?;
     let variables = BTreeMap::from([
-        ("REPLICA__REPLICATION__MODE", demo.replication.clone()),
-        // The page is served without TLS, so the cookie cannot be `Secure`.
-        ("REPLICA__SESSION__COOKIE__SECURE", "false".to_owned()),
         ("REPLICA__SESSION__COOKIE__NAME", "demo".to_owned()),
         // The load balancer of the demo polls the nodes, so a drain need not wait for it.
         ("REPLICA__NODE__DRAIN_GRACE", "0s".to_owned()),
         ("REPLICA__LIMITS__REPAIR_INTERVAL", "1s".to_owned()),
     ]);
-    // Check here, so that an error is reported once instead of once per node.
-    Config::load_with(&[&config], &variables)
-        .and_then(|config| config.check_start(&name))
-        .map_err(|error| format!("--mode {}: {error}", demo.replication))?;
     Ok(NodeSetup { name, http, config, variables })
 }
 

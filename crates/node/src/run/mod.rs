@@ -2,11 +2,12 @@
 //! configuration, and `health`, which checks a running node.
 
 mod app;
+mod check;
 mod log;
+mod source;
 mod stop;
 
 use std::net::SocketAddr;
-use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -20,6 +21,8 @@ use crate::cli::{HealthArgs, RunArgs};
 use crate::{Result, client, print_line, runtime};
 use app::App;
 pub(crate) use app::HTTP_PORT;
+pub(crate) use check::check;
+use source::Source;
 
 /// Timeout of `health`. Container runtimes wait longer by default.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -29,24 +32,24 @@ pub(crate) fn run(args: &RunArgs) -> Result<ExitCode> {
     if args.end_with_stdin {
         stop::end_with_stdin();
     }
-    let config = Config::load(&args.config.path)?;
+    let source = Source::of(args.config.path.as_deref());
+    let config = source.load()?;
     let app: App = config.app()?;
     log::start(args.log);
     let runtime = runtime(Builder::new_multi_thread())?;
-    let ended = runtime.block_on(run_node(&args.config.path, config, &app));
+    let ended = runtime.block_on(run_node(source, config, &app));
     // Dropping it would wait for a name server that does not answer.
     runtime.shutdown_background();
     ended
 }
 
-async fn run_node(file: &Path, config: Config, app: &App) -> Result<ExitCode> {
+async fn run_node(source: Source<'_>, config: Config, app: &App) -> Result<ExitCode> {
     let signalled = shutdown_signal();
     // First, so that nothing must be undone if the port is in use.
     let listener = TcpListener::bind(app.http).await.map_err(|error| {
         format!(
-            "{}: app.http = \"{}\": {error}; choose another address or port, or stop the program \
+            "{source}: app.http = \"{}\": {error}; choose another address or port, or stop the program \
              that uses it",
-            file.display(),
             app.http
         )
     })?;
@@ -78,43 +81,11 @@ async fn print_when_ready(replica: Replica, http: SocketAddr) {
     print_line(&format!("ready http={http} quic={quic} name={name}"));
 }
 
-/// `check`
-pub(crate) fn check(file: &Path) -> Result<ExitCode> {
-    let config = Config::load(file)?;
-    let app: App = config.app()?;
-    let identity = config.identity()?;
-    config.token_keys()?;
-    if let Some(list) = config.revocation().given {
-        let failed = |error| format!("{}: tls.revoked: {error}", file.display());
-        identity.check_revocations(&list).map_err(failed)?;
-    }
-    let cluster = config.cluster();
-    let others: Vec<String> = if cluster.is_fixed() {
-        cluster.members.iter().map(|(name, address)| format!("{name} at {address}")).collect()
-    } else {
-        cluster.seeds.iter().map(ToString::to_string).collect()
-    };
-    let (label, others) = match others.is_empty() {
-        true => ("alone  ", "until others join".to_owned()),
-        false => (if cluster.is_fixed() { "members" } else { "seeds  " }, others.join(", ")),
-    };
-    print_line(&format!(
-        "{} is valid: node {} of the cluster {}\n  {label}  {others}\n  listens  {} (QUIC, UDP), \
-         {} (HTTP)",
-        file.display(),
-        identity.name(),
-        cluster.name,
-        config.node().listen,
-        app.http,
-    ));
-    Ok(ExitCode::SUCCESS)
-}
-
 /// `health`
 pub(crate) fn health(args: &HealthArgs) -> Result<ExitCode> {
     let http = match args.http {
         Some(http) => http,
-        None => Config::load(&args.config)?.app::<App>()?.http,
+        None => Source::of(args.config.as_deref()).load()?.app::<App>()?.http,
     };
     let http = client::reachable(http);
     let asked = client::get(http, "/health", HEALTH_TIMEOUT);

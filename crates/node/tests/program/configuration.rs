@@ -181,3 +181,25 @@ fn check_reports_the_same_errors_as_a_start() {
     let checked = refused(&mut program(["check", "--config", config.to_str().unwrap()]));
     assert_eq!(checked, refused(&mut cluster.node("n1")));
 }
+
+#[test]
+fn a_generated_configuration_has_the_mode_and_cookies_for_loopback() {
+    let cluster = Cluster::with(2, &["--mode=primary-backup"]);
+    let config =
+        replica::Config::from_toml(&fs::read_to_string(cluster.config("n1")).unwrap(), "").unwrap();
+    assert!(config.replication().describe_mode().contains("primary-backup"));
+    assert!(!config.session().cookie.secure);
+}
+
+#[test]
+fn check_warns_if_revocations_would_be_forgotten() {
+    let cluster = Cluster::new(2);
+    let warnings = || {
+        let output = program(["check", "--config"]).arg(cluster.config("n1")).output().unwrap();
+        assert!(output.status.success());
+        String::from_utf8(output.stderr).unwrap()
+    };
+    assert_eq!(warnings(), "");
+    edit(&cluster.config("n1"), "data_dir = \"data\"", "");
+    assert!(warnings().contains("tls.revoked on every node"));
+}

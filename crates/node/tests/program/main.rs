@@ -10,4 +10,5 @@ mod demo;
 mod lifecycle;
 mod operator;
 mod secrecy;
+mod secret;
 mod support;

@@ -50,7 +50,8 @@ impl Cluster {
         Self::with(nodes, &["--fixed"])
     }
 
-    fn with(nodes: usize, more: &[&str]) -> Self {
+    /// With more arguments of `cert node`.
+    pub fn with(nodes: usize, more: &[&str]) -> Self {
         let (folder, addresses) = (tempfile::tempdir().unwrap(), free_udp_ports(nodes).unwrap());
         let options =
             |_| ["--http=127.0.0.1:0"].iter().chain(more).map(|&arg| arg.into()).collect();

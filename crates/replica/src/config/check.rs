@@ -13,8 +13,8 @@ use serde::de::DeserializeOwned;
 
 use super::error::{ConfigError, Fault, Problem};
 use super::source::{Layers, sorted, table_of};
-use super::units::ByteSize;
-use super::{keys, strict};
+use super::units::{ByteSize, Texts};
+use super::{keys, secret, strict};
 
 /// Reads and checks values. A value of the wrong type counts as absent, so that one run finds all
 /// problems.
@@ -55,6 +55,20 @@ impl<'a> Checker<'a> {
         self.convert(key, self.layers.find(key)?)
     }
 
+    pub(super) fn is_set(&self, key: &str) -> bool {
+        self.layers.find(key).is_some()
+    }
+
+    /// True unless all values come from the environment.
+    pub(super) fn has_files(&self) -> bool {
+        self.layers.has_files()
+    }
+
+    /// A list of strings, or one string with commas.
+    pub(super) fn texts(&mut self, key: &'static str) -> Option<Vec<String>> {
+        self.get(key).map(|Texts(texts)| texts)
+    }
+
     /// A table with keys of any name, and strings as values.
     pub(super) fn table(&mut self, key: &'static str) -> BTreeMap<String, String> {
         let Some(table) = self.layers.find(key).and_then(table_of) else {
@@ -78,6 +92,14 @@ impl<'a> Checker<'a> {
         parse: impl FnOnce(&str) -> Result<T, E>,
     ) -> Option<T> {
         let text: String = self.get(key)?;
+        if secret::contains_secret(&text) {
+            // The error of the parser may quote the text.
+            self.refuse(
+                key,
+                Fault::Refused("the value is a secret, which belongs in cluster.secret"),
+            );
+            return None;
+        }
         self.accept(key, parse(&text))
     }
 
@@ -146,7 +168,7 @@ impl<'a> Checker<'a> {
 
     /// Reports a key that is not set. `example` is a line that would set it.
     pub(super) fn require(&mut self, key: &str, example: &'static str) {
-        if self.layers.find(key).is_none() {
+        if !self.is_set(key) {
             self.refuse(key, Fault::Missing { example });
         }
     }

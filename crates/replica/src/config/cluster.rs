@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use transport::NodeName;
+use transport::{ClusterName, NodeName};
 
 use super::check::Checker;
 use super::error::Fault;
 use super::keys::MEMBERS;
+use super::secret;
 use super::section::{ClusterSection, NodeSection, WithoutMajority};
-use super::units::{Address, Addresses, HOUR, MINUTE, SECOND};
+use super::units::{Address, HOUR, MINUTE, SECOND};
 
 /// Maximum number of members. A token can name this many writers.
 pub(super) const MEMBERS_MAX: usize = session::TOKEN_ENTRIES_MAX;
@@ -20,17 +21,25 @@ const SEEDS_MAX: usize = 64;
 /// More nodes than start together in practice.
 const NODES_MAX: usize = 1_024;
 
+/// The name of a cluster with a secret, unless it is set. The secret tells clusters apart.
+const NAME_DEFAULT: &str = "default";
+
+pub(super) const NAME: &str = "cluster.name";
 const SEEDS: &str = "cluster.seeds";
 const EXPECT: &str = "cluster.expect";
 
 /// Returns `None` if the name or the members were refused.
 pub(super) fn read(checker: &mut Checker<'_>) -> Option<ClusterSection> {
-    checker.require("cluster.name", "name = \"…\" to [cluster]");
-    let name = checker.parse("cluster.name", str::parse);
-    let (fixed, seeds) = (checker.table(MEMBERS), checker.get(SEEDS));
+    let name = name(checker);
+    let fixed = checker.table(MEMBERS);
+    let seeds = checker.texts(SEEDS);
     let members = if fixed.is_empty() {
-        let example = "seeds = [\"host:7001\", …] and expect = 3 to [cluster]; with seeds = [] \
-                       this node founds a cluster alone";
+        let example = if checker.has_files() {
+            "seeds = [\"host:7001\", …] to [cluster]; with seeds = [] this node founds a cluster \
+             alone"
+        } else {
+            "REPLICA__CLUSTER__SEEDS: a DNS name of all nodes, or their addresses with commas"
+        };
         checker.require(SEEDS, example);
         Some(BTreeMap::new())
     } else if seeds.is_some() {
@@ -40,8 +49,10 @@ pub(super) fn read(checker: &mut Checker<'_>) -> Option<ClusterSection> {
     } else {
         members(checker, &fixed)
     };
-    let seeds = seeds.map_or_else(Vec::new, |Addresses(texts)| self::seeds(checker, &texts));
-    let expect = expect(checker, seeds.len(), !fixed.is_empty());
+    let seeds = seeds.map_or_else(Vec::new, |texts| self::seeds(checker, &texts));
+    let without_majority =
+        checker.get("cluster.without_majority").unwrap_or(WithoutMajority::Serve);
+    let expect = expect(checker, seeds.len(), !fixed.is_empty(), without_majority);
     let voters = checker.get("cluster.voters").unwrap_or(5);
     if ![1, 3, 5].contains(&voters) {
         checker.refuse("cluster.voters", Fault::must_be("1, 3 or 5"));
@@ -52,7 +63,6 @@ pub(super) fn read(checker: &mut Checker<'_>) -> Option<ClusterSection> {
     // With 0, a session is lost as soon as no node that holds it answers.
     let return_within =
         checker.duration("cluster.return_within", 2 * MINUTE, Duration::ZERO..=24 * HOUR);
-    let without_majority = checker.get("cluster.without_majority");
     Some(ClusterSection {
         name: name?,
         seeds,
@@ -60,9 +70,25 @@ pub(super) fn read(checker: &mut Checker<'_>) -> Option<ClusterSection> {
         voters,
         voter_replace_after,
         return_within,
-        without_majority: without_majority.unwrap_or(WithoutMajority::Serve),
+        without_majority,
         members: members?,
     })
+}
+
+pub(super) fn name(checker: &mut Checker<'_>) -> Option<ClusterName> {
+    if checker.is_set(NAME) || !secret::is_set(checker) {
+        if checker.has_files() {
+            let example = "name = \"…\" to [cluster] for certificate files, or set \
+                           REPLICA__CLUSTER__SECRET to the output of `replica-node secret`";
+            checker.require(NAME, example);
+        } else if !checker.is_set(NAME) {
+            let example = "REPLICA__CLUSTER__SECRET with the output of `replica-node secret`, or \
+                           use a configuration file";
+            checker.require(secret::SECRET, example);
+        }
+        return checker.parse(NAME, str::parse);
+    }
+    NAME_DEFAULT.parse().ok()
 }
 
 fn not_with_members(remedy: &'static str) -> Fault {
@@ -75,7 +101,8 @@ fn seeds(checker: &mut Checker<'_>, texts: &[String]) -> Vec<Address> {
         checker.refuse(SEEDS, Fault::out_of_bounds(0, format!("{SEEDS_MAX} seeds")));
         return seeds;
     }
-    for seed in texts.iter().map_while(|text| checker.accept(SEEDS, text.parse::<Address>())) {
+    let parsed = texts.iter().map(|text| Address::with_default_port(text));
+    for seed in parsed.map_while(|seed| checker.accept(SEEDS, seed)) {
         if !seeds.contains(&seed) {
             seeds.push(seed);
         }
@@ -85,10 +112,18 @@ fn seeds(checker: &mut Checker<'_>, texts: &[String]) -> Vec<Address> {
 
 /// Number of nodes that must be present. `seeds` counts the addresses in `cluster.seeds`, which may
 /// include this node.
-fn expect(checker: &mut Checker<'_>, seeds: usize, is_fixed: bool) -> usize {
+fn expect(
+    checker: &mut Checker<'_>,
+    seeds: usize,
+    is_fixed: bool,
+    without_majority: WithoutMajority,
+) -> usize {
+    // Clusters that were founded apart merge later, but until then each accepts writes.
+    let needs_majority = without_majority == WithoutMajority::Refuse;
     let Some(expect) = checker.count(EXPECT, 1..=NODES_MAX) else {
-        if seeds > 0 {
-            let example = "expect = N to [cluster], the number of nodes that start together";
+        if needs_majority && seeds > 0 {
+            let example = "expect = N to [cluster], the number of nodes that start together: with \
+                           without_majority = \"refuse\", a minority must not found a cluster";
             checker.require(EXPECT, example);
         }
         return 1;
@@ -96,7 +131,7 @@ fn expect(checker: &mut Checker<'_>, seeds: usize, is_fixed: bool) -> usize {
     if is_fixed {
         let remedy = "remove it: a node does not wait for fixed members";
         checker.refuse(EXPECT, not_with_members(remedy));
-    } else if expect.saturating_mul(2) <= seeds {
+    } else if needs_majority && expect.saturating_mul(2) <= seeds {
         let other = format!("the {seeds} addresses in cluster.seeds");
         let relation = "is not more than half of";
         let remedy = "two halves could each found a cluster; set it to the number of nodes that \

@@ -219,10 +219,7 @@ pub enum Fault {
         remedy: &'static str,
     },
     /// With fixed members, every member must hold every session.
-    #[error(
-        "does not work with fixed members; replace cluster.members with cluster.seeds and \
-         cluster.expect"
-    )]
+    #[error("does not work with fixed members; replace cluster.members with cluster.seeds")]
     FixedMembers,
     /// The Raft directory cannot be used.
     #[error("cannot be used: {0}")]
@@ -270,6 +267,26 @@ pub enum Fault {
         /// Minimum length in bytes.
         bytes_min: usize,
     },
+    /// A secret could be guessed, or is incomplete.
+    #[error(
+        "is weak or incomplete: secret {position} is not 32 random bytes in hexadecimal or base64; \
+         create one with `replica-node secret`"
+    )]
+    WeakSecret {
+        /// Its position in the list, from 1.
+        position: usize,
+    },
+    /// The list of secrets is empty.
+    #[error("holds no secret; create one with `replica-node secret`")]
+    NoSecret,
+    /// A file of secrets is missing or cannot be read.
+    #[error(
+        "cannot be read ({0}); correct the path, or save the output of `replica-node secret` there"
+    )]
+    NoSecretFile(io::Error),
+    /// No certificate could be issued with the secret.
+    #[error("cannot be used: {0}")]
+    Issue(String),
     /// The certificate files do not form a valid node identity.
     #[error("cannot be used: {0}")]
     Identity(Box<IdentityError>),

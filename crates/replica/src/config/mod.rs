@@ -16,16 +16,19 @@
 //! `replication.mode` is a word that stands for a number of copies. Only this module knows the
 //! word; all others use the number.
 
+mod advertise;
 mod check;
 mod cluster;
 mod cookie;
 mod error;
+mod host;
 mod keys;
 mod limits;
 mod memory;
 mod nearest;
 mod node;
 mod replication;
+mod secret;
 mod section;
 mod session;
 mod source;
@@ -51,10 +54,12 @@ pub use error::{ConfigError, Fault, Problem};
 pub use ::membership::OpenStoreError;
 pub use memory::Memory;
 pub use replication::copies;
+pub use secret::generate_secret;
 pub use section::{
     ClusterSection, CookieSection, LimitsSection, NodeSection, ReplicationSection, SameSite,
     SessionSection, WithoutMajority,
 };
+pub use start::operator_from_env;
 pub use token_keys::{TokenKeyFile, generate_token_key};
 pub use transport::{
     IdentityError, NameError as NodeNameError, NodeName, StartError as EndpointError,
@@ -68,13 +73,15 @@ use source::{Layers, Text};
 /// The file in `node.data_dir` with the newest revocation lists.
 const KEPT_REVOCATIONS: &str = "revoked.pem";
 
-/// A checked configuration. `Debug` hides the values in `[app]`, which may be secret.
+/// A checked configuration. `Debug` hides the secrets, and the values in `[app]`.
 #[derive(Clone)]
 pub struct Config {
     node: NodeSection,
     cluster: ClusterSection,
     replication: ReplicationSection,
     session: SessionSection,
+    /// `None` if the node uses certificate files.
+    secrets: Option<secret::Secrets>,
     tls: TlsPaths,
     revoked: PathBuf,
     limits: LimitsSection,
@@ -82,6 +89,17 @@ pub struct Config {
 }
 
 impl Config {
+    /// Reads the environment, without a file. Two variables are enough, the same on every node:
+    ///
+    /// - `REPLICA__CLUSTER__SECRET`: the output of `replica-node secret`.
+    /// - `REPLICA__CLUSTER__SEEDS`: a DNS name of all nodes, or their addresses with commas.
+    ///
+    /// # Errors
+    /// Same as [`load`](Self::load).
+    pub fn from_env() -> Result<Self, ConfigError> {
+        Self::read(&[], std::env::vars_os())
+    }
+
     /// Reads a file. Environment variables override it: `REPLICA__SESSION__IDLE_TIMEOUT` sets
     /// `session.idle_timeout`.
     ///
@@ -170,6 +188,7 @@ impl Config {
     fn read_sections(checker: &mut Checker<'_>, layers: &Layers) -> Option<Self> {
         let node = node::read(checker);
         let cluster = cluster::read(checker);
+        let secrets = secret::read(checker);
         let members = cluster.as_ref().map_or(0, |cluster| cluster.members.len());
         let replication = replication::read(checker, members);
         let session = session::read(checker);
@@ -183,8 +202,11 @@ impl Config {
         let (cluster, layers) = (cluster?, layers.clone());
         if let Some(name) = &node.name {
             cluster::check_own_member(checker, "node.name", name, &node, &cluster);
+        } else if cluster.is_fixed() && secrets.is_some() {
+            checker
+                .require("node.name", "name = \"…\" to [node]: this node's key in cluster.members");
         }
-        Some(Self { node, cluster, replication, session, tls, revoked, limits, layers })
+        Some(Self { node, cluster, replication, session, secrets, tls, revoked, limits, layers })
     }
 
     /// The section `[app]` of the embedding program. Give `T` the attribute
@@ -222,6 +244,13 @@ impl Config {
         &self.session
     }
 
+    /// True if the node issues its own certificate with `cluster.secret`; false if it reads the
+    /// files of `[tls]`.
+    #[must_use]
+    pub fn has_secret(&self) -> bool {
+        self.secrets.is_some()
+    }
+
     /// `[tls]`
     #[must_use]
     pub fn tls(&self) -> &TlsPaths {
@@ -229,9 +258,12 @@ impl Config {
     }
 
     /// `tls.revoked`, and the file in which this node keeps the newest revocation lists for its
-    /// next start.
+    /// next start. A cluster with a secret has no revocation lists.
     #[must_use]
     pub fn revocation(&self) -> RevocationPaths {
+        if self.has_secret() {
+            return RevocationPaths::default();
+        }
         let kept = self.node.data_dir.as_ref().map(|folder| folder.join(KEPT_REVOCATIONS));
         RevocationPaths { given: Some(self.revoked.clone()), kept }
     }
@@ -253,6 +285,7 @@ impl fmt::Debug for Config {
             .field("cluster", &self.cluster)
             .field("replication", &self.replication)
             .field("session", &self.session)
+            .field("secrets", &self.secrets)
             .field("tls", &self.tls)
             .field("revoked", &self.revoked)
             .field("limits", &self.limits)

@@ -1,12 +1,12 @@
 //! Reads `[node]`.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use super::check::Checker;
 use super::error::Fault;
 use super::section::NodeSection;
-use super::units::{HOUR, MILLISECOND, MINUTE, SECOND};
+use super::units::{HOUR, MILLISECOND, MINUTE, PORT, SECOND};
 
 /// Longest name of a zone, in bytes.
 const ZONE_BYTES_MAX: usize = 63;
@@ -14,7 +14,7 @@ const ZONE_BYTES_MAX: usize = 63;
 pub(super) fn read(checker: &mut Checker<'_>) -> NodeSection {
     let listen = checker.parse("node.listen", listen);
     NodeSection {
-        listen: listen.unwrap_or_else(|| (Ipv4Addr::UNSPECIFIED, 7001).into()),
+        listen: listen.unwrap_or_else(|| (Ipv6Addr::UNSPECIFIED, PORT).into()),
         advertise: checker.parse("node.advertise", str::parse),
         name: checker.parse("node.name", str::parse),
         zone: checker.parse("node.zone", zone),

@@ -77,6 +77,14 @@ pub fn copies(mode: &str, backups: u64) -> Result<Copies, ConfigError> {
     Ok(config.replication.copies)
 }
 
+impl ReplicationSection {
+    /// The configured mode and its backups, as keys of the configuration.
+    #[must_use]
+    pub fn describe_mode(&self) -> String {
+        describe_copies(self.copies)
+    }
+}
+
 /// Formats a number of copies as configuration keys.
 pub(super) fn describe_copies(copies: Copies) -> String {
     match copies {

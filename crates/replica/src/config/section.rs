@@ -20,10 +20,11 @@ use super::units::Address;
 pub struct NodeSection {
     /// Local address of the UDP socket.
     pub listen: SocketAddr,
-    /// Address at which other nodes reach this node. If the configuration fixes the members, it
-    /// must equal this node's address in `cluster.members`.
+    /// Address at which other nodes reach this node; without it, the node finds one when it starts.
+    /// If the configuration fixes the members, it must equal this node's in `cluster.members`.
     pub advertise: Option<Address>,
-    /// The node name; the certificate must contain the same name.
+    /// The node name; a certificate file must contain the same name. A node with a secret and
+    /// without a name chooses a new one at each start.
     pub name: Option<NodeName>,
     /// Failure domain of this node, such as a rack or a data centre.
     pub zone: Option<String>,

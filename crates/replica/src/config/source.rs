@@ -11,6 +11,7 @@ use ::config::{Environment, FileFormat, Format, Map, Source, Value, ValueKind};
 
 use super::error::{ConfigError, Fault, Problem, ValueSource};
 use super::keys::TABLES;
+use super::secret;
 
 /// Prefix of the environment variables that set keys: `REPLICA__SESSION__IDLE_TIMEOUT`.
 const PREFIX: &str = "REPLICA";
@@ -175,6 +176,10 @@ impl Layers {
         &self.root
     }
 
+    pub(super) fn has_files(&self) -> bool {
+        !self.files.is_empty()
+    }
+
     /// The value of a full key.
     pub(super) fn find(&self, key: &str) -> Option<&Value> {
         key.split('.').try_fold(&self.root, |value, part| table_of(value)?.get(part))
@@ -213,14 +218,21 @@ impl Layers {
         ValueSource::File(labels.join(", "))
     }
 
-    /// The value of a key as written.
+    /// The value of a key as written, unless it is a secret.
     pub(super) fn shown(&self, key: &str) -> Option<String> {
-        self.find(key).map(shown)
+        let is_secret = |value: &&Value| {
+            secret::HIDDEN.contains(&key)
+                || matches!(&value.kind, ValueKind::String(text) if secret::contains_secret(text))
+        };
+        self.find(key).filter(|value| !is_secret(value)).map(shown)
     }
 
     /// The value of a key as written, or its default.
     pub(super) fn shown_or(&self, key: &str, default: impl Display) -> String {
-        self.shown(key).unwrap_or_else(|| format!("{default} (the default)"))
+        match self.find(key) {
+            Some(_) => self.shown(key).unwrap_or_else(|| "(hidden)".to_owned()),
+            None => format!("{default} (the default)"),
+        }
     }
 
     /// Resolves a relative path. It starts from the folder of the file that contains it; a default,

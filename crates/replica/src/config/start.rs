@@ -6,33 +6,54 @@ use std::fmt::Display;
 use membership::RaftStore;
 use protocol::Copies;
 use session::TokenKeys;
-use transport::{Identity, IdentityError, NodeName, TlsFile};
+use transport::issue::IssueError;
+use transport::{ClusterName, Identity, IdentityError, NodeName, OperatorIdentity, TlsFile};
 
-use super::Config;
 use super::check::Checker;
-use super::cluster::check_own_member;
+use super::cluster::{self, check_own_member};
 use super::error::{ConfigError, Fault};
+use super::secret::{self, Secrets};
+use super::source::Layers;
 use super::token_keys::{self, TokenKeyFile};
+use super::{Config, WithoutMajority, host};
 use crate::error::StartError;
 
 const TLS_CERT: &str = "tls.cert";
 
 impl Config {
     /// Reads the certificate, the key and the CA certificate of this node. Checks them against each
-    /// other, the clock and the rest of the configuration.
+    /// other, the clock and the rest of the configuration. With a secret it issues a certificate
+    /// instead; without `node.name`, each call then chooses a new name.
     ///
     /// # Errors
     /// A file is missing, invalid or does not match the others; or [`check_start`] fails.
     ///
     /// [`check_start`]: Self::check_start
     pub fn identity(&self) -> Result<Identity, ConfigError> {
-        let identity = Identity::load(&self.tls, &self.cluster.name)
-            .map_err(|error| self.refused_identity(error))?;
+        let identity = match &self.secrets {
+            Some(secrets) => {
+                let name = self.node.name.clone().unwrap_or_else(host::new_node_name);
+                let authority = secrets.authority(&self.cluster.name);
+                let issued = authority.and_then(|authority| authority.node(&name));
+                issued.map_err(|error| refused_issue(&self.layers, &error))?
+            }
+            None => Identity::load(&self.tls, &self.cluster.name)
+                .map_err(|error| self.refused_identity(error))?,
+        };
         self.check_start(identity.name())?;
         Ok(identity)
     }
 
-    /// Reads the token key file.
+    /// Issues the identity of an operator with the secret; `None` without a secret.
+    ///
+    /// # Errors
+    /// The certificate cannot be issued.
+    pub fn operator_identity(&self) -> Result<Option<OperatorIdentity>, ConfigError> {
+        let issue = |secrets| operator(secrets, &self.cluster.name, &self.layers);
+        self.secrets.as_ref().map(issue).transpose()
+    }
+
+    /// Reads the token key file, or derives the keys from the secrets.
     ///
     /// # Errors
     /// Same as [`TokenKeyFile::open`].
@@ -50,10 +71,20 @@ impl Config {
         })
     }
 
-    pub(crate) fn open_token_keys(&self) -> Result<(TokenKeyFile, TokenKeys), ConfigError> {
+    /// The keys, and the file to reload if they come from one.
+    pub(crate) fn open_token_keys(&self) -> Result<(Option<TokenKeyFile>, TokenKeys), ConfigError> {
         let path = &self.session.token_keys;
-        TokenKeyFile::read(path, &self.cluster.name)
-            .map_err(|fault| self.refused(token_keys::KEY, format!("{path:?}"), fault))
+        let refused = |fault| self.refused(token_keys::KEY, format!("{path:?}"), fault);
+        let Some(secrets) = &self.secrets else {
+            let (file, keys) = TokenKeyFile::read(path, &self.cluster.name).map_err(refused)?;
+            return Ok((Some(file), keys));
+        };
+        // A cluster that has moved from files to a secret still accepts its earlier tokens.
+        let earlier = match self.layers.find(token_keys::KEY) {
+            Some(_) => token_keys::read(path).and_then(|text| token_keys::keys(&text)),
+            None => Ok(Vec::new()),
+        };
+        Ok((None, secrets.token_keys(&self.cluster.name, earlier.map_err(refused)?)))
     }
 
     /// Checks the configuration against the name in the certificate and against the features of
@@ -85,15 +116,11 @@ impl Config {
 
     /// Checks the settings of a node whose members are agreed at run time.
     fn check_agreed(&self, checker: &mut Checker<'_>) {
-        if self.node.listen.ip().is_unspecified() {
-            let example = "advertise = \"host:7001\" to [node]: other nodes need this node's \
-             address, and node.listen is a wildcard address";
-            checker.require("node.advertise", example);
-        }
-        if self.cluster.seeds.is_empty() {
-            let example = "data_dir = \"data\" to [node]: a node without seeds founds a cluster \
-             and stores the membership there";
-            checker.require("node.data_dir", example);
+        let refuses = self.cluster.without_majority == WithoutMajority::Refuse;
+        if refuses && self.node.data_dir.is_none() {
+            let example = "expect = N to [cluster], or node.data_dir: with without_majority = \
+                           \"refuse\", a restarted node must know how many nodes are a majority";
+            checker.require("cluster.expect", example);
         }
     }
 
@@ -124,4 +151,34 @@ impl Config {
     fn refused(&self, key: &str, default: impl Display, fault: Fault) -> ConfigError {
         self.layers.problem(key, Some(self.layers.shown_or(key, default)), fault).into()
     }
+}
+
+/// Issues the identity of an operator with the secret in the environment; `None` if there is none.
+/// Unlike [`Config::from_env`], this needs no seeds.
+///
+/// # Errors
+/// The secret or the name of the cluster is invalid.
+pub fn operator_from_env() -> Result<Option<OperatorIdentity>, ConfigError> {
+    let layers = Layers::new(&[], std::env::vars_os())?;
+    let mut checker = Checker::new(&layers);
+    if !secret::is_set(&checker) {
+        return Ok(None);
+    }
+    let found = secret::read(&mut checker).zip(cluster::name(&mut checker));
+    ConfigError::check(checker.into_problems())?;
+    found.map(|(secrets, cluster)| operator(&secrets, &cluster, &layers)).transpose()
+}
+
+fn operator(
+    secrets: &Secrets,
+    cluster: &ClusterName,
+    layers: &Layers,
+) -> Result<OperatorIdentity, ConfigError> {
+    let name = host::new_node_name();
+    let issued = secrets.authority(cluster).and_then(|authority| authority.operator(&name));
+    issued.map_err(|error| refused_issue(layers, &error))
+}
+
+fn refused_issue(layers: &Layers, error: &IssueError) -> ConfigError {
+    layers.problem(secret::SECRET, None, Fault::Issue(error.to_string())).into()
 }

@@ -33,10 +33,14 @@ const FILE_BYTES_MAX: u64 = 16 << 10;
 /// Generates a random key as a line for the file, without the line break.
 #[must_use]
 pub fn generate_token_key() -> String {
+    STANDARD.encode(random_key())
+}
+
+pub(super) fn random_key() -> [u8; KEY_BYTES] {
     let mut key = [0; KEY_BYTES];
     #[expect(clippy::expect_used, reason = "no secure key is possible without randomness")]
     getrandom::fill(&mut key).expect("the system provides random bytes");
-    STANDARD.encode(key)
+    key
 }
 
 /// A token key file that can be reloaded.
@@ -95,7 +99,8 @@ fn file_error(path: &Path, fault: Fault) -> ConfigError {
     Problem { value_source, key, value: None, fault }.into()
 }
 
-fn read(path: &Path) -> Result<String, Fault> {
+/// Reads a file that only its owner may read.
+pub(super) fn read(path: &Path) -> Result<String, Fault> {
     let text = read_bounded(path, FILE_BYTES_MAX)?;
     match exposed_permissions(&path.metadata().map_err(Fault::Unreadable)?) {
         Some(permissions) => Err(Fault::Exposed { path: path.to_owned(), permissions }),
@@ -104,13 +109,18 @@ fn read(path: &Path) -> Result<String, Fault> {
 }
 
 fn parse(text: &str, cluster: &ClusterName) -> Result<TokenKeys, Fault> {
+    TokenKeys::new(keys(text)?, cluster.as_str().as_bytes()).ok_or(Fault::NoKey)
+}
+
+/// The lines that have more than a comment, with their numbers.
+pub(super) fn entries(text: &str) -> impl Iterator<Item = (usize, &str)> {
+    let contents = text.lines().map(|line| line.split('#').next().unwrap_or_default().trim());
+    (1..).zip(contents).filter(|(_, content)| !content.is_empty())
+}
+
+pub(super) fn keys(text: &str) -> Result<Vec<Vec<u8>>, Fault> {
     let mut keys = Vec::new();
-    for (index, line) in text.lines().enumerate() {
-        let line_number = index + 1;
-        let content = line.split('#').next().unwrap_or_default().trim();
-        if content.is_empty() {
-            continue;
-        }
+    for (line_number, content) in entries(text) {
         let key = decode(content).ok_or(Fault::KeyEncoding { line: line_number })?;
         if key.len() < KEY_BYTES_MIN {
             let (bytes, bytes_min) = (key.len(), KEY_BYTES_MIN);
@@ -121,11 +131,11 @@ fn parse(text: &str, cluster: &ClusterName) -> Result<TokenKeys, Fault> {
     if keys.len() > KEYS_MAX {
         return Err(Fault::TooManyKeys { keys_max: KEYS_MAX });
     }
-    TokenKeys::new(keys, cluster.as_str().as_bytes()).ok_or(Fault::NoKey)
+    Ok(keys)
 }
 
 /// Decodes hexadecimal, or else base64 in either alphabet, padded or not.
-fn decode(text: &str) -> Option<Vec<u8>> {
+pub(super) fn decode(text: &str) -> Option<Vec<u8>> {
     if text.len().is_multiple_of(2) && text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         let digit =
             |byte: u8| char::from(byte).to_digit(16).and_then(|digit| u8::try_from(digit).ok());

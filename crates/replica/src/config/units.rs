@@ -15,6 +15,9 @@ pub(super) const SECOND: Duration = Duration::from_secs(1);
 pub(super) const MINUTE: Duration = Duration::from_secs(60);
 pub(super) const HOUR: Duration = Duration::from_secs(60 * 60);
 
+/// Default UDP port of a node.
+pub(super) const PORT: u16 = 7001;
+
 const UNITS: [(&str, u64); 4] = [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
 
 /// A number of bytes, written as a whole number or with a unit: `4096`, `"64KiB"`, `"512MiB"`.
@@ -116,6 +119,13 @@ impl Address {
         self.port
     }
 
+    /// Parses an address whose port may be left out.
+    pub(super) fn with_default_port(text: &str) -> Result<Self, AddressError> {
+        let completed = || format!("{text}:{PORT}").parse();
+        let bracketed = || format!("[{text}]:{PORT}").parse();
+        text.parse().or_else(|_| completed()).or_else(|_| bracketed())
+    }
+
     fn is_host(host: &str) -> bool {
         let is_label = |label: &str| {
             let allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
@@ -160,31 +170,31 @@ impl fmt::Debug for Address {
     }
 }
 
-/// Addresses as text: a list, or one comma-separated string, as in an environment variable.
-pub(super) struct Addresses(pub(super) Vec<String>);
+/// A list of strings: a list, or one comma-separated string, as in an environment variable.
+pub(super) struct Texts(pub(super) Vec<String>);
 
-impl<'de> Deserialize<'de> for Addresses {
+impl<'de> Deserialize<'de> for Texts {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(AddressesVisitor)
+        deserializer.deserialize_any(TextsVisitor)
     }
 }
 
-struct AddressesVisitor;
+struct TextsVisitor;
 
-impl<'de> Visitor<'de> for AddressesVisitor {
-    type Value = Addresses;
+impl<'de> Visitor<'de> for TextsVisitor {
+    type Value = Texts;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a list such as [\"n1.example:7001\", \"n2.example:7001\"]")
+        f.write_str("a list of quoted strings, or one string with commas")
     }
 
-    fn visit_str<E: de::Error>(self, text: &str) -> Result<Addresses, E> {
+    fn visit_str<E: de::Error>(self, text: &str) -> Result<Texts, E> {
         let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
-        Ok(Addresses(parts.map(str::to_owned).collect()))
+        Ok(Texts(parts.map(str::to_owned).collect()))
     }
 
-    fn visit_seq<A: de::SeqAccess<'de>>(self, items: A) -> Result<Addresses, A::Error> {
-        Vec::deserialize(de::value::SeqAccessDeserializer::new(items)).map(Addresses)
+    fn visit_seq<A: de::SeqAccess<'de>>(self, items: A) -> Result<Texts, A::Error> {
+        Vec::deserialize(de::value::SeqAccessDeserializer::new(items)).map(Texts)
     }
 }
 

@@ -4,6 +4,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod mistakes;
+mod secret;
 mod shipped_files;
 mod start;
 #[cfg(unix)]

@@ -214,7 +214,7 @@ fn invalid_members_are_reported() {
     };
     assert_eq!(
         members(""),
-        "cluster.seeds is missing; add seeds = [\"host:7001\", …] and expect = 3 to [cluster]; \
+        "cluster.seeds is missing; add seeds = [\"host:7001\", …] to [cluster]; \
          with seeds = [] this node founds a cluster alone"
     );
     assert_eq!(
@@ -255,18 +255,19 @@ fn members_are_fixed_or_found_by_seeds() {
         read(&text).map(|config| config.cluster().clone()).map_err(|error| error.to_string())
     };
     assert_eq!(
-        seeds("seeds = [\"a:1\"]").unwrap_err(),
+        seeds("seeds = [\"a:1\"], without_majority = \"refuse\"").unwrap_err(),
         "configuration: cluster.expect is missing; add expect = N to [cluster], the number of \
-         nodes that start together"
+         nodes that start together: with without_majority = \"refuse\", a minority must not found \
+         a cluster"
     );
     assert_eq!(
-        seeds("seeds = [\"a:1\", \"b:1\"], expect = 1").unwrap_err(),
+        seeds("seeds = [\"a:1\", \"b:1\"], expect = 1, without_majority = \"refuse\"").unwrap_err(),
         "configuration: cluster.expect = 1 is not more than half of the 2 addresses in \
          cluster.seeds; two halves could each found a cluster; set it to the number of nodes that \
          start together"
     );
     assert_eq!(
-        seeds("seeds = [\"a\"], expect = 1").unwrap_err(),
+        seeds("seeds = [\"a:0\"], expect = 1").unwrap_err(),
         "configuration: cluster.seeds = a list must be \"host:port\", such as \
          \"n1.example:7001\" or \"[2001:db8::1]:7001\""
     );
@@ -300,8 +301,9 @@ fn all_errors_are_reported_at_once_in_a_stable_order() {
 fn missing_keys_are_shown_with_an_example() {
     assert_eq!(
         read("").unwrap_err().to_string(),
-        "configuration: cluster.name is missing; add name = \"…\" to [cluster]\n\
-         configuration: cluster.seeds is missing; add seeds = [\"host:7001\", …] and expect = 3 to \
+        "configuration: cluster.name is missing; add name = \"…\" to [cluster] for certificate \
+         files, or set REPLICA__CLUSTER__SECRET to the output of `replica-node secret`\n\
+         configuration: cluster.seeds is missing; add seeds = [\"host:7001\", …] to \
          [cluster]; with seeds = [] this node founds a cluster alone"
     );
 }

@@ -17,10 +17,7 @@ fn shipped(name: &str) -> String {
 fn node_toml_equals_the_defaults() {
     let written = read(&shipped("node.toml")).unwrap();
     let defaults = with_cluster("").unwrap();
-    // Keys without a default, which a founding node that listens on all interfaces needs.
-    let mut node = written.node().clone();
-    (node.advertise, node.data_dir) = (None, None);
-    assert_eq!(node, *defaults.node());
+    assert_eq!(written.node(), defaults.node());
     let (mut cluster, name) = (written.cluster().clone(), defaults.cluster().name.clone());
     (cluster.name, cluster.seeds, cluster.expect) = (name, Vec::new(), 1);
     cluster.members = defaults.cluster().members.clone();
@@ -42,8 +39,10 @@ fn uncommented(text: &str) -> String {
 #[test]
 fn node_toml_has_every_key_and_no_other() {
     let text = uncommented(&shipped("node.toml"));
-    let fixed = |line: &&str| !line.starts_with("members = ");
-    read(&text.lines().filter(fixed).collect::<Vec<_>>().join("\n")).unwrap();
+    // These exclude other keys.
+    let alternatives = ["members = ", "secret", "retired_secrets"];
+    let is_kept = |line: &&str| !alternatives.iter().any(|key| line.starts_with(key));
+    read(&text.lines().filter(is_kept).collect::<Vec<_>>().join("\n")).unwrap();
     let table: toml::Table = text.parse().unwrap();
     for key in Config::keys() {
         let (sections, name) = key.rsplit_once('.').unwrap_or(("", &key));

@@ -66,29 +66,20 @@ fn members_that_are_fixed_hold_every_session() {
     assert_eq!(
         start("[replication]\nmode = \"primary-backup\"\n", "n1").unwrap_err(),
         "configuration: replication.mode = \"primary-backup\" does not work with fixed members; \
-         replace cluster.members with cluster.seeds and cluster.expect"
+         replace cluster.members with cluster.seeds"
     );
 }
 
-/// What a node needs so that others can find it, and so that it can found a cluster.
 #[test]
-fn agreed_members_need_an_address_and_voters_need_a_disk() {
-    let start = |text: &str| {
-        let config = Config::from_toml(text, "").unwrap();
-        config.check_start(&"n1".parse().unwrap()).map_err(|error| error.to_string())
+fn only_a_node_that_refuses_without_a_majority_must_know_the_size_of_its_cluster() {
+    let start = |rest: &str| {
+        let config =
+            Config::from_toml(&format!("[cluster]\nname = \"shop\"\nseeds = []\n{rest}"), "");
+        config.unwrap().check_start(&"n1".parse().unwrap()).map_err(|error| error.to_string())
     };
-    let alone = "[cluster]\nname = \"shop\"\nseeds = []\n";
-    assert_eq!(
-        start(alone).unwrap_err(),
-        "configuration: node.advertise is missing; add advertise = \"host:7001\" to [node]: other \
-         nodes need this node's address, and node.listen is a wildcard address\n\
-         configuration: node.data_dir is missing; add data_dir = \"data\" to [node]: a node \
-         without seeds founds a cluster and stores the membership there"
-    );
-    let node = "[node]\nlisten = \"127.0.0.1:7001\"\ndata_dir = \"data\"\n";
-    assert_eq!(start(&format!("{node}{alone}")), Ok(()));
-    let seeds = "[node]\nadvertise = \"n1:7001\"\n\
-                 [cluster]\nname = \"shop\"\nseeds = [\"n2:7001\"]\nexpect = 2\n\
-                 [replication]\nmode = \"primary-backup\"\n";
-    assert_eq!(start(seeds), Ok(()), "a node without a disk can be a member");
+    assert_eq!(start(""), Ok(()));
+    let refuse = "without_majority = \"refuse\"\n";
+    assert!(start(refuse).unwrap_err().starts_with("configuration: cluster.expect is missing"));
+    assert_eq!(start(&format!("{refuse}expect = 3")), Ok(()));
+    assert_eq!(start(&format!("{refuse}[node]\ndata_dir = \"data\"")), Ok(()));
 }

@@ -35,8 +35,8 @@ pub enum IdentifyError {
     },
     /// The process there is not a node of this cluster.
     #[error(
-        "refused the process on UDP {address}: {refusal}; correct the address, or issue its \
-         certificate with this cluster's authority"
+        "refused the process on UDP {address}: {refusal}; correct the address, or give both \
+         nodes the same secret or authority"
     )]
     Refused {
         /// The address.

@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::io::{self, IoSliceMut};
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -18,7 +18,14 @@ use crate::limits::SOCKET_BUFFER_BYTES;
 
 /// Binds the socket and requests large buffers. Logs once if the system grants less.
 pub(crate) fn bind(address: SocketAddr) -> Result<std::net::UdpSocket, StartError> {
-    let socket = open(address).map_err(|source| {
+    let opened = open(address).or_else(|error| {
+        // On a system without IPv6, "all addresses" means those of IPv4.
+        if address.ip() == Ipv6Addr::UNSPECIFIED && error.kind() != io::ErrorKind::AddrInUse {
+            return open((Ipv4Addr::UNSPECIFIED, address.port()).into());
+        }
+        Err(error)
+    });
+    let socket = opened.map_err(|source| {
         if source.kind() == io::ErrorKind::AddrInUse {
             StartError::InUse { address }
         } else {

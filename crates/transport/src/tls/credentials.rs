@@ -20,6 +20,8 @@ use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
 use crate::name::{ClusterName, NodeName};
 use crate::tls::expiry::Lifetime;
 use crate::tls::identity::{Holder, IdentityError, PEM_BYTES_MAX, TlsFile, TlsPaths};
+#[cfg(feature = "issue")]
+use crate::tls::issue::CertAndKey;
 use crate::tls::secret::Secret;
 use crate::tls::subject::Subject;
 
@@ -49,6 +51,22 @@ impl Credentials {
         let files = PemFiles::read(paths)?;
         check_private(&paths.key)?;
         Self::parse(&files, paths, holder, cluster)
+    }
+
+    /// Credentials that this process has issued. `trusted` has the authorities, as PEM.
+    #[cfg(feature = "issue")]
+    pub(super) fn issued(
+        trusted: &str,
+        issued: CertAndKey,
+        holder: Holder,
+        cluster: &ClusterName,
+    ) -> Result<Self, Box<IdentityError>> {
+        let files = PemFiles {
+            ca: trusted.into(),
+            cert: issued.cert_pem.into(),
+            key: issued.key_pem.into(),
+        };
+        Self::parse(&files, &TlsPaths::in_memory(), holder, cluster).map_err(Box::new)
     }
 
     /// Checks the content of the files. `paths` serves only for messages.

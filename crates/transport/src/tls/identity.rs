@@ -11,8 +11,6 @@ use thiserror::Error;
 use crate::name::{ClusterName, NodeName};
 use crate::tls::credentials::Credentials;
 #[cfg(feature = "issue")]
-use crate::tls::credentials::PemFiles;
-#[cfg(feature = "issue")]
 use crate::tls::issue::{Ca, IssueError, Validity};
 use crate::tls::revocation::Revocations;
 use crate::tls::revocation::files::{self, RevocationFileError};
@@ -30,6 +28,16 @@ pub struct TlsPaths {
     pub cert: PathBuf,
     /// Private key of the certificate (PEM).
     pub key: PathBuf,
+}
+
+#[cfg(feature = "issue")]
+impl TlsPaths {
+    /// What messages show for an identity without files.
+    pub(super) fn in_memory() -> Self {
+        let [ca, cert, key] =
+            ["ca", "cert", "key"].map(|part| format!("({part} in memory)").into());
+        Self { ca, cert, key }
+    }
 }
 
 /// One of the files in [`TlsPaths`]. `Display` prints the expected content.
@@ -258,18 +266,17 @@ impl Identity {
     #[cfg(feature = "issue")]
     pub fn in_memory(ca: &Ca, name: &NodeName, validity: Validity) -> Result<Self, IssueError> {
         let issued = ca.node(name, validity)?;
-        let [ca_path, cert, key] =
-            ["ca", "cert", "key"].map(|part| format!("({part} in memory)").into());
-        let paths = TlsPaths { ca: ca_path, cert, key };
-        let [ca_pem, cert, key] =
-            [&ca.files().cert_pem, &issued.cert_pem, &issued.key_pem].map(|pem| pem.clone().into());
-        let files = PemFiles { ca: ca_pem, cert, key };
-        let credentials = Credentials::parse(&files, &paths, Holder::Node, ca.cluster());
-        Ok(Self {
-            credentials: Arc::new(credentials.map_err(Box::new)?),
-            paths,
+        let trusted = &ca.files().cert_pem;
+        Ok(Self::without_files(Credentials::issued(trusted, issued, Holder::Node, ca.cluster())?))
+    }
+
+    #[cfg(feature = "issue")]
+    pub(super) fn without_files(credentials: Credentials) -> Self {
+        Self {
+            credentials: Arc::new(credentials),
+            paths: TlsPaths::in_memory(),
             is_in_memory: true,
-        })
+        }
     }
 
     /// The name of this node, from its certificate.

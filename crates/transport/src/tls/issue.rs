@@ -29,9 +29,13 @@ const CLOCK_SKEW: Duration = Duration::from_secs(60 * 60);
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Date of the next revocation list, in Unix seconds: the last second of the year 9999, which means
-/// "never" (RFC 5280 section 4.1.2.5). A list is valid until a newer one exists.
-const NEVER: Duration = Duration::from_secs(253_402_300_799);
+/// The last second of the year 9999 in Unix time, which means "never" (RFC 5280 section 4.1.2.5).
+/// It is the date of the next revocation list: a list is valid until a newer one exists.
+pub(super) const NEVER: Duration = Duration::from_secs(253_402_300_799);
+
+/// An Ed25519 key in PKCS #8 is these bytes, followed by its seed (RFC 8410 section 10.3).
+const ED25519_PREFIX: [u8; 16] =
+    [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20];
 
 /// Why a certificate could not be issued.
 #[derive(Debug, Error)]
@@ -127,7 +131,25 @@ impl Ca {
     /// [`IssueError::Certificate`] if the library reports an error, for example for an empty
     /// validity.
     pub fn create(cluster: &ClusterName, validity: Validity) -> Result<Self, IssueError> {
-        let key = KeyPair::generate()?;
+        Self::with_key(cluster, KeyPair::generate()?, validity)
+    }
+
+    /// Creates the authority whose key follows from `seed`.
+    pub(super) fn from_seed(
+        cluster: &ClusterName,
+        seed: &[u8; 32],
+        validity: Validity,
+    ) -> Result<Self, IssueError> {
+        let der = [&ED25519_PREFIX[..], seed].concat();
+        let key = KeyPair::from_pkcs8_der_and_sign_algo(&der.into(), &rcgen::PKCS_ED25519)?;
+        Self::with_key(cluster, key, validity)
+    }
+
+    fn with_key(
+        cluster: &ClusterName,
+        key: KeyPair,
+        validity: Validity,
+    ) -> Result<Self, IssueError> {
         let params = authority_params(cluster, validity)?;
         let cert_pem = params.self_signed(&key)?.pem();
         let files = CertAndKey { cert_pem, key_pem: key.serialize_pem() };

@@ -1,6 +1,8 @@
 //! TLS and QUIC settings: TLS 1.3 with certificates on both sides, without resumption and early
 //! data.
 
+#[cfg(feature = "issue")]
+pub(crate) mod cluster_secret;
 pub(crate) mod credentials;
 pub(crate) mod expiry;
 pub(crate) mod identity;

@@ -1,0 +1,56 @@
+//! `replica-node check`: validates a configuration and the files that it names.
+
+use replica::config::ClusterSection;
+
+use super::app::App;
+use super::source::Source;
+use crate::Result;
+use crate::cli::ConfigArgs;
+
+/// Returns the summary for the user.
+pub(crate) fn check(args: &ConfigArgs) -> Result<String> {
+    let source = Source::of(args.path.as_deref());
+    let config = source.load()?;
+    let app: App = config.app()?;
+    let identity = config.identity()?;
+    config.token_keys()?;
+    let revocation = config.revocation();
+    if let Some(list) = &revocation.given {
+        let failed = |error| format!("{source}: tls.revoked: {error}");
+        identity.check_revocations(list).map_err(failed)?;
+        if revocation.kept.is_none() {
+            eprintln!(
+                "warning: without node.data_dir this node forgets revoked certificates when it \
+                 stops; set it, or put each new list into tls.revoked on every node"
+            );
+        }
+    }
+    let node = if config.has_secret() && config.node().name.is_none() {
+        "a node".to_owned()
+    } else {
+        format!("node {}", identity.name())
+    };
+    Ok(format!(
+        "{source} is valid: {node} of the cluster {}\n  {}\n  listens  {} (QUIC, UDP), {} (HTTP)\n  \
+         mode     {}\n  proof    {}",
+        config.cluster().name,
+        others(config.cluster()),
+        config.node().listen,
+        app.http,
+        config.replication().describe_mode(),
+        if config.has_secret() { "the cluster's secret" } else { "certificate files" },
+    ))
+}
+
+/// The line about the other nodes.
+fn others(cluster: &ClusterSection) -> String {
+    if cluster.is_fixed() {
+        let members = cluster.members.iter().map(|(name, address)| format!("{name} at {address}"));
+        format!("members  {}", members.collect::<Vec<_>>().join(", "))
+    } else if cluster.seeds.is_empty() {
+        "alone    until others join".to_owned()
+    } else {
+        let seeds: Vec<String> = cluster.seeds.iter().map(ToString::to_string).collect();
+        format!("seeds    {}", seeds.join(", "))
+    }
+}

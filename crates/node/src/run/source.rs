@@ -1,0 +1,43 @@
+//! Where the configuration of a node comes from.
+
+use std::fmt;
+use std::path::Path;
+
+use replica::Config;
+use replica::config::ConfigError;
+
+use crate::cert::NODE_CONFIG;
+
+/// `Display` names it in messages.
+#[derive(Clone, Copy)]
+pub(super) enum Source<'a> {
+    /// A file, which variables override.
+    File(&'a Path),
+    Environment,
+}
+
+impl<'a> Source<'a> {
+    /// `given` is the argument of `--config`.
+    pub(super) fn of(given: Option<&'a Path>) -> Self {
+        let default = Path::new(NODE_CONFIG);
+        // A file that exists but cannot be read must cause an error, also a dangling link.
+        let found = || default.symlink_metadata().is_ok().then_some(default);
+        given.or_else(found).map_or(Self::Environment, Self::File)
+    }
+
+    pub(super) fn load(self) -> Result<Config, ConfigError> {
+        match self {
+            Self::File(path) => Config::load(path),
+            Self::Environment => Config::from_env(),
+        }
+    }
+}
+
+impl fmt::Display for Source<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::File(path) => write!(f, "{}", path.display()),
+            Self::Environment => f.write_str("the environment"),
+        }
+    }
+}

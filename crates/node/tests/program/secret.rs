@@ -1,0 +1,82 @@
+//! Nodes and operators that have a secret and no files.
+
+use std::net::SocketAddr;
+use std::process::Command;
+
+use test_support::client::Client;
+use test_support::ports::free_udp_ports;
+use test_support::process::{self, Process};
+
+use super::support::{program, refused, run_ok, start, wait_until_ready};
+
+fn new_secret() -> String {
+    run_ok(["secret"]).trim().to_owned()
+}
+
+fn node(secret: &str, seeds: &[SocketAddr], listen: SocketAddr) -> Command {
+    let seeds: Vec<String> = seeds.iter().map(ToString::to_string).collect();
+    let mut command = program(["run"]);
+    command.env("REPLICA__CLUSTER__SECRET", secret).env("REPLICA__CLUSTER__SEEDS", seeds.join(","));
+    command
+        .env("REPLICA__NODE__LISTEN", listen.to_string())
+        .env("REPLICA__APP__HTTP", "127.0.0.1:0");
+    command.env("REPLICA__NODE__DATA_DIR", tempfile::tempdir().unwrap().keep()); // TEMP
+    command
+}
+
+fn status(secret: &str, node: SocketAddr) -> Command {
+    let mut command = program(["status", "--node", &node.to_string()]);
+    command.env("REPLICA__CLUSTER__SECRET", secret);
+    command
+}
+
+#[test]
+fn three_nodes_share_sessions_and_show_their_secret_nowhere() {
+    let secret = new_secret();
+    let seeds = free_udp_ports(3).unwrap();
+    let level = "debug,hyper=info,quinn=info,quinn_proto=info,rustls=info,openraft=info";
+    let start = |listen: &SocketAddr| {
+        Process::start(node(&secret, &seeds, *listen).env("RUST_LOG", level)).unwrap()
+    };
+    let nodes: Vec<Process> = seeds.iter().map(start).collect();
+    let http: Vec<SocketAddr> = nodes.iter().map(wait_until_ready).collect();
+    let mut client = Client::new();
+    assert_eq!(client.get(http[0], "/login?user=ada").unwrap().status, 200);
+    assert_eq!(client.get(http[0], "/set?k=theme&v=dark").unwrap().status, 200);
+    let mut texts = vec![process::run(&mut status(&secret, seeds[1])).unwrap()];
+    for (node, http) in nodes.iter().zip(http) {
+        assert_eq!(client.get(http, "/get?k=theme").unwrap().body.trim(), "dark");
+        for path in ["/", "/health", "/metrics", "/status.json"] {
+            texts.push(client.get(http, path).unwrap().body);
+        }
+        texts.extend(node.error_lines());
+    }
+    assert_eq!(texts.iter().find(|text| text.contains(&secret[..16])), None);
+}
+
+#[test]
+fn a_wrong_or_retired_secret_admits_nobody_and_is_named() {
+    let [current, accepted, retired] = [new_secret(), new_secret(), new_secret()];
+    let addresses = free_udp_ports(2).unwrap();
+    let mut first = node(&format!("{current},{accepted}"), &[], addresses[0]);
+    let (first, _) = start(first.env("REPLICA__CLUSTER__RETIRED_SECRETS", &retired));
+    process::run(&mut status(&format!("{accepted},{current}"), addresses[0])).unwrap();
+
+    let _second = Process::start(&mut node(&retired, &addresses[..1], addresses[1])).unwrap();
+    first.wait_for_error("another cluster.secret").unwrap();
+    let printed = refused(&mut status(&retired, addresses[0]));
+    assert!(printed.contains("another cluster.secret"), "{printed}");
+    // This operator trusts the node, so it is the node that refuses.
+    let printed = refused(&mut status(&format!("{retired},{current}"), addresses[0]));
+    assert!(printed.contains("refuses this certificate"), "{printed}");
+}
+
+#[test]
+fn check_needs_no_file_and_prints_the_mode() {
+    let mut check = program(["check"]);
+    check.env("REPLICA__CLUSTER__SECRET", new_secret()).env("REPLICA__CLUSTER__SEEDS", "app");
+    let printed = process::run(check.env("REPLICA__REPLICATION__MODE", "primary-backup")).unwrap();
+    for part in ["the environment is valid", "app:7001", "\"primary-backup\""] {
+        assert!(printed.contains(part), "{part} in {printed}");
+    }
+}
