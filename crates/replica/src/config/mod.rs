@@ -47,22 +47,28 @@ use std::path::{Path, PathBuf};
 
 use ::config::{Map, Value};
 use serde::de::DeserializeOwned;
-use transport::{RevocationPaths, TlsPaths};
 
 pub use error::{ConfigError, Fault, Problem};
 // The types in `Fault`.
 pub use ::membership::OpenStoreError;
+pub use ::protocol::Copies;
+pub use ::session::{SessionLimits, TokenKeys};
 pub use memory::Memory;
+#[doc(hidden)]
 pub use replication::copies;
 pub use secret::generate_secret;
 pub use section::{
-    ClusterSection, CookieSection, LimitsSection, NodeSection, ReplicationSection, SameSite,
+    AtMax, ClusterSection, CookieSection, LimitsSection, NodeSection, ReplicationSection, SameSite,
     SessionSection, WithoutMajority,
 };
+#[doc(hidden)]
 pub use start::operator_from_env;
-pub use token_keys::{TokenKeyFile, generate_token_key};
+pub use token_keys::TokenKeyFile;
+#[doc(hidden)]
+pub use token_keys::generate_token_key;
 pub use transport::{
-    IdentityError, NameError as NodeNameError, NodeName, StartError as EndpointError,
+    ClusterName, Identity, IdentityError, NameError as NodeNameError, NodeName, RevocationPaths,
+    StartError as EndpointError, TlsPaths,
 };
 pub use units::{Address, AddressError};
 

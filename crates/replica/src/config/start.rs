@@ -48,6 +48,7 @@ impl Config {
     ///
     /// # Errors
     /// The certificate cannot be issued.
+    #[doc(hidden)]
     pub fn operator_identity(&self) -> Result<Option<OperatorIdentity>, ConfigError> {
         let issue = |secrets| operator(secrets, &self.cluster.name, &self.layers);
         self.secrets.as_ref().map(issue).transpose()
