@@ -31,14 +31,14 @@ pub(crate) fn check(args: &ConfigArgs) -> Result<String> {
         format!("node {}", identity.name())
     };
     Ok(format!(
-        "{source} is valid: {node} of the cluster {}\n  {}\n  listens  {} (QUIC, UDP), {} (HTTP)\n  \
-         mode     {}\n  proof    {}",
+        "{source} is valid: {node} of the cluster {}\n  uses     {}\n  mode     {}\n  {}\n  \
+         listens  {} (QUIC, UDP), {} (HTTP)",
         config.cluster().name,
+        if config.has_secret() { "the cluster's secret" } else { "certificate files" },
+        config.replication().describe_mode(),
         others(config.cluster()),
         config.node().listen,
         app.http,
-        config.replication().describe_mode(),
-        if config.has_secret() { "the cluster's secret" } else { "certificate files" },
     ))
 }
 

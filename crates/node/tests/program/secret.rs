@@ -21,6 +21,7 @@ fn node(secret: &str, seeds: &[SocketAddr], listen: SocketAddr) -> Command {
         .env("REPLICA__NODE__LISTEN", listen.to_string())
         .env("REPLICA__APP__HTTP", "127.0.0.1:0");
     command.env("REPLICA__NODE__DATA_DIR", tempfile::tempdir().unwrap().keep()); // TEMP
+    command.env("REPLICA__CLUSTER__EXPECT", seeds.len().max(1).to_string()); // TEMP
     command
 }
 
@@ -59,11 +60,11 @@ fn a_wrong_or_retired_secret_admits_nobody_and_is_named() {
     let [current, accepted, retired] = [new_secret(), new_secret(), new_secret()];
     let addresses = free_udp_ports(2).unwrap();
     let mut first = node(&format!("{current},{accepted}"), &[], addresses[0]);
-    let (first, _) = start(first.env("REPLICA__CLUSTER__RETIRED_SECRETS", &retired));
+    let _first = start(first.env("REPLICA__CLUSTER__RETIRED_SECRETS", &retired));
     process::run(&mut status(&format!("{accepted},{current}"), addresses[0])).unwrap();
 
-    let _second = Process::start(&mut node(&retired, &addresses[..1], addresses[1])).unwrap();
-    first.wait_for_error("another cluster.secret").unwrap();
+    let second = Process::start(&mut node(&retired, &addresses[..1], addresses[1])).unwrap();
+    second.wait_for_error("another cluster.secret").unwrap();
     let printed = refused(&mut status(&retired, addresses[0]));
     assert!(printed.contains("another cluster.secret"), "{printed}");
     // This operator trusts the node, so it is the node that refuses.

@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use crate::counters::{Refusal, count};
 use crate::endpoint::Shared;
 use crate::endpoint::handshakes::{Admission, HandshakeSlot, Handshakes};
-use crate::error::{AttemptError, refusal_of_alert};
+use crate::error::AttemptError;
 use crate::event::Close;
 use crate::link::attempt::Offer;
 use crate::link::stream_header::StreamHeader;
@@ -128,19 +128,8 @@ fn identify(shared: &Shared, connection: &Connection) -> Result<NodeName, Refusa
 
 fn refuse(shared: &Shared, error: &AttemptError, from: SocketAddr) {
     if !matches!(error, AttemptError::Connection(error) if is_abandoned(error)) {
-        let refusal = error.refusal(Side::Server).or_else(|| distrust(error));
-        shared.refuse(refusal.unwrap_or(Refusal::Handshake), from);
+        shared.refuse(error.refusal(Side::Server).unwrap_or(Refusal::Handshake), from);
     }
-}
-
-/// A client with another secret or authority checks first, and ends the handshake before it shows
-/// its own certificate.
-fn distrust(error: &AttemptError) -> Option<Refusal> {
-    let AttemptError::Connection(ConnectionError::ConnectionClosed(close)) = error else {
-        return None;
-    };
-    let refusal = refusal_of_alert(u64::from(close.error_code), Side::Client);
-    refusal.filter(|refusal| *refusal == Refusal::OtherAuthority)
 }
 
 /// True if the peer only gave up its attempt, which is not a refusal. During the handshake, QUIC
