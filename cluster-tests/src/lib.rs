@@ -15,6 +15,7 @@ pub mod balancer;
 pub mod chaos;
 pub mod check;
 pub mod cluster;
+pub mod compat;
 pub mod compose;
 pub mod history;
 pub mod hostile;

@@ -21,7 +21,7 @@ enum Program {
     Script(&'static str),
 }
 
-const TABLE: [Passthrough; 10] = [
+const TABLE: [Passthrough; 11] = [
     (
         "sim",
         "Simulator: [--mode M] --seeds N | --seed S [--trace] | --coverage",
@@ -57,6 +57,11 @@ const TABLE: [Passthrough; 10] = [
         "compose",
         "The same with containers: up [--mode M] | test [--full] [--scenario NAME] | down",
         Program::ClusterTests("compose"),
+    ),
+    (
+        "compat",
+        "Checks against the previous release: [programs] [interfaces] [files] [clusters]",
+        Program::ClusterTests("compat"),
     ),
     (
         "races",

@@ -54,9 +54,11 @@ pub use status_line::StatusLine;
 pub enum Scenario {
     /// Each node is stopped with SIGTERM and started again, one after another
     RollingRestart,
-    /// The nodes are upgraded to the next release, downgraded, and upgraded permanently; then the
-    /// old release is refused
+    /// Nodes of the previous release are upgraded, downgraded, and upgraded permanently; then the
+    /// previous release is refused
     Upgrade,
+    /// Fixed members of the previous release are upgraded, downgraded, and upgraded again
+    UpgradeFixed,
     /// Nodes are killed, removed, and started again: the leader, a voter, another node
     Crash,
     /// Nodes are killed and started again at once
@@ -160,7 +162,7 @@ impl Scenario {
 
     /// Short scenarios of different kinds.
     pub fn quick() -> Vec<Self> {
-        vec![Self::KillRestart, Self::ModeChange, Self::CutOff, Self::Minority, Self::Upgrade]
+        vec![Self::KillRestart, Self::ModeChange, Self::CutOff, Self::Minority]
     }
 
     /// The modes that the scenario concerns.
@@ -169,8 +171,8 @@ impl Scenario {
         if self.has_large_cluster() || matches!(self, Self::Retries | Self::DoubleCrash) {
             return &[Mode::PrimaryBackup];
         }
-        if matches!(self, Self::Flood) {
-            // Every node must remember everything.
+        if matches!(self, Self::Flood | Self::UpgradeFixed) {
+            // In a flood, every node must remember everything. Fixed members have no other mode.
             return &[Mode::AllToAll];
         }
         &[Mode::AllToAll, Mode::PrimaryBackup]
@@ -190,6 +192,7 @@ impl Scenario {
         match self {
             Self::RollingRestart => process_faults::rolling_restart(run),
             Self::Upgrade => upgrade::upgrade(run),
+            Self::UpgradeFixed => upgrade::upgrade_fixed(run),
             Self::Crash => process_faults::crash(run),
             Self::KillRestart => process_faults::kill_and_restart(run),
             Self::ModeChange => mode_change::mode_change(run),
@@ -276,7 +279,7 @@ impl Mode {
 // The comments of the fields are the help of `cargo x cluster`.
 #[derive(Debug, Clone, Parser)]
 pub struct Options {
-    /// Run five short scenarios, each in its shortest form
+    /// Run four short scenarios, each in its shortest form
     #[arg(long)]
     pub quick: bool,
     /// Concurrent clients: 16, in most scenarios
@@ -348,6 +351,8 @@ impl Settings {
             // Only edits that are being forwarded are repeated.
             Scenario::Retries => Self { clients: 64, ..default },
             Scenario::HotSession => Self { sessions: 300, fault: fault(10), ..default },
+            // The previous release is built without optimisation.
+            Scenario::Upgrade | Scenario::UpgradeFixed => Self { sessions: 500, ..default },
             Scenario::Surge => Self { fault: fault(20), ..default },
             Scenario::Flapping => Self { fault: fault(30), ..default },
             _ => default,

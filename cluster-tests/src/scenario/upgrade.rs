@@ -1,14 +1,23 @@
-//! Two releases in one cluster: the previous one and this one.
+//! Two releases in one cluster: the previous one, from git history, and the current source.
 
 use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
+use protocol::wire::{WIRE_VERSION, WIRE_VERSION_MIN};
 
+use super::load_test::{start_founders, wait_for_voters};
+use super::untouched_sessions::UntouchedSessions;
 use super::{LoadTest, Role, ScenarioReport, ScenarioRun};
-use crate::cluster::{Cluster, Nodes as _, node_name};
+use crate::client::Client;
+use crate::cluster::{Cluster, Nodes as _, Setup, node_name};
+use crate::compat::Release;
 use crate::node_program::NodeProgram;
+use crate::wait::TIMEOUT;
 
 const NODES: usize = 3;
+
+/// Users who stay signed in with a refresh token. Every second one signs out before the upgrade.
+const REMEMBERED_USERS: usize = 30;
 
 /// When the leader is replaced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -17,82 +26,173 @@ enum Leader {
     Last,
 }
 
-/// Upgrades all nodes, downgrades them, and upgrades them again. Then an operator enables the next
-/// wire version, and the old release cannot return.
+/// Upgrades all nodes, downgrades them, changes the members of a mixed cluster, and upgrades again.
+/// Then an operator raises the wire version, and the previous release cannot return.
 pub(super) fn upgrade(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
-    let released = std::env::var_os("REPLICA_RELEASED").context("set REPLICA_RELEASED")?;
-    let released = NodeProgram::at(std::path::PathBuf::from(released));
-    let next = run.program;
-    let mut cluster =
-        ScenarioRun { name: run.name.clone(), program: &released, ..*run }.start(NODES)?;
-    let old_version = cluster.counter(0, "protocol")?;
-    run.under_load(&mut cluster, None, |test| {
-        replace_all(test, next, Leader::First, old_version)?;
-        replace_all(test, &released, Leader::Last, old_version)?;
-        replace_all(test, next, Leader::Last, old_version)?;
-        test.step("enabling the next wire version");
+    let current = run.program;
+    on_released_cluster(run, Setup { joining_later: 1, ..Setup::default() }, |test, released| {
+        replace_all(test, current, Leader::First)?;
+        replace_all(test, released, Leader::Last)?;
+        change_mixed_members(test, [released, current])?;
+        replace_all(test, current, Leader::Last)?;
+        test.step("raising the wire version");
         test.cluster.operate(0, &["upgrade"])?;
-        let all = |cluster: &Cluster, counter: &str, min: u64| {
-            (0..NODES).all(|node| cluster.counter(node, counter).is_ok_and(|value| value >= min))
-        };
-        test.wait_until("all nodes use it", |cluster| all(cluster, "protocol", old_version + 1))?;
+        wait_for_version(test, WIRE_VERSION)?;
         test.wait_for_requests()?;
-        check_decoding(test.cluster)?;
-        check_refusal(test, &released, next)
+        check_refusal(test, released, current)
     })
 }
 
-/// Replaces the program of one node after another.
-fn replace_all(
-    test: &mut LoadTest<'_>,
-    program: &NodeProgram,
-    leader: Leader,
-    old_version: u64,
-) -> Result<()> {
+/// With fixed members, the wire version follows the oldest member, in both directions.
+pub(super) fn upgrade_fixed(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
+    let setup = Setup { has_fixed_members: true, ..Setup::default() };
+    on_released_cluster(run, setup, |test, released| {
+        for program in [run.program, released, run.program] {
+            for node in 0..NODES {
+                replace(test, node, program)?;
+                let is_upgraded = node + 1 == NODES && std::ptr::eq(program, run.program);
+                wait_for_version(test, if is_upgraded { WIRE_VERSION } else { WIRE_VERSION_MIN })?;
+            }
+        }
+        Ok(())
+    })
+}
+
+/// Runs `act` under load on a cluster of the previous release. Afterwards, the cookies and refresh
+/// tokens of that release must work. Operators keep using its program.
+fn on_released_cluster(
+    run: &ScenarioRun<'_>,
+    setup: Setup<'_>,
+    act: impl FnOnce(&mut LoadTest<'_>, &NodeProgram) -> Result<()>,
+) -> Result<ScenarioReport> {
+    run.status.step("building the previous release");
+    let released = Release::export()?.program()?;
+    let run = ScenarioRun { name: run.name.clone(), program: &released, ..*run };
+    let mut cluster = run.prepare(NODES, setup)?;
+    if setup.has_fixed_members {
+        cluster.start_nodes(0..NODES)?;
+        cluster.wait_until_connected()?;
+    } else {
+        start_founders(&mut cluster, NODES)?;
+    }
+    let untouched = UntouchedSessions::create(&cluster, run.settings.sessions, run.status)?;
+    let browsers = remember_users(&cluster)?;
+    run.under_load(&mut cluster, Some(&untouched), |test| {
+        act(test, &released)?;
+        check_remembered(test.cluster, browsers)
+    })
+}
+
+/// Returns closed browsers, which have only their refresh tokens.
+fn remember_users(cluster: &Cluster) -> Result<Vec<Client>> {
+    let remember = |user: usize| {
+        let http = cluster.http(user % NODES);
+        let mut browser = Client::new();
+        browser.get_ok(http, &format!("/remember?user=remembered{user}"))?;
+        if !user.is_multiple_of(2) {
+            Client::with_jar(browser.jar.clone()).get_ok(http, "/logout")?;
+        }
+        browser.jar.close_browser();
+        Ok(Client::with_jar(browser.jar))
+    };
+    (0..REMEMBERED_USERS).map(remember).collect()
+}
+
+fn check_remembered(cluster: &Cluster, browsers: Vec<Client>) -> Result<()> {
+    for (user, mut browser) in browsers.into_iter().enumerate() {
+        let status = browser.get(cluster.http(user % NODES), "/count")?.status;
+        let expected = if user.is_multiple_of(2) { 200 } else { 401 };
+        ensure!(status == expected, "refresh token {user} gets {status} instead of {expected}");
+    }
+    Ok(())
+}
+
+/// Replaces the program of one node after another. The wire version must stay.
+fn replace_all(test: &mut LoadTest<'_>, program: &NodeProgram, leader: Leader) -> Result<()> {
     let first = test.node_with(Role::Leader)?;
     let mut nodes: Vec<usize> = (0..NODES).filter(|node| *node != first).collect();
     nodes.insert(if leader == Leader::First { 0 } else { NODES - 1 }, first);
-    for (replaced, &node) in nodes.iter().enumerate() {
-        let since = Instant::now();
-        test.stop(node)?;
-        test.cluster.set_program(node, program);
-        test.start(node)?;
-        test.wait_for_full_copies(since)?;
-        test.wait_for_requests()?;
-        check_decoding(test.cluster)?;
+    for node in nodes {
+        replace(test, node, program)?;
         for node in 0..NODES {
             let version = test.cluster.counter(node, "protocol")?;
-            ensure!(version == old_version, "{} already uses {version}", node_name(node));
+            ensure!(version == u64::from(WIRE_VERSION_MIN), "{} uses {version}", node_name(node));
         }
-        if replaced + 1 < NODES {
+        if is_mixed(test.cluster, node)? {
             let early = test.cluster.operate(node, &["upgrade"]);
-            ensure!(early.is_err(), "enabled although a node does not support it: {early:?}");
+            ensure!(early.is_err(), "raised although a node does not support it: {early:?}");
         }
     }
     Ok(())
 }
 
-/// Checks that every node could decode all frames.
-fn check_decoding(cluster: &Cluster) -> Result<()> {
-    for node in 0..NODES {
-        let count = cluster.counter(node, "meters.frames_undecodable")?;
+/// True if a node knows members of both releases.
+fn is_mixed(cluster: &Cluster, node: usize) -> Result<bool> {
+    let status = cluster.status(node)?;
+    let members = status["members"].as_array().context("the status has no members")?;
+    Ok(members.iter().any(|member| member["version"] != members[0]["version"]))
+}
+
+fn replace(test: &mut LoadTest<'_>, node: usize, program: &NodeProgram) -> Result<()> {
+    test.stop(node)?;
+    start_as(test, node, program)
+}
+
+fn start_as(test: &mut LoadTest<'_>, node: usize, program: &NodeProgram) -> Result<()> {
+    let since = Instant::now();
+    test.cluster.set_program(node, program);
+    test.start(node)?;
+    test.wait_for_full_copies(since)?;
+    test.wait_for_requests()?;
+    for node in test.cluster.running() {
+        let count = test.cluster.counter(node, "meters.frames_undecodable")?;
         ensure!(count == 0, "{} could not decode {count} frames", node_name(node));
     }
     Ok(())
 }
 
-/// Checks that the old release cannot return, and says why.
-fn check_refusal(test: &mut LoadTest<'_>, old: &NodeProgram, next: &NodeProgram) -> Result<()> {
+/// In a cluster of both releases, a node of each joins, is drained, and is removed after a crash.
+fn change_mixed_members(test: &mut LoadTest<'_>, programs: [&NodeProgram; 2]) -> Result<()> {
+    let [released, current] = programs;
+    replace(test, 0, current)?;
+    let extra = NODES;
+    for program in programs {
+        start_as(test, extra, program)?;
+        test.step(&format!("draining {}", node_name(extra)));
+        let since = Instant::now();
+        test.cluster.operate(extra, &["drain"])?;
+        let status = test.cluster.wait_for_exit(extra, TIMEOUT)?;
+        ensure!(status.success(), "{} ended with {status}", node_name(extra));
+        test.wait_for_full_copies(since)?;
+    }
+    // Each crash leaves one node of each release, and both must agree on the removal.
+    for (node, program) in [(1, current), (0, released)] {
+        wait_for_voters(test.cluster, NODES)?;
+        test.kill_and_recover(node)?;
+        start_as(test, node, program)?;
+    }
+    Ok(())
+}
+
+fn wait_for_version(test: &LoadTest<'_>, version: u8) -> Result<()> {
+    test.wait_until(&format!("all nodes use wire version {version}"), |cluster| {
+        cluster.all(|status| status["protocol"] == version)
+    })
+}
+
+/// Checks that the previous release cannot return, and says why.
+fn check_refusal(
+    test: &mut LoadTest<'_>,
+    released: &NodeProgram,
+    current: &NodeProgram,
+) -> Result<()> {
     let node = test.node_with(Role::Follower)?;
     test.stop(node)?;
-    test.cluster.set_program(node, old);
+    test.cluster.set_program(node, released);
     test.cluster.spawn(node)?;
-    test.wait_until("the old release is refused", |cluster| {
+    test.wait_until("the previous release is refused", |cluster| {
         cluster.process(node).is_ok_and(|process| process.errors().contains("start a release that"))
     })?;
     test.cluster.kill(node)?;
-    test.cluster.set_program(node, next);
-    let since = Instant::now();
-    test.start(node).context("the next release cannot return")?;
-    test.wait_for_full_copies(since)
+    start_as(test, node, current).context("the current release cannot return")
 }
