@@ -80,7 +80,7 @@ commands=$(block sh)
 [[ $commands == *"--git REPOSITORY replica-sessions"* ]] || fail "README.md does not add the library"
 # This clone instead of a copy from the network, so that uncommitted changes count.
 # shellcheck source=/dev/null
-CARGO_TERM_QUIET=true source <(sed "s|--git REPOSITORY replica-sessions|--path '$repo/crates/replica'|" <<<"$commands")
+CARGO_TERM_QUIET=true source <(echo "${commands/--git REPOSITORY replica-sessions/--path \"\$repo\"/crates/replica}")
 block rust >src/main.rs
 grep -q 'fn main' src/main.rs || fail "README.md has no program"
 # With the features of the tests, which have built most of it.

@@ -1,5 +1,5 @@
-//! `cargo x ci` runs all checks except the tests. `cargo x fix` applies automatic corrections. A
-//! step that cannot run is reported and never counts as passed.
+//! `cargo x ci` runs all checks except the tests, and `cargo x ci --long` the long runs. `cargo x
+//! fix` applies automatic corrections. A step that cannot run is reported and never counts as passed.
 
 use std::env;
 use std::fs;
@@ -7,14 +7,14 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 
 use crate::tidy;
 use crate::workspace::{Workspace, status};
 
 /// Result of a step.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Outcome {
+pub(crate) enum Outcome {
     Passed,
     Failed,
     /// Skipped, with the reason.
@@ -23,23 +23,37 @@ enum Outcome {
 
 type Step = fn(&Workspace) -> Result<Outcome>;
 
-const STEPS: [(&str, Step); 6] = [
+pub(crate) const STEPS: &[(&str, Step)] = &[
     ("fmt", |workspace| cargo(workspace, "fmt --all --check")),
     ("clippy", |workspace| cargo(workspace, "clippy --workspace --all-targets -- -D warnings")),
     ("tidy", |workspace| Ok(passed_if(tidy::run(workspace)? == ExitCode::SUCCESS))),
     ("docs", docs),
+    ("shellcheck", shellcheck),
     ("licences", |workspace| cargo_deny(workspace, "check licenses bans sources")),
     ("advisories", advisories),
+];
+
+/// The long forms of what `.ci/run` does. Together they take several hours.
+pub(crate) const LONG_STEPS: &[(&str, Step)] = &[
+    ("package", |workspace| cargo(workspace, "package --workspace --allow-dirty")),
+    ("sim-fixed", |workspace| cargo(workspace, "x sim --seeds 10000")),
+    ("sim-all", |workspace| cargo(workspace, "x sim --seeds 10000 --mode all-to-all")),
+    ("sim-backup", |workspace| cargo(workspace, "x sim --seeds 10000 --mode primary-backup")),
+    ("explore", |workspace| cargo(workspace, "x explore")),
+    ("mutants", |workspace| cargo(workspace, "x mutants")),
+    ("cluster", |workspace| cargo(workspace, "x cluster")),
+    ("chaos", |workspace| cargo(workspace, "x chaos --minutes 30")),
+    ("compose", |workspace| cargo(workspace, "x compose test --full")),
 ];
 
 /// Runs all steps, even after a failure, and prints a table of the results.
 ///
 /// # Errors
 /// Returns an error if a standard Rust tool cannot be started.
-pub(crate) fn check(workspace: &Workspace) -> Result<ExitCode> {
+pub(crate) fn check(workspace: &Workspace, steps: &[(&str, Step)]) -> Result<ExitCode> {
     let mut table = format!("{:<12}{:<13}{:>8}\n", "step", "result", "seconds");
     let mut failed = false;
-    for (name, step) in STEPS {
+    for (name, step) in steps {
         println!("--- {name}");
         let started = Instant::now();
         let outcome = step(workspace)?;
@@ -65,8 +79,21 @@ pub(crate) fn fix(workspace: &Workspace) -> Result<ExitCode> {
 }
 
 fn docs(workspace: &Workspace) -> Result<Outcome> {
-    let mut command = workspace.command("cargo", &["doc", "--workspace", "--no-deps"]);
+    // With an example, the dependencies get the features that clippy has checked.
+    let arguments = ["doc", "--workspace", "--no-deps", "--lib", "--example", "counter"];
+    let mut command = workspace.command("cargo", &arguments);
     Ok(passed_if(status(command.env("RUSTDOCFLAGS", "-D warnings"))?.success()))
+}
+
+fn shellcheck(workspace: &Workspace) -> Result<Outcome> {
+    if !workspace.answers("shellcheck", &["--version"]) {
+        return Ok(missing("shellcheck is not installed: `apt-get install shellcheck`"));
+    }
+    let list = ["ls-files", "--cached", "--others", "--exclude-standard", "*.sh", ".ci/run"];
+    let scripts = workspace.command("git", &list).output()?;
+    ensure!(scripts.status.success(), "cannot list the scripts: this is not a git repository");
+    let scripts = String::from_utf8(scripts.stdout)?;
+    Ok(passed_if(status(workspace.command("shellcheck", &[]).args(scripts.lines()))?.success()))
 }
 
 /// Does not download the database, so the result depends on the local copy.
@@ -81,16 +108,20 @@ fn has_cargo_deny(workspace: &Workspace) -> bool {
     workspace.answers("cargo", &["deny", "--version"])
 }
 
-/// In continuous integration, a missing tool is a failure.
 fn cargo_deny(workspace: &Workspace, arguments: &str) -> Result<Outcome> {
     if has_cargo_deny(workspace) {
         return cargo(workspace, &format!("deny {arguments}"));
     }
+    Ok(missing("cargo-deny is not installed: `cargo install --locked cargo-deny`"))
+}
+
+/// In continuous integration, a missing tool is a failure.
+fn missing(remedy: &'static str) -> Outcome {
     if env::var_os("CI").is_some_and(|value| value == "true") {
-        println!("cargo-deny is not installed, which CI=true demands");
-        return Ok(Outcome::Failed);
+        println!("{remedy}");
+        return Outcome::Failed;
     }
-    Ok(Outcome::NotChecked("cargo-deny is not installed: `cargo install --locked cargo-deny`"))
+    Outcome::NotChecked(remedy)
 }
 
 /// True if cargo-deny has a database in its default folder. A failed download leaves an empty

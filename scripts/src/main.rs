@@ -26,7 +26,11 @@ struct Arguments {
 #[derive(Subcommand)]
 enum Task {
     /// Runs all checks except the tests; changes nothing.
-    Ci,
+    Ci {
+        /// Runs the long simulations and fault tests instead, which take several hours.
+        #[arg(long)]
+        long: bool,
+    },
     /// Formats the code and applies automatic clippy fixes.
     Fix,
     /// Checks rules that the compiler cannot check: dependencies, citations, names, file sizes.
@@ -58,7 +62,8 @@ fn main() -> ExitCode {
 fn run(task: &Task) -> Result<ExitCode> {
     let workspace = Workspace::locate()?;
     match task {
-        Task::Ci => ci::check(&workspace),
+        Task::Ci { long: false } => ci::check(&workspace, ci::STEPS),
+        Task::Ci { long: true } => ci::check(&workspace, ci::LONG_STEPS),
         Task::Fix => ci::fix(&workspace),
         Task::Tidy { bless } => {
             if *bless {

@@ -1,6 +1,7 @@
-//! Builds the container image: two static programs from this source and nothing else.
+//! Builds the container image: the node and the balancer from this source, and what they need.
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use anyhow::{Context as _, Result};
 use test_support::program::cargo;
@@ -10,10 +11,6 @@ use crate::process;
 
 /// The name in `compose.yaml`.
 const IMAGE: &str = "replica-node:compose";
-
-/// Packages and their programs. Separate builds keep test features out of the node.
-const PROGRAMS: [(&str, &str); 2] =
-    [("replica-node", "replica-node"), ("cluster-tests", "balancer")];
 
 /// Only for the final linking, so that the libraries of other builds can be reused.
 const STATIC: [&str; 5] = ["--", "-C", "target-feature=+crt-static", "-C", "strip=symbols"];
@@ -59,10 +56,13 @@ pub fn build_image(engine: &Engine, folders: &BuildFolders) -> Result<()> {
     let context = folders.output("image");
     // Empty: the image needs only its owner.
     std::fs::create_dir_all(context.join("data"))?;
-    for (package, program) in PROGRAMS {
-        let built = compile(folders, package, program)?;
-        std::fs::copy(&built, context.join(program))
-            .with_context(|| format!("cannot copy {}", built.display()))?;
+    let root = context.join("root");
+    copy(&compile_node(folders)?, &root.join("replica-node"))?;
+    let balancer = compile_balancer(folders)?;
+    copy(&balancer, &root.join("balancer"))?;
+    let libraries = process::run(Command::new("ldd").arg(&balancer))?;
+    for library in libraries.split_whitespace().filter_map(|word| word.strip_prefix('/')) {
+        copy(&Path::new("/").join(library), &root.join(library))?;
     }
     let file = folders.package.join("Dockerfile");
     let (file, context) = (path_text(&file)?, path_text(&context)?);
@@ -71,13 +71,29 @@ pub fn build_image(engine: &Engine, folders: &BuildFolders) -> Result<()> {
     engine.remove_old_images()
 }
 
-fn compile(folders: &BuildFolders, package: &str, program: &str) -> Result<PathBuf> {
+/// A static program, without the features of the tests.
+fn compile_node(folders: &BuildFolders) -> Result<PathBuf> {
+    let arguments = ["rustc", "-q", "-p", "replica-node", "--bin", "replica-node"];
+    compile(folders, "replica-node", &[&arguments[..], &STATIC].concat())
+}
+
+/// As the tests build it. A static balancer would need another build of most dependencies.
+fn compile_balancer(folders: &BuildFolders) -> Result<PathBuf> {
+    let arguments = ["build", "-q", "--workspace", "--bin", "balancer", "--example", "counter"];
+    compile(folders, "balancer", &arguments)
+}
+
+fn compile(folders: &BuildFolders, program: &str, arguments: &[&str]) -> Result<PathBuf> {
     let mut command = cargo();
-    command.args(["rustc", "-q", "-p", package, "--bin", program]).args(STATIC);
-    command.current_dir(&folders.package).env("CARGO_TARGET_DIR", &folders.target);
-    process::run(&mut command)
-        .with_context(|| format!("cannot build {program} as a static program"))?;
+    command.args(arguments).current_dir(&folders.package).env("CARGO_TARGET_DIR", &folders.target);
+    process::run(&mut command).with_context(|| format!("cannot build {program}"))?;
     Ok(folders.target.join("debug").join(program))
+}
+
+fn copy(from: &Path, to: &Path) -> Result<()> {
+    std::fs::create_dir_all(to.parent().context("a file has no folder")?)?;
+    std::fs::copy(from, to).with_context(|| format!("cannot copy {}", from.display()))?;
+    Ok(())
 }
 
 pub(super) fn path_text(path: &Path) -> Result<&str> {
