@@ -102,7 +102,8 @@ fn commands() -> Vec<MembershipCommand> {
             | MembershipCommand::Resize { .. }
             | MembershipCommand::Recover { .. }
             | MembershipCommand::SetProtocol { .. }
-            | MembershipCommand::Leave { .. } => {}
+            | MembershipCommand::Leave { .. }
+            | MembershipCommand::ExpireAbsent { .. } => {}
         }
     }
     commands

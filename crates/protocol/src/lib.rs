@@ -30,9 +30,12 @@ mod liveness;
 mod membership;
 mod memory;
 mod message;
+#[cfg(feature = "mutants")]
+mod mutants;
 mod node;
 mod options;
 mod read;
+mod rejoin;
 mod repair;
 mod replicate;
 mod retry_budget;
@@ -56,8 +59,9 @@ pub use membership::{
 pub use message::{
     Batch, Commit, DeltaRefusal, Envelope, Lane, Lifecycle, MemoryPressure, Message, Supply,
 };
-pub use node::{Lag, Node, Snapshot, Transmit};
+pub use node::{Lag, Node, Transmit};
 pub use options::Options;
+pub use rejoin::Snapshot;
 pub use rules::{Rule, Rules};
 pub use session_events::{SessionChange, SessionDetails, SessionEvent};
 pub use store::{ApplyOutcome, Digest, StateRef, Store};

@@ -224,6 +224,24 @@ pub const NEWER_VIEW_REPORT_MS: u64 = 1_000;
 /// requests must not wait for them as long as browsers keep their tokens.
 pub const NEWCOMER_MS: u64 = 60_000;
 
+/// A writer whose incarnation is this far above the epoch, or further, belongs to another cluster.
+/// No member lags by so many log entries, and a new generation begins at least this far above every
+/// known epoch (rule V16).
+pub const EPOCHS_AHEAD_MAX: u64 = 1 << 20;
+
+/// After a process has moved to another cluster, a request for data that no member has waits up to
+/// this many milliseconds for the other members of its previous cluster. They decide within a
+/// second or two, and a request has five (rule V15).
+pub const COMPANIONS_MS: u64 = 3_000;
+
+/// Tombstones that one shard writes with neither a copy nor a token, per
+/// [`UNPROVEN_ENDS_WINDOW_MS`] (rule D13). That is 270 logouts per second and process, and 400 kB a
+/// minute if somebody makes up ids.
+pub const UNPROVEN_ENDS_MAX: usize = 1_024;
+
+/// The time in which [`UNPROVEN_ENDS_MAX`] applies, in milliseconds.
+pub const UNPROVEN_ENDS_WINDOW_MS: u64 = 60_000;
+
 /// Messages that one shard queues for sending, apart from delta batches. Further messages are
 /// dropped; the requester asks again.
 pub const ANSWERS_MAX: usize = 8_192;

@@ -74,16 +74,20 @@ impl Node {
         now: Time,
     ) -> Tombstone {
         let tombstone = session.end(reason);
-        let budget = self.options.bytes_max / 100 * TOMBSTONES_PERCENT;
         let kept_until = if reason == EndReason::Evicted {
             now.plus(EVICTED_KEPT_MS)
-        } else if self.store.tombstone_bytes() > budget {
+        } else if self.has_many_tombstones() {
             // By then, every copy that was not used since has been dropped.
             purge_after(&session.header, now)
         } else {
             return tombstone;
         };
         Tombstone { deadline: tombstone.deadline.min(kept_until), ..tombstone }
+    }
+
+    /// True if tombstones use more than their share of the memory.
+    pub(crate) const fn has_many_tombstones(&self) -> bool {
+        self.store.tombstone_bytes() > self.options.bytes_max / 100 * TOMBSTONES_PERCENT
     }
 
     /// The highest memory pressure among the known owners of the slot. Each owner stores what any

@@ -4,17 +4,18 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use session::{HybridClock, Incarnation, SessionKey, Slot, Time, VersionToken};
 
-use crate::commit::{ForwardedCommits, PendingCommits};
+use crate::commit::{ForwardedCommits, PendingCommits, UnprovenEnds};
 use crate::counters::Counters;
 use crate::event::{Event, Ticket};
 use crate::handoff::CatchUp;
 use crate::limits::ANSWERS_MAX;
 use crate::liveness::ClockState;
-use crate::membership::{Copies, Layout, Placement, View};
+use crate::membership::{Copies, Layout, Member, Placement, View};
 use crate::memory::PeerPressure;
 use crate::message::{Commit, Envelope, Lane, Message};
 use crate::options::Options;
 use crate::read::PendingReads;
+use crate::rejoin::Snapshot;
 use crate::repair::{ByteBudget, Repair};
 use crate::replicate::Outbox;
 use crate::retry_budget::RetryBudget;
@@ -47,23 +48,6 @@ pub struct Lag {
     pub reachable: bool,
 }
 
-/// State that a shard keeps when its process is removed.
-#[derive(Clone, Hash)]
-pub struct Snapshot {
-    store: Store,
-    clock: HybridClock,
-    held_events: HeldEvents,
-    users_over_limit: BTreeMap<SessionKey, Time>,
-}
-
-impl Snapshot {
-    /// The copies.
-    #[must_use]
-    pub const fn store(&self) -> &Store {
-        &self.store
-    }
-}
-
 /// One shard of one node.
 ///
 /// There are four kinds of methods:
@@ -94,6 +78,11 @@ pub struct Node {
     pub(crate) last_received: BTreeMap<Incarnation, Time>,
     /// Removed processes that may return, and since when this node knows that (rule V13).
     pub(crate) absent: BTreeMap<Incarnation, Time>,
+    /// Until when another cluster may hold sessions that this one lacks (rule V16).
+    pub(crate) other_cluster_until: Time,
+    /// Members of this process's previous cluster that have not followed it yet (rule V15).
+    pub(crate) companions: Vec<Member>,
+    pub(crate) unproven_ends: UnprovenEnds,
     pub(crate) store: Store,
     pub(crate) outbox: Outbox,
     pub(crate) pending_commits: PendingCommits,
@@ -131,51 +120,38 @@ impl Node {
         let first = slots * options.shard;
         let store = Store::new(first, slots, options.digest_seed, options.rules);
         let clock = HybridClock::new(options.incarnation);
-        let (held_events, users_over_limit) = (HeldEvents::default(), BTreeMap::new());
-        let snapshot = Snapshot { store, clock, held_events, users_over_limit };
-        Self::build(options, view, snapshot, now)
+        Self::build(options, view, Snapshot::new(store, clock), now)
     }
 
-    /// Restores the shard of a process that was removed and is a member again. The shard keeps its
-    /// data and sends it to the current owners.
-    // Rule return-with-data (V11).
-    #[must_use]
-    pub fn restore(options: Options, view: View, snapshot: Snapshot, now: Time) -> Self {
-        if options.rules.off(Rule::ReturnWithData) {
-            return Self::new(options, view, now);
-        }
-        let clock = HybridClock::resume(options.incarnation, &snapshot.clock);
-        let store = snapshot.store.for_new_incarnation();
-        Self::build(options, view, Snapshot { store, clock, ..snapshot }, now)
-    }
-
-    fn build(options: Options, view: View, snapshot: Snapshot, now: Time) -> Self {
+    pub(crate) fn build(options: Options, view: View, snapshot: Snapshot, now: Time) -> Self {
         let slots = Slot::COUNT / options.shards;
         let first = slots * options.shard;
-        let Snapshot { store, clock, held_events, users_over_limit } = snapshot;
         let others =
             view.members.iter().map(|m| m.name.clone()).filter(|name| *name != options.name);
         let mut node = Self {
-            clock,
+            clock: snapshot.clock,
             clock_state: ClockState::Right,
             placement: Placement::new(&view, first, slots),
             peers: BTreeSet::new(),
             reachable: BTreeSet::new(),
             last_received: BTreeMap::new(),
-            absent: BTreeMap::new(),
-            returning: !store.is_vacant(),
-            store,
+            absent: snapshot.absent,
+            other_cluster_until: snapshot.other_cluster_until,
+            companions: Vec::new(),
+            unproven_ends: UnprovenEnds::default(),
+            returning: !snapshot.store.is_vacant(),
+            store: snapshot.store,
             outbox: Outbox::new(options.outbox_sessions_max, options.rules),
             pending_commits: PendingCommits::new(options.rules),
-            pending_reads: PendingReads::default(),
-            forwarded_commits: ForwardedCommits::default(),
+            pending_reads: snapshot.pending_reads,
+            forwarded_commits: snapshot.forwarded_commits,
             repair: Repair::new(options.repair_interval_ms, options.jitter_seed),
             supply_budget: ByteBudget::new(options.repair_bytes_per_second, now),
             retry_budget: RetryBudget::new(now),
             evict_after: None,
-            users_over_limit,
+            users_over_limit: snapshot.users_over_limit,
             peer_pressures: BTreeMap::new(),
-            held_events,
+            held_events: snapshot.held_events,
             catch_up: CatchUp::new(now, others, (first, slots), options.rules),
             sources: BTreeSet::new(),
             removed: false,
@@ -223,13 +199,6 @@ impl Node {
     #[must_use]
     pub fn is_authoritative_for(&self, key: SessionKey) -> bool {
         self.catch_up.is_authoritative_for(key.slot()) && !self.removed
-    }
-
-    /// Returns what [`restore`](Self::restore) needs after this process was removed.
-    #[must_use]
-    pub fn into_snapshot(self) -> Snapshot {
-        let Self { store, clock, held_events, users_over_limit, .. } = self;
-        Snapshot { store, clock, held_events, users_over_limit }
     }
 
     /// State of this process's clock.
@@ -343,9 +312,20 @@ impl Node {
         self.clock_state = state;
     }
 
+    /// Until that time, another cluster may hold sessions that this one lacks: it is in sight, or
+    /// this one was founded although not all seeds answered. Each call replaces the time.
+    // Rule unknown-is-not-absent (V16).
+    pub const fn handle_other_cluster(&mut self, until: Time) {
+        self.other_cluster_until = until;
+    }
+
     /// A message arrived on the connection to the process `from`.
     pub fn handle_message(&mut self, from: Incarnation, envelope: Envelope, now: Time) {
-        if envelope.from != from {
+        // A process that joins again has another incarnation in each view.
+        let is_same_view =
+            (envelope.generation, envelope.epoch) == (self.view.generation, self.view.epoch);
+        let is_known = self.view.is_fixed() || (is_same_view && self.peers.contains(&from));
+        if envelope.from != from && is_known {
             return self.report_violation(from, Violation::WrongSender);
         }
         let epoch = envelope.epoch;
@@ -353,7 +333,8 @@ impl Node {
             return self.report_violation(from, Violation::WrongEpoch);
         }
         self.note_newer_view(envelope.generation, epoch, now);
-        if envelope.to != self.options.incarnation
+        if envelope.from != from
+            || envelope.to != self.options.incarnation
             || envelope.shard != self.options.shard
             || envelope.generation != self.view.generation
             || !self.peers.contains(&from)

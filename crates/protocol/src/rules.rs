@@ -110,6 +110,16 @@ pub enum Rule {
     EventsReportedAgain,
     /// D12: the secret of a refresh token can be exchanged once.
     OneSuccessor,
+    /// V15: an executor recognises forwarded edits after their sender has joined again.
+    ForwardsRemembered,
+    /// V16: a session that another cluster may hold is not reported as missing.
+    OtherClusterAwaited,
+    /// V17: the leader drops absent entries.
+    AbsentExpires,
+    /// D13: a logout with a token leaves a tombstone even if no node knows the session.
+    LogoutOfUnknown,
+    /// D13: so does one without a token, while a node that may hold the session cannot be asked.
+    LogoutWithoutToken,
 }
 
 #[cfg(feature = "mutants")]

@@ -187,7 +187,9 @@ impl Replica {
                 if token.is_some_and(|token| token.may_expire > latest) {
                     self.report_lost(key);
                 }
-                return self.new_session();
+                let session = self.new_session();
+                session.working().unknown = Some((key, seen));
+                return session;
             }
         };
         working.seen.join(&seen);

@@ -58,6 +58,7 @@ pub(crate) fn check(
         | MembershipCommand::Begin { .. }
         | MembershipCommand::Resize { .. }
         | MembershipCommand::Recover { .. }
+        | MembershipCommand::ExpireAbsent { .. }
         | MembershipCommand::SetProtocol { .. } => false,
     };
     if affects_only_sender || is_voter { Ok(()) } else { Err(AccessDenied::NotAVoter) }

@@ -2,7 +2,7 @@
 
 use session::{Incarnation, SessionKey, Time};
 
-use crate::commit::{ForwardState, Requester, ends_without_copy, may_begin};
+use crate::commit::{ForwardState, Requester, may_begin};
 use crate::event::CommitOutcome;
 use crate::limits::{
     EDITS_MAX, FORWARD_RETRY_MS, FORWARD_WITHOUT_PROBE_MS, RECONNECT_GRACE_MS, REQUEST_MS_MAX,
@@ -27,26 +27,28 @@ impl Node {
     /// Sends the edits to an owner, or again to the same owner, or gives up.
     // Rule execute-once (F1).
     pub(crate) fn advance_forward(&mut self, number: u64, now: Time) {
-        let Some(outgoing) = self.forwarded_commits.get_mut(number) else {
+        let Some(outgoing) = self.forwarded_commits.get(number) else {
             return;
         };
-        let (deadline, target) = (outgoing.deadline, outgoing.target);
-        let late = outgoing.is_late(now);
-        if let Some(target) = target {
-            if deadline <= now || !self.view.contains(target) {
-                self.finish_forward(number, CommitOutcome::Unknown);
-            } else if late && self.retry_budget.spend(now) {
+        let deadline = outgoing.deadline;
+        if deadline <= now {
+            return self.finish_forward(number, outgoing.failure());
+        }
+        // Rule requests-outlast-removal (V15): the restored shard continues.
+        if self.removed {
+            return;
+        }
+        if let Some(target) = outgoing.target {
+            if !self.view.contains(target) {
+                if !self.forwarded_commits.may_return(target) {
+                    self.finish_forward(number, CommitOutcome::Unknown);
+                }
+            } else if outgoing.is_late(now) && self.retry_budget.spend(now) {
                 self.counters.forwards_repeated += 1;
                 self.send_forward(number, target, now);
             }
             return;
         }
-        if deadline <= now {
-            return self.finish_forward(number, CommitOutcome::Unavailable);
-        }
-        let Some(outgoing) = self.forwarded_commits.get(number) else {
-            return;
-        };
         if self.is_creation_refused_everywhere(&outgoing.commit, now) {
             return self.finish_forward(number, CommitOutcome::Unavailable);
         }
@@ -143,7 +145,7 @@ impl Node {
             && !others().any(|owner| self.is_reachable(owner))
         {
             // Only another owner could stamp it, and none became reachable. Rule owners-write (N2).
-            if ends_without_copy(&outgoing.commit) {
+            if self.ends_without_copy(&outgoing.commit) {
                 if let Some(outgoing) = self.forwarded_commits.remove(number) {
                     self.execute_locally(Requester::Local(outgoing.ticket), &outgoing.commit, now);
                 }

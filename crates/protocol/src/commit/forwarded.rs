@@ -4,10 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use session::{Incarnation, SKEW_MS_MAX, Time};
 
-use crate::event::{CommitOutcome, Ticket};
+use super::former::FormerMembers;
+use crate::event::{CommitOutcome, Event, Ticket};
 use crate::limits::{FORWARD_RETRY_MS, FORWARDED_COMMITS_MAX, FORWARDED_COMMITS_PER_PEER_MAX};
+use crate::membership::View;
 use crate::message::Commit;
 use crate::retry_budget::backoff_ms;
+use crate::rules::{Rule, Rules};
 
 /// A commit of this process on its way to an owner.
 #[derive(Clone, Hash)]
@@ -35,6 +38,11 @@ impl OutgoingCommit {
     /// True if `peer` has not refused recently.
     pub(crate) fn may_ask(&self, peer: Incarnation, now: Time) -> bool {
         self.refused.get(&peer).is_none_or(|until| *until <= now)
+    }
+
+    /// The outcome if this node gives up now.
+    pub(crate) const fn failure(&self) -> CommitOutcome {
+        if self.target.is_some() { CommitOutcome::Unknown } else { CommitOutcome::Unavailable }
     }
 
     /// The target did nothing. It is not asked again for a while.
@@ -88,6 +96,8 @@ struct IncomingCommit {
 pub(crate) struct ForwardedCommits {
     outgoing: BTreeMap<u64, OutgoingCommit>,
     next: u64,
+    /// The fields below name each peer by its first incarnation here.
+    former: FormerMembers,
     incoming: BTreeMap<(Incarnation, u64), IncomingCommit>,
     /// Number of `incoming` commits of each peer that has any.
     incoming_per_peer: BTreeMap<Incarnation, usize>,
@@ -165,6 +175,7 @@ impl ForwardedCommits {
         number: u64,
         deadline: Time,
     ) -> ForwardState {
+        let from = self.former.first(from);
         if let Some(known) = self.incoming.get(&(from, number)) {
             return match &known.answer {
                 Some(answer) => ForwardState::Answered(answer.clone()),
@@ -189,7 +200,9 @@ impl ForwardedCommits {
 
     /// The latest time for an answer that should arrive before its sender stops waiting.
     pub(crate) fn answer_by(&self, from: Incarnation, number: u64) -> Option<Time> {
-        Some(self.incoming.get(&(from, number))?.deadline.minus(FORWARD_RETRY_MS))
+        Some(
+            self.incoming.get(&(self.former.first(from), number))?.deadline.minus(FORWARD_RETRY_MS),
+        )
     }
 
     /// Keeps the answer for repetitions.
@@ -199,13 +212,16 @@ impl ForwardedCommits {
         number: u64,
         answer: &Option<CommitOutcome>,
     ) {
-        if let Some(known) = self.incoming.get_mut(&(from, number)) {
+        if let Some(known) = self.incoming.get_mut(&(self.former.first(from), number)) {
             known.answer = Some(answer.clone());
         }
     }
 
     /// Forgets commits whose sender no longer waits.
     pub(crate) fn handle_tick(&mut self, now: Time) {
+        for peer in self.former.expire(now) {
+            self.forget(peer);
+        }
         while let Some(&(expiry, from, number)) = self.expiries.first() {
             if expiry >= now {
                 break;
@@ -221,8 +237,49 @@ impl ForwardedCommits {
         }
     }
 
+    /// The view has changed. Commits follow a process that is back under a new incarnation.
+    // Rule requests-outlast-removal (V15).
+    pub(crate) fn follow(&mut self, earlier: &View, view: &View, rules: Rules, now: Time) {
+        if view.is_fixed() {
+            let members = earlier.members.iter().filter_map(|member| member.incarnation);
+            return members.filter(|it| !view.contains(*it)).for_each(|gone| self.forget(gone));
+        }
+        if !rules.off(Rule::ForwardsRemembered) {
+            self.former.follow(earlier, view, now);
+        }
+        for target in self.outgoing.values_mut().filter_map(|outgoing| outgoing.target.as_mut()) {
+            *target = self.former.successor(*target, view).unwrap_or(*target);
+        }
+    }
+
+    /// True if a target that is not in the view may join again, and then tell the outcome.
+    pub(crate) fn may_return(&self, target: Incarnation) -> bool {
+        self.former.may_return(target)
+    }
+
+    /// This process is a member again. Its connections get their time to come up.
+    pub(crate) fn resume(&mut self, now: Time) {
+        for outgoing in self.outgoing.values_mut() {
+            outgoing.began = now;
+            outgoing.probed_at = None;
+        }
+    }
+
+    /// Removes the outgoing commits that `is_over` selects, and returns their answers.
+    pub(crate) fn give_up(&mut self, is_over: impl Fn(&OutgoingCommit) -> bool) -> Vec<Event> {
+        let mut answers = Vec::new();
+        self.outgoing.retain(|_, outgoing| {
+            let is_over = is_over(outgoing);
+            if is_over {
+                answers.push(Event::Committed(outgoing.ticket, outgoing.failure()));
+            }
+            !is_over
+        });
+        answers
+    }
+
     /// `peer` has ended and will not ask again.
-    pub(crate) fn forget(&mut self, peer: Incarnation) {
+    fn forget(&mut self, peer: Incarnation) {
         self.incoming.retain(|(from, _), _| *from != peer);
         self.expiries.retain(|(_, from, _)| *from != peer);
         self.incoming_per_peer.remove(&peer);

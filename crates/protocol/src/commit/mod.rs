@@ -1,5 +1,7 @@
 //! Executes the edits of a request, here or at another owner.
 
+mod end;
+mod former;
 mod forward;
 mod forwarded;
 mod pending;
@@ -8,9 +10,9 @@ mod quorum;
 use std::collections::BTreeMap;
 
 use session::{
-    ABSOLUTE_TIMEOUT_MS_MAX, Attribute, Delta, DeltaBody, EditError, EndReason, HybridClock,
-    HybridTime, Incarnation, Session, SessionFragment, SessionHeader, SessionKey, SessionLimits,
-    Time, Timestamp, Tombstone, VersionVector,
+    ABSOLUTE_TIMEOUT_MS_MAX, Delta, DeltaBody, EditError, EndReason, HybridClock, HybridTime,
+    Incarnation, Session, SessionFragment, SessionHeader, SessionKey, SessionLimits, Time,
+    Timestamp, VersionVector,
 };
 
 use crate::event::{Ack, CommitOutcome, Event, OpenOutcome, Ticket};
@@ -22,6 +24,7 @@ use crate::read::{PendingRead, Purpose};
 use crate::replicate::Outbox;
 use crate::rules::Rule;
 use crate::store::{ApplyOutcome, StateRef};
+pub(crate) use end::UnprovenEnds;
 pub(crate) use forward::PROBE;
 pub(crate) use forwarded::{ForwardState, ForwardedCommits};
 pub(crate) use pending::{PendingCommit, PendingCommits, Requester, Target};
@@ -162,7 +165,10 @@ impl Node {
             (OpenOutcome::Session { .. }, Requester::Local(ticket)) => {
                 self.start_commit(ticket, commit, deadline, now);
             }
-            (OpenOutcome::Unavailable, _) if ends_without_copy(&commit) => {
+            (OpenOutcome::Unavailable, _) if self.ends_without_copy(&commit) => {
+                self.execute_locally(requester, &commit, now);
+            }
+            (OpenOutcome::NotFound, _) if self.ends_unknown_session(&commit) => {
                 self.execute_locally(requester, &commit, now);
             }
             (OpenOutcome::Session { .. }, Requester::Peer(..)) | (OpenOutcome::Unavailable, _) => {
@@ -226,7 +232,7 @@ impl Node {
         }
     }
 
-    fn edit(&mut self, requester: Requester, commit: &Commit, now: Time) {
+    pub(crate) fn edit(&mut self, requester: Requester, commit: &Commit, now: Time) {
         let (key, rules) = (commit.key, self.options.rules);
         let Some(session) = self.store.session(key) else {
             return self.answer(requester, CommitOutcome::Gone);
@@ -244,12 +250,11 @@ impl Node {
         let limits = self.limits_for(session, self.growth_left(key.slot(), false, now));
         let delta = match session.make_delta(key, &commit.edits, context, stamp, &limits) {
             Err(error) => return self.answer(requester, self.refusal(error, &limits)),
-            Ok(Some(mut delta)) => {
-                if rules.off(Rule::FirstAddition) {
-                    open_with_stamp(&mut delta, session, stamp);
-                }
-                delta
+            #[cfg(feature = "mutants")]
+            Ok(Some(delta)) if rules.off(Rule::FirstAddition) => {
+                crate::mutants::open_with_stamp(delta, session, stamp)
             }
+            Ok(Some(delta)) => delta,
             // Rule confirm-idle (E1): a request that changes nothing is at most a touch, and no
             // client waits for it.
             Ok(None) => {
@@ -295,35 +300,6 @@ impl Node {
         CommitOutcome::Refused(error)
     }
 
-    // Rule login-rotates-id (D2): an end is a write that waits for acknowledgements, even if
-    // another node has already ended the session. But a login cannot replace a session that has
-    // ended: a session made from its copy would outlive the logout.
-    fn end(&mut self, requester: Requester, commit: &Commit, reason: EndReason, now: Time) {
-        let key = commit.key;
-        let (before, tombstone) = match self.store.get(key) {
-            Some(StateRef::Alive(session)) => {
-                (session.version.clone(), self.tombstone_of(session, reason, now))
-            }
-            Some(StateRef::Ended(_))
-                if reason == EndReason::Rotated
-                    && !self.options.rules.off(Rule::RotatedWhileAlive) =>
-            {
-                return self.answer(requester, CommitOutcome::Gone);
-            }
-            Some(StateRef::Ended(held)) => {
-                (VersionVector::new(), held.join(Tombstone { reason, ..held }))
-            }
-            // The tombstone outlives every possible session.
-            None if ends_without_copy(commit) => {
-                let deadline = now.plus(ABSOLUTE_TIMEOUT_MS_MAX);
-                (VersionVector::new(), Tombstone { deadline, reason })
-            }
-            None => return self.answer(requester, CommitOutcome::Gone),
-        };
-        let delta = Delta { key, body: DeltaBody::End(tombstone) };
-        self.write(requester, commit, delta, &before, Target::End(reason), now);
-    }
-
     /// Applies a local write like any other delta, and marks it as dirty for the other owners.
     pub(crate) fn write(
         &mut self,
@@ -365,18 +341,6 @@ impl Node {
             self.pending_commits.give_up(key, quorum, |pending_commit| !able(key, pending_commit))
         };
         self.answer_all(done);
-    }
-
-    /// Does what rule D4 forbids, for the test that switches it off.
-    #[cfg(feature = "mutants")]
-    fn resurrect(&mut self, requester: Requester, commit: &Commit, now: Time) {
-        let created = self.clock.next_timestamp(now);
-        let hard_deadline = now.plus(3_600_000);
-        let header = SessionHeader { created, hard_deadline, idle_ms: 600_000, user: None };
-        let delta = Session::new(header).extract(commit.key, &VersionVector::new());
-        self.store.replace(delta);
-        self.mark_owners(commit.key, &VersionVector::new());
-        self.edit(requester, commit, now);
     }
 
     pub(crate) fn answer(&mut self, requester: Requester, outcome: CommitOutcome) {
@@ -444,13 +408,6 @@ fn may_still_acknowledge<'a>(
     }
 }
 
-/// True if this commit ends a session that a client has seen. That needs no copy, because nothing
-/// can follow an end.
-// Rule end-without-copy (D7).
-pub(crate) fn ends_without_copy(commit: &Commit) -> bool {
-    matches!(commit.lifecycle, Lifecycle::End(_)) && !commit.context.is_empty()
-}
-
 /// The read that gets a copy new enough for these edits.
 pub(crate) fn read_for_commit(
     requester: Requester,
@@ -483,16 +440,4 @@ fn touched(delta: Delta, now: Time) -> Delta {
         DeltaBody::End(tombstone) => DeltaBody::End(tombstone),
     };
     Delta { key, body }
-}
-
-/// Does what rule A1 forbids, for the test that switches it off: the first addition replaces.
-fn open_with_stamp(delta: &mut Delta, session: &Session, stamp: Timestamp) {
-    let DeltaBody::Fragment(change) = &mut delta.body else {
-        return;
-    };
-    for (name, attribute) in change.attributes.clone().iter() {
-        if attribute.since.is_none() && !session.attributes.contains_key(&name) {
-            change.attributes.insert(&name, &Attribute { since: Some(stamp), ..attribute });
-        }
-    }
 }

@@ -1,5 +1,6 @@
 //! Adopting views: which peers need data, what to catch up with, and what to drop.
 
+mod command;
 mod placement;
 mod state;
 mod view;
@@ -8,14 +9,16 @@ use std::collections::BTreeSet;
 
 use session::{Incarnation, Slot, Time, VersionVector};
 
-use crate::commit::{Requester, quorum};
-use crate::event::{CommitOutcome, Event};
+use crate::event::Event;
 use crate::limits::NEWER_VIEW_REPORT_MS;
 use crate::node::Node;
-use crate::read::{PendingRead, Purpose};
+pub use command::{CommandError, MembershipCommand};
 pub use placement::Placement;
-pub use state::{CommandError, MembershipCommand, MembershipState};
+pub use state::MembershipState;
 pub use view::{AbsentMember, Copies, Layout, Member, MemberName, View, Zone};
+
+/// The first wire version for clusters that merge.
+const MERGE_VERSION: u8 = 5;
 
 impl Node {
     /// Adopts a later view, or a fixed one in which a member has a new process.
@@ -26,13 +29,7 @@ impl Node {
             return;
         }
         if !view.is_fixed() && !view.contains(self.options.incarnation) {
-            // This process may not serve sessions, and the members ignore it, until it has joined
-            // again.
-            self.removed = true;
-            self.catch_up.refresh(&view, &self.placement, self.options.incarnation);
-            self.answer_pending_commits(now);
-            self.events.push_back(Event::Removed);
-            return;
+            return self.note_removal(&view, now);
         }
         let placement = self.placement.for_view(&self.view, &view);
         let before = std::mem::replace(&mut self.placement, placement);
@@ -43,39 +40,17 @@ impl Node {
         self.report_losses(earlier.epoch);
         self.update_peers(&before, now);
         self.replicate_to_new_owners(&before);
+        self.forwarded_commits.follow(&earlier, &self.view, self.options.rules, now);
+        self.drop_arrived_companions();
         self.note_absent(now);
         self.restart_pending_reads();
-        let present = |incarnation: Incarnation| self.view.contains(incarnation);
-        self.catch_up.retain(present);
+        // Two generations may continue the same layouts in different ways, so the epoch of a
+        // comparison in one says nothing about the other. Rule sealed-comparison (V6).
+        let is_same_generation = earlier.generation == self.view.generation;
+        self.catch_up.retain(|incarnation| is_same_generation && self.view.contains(incarnation));
         self.refresh_sync(now);
         self.schedule_comparisons(now);
         self.tick_pending_commits(now);
-    }
-
-    /// Answers every waiting commit with what is known. Requests to open a session are left to the
-    /// restored shard.
-    // Rule return-with-data (V11).
-    fn answer_pending_commits(&mut self, now: Time) {
-        let written = {
-            let quorum = quorum(&self.placement, &self.view, &self.options);
-            self.pending_commits.expire(now, quorum, |_, _| true)
-        };
-        self.answer_all(written);
-        for number in self.forwarded_commits.numbers() {
-            if let Some(outgoing) = self.forwarded_commits.remove(number) {
-                let sent = outgoing.target.is_some();
-                let outcome =
-                    if sent { CommitOutcome::Unknown } else { CommitOutcome::Unavailable };
-                self.answer(Requester::Local(outgoing.ticket), outcome);
-            }
-        }
-        for number in self.pending_reads.numbers() {
-            if let Some(PendingRead { purpose: Purpose::Commit(requester, _), .. }) =
-                self.pending_reads.remove(number)
-            {
-                self.answer(requester, CommitOutcome::Unavailable);
-            }
-        }
     }
 
     /// Notes which removed processes may return, and since when this node knows that.
@@ -88,6 +63,17 @@ impl Node {
         for member in absent {
             self.absent.entry(member.incarnation).or_insert(now);
         }
+    }
+
+    /// The absent processes that this node no longer waits for. The leader proposes
+    /// [`MembershipCommand::ExpireAbsent`] for each, so that nodes that start later do not wait
+    /// again. There are none while members use a wire version without that command.
+    // Rule absent-entries-expire (V17).
+    pub fn expired_absent(&self, now: Time) -> impl Iterator<Item = Incarnation> + '_ {
+        let is_over = move |since: Time| {
+            self.view.protocol >= MERGE_VERSION && now.since(since) >= self.options.return_within_ms
+        };
+        self.absent.iter().filter(move |(_, since)| is_over(**since)).map(|(absent, _)| *absent)
     }
 
     /// A peer has a later view. The driver is told at once if it has not heard of that view,
@@ -135,8 +121,10 @@ impl Node {
         for incarnation in gone {
             self.outbox.remove(incarnation);
             self.repair.stop(incarnation);
-            self.forwarded_commits.forget(incarnation);
-            self.pending_reads.forget(incarnation);
+            for request in self.pending_reads.forget(incarnation) {
+                // If it returns and asks again, it learns that nothing was executed.
+                self.forwarded_commits.answer(incarnation, request, &None);
+            }
         }
         for peer in &present {
             let is_new = !self.peers.contains(peer);

@@ -87,6 +87,18 @@ impl Member {
             version: WIRE_VERSION,
         }
     }
+
+    /// True if its process remembers forwarded commits across a change of incarnation, its own or
+    /// the sender's.
+    // Rule requests-outlast-removal (V15).
+    pub(crate) const fn remembers_forwards(&self) -> bool {
+        self.version >= super::MERGE_VERSION
+    }
+
+    /// True if `later` is the same process, and continues the forwarded commits of this member.
+    pub(crate) fn continues_as(&self, later: &Self) -> bool {
+        self.remembers_forwards() && self.name == later.name && self.start == later.start
+    }
 }
 
 /// Assigns slots to members, with a number of copies. It does not change while it is in force: a
@@ -121,7 +133,8 @@ pub struct AbsentMember {
 /// higher one replaces a lower one of the same name.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct View {
-    /// Grows only when the cluster is recovered from survivors.
+    /// Grows when the cluster is recovered from survivors. Clusters that exist at the same time
+    /// differ in it.
     pub generation: u64,
     /// Index of the last log entry that changed the view.
     pub epoch: u64,

@@ -218,10 +218,24 @@ impl PendingReads {
         Some(read)
     }
 
-    /// `peer` has ended: drop its reads.
-    pub(crate) fn forget(&mut self, peer: Incarnation) {
-        self.waiting.retain(|_, read| read.peer() != Some(peer));
-        self.for_peers.remove(&peer);
+    /// Drops the reads on behalf of `peer`, and returns the numbers of its commits.
+    pub(crate) fn forget(&mut self, peer: Incarnation) -> Vec<u64> {
+        let mut requests = Vec::new();
+        self.waiting.retain(|_, read| match read.purpose {
+            Purpose::Commit(Requester::Peer(from, request), _) if from == peer => {
+                requests.push(request);
+                false
+            }
+            Purpose::Commit(..) | Purpose::Open(_) => true,
+        });
+        let counted = self.for_peers.remove(&peer).unwrap_or(0);
+        debug_assert_eq!(counted, requests.len(), "for_peers counts the reads of each peer");
+        requests
+    }
+
+    /// This process is a member again. Its connections get their time to come up.
+    pub(crate) fn resume(&mut self, now: Time) {
+        self.waiting.values_mut().for_each(|read| read.started = now);
     }
 
     /// How long to wait for the first answer before other owners are asked, in milliseconds.

@@ -3,21 +3,23 @@
 use session::{HybridTime, Incarnation, Slot, Time, VersionVector};
 
 use crate::event::OpenOutcome;
-use crate::limits::NEWCOMER_MS;
+use crate::limits::{EPOCHS_AHEAD_MAX, NEWCOMER_MS};
 use crate::node::Node;
 use crate::read::{PendingRead, has_waited_for_reconnect};
 use crate::rules::Rule;
 
 impl Node {
-    /// Returns `opened`, unless an unreachable node may know better: a suspected member, or a
-    /// removed process that may return.
-    // Rule wait-for-absent (V13).
+    /// Returns `opened`, unless an unreachable node may know better: a suspected member, a removed
+    /// process that may return, or another cluster.
+    // Rules wait-for-absent (V13), unknown-is-not-absent (V16).
     pub(crate) fn unless_absent_may_know(&self, opened: OpenOutcome, now: Time) -> OpenOutcome {
         let may_return = |since: &Time| now.since(*since) < self.options.return_within_ms;
         let is_silent =
             |peer: &Incarnation| !self.is_reachable(*peer) && !self.is_presumed_dead(*peer, now);
         let is_awaited = self.absent.values().any(may_return) || self.peers.iter().any(is_silent);
-        if is_awaited { OpenOutcome::Unavailable } else { opened }
+        let is_elsewhere =
+            now < self.other_cluster_until && !self.options.rules.off(Rule::OtherClusterAwaited);
+        if is_awaited || is_elsewhere { OpenOutcome::Unavailable } else { opened }
     }
 
     /// True if the member has been silent for so long that no request waits for it any more.
@@ -55,7 +57,8 @@ impl Node {
         missing: &VersionVector,
         now: Time,
     ) -> Option<Option<OpenOutcome>> {
-        if missing.iter().any(|(incarnation, hlc)| self.may_have_joined(incarnation, hlc, now)) {
+        let may_have_joined = |(incarnation, hlc)| self.may_have_joined(incarnation, hlc, now);
+        if missing.iter().any(may_have_joined) || self.awaits_companions(now) {
             return Some(None);
         }
         let may_have = |incarnation: &Incarnation| {
@@ -71,16 +74,36 @@ impl Node {
     }
 
     /// True if the process may be a member in a later view. All members of earlier views have lower
-    /// incarnations.
-    // Rules report-lost-writes (K3), confirm-absence (N1).
+    /// incarnations, and much higher ones belong to other clusters.
+    // Rules report-lost-writes (K3), confirm-absence (N1), unknown-is-not-absent (V16).
     pub(crate) fn may_have_joined(
         &self,
         incarnation: Incarnation,
         stamped: HybridTime,
         now: Time,
     ) -> bool {
-        let later = !self.view.is_fixed() && incarnation.process().0 > self.view.epoch;
+        let ahead = incarnation.process().0.saturating_sub(self.view.epoch);
+        let later = !self.view.is_fixed() && (1..EPOCHS_AHEAD_MAX).contains(&ahead);
         later && (self.behind.is_some() || now.since(stamped.time()) < NEWCOMER_MS)
+    }
+
+    /// The newcomers that a request without a token asks before it is told that there is no such
+    /// session. They may have brought it from another cluster.
+    // Rule unknown-is-not-absent (V16).
+    pub(crate) fn reachable_newcomers(&self) -> impl Iterator<Item = Incarnation> + '_ {
+        let is_asked = !self.options.rules.off(Rule::NewcomersAsked);
+        let newcomers = self.placement.newcomers().iter().copied();
+        newcomers.filter(move |newcomer| is_asked && self.is_reachable(*newcomer))
+    }
+
+    /// True if the absence of a session needs no further confirmation: its token has expired, or
+    /// there is none and the nodes that may just have brought it have had their turn.
+    pub(crate) fn may_deny_unconfirmed(&self, read: &PendingRead, now: Time) -> bool {
+        if let Some(may_expire) = read.may_expire {
+            return may_expire < self.clock_state.to_cluster(now);
+        }
+        let have_answered = self.reachable_newcomers().all(|newcomer| read.has_answered(newcomer));
+        !self.awaits_companions(now) && (have_answered || has_waited_for_reconnect(read, now))
     }
 
     /// True if this read knows what `incarnation` holds.

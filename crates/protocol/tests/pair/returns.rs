@@ -113,9 +113,6 @@ fn a_logout_needs_no_copy() {
     let (mut net, key, seen) = with_absent_holder();
     let logout = Commit { context: seen.clone(), ..net.end(0, key, Ack::One) };
     assert!(matches!(net.try_commit(0, logout), CommitOutcome::Done(_)));
-    let without_token =
-        Commit { context: VersionVector::new(), ..net.end(0, crate::support::key(61), Ack::One) };
-    assert!(!matches!(net.try_commit(0, without_token), CommitOutcome::Done(_)), "without a token");
     heal(&mut net);
     for host in 0..3 {
         assert!(
@@ -123,6 +120,15 @@ fn a_logout_needs_no_copy() {
             "at {host}"
         );
     }
+}
+
+/// Tests rule logout-outlasts-merge (D13): stores send no token.
+#[test]
+fn a_logout_without_a_token_holds_when_the_absent_holder_returns() {
+    let (mut net, key, _) = with_absent_holder();
+    net.log_out(0, key, Ack::One);
+    heal(&mut net);
+    assert!((0..3).all(|host| matches!(net.open(host, key, None), OpenOutcome::Ended(_))));
 }
 
 /// Tests rule owners-write (N2): edits go to an owner that answers, not to one that has just

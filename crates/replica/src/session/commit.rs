@@ -132,6 +132,9 @@ impl Session {
 
     /// The caller holds the lock `commit_lock`.
     async fn commit_locked(&self) -> Result<Option<AckReport>, CommitError> {
+        if self.working().signs_out() {
+            Box::pin(self.end_unknown()).await?;
+        }
         let changes = {
             let mut working = self.working();
             if working.state == State::SignedOut {
@@ -146,6 +149,15 @@ impl Session {
         let span = tracing::debug_span!("commit", edits = changes.edits.len());
         // Boxed, so that requests that only read have a small future.
         Box::pin(self.execute(changes).instrument(span)).await
+    }
+
+    /// Ends the session that the client named, although no node knew it: another cluster may.
+    // Rule logout-outlasts-merge (D13).
+    async fn end_unknown(&self) -> Result<(), CommitError> {
+        let Some((key, seen)) = self.working().unknown.clone() else { return Ok(()) };
+        self.0.replica.end(key, seen, EndReason::Logout).await?;
+        self.working().unknown = None;
+        Ok(())
     }
 
     /// If the next commit continues the session under another id, first merges concurrent writes.

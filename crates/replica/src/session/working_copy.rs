@@ -47,6 +47,8 @@ pub(crate) struct WorkingCopy {
     /// True if no reachable node has the session. It looks empty and can only be replaced or ended
     /// (rule D7).
     pub(crate) is_unavailable: bool,
+    /// The session that the client named and no node knows, with the version in its token.
+    pub(crate) unknown: Option<(SessionKey, VersionVector)>,
     /// Id for the next session that this request creates, generated early because a form depends on
     /// it. The session is then created even without an edit.
     promised_id: Option<SessionId>,
@@ -94,6 +96,7 @@ impl WorkingCopy {
             key: None,
             id: None,
             is_unavailable: false,
+            unknown: None,
             promised_id: None,
             ended: None,
             state: State::Open,
@@ -267,7 +270,7 @@ impl WorkingCopy {
         self.promised_id = None;
     }
 
-    fn signs_out(&self) -> bool {
+    pub(crate) fn signs_out(&self) -> bool {
         matches!(self.state, State::SignedOut | State::SigningIn { signs_out: true, .. })
     }
 

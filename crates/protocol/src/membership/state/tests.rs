@@ -4,6 +4,7 @@ mod any_order;
 
 use super::*;
 use crate::fixtures::copies;
+use crate::membership::Zone;
 
 const SLOTS: u16 = 32;
 
@@ -12,7 +13,7 @@ fn join(name: &str, start: u64) -> MembershipCommand {
 }
 
 fn join_of(name: &str, start: u64, version: u8) -> MembershipCommand {
-    let (address, zone) = (SmolStr::default(), Zone::default());
+    let (address, zone) = ("".into(), Zone::default());
     MembershipCommand::Join { name: name.into(), address, zone, start, version }
 }
 

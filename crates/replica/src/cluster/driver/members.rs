@@ -110,9 +110,8 @@ impl Driver {
             return;
         }
         self.call_all(|node, now| node.handle_view(view.clone(), now));
-        // Requests that wait for these shards fail, and retry on the next ones.
         let shards = std::mem::take(&mut *self.shards.write());
-        let snapshots = shards.into_iter().map(|shard| shard.into_inner().node.into_snapshot());
+        let snapshots = shards.into_iter().map(|shard| shard.into_inner().suspend());
         *self.snapshots.lock() = snapshots.collect();
     }
 

@@ -7,11 +7,12 @@
 mod create;
 mod members;
 mod pause_recovery;
+mod rejoin;
 mod session_events;
 mod shard;
 mod tick;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -20,7 +21,7 @@ use parking_lot::Mutex;
 use protocol::wire::Frame;
 use protocol::{
     ClockState, Commit, CommitOutcome, Event, Lane, LivenessEvent, Node, OpenOutcome, Options,
-    Snapshot, StateRef, Ticket, Transmit, View,
+    StateRef, Ticket, Transmit, View,
 };
 use session::{Incarnation, SessionKey, Slot, Time, VersionToken};
 use tokio::sync::{OwnedSemaphorePermit, broadcast, mpsc, watch};
@@ -29,7 +30,7 @@ use transport::{Endpoint, NodeName, SendError};
 pub(crate) use self::create::Creation;
 pub(crate) use self::pause_recovery::PAUSE_MIN;
 use self::pause_recovery::PauseRecovery;
-use self::shard::{Output, Pending, Shard};
+use self::shard::{Output, Pending, Shard, SuspendedShard};
 use crate::cluster::clock::Clock;
 use crate::cluster::majority::Majority;
 use crate::cluster::peer_quota::PeerQuota;
@@ -45,7 +46,9 @@ pub(crate) struct Driver {
     /// Empty while this process is not a member. Written only under the lock of [`ClusterState`].
     shards: ReadMostly<Vec<Mutex<Shard>>>,
     /// Contents of the shards while this process is not a member, after it was removed.
-    snapshots: Mutex<Vec<Snapshot>>,
+    snapshots: Mutex<Vec<SuspendedShard>>,
+    /// Until when another cluster may hold sessions that this one lacks.
+    other_cluster_until: Mutex<Time>,
     /// The options of shard 0.
     options: Options,
     pub(crate) clock: Clock,
@@ -97,6 +100,7 @@ impl Driver {
         let driver = Self {
             shards: ReadMostly::default(),
             snapshots: Mutex::default(),
+            other_cluster_until: Mutex::default(),
             options,
             clock,
             endpoint,
@@ -134,12 +138,13 @@ impl Driver {
             let jitter_seed = self.options.jitter_seed.wrapping_add(u64::from(shard));
             let options = self.options.clone();
             let options = Options { incarnation, shard, jitter_seed, ..options };
-            let mut node = match snapshots.next() {
-                Some(snapshot) => Node::restore(options, view.clone(), snapshot, now),
-                None => Node::new(options, view.clone(), now),
+            let mut shard = match snapshots.next() {
+                Some(suspended) => suspended.restore(options, view.clone(), now),
+                None => Shard::new(Node::new(options, view.clone(), now)),
             };
-            node.handle_clock(clock);
-            Mutex::new(Shard { node, waiting: HashMap::new(), tickets: 0 })
+            shard.node.handle_clock(clock);
+            shard.node.handle_other_cluster(*self.other_cluster_until.lock());
+            Mutex::new(shard)
         };
         let shards = (0..SHARDS).map(shard).collect();
         *self.shards.write() = shards;
@@ -163,7 +168,7 @@ impl Driver {
             if let Some(Event::Opened(_, opened)) = pending.answer().await {
                 break (opened, is_local);
             }
-            if is_closed || !self.wait_for_rejoin().await {
+            if is_closed || !self.wait_until_member(deadline).await {
                 break (OpenOutcome::Unavailable, false);
             }
         };
@@ -177,8 +182,8 @@ impl Driver {
         opened
     }
 
-    /// Starts a commit at once and returns a future of its outcome. A commit that failed because
-    /// this process was removed is retried once the process is a member again.
+    /// Starts a commit at once and returns a future of its outcome. If this process is between two
+    /// memberships, the commit starts when it is a member again.
     pub(crate) fn commit(
         self: &Arc<Self>,
         commit: Commit,
@@ -186,14 +191,15 @@ impl Driver {
         let driver = self.clone();
         let mut pending = self.start_commit(commit.clone());
         async move {
-            loop {
-                let outcome = pending.commit_outcome().await;
-                let was_removed = outcome == CommitOutcome::Unavailable && !driver.is_member();
-                if !was_removed || !driver.wait_for_rejoin().await {
-                    return outcome;
+            if matches!(pending, Pending::NotAMember) {
+                let deadline = driver.clock.now().plus(millis(COMMIT_TIMEOUT));
+                while matches!(pending, Pending::NotAMember)
+                    && driver.wait_until_member(deadline).await
+                {
+                    pending = driver.start_commit(commit.clone());
                 }
-                pending = driver.start_commit(commit.clone());
             }
+            pending.commit_outcome().await
         }
     }
 
@@ -268,6 +274,7 @@ impl Driver {
         for shard in &*self.shards.read() {
             drop(shard.lock());
         }
+        self.expire_suspended_requests();
     }
 
     pub(crate) fn is_closed(&self) -> bool {

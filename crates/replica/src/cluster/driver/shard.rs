@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use protocol::{CommitOutcome, Event, Node, Ticket, Transmit};
+use protocol::{CommitOutcome, Event, Node, Options, Snapshot, Store, Ticket, Transmit, View};
 use session::Time;
 use tokio::sync::oneshot;
 
@@ -11,6 +11,14 @@ pub(super) struct Shard {
     pub(super) node: Node,
     pub(super) waiting: HashMap<Ticket, oneshot::Sender<Event>>,
     pub(super) tickets: u64,
+}
+
+/// A shard while this process is not a member. Its requests go on waiting.
+// Rule requests-outlast-removal (V15).
+pub(super) struct SuspendedShard {
+    snapshot: Snapshot,
+    waiting: HashMap<Ticket, oneshot::Sender<Event>>,
+    tickets: u64,
 }
 
 /// The output of one call into a state machine.
@@ -26,6 +34,10 @@ pub(super) struct Output {
 }
 
 impl Shard {
+    pub(super) fn new(node: Node) -> Self {
+        Self { node, waiting: HashMap::new(), tickets: 0 }
+    }
+
     /// Collects the output of the last call.
     pub(super) fn drain(&mut self, now: Time) -> Output {
         let mut output = Output::default();
@@ -47,6 +59,34 @@ impl Shard {
         let (requester, answer) = oneshot::channel();
         self.waiting.insert(ticket, requester);
         answer
+    }
+
+    pub(super) fn suspend(self) -> SuspendedShard {
+        let Self { node, waiting, tickets } = self;
+        SuspendedShard { snapshot: node.into_snapshot(), waiting, tickets }
+    }
+}
+
+impl SuspendedShard {
+    pub(super) const fn store(&self) -> &Store {
+        self.snapshot.store()
+    }
+
+    /// Fails the requests whose deadline has passed.
+    pub(super) fn expire_requests(&mut self, now: Time) {
+        for event in self.snapshot.expire_requests(now) {
+            if let Event::Opened(ticket, _) | Event::Committed(ticket, _) = &event
+                && let Some(requester) = self.waiting.remove(ticket)
+            {
+                // The request may have been cancelled meanwhile.
+                let _ = requester.send(event);
+            }
+        }
+    }
+
+    pub(super) fn restore(self, options: Options, view: View, now: Time) -> Shard {
+        let Self { snapshot, waiting, tickets } = self;
+        Shard { node: Node::restore(options, view, snapshot, now), waiting, tickets }
     }
 }
 

@@ -45,6 +45,7 @@ impl Driver {
         }
         self.check_majority();
         self.call_all(Node::handle_tick);
+        self.expire_suspended_requests();
         self.check_memory();
     }
 

@@ -151,6 +151,7 @@ proptest! {
                 | MembershipCommand::Leave { .. }
                 | MembershipCommand::Resize { .. }
                 | MembershipCommand::Recover { .. }
+                | MembershipCommand::ExpireAbsent { .. }
                 | MembershipCommand::SetProtocol { .. } => None,
             };
             let (now, lost) = update_holders(&holders, view, reported);

@@ -1,0 +1,147 @@
+//! A process that is removed, or moves to another cluster, fails none of its requests.
+
+use protocol::limits::{COMPANIONS_MS, TICK_MS};
+use protocol::{
+    Commit, CommitOutcome, Event, MembershipCommand, Message, OpenOutcome, Ticket, View,
+};
+use session::{Edit, SessionKey, VersionVector};
+
+use crate::support::{Net, REQUEST_MS, envelope, is_forward, name};
+
+/// Host 2 forwards an addition to host 0, the only owner. `is_lost` selects the lost messages.
+fn with_forwarded_addition(is_lost: fn(&Message) -> bool) -> (Net, SessionKey, Ticket) {
+    let (mut net, key) = Net::owned_by(3, 1, &[0]);
+    net.lose(move |envelope| is_lost(&envelope.message));
+    let addition: Commit = net.edits(0, key, vec![Edit::Add(name("visits"), 1)]);
+    let ticket = net.ask(2, addition);
+    net.run_until("the addition is forwarded", |net| net.count(is_forward) > 0);
+    net.run_ms(20);
+    (net, key, ticket)
+}
+
+fn is_request(message: &Message) -> bool {
+    matches!(message, Message::Forward { .. })
+}
+
+fn is_answer(message: &Message) -> bool {
+    matches!(message, Message::Forwarded { .. })
+}
+
+fn visits(net: &Net, key: SessionKey) -> i64 {
+    net.counter(net.owners(1, key)[0], key, "visits")
+}
+
+/// Host 1 begins a generation without the others.
+fn outbid(net: &mut Net) {
+    let survivors = [net.incarnation(1)].into();
+    net.decide(MembershipCommand::Recover { generation: 2, survivors }).expect("a member");
+}
+
+/// Tests rule requests-outlast-removal (V15): whether or not the owner has executed the write.
+#[test]
+fn a_forwarded_write_outlasts_the_removal_of_its_sender() {
+    for is_lost in [is_request, is_answer] {
+        let (mut net, key, ticket) = with_forwarded_addition(is_lost);
+        net.remove(net.incarnation(2));
+        net.run_ms(500);
+        net.lose_nothing();
+        net.rejoin(2);
+        net.done(2, ticket);
+        net.settle();
+        assert_eq!(visits(&net, key), 1);
+    }
+}
+
+/// Tests rule requests-outlast-removal (V15): both get new incarnations, in either order.
+#[test]
+fn a_forwarded_write_outlasts_a_merge() {
+    for is_lost in [is_request, is_answer] {
+        for order in [[0, 2], [2, 0]] {
+            let (mut net, key, ticket) = with_forwarded_addition(is_lost);
+            outbid(&mut net);
+            net.lose_nothing();
+            for host in order {
+                net.rejoin(host);
+                net.run_ms(500);
+            }
+            net.done(2, ticket);
+            net.settle();
+            assert_eq!(visits(&net, key), 1, "{order:?}");
+        }
+    }
+}
+
+/// Tests rule execute-once (F1): a released owner forgets a sender that is removed.
+#[test]
+fn a_write_is_not_repeated_to_an_owner_of_wire_version_4() {
+    let (mut net, _, ticket) = with_forwarded_addition(is_answer);
+    net.hold_views();
+    net.decide(MembershipCommand::Drain { incarnation: net.incarnation(1) }).expect("a member");
+    let mut view: View = net.view().clone();
+    view.members[0].version = 4;
+    net.deliver_given_view(2, view);
+    net.remove(net.incarnation(2));
+    net.release_views();
+    net.lose_nothing();
+    net.rejoin(2);
+    assert_eq!(net.outcome(2, ticket), CommitOutcome::Unknown);
+}
+
+/// Tests rule requests-outlast-removal (V15).
+#[test]
+fn requests_fail_at_their_deadline_if_the_process_does_not_return() {
+    let (mut net, key, sent) = with_forwarded_addition(is_request);
+    net.remove(net.incarnation(2));
+    let unsent = net.ask(2, net.edits(0, key, Vec::new()));
+    let read = net.ask_open(2, key, None);
+    let mut snapshot = net.node(2).clone().into_snapshot();
+    assert_eq!(snapshot.expire_requests(net.now), []);
+    let answers = [
+        Event::Committed(sent, CommitOutcome::Unknown),
+        Event::Committed(unsent, CommitOutcome::Unavailable),
+        Event::Opened(read, OpenOutcome::Unavailable),
+    ];
+    assert_eq!(snapshot.expire_requests(net.now.plus(REQUEST_MS)), answers);
+}
+
+/// Host 2 has moved to the next generation. Host 0, with the only copy of a session, has not yet.
+fn with_late_companion() -> (Net, SessionKey, VersionVector) {
+    let (mut net, key) = Net::owned_by(3, 1, &[0]);
+    let seen = net.version(0, key);
+    outbid(&mut net);
+    net.rejoin(2);
+    (net, key, seen)
+}
+
+/// Tests rule requests-outlast-removal (V15): with and without a token.
+#[test]
+fn a_read_waits_for_the_rest_of_the_previous_cluster() {
+    let (mut net, key, seen) = with_late_companion();
+    let tickets = [Some(seen), None].map(|seen| net.ask_open(2, key, seen));
+    net.run_ms(1_500);
+    net.rejoin(0);
+    for ticket in tickets {
+        let opened = net.opened(2, ticket);
+        assert!(matches!(opened, OpenOutcome::Session { .. }), "{opened:?}");
+    }
+}
+
+#[test]
+fn bound_companions_ms() {
+    let (mut net, key, seen) = with_late_companion();
+    let began = net.now;
+    assert_eq!(net.open(2, key, Some(seen)), OpenOutcome::Unavailable);
+    assert!(net.now.since(began).abs_diff(COMPANIONS_MS) <= TICK_MS);
+}
+
+/// Tests rule peer-violation (V10): in another view, the same process has another incarnation.
+#[test]
+fn a_sender_that_has_joined_again_breaks_no_rule() {
+    let mut net = Net::agreed(2, 0, 0);
+    let (known, receiver) = (net.incarnation(0), net.incarnation(1));
+    let (epoch, later) = (net.view().epoch, session::Incarnation(1 << 30));
+    net.handle(1, known, envelope((1 << 30, 1 << 30), later, receiver, Message::Pull));
+    assert_eq!(net.hosts[1].violations, []);
+    net.handle(1, known, envelope((1, epoch), later, receiver, Message::Pull));
+    assert_eq!(net.hosts[1].violations.len(), 1, "in the same view it does");
+}

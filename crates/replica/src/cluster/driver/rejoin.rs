@@ -1,0 +1,50 @@
+//! Requests while this process is between two memberships, or another cluster is near.
+
+use std::time::Duration;
+
+use session::{Incarnation, Time};
+
+use super::{Driver, millis};
+
+impl Driver {
+    /// For this time from now on, another cluster may hold sessions that this one lacks. Each call
+    /// replaces the time.
+    // Rule unknown-is-not-absent (V16).
+    #[expect(dead_code, reason = "the membership task does not look for other clusters yet")]
+    pub(crate) fn expect_other_cluster(&self, time: Duration) {
+        // Shards start under the same lock, so none misses the time.
+        self.with_cluster(|_, now| {
+            let until = now.plus(millis(time));
+            *self.other_cluster_until.lock() = until;
+            self.call_all(|node, _| node.handle_other_cluster(until));
+        });
+    }
+
+    /// An absent process whose entry the leader should drop.
+    // Rule absent-entries-expire (V17).
+    #[expect(dead_code, reason = "the leader does not drop absent entries yet")]
+    pub(crate) fn expired_absent(&self) -> Option<Incarnation> {
+        let shards = self.shards.read();
+        shards.first()?.lock().node.expired_absent(self.clock.now()).next()
+    }
+
+    /// Waits until this process is a member. One that has been a member before is about to return,
+    /// so its requests wait until their deadline. Returns false if it is no member by then.
+    // Rule requests-outlast-removal (V15).
+    pub(super) async fn wait_until_member(&self, deadline: Time) -> bool {
+        while !self.wait_for_rejoin().await {
+            if !self.has_joined() || self.is_closed() || self.clock.now() >= deadline {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Fails the requests that have waited in vain for this process to be a member again.
+    pub(super) fn expire_suspended_requests(&self) {
+        let now = if self.is_closed() { Time(u64::MAX) } else { self.clock.now() };
+        for shard in &mut *self.snapshots.lock() {
+            shard.expire_requests(now);
+        }
+    }
+}
