@@ -14,9 +14,11 @@
 mod cluster;
 pub mod config;
 mod error;
+mod former_names;
 pub mod limits;
 #[cfg(feature = "local")]
 mod local;
+#[doc(hidden)]
 pub mod operate;
 mod read_mostly;
 mod replica;
@@ -30,7 +32,8 @@ pub mod testing;
 mod web;
 
 pub use ::session::{
-    AttributeKind, AttributeName, EditError, EndReason, IdPrefix, NameError, SessionId, UserName,
+    AttributeKind, AttributeName, EditError, EndReason, IdPrefix, NameError, ParseIdError,
+    SessionId, SessionKey, UserName,
 };
 pub use config::Config;
 #[cfg(feature = "axum")]
@@ -38,6 +41,8 @@ pub use error::ServeError;
 pub use error::{
     CommitError, Error, OpenError, ReadError, Result, StartError, StopError, WriteError,
 };
+#[expect(deprecated, reason = "exported for the programs that still use them")]
+pub use former_names::{Kind, Name, Report, User};
 pub use protocol::wire::WIRE_VERSION;
 pub use protocol::{Ack, AckReport};
 pub use replica::Replica;
@@ -52,6 +57,8 @@ pub use status::health::Health;
 pub use status::meters::MeterStatus;
 pub use status::network::{LaneStatus, NetworkStatus};
 pub use status::{MemberStatus, PeerStatus, Status};
+#[cfg(feature = "local")]
+pub use transport::issue::IssueError;
 #[cfg(feature = "axum")]
 pub use web::{
     AuthUser, Csrf, FailedRequest, LoginSession, SessionLayer, SessionService, long_poll,

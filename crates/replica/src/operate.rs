@@ -90,9 +90,7 @@ pub(crate) async fn serve(shared: Weak<Shared>, mut operators: Operators) {
 impl Replica {
     async fn execute(&self, request: Request) -> Answer {
         match request {
-            Request::Status => {
-                serde_json::to_value(self.status()).map_err(|error| error.to_string())
-            }
+            Request::Status => Ok(self.status().to_json()),
             Request::Drain => {
                 self.shared.drain_requested.send_replace(true);
                 Ok(json!({ "draining": self.name() }))

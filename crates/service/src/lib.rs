@@ -24,7 +24,7 @@ use axum::response::Response;
 use axum::routing::get;
 use axum::{Json, Router};
 use futures_util::future::BoxFuture;
-use replica::{Replica, Status};
+use replica::Replica;
 use tokio::net::TcpListener;
 use tower::layer::layer_fn;
 use tower::util::MapResponseLayer;
@@ -90,6 +90,6 @@ fn warn_beyond_loopback(http: SocketAddr, is_open: bool) {
     }
 }
 
-async fn status(State(replica): State<Replica>) -> Json<Status> {
-    Json(replica.status())
+async fn status(State(replica): State<Replica>) -> Json<serde_json::Value> {
+    Json(replica.status().to_json())
 }

@@ -10,6 +10,7 @@
 //! The application answers every path with one handler: it loads the session, waits for
 //! [`Gate::pass`], and then does the [`Action`] of the path. It answers a read with the value, or
 //! with an empty body if there is none.
+#![warn(unnameable_types)]
 
 mod browser;
 mod race;
