@@ -6,7 +6,7 @@ use std::path::Path;
 use protocol::Copies;
 use replica::config::Config;
 
-use super::{read, with_cluster};
+use super::{read, with_cluster, with_variables};
 
 fn shipped(name: &str) -> String {
     let configs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../configs");
@@ -101,4 +101,40 @@ fn documents_name_only_keys_that_exist() {
         }
     }
     assert!(named > 0);
+}
+
+/// The range that the code names when it refuses a value of this key as too large.
+fn range_of(key: &str) -> Option<String> {
+    let variable = format!("REPLICA__{}", key.to_uppercase().replace('.', "__"));
+    ["999999999", "9999days", "9999GiB"].into_iter().find_map(|value| {
+        let error = with_variables(&[(&variable, value)]).err()?.to_string();
+        Some(error.split_once("is out of bounds; use ")?.1.lines().next()?.replace("1day", "24h"))
+    })
+}
+
+#[test]
+fn node_toml_states_the_ranges_of_the_code() {
+    // Another key limits these further, and the comment names that one.
+    let dependent = ["idle_timeout", "anonymous_idle_timeout", "handshakes_before_retry", "expect"];
+    let text = uncommented(&shipped("node.toml"));
+    let mut section = "";
+    let mut comment = String::new();
+    let mut compared = 0;
+    for line in text.lines() {
+        if let Some(words) = line.strip_prefix('#') {
+            comment += words;
+            continue;
+        }
+        if line.starts_with('[') {
+            section = line.trim_matches(['[', ']']);
+        } else if let Some((name, _)) = line.split_once(" = ")
+            && !dependent.contains(&name)
+            && let Some(range) = range_of(&format!("{section}.{name}"))
+        {
+            assert!(comment.contains(&format!(" {range}.")), "{section}.{name} accepts {range}");
+            compared += 1;
+        }
+        comment.clear();
+    }
+    assert!(compared > 0);
 }
