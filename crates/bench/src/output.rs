@@ -54,9 +54,19 @@ fn record(command: &str, results: &Results) -> Result<()> {
     let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs");
     let page = docs.join("performance.md");
     let begin = format!("<!-- cargo x bench {command} --record -->\n");
-    let new = replace(&std::fs::read_to_string(&page)?, &begin, &results.markdown);
+    let tables = format!("{}\nMeasured on {}.\n", results.markdown, machine());
+    let new = replace(&std::fs::read_to_string(&page)?, &begin, &tables);
     write(&page, &new.with_context(|| format!("{} has no {begin}", page.display()))?)?;
     write(&docs.join(format!("images/{command}.svg")), &results.svg)
+}
+
+/// The processor, the number of cores that this process may use, and the system.
+fn machine() -> String {
+    let cpuinfo = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
+    let model = cpuinfo.lines().find_map(|line| line.strip_prefix("model name")?.split_once(": "));
+    let model = model.map_or(std::env::consts::ARCH, |(_, model)| model);
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    format!("{model}, {cores} cores, {}", std::env::consts::OS)
 }
 
 fn write(path: &Path, text: &str) -> Result<()> {
