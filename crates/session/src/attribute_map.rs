@@ -121,6 +121,11 @@ impl AttributeMap {
         self.entries().count()
     }
 
+    /// Number of removed attributes.
+    pub(crate) fn removed(&self) -> usize {
+        self.entries().filter(|entry| AttributeRef::is_absent(&entry.content)).count()
+    }
+
     /// True if there are none.
     #[must_use]
     pub fn is_empty(&self) -> bool {

@@ -142,6 +142,11 @@ impl<'a> AttributeRef<'a> {
         since.filter(|_| kind == REGISTER)
     }
 
+    /// True if a packed attribute was removed.
+    pub(crate) fn is_absent(packed: &Unpacker<'_>) -> bool {
+        unpack_kind_and_since(&mut packed.clone()).0 == AttributeKind::Absent as u8
+    }
+
     /// Reads up to the end.
     #[inline]
     pub(crate) fn unpack(mut packed: Unpacker<'a>) -> Self {

@@ -6,6 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::attribute_ref::{AttributeRef, ValueRef};
+use crate::overflow::{OVERFLOW_NAME, Overflow, wins};
 use crate::{
     AttributeKind, AttributeMap, AttributeName, Delta, DeltaBody, EncodedValue, OrSet, PnCounter,
     Session, SessionFragment, SessionKey, SessionLimits, Timestamp, VersionVector,
@@ -138,6 +139,8 @@ struct Draft<'a> {
     stamp: Timestamp,
     /// The causal context: what the client had seen when its request opened the session.
     context: &'a VersionVector,
+    /// True if the session has an overflow, or an edit so far has begun one.
+    has_overflow: bool,
 }
 
 /// An attribute after the edits so far.
@@ -171,7 +174,8 @@ impl Session {
             "a new timestamp must be later than the session's version"
         );
         let drafts = Vec::with_capacity(edits.len().min(DRAFTS_CAPACITY));
-        let mut draft = Draft { session: self, drafts, stamp, context };
+        let has_overflow = self.overflow().is_some();
+        let mut draft = Draft { session: self, drafts, stamp, context, has_overflow };
         for edit in edits {
             draft.apply(edit)?;
         }
@@ -188,7 +192,25 @@ impl Session {
         let last_access = self.last_access;
         let base = self.version.clone();
         let change = SessionFragment { header: None, base, version, attributes, last_access };
+        if draft.has_overflow {
+            self.check_count(&change, limits)?;
+        }
         Ok(Some(Delta { key, body: DeltaBody::Fragment(change) }))
+    }
+
+    /// Registers in the overflow take no name, but count as attributes while they are set.
+    fn check_count(
+        &self,
+        change: &SessionFragment,
+        limits: &SessionLimits,
+    ) -> Result<(), EditError> {
+        let mut changed = self.clone();
+        changed.merge_unchecked(change);
+        let count = changed.present().count();
+        if count > limits.attributes_max && count > self.present().count() {
+            return Err(EditError::TooManyAttributes { max: limits.attributes_max as u64 });
+        }
+        Ok(())
     }
 }
 
@@ -210,15 +232,18 @@ impl<'a> Draft<'a> {
 
     fn apply(&mut self, edit: &'a Edit) -> Result<(), EditError> {
         let (stamp, context) = (self.stamp, self.context);
+        // Compare with the session and not with the draft: earlier edits of this commit are the
+        // client's own.
+        if let Edit::CompareAndSet { name, expected, .. } = edit
+            && self.session.attribute(name).and_then(|held| held.since) != *expected
+        {
+            return Err(EditError::Changed(name.clone()));
+        }
+        if self.has_overflow && Overflow::takes(edit.name()) && self.apply_to_overflow(edit)? {
+            return Ok(());
+        }
         match edit {
-            Edit::SetRegister(name, value) => self.set_register(name, value)?,
-            Edit::CompareAndSet { name, value, expected } => {
-                // Compare with the session and not with the draft: earlier edits of this commit are
-                // the client's own.
-                let held = self.session.attributes.view(name);
-                if held.and_then(|a| a.since) != *expected {
-                    return Err(EditError::Changed(name.clone()));
-                }
+            Edit::SetRegister(name, value) | Edit::CompareAndSet { name, value, .. } => {
                 self.set_register(name, value)?;
             }
             Edit::Remove(name) => {
@@ -243,6 +268,7 @@ impl<'a> Draft<'a> {
                 let mut set = draft.to_set()?;
                 set.insert(element, stamp, context);
                 draft.extend(ValueRef::Set(Cow::Owned(set)));
+                self.has_overflow |= *name == OVERFLOW_NAME;
             }
             Edit::RemoveElement(name, element) => {
                 let draft = self.attribute(name);
@@ -253,6 +279,39 @@ impl<'a> Draft<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Applies the part of an edit that concerns the overflow; true if nothing is left to do.
+    // Rule overflow-registers (A6).
+    fn apply_to_overflow(&mut self, edit: &'a Edit) -> Result<bool, EditError> {
+        let (name, stamp) = (edit.name(), self.stamp);
+        let mut overflow = Overflow(self.attribute(&OVERFLOW_NAME).to_set()?);
+        let named = self.attribute(name);
+        let is_visible = overflow.register(name).is_some_and(|it| wins(&it, named.attribute.since));
+        let refuse = |wanted| {
+            let error = EditError::Kind { name: name.clone(), is: AttributeKind::Register, wanted };
+            if is_visible { Err(error) } else { Ok(false) }
+        };
+        let value = match edit {
+            Edit::SetRegister(_, value) | Edit::CompareAndSet { value, .. } => Some(value),
+            Edit::Remove(_) => None,
+            Edit::Add(..) | Edit::Reset(_) => return refuse(AttributeKind::Counter),
+            Edit::Insert(..) | Edit::RemoveElement(..) => return refuse(AttributeKind::Set),
+        };
+        let has_name = named.old_bytes.is_some() || named.is_changed;
+        if has_name && is_visible {
+            // The attribute that the register has hidden must not appear again.
+            named.replace(stamp, ValueRef::Absent);
+        }
+        let mut is_changed = overflow.remove(name, stamp, &self.session.version);
+        if let Some(value) = value.filter(|_| !has_name) {
+            overflow.insert(name, value, stamp);
+            is_changed = true;
+        }
+        if is_changed {
+            self.attribute(&OVERFLOW_NAME).extend(ValueRef::Set(Cow::Owned(overflow.0)));
+        }
+        Ok(!has_name)
     }
 
     fn set_register(
@@ -276,8 +335,13 @@ impl<'a> Draft<'a> {
     /// Checks the limits. Edits that do not make the session larger are always allowed. `version`
     /// is the session's version after this commit.
     fn check(&self, version: &VersionVector, limits: &SessionLimits) -> Result<(), EditError> {
-        let new = self.drafts.iter().filter(|draft| draft.old_bytes.is_none()).count();
-        if new > 0 && self.session.attributes.len() + new > limits.attributes_max {
+        // The overflow itself does not count, so a session that has used all names can begin one.
+        let is_new =
+            |draft: &&AttributeDraft<'_>| draft.old_bytes.is_none() && *draft.name != OVERFLOW_NAME;
+        let new = self.drafts.iter().filter(is_new).count();
+        let held = &self.session.attributes;
+        let names = || held.len() - usize::from(held.contains_key(&OVERFLOW_NAME));
+        if new > 0 && names() + new > limits.attributes_max {
             return Err(EditError::TooManyAttributes { max: limits.attributes_max as u64 });
         }
         let grown: usize = self.drafts.iter().map(AttributeDraft::size_bytes).sum();

@@ -36,6 +36,7 @@ mod expiry;
 mod id;
 mod limits;
 mod name;
+mod overflow;
 mod packing;
 mod refresh_token;
 mod set;
@@ -56,9 +57,10 @@ pub use expiry::{purge_after, touch_granularity_ms};
 pub use id::{IdPrefix, Incarnation, ParseIdError, SessionId, SessionKey, Slot};
 pub use limits::{
     ABSOLUTE_TIMEOUT_MS_MAX, ATTRIBUTES_MAX, NAME_BYTES_MAX, SESSION_BYTES_MAX, SKEW_MS_MAX,
-    SessionLimits, TOKEN_ENTRIES_MAX,
+    SessionLimits, TOKEN_ENTRIES_MAX, USER_NAME_BYTES_MAX,
 };
 pub use name::{AttributeName, NameError, UserName};
+pub use overflow::OVERFLOW;
 pub use refresh_token::{RefreshSecret, RefreshVerdict, StoredRefreshToken};
 pub use set::OrSet;
 pub use state::{EndReason, Session, SessionHeader, SessionState, Tombstone};

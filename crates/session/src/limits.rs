@@ -15,15 +15,20 @@ pub const ABSOLUTE_TIMEOUT_MS_MAX: u64 = 30 * 24 * 3_600_000;
 /// day. Missing a logout is worse than keeping its tombstone for a day too long.
 pub(crate) const CLOCK_ERROR_MS_MAX: u64 = 24 * 3_600_000;
 
-/// Distinct attribute names over a session's life. Removed ones count: they stay as absent
-/// attributes until the session ends, because copies with equal versions must be equal (I-DET).
+/// Attributes of a session. Removed ones stay as absent attributes, because copies with equal
+/// versions must be equal (I-DET). They count too, unless a new register goes to the
+/// [overflow](crate::OVERFLOW).
 pub const ATTRIBUTES_MAX: usize = 320;
 
 /// Size of a session in bytes, as counted by [`crate::Session::size_bytes`].
 pub const SESSION_BYTES_MAX: usize = 256 * 1024;
 
-/// Length of an attribute's or a user's name, in bytes.
+/// Length of an attribute's name, and in wire version 4 of a user's name, in bytes.
 pub const NAME_BYTES_MAX: usize = 128;
+
+/// Length of a user's name as nodes store it, in bytes: 255 for a subject of OpenID Connect, and 34
+/// for a namespace.
+pub const USER_NAME_BYTES_MAX: usize = 255 + 34;
 
 /// Writers in a version token. With 64 it stays below 1.5 kB; browsers allow 4 KiB for a cookie.
 pub const TOKEN_ENTRIES_MAX: usize = 64;

@@ -5,7 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
-use crate::limits::NAME_BYTES_MAX;
+use crate::limits::{NAME_BYTES_MAX, USER_NAME_BYTES_MAX};
 
 /// Name of an attribute: 1 to [`NAME_BYTES_MAX`] bytes of UTF-8.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -89,7 +89,7 @@ impl TryFrom<SmolStr> for UserName {
     type Error = NameError;
 
     fn try_from(name: SmolStr) -> Result<Self, NameError> {
-        check(&name)?;
+        check_length(&name, USER_NAME_BYTES_MAX)?;
         Ok(Self(name))
     }
 }
@@ -107,14 +107,18 @@ impl fmt::Debug for UserName {
 }
 
 pub(crate) fn check(name: &str) -> Result<(), NameError> {
-    if (1..=NAME_BYTES_MAX).contains(&name.len()) {
+    check_length(name, NAME_BYTES_MAX)
+}
+
+fn check_length(name: &str, bytes_max: usize) -> Result<(), NameError> {
+    if (1..=bytes_max).contains(&name.len()) {
         Ok(())
     } else {
         Err(NameError { bytes: name.len() })
     }
 }
 
-/// A name is empty or longer than [`NAME_BYTES_MAX`].
+/// A name is empty or too long.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NameError {
     /// Length of the refused name.
@@ -123,7 +127,12 @@ pub struct NameError {
 
 impl fmt::Display for NameError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "a name must be 1 to {NAME_BYTES_MAX} bytes long, not {}", self.bytes)
+        write!(
+            f,
+            "a name must be 1 to {NAME_BYTES_MAX} bytes long, not {} (a user name may have 255 \
+             once all nodes are upgraded)",
+            self.bytes
+        )
     }
 }
 

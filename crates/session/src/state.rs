@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use crate::expiry::idle_deadline;
 use crate::limits::{ABSOLUTE_TIMEOUT_MS_MAX, CLOCK_ERROR_MS_MAX};
 use crate::{
-    Attribute, AttributeKind, AttributeMap, AttributeName, AttributeValue, Edit, SessionKey, Time,
-    Timestamp, UserName, VersionVector, purge_after, touch_granularity_ms,
+    Attribute, AttributeMap, AttributeName, AttributeValue, Edit, SessionKey, Time, Timestamp,
+    UserName, VersionVector, purge_after, touch_granularity_ms,
 };
 
 /// What is fixed when a session is created.
@@ -129,15 +129,7 @@ impl Session {
     /// The value of an attribute; absent if it was never written.
     #[must_use]
     pub fn content(&self, name: &AttributeName) -> AttributeValue {
-        self.attributes.get(name).unwrap_or(Attribute::ABSENT).content
-    }
-
-    /// The attributes that are not absent.
-    pub fn present(&self) -> impl Iterator<Item = (AttributeName, AttributeValue)> + '_ {
-        self.attributes
-            .iter()
-            .filter(|(_, a)| a.content.kind() != AttributeKind::Absent)
-            .map(|(name, a)| (name, a.content))
+        self.attribute(name).unwrap_or(Attribute::ABSENT).content
     }
 
     /// Edits that copy the attributes of this session into a new one.

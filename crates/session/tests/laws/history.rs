@@ -306,7 +306,7 @@ fn as_seen(edit: &Edit, opened: &Session) -> Edit {
         Edit::CompareAndSet { name, value, .. } => Edit::CompareAndSet {
             name: name.clone(),
             value: value.clone(),
-            expected: opened.attributes.get(name).and_then(|a| a.since),
+            expected: opened.attribute(name).and_then(|a| a.since),
         },
         Edit::SetRegister(..)
         | Edit::Remove(_)

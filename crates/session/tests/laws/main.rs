@@ -7,5 +7,6 @@ mod copies;
 mod deltas;
 mod history;
 mod oracle;
+mod overflow;
 mod refusals;
 mod states;

@@ -5,7 +5,7 @@ use serde_json::{Value as Json, json};
 use session::{
     ABSOLUTE_TIMEOUT_MS_MAX, Attribute, AttributeMap, AttributeName, AttributeValue, EncodedValue,
     EndReason, HybridTime, Incarnation, NAME_BYTES_MAX, OrSet, PnCounter, Session, SessionFragment,
-    Slot, Time, Timestamp, Tombstone, UserName, VersionVector,
+    Slot, Time, Timestamp, Tombstone, USER_NAME_BYTES_MAX, UserName, VersionVector,
 };
 
 use crate::history::{KEY, change_of, header, name};
@@ -51,7 +51,11 @@ fn an_empty_or_too_long_name_is_rejected() {
     {
         let text = json!("n".repeat(bytes));
         assert_eq!(parses::<AttributeName>(&text), is_name, "{bytes} bytes");
-        assert_eq!(parses::<UserName>(&text), is_name, "{bytes} bytes");
+    }
+    for (bytes, is_name) in
+        [(0, false), (1, true), (USER_NAME_BYTES_MAX, true), (USER_NAME_BYTES_MAX + 1, false)]
+    {
+        assert_eq!(parses::<UserName>(&json!("n".repeat(bytes))), is_name, "{bytes} bytes");
     }
 }
 
