@@ -55,8 +55,8 @@ pub enum WriteError {
     /// The name of an attribute or of a user is empty or too long.
     #[error(transparent)]
     Name(#[from] NameError),
-    /// The name is reserved: this crate stores the namespace in it.
-    #[error("the attribute name {:?} is reserved: use another one", protocol::NAMESPACE)]
+    /// The name is reserved: this crate keeps its own data under it.
+    #[error("this attribute name is reserved: use one that does not begin with \"replica.\"")]
     Reserved,
     /// The value cannot be encoded.
     #[error("the value for attribute {name:?} cannot be encoded: {source}")]
@@ -74,6 +74,14 @@ pub enum WriteError {
     TooMany {
         /// The limit.
         max: usize,
+    },
+    /// The codec cannot decode what it has encoded. JSON, for example, has no NaN and no infinity.
+    #[error("the value for attribute {name:?} could not be read back, as with NaN: {source}")]
+    Unreadable {
+        /// The attribute.
+        name: AttributeName,
+        /// The error of the codec.
+        source: Box<dyn StdError + Send + Sync>,
     },
 }
 

@@ -20,7 +20,7 @@ impl Replica {
     /// another session.
     ///
     /// # Errors
-    /// The user's name is empty or longer than 128 bytes.
+    /// The user's name is empty or longer than 255 bytes.
     pub fn new_session_with(
         &self,
         user: Option<&str>,
@@ -29,7 +29,7 @@ impl Replica {
     ) -> Result<Session> {
         let mut working = self.empty_copy();
         if let Some(user) = user {
-            working.sign_in(self.application.namespace.user(user)?, SignIn::new());
+            working.sign_in(self.user_name(user)?, SignIn::new());
         }
         working.next_id(|user| generate(self.shared.choose_prefix(user)));
         working.lifetime_ms_min = millis(lifetime).min(ABSOLUTE_TIMEOUT_MS_MAX);

@@ -3,6 +3,7 @@
 
 use std::borrow::Borrow;
 use std::marker::PhantomData;
+use std::mem::take;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -17,8 +18,7 @@ pub trait Codec<T> {
     /// Why a value cannot be encoded or decoded.
     type Error: std::error::Error + Send + Sync + 'static;
 
-    /// Encodes a value. Equal values must give equal bytes: a [`Set`] compares elements by their
-    /// bytes.
+    /// Encodes a value. A [`Set`] compares elements by their [normalized](Self::normalize) bytes.
     ///
     /// # Errors
     /// The value cannot be encoded.
@@ -29,6 +29,13 @@ pub trait Codec<T> {
     /// # Errors
     /// The bytes are not a valid value.
     fn decode(bytes: &[u8]) -> Result<T, Self::Error>;
+
+    /// Makes the bytes of equal values equal, if [`encode`](Self::encode) does not. The result is
+    /// only compared, never stored.
+    #[must_use]
+    fn normalize(bytes: Vec<u8>) -> Vec<u8> {
+        bytes
+    }
 }
 
 /// JSON: readable by other programs, and tolerates added and removed fields.
@@ -64,6 +71,42 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for Json {
         serde_json::from_slice(bytes)
             .map_err(|error| JsonError::Decode { line: error.line(), column: error.column() })
     }
+
+    fn normalize(bytes: Vec<u8>) -> Vec<u8> {
+        if bytes.contains(&b'{') { sort_objects(&bytes) } else { bytes }
+    }
+}
+
+/// Sorts the members of all objects in compact JSON. `serde_json::Value` could do it, but rounds
+/// large integers, so that different elements would become equal.
+fn sort_objects(json: &[u8]) -> Vec<u8> {
+    // For each open bracket: the text up to it, and the members after it that are complete.
+    let mut open: Vec<(Vec<u8>, Vec<Vec<u8>>)> = Vec::new();
+    let mut text = Vec::new();
+    let mut is_in_string = false;
+    let mut bytes = json.iter().copied();
+    while let Some(byte) = bytes.next() {
+        is_in_string ^= byte == b'"';
+        match (byte, open.last_mut()) {
+            (b'\\', _) => text.extend([byte].into_iter().chain(bytes.next())),
+            _ if is_in_string => text.push(byte),
+            (b'{' | b'[', _) => {
+                text.push(byte);
+                open.push((take(&mut text), Vec::new()));
+            }
+            (b',', Some((_, members))) => members.push(take(&mut text)),
+            (b'}' | b']', _) => {
+                let (before, mut members) = open.pop().unwrap_or_default();
+                members.push(text);
+                if byte == b'}' {
+                    members.sort();
+                }
+                text = [before, members.join(&b','), vec![byte]].concat();
+            }
+            _ => text.push(byte),
+        }
+    }
+    text
 }
 
 /// Stores bytes unchanged, for values that are already encoded.
@@ -119,6 +162,7 @@ pub trait Key: sealed::Sealed {
 
 mod sealed {
     /// Prevents implementations of [`super::Key`] outside of this module.
+    #[allow(unnameable_types, reason = "that is what seals it")]
     pub trait Sealed {}
     impl<T, C> Sealed for super::Register<T, C> {}
     impl<T, C> Sealed for super::Set<T, C> {}
@@ -195,6 +239,10 @@ key! {
 key! {
     /// A set; an addition wins over a concurrent removal.
     ///
+    /// Two elements are equal if the codec encodes them equally, after decoding what is stored. In
+    /// JSON the order of a map does not matter, but that of a list does: inside of an element, use
+    /// a `BTreeSet` and not a `HashSet`.
+    ///
     /// ```
     /// const CART: replica::Set<u64> = replica::Set::new("cart");
     /// ```
@@ -239,6 +287,13 @@ impl Key for Counter {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn objects_are_sorted_and_nothing_else() {
+        let json = r#"[2,1,{"b":{"y":"},\"[","x":[]},"a":"\\"},{}]"#;
+        let sorted = r#"[2,1,{"a":"\\","b":{"x":[],"y":"},\"["}},{}]"#;
+        assert_eq!(sort_objects(json.as_bytes()), sorted.as_bytes());
+    }
 
     #[test]
     fn dynamic_names_are_checked_at_run_time() {

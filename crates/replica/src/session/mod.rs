@@ -1,6 +1,7 @@
 //! The session handle: applications read and edit a session through it.
 
 mod adapter;
+mod attributes;
 pub(crate) mod commit;
 mod ended;
 pub(crate) mod events;
@@ -15,22 +16,18 @@ pub(crate) mod sign_in;
 pub(crate) mod users;
 pub(crate) mod working_copy;
 
-use std::borrow::Borrow as _;
 use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use parking_lot::{Mutex, MutexGuard};
-use protocol::{Ack, NAMESPACE};
-use session::{
-    AttributeKind, AttributeName, AttributeValue, Edit, EncodedValue, EndReason, SessionId, Time,
-    UserName,
-};
+use protocol::Ack;
+use session::{Edit, EndReason, SessionId, Time, UserName};
 
 use crate::cluster::driver::Driver;
-use crate::error::{Error, OpenError, ReadError, Result, WriteError};
+use crate::error::{Error, OpenError, Result};
 use crate::replica::Replica;
-use crate::session::key::{Codec, Counter, IntoValue, Key, Register, Set};
+use crate::session::key::Key as _;
 use crate::session::namespace::without_namespace;
 use crate::session::sign_in::{Attributes, PERSISTENT, SignIn};
 use crate::session::working_copy::WorkingCopy;
@@ -64,172 +61,6 @@ impl Session {
 
     fn driver(&self) -> &Arc<Driver> {
         &self.0.replica.shared.driver
-    }
-
-    // --- reads ---
-
-    /// Returns the value of a register; `None` if it is not set.
-    ///
-    /// # Errors
-    /// The attribute is of another kind, or its value cannot be decoded to the key's type.
-    pub fn get<T, C: Codec<T>>(&self, key: Register<T, C>) -> Result<Option<T>> {
-        let name = key.into_name();
-        let working = self.working();
-        let value = match working.data.content(&name) {
-            AttributeValue::Absent => return Ok(None),
-            AttributeValue::Register(value) => value,
-            other @ (AttributeValue::Counter(_) | AttributeValue::Set(_)) => {
-                return Err(wrong_kind(name, &other, AttributeKind::Register));
-            }
-        };
-        drop(working);
-        decode::<T, C>(&name, &value).map(Some)
-    }
-
-    /// Returns the value of a counter; 0 if it was never changed.
-    ///
-    /// # Errors
-    /// The attribute is of another kind.
-    pub fn count(&self, counter: Counter) -> Result<i64> {
-        let name = counter.into_name();
-        match self.working().data.content(&name) {
-            AttributeValue::Absent => Ok(0),
-            AttributeValue::Counter(counter) => Ok(counter.value()),
-            other @ (AttributeValue::Register(_) | AttributeValue::Set(_)) => {
-                Err(wrong_kind(name, &other, AttributeKind::Counter))
-            }
-        }
-    }
-
-    /// Returns the elements of a set, sorted by their encoded bytes.
-    ///
-    /// # Errors
-    /// The attribute is of another kind, or an element cannot be decoded to the key's type.
-    pub fn items<T, C: Codec<T>>(&self, set: Set<T, C>) -> Result<Vec<T>> {
-        let name = set.into_name();
-        let items = self.elements(&name)?;
-        items.iter().map(|item| decode::<T, C>(&name, item)).collect()
-    }
-
-    /// True if `item` is in the set.
-    ///
-    /// # Errors
-    /// The attribute is of another kind, or the item cannot be encoded.
-    pub fn contains<T, C: Codec<T>>(
-        &self,
-        set: Set<T, C>,
-        item: impl IntoValue<T>,
-    ) -> Result<bool> {
-        let name = set.into_name();
-        let item = encode::<T, C>(&name, item)?;
-        Ok(self.elements(&name)?.contains(&item))
-    }
-
-    fn elements(&self, name: &AttributeName) -> Result<Vec<EncodedValue>> {
-        match self.working().data.content(name) {
-            AttributeValue::Absent => Ok(Vec::new()),
-            AttributeValue::Set(set) => Ok(set.iter().cloned().collect()),
-            other @ (AttributeValue::Register(_) | AttributeValue::Counter(_)) => {
-                Err(wrong_kind(name.clone(), &other, AttributeKind::Set))
-            }
-        }
-    }
-
-    /// Returns the names of all attributes that are set, sorted, without those that begin with
-    /// `replica.`: this crate sets them.
-    #[must_use]
-    pub fn names(&self) -> Vec<AttributeName> {
-        let working = self.working();
-        let names = working.data.present().map(|(name, _)| name);
-        names.filter(|name| !name.as_str().starts_with(INTERNAL)).collect()
-    }
-
-    // --- edits ---
-
-    /// Sets a register.
-    ///
-    /// # Errors
-    /// The attribute is of another kind, the session would be too large, or the value cannot be
-    /// encoded. The session is then unchanged.
-    pub fn set<T, C: Codec<T>>(&self, key: Register<T, C>, value: impl IntoValue<T>) -> Result<()> {
-        let name = key.into_name();
-        let value = encode::<T, C>(&name, value)?;
-        self.edit(Edit::SetRegister(name, value))
-    }
-
-    /// Replaces the value of a register by the result of `change`. If another request writes the
-    /// register before the commit, the commit fails with
-    /// [`EditError::Changed`](crate::EditError::Changed), HTTP 409, and none of this request's
-    /// edits take effect. [`update`](Self::update) tries again instead.
-    ///
-    /// # Errors
-    /// As for [`get`](Self::get) and [`set`](Self::set).
-    pub fn update_if<T, C: Codec<T>>(
-        &self,
-        key: Register<T, C>,
-        change: impl FnOnce(Option<T>) -> T,
-    ) -> Result<()> {
-        let old = self.get(key.clone())?;
-        let name = key.into_name();
-        let value = encode::<T, C>(&name, change(old))?;
-        let expected = self.working().expected(&name);
-        self.edit(Edit::CompareAndSet { name, value, expected })
-    }
-
-    /// Removes an attribute of any kind, with its content.
-    ///
-    /// # Errors
-    /// This request signed the session out.
-    pub fn remove(&self, key: impl Key) -> Result<()> {
-        self.edit(Edit::Remove(key.into_name()))
-    }
-
-    /// Adds to a counter (a negative amount subtracts). Returns the new value as this request sees
-    /// it.
-    ///
-    /// # Errors
-    /// The attribute is of another kind, or the counter would overflow.
-    pub fn add(&self, counter: Counter, amount: i64) -> Result<i64> {
-        let name = counter.clone().into_name();
-        self.edit(Edit::Add(name, amount))?;
-        self.count(counter)
-    }
-
-    /// Resets a counter to 0. Concurrent additions may be lost.
-    ///
-    /// # Errors
-    /// The attribute is of another kind.
-    pub fn reset(&self, counter: Counter) -> Result<()> {
-        self.edit(Edit::Reset(counter.into_name()))
-    }
-
-    /// Adds an element to a set.
-    ///
-    /// # Errors
-    /// The attribute is of another kind, the session would be too large, or the item cannot be
-    /// encoded.
-    pub fn insert<T, C: Codec<T>>(&self, set: Set<T, C>, item: impl IntoValue<T>) -> Result<()> {
-        let name = set.into_name();
-        let item = encode::<T, C>(&name, item)?;
-        self.edit(Edit::Insert(name, item))
-    }
-
-    /// Removes an element from a set. A concurrent addition of the same element wins.
-    ///
-    /// # Errors
-    /// The attribute is of another kind, or the item cannot be encoded.
-    pub fn withdraw<T, C: Codec<T>>(&self, set: Set<T, C>, item: impl IntoValue<T>) -> Result<()> {
-        let name = set.into_name();
-        let item = encode::<T, C>(&name, item)?;
-        self.edit(Edit::RemoveElement(name, item))
-    }
-
-    fn edit(&self, edit: Edit) -> Result<()> {
-        if edit.name().as_str() == NAMESPACE {
-            // It would move the session to another application.
-            return Err(WriteError::Reserved.into());
-        }
-        Ok(self.working().edit(edit)?)
     }
 
     // --- user ---
@@ -266,7 +97,8 @@ impl Session {
     /// The same holds if the response has an error status (see `SessionLayer`).
     ///
     /// # Errors
-    /// The user's name is empty or longer than 128 bytes.
+    /// The user's name is empty or longer than 255 bytes; 128 until the cluster speaks wire version
+    /// 5.
     pub fn sign_in(&self, user: &str) -> Result<()> {
         self.sign_in_with(user, SignIn::new())
     }
@@ -276,20 +108,20 @@ impl Session {
     /// timeouts of a session later, sign the same user in again.
     ///
     /// # Errors
-    /// The user's name is empty or longer than 128 bytes; or the attributes are to be kept, but the
+    /// The user's name is empty or longer than 255 bytes; or the attributes are to be kept, but the
     /// session is not [available](Self::is_available).
     pub fn sign_in_with(&self, user: &str, options: impl Into<SignIn>) -> Result<()> {
         let options = options.into();
         if options.attributes == Some(Attributes::Keep) && !self.is_available() {
             return Err(OpenError::Unavailable.into());
         }
-        let user = self.0.replica.application.namespace.user(user)?;
+        let user = self.0.replica.user_name(user)?;
         self.working().sign_in(user.clone(), options);
         self.plan_refresh_token(&user, options);
         if options.is_persistent {
-            self.set(PERSISTENT, true)
+            self.set_reserved(PERSISTENT, true)
         } else if self.is_persistent() {
-            self.remove(PERSISTENT)
+            Ok(self.working().edit(Edit::Remove(PERSISTENT.into_name()))?)
         } else {
             Ok(())
         }
@@ -406,9 +238,6 @@ impl Session {
     }
 }
 
-/// Name prefix of this crate's internal attributes.
-const INTERNAL: &str = "replica.";
-
 impl Drop for Inner {
     fn drop(&mut self) {
         let working = self.working.get_mut();
@@ -427,20 +256,4 @@ impl fmt::Debug for Session {
 
 pub(crate) fn system_time(time: Time) -> SystemTime {
     UNIX_EPOCH + Duration::from_millis(time.0)
-}
-
-fn wrong_kind(name: AttributeName, is: &AttributeValue, wanted: AttributeKind) -> Error {
-    ReadError::Kind { name, is: is.kind(), wanted }.into()
-}
-
-fn encode<T, C: Codec<T>>(name: &AttributeName, value: impl IntoValue<T>) -> Result<EncodedValue> {
-    let encoded = C::encode(IntoValue::<T>::into_value(value).borrow())
-        .map_err(|source| WriteError::Encode { name: name.clone(), source: Box::new(source) })?;
-    Ok(encoded.into())
-}
-
-fn decode<T, C: Codec<T>>(name: &AttributeName, value: &EncodedValue) -> Result<T> {
-    let decoded = C::decode(value.bytes())
-        .map_err(|source| ReadError::Decode { name: name.clone(), source: Box::new(source) })?;
-    Ok(decoded)
 }

@@ -17,6 +17,14 @@ use crate::session::rotated_ids::RotatedIds;
 /// Maximum length of a namespace's name in bytes.
 const NAME_BYTES_MAX: usize = 32;
 
+/// Maximum length of a user's name in bytes: that of a subject in OpenID Connect.
+const USER_BYTES_MAX: usize = 255;
+
+const _: () = assert!(USER_BYTES_MAX + NAME_BYTES_MAX + 2 <= session::USER_NAME_BYTES_MAX);
+
+/// The first wire version whose nodes accept longer names for users than for attributes.
+const LONG_USERS_SINCE: u8 = 5;
+
 /// Delimits the namespace in a stored user name.
 const SEPARATOR: char = '\0';
 
@@ -50,9 +58,16 @@ impl Applications {
 pub(crate) struct Namespace(String);
 
 impl Namespace {
-    /// The name under which nodes store this user.
-    pub(crate) fn user(&self, name: &str) -> Result<UserName, NameError> {
-        UserName::new(name).and_then(|_| UserName::new(&*self.qualify(name)))
+    /// The name under which nodes that speak this wire version store a user.
+    fn user(&self, name: &str, wire_version: u8) -> Result<UserName, NameError> {
+        if !(1..=USER_BYTES_MAX).contains(&name.len()) {
+            return Err(NameError { bytes: name.len() });
+        }
+        let stored = self.qualify(name);
+        if wire_version < LONG_USERS_SINCE && stored.len() > session::NAME_BYTES_MAX {
+            return Err(NameError { bytes: stored.len() });
+        }
+        UserName::new(&*stored)
     }
 
     /// A name that no other namespace has.
@@ -89,6 +104,11 @@ pub(crate) fn without_namespace(stored: UserName) -> UserName {
 }
 
 impl Replica {
+    /// The name under which nodes store a user of this application.
+    pub(crate) fn user_name(&self, name: &str) -> Result<UserName, NameError> {
+        self.application.namespace.user(name, self.shared.driver.peers.protocol())
+    }
+
     /// Like `Driver::open`, but hides the sessions of other applications.
     pub(crate) async fn load(&self, key: SessionKey, token: Option<VersionToken>) -> OpenOutcome {
         let opened = self.shared.driver.open(key, token).await;
@@ -118,8 +138,8 @@ impl Replica {
     /// ```
     ///
     /// The names of its cookies end with `.admin`. All applications share the configuration;
-    /// [`SignIn`](crate::SignIn) can override the timeouts. A user name and the namespace together
-    /// are limited to 126 bytes, and the namespace takes up one attribute of each session.
+    /// [`SignIn`](crate::SignIn) can override the timeouts. The namespace takes up one attribute
+    /// of each session. In wire version 4, it and a user name together are limited to 126 bytes.
     /// [`derive_key`](Self::derive_key) gives each namespace different keys. Namespaces do not
     /// nest.
     ///
@@ -162,14 +182,25 @@ mod tests {
         let names = ["ada", "\0a\0ada", "\0\0ada", "\0", "a\0ada"];
         let mut stored = BTreeSet::new();
         for (namespace, name) in namespaces.iter().flat_map(|n| names.map(|name| (n, name))) {
-            let user = namespace.user(name).unwrap();
+            let user = namespace.user(name, 4).unwrap();
             assert_eq!(without_namespace(user.clone()).as_str(), name);
             assert!(stored.insert(user), "{namespace:?} {name:?}");
         }
-        assert_eq!(namespaces[0].user("ada").unwrap().as_str(), "ada");
+        assert_eq!(namespaces[0].user("ada", 4).unwrap().as_str(), "ada");
         for namespace in &namespaces {
-            assert!(namespace.user("").is_err());
+            assert!(namespace.user("", 4).is_err());
         }
-        assert_eq!(namespaces[1].user(&"x".repeat(126)).unwrap_err().bytes, 129);
+        assert_eq!(namespaces[1].user(&"x".repeat(126), 4).unwrap_err().bytes, 129);
+    }
+
+    #[test]
+    fn long_user_names_begin_with_wire_version_5() {
+        assert!(Namespace::default().user(&"x".repeat(128), 4).is_ok());
+        assert!(Namespace::default().user(&"x".repeat(129), 4).is_err());
+        for namespace in [Namespace::default(), Namespace("n".repeat(NAME_BYTES_MAX))] {
+            let longest = "x".repeat(255);
+            assert_eq!(without_namespace(namespace.user(&longest, 5).unwrap()).as_str(), longest);
+            assert_eq!(namespace.user(&"x".repeat(256), 5).unwrap_err().bytes, 256);
+        }
     }
 }

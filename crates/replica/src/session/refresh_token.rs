@@ -150,14 +150,14 @@ impl Replica {
     /// `label` describes the client in the list of the user's sessions.
     ///
     /// # Errors
-    /// The user's name is empty or longer than 128 bytes, or [`CommitError`].
+    /// The user's name is empty or longer than 255 bytes, or [`CommitError`].
     pub async fn create_refresh_token(
         &self,
         user: &str,
         lifetime: Duration,
         label: &str,
     ) -> Result<RefreshToken> {
-        let user = self.application.namespace.user(user)?;
+        let user = self.user_name(user)?;
         let key = self.shared.generate_id(Some(&user)).key();
         let label = Json::encode(&label.to_owned()).expect("a string encodes as JSON");
         let planned = NewToken::new(key, clamp_timeout_ms(lifetime), Lifetime::default());
@@ -316,7 +316,7 @@ impl Replica {
         session: SessionHandle,
         issued: SystemTime,
     ) -> Result<bool> {
-        let Ok(user) = self.application.namespace.user(user) else { return Ok(true) };
+        let Ok(user) = self.user_name(user) else { return Ok(true) };
         let (driver, SessionHandle(key)) = (&self.shared.driver, session);
         match driver.open(key, None).await {
             OpenOutcome::Session { .. } => return Ok(false),

@@ -97,7 +97,7 @@ impl Session {
     /// As for [`set`](Self::set).
     pub fn set_label(&self, label: &str) -> Result<()> {
         let label: String = label.chars().take(LABEL_CHARACTERS_MAX).collect();
-        self.set(Register::<String>::new(LABEL), label)
+        self.set_reserved(Register::<String>::new(LABEL), label)
     }
 
     /// Names this session in lists; `None` if it does not [exist](Self::exists).
@@ -133,10 +133,10 @@ impl Replica {
     /// The live sessions of a user on all nodes, latest first, at most 1,000.
     ///
     /// # Errors
-    /// The user's name is empty or longer than 128 bytes, or
+    /// The user's name is empty or longer than 255 bytes, or
     /// [`CommitError::Unavailable`]: no node that knows the sessions answers.
     pub async fn sessions_of(&self, user: &str) -> Result<Vec<SessionSummary>> {
-        let sessions = self.list(&self.application.namespace.user(user)?).await?;
+        let sessions = self.list(&self.user_name(user)?).await?;
         Ok(sessions.into_iter().map(SessionSummary::from).collect())
     }
 
@@ -149,7 +149,7 @@ impl Replica {
     /// As for [`sessions_of`](Self::sessions_of). If the error is [`CommitError::Unknown`], the
     /// sessions may have ended. In any case, you can call it again.
     pub async fn end_all(&self, user: &str) -> Result<EndedAll> {
-        let user = self.application.namespace.user(user)?;
+        let user = self.user_name(user)?;
         let ended = self.list(&user).await.map_or(0, |sessions| sessions.len());
         let report = self.end_before(&user, Time(u64::MAX)).await?;
         Ok(EndedAll { ended, report })
@@ -173,7 +173,7 @@ impl Replica {
     /// # Errors
     /// As for [`sessions_of`](Self::sessions_of), and [`OpenError::Unavailable`].
     pub async fn open_one(&self, user: &str, session: SessionHandle) -> Result<Option<Session>> {
-        let (SessionHandle(key), user) = (session, self.application.namespace.user(user)?);
+        let (SessionHandle(key), user) = (session, self.user_name(user)?);
         match self.load(key, None).await {
             OpenOutcome::Session { session, .. } if session.header.user.as_ref() == Some(&user) => {
                 let mut working = WorkingCopy::new(*session, self.config().session().limits);

@@ -3,11 +3,9 @@
 
 mod commits;
 
-use std::collections::BTreeMap;
-
 use protocol::{Ack, AckReport, CommitReceipt, limits::EDITS_MAX};
 use session::{
-    ABSOLUTE_TIMEOUT_MS_MAX, Attribute, AttributeName, DeltaBody, Edit, EndReason, HybridTime,
+    ABSOLUTE_TIMEOUT_MS_MAX, AttributeMap, AttributeName, DeltaBody, Edit, EndReason, HybridTime,
     Incarnation, Session as Data, SessionHeader, SessionId, SessionKey, SessionLimits, Time,
     Timestamp, UserName, VersionToken, VersionVector, purge_after,
 };
@@ -64,8 +62,8 @@ pub(crate) struct WorkingCopy {
     pub(crate) context: VersionVector,
     /// Uncommitted edits, in order.
     edits: Vec<Edit>,
-    /// The edited attributes as they were before the edits; `None` for a new attribute.
-    before: BTreeMap<AttributeName, Option<Attribute>>,
+    /// The attributes as they were before the edits, if they have changed.
+    before: Option<AttributeMap>,
     /// The timeouts of the next session that this request creates.
     pub(super) lifetime: Lifetime,
     /// Lower limit for both timeouts, for adapters.
@@ -105,7 +103,7 @@ impl WorkingCopy {
             data,
             limits,
             edits: Vec::new(),
-            before: BTreeMap::new(),
+            before: None,
             lifetime: Lifetime::default(),
             lifetime_ms_min: 0,
             prolongs: true,
@@ -149,10 +147,8 @@ impl WorkingCopy {
     /// The write that a register must still contain for a conditional edit to succeed: the last one
     /// that this request saw.
     pub(crate) fn expected(&self, name: &AttributeName) -> Option<Timestamp> {
-        match self.before.get(name) {
-            Some(before) => before.as_ref()?.since,
-            None => self.data.attributes.get(name)?.since,
-        }
+        let attributes = self.before.as_ref().unwrap_or(&self.data.attributes).clone();
+        Data { attributes, ..self.data.clone() }.attribute(name)?.since
     }
 
     pub(crate) fn is_dirty(&self) -> bool {
@@ -176,10 +172,7 @@ impl WorkingCopy {
         if self.edits.len() >= EDITS_MAX {
             return Err(WriteError::TooMany { max: EDITS_MAX });
         }
-        let is_first = !self.before.contains_key(edit.name());
-        let before = is_first.then(|| self.data.attributes.get(edit.name()));
         if self.apply(&edit)? {
-            self.before.extend(before.map(|before| (edit.name().clone(), before)));
             self.record(edit);
         }
         Ok(())
@@ -207,6 +200,7 @@ impl WorkingCopy {
             return Ok(false);
         };
         if let DeltaBody::Fragment(change) = delta.body {
+            self.before.get_or_insert_with(|| self.data.attributes.clone());
             self.data.merge_unchecked(&change);
         }
         Ok(true)
@@ -276,9 +270,8 @@ impl WorkingCopy {
 
     fn clear(&mut self) {
         self.edits.clear();
-        for (name, attribute) in std::mem::take(&mut self.data.attributes).iter() {
-            self.before.entry(name).or_insert(Some(attribute));
-        }
+        let attributes = std::mem::take(&mut self.data.attributes);
+        self.before.get_or_insert(attributes);
     }
 
     /// The next session gets this id, unless a form already depends on another one.

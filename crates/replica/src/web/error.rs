@@ -36,7 +36,7 @@ impl Error {
                 }
             }
             Self::Open(OpenError::NoLayer)
-            | Self::Write(Write::Encode { .. } | Write::SignedOut)
+            | Self::Write(Write::Encode { .. } | Write::Unreadable { .. } | Write::SignedOut)
             | Self::Read(ReadError::Decode { .. })
             | Self::Commit(Commit::TooLate) => StatusCode::INTERNAL_SERVER_ERROR,
             Self::Open(OpenError::Unavailable)

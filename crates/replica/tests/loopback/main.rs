@@ -19,5 +19,6 @@ mod nodes;
 mod remember;
 mod support;
 mod users;
+mod values;
 mod web;
 mod writes;

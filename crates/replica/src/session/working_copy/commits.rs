@@ -33,7 +33,7 @@ pub(crate) struct Changes {
     pub(crate) promised_id: Option<SessionId>,
     /// Edits to restore in the working copy if the commit fails.
     uncommitted: Vec<Edit>,
-    before: BTreeMap<AttributeName, Option<Attribute>>,
+    before: Option<AttributeMap>,
 }
 
 impl WorkingCopy {
@@ -60,14 +60,9 @@ impl WorkingCopy {
     }
 
     fn restore(&mut self) {
-        let mut attributes: BTreeMap<_, _> = self.data.attributes.iter().collect();
-        for (name, before) in std::mem::take(&mut self.before) {
-            match before {
-                Some(attribute) => attributes.insert(name, attribute),
-                None => attributes.remove(&name),
-            };
+        if let Some(before) = self.before.take() {
+            self.data.attributes = before;
         }
-        self.data.attributes = attributes.into_iter().collect();
     }
 
     /// Takes out the changes to commit; `None` if there are none.
@@ -172,7 +167,7 @@ impl WorkingCopy {
         fresh_id: Option<SessionId>,
     ) {
         let later = std::mem::take(&mut self.edits);
-        self.before.extend(changes.before);
+        self.before = changes.before.or_else(|| self.before.take());
         if changes.state == State::SignedOut {
             self.edits = later;
         } else if matches!(error, CommitError::Unavailable | CommitError::Full) {
@@ -195,7 +190,7 @@ impl WorkingCopy {
         self.seen.join(&data.version);
         self.context = data.version.clone();
         self.data = data;
-        self.before.clear();
+        self.before = None;
         let edits = std::mem::take(&mut self.edits);
         self.replay(edits);
     }
@@ -218,8 +213,6 @@ impl WorkingCopy {
     /// Applies edits again. The committing node refuses an edit that no longer fits.
     fn replay(&mut self, edits: Vec<Edit>) {
         for edit in edits {
-            let before = self.data.attributes.get(edit.name());
-            self.before.entry(edit.name().clone()).or_insert(before);
             let _ = self.apply(&edit);
             self.edits.push(edit);
         }

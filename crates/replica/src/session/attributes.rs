@@ -1,0 +1,271 @@
+//! Reads and edits the attributes of a session through typed keys.
+
+use std::borrow::Borrow as _;
+use std::collections::BTreeSet;
+
+use protocol::{LABEL, NAMESPACE, REFRESH_TOKEN, RENEWED, STARTED_BY};
+use session::{AttributeKind, AttributeName, AttributeValue, Edit, EncodedValue, OVERFLOW};
+
+use crate::error::{Error, ReadError, Result, WriteError};
+use crate::session::Session;
+use crate::session::key::{Codec, Counter, IntoValue, Key, Register, Set};
+
+/// Name prefix of this crate's internal attributes.
+const INTERNAL: &str = "replica.";
+
+/// The attributes that this crate interprets. An application may take names from its visitors, so
+/// it cannot write these. Adapters use other names with the prefix.
+const RESERVED: [&str; 8] = [
+    LABEL,
+    NAMESPACE,
+    OVERFLOW,
+    REFRESH_TOKEN,
+    RENEWED,
+    STARTED_BY,
+    "replica.made-from",
+    "replica.persistent",
+];
+
+/// The first wire version whose nodes read the overflow of a session.
+const OVERFLOW_SINCE: u8 = 5;
+
+impl Session {
+    // --- reads ---
+
+    /// Returns the value of a register; `None` if it is not set.
+    ///
+    /// # Errors
+    /// The attribute is of another kind, or its value cannot be decoded to the key's type.
+    pub fn get<T, C: Codec<T>>(&self, key: Register<T, C>) -> Result<Option<T>> {
+        let name = key.into_name();
+        let working = self.working();
+        let value = match working.data.content(&name) {
+            AttributeValue::Absent => return Ok(None),
+            AttributeValue::Register(value) => value,
+            other @ (AttributeValue::Counter(_) | AttributeValue::Set(_)) => {
+                return Err(wrong_kind(name, &other, AttributeKind::Register));
+            }
+        };
+        drop(working);
+        decode::<T, C>(&name, &value).map(Some)
+    }
+
+    /// Returns the value of a counter; 0 if it was never changed.
+    ///
+    /// # Errors
+    /// The attribute is of another kind.
+    pub fn count(&self, counter: Counter) -> Result<i64> {
+        let name = counter.into_name();
+        match self.working().data.content(&name) {
+            AttributeValue::Absent => Ok(0),
+            AttributeValue::Counter(counter) => Ok(counter.value()),
+            other @ (AttributeValue::Register(_) | AttributeValue::Set(_)) => {
+                Err(wrong_kind(name, &other, AttributeKind::Counter))
+            }
+        }
+    }
+
+    /// Returns the elements of a set, sorted by their encoded bytes.
+    ///
+    /// # Errors
+    /// The attribute is of another kind, or an element cannot be decoded to the key's type.
+    pub fn items<T, C: Codec<T>>(&self, set: Set<T, C>) -> Result<Vec<T>> {
+        let name = set.into_name();
+        let mut items = self.elements(&name)?;
+        let mut seen = BTreeSet::new();
+        items.retain(|item| seen.insert(identity::<T, C>(item)));
+        items.iter().map(|item| decode::<T, C>(&name, item)).collect()
+    }
+
+    /// True if `item` is in the set.
+    ///
+    /// # Errors
+    /// The attribute is of another kind, or the item cannot be encoded.
+    pub fn contains<T, C: Codec<T>>(
+        &self,
+        set: Set<T, C>,
+        item: impl IntoValue<T>,
+    ) -> Result<bool> {
+        let name = set.into_name();
+        let item = encode::<T, C>(&name, item)?;
+        Ok(self.elements(&name)?.contains(&item) || !self.equal_to::<T, C>(&name, &item).is_empty())
+    }
+
+    /// The stored elements that are equal to `item`; none if the attribute is not a set.
+    fn equal_to<T, C: Codec<T>>(
+        &self,
+        name: &AttributeName,
+        item: &EncodedValue,
+    ) -> Vec<EncodedValue> {
+        let wanted = identity::<T, C>(item);
+        let mut elements = self.elements(name).unwrap_or_default();
+        elements.retain(|element| identity::<T, C>(element) == wanted);
+        elements
+    }
+
+    fn elements(&self, name: &AttributeName) -> Result<Vec<EncodedValue>> {
+        match self.working().data.content(name) {
+            AttributeValue::Absent => Ok(Vec::new()),
+            AttributeValue::Set(set) => Ok(set.iter().cloned().collect()),
+            other @ (AttributeValue::Register(_) | AttributeValue::Counter(_)) => {
+                Err(wrong_kind(name.clone(), &other, AttributeKind::Set))
+            }
+        }
+    }
+
+    /// Returns the names of all attributes that are set, sorted, without those that begin with
+    /// `replica.`: this crate sets them.
+    #[must_use]
+    pub fn names(&self) -> Vec<AttributeName> {
+        let working = self.working();
+        let names = working.data.present().map(|(name, _)| name);
+        names.filter(|name| !name.as_str().starts_with(INTERNAL)).collect()
+    }
+
+    // --- edits ---
+
+    /// Sets a register.
+    ///
+    /// # Errors
+    /// The attribute is of another kind, the session would be too large, the name is
+    /// [reserved](WriteError::Reserved), or the value cannot be encoded and decoded again, as NaN in
+    /// JSON. The session is then unchanged.
+    pub fn set<T, C: Codec<T>>(&self, key: Register<T, C>, value: impl IntoValue<T>) -> Result<()> {
+        let name = key.into_name();
+        let value = encode_checked::<T, C>(&name, value)?;
+        self.edit(Edit::SetRegister(name, value))
+    }
+
+    /// Replaces the value of a register by the result of `change`. If another request writes the
+    /// register before the commit, the commit fails with
+    /// [`EditError::Changed`](crate::EditError::Changed), HTTP 409, and none of this request's
+    /// edits take effect. [`update`](Self::update) tries again instead.
+    ///
+    /// # Errors
+    /// As for [`get`](Self::get) and [`set`](Self::set).
+    pub fn update_if<T, C: Codec<T>>(
+        &self,
+        key: Register<T, C>,
+        change: impl FnOnce(Option<T>) -> T,
+    ) -> Result<()> {
+        let old = self.get(key.clone())?;
+        let name = key.into_name();
+        let value = encode_checked::<T, C>(&name, change(old))?;
+        let expected = self.working().expected(&name);
+        self.edit(Edit::CompareAndSet { name, value, expected })
+    }
+
+    /// Removes an attribute of any kind, with its content.
+    ///
+    /// # Errors
+    /// This request signed the session out.
+    pub fn remove(&self, key: impl Key) -> Result<()> {
+        self.edit(Edit::Remove(key.into_name()))
+    }
+
+    /// Adds to a counter (a negative amount subtracts). Returns the new value as this request sees
+    /// it.
+    ///
+    /// # Errors
+    /// The attribute is of another kind, or the counter would overflow.
+    pub fn add(&self, counter: Counter, amount: i64) -> Result<i64> {
+        let name = counter.clone().into_name();
+        self.edit(Edit::Add(name, amount))?;
+        self.count(counter)
+    }
+
+    /// Resets a counter to 0. Concurrent additions may be lost.
+    ///
+    /// # Errors
+    /// The attribute is of another kind.
+    pub fn reset(&self, counter: Counter) -> Result<()> {
+        self.edit(Edit::Reset(counter.into_name()))
+    }
+
+    /// Adds an element to a set.
+    ///
+    /// # Errors
+    /// The attribute is of another kind, the session would be too large, or the item cannot be
+    /// encoded and decoded again.
+    pub fn insert<T, C: Codec<T>>(&self, set: Set<T, C>, item: impl IntoValue<T>) -> Result<()> {
+        let name = set.into_name();
+        let item = encode_checked::<T, C>(&name, item)?;
+        // Add it again if it is there: that wins over a concurrent removal.
+        let stored = self.equal_to::<T, C>(&name, &item).pop();
+        self.edit(Edit::Insert(name, stored.unwrap_or(item)))
+    }
+
+    /// Removes an element from a set. A concurrent addition of the same element wins.
+    ///
+    /// # Errors
+    /// The attribute is of another kind, or the item cannot be encoded.
+    pub fn withdraw<T, C: Codec<T>>(&self, set: Set<T, C>, item: impl IntoValue<T>) -> Result<()> {
+        let name = set.into_name();
+        let item = encode::<T, C>(&name, item)?;
+        for stored in self.equal_to::<T, C>(&name, &item) {
+            self.edit(Edit::RemoveElement(name.clone(), stored))?;
+        }
+        // Reports an attribute of another kind.
+        self.edit(Edit::RemoveElement(name, item))
+    }
+
+    /// Sets one of the [`RESERVED`] registers.
+    pub(crate) fn set_reserved<T, C: Codec<T>>(&self, key: Register<T, C>, value: T) -> Result<()> {
+        let name = key.into_name();
+        let value = encode::<T, C>(&name, value)?;
+        Ok(self.working().edit(Edit::SetRegister(name, value))?)
+    }
+
+    fn edit(&self, edit: Edit) -> Result<()> {
+        if RESERVED.contains(&edit.name().as_str()) {
+            return Err(WriteError::Reserved.into());
+        }
+        let mut working = self.working();
+        // Rule overflow-registers (A6).
+        if matches!(edit, Edit::SetRegister(..) | Edit::CompareAndSet { .. })
+            && !working.data.attributes.contains_key(edit.name())
+            && self.driver().peers.protocol() >= OVERFLOW_SINCE
+            && let Some(begin) =
+                working.data.begin_overflow(&self.0.replica.config().session().limits)
+        {
+            working.edit(begin)?;
+        }
+        Ok(working.edit(edit)?)
+    }
+}
+
+fn wrong_kind(name: AttributeName, is: &AttributeValue, wanted: AttributeKind) -> Error {
+    ReadError::Kind { name, is: is.kind(), wanted }.into()
+}
+
+fn encode<T, C: Codec<T>>(name: &AttributeName, value: impl IntoValue<T>) -> Result<EncodedValue> {
+    let encoded = C::encode(IntoValue::<T>::into_value(value).borrow())
+        .map_err(|source| WriteError::Encode { name: name.clone(), source: Box::new(source) })?;
+    Ok(encoded.into())
+}
+
+fn decode<T, C: Codec<T>>(name: &AttributeName, value: &EncodedValue) -> Result<T> {
+    let decoded = C::decode(value.bytes())
+        .map_err(|source| ReadError::Decode { name: name.clone(), source: Box::new(source) })?;
+    Ok(decoded)
+}
+
+/// Encodes a value that is to be stored. If it could not be decoded, every later read would fail.
+fn encode_checked<T, C: Codec<T>>(
+    name: &AttributeName,
+    value: impl IntoValue<T>,
+) -> Result<EncodedValue> {
+    let encoded = encode::<T, C>(name, value)?;
+    C::decode(encoded.bytes()).map_err(|source| WriteError::Unreadable {
+        name: name.clone(),
+        source: Box::new(source),
+    })?;
+    Ok(encoded)
+}
+
+/// Bytes that are equal for elements that this program reads as equal. The stored bytes are not: an
+/// earlier version of the type may have written them, or a map in another order.
+fn identity<T, C: Codec<T>>(element: &EncodedValue) -> Vec<u8> {
+    let again = C::decode(element.bytes()).and_then(|item| C::encode(&item));
+    again.map_or_else(|_| element.bytes().to_vec(), C::normalize)
+}
