@@ -1,19 +1,21 @@
-//! A cluster of real processes on loopback, with temporary certificates.
+//! A cluster of real processes on loopback, with temporary certificates or a secret.
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::process::ExitStatus;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
+use clap::ValueEnum;
+use parking_lot::Mutex;
 use rustix::process::Signal;
 use tempfile::TempDir;
 use test_support::program::ready_field;
 
 use crate::addresses::NodeAddresses;
 use crate::node_program::NodeProgram;
-use crate::ports::free_udp_ports;
+use crate::ports::{free_udp_ports, random_loopback_ip};
 use crate::process::Process;
 use crate::proxy::Proxy;
 use crate::wait::TIMEOUT;
@@ -29,6 +31,7 @@ pub struct Cluster {
     folder: TempDir,
     /// Creates certificates, and runs operator commands.
     program: NodeProgram,
+    credentials: Credentials,
     variables: Vec<(String, String)>,
     nodes: Vec<Node>,
     proxy: Option<Arc<Proxy>>,
@@ -42,7 +45,22 @@ struct Node {
     variables: Vec<(String, String)>,
     quic: SocketAddr,
     process: Option<Process>,
+    /// The name of its latest process. With a secret, each process has a new one.
+    name: Mutex<String>,
 }
+
+/// How nodes prove that they belong to the cluster.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
+pub enum Credentials {
+    /// Only variables: no file, no disk and no name
+    Secret,
+    /// The folders that `cert node` writes
+    #[default]
+    Files,
+}
+
+pub(crate) const SECRET: &str = "REPLICA__CLUSTER__SECRET";
+pub(crate) const SEEDS: &str = "REPLICA__CLUSTER__SEEDS";
 
 /// How to configure a cluster.
 #[derive(Debug, Clone, Copy, Default)]
@@ -55,6 +73,9 @@ pub struct Setup<'s> {
     pub has_fixed_members: bool,
     /// Connects the nodes through a [`Proxy`] with this seed. Operators connect directly.
     pub proxy_seed: Option<u64>,
+    pub credentials: Credentials,
+    /// Each node has its own IP address and the same port, as nodes behind one DNS name have.
+    pub has_one_port: bool,
 }
 
 impl Cluster {
@@ -77,32 +98,72 @@ impl Cluster {
 
     /// Creates certificates and configurations, but starts no process.
     pub fn prepare(program: &NodeProgram, founders: usize, setup: Setup<'_>) -> Result<Self> {
-        let ports = free_udp_ports(founders + setup.joining_later)?;
+        let mut ports = free_udp_ports(founders + setup.joining_later)?;
+        if setup.has_one_port {
+            let port = ports[0].port();
+            ports.fill_with(|| (random_loopback_ip(), port).into());
+        }
         let proxy = setup.proxy_seed.map(|seed| Proxy::start(&ports, seed).map(Arc::new));
         let no_grace = ("REPLICA__NODE__DRAIN_GRACE", "0s");
         let variables = [no_grace].into_iter().chain(setup.variables.iter().copied());
-        let node = |quic| {
+        let node = |(node, quic)| {
             let (program, variables) = (program.clone(), Vec::new());
-            Node { program, variables, quic, process: None }
+            Node { program, variables, quic, process: None, name: Mutex::new(node_name(node)) }
         };
-        let cluster = Self {
+        let mut cluster = Self {
             folder: tempfile::tempdir()?,
             program: program.clone(),
+            credentials: setup.credentials,
             variables: variables.map(|(key, value)| (key.to_owned(), value.to_owned())).collect(),
             http: NodeAddresses::unknown(ports.len()),
-            nodes: ports.into_iter().map(node).collect(),
+            nodes: ports.into_iter().enumerate().map(node).collect(),
             proxy: proxy.transpose()?,
         };
-        cluster.create_certificates(founders, setup.has_fixed_members)?;
+        match setup.credentials {
+            Credentials::Secret => cluster.create_secret(founders)?,
+            Credentials::Files => cluster.create_certificates(founders, setup.has_fixed_members)?,
+        }
         Ok(cluster)
     }
 
-    fn create_certificates(&self, founders: usize, has_fixed_members: bool) -> Result<()> {
-        let address = |node| match &self.proxy {
+    /// The address at which the other nodes reach a node.
+    pub(crate) fn advertised(&self, node: usize) -> Result<SocketAddr> {
+        match &self.proxy {
             Some(proxy) => proxy.address_of(node),
             None => Ok(self.quic(node)),
-        };
-        let founders = (0..founders).map(address).collect::<Result<Vec<_>>>()?;
+        }
+    }
+
+    fn create_secret(&mut self, founders: usize) -> Result<()> {
+        let seeds = (0..founders).map(|node| Ok(self.advertised(node)?.to_string()));
+        let seeds = seeds.collect::<Result<Vec<_>>>()?.join(",");
+        let http = ("REPLICA__APP__HTTP", "127.0.0.1:0".to_owned());
+        let shared = [(SECRET, self.new_secret()?), (SEEDS, seeds), http];
+        // The variables of the set-up come later, and override these.
+        self.variables.splice(..0, shared.map(|(key, value)| (key.to_owned(), value)));
+        for node in 0..self.node_count() {
+            self.set_variables(node, [("REPLICA__NODE__LISTEN", self.quic(node).to_string())]);
+            if self.proxy.is_some() {
+                let address = self.advertised(node)?.to_string();
+                self.set_variables(node, [("REPLICA__NODE__ADVERTISE", address)]);
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn new_secret(&self) -> Result<String> {
+        Ok(self.program.run(["secret"])?.trim().to_owned())
+    }
+
+    /// The secrets with which a node starts; `None` with certificate files.
+    pub(crate) fn secret(&self, node: usize) -> Option<&str> {
+        let mut variables = self.variables.iter().chain(&self.nodes[node].variables);
+        variables.rfind(|(key, _)| key == SECRET).map(|(_, secret)| secret.as_str())
+    }
+
+    fn create_certificates(&self, founders: usize, has_fixed_members: bool) -> Result<()> {
+        let founders =
+            (0..founders).map(|node| self.advertised(node)).collect::<Result<Vec<_>>>()?;
         self.program.create_certificates(
             self.folder.path(),
             "test",
@@ -137,8 +198,11 @@ impl Cluster {
     pub fn spawn(&mut self, node: usize) -> Result<()> {
         let config = self.path(&node_name(node)).join("node.toml");
         let node = &mut self.nodes[node];
-        let mut command = node.program.command(["run", "--end-with-stdin", "--config"]);
-        command.arg(config).envs(self.variables.iter().chain(&node.variables).cloned());
+        let mut command = node.program.command(["run", "--end-with-stdin"]);
+        if self.credentials == Credentials::Files {
+            command.arg("--config").arg(config);
+        }
+        command.envs(self.variables.iter().chain(&node.variables).cloned());
         node.process = Some(Process::start(&mut command)?);
         Ok(())
     }
@@ -147,7 +211,47 @@ impl Cluster {
     pub fn wait_until_serving(&self, node: usize) -> Result<()> {
         let line = self.process(node)?.wait_for_line("ready ")?;
         self.http.set(node, ready_field(&line, "http")?.parse()?);
+        *self.nodes[node].name.lock() = ready_field(&line, "name")?.to_owned();
         Ok(())
+    }
+
+    /// Waits until a spawned node answers HTTP requests, even if it cannot serve sessions yet. Its
+    /// log must have the level `info`.
+    pub(crate) fn wait_until_listening(&self, node: usize) -> Result<()> {
+        const SERVES: &str = " serves http://";
+        let line = self.process(node)?.wait_for_error(SERVES)?;
+        let (start, address) = line.split_once(SERVES).context("no address")?;
+        self.http.set(node, address.trim_end_matches('/').parse()?);
+        *self.nodes[node].name.lock() = start.rsplit(' ').next().unwrap_or_default().to_owned();
+        Ok(())
+    }
+
+    /// Deletes the `data_dir` of a node, if it has one.
+    pub(crate) fn wipe_disk(&self, node: usize) -> Result<()> {
+        let folder = self.path(&node_name(node)).join("data");
+        if folder.exists() {
+            std::fs::remove_dir_all(folder)?;
+        }
+        Ok(())
+    }
+
+    /// Sends SIGTERM to several nodes at the same moment, and SIGKILL to those that still run after
+    /// `grace`. Returns the logs of these. Fails if another one does not end with status 0.
+    pub(crate) fn terminate(&mut self, nodes: &[usize], grace: Duration) -> Result<Vec<String>> {
+        nodes.iter().try_for_each(|node| self.process(*node)?.signal(Signal::TERM))?;
+        let deadline = Instant::now() + grace;
+        let mut killed = Vec::new();
+        for node in nodes {
+            let mut process = self.detach(*node)?;
+            let name = self.name(*node);
+            match process.wait_for_exit(deadline.saturating_duration_since(Instant::now())) {
+                Ok(status) => ensure!(status.success(), "{name}: {status}\n{}", process.errors()),
+                Err(_) => killed.push(format!("{name}:\n{}", process.errors())),
+            }
+            // Another program may get its port.
+            self.http.set(*node, (Ipv4Addr::LOCALHOST, 0).into());
+        }
+        Ok(killed)
     }
 
     /// Replaces the program of a node from its next start on.
@@ -210,7 +314,7 @@ impl Cluster {
     }
 
     /// Revokes the certificate of a node. Only `informed` gets the list; it informs the others.
-    pub(crate) fn revoke(&self, node: usize, informed: usize) -> Result<()> {
+    pub fn revoke(&self, node: usize, informed: usize) -> Result<()> {
         let [ca, revoked] = ["ca", &node_name(node)].map(|name| self.path_text(name));
         self.program.run(["cert", "revoke", &revoked, "--ca", &ca])?;
         let list = "revoked.pem";
@@ -222,6 +326,10 @@ impl Cluster {
 impl Nodes for Cluster {
     fn addresses(&self) -> NodeAddresses {
         self.http.clone()
+    }
+
+    fn name(&self, node: usize) -> String {
+        self.nodes[node].name.lock().clone()
     }
 
     fn running(&self) -> Vec<usize> {
@@ -244,11 +352,15 @@ impl Nodes for Cluster {
     }
 
     fn operate(&self, node: usize, command: &[&str]) -> Result<String> {
+        let address = self.quic(node).to_string();
+        if let Some(secret) = self.secret(node) {
+            let mut command = self.program.command([command, &["--node", &address]].concat());
+            return crate::process::run(command.env(SECRET, secret));
+        }
         let [ca, out] = ["ca", "operator"].map(|name| self.path_text(name));
         if !self.path("operator").exists() {
             self.program.run(["cert", "operator", "ann", "--ca", &ca, "--out", &out])?;
         }
-        let address = self.quic(node).to_string();
         self.program.run([command, &["--node", &address, "--as", &out]].concat())
     }
 

@@ -1,13 +1,17 @@
 /* Preloaded into the nodes of a scenario (LD_PRELOAD) to inject faults of the operating system:
- * slow syncs, and clocks that are wrong. system_faults.rs writes `struct faults` while the node
+ * slow syncs, wrong clocks, and a DNS name. system_faults.rs writes `struct faults` while the node
  * runs. Uses system calls directly, because it runs before the node's own allocator. */
 
 #define _GNU_SOURCE
+#include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <netdb.h>
 #include <signal.h>
 #include <stdint.h>
+#include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/mman.h>
 #include <sys/syscall.h>
 #include <time.h>
@@ -69,4 +73,24 @@ int clock_gettime(clockid_t clock, struct timespec *time)
 	time->tv_sec += ms / 1000 + carry;
 	time->tv_nsec = nanos - carry * 1000000000;
 	return 0;
+}
+
+/* Resolves "nodes.test" to the addresses in the file that SYSTEM_FAULTS_DNS names. */
+int getaddrinfo(const char *name, const char *service, const struct addrinfo *hints,
+		struct addrinfo **found)
+{
+	__typeof__(getaddrinfo) *next = dlsym(RTLD_NEXT, "getaddrinfo");
+	const char *path = getenv("SYSTEM_FAULTS_DNS");
+	if (!path || !name || strcmp(name, "nodes.test"))
+		return next(name, service, hints, found);
+	FILE *file = fopen(path, "re");
+	struct addrinfo **end = found;
+	char address[64];
+	*found = NULL;
+	while (file && fscanf(file, "%63s", address) == 1 && !next(address, service, hints, end))
+		while (*end)
+			end = &(*end)->ai_next;
+	if (file)
+		fclose(file);
+	return *found ? 0 : EAI_NONAME;
 }

@@ -1,15 +1,16 @@
-//! Faults of the operating system for single nodes: slow disks and wrong clocks. A small C library
-//! (`system_faults.c`), preloaded into the node, replaces functions of the C library. It needs
-//! Linux and a C compiler, but no privileges.
+//! Faults of the operating system for single nodes: slow disks, wrong clocks and DNS. A small C
+//! library (`system_faults.c`), preloaded into the node, replaces functions of the C library. It
+//! needs Linux and a C compiler, but no privileges.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::FileExt as _;
+use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 
-use crate::cluster::{Cluster, node_name};
+use crate::cluster::{Cluster, SEEDS, node_name};
 use crate::process;
 
 const SOURCE: &str = include_str!("system_faults.c");
@@ -31,7 +32,7 @@ impl SystemFaults {
         let (source, library) = (cluster.path("faults.c"), cluster.path("faults.so"));
         std::fs::write(&source, SOURCE)?;
         let mut compiler = Command::new("cc");
-        compiler.args(["-shared", "-fPIC", "-O1", "-o"]).arg(&library).arg(&source);
+        compiler.args(["-shared", "-fPIC", "-O1", "-o"]).arg(&library).arg(&source).arg("-ldl");
         process::run(&mut compiler).context("cannot compile system_faults.c with `cc`")?;
         let nodes = 0..cluster.node_count();
         let prepare = |node| {
@@ -74,5 +75,46 @@ impl SystemFaults {
 
     fn write(&self, offset: u64, value: i64) -> Result<()> {
         Ok(self.0.write_all_at(&value.to_ne_bytes(), offset)?)
+    }
+}
+
+/// One DNS name for the nodes of a cluster whose nodes have one port.
+#[derive(Debug, Clone)]
+pub(crate) struct Dns(PathBuf);
+
+impl Dns {
+    /// Makes the name the only seed of a cluster that has not started yet. It has no address so far.
+    pub(crate) fn prepare(cluster: &mut Cluster) -> Result<Self> {
+        SystemFaults::prepare(cluster)?;
+        let path = cluster.path("dns");
+        for node in 0..cluster.node_count() {
+            let seed = format!("nodes.test:{}", cluster.quic(node).port());
+            let file = path.display().to_string();
+            cluster.set_variables(node, [(SEEDS, seed), ("SYSTEM_FAULTS_DNS", file)]);
+        }
+        Ok(Self(path))
+    }
+
+    /// After `delay`, the name resolves to these nodes.
+    pub(crate) fn publish(
+        &self,
+        cluster: &Cluster,
+        nodes: &[usize],
+        delay: Duration,
+    ) -> Result<()> {
+        let lines: Vec<String> =
+            nodes.iter().map(|node| cluster.quic(*node).ip().to_string()).collect();
+        let new = tempfile::NamedTempFile::new_in(cluster.path(""))?;
+        std::fs::write(&new, lines.join("\n"))?;
+        let path = self.0.clone();
+        let publisher = std::thread::spawn(move || {
+            std::thread::sleep(delay);
+            // It fails only if the cluster is gone.
+            let _ = new.persist(path);
+        });
+        if delay.is_zero() {
+            publisher.join().expect("renaming a file does not panic");
+        }
+        Ok(())
     }
 }

@@ -43,6 +43,11 @@ pub trait Nodes {
     /// The last log lines of each node.
     fn logs(&self) -> String;
 
+    /// The name of a node in the cluster.
+    fn name(&self, node: usize) -> String {
+        node_name(node)
+    }
+
     fn http(&self, node: usize) -> SocketAddr {
         self.addresses().of(node)
     }
@@ -101,7 +106,7 @@ pub trait Nodes {
     }
 
     fn running_names(&self) -> BTreeSet<String> {
-        self.running().into_iter().map(node_name).collect()
+        self.running().into_iter().map(|node| self.name(node)).collect()
     }
 
     /// Whether a condition holds for the status of every running node.
@@ -135,7 +140,7 @@ pub trait Nodes {
             format!(
                 "{}: {health} epoch={epoch} transition={transition} members={:?} voters={voters} \
                  leader={leader} raft_problem={problem} peers: {}",
-                node_name(node),
+                self.name(node),
                 members(&status),
                 peers.collect::<Vec<_>>().join("; ")
             )

@@ -169,7 +169,7 @@ pub(super) fn wait_for_voters(cluster: &Cluster, count: usize) -> Result<()> {
     let running = cluster.running();
     wait_for_within(&format!("there are {count} voters"), TIMEOUT, POLL_INTERVAL, || {
         let voters = voters(&cluster.status(running[0]).ok()?);
-        let are_running = running.iter().filter(|node| voters.contains(&node_name(**node)));
+        let are_running = running.iter().filter(|node| voters.contains(&cluster.name(**node)));
         (are_running.count() == count && voters.len() == count).then_some(())
     })
 }
@@ -318,7 +318,7 @@ impl<C: Nodes> LoadTest<'_, C> {
             let status = self.cluster.status(running[0]).ok()?;
             let (leader, voters) = (status["leader"].as_str()?, voters(&status));
             running.iter().copied().rev().find(|node| {
-                let name = node_name(*node);
+                let name = self.cluster.name(*node);
                 let (leads, votes) = (name == leader, voters.contains(&name));
                 match role {
                     Role::Leader => leads,

@@ -22,10 +22,12 @@ mod load_test;
 mod measurements;
 mod minority;
 mod mode_change;
+mod operations;
 mod partitions;
 mod process_faults;
 mod report;
 mod retries;
+mod rollouts;
 mod scale;
 mod session_audit;
 mod slot_owners;
@@ -57,6 +59,12 @@ pub enum Scenario {
     /// Nodes of the previous release are upgraded, downgraded, and upgraded permanently; then the
     /// previous release is refused
     Upgrade,
+    /// Ordinary events after which a cluster must heal by itself, with a secret and with
+    /// certificate files; --row lists them
+    Operations,
+    /// Nodes behind one DNS name are replaced one by one, then all at once, and scaled to one and
+    /// back; SIGKILL follows 10 s after SIGTERM
+    Rollouts,
     /// Fixed members of the previous release are upgraded, downgraded, and upgraded again
     UpgradeFixed,
     /// Nodes are killed, removed, and started again: the leader, a voter, another node
@@ -193,6 +201,8 @@ impl Scenario {
             Self::RollingRestart => process_faults::rolling_restart(run),
             Self::Upgrade => upgrade::upgrade(run),
             Self::UpgradeFixed => upgrade::upgrade_fixed(run),
+            Self::Operations => operations::operations(run),
+            Self::Rollouts => rollouts::rollouts(run),
             Self::Crash => process_faults::crash(run),
             Self::KillRestart => process_faults::kill_and_restart(run),
             Self::ModeChange => mode_change::mode_change(run),
@@ -306,6 +316,11 @@ pub struct Options {
     /// Memory limit of `flood` (limits.memory), in MiB
     #[arg(long, value_name = "MIB", default_value_t = 256)]
     memory: u64,
+    /// Number of stops in the row `rolling-stops` of `operations`
+    #[arg(long, value_name = "N", default_value_t = 12)]
+    stops: usize,
+    #[command(flatten)]
+    selection: operations::Selection,
 }
 
 impl Default for Options {
@@ -353,6 +368,8 @@ impl Settings {
             Scenario::HotSession => Self { sessions: 300, fault: fault(10), ..default },
             // The previous release is built without optimisation.
             Scenario::Upgrade | Scenario::UpgradeFixed => Self { sessions: 500, ..default },
+            // The load only shows whether requests fail.
+            Scenario::Operations | Scenario::Rollouts => Self { clients: 8, ..default },
             Scenario::Surge => Self { fault: fault(20), ..default },
             Scenario::Flapping => Self { fault: fault(30), ..default },
             _ => default,
