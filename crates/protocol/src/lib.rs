@@ -54,7 +54,7 @@ pub use handoff::HandoffProgress;
 pub use liveness::{ClockState, Heartbeat, Liveness, LivenessEvent, neighbours};
 pub use membership::{
     AbsentMember, CommandError, Copies, Layout, Member, MemberName, MembershipCommand,
-    MembershipState, Placement, View, Zone,
+    MembershipState, Placement, View, Zone, clusters,
 };
 pub use message::{
     Batch, Commit, DeltaRefusal, Envelope, Lane, Lifecycle, MemoryPressure, Message, Supply,

@@ -120,6 +120,18 @@ pub enum Rule {
     LogoutOfUnknown,
     /// D13: so does one without a token, while a node that may hold the session cannot be asked.
     LogoutWithoutToken,
+    /// G1: of the nodes that reach each other, one founds a cluster.
+    LowestFounds,
+    /// G2: a cluster without a leader that can act is recovered.
+    StuckRecovers,
+    /// G3: a generation has a random part.
+    RandomGeneration,
+    /// G4: a node does not follow a smaller cluster.
+    LargerStays,
+    /// G5: the leader of the larger cluster begins a higher generation.
+    LargerOutbids,
+    /// G6: a process does not take up an incarnation again.
+    IncarnationGivenUp,
 }
 
 #[cfg(feature = "mutants")]

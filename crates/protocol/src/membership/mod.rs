@@ -1,5 +1,6 @@
 //! Adopting views: which peers need data, what to catch up with, and what to drop.
 
+pub mod clusters;
 mod command;
 mod placement;
 mod state;
