@@ -62,6 +62,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             .app_data(data.clone())
             .wrap(IdentityMiddleware::default())
             .wrap(sessions)
+            .wrap(store.middleware())
             .route("/", web::get().to(home))
             .route("/login", web::get().to(async || Html::new(LOGIN_FORM)))
             .route("/login", web::post().to(login))

@@ -15,7 +15,7 @@ use replica_stores::ReplicaStore;
 use users::{LOGIN_FORM, Login, PASSWORD_HASH};
 
 #[derive(Clone, Debug)]
-struct User(String);
+pub(crate) struct User(pub(crate) String);
 
 impl AuthUser for User {
     type Id = String;
@@ -30,7 +30,7 @@ impl AuthUser for User {
 }
 
 #[derive(Clone)]
-struct Users;
+pub(crate) struct Users;
 
 impl AuthnBackend for Users {
     type User = User;
@@ -75,13 +75,14 @@ fn unavailable<E>(_: E) -> StatusCode {
 }
 
 pub(crate) fn app(replica: &Replica) -> Router {
-    let sessions = SessionManagerLayer::new(ReplicaStore::new(replica));
+    let store = ReplicaStore::new(replica);
+    let sessions = SessionManagerLayer::new(store.clone());
     Router::new()
         .route("/", get(home))
         .route_layer(login_required!(Users, login_url = "/login"))
         .route("/login", get(Html(LOGIN_FORM)).post(login))
         .route("/logout", post(logout))
-        .layer(AuthManagerLayerBuilder::new(Users, sessions).build())
+        .layer(store.layer(AuthManagerLayerBuilder::new(Users, sessions).build()))
 }
 
 #[tokio::main]

@@ -1,10 +1,17 @@
 //! The trait of actix-session.
 
+pub(crate) mod middleware;
+
+use std::time::Duration;
+
+use actix_web::dev::ServiceRequest;
 use replica::{IdPrefix, SessionId};
 use time::OffsetDateTime;
 
 use crate::ReplicaStore;
-use crate::changes::Data;
+use crate::changes::{Data, Key, origin};
+use crate::request::has_layer;
+use crate::store::is_gone;
 
 fn random_id(prefix: IdPrefix) -> SessionId {
     let mut bytes = [0; SessionId::BYTES];
@@ -14,6 +21,65 @@ fn random_id(prefix: IdPrefix) -> SessionId {
 
 fn parse(key: &str) -> Result<SessionId, anyhow::Error> {
     Ok(key.parse()?)
+}
+
+/// How a handler has asked to end its session.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Ending {
+    Purged,
+    Renewed,
+}
+
+/// Returns a function that tells how the handler of this request has asked to end its session.
+fn ending_of(request: &ServiceRequest) -> impl Fn() -> Option<Ending> + use<> {
+    macro_rules! watch {
+        ($library:ident) => {{
+            use $library::SessionStatus::{Changed, Purged, Renewed, Unchanged};
+            let session = $library::SessionExt::get_session(request);
+            Box::new(move || match session.status() {
+                Purged => Some(Ending::Purged),
+                Renewed => Some(Ending::Renewed),
+                Changed | Unchanged => None,
+            })
+        }};
+    }
+    let versions: Vec<Box<dyn Fn() -> Option<Ending>>> = vec![
+        #[cfg(feature = "actix-session")]
+        watch!(actix_session),
+        #[cfg(feature = "actix-session-0-11")]
+        watch!(actix_session_0_11),
+    ];
+    move || versions.iter().find_map(|ending| ending())
+}
+
+/// The id of a session that is ended as soon as it is created. Its tombstone tells all nodes that
+/// `renew` has replaced the session `key`: `delete` is the same call for that and for a logout.
+fn renewal_mark(key: Key) -> SessionId {
+    let mut bytes = *b"................ renewed session";
+    bytes[..key.len()].copy_from_slice(&key);
+    SessionId::from_random(bytes)
+}
+
+impl ReplicaStore {
+    async fn mark_as_renewed(&self, key: Key) -> replica::Result<()> {
+        let mark = self.replica.new_session_with(None, Duration::ZERO, |_| renewal_mark(key))?;
+        mark.save().await?;
+        mark.sign_out();
+        mark.save().await.map(drop)
+    }
+
+    /// Sets the expiry after a request that has only read. If the session has ended meanwhile, the
+    /// library sends its cookie again. That is harmless after a logout, but would undo a login.
+    async fn update_expiry(&self, id: SessionId, expiry: OffsetDateTime) -> replica::Result<()> {
+        let mark = renewal_mark(id.key().0);
+        let saved = self.save_session(id, None, expiry).await;
+        if saved.as_ref().is_err_and(is_gone)
+            && self.replica.open(mark, None).await?.ended().is_none()
+        {
+            return Ok(());
+        }
+        saved
+    }
 }
 
 /// The record of one version of actix-session.
@@ -67,8 +133,14 @@ macro_rules! implement_store {
                     let data = record.into_data();
                     let mut data = data.map_err(|error| SaveError::Serialization(error.into()))?;
                     let expiry = OffsetDateTime::now_utc() + *lifetime;
+                    // The middleware needs no mark: it holds the old cookie back.
+                    let renewed = origin(&data).filter(|_| !has_layer());
                     let created = self.create_session(&mut data, expiry, random_id).await;
                     let id = created.map_err(|error| SaveError::Other(error.into()))?;
+                    if let Some(key) = renewed {
+                        // A login must work even if there is no memory for anonymous sessions.
+                        let _ = self.mark_as_renewed(key).await;
+                    }
                     Ok(session_key(&id))
                 }
 
@@ -93,7 +165,7 @@ macro_rules! implement_store {
                     lifetime: &time::Duration,
                 ) -> Result<(), anyhow::Error> {
                     let expiry = OffsetDateTime::now_utc() + *lifetime;
-                    Ok(self.save_session(parse(key.as_ref())?, None, expiry).await?)
+                    Ok(self.update_expiry(parse(key.as_ref())?, expiry).await?)
                 }
 
                 async fn delete(&self, key: &SessionKey) -> Result<(), anyhow::Error> {

@@ -2,10 +2,10 @@
 //! carries a copy of its data as it was, in an entry of its own.
 
 use std::collections::BTreeMap;
-use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::hash::{DefaultHasher, Hash, Hasher as _};
 
 use parking_lot::Mutex;
-use replica::{Register, Result, Session, SessionId};
+use replica::{Register, Result, Session, SessionId, WriteError};
 use serde_json::{Map, Value};
 
 /// The entries of a record, as the application knows them.
@@ -58,13 +58,52 @@ pub(crate) fn mark_as_loaded(data: &mut Data, id: &SessionId, history: &mut Save
     data.insert(LOADED.to_owned(), loaded.into());
 }
 
-/// Removes what [`mark_as_loaded`] has added, and returns the session from which the record comes:
-/// its key and its data. `None` for a new record, and for one that the application has cleared.
-pub(crate) fn take_origin(data: &mut Data) -> Option<(Key, Data)> {
-    let mut loaded = data.remove(LOADED)?;
-    let key = serde_json::from_value(loaded.get_mut("key")?.take()).ok()?;
-    let Value::Object(data) = loaded.get_mut("data")?.take() else { return None };
-    Some((key, data))
+/// The data of a record as it was loaded; `None` for a new record, and for one that the application
+/// has cleared.
+pub(crate) fn loaded_data(data: &Data) -> Option<&Data> {
+    data.get(LOADED)?.get("data")?.as_object()
+}
+
+/// The key of the session from which a record was loaded.
+pub(crate) fn origin(data: &Data) -> Option<Key> {
+    serde_json::from_value(data.get(LOADED)?.get("key")?.clone()).ok()
+}
+
+/// The names of the entries that the application has written.
+fn names(data: &Data) -> impl Iterator<Item = &String> {
+    data.keys().filter(|name| *name != LOADED)
+}
+
+fn record_number(data: &Data) -> Option<u64> {
+    data.get(LOADED)?.get("record")?.as_u64()
+}
+
+/// True if the request has not changed this entry since it loaded or last saved the record.
+fn is_unchanged(data: &Data, name: &str, history: &Mutex<SaveHistory>) -> bool {
+    let Some((record, loaded)) = record_number(data).zip(loaded_data(data)) else { return false };
+    match history.lock().entries.get(&(record, name.to_owned())) {
+        Some(last) => *last == hash(data.get(name)),
+        None => loaded.get(name) == data.get(name),
+    }
+}
+
+/// True if saving the record would change no entry. An empty session needs no clearing.
+pub(crate) fn changes_nothing(data: &Data, history: &Mutex<SaveHistory>) -> bool {
+    let loaded = loaded_data(data).into_iter().flat_map(Data::keys);
+    names(data).chain(loaded).all(|name| is_unchanged(data, name, history))
+}
+
+/// The entries for the session that replaces a deleted one: what the request has changed, and what
+/// the old session still had at its end. So a copy cannot undo a parallel logout.
+pub(crate) fn inherited(data: &Data, remaining: &[u64], history: &Mutex<SaveHistory>) -> Data {
+    let stays =
+        |name: &&String| remaining.contains(&hash(name)) || !is_unchanged(data, name, history);
+    names(data).filter(stays).map(|name| (name.clone(), data[name].clone())).collect()
+}
+
+/// Hashes of the names in a session, for [`inherited`].
+pub(crate) fn name_hashes(session: &Session) -> Vec<u64> {
+    session.names().iter().map(|name| hash(name.as_str())).collect()
 }
 
 /// Applies what a request has changed since it loaded or last saved the record to the session as it
@@ -75,36 +114,30 @@ pub(crate) fn apply(
     history: &Mutex<SaveHistory>,
 ) -> Result<SavedEntries> {
     let mut saved = SavedEntries::new();
-    let loaded = data.get(LOADED).and_then(|loaded| {
-        Some((loaded.get("record")?.as_u64()?, loaded.get("data")?.as_object()?))
-    });
     let present = entries(session)?;
+    // Removals come first: they make room.
     let removed = present.keys().filter(|name| !data.contains_key(*name));
-    for name in data.keys().filter(|name| *name != LOADED).chain(removed) {
+    for name in removed.chain(names(data)).filter(|name| !is_unchanged(data, name, history)) {
         let value = data.get(name);
-        if let Some((record, loaded)) = loaded {
-            let entry = (record, name.clone());
-            let is_unchanged = match history.lock().entries.get(&entry) {
-                Some(last) => *last == hash(value),
-                None => loaded.get(name) == value,
-            };
-            if is_unchanged {
-                continue;
-            }
-            saved.push((entry, hash(value)));
-        }
-        if present.get(name) != value {
-            let register = Register::<Value>::named(name)?;
-            match value {
-                Some(value) => session.set(register, value)?,
-                None => session.remove(register)?,
-            }
+        saved.extend(record_number(data).map(|record| ((record, name.clone()), hash(value))));
+        match value {
+            _ if present.get(name) == value => {}
+            Some(value) => session.set(register(name)?, value)?,
+            None => session.remove(register(name)?)?,
         }
     }
     Ok(saved)
 }
 
-fn hash(value: Option<&Value>) -> u64 {
+/// The attribute of an entry.
+pub(crate) fn register(name: &str) -> Result<Register<Value>> {
+    if name == EXPIRY_NAME {
+        return Err(WriteError::Reserved.into());
+    }
+    Ok(Register::named(name)?)
+}
+
+fn hash(value: impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
     value.hash(&mut hasher);
     hasher.finish()

@@ -11,7 +11,7 @@
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! let replica = Replica::local().await?; // for a cluster: Replica::start
 //! let store = ReplicaStore::new(&replica); // was: MemoryStore::default()
-//! let sessions = SessionManagerLayer::new(store);
+//! let sessions = store.layer(SessionManagerLayer::new(store.clone()));
 //! # Ok(())
 //! # }
 //! ```
@@ -30,11 +30,20 @@
 //! request has changed, so parallel requests keep each other's writes. A request that is still
 //! running at logout does not bring the session back.
 
+#![warn(unnameable_types)]
+
 #[cfg(any(feature = "actix-session", feature = "actix-session-0-11"))]
 mod actix;
 mod changes;
+mod cookies;
+mod request;
 mod store;
 #[cfg(any(feature = "tower-sessions", feature = "tower-sessions-0-14"))]
 mod tower;
+mod user;
 
+#[cfg(any(feature = "tower-sessions", feature = "tower-sessions-0-14"))]
+pub use self::tower::layer::{StoreInnerService, StoreLayer, StoreService};
+#[cfg(any(feature = "actix-session", feature = "actix-session-0-11"))]
+pub use actix::middleware::{StoreMiddleware, StoreMiddlewareService};
 pub use store::ReplicaStore;

@@ -3,25 +3,22 @@
 use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use parking_lot::Mutex;
-use replica::{Ack, CommitError, IdPrefix, Register, Replica, Result, Session, SessionId};
-use serde_json::Value;
+use replica::{Ack, CommitError, EndReason, Error, IdPrefix, Replica, Result, Session, SessionId};
 use time::OffsetDateTime;
 
-use crate::changes::{Data, EXPIRY, Key, SaveHistory, apply, entries, mark_as_loaded, take_origin};
+use crate::changes::{self, Data, EXPIRY, Key, SaveHistory};
+use crate::request::observe;
 
-/// Deleted sessions that may get a new id in the same request; 16 bytes each. To change an id, both
+/// Deleted sessions that may get a new id in the same request. To change an id, both
 /// libraries delete the old session first, and create the new one at the end of the request.
 const DELETED_MAX: usize = 4_096;
 
 /// The next request may reach any node, without a token that says what it must have.
 const ACK_LEVEL: Ack = Ack::All;
-
-/// Entries in which axum-login and actix-identity keep the user by default. They write the entry at
-/// login, and the session then gets a new id.
-const AXUM_LOGIN: &str = "axum-login.data";
-const ACTIX_IDENTITY: &str = "actix_identity.user_id";
 
 /// Stores the sessions of tower-sessions and actix-session in a [`Replica`]. Each entry is an
 /// attribute, as JSON. Do not use names that start with `replica.` in your application.
@@ -32,11 +29,22 @@ const ACTIX_IDENTITY: &str = "actix_identity.user_id";
 /// [`with_user_entry`](Self::with_user_entry).
 #[derive(Clone)]
 pub struct ReplicaStore {
-    replica: Replica,
+    pub(crate) replica: Replica,
     user_entry: Option<&'static str>,
     /// The latest sessions that this store has deleted and that had not ended before.
-    deleted: Arc<Mutex<VecDeque<Key>>>,
+    deleted: Arc<Mutex<VecDeque<Deleted>>>,
     history: Arc<Mutex<SaveHistory>>,
+    /// True once the application has deleted a session, as it does at a login.
+    has_deleted: Arc<AtomicBool>,
+    /// True once the store has found a user, or has warned that it finds none.
+    knows_about_users: Arc<AtomicBool>,
+}
+
+/// A session that this store has deleted.
+struct Deleted {
+    key: Key,
+    /// Hashes of the names of its last entries.
+    names: Vec<u64>,
 }
 
 impl ReplicaStore {
@@ -48,13 +56,18 @@ impl ReplicaStore {
             user_entry: None,
             deleted: Arc::default(),
             history: Arc::default(),
+            has_deleted: Arc::default(),
+            knows_about_users: Arc::default(),
         }
     }
 
     /// Names the entry in which your application keeps the id of the signed-in user, as a string or
     /// a number. It takes effect when the session gets its next id, so change the id at every
     /// login, after you have written the entry (`cycle_id` of tower-sessions, `renew` of
-    /// actix-session).
+    /// actix-session). The store logs an error if you forget it.
+    ///
+    /// The entry of axum-login needs no name here, whatever its `with_data_key`. That of
+    /// actix-identity does if you change its `id_key`.
     #[must_use]
     pub fn with_user_entry(mut self, name: &'static str) -> Self {
         self.user_entry = Some(name);
@@ -69,30 +82,59 @@ impl ReplicaStore {
         expiry: OffsetDateTime,
         generate_id: impl FnOnce(IdPrefix) -> SessionId,
     ) -> Result<SessionId> {
-        // The data comes from a session that the request has replaced. If that session had ended
-        // before, perhaps by a logout, only the changes of this request outlive it.
-        if let Some((key, loaded)) = take_origin(data)
-            && !self.forget_deleted(key)
-        {
-            data.retain(|name, value| loaded.get(name) != Some(value));
-        }
+        // If the session that the request replaces had ended before, perhaps by a logout, only the
+        // changes of this request outlive it.
+        let remaining =
+            changes::origin(data).and_then(|key| self.take_deleted(key)).unwrap_or_default();
+        let entries = changes::inherited(data, &remaining, &self.history);
         let lifetime = (expiry - OffsetDateTime::now_utc()).try_into().unwrap_or_default();
-        let user = self.user_of(data);
+        let user = self.user_of(&entries);
+        if user.is_none() && self.has_deleted.load(Ordering::Relaxed) {
+            self.warn_about_unknown_users();
+        }
         let session = self.replica.new_session_with(user.as_deref(), lifetime, generate_id)?;
         session.set(EXPIRY, milliseconds(expiry))?;
-        for (name, value) in data.iter() {
-            session.set(Register::<Value>::named(name)?, value)?;
+        for (name, value) in &entries {
+            session.set(changes::register(name)?, value)?;
         }
         session.set_ack_level(ACK_LEVEL);
         session.save().await?;
         let id = session.id().ok_or(CommitError::Gone(None))?;
-        mark_as_loaded(data, &id, &mut self.history.lock());
+        *data = entries;
+        changes::mark_as_loaded(data, &id, &mut self.history.lock());
+        observe(|request| {
+            request.has_written = true;
+            request.changes_id |= user.is_some();
+        });
         Ok(id)
     }
 
-    /// Writes what the request has changed; without data, only the expiry. Fails if the session has
-    /// ended. Both libraries then send no cookie, which could replace the cookie of a new login.
+    /// Writes what the request has changed; without data, only the expiry.
+    ///
+    /// Fails if the session has ended. Both libraries then send no cookie, which could replace the
+    /// cookie of a new login. That is not needed if no change is lost and a layer holds the cookie
+    /// back, or if the request has cleared the session, as a logout.
     pub(crate) async fn save_session(
+        &self,
+        id: SessionId,
+        data: Option<&Data>,
+        expiry: OffsetDateTime,
+    ) -> Result<()> {
+        let written = self.write(id, data, expiry).await;
+        if !written.as_ref().is_err_and(is_gone) {
+            observe(|request| request.has_written |= written.is_ok());
+            return written;
+        }
+        let has_layer = observe(|request| request.is_stale = true).is_some();
+        let loses_nothing = data.is_none_or(|data| changes::changes_nothing(data, &self.history));
+        if (has_layer && loses_nothing) || data.is_some_and(Data::is_empty) {
+            Ok(())
+        } else {
+            written
+        }
+    }
+
+    async fn write(
         &self,
         id: SessionId,
         data: Option<&Data>,
@@ -102,14 +144,38 @@ impl ReplicaStore {
         if expiry_of(&session)?.is_none() {
             return Err(CommitError::Gone(None).into());
         }
-        let saved = data.map(|data| apply(&session, data, &self.history)).transpose()?;
+        let saved = data.map(|data| changes::apply(&session, data, &self.history)).transpose()?;
         if session.get(EXPIRY)? != Some(milliseconds(expiry)) {
             session.set(EXPIRY, milliseconds(expiry))?;
+        }
+        let user = data.and_then(|data| self.user_of(data));
+        if user.is_some_and(|user| session.user().is_none_or(|known| known.as_str() != user)) {
+            tracing::error!(
+                "a user has signed in without a new session id, so end_all cannot sign this user \
+                 out: call cycle_id or renew at each login, or use ReplicaStore::layer"
+            );
         }
         session.set_ack_level(ACK_LEVEL);
         session.save().await?;
         self.history.lock().extend(saved.unwrap_or_default());
         Ok(())
+    }
+
+    /// Moves the expiry of a live session to `lease` from now, if less than half of that is left.
+    /// Returns the time that is left.
+    pub(crate) async fn prolong(&self, id: SessionId, lease: Duration) -> Result<Duration> {
+        let session = self.replica.open(id, None).await?;
+        let expiry = expiry_of(&session)?.ok_or(CommitError::Gone(None))?;
+        let now = OffsetDateTime::now_utc();
+        let left: Duration = (expiry - now).try_into().unwrap_or_default();
+        if left >= lease / 2 {
+            return Ok(left);
+        }
+        // An expiry that the application sets meanwhile wins.
+        session.update_if(EXPIRY, |_| milliseconds(now + lease))?;
+        session.set_ack_level(ACK_LEVEL);
+        session.save().await?;
+        Ok(lease)
     }
 
     /// Returns a session that exists and has not expired.
@@ -118,46 +184,73 @@ impl ReplicaStore {
         id: SessionId,
     ) -> Result<Option<(Data, OffsetDateTime)>> {
         let session = self.replica.open(id.clone(), None).await?;
-        let Some(expiry) = expiry_of(&session)? else { return Ok(None) };
-        let mut data = entries(&session)?;
-        mark_as_loaded(&mut data, &id, &mut self.history.lock());
+        let Some(expiry) = expiry_of(&session)? else {
+            observe(|request| request.is_stale |= session.ended() == Some(EndReason::Logout));
+            return Ok(None);
+        };
+        let mut data = changes::entries(&session)?;
+        changes::mark_as_loaded(&mut data, &id, &mut self.history.lock());
+        observe(|request| request.loaded = Some(id));
         Ok(Some((data, expiry)))
     }
 
     /// Ends a session on all nodes.
     pub(crate) async fn delete_session(&self, id: SessionId) -> Result<()> {
         let key = id.key().0;
-        let session = self.replica.open_for_login(id, None).await;
-        let existed = session.exists();
+        let session = self.replica.open_for_login(id.clone(), None).await;
+        self.has_deleted.store(true, Ordering::Relaxed);
+        self.knows_about_users.fetch_or(session.is_signed_in(), Ordering::Relaxed);
+        let names = session.exists().then(|| changes::name_hashes(&session));
         session.sign_out();
         session.save().await?;
-        self.forget_deleted(key);
-        if existed {
+        self.take_deleted(key);
+        if let Some(names) = names {
             let mut deleted = self.deleted.lock();
             if deleted.len() >= DELETED_MAX {
                 deleted.pop_front();
             }
-            deleted.push_back(key);
+            deleted.push_back(Deleted { key, names });
         }
+        observe(|request| {
+            request.deleted = Some(id);
+            request.changes_id = true;
+        });
         Ok(())
     }
 
-    /// True if the session was among the deleted ones.
-    fn forget_deleted(&self, key: Key) -> bool {
+    /// Ends the session of a request that has signed out and then failed.
+    pub(crate) async fn delete_after_failure(&self, id: SessionId) {
+        if let Err(error) = self.delete_session(id).await {
+            tracing::error!(%error, "a request failed after a logout, and its session stays valid");
+        }
+    }
+
+    /// The names that a session had when this store deleted it.
+    fn take_deleted(&self, key: Key) -> Option<Vec<u64>> {
         let mut deleted = self.deleted.lock();
-        let index = deleted.iter().rposition(|known| *known == key);
-        index.and_then(|index| deleted.remove(index)).is_some()
+        let index = deleted.iter().rposition(|known| known.key == key)?;
+        Some(deleted.remove(index)?.names)
     }
 
     /// The user who is signed in.
-    fn user_of(&self, data: &Data) -> Option<String> {
-        let own = self.user_entry.and_then(|name| data.get(name));
-        let user = own
-            .or_else(|| data.get(AXUM_LOGIN)?.get("user_id"))
-            .or_else(|| data.get(ACTIX_IDENTITY))
-            .filter(|user| !user.is_null())?;
-        Some(user.as_str().map_or_else(|| user.to_string(), str::to_owned))
+    pub(crate) fn user_of(&self, data: &Data) -> Option<String> {
+        let user = crate::user::user_of(data, self.user_entry);
+        user.inspect(|_| self.knows_about_users.store(true, Ordering::Relaxed))
     }
+
+    fn warn_about_unknown_users(&self) {
+        if !self.knows_about_users.swap(true, Ordering::Relaxed) {
+            tracing::warn!(
+                "the store finds no user in the sessions of this application, so end_all signs \
+                 nobody out: name the entry of the user with ReplicaStore::with_user_entry"
+            );
+        }
+    }
+}
+
+/// True if the session has ended or expired.
+pub(crate) fn is_gone(error: &Error) -> bool {
+    matches!(error, Error::Commit(CommitError::Gone(_)))
 }
 
 impl fmt::Debug for ReplicaStore {

@@ -1,9 +1,49 @@
 //! The traits of tower-sessions.
 
+pub(crate) mod layer;
+
+use std::cell::Cell;
+use std::sync::Arc;
+
 use async_trait::async_trait;
 use replica::{Error, IdPrefix, SessionId};
 
 use crate::ReplicaStore;
+use crate::changes::{Data, loaded_data};
+use crate::request::has_layer;
+use crate::store::is_gone;
+
+/// `clear` keeps the id of the cookie without asking the store, and a store cannot change it.
+const NEEDS_LAYER: &str = "the session has ended, and `clear` has kept its id: wrap the session \
+                           layer in ReplicaStore::layer, which gives it a fresh id";
+
+tokio::task_local! {
+    /// While this is set, `save` puts the record here instead of writing it. The library has no
+    /// other way to show a whole record.
+    static INSPECTED: Cell<Option<(SessionId, Data)>>;
+}
+
+/// The `Session` of any version of tower-sessions. Errors are left out: the library logs them, and
+/// meets them again when the handler reads or when it saves.
+#[async_trait]
+trait LibrarySession: Send + Sync {
+    async fn load(&self);
+    /// The record that the library would save under its present id.
+    async fn unsaved_record(&self) -> Option<(SessionId, Data)>;
+    async fn cycle_id(&self);
+}
+
+fn session_of(extensions: &http::Extensions) -> Option<Arc<dyn LibrarySession>> {
+    #[cfg(feature = "tower-sessions")]
+    if let Some(session) = extensions.get::<tower_sessions_core::Session>() {
+        return Some(Arc::new(session.clone()));
+    }
+    #[cfg(feature = "tower-sessions-0-14")]
+    if let Some(session) = extensions.get::<tower_sessions_core_0_14::Session>() {
+        return Some(Arc::new(session.clone()));
+    }
+    None
+}
 
 /// The id under which `replica` knows a session. It needs twice as many bytes, so the rest is
 /// fixed.
@@ -41,9 +81,17 @@ macro_rules! implement_store {
 
                 async fn save(&self, record: &Record) -> Result<()> {
                     let id = session_id(record.id.0);
-                    let data = record.data.clone().into_iter().collect();
+                    let data: Data = record.data.clone().into_iter().collect();
+                    if INSPECTED.try_with(|it| it.set(Some((id.clone(), data.clone())))).is_ok() {
+                        return Ok(());
+                    }
                     let saved = self.save_session(id, Some(&data), record.expiry_date).await;
-                    saved.map_err(store_error)
+                    saved.map_err(|error| {
+                        if is_gone(&error) && loaded_data(&data).is_none() && !has_layer() {
+                            return StoreError::Backend(NEEDS_LAYER.to_owned());
+                        }
+                        store_error(error)
+                    })
                 }
 
                 async fn load(&self, id: &Id) -> Result<Option<Record>> {
@@ -65,6 +113,31 @@ macro_rules! implement_store {
                 /// Does nothing: each node deletes expired sessions locally.
                 async fn delete_expired(&self) -> Result<()> {
                     Ok(())
+                }
+            }
+
+            #[async_trait]
+            impl LibrarySession for $core::Session {
+                async fn load(&self) {
+                    let _ = self.get_value("").await;
+                }
+
+                async fn unsaved_record(&self) -> Option<(SessionId, Data)> {
+                    if !self.is_modified() {
+                        return None;
+                    }
+                    // Loading drops an unknown id, and without an id `save` would create a session.
+                    self.get_value("").await.ok()?;
+                    self.id()?;
+                    let inspect = async {
+                        self.save().await.ok()?;
+                        INSPECTED.with(Cell::take)
+                    };
+                    INSPECTED.scope(Cell::new(None), inspect).await
+                }
+
+                async fn cycle_id(&self) {
+                    let _ = Self::cycle_id(self).await;
                 }
             }
 

@@ -6,4 +6,7 @@
 mod acceptance;
 mod actix_identity;
 mod axum_login;
+mod logins;
+mod scripted;
+mod sequences;
 mod support;

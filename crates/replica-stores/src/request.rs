@@ -1,0 +1,90 @@
+//! What the store has seen during one request. The traits of the libraries pass no request, so the
+//! layers learn it through the task.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use replica::SessionId;
+
+use crate::ReplicaStore;
+
+/// A request that ends sooner does not prolong its session, and costs no further read.
+const SLOW_REQUEST: Duration = Duration::from_millis(100);
+
+/// How far ahead a slow request keeps the expiry of its session. It may outlast the request by that.
+const LEASE: Duration = Duration::from_secs(4);
+
+tokio::task_local! {
+    static OBSERVED: Arc<Mutex<Observed>>;
+}
+
+/// The calls of the library to the store, as far as a layer needs them.
+#[derive(Clone, Default)]
+pub(crate) struct Observed {
+    /// The live session that the request has loaded.
+    pub(crate) loaded: Option<SessionId>,
+    /// The session that the request has deleted last.
+    pub(crate) deleted: Option<SessionId>,
+    /// True if the session of the cookie was deleted, perhaps by a login that sends another cookie.
+    pub(crate) is_stale: bool,
+    /// True if the request has signed in or out, or asked for a new id.
+    pub(crate) changes_id: bool,
+    /// True if the request has created or saved a session.
+    pub(crate) has_written: bool,
+}
+
+/// Records something for the layer of the present request; `None` if there is no layer.
+pub(crate) fn observe<T>(note: impl FnOnce(&mut Observed) -> T) -> Option<T> {
+    OBSERVED.try_with(|observed| note(&mut observed.lock())).ok()
+}
+
+/// True if a layer watches the present request.
+pub(crate) fn has_layer() -> bool {
+    observe(|_| ()).is_some()
+}
+
+/// A request that a layer watches.
+#[derive(Clone, Default)]
+pub(crate) struct Request(Arc<Mutex<Observed>>);
+
+/// Whether a request keeps its session alive while it runs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Activity {
+    /// A GET or the like. Otherwise a page that polls would keep its visitor signed in forever.
+    Read,
+    /// A request that may be an upload.
+    Write,
+}
+
+impl Request {
+    /// Runs the library and the handler.
+    pub(crate) async fn run<T>(
+        &self,
+        store: &ReplicaStore,
+        activity: Activity,
+        response: impl Future<Output = T>,
+    ) -> T {
+        tokio::select! {
+            biased;
+            response = OBSERVED.scope(self.0.clone(), response) => response,
+            never = self.keep_alive(store), if activity == Activity::Write => match never {},
+        }
+    }
+
+    pub(crate) fn observed(&self) -> Observed {
+        self.0.lock().clone()
+    }
+
+    async fn keep_alive(&self, store: &ReplicaStore) -> Infallible {
+        let mut pause = SLOW_REQUEST;
+        loop {
+            tokio::time::sleep(pause).await;
+            let Some(id) = self.observed().loaded else { continue };
+            // After an error, try again. The request reports one that lasts when it saves.
+            let left = Box::pin(store.prolong(id, LEASE)).await.unwrap_or(LEASE);
+            pause = (left / 2).clamp(SLOW_REQUEST, LEASE / 2);
+        }
+    }
+}

@@ -1,0 +1,206 @@
+//! The layer for tower-sessions: what its store trait cannot do.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use http::header::{COOKIE, HeaderValue, SET_COOKIE};
+use http::{Request as HttpRequest, Response};
+use tower::{Layer, Service};
+
+use super::{LibrarySession, session_of};
+use crate::ReplicaStore;
+use crate::changes::loaded_data;
+use crate::cookies::{DEFAULT_NAME, SessionCookies};
+use crate::request::{Activity, Request, observe};
+
+type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+
+/// The layer of tower-sessions or axum-login, wrapped by [`ReplicaStore::layer`].
+#[derive(Clone, Debug)]
+pub struct StoreLayer<L> {
+    store: ReplicaStore,
+    library: L,
+    cookie_name: &'static str,
+}
+
+impl ReplicaStore {
+    /// Wraps the `SessionManagerLayer` or `AuthManagerLayer` that uses this store. The store works
+    /// without it, but cannot see requests and cookies. With it:
+    ///
+    /// - A request with the cookie from before a login does not remove or replace the new cookie.
+    ///   If it starts a session, that gets a second cookie, `id.fallback`, until the next login.
+    /// - A login gets a fresh id, also without `cycle_id`, and also after `clear` with the cookie
+    ///   of an expired session.
+    /// - A logout by `clear`, or by removing the user's entry, holds although the request fails.
+    /// - A session does not expire while a `POST`, `PUT`, `PATCH` or `DELETE` uses it.
+    ///
+    /// It loads the session before the handler runs, so keep static files outside of it.
+    ///
+    /// ```
+    /// # fn app(replica: &replica::Replica) -> axum::Router {
+    /// let store = replica_stores::ReplicaStore::new(replica);
+    /// let sessions = tower_sessions::SessionManagerLayer::new(store.clone());
+    /// axum::Router::new().layer(store.layer(sessions))
+    /// # }
+    /// ```
+    pub fn layer<L>(&self, sessions: L) -> StoreLayer<L> {
+        StoreLayer { store: self.clone(), library: sessions, cookie_name: DEFAULT_NAME }
+    }
+}
+
+impl<L> StoreLayer<L> {
+    /// The name that you gave to `SessionManagerLayer::with_name`.
+    #[must_use]
+    pub fn with_cookie_name(mut self, name: &'static str) -> Self {
+        self.cookie_name = name;
+        self
+    }
+}
+
+impl<S, L: Layer<StoreInnerService<S>>> Layer<S> for StoreLayer<L> {
+    type Service = StoreService<L::Service>;
+
+    fn layer(&self, inner: S) -> Self::Service {
+        let inner = self.library.layer(StoreInnerService { store: self.store.clone(), inner });
+        StoreService { store: self.store.clone(), cookie_name: self.cookie_name, inner }
+    }
+}
+
+/// The part of a [`StoreLayer`] around the library. It sees the cookies.
+#[derive(Clone, Debug)]
+pub struct StoreService<S> {
+    store: ReplicaStore,
+    cookie_name: &'static str,
+    inner: S,
+}
+
+impl<S, B, R> Service<HttpRequest<B>> for StoreService<S>
+where
+    S: Service<HttpRequest<B>, Response = Response<R>, Future: Send + 'static, Error: Send>,
+    R: Send,
+{
+    type Response = S::Response;
+    type Error = S::Error;
+    type Future = BoxFuture<Result<S::Response, S::Error>>;
+
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
+        self.inner.poll_ready(context)
+    }
+
+    fn call(&mut self, mut request: HttpRequest<B>) -> Self::Future {
+        let headers = request.headers().get_all(COOKIE).iter().map(HeaderValue::as_bytes);
+        let cookies = SessionCookies::new(self.cookie_name, headers);
+        if let Some(Ok(header)) = cookies.replaced_header.as_deref().map(HeaderValue::try_from) {
+            request.headers_mut().insert(COOKIE, header);
+        }
+        let activity = if request.method().is_safe() { Activity::Read } else { Activity::Write };
+        let response = self.inner.call(request);
+        let store = self.store.clone();
+        Box::pin(async move {
+            let request = Request::default();
+            let mut response = request.run(&store, activity, response).await?;
+            let headers = response.headers_mut();
+            let set = headers.get_all(SET_COOKIE).iter().map(HeaderValue::as_bytes);
+            if let Some(rewritten) = cookies.rewrite(set, &request.observed()) {
+                headers.remove(SET_COOKIE);
+                for value in rewritten.into_iter().flat_map(HeaderValue::try_from) {
+                    headers.append(SET_COOKIE, value);
+                }
+            }
+            Ok(response)
+        })
+    }
+}
+
+/// The part of a [`StoreLayer`] between the library and the handler. It sees the session.
+#[derive(Clone, Debug)]
+pub struct StoreInnerService<S> {
+    store: ReplicaStore,
+    inner: S,
+}
+
+impl<S, B, R> Service<HttpRequest<B>> for StoreInnerService<S>
+where
+    S: Service<HttpRequest<B>, Response = Response<R>, Future: Send, Error: Send>,
+    S: Clone + Send + 'static,
+    B: Send + 'static,
+    R: Send,
+{
+    type Response = S::Response;
+    type Error = S::Error;
+    type Future = BoxFuture<Result<S::Response, S::Error>>;
+
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
+        self.inner.poll_ready(context)
+    }
+
+    fn call(&mut self, request: HttpRequest<B>) -> Self::Future {
+        // Only the original is ready.
+        let clone = self.inner.clone();
+        let mut inner = std::mem::replace(&mut self.inner, clone);
+        let store = self.store.clone();
+        Box::pin(async move {
+            let Some(session) = session_of(request.extensions()) else {
+                tracing::error!("ReplicaStore::layer found no session: give it the session layer");
+                return inner.call(request).await;
+            };
+            // Otherwise `clear` would keep the id of a session that has expired.
+            session.load().await;
+            let handled = Handled { store, session };
+            let mut guard = SignOutOnDrop(Some(handled.clone()));
+            let response = inner.call(request).await;
+            if response.as_ref().is_ok_and(|response| !response.status().is_server_error()) {
+                handled.change_id_if_needed().await;
+            } else {
+                handled.keep_sign_out().await;
+            }
+            guard.0 = None;
+            response
+        })
+    }
+}
+
+/// The session of a request whose handler has run.
+#[derive(Clone)]
+struct Handled {
+    store: ReplicaStore,
+    session: Arc<dyn LibrarySession>,
+}
+
+impl Handled {
+    /// A session cannot change its user, and a deleted one cannot be written.
+    async fn change_id_if_needed(&self) {
+        let Some((id, data)) = self.session.unsaved_record().await else { return };
+        let user = self.store.user_of(&data);
+        let loaded_user = loaded_data(&data).and_then(|loaded| self.store.user_of(loaded));
+        let is_deleted = observe(|request| request.deleted.as_ref() == Some(&id)) == Some(true);
+        if is_deleted || (user.is_some() && user != loaded_user) {
+            self.session.cycle_id().await;
+        }
+    }
+
+    /// tower-sessions saves nothing after a failure. If that would undo a logout, ends the session.
+    async fn keep_sign_out(&self) {
+        let Some((id, data)) = self.session.unsaved_record().await else { return };
+        let has_signed_out = loaded_data(&data).is_none_or(|loaded| {
+            self.store.user_of(loaded).is_some() && self.store.user_of(&data).is_none()
+        });
+        if has_signed_out {
+            self.store.delete_after_failure(id).await;
+        }
+    }
+}
+
+/// Keeps a logout if the handler panics or the request is cancelled.
+struct SignOutOnDrop(Option<Handled>);
+
+impl Drop for SignOutOnDrop {
+    fn drop(&mut self) {
+        if let Some(handled) = self.0.take()
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            runtime.spawn(async move { handled.keep_sign_out().await });
+        }
+    }
+}

@@ -1,0 +1,227 @@
+//! In both libraries, a logout holds and a login is not lost.
+
+use replica::Replica;
+use replica::testing::cluster;
+use replica_stores::ReplicaStore;
+use tokio::time::{Instant, interval, sleep};
+use tower_sessions::cookie::time::Duration;
+
+use crate::scripted::{Answer, Jar, Setup, Site};
+
+const LOGIN: &str = "/set:user=ada/renew";
+
+fn store(node: &Replica) -> ReplicaStore {
+    ReplicaStore::new(node).with_user_entry("user")
+}
+
+/// A site of each library.
+async fn sites(store: &ReplicaStore, setup: &Setup) -> [Site; 2] {
+    [Site::tower(store.clone(), setup), Site::actix(store.clone(), store.middleware(), setup).await]
+}
+
+async fn layered_sites() -> [Site; 2] {
+    let store = store(&Replica::local().await.unwrap());
+    sites(&store, &Setup::new(Some(&store))).await
+}
+
+/// Runs `meanwhile` while the request `slow` is at its `wait`.
+async fn during(site: &Site, slow: impl Future<Output = Answer>, meanwhile: impl Future) -> Answer {
+    let meanwhile = async {
+        site.gate.has_arrived.notified().await;
+        meanwhile.await;
+        site.gate.is_open.notify_one();
+    };
+    tokio::join!(slow, meanwhile).0
+}
+
+async fn until_signed_out(jar: &Jar, site: &Site) {
+    let deadline = Instant::now() + std::time::Duration::from_secs(30);
+    let mut ticks = interval(std::time::Duration::from_millis(20));
+    while jar.clone().ok(site, "/get:user").await != "-" {
+        assert!(Instant::now() < deadline, "the user is still signed in");
+        ticks.tick().await;
+    }
+}
+
+#[tokio::test]
+async fn a_request_with_the_cookie_from_before_a_login_leaves_the_browser_signed_in() {
+    for site in layered_sites().await {
+        for late in ["/", "/get:cart", "/set:theme=dark", "/clear"] {
+            let mut jar = Jar::after(&site, "/set:cart=book").await;
+            let mut old = jar.clone();
+            jar.ok(&site, LOGIN).await;
+            let answer = old.request(&site, "GET", late).await;
+            assert_eq!(jar.receive(answer).0, 200);
+            assert_eq!(jar.ok(&site, "/get:user/get:cart").await, "adabook", "{late}");
+            assert_eq!(old.ok(&site, "/get:user/get:cart").await, "--");
+            jar.ok(&site, "/end").await;
+            assert_eq!(jar, Jar::default(), "{late}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_browser_that_lost_the_response_to_its_login_can_sign_in_at_once() {
+    for site in layered_sites().await {
+        let mut jar = Jar::after(&site, "/set:csrf=1").await;
+        jar.clone().ok(&site, LOGIN).await;
+        jar.ok(&site, "/set:csrf=2").await;
+        jar.ok(&site, "/set:cart=book").await;
+        assert_eq!(jar.ok(&site, &format!("/get:csrf{LOGIN}")).await, "2");
+        assert_eq!(jar.ok(&site, "/get:user/get:cart").await, "adabook");
+        assert_eq!(jar.0.keys().collect::<Vec<_>>(), ["id"]);
+    }
+}
+
+#[tokio::test]
+async fn a_logout_holds_although_its_request_fails() {
+    let [tower, actix] = layered_sites().await;
+    let cases = [(&tower, "end"), (&tower, "clear"), (&tower, "remove:user"), (&actix, "end")];
+    for (site, logout) in cases {
+        let jar = Jar::after(site, LOGIN).await;
+        assert_eq!(jar.clone().get(site, "/set:theme=dark/fail").await.0, 500);
+        assert_eq!(jar.clone().ok(site, "/get:user").await, "ada", "a failure alone ends nothing");
+        assert_eq!(jar.clone().get(site, &format!("/{logout}/fail")).await.0, 500);
+        assert_eq!(jar.clone().ok(site, "/get:user").await, "-", "{logout}");
+
+        let jar = Jar::after(site, LOGIN).await;
+        tokio::select! {
+            _ = jar.request(site, "POST", &format!("/{logout}/wait")) => panic!("it waits"),
+            () = site.gate.has_arrived.notified() => {}
+        }
+        until_signed_out(&jar, site).await;
+    }
+}
+
+#[tokio::test]
+async fn a_message_after_a_logout_is_in_a_new_session() {
+    let [tower, _] = layered_sites().await;
+    for logout in ["end", "delete"] {
+        let mut jar = Jar::after(&tower, LOGIN).await;
+        let mut old = jar.clone();
+        jar.ok(&tower, &format!("/get:user/{logout}/set:flash=bye")).await;
+        assert_eq!(jar.ok(&tower, "/get:user/get:flash").await, "-bye");
+        assert_eq!(old.ok(&tower, "/get:user/get:flash").await, "--");
+    }
+}
+
+#[tokio::test]
+async fn a_slow_change_of_id_does_not_undo_a_logout_that_only_removed_entries() {
+    let store = store(&Replica::local().await.unwrap());
+    for site in sites(&store, &Setup::new(None)).await {
+        let mut jar = Jar::after(&site, LOGIN).await;
+        let slow = jar.request(&site, "GET", "/get:user/wait/renew");
+        let answer = during(&site, slow, jar.ok(&site, "/clear")).await;
+        jar.receive(answer);
+        assert_eq!(jar.ok(&site, "/get:user").await, "-");
+    }
+}
+
+/// The slow request is on another node than the login or logout.
+#[tokio::test]
+async fn a_read_that_prolongs_the_session_survives_a_logout_and_keeps_a_login() {
+    let stores = cluster::<2>().await.unwrap().each_ref().map(ReplicaStore::new);
+    for (library, has_layer) in [(0, true), (1, true), (1, false)] {
+        let start = async |store| {
+            let layer = has_layer.then_some(store);
+            sites(store, &Setup { always_saves: true, ..Setup::new(layer) }).await
+        };
+        let (here, there) = (start(&stores[0]).await, start(&stores[1]).await);
+        let (here, there) = (&here[library], &there[library]);
+        let mut jar = Jar::after(here, "/set:cart=book").await;
+        let slow = jar.request(here, "GET", "/get:cart/wait");
+        let answer = during(here, slow, jar.ok(there, LOGIN)).await;
+        assert_eq!(jar.receive(answer).0, if has_layer { 200 } else { 500 });
+        assert_eq!(jar.ok(here, "/get:user").await, "ada");
+
+        let slow = jar.request(here, "GET", "/get:cart/wait");
+        let answer = during(here, slow, jar.ok(there, "/end")).await;
+        assert_eq!(jar.receive(answer).0, 200);
+        assert_eq!(jar.ok(here, "/get:user").await, "-");
+    }
+}
+
+#[tokio::test]
+async fn clear_works_with_the_cookie_of_an_expired_session() {
+    let store = store(&Replica::local().await.unwrap());
+    let expiring =
+        Site::tower(store.clone(), &Setup { lifetime: Duration::ZERO, ..Setup::new(None) });
+    let expired = Jar::after(&expiring, "/set:cart=book").await;
+    let plain = Site::tower(store.clone(), &Setup::new(None));
+    expired.clone().ok(&plain, "/clear").await;
+    let (status, error) = expired.clone().get(&plain, "/clear/set:user=ada/save").await;
+    assert!(status == 500 && error.contains("ReplicaStore::layer"), "{error}");
+
+    let layered = Site::tower(store.clone(), &Setup::new(Some(&store)));
+    let mut jar = expired.clone();
+    jar.ok(&layered, "/clear/set:user=ada").await;
+    assert_ne!(jar.0["id"], expired.0["id"]);
+    assert_eq!(jar.ok(&layered, "/get:user/get:cart").await, "ada-");
+    assert_eq!(expired.clone().ok(&layered, "/get:user/get:cart").await, "--");
+}
+
+#[tokio::test]
+async fn in_the_layer_each_login_gets_a_new_id_under_its_own_user() {
+    let node = Replica::local().await.unwrap();
+    let store = store(&node);
+    let site = Site::tower(store.clone(), &Setup::new(Some(&store)));
+    let mut jar = Jar::after(&site, "/set:cart=book").await;
+    for user in ["ada", "bob"] {
+        let mut old = jar.clone();
+        jar.ok(&site, &format!("/set:user={user}")).await;
+        assert_eq!(old.ok(&site, "/get:user").await, "-");
+        assert_eq!(jar.ok(&site, "/get:cart").await, "book");
+    }
+    assert_eq!(node.end_all("bob").await.unwrap().ended, 1);
+    assert_eq!(jar.ok(&site, "/get:user").await, "-");
+}
+
+/// The libraries read the system clock, so this test needs real time.
+#[tokio::test]
+async fn an_upload_keeps_its_session_alive_and_a_poll_does_not() {
+    let store = store(&Replica::local().await.unwrap());
+    let setup = Setup { lifetime: Duration::seconds(4), ..Setup::new(Some(&store)) };
+    let check = async |site: &Site| {
+        let mut jar = Jar::after(site, LOGIN).await;
+        let upload = jar.request(site, "POST", "/wait/set:file=1");
+        let answer = during(site, upload, sleep(std::time::Duration::from_secs(5))).await;
+        assert_eq!(jar.receive(answer).0, 200);
+        assert_eq!(jar.ok(site, "/get:user/get:file").await, "ada1");
+        during(site, jar.request(site, "GET", "/wait"), until_signed_out(&jar, site)).await;
+    };
+    let [tower, actix] = sites(&store, &setup).await;
+    tokio::join!(check(&tower), check(&actix));
+}
+
+#[tokio::test]
+async fn one_entry_for_each_oauth_state_never_fills_a_session() {
+    for site in layered_sites().await {
+        let mut jar = Jar::after(&site, "/set:state-0=verifier").await;
+        for round in 0..1_000 {
+            let path = format!("/set:state-{}=verifier/remove:state-{round}", round + 1);
+            assert_eq!(jar.ok(&site, &path).await, "verifier");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_user_with_a_long_name_signs_in_and_is_signed_out() {
+    let node = Replica::local().await.unwrap();
+    let user = "u".repeat(255);
+    for site in sites(&store(&node), &Setup::new(None)).await {
+        let mut jar = Jar::after(&site, &format!("/set:user={user}/renew")).await;
+        assert_eq!(node.end_all(&user).await.unwrap().ended, 1);
+        assert_eq!(jar.ok(&site, "/get:user").await, "-");
+    }
+}
+
+#[tokio::test]
+async fn an_entry_cannot_replace_what_the_store_and_the_nodes_interpret() {
+    for site in layered_sites().await {
+        let mut jar = Jar::after(&site, LOGIN).await;
+        for name in ["replica.expiry", "replica.refresh-token"] {
+            assert_eq!(jar.get(&site, &format!("/set:{name}=x")).await.0, 500);
+            assert_eq!(jar.ok(&site, "/get:user").await, "ada");
+        }
+    }
+}
