@@ -33,8 +33,12 @@ pub fn check(release: &Release) -> Result<String> {
     for file in INTERNAL {
         fs::write(mixed.join(file), "//! Left out.\n")?;
     }
+    // This package has all three libraries among its dependencies.
+    let items = mixed.join("crates/replica-stores/examples/released_items.rs");
+    copy(&mixed.join("cluster-tests/released_items.rs"), &items)?;
+    targets.push("--example=released_items".to_owned());
     process::run(release.cargo("check", &mixed).arg("--message-format=short").args(&targets))?;
-    Ok(format!("{} released examples and test programs compile", targets.len()))
+    Ok(format!("{} programs for the previous release compile", targets.len()))
 }
 
 /// Copies the files that git does not ignore, with changes that are not committed.

@@ -1,0 +1,177 @@
+//! The public items of the previous release. `cargo x compat` compiles this against the current
+//! libraries. Add the new items after each release; never remove one. Generic methods cannot be
+//! named without their types, so the released examples and tests cover them.
+#![allow(deprecated, unused)]
+
+/// Without `_`, a new variant is an error too.
+macro_rules! variants {
+    ($type:path: $($name:ident)* $(; $rest:tt)?) => {{
+        use $type as Type;
+        let _ = |value: &Type| match *value { $(Type::$name { .. } => {})* $($rest => {})? };
+    }};
+}
+
+/// Without `..`, a new field is an error too.
+macro_rules! fields {
+    ($type:path: $($name:ident)* $(; $rest:tt)?) => {{
+        use $type as Type;
+        let _ = |Type { $($name: _,)* $($rest)? }: &Type| {};
+    }};
+}
+
+macro_rules! methods {
+    ($type:path: $($name:ident)*) => {{
+        use $type as Type;
+        $(let _ = Type::$name;)*
+    }};
+}
+
+fn main() {
+    {
+        use replica::config::{Address, AddressError, ClusterSection, Config, ConfigError,
+            CookieSection, EndpointError, Fault, IdentityError, LimitsSection, Memory, NodeName,
+            NodeNameError, NodeSection, OpenStoreError, Problem, ReplicationSection, SameSite,
+            SessionSection, TokenKeyFile, WithoutMajority, copies, generate_token_key};
+    }
+    {
+        use replica::limits::{COMMIT_TIMEOUT, EVENTS_WAITING_MAX, FLUSH_TIMEOUT, OPEN_TIMEOUT,
+            SHARDS, STRANGERS_MAX};
+    }
+    {
+        use replica::operate::{Answer, Request, read_answer};
+    }
+    {
+        use replica::testing::{Browser, cluster};
+    }
+    {
+        use replica::{Ack, AckReport, AttributeKind, AttributeName, Attributes, AuthUser, Codec,
+            CommitError, Config, Counter, Csrf, EditError, EndReason, EndedAll, Error,
+            FailedRequest, Health, IdPrefix, IntoValue, Json, JsonError, Key, LaneStatus,
+            LoginSession, MemberStatus, MeterStatus, NameError, NetworkStatus, OpenError,
+            ParseHandleError, PeerStatus, Raw, ReadError, RefreshError, RefreshToken, Refreshed,
+            Register, Replica, Result, ServeError, Session, SessionEvent, SessionEventKind,
+            SessionEvents, SessionHandle, SessionId, SessionLayer, SessionService, SessionSummary,
+            Set, SignIn, StartError, Status, StopError, UserName, WIRE_VERSION, WriteError,
+            long_poll, shutdown_signal};
+    }
+    {
+        use replica_stores::{ReplicaStore};
+    }
+    {
+        use session_conformance::{Action, App, Gate, Race, Response, USER, session_conformance};
+    }
+
+    variants!(replica::config::Fault: Unreadable TooLong NotUtf8 Syntax TooDeep UnknownKey Refused
+        Table Type Missing MissingApp OutOfBounds Name DuplicateAddress NotAMember OtherCertificate
+        OtherAddress TooFewMembers FixedMembers DataDir Contradiction Exposed NoKey TooManyKeys
+        KeyEncoding ShortKey Identity Start App; _);
+    variants!(replica::config::OpenStoreError: InUse Damaged OtherCluster OtherNode UnknownFormat
+        Io);
+    variants!(replica::config::Memory: Auto Bytes);
+    fields!(replica::config::ClusterSection: name seeds expect voters voter_replace_after
+        return_within without_majority members; ..);
+    fields!(replica::config::CookieSection: name token_name refresh_token_name domain path secure
+        same_site; ..);
+    fields!(replica::config::LimitsSection: memory outbox_sessions_max frame_bytes_max
+        lane_queue_bytes_max lane_inbox_bytes_max connections_max handshakes_max
+        handshakes_before_retry repair_interval repair_bytes_per_second; ..);
+    fields!(replica::config::NodeSection: listen advertise name zone data_dir drain_grace
+        drain_timeout reload_interval; ..);
+    fields!(replica::config::ReplicationSection: copies ack ack_timeout; ..);
+    variants!(replica::config::SameSite: Lax Strict None);
+    fields!(replica::config::SessionSection: idle_timeout anonymous_idle_timeout absolute_timeout
+        max_per_user at_max limits token_keys cookie; ..);
+    variants!(replica::config::WithoutMajority: Serve Refuse);
+    variants!(replica::config::IdentityError: Read Exposed NotPem Unusable UnusableKey KeyMismatch
+        Expired NotYetValid OtherAuthority OtherCluster NotANode NotAnOperator NoHolder);
+    variants!(replica::config::EndpointError: InUse Listen Hello Tls Random);
+    variants!(replica::operate::Request: Status Resize Drain Remove Upgrade Recover; _);
+    fields!(replica::testing::Browser: cookies);
+    variants!(replica::AttributeKind: Absent Counter Set Register);
+    variants!(replica::EditError: Kind Changed Overflow TooManyAttributes TooLarge);
+    variants!(replica::EndReason: Logout Forced Rotated MaxSessions Evicted Expired Conflict);
+    fields!(replica::NameError: bytes);
+    variants!(replica::ServeError: Http Failed Stop; _);
+    variants!(replica::CommitError: Unavailable Unknown Full Gone TooLate Refused TooManySessions;
+        _);
+    variants!(replica::Error: Open Write Read Commit Refresh NoSession NotSignedIn Csrf; _);
+    variants!(replica::OpenError: Unavailable NoLayer; _);
+    variants!(replica::ReadError: Kind Decode; _);
+    variants!(replica::StartError: Config Transport Random Certificate; _);
+    variants!(replica::StopError: NotHandedOver NotFlushed; _);
+    variants!(replica::WriteError: Refused Name Reserved Encode SignedOut TooMany; _);
+    variants!(replica::Ack: Local One Quorum All);
+    fields!(replica::AckReport: asked got);
+    fields!(replica::SessionEvent: session kind user is_refresh_token; ..);
+    variants!(replica::SessionEventKind: Created SignedIn Renewed Ended Expired Lost; _);
+    variants!(replica::JsonError: Encode Decode; _);
+    variants!(replica::RefreshError: Ended Reused; _);
+    fields!(replica::Refreshed: user token label expires; ..);
+    variants!(replica::Attributes: Keep Clear);
+    fields!(replica::EndedAll: ended report);
+    fields!(replica::SessionSummary: handle created last_access label; ..);
+    variants!(replica::Health: Starting Unhealthy Ready Degraded Draining; _);
+    fields!(replica::MeterStatus: opens_hit opens_fetched opens_unknown opens_ended
+        opens_unavailable commits_ok commits_under_replicated commits_ended commits_refused
+        commits_full commits_unavailable commits_unknown frames_undecodable violations
+        hellos_refused frames_of_strangers messages_dropped cluster_snapshots_refused
+        requests_denied sends_full sends_unlinked sends_too_large ids_refused tokens_refused
+        edits_unsaved; ..);
+    fields!(replica::LaneStatus: frames_sent bytes_sent frames_received bytes_received; ..);
+    fields!(replica::NetworkStatus: refused retries datagrams datagrams_stray bytes_received
+        datagrams_sent bytes_sent lanes frames_refused certificate_expires revocation_list revoked
+        operator_requests operator_requests_refused links_up links_down; ..);
+    fields!(replica::MemberStatus: name incarnation address zone leaving version; ..);
+    fields!(replica::PeerStatus: name address incarnation reachable error lag_sessions lag_slots
+        clock_offset_ms rtt_us; ..);
+    fields!(replica::Status: name cluster incarnation health state members epoch generation layouts
+        is_in_transition backups backups_possible protocol protocol_possible group voters leader
+        raft_problem peers sessions signed_in tombstones bytes bytes_max waiting local_health
+        clock_fault wall_ahead_ms counters meters network; ..);
+    fields!(replica::FailedRequest: method uri; ..);
+    variants!(session_conformance::Race: ParallelWrites WriteDuringSlowRead SignOutDuringSlowWrite
+        SignOutDuringSlowRead OldIdAfterSignIn SignInDuringSlowWrite ExpiryDuringSlowWrite);
+    fields!(session_conformance::Response: status set_cookies body);
+    variants!(session_conformance::Action: Read Write SignIn SignOut);
+
+    methods!(replica::config::ConfigError: problems);
+    methods!(replica::config::Problem: key fault);
+    methods!(replica::config::Memory: bytes);
+    methods!(replica::config::ClusterSection: is_fixed);
+    methods!(replica::config::TokenKeyFile: open reload);
+    methods!(replica::config::IdentityError: file);
+    methods!(replica::config::NodeName: as_str);
+    methods!(replica::config::Address: host port);
+    methods!(replica::config::Config: identity token_keys check_start keys node cluster replication
+        session tls revocation limits);
+    methods!(replica::operate::Request: to_bytes);
+    methods!(replica::testing::Browser: signed_in with_session get send);
+    methods!(replica::AttributeName: from_static as_str);
+    methods!(replica::SessionId: BYTES PREFIX_BYTES from_random with_prefix has_prefix_of to_cookie
+        key);
+    methods!(replica::UserName: key as_str);
+    methods!(replica::Config: identity token_keys check_start keys node cluster replication session
+        tls revocation limits);
+    methods!(replica::Ack: asked);
+    methods!(replica::AckReport: is_reached);
+    methods!(replica::Replica: local local_with start open open_for_login new_session name config
+        local_addr ready failed stop events namespace cookie create_refresh_token refresh
+        end_refresh_token is_signed_out derive_key sessions_of end_all end_one open_one health
+        metrics status holds advance_clock serve);
+    methods!(replica::Session: save until_ended set_idle_timeout set_absolute_timeout set_label
+        handle count names add reset user require_user is_signed_in sign_in renew sign_out_others
+        sign_out do_not_prolong discard set_ack_level exists is_available ended created expires id
+        token csrf_token check_csrf from_extensions);
+    methods!(replica::SessionEvent: id);
+    methods!(replica::SessionEvents: next);
+    methods!(replica::Counter: new);
+    methods!(replica::RefreshToken: secret handle);
+    methods!(replica::SignIn: new attributes persistent remember idle_timeout absolute_timeout);
+    methods!(replica::Health: is_ready);
+    methods!(replica::FailedRequest: accepts encoded_path);
+    methods!(replica::SessionLayer: new session_header);
+    methods!(replica_stores::ReplicaStore: new with_user_entry);
+    methods!(session_conformance::Race: ALL requirement);
+    methods!(session_conformance::Action: of);
+    methods!(session_conformance::Gate: pass);
+}
