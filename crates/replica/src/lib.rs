@@ -10,6 +10,7 @@
 #![cfg_attr(feature = "axum", doc = "\n# Example\n\n```no_run")]
 #![cfg_attr(feature = "axum", doc = include_str!("../examples/counter.rs"))]
 #![cfg_attr(feature = "axum", doc = "```")]
+#![warn(unnameable_types)]
 
 mod cluster;
 pub mod config;
