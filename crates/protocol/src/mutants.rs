@@ -1,14 +1,49 @@
 //! Code that is wrong on purpose. It runs only in tests that switch a [`Rule`](crate::Rule) off.
 
 use session::{
-    Attribute, Delta, DeltaBody, Session, SessionHeader, Time, Timestamp, VersionVector,
+    Attribute, Delta, DeltaBody, Incarnation, Session, SessionHeader, SessionKey, Time, Timestamp,
+    VersionVector,
 };
 
 use crate::commit::Requester;
-use crate::message::Commit;
+use crate::limits::BATCHES_REMEMBERED_MAX;
+use crate::message::{Commit, Lane, Message};
 use crate::node::Node;
 
 impl Node {
+    /// Does what rule F1 forbids: another owner gets the edits too.
+    pub(crate) fn forward_to_second_owner(&mut self, target: Incarnation, message: &Message) {
+        let Message::Forward { commit, .. } = message else { return };
+        let others = self.placement.owners(commit.key.slot()).filter(|owner| *owner != target);
+        if let Some(other) = others.filter(|other| *other != self.options.incarnation).last() {
+            self.send(other, Lane::Live, message.clone());
+        }
+    }
+
+    /// Does what rule B1 forbids: an acknowledgement confirms earlier batches too.
+    pub(crate) fn acknowledge_earlier(&mut self, (from, epoch): (Incarnation, u64), batch: u64) {
+        for earlier in batch.saturating_sub(BATCHES_REMEMBERED_MAX as u64)..batch {
+            for (key, version) in self.outbox.acknowledge(from, earlier, &[]) {
+                self.count_ack((from, epoch), key, version.as_ref());
+            }
+        }
+    }
+
+    /// Does what rule P3 forbids: a comparison begins again while a wanted session is being written.
+    pub(crate) fn only_if_quiet(
+        &mut self,
+        from: Incarnation,
+        wanted: Vec<(SessionKey, u64)>,
+        now: Time,
+    ) -> Vec<(SessionKey, u64)> {
+        if wanted.iter().all(|(key, _)| now.since(self.store.version(*key).newest().time()) > 500) {
+            return wanted;
+        }
+        self.repair.stop(from);
+        self.repair.schedule_now(from, now.plus(1_000));
+        Vec::new()
+    }
+
     /// Does what rule D4 forbids: a write brings an ended session back.
     pub(crate) fn resurrect(&mut self, requester: Requester, commit: &Commit, now: Time) {
         let created = self.clock.next_timestamp(now);

@@ -56,7 +56,10 @@ impl Node {
             Some(StateRef::Ended(held)) => {
                 (VersionVector::new(), held.join(Tombstone { reason, ..held }))
             }
-            None if !self.ends_without_copy(commit) => {
+            None if !ends_without_copy(commit)
+                || (commit.context.is_empty()
+                    && self.options.rules.off(Rule::LogoutWithoutToken)) =>
+            {
                 return self.answer(requester, CommitOutcome::Gone);
             }
             None => {
@@ -76,14 +79,6 @@ impl Node {
         self.write(requester, commit, delta, &before, Target::End(reason), now);
     }
 
-    /// True if this commit ends a session although a node that may hold it cannot be asked. That
-    /// needs no copy, because nothing can follow an end.
-    // Rules end-without-copy (D7), logout-outlasts-merge (D13).
-    pub(super) fn ends_without_copy(&self, commit: &Commit) -> bool {
-        let has_token = matches!(commit.lifecycle, Lifecycle::End(_)) && !commit.context.is_empty();
-        has_token || (is_logout(commit) && !self.options.rules.off(Rule::LogoutWithoutToken))
-    }
-
     /// True if this commit ends a session although no known node has it. The token shows that it
     /// has existed, and a cluster that is out of sight may hold it.
     // Rule logout-outlasts-merge (D13).
@@ -93,6 +88,14 @@ impl Node {
             && !self.has_many_tombstones()
             && !self.options.rules.off(Rule::LogoutOfUnknown)
     }
+}
+
+/// True if this commit ends a session although a node that may hold it cannot be asked. That
+/// needs no copy, because nothing can follow an end.
+// Rules end-without-copy (D7), logout-outlasts-merge (D13).
+pub(super) fn ends_without_copy(commit: &Commit) -> bool {
+    let has_token = matches!(commit.lifecycle, Lifecycle::End(_)) && !commit.context.is_empty();
+    has_token || is_logout(commit)
 }
 
 /// True if the commit ends a session on behalf of its user or of the application.

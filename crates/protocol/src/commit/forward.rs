@@ -2,7 +2,7 @@
 
 use session::{Incarnation, SessionKey, Time};
 
-use crate::commit::{ForwardState, Requester, may_begin};
+use crate::commit::{ForwardState, Requester, ends_without_copy, may_begin};
 use crate::event::CommitOutcome;
 use crate::limits::{
     EDITS_MAX, FORWARD_RETRY_MS, FORWARD_WITHOUT_PROBE_MS, RECONNECT_GRACE_MS, REQUEST_MS_MAX,
@@ -145,7 +145,7 @@ impl Node {
             && !others().any(|owner| self.is_reachable(owner))
         {
             // Only another owner could stamp it, and none became reachable. Rule owners-write (N2).
-            if self.ends_without_copy(&outgoing.commit) {
+            if ends_without_copy(&outgoing.commit) {
                 if let Some(outgoing) = self.forwarded_commits.remove(number) {
                     self.execute_locally(Requester::Local(outgoing.ticket), &outgoing.commit, now);
                 }
@@ -169,14 +169,10 @@ impl Node {
         let deadline = self.clock_state.to_cluster(outgoing.deadline);
         let (deadline, commit) =
             (*outgoing.cluster_deadline.get_or_insert(deadline), outgoing.commit.clone());
-        let key = commit.key;
         let message = Message::Forward { request: number, deadline, commit };
+        #[cfg(feature = "mutants")]
         if self.options.rules.off(Rule::OneExecutor) {
-            let others =
-                self.placement.owners(key.slot()).filter(|o| *o != self.options.incarnation);
-            if let Some(other) = others.filter(|other| *other != target).last() {
-                self.send(other, Lane::Live, message.clone());
-            }
+            self.forward_to_second_owner(target, &message);
         }
         self.send(target, Lane::Live, message);
     }

@@ -54,6 +54,7 @@ impl OutgoingCommit {
 
     /// Notes that the commit is sent to `peer` now.
     pub(crate) fn note_sent(&mut self, peer: Incarnation, now: Time) {
+        debug_assert!(self.target.is_none_or(|target| target == peer), "one process has the edits");
         self.tries = if self.target == Some(peer) { self.tries + 1 } else { 1 };
         self.target = Some(peer);
         self.sent = now;
@@ -112,6 +113,7 @@ impl ForwardedCommits {
     /// Each process sees the numbers of this one in increasing order, except for repetitions.
     pub(crate) fn renumber(&mut self, number: u64) -> Option<u64> {
         let outgoing = self.outgoing.remove(&number)?;
+        debug_assert!(outgoing.target.is_none(), "edits that may be executed keep their number");
         self.next += 1;
         self.outgoing.insert(self.next, outgoing);
         Some(self.next)
@@ -195,6 +197,7 @@ impl ForwardedCommits {
         // The sender repeats the request until the deadline on its own clock, which may be behind
         // ours.
         self.expiries.insert((deadline.plus(2 * SKEW_MS_MAX), from, number));
+        debug_assert_eq!(self.incoming.len(), self.expiries.len(), "each commit expires once");
         ForwardState::New
     }
 

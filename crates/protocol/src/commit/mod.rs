@@ -25,6 +25,7 @@ use crate::replicate::Outbox;
 use crate::rules::Rule;
 use crate::store::{ApplyOutcome, StateRef};
 pub(crate) use end::UnprovenEnds;
+use end::ends_without_copy;
 pub(crate) use forward::PROBE;
 pub(crate) use forwarded::{ForwardState, ForwardedCommits};
 pub(crate) use pending::{PendingCommit, PendingCommits, Requester, Target};
@@ -44,6 +45,7 @@ impl Node {
         created: HybridTime,
         now: Time,
     ) -> Timestamp {
+        debug_assert!(!self.removed, "a removed process stamps nothing");
         let Timestamp { hlc, incarnation } = self.clock.next_timestamp(now);
         Timestamp { hlc, incarnation: incarnation.edition(self.store.edition(key, created)) }
     }
@@ -165,7 +167,7 @@ impl Node {
             (OpenOutcome::Session { .. }, Requester::Local(ticket)) => {
                 self.start_commit(ticket, commit, deadline, now);
             }
-            (OpenOutcome::Unavailable, _) if self.ends_without_copy(&commit) => {
+            (OpenOutcome::Unavailable, _) if ends_without_copy(&commit) => {
                 self.execute_locally(requester, &commit, now);
             }
             (OpenOutcome::NotFound, _) if self.ends_unknown_session(&commit) => {

@@ -149,6 +149,10 @@ impl Node {
         }
         self.last_received.retain(|incarnation, _| present.contains(incarnation));
         self.peers = present;
+        debug_assert!(
+            self.outbox.iter().map(|(peer, _)| peer).eq(self.peers.iter().copied()),
+            "exactly the other members have an outbox"
+        );
         self.peer_pressures.retain(|incarnation, _| self.peers.contains(incarnation));
     }
 

@@ -89,7 +89,12 @@ impl Node {
         if !awaited {
             return;
         }
-        let wanted = self.differing_keys(from, entries, now);
+        let wanted = self.differing_keys(from, entries);
+        #[cfg(feature = "mutants")]
+        let wanted = match self.options.rules.off(Rule::NeedAtOnce) {
+            true => self.only_if_quiet(from, wanted, now),
+            false => wanted,
+        };
         let rest = entries.last().map(|(key, _)| *key).filter(|_| more);
         let adopted = self.view.epoch;
         if let Some(round) = self.repair.round_mut(from, round) {
@@ -108,7 +113,6 @@ impl Node {
         &mut self,
         from: Incarnation,
         entries: &[(SessionKey, u64)],
-        now: Time,
     ) -> Vec<(SessionKey, u64)> {
         let mut wanted = Vec::new();
         for &(key, theirs) in entries {
@@ -129,17 +133,6 @@ impl Node {
                 }
             }
             wanted.push((key, theirs));
-        }
-        if self.options.rules.off(Rule::NeedAtOnce) {
-            let quiet = |(key, _): &(SessionKey, u64)| {
-                let newest = self.store.version(*key).newest().time();
-                now.since(newest) > 500
-            };
-            if !wanted.iter().all(quiet) {
-                self.repair.stop(from);
-                self.repair.schedule_now(from, now.plus(1_000));
-                return Vec::new();
-            }
         }
         wanted
     }

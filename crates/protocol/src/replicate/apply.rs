@@ -55,6 +55,11 @@ impl Node {
         }
         let ended = self.end_event(&delta);
         let outcome = self.store.apply(delta, now);
+        debug_assert!(
+            !matches!(outcome, ApplyOutcome::Merged(Effect::Ended))
+                || self.store.session(key).is_none(),
+            "no copy outlives its end"
+        );
         match &outcome {
             ApplyOutcome::Merged(effect) => {
                 self.note_effect(*effect, key);

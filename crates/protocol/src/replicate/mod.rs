@@ -89,6 +89,10 @@ impl Node {
         let outdated = carried.into_iter().filter(|key| self.is_outdated(from, epoch, *key));
         let outdated: Vec<SessionKey> = outdated.collect();
         keys.extend(&outdated);
+        #[cfg(feature = "mutants")]
+        if self.options.rules.off(Rule::AckNamesBatch) {
+            self.acknowledge_earlier((from, epoch), batch);
+        }
         for (key, version) in self.outbox.acknowledge(from, batch, &keys) {
             self.count_ack((from, epoch), key, version.as_ref());
         }
@@ -116,7 +120,7 @@ impl Node {
     /// node's, there may be owners that lack it. Such an acknowledgement counts once this node has
     /// adopted the epoch and sent them the write.
     // Rule ack-after-adopting (V2).
-    fn count_ack(
+    pub(crate) fn count_ack(
         &mut self,
         (from, epoch): (Incarnation, u64),
         key: SessionKey,

@@ -217,15 +217,6 @@ impl Outbox {
         let Some(outbox) = self.peers.get_mut(&peer) else {
             return Vec::new();
         };
-        if rules.off(Rule::AckNamesBatch) {
-            let earlier: Vec<u64> = outbox.in_flight.range(..batch).map(|(n, _)| *n).collect();
-            let mut confirmed = Vec::new();
-            for number in earlier {
-                confirmed.extend(outbox.acknowledge(number, &[]));
-            }
-            confirmed.extend(outbox.acknowledge(batch, refused));
-            return confirmed;
-        }
         let before = outbox.retransmit_ms;
         let confirmed = outbox.acknowledge(batch, refused);
         if rules.off(Rule::ResendDelayResets) {

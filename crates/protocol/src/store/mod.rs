@@ -331,6 +331,7 @@ impl Store {
         };
         let (old, bytes) = (hash(&entry.session), memory_of(&entry.session));
         entry.session.merge_unchecked(change);
+        debug_assert!(entry.session.last_access >= change.last_access, "a merge is a join");
         let change = old.toggle(hash(&entry.session));
         slot.digest = slot.digest.toggle(change);
         self.root = self.root.toggle(change);
@@ -340,6 +341,7 @@ impl Store {
 
     /// Stores a session under a free key, and updates everything derived.
     fn put_session(&mut self, index: usize, key: SessionKey, session: Box<Session>) {
+        debug_assert!(self.get(key).is_none(), "a key holds one session or one tombstone");
         let hash = self.hash(key, StateRef::Alive(&session));
         let due = session.purge_after();
         self.due.insert((due, key));
@@ -393,6 +395,7 @@ impl Store {
     fn note_removed(&mut self, index: usize, key: SessionKey, tombstone: Tombstone) {
         self.bytes -= TOMBSTONE_BYTES;
         self.tombstones -= 1;
+        debug_assert!(self.bytes >= self.tombstone_bytes(), "bytes counts every tombstone");
         let hash = self.hash(key, StateRef::Ended(tombstone));
         self.toggle(index, key, hash);
     }
