@@ -141,7 +141,7 @@ mod switched {
     impl Rule {
         /// Rules whose absence storms notice within 2,000 seeds, in the order of their declaration.
         /// Tests of this crate cover the others.
-        pub const ALL: [Self; 48] = [
+        pub const ALL: [Self; 59] = [
             Self::BaseCheck,
             Self::VectorToken,
             Self::DeadOnArrival,
@@ -190,6 +190,17 @@ mod switched {
             Self::RefreshTokenEnds,
             Self::EventsReportedAgain,
             Self::OneSuccessor,
+            Self::ForwardsRemembered,
+            Self::OtherClusterAwaited,
+            Self::AbsentExpires,
+            Self::LogoutOfUnknown,
+            Self::LogoutWithoutToken,
+            Self::LowestFounds,
+            Self::StuckRecovers,
+            Self::RandomGeneration,
+            Self::LargerStays,
+            Self::LargerOutbids,
+            Self::IncarnationGivenUp,
         ];
     }
 

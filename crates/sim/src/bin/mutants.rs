@@ -1,14 +1,43 @@
 //! `cargo x mutants`: disables every rule in turn and counts the seeds until a check fails, with
-//! fixed and with agreed views.
+//! fixed and with agreed views, and with clusters that merge.
 
 use std::process::ExitCode;
 
 use clap::Parser;
 use protocol::{Rule, Rules};
-use sim::{Scenario, Views, name_of};
+use sim::{Scenario, Views, Violation, name_of};
 
-/// The three kinds of storms.
-const STORMS: [Views; 3] = [Views::Fixed, Views::AgreedAll, Views::AgreedBackups];
+/// A kind of storm.
+#[derive(Clone, Copy)]
+enum Storm {
+    OneCluster(Views),
+    Merge,
+}
+
+const STORMS: [Storm; 4] = [
+    Storm::OneCluster(Views::Fixed),
+    Storm::OneCluster(Views::AgreedAll),
+    Storm::OneCluster(Views::AgreedBackups),
+    Storm::Merge,
+];
+
+impl Storm {
+    fn name(self) -> String {
+        match self {
+            Self::OneCluster(views) => name_of(&views),
+            Self::Merge => "merge".to_owned(),
+        }
+    }
+
+    /// The violation in the run of this seed without the rule, if any.
+    fn run(self, rule: Rule, seed: u64) -> Option<Violation> {
+        let scenario = |views| Scenario { rules: Rules::without(rule), ..Scenario::of(views) };
+        match self {
+            Self::OneCluster(views) => sim::run(&scenario(views), seed).err(),
+            Self::Merge => sim::merge::run(&scenario(Views::AgreedBackups), seed).err(),
+        }
+    }
+}
 
 /// Checks that the simulator detects every disabled rule.
 #[derive(Parser)]
@@ -31,7 +60,7 @@ type Detection = Option<(u64, &'static str)>;
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let (mut survivors, mut rules) = (0, 0);
-    let headers = STORMS.map(|views| format!("{:<26}", name_of(&views)));
+    let headers = STORMS.map(|storm| format!("{:<26}", storm.name()));
     println!("{:<18} {}", "rule off", headers.concat());
     for rule in Rule::ALL {
         let name = format!("{rule:?}");
@@ -57,13 +86,12 @@ fn main() -> ExitCode {
 
 /// Runs the same seeds in each kind of storm until one detects the rule, and at least `each` seeds.
 /// Also returns the number of seeds tried.
-fn try_rule(rule: Rule, arguments: &Arguments) -> ([Detection; 3], u64) {
-    let mut caught: [Detection; 3] = [None; 3];
+fn try_rule(rule: Rule, arguments: &Arguments) -> ([Detection; 4], u64) {
+    let mut caught: [Detection; 4] = [None; 4];
     for seed in 0..arguments.seeds {
-        for (caught, views) in caught.iter_mut().zip(STORMS) {
+        for (caught, storm) in caught.iter_mut().zip(STORMS) {
             if caught.is_none() {
-                let scenario = Scenario { rules: Rules::without(rule), ..Scenario::of(views) };
-                *caught = sim::run(&scenario, seed).err().map(|violation| (seed, violation.rule));
+                *caught = storm.run(rule, seed).map(|violation| (seed, violation.rule));
             }
         }
         let any = caught.iter().any(Option::is_some);

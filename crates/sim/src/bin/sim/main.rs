@@ -39,6 +39,9 @@ struct Arguments {
     /// Counts the seeds that reach each required situation.
     #[arg(long, conflicts_with = "seed")]
     coverage: bool,
+    /// Runs several clusters until they merge. Needs a mode with a membership log.
+    #[arg(long, requires = "mode", conflicts_with_all = ["coverage", "faults"])]
+    merge: bool,
     /// Kinds of faults, separated by commas. Default: all.
     #[arg(long, value_delimiter = ',')]
     faults: Option<Vec<FaultKind>>,
@@ -46,6 +49,10 @@ struct Arguments {
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
+    if arguments.merge && arguments.mode == Views::Fixed {
+        eprintln!("fixed members never merge: use --mode all-to-all or --mode primary-backup");
+        return ExitCode::FAILURE;
+    }
     let mut scenario = Scenario { trace: arguments.trace, ..Scenario::of(arguments.mode) };
     if let Some(nodes) = arguments.nodes {
         scenario.nodes = usize::from(nodes);
@@ -62,17 +69,22 @@ fn main() -> ExitCode {
     let stdout = std::io::stdout();
     for seed in from..from + seeds {
         let mut out = stdout.lock();
-        match sim::run(&scenario, seed) {
-            Ok(report) => {
-                ticks += report.ticks;
-                for line in report.trace {
+        let result = match arguments.merge {
+            true => sim::merge::run(&scenario, seed).map(|report| (report.ticks, report.trace)),
+            false => sim::run(&scenario, seed).map(|report| (report.ticks, report.trace)),
+        };
+        match result {
+            Ok((run_ticks, trace)) => {
+                ticks += run_ticks;
+                for line in trace {
                     let _ = writeln!(out, "{line}");
                 }
             }
             Err(violation) => {
                 violations += 1;
                 let _ = writeln!(out, "seed {seed}: {violation}");
-                let _ = writeln!(out, "reproduce: {}", scenario.command(seed));
+                let merge = if arguments.merge { " --merge" } else { "" };
+                let _ = writeln!(out, "reproduce: {}{merge}", scenario.command(seed));
             }
         }
     }

@@ -1,0 +1,21 @@
+//! Clusters that meet become one, with all writes and logouts.
+
+use sim::{Scenario, Views, merge};
+
+fn run(scenario: &Scenario, seed: u64) -> merge::Report {
+    merge::run(scenario, seed).unwrap_or_else(|violation| {
+        panic!("{violation}\nreproduce: {} --merge", scenario.command(seed))
+    })
+}
+
+#[test]
+fn clusters_that_meet_become_one_with_all_writes_and_logouts() {
+    for views in [Views::AgreedAll, Views::AgreedBackups] {
+        let scenario = Scenario::of(views);
+        let reports: Vec<merge::Report> = (0..50).map(|seed| run(&scenario, seed)).collect();
+        // Without these situations, the runs would prove nothing.
+        assert!(reports.iter().any(|report| report.foundings > 1));
+        assert!(reports.iter().any(|report| report.foundings == 1 && report.recoveries > 1));
+        assert!(reports.iter().any(|report| report.moves > 1 && report.remote_logouts > 0));
+    }
+}
