@@ -45,6 +45,14 @@ pub(super) fn read(checker: &mut Checker<'_>) -> CookieSection {
             "browsers accept such a cookie only with secure = true",
         );
     }
+    let partitioned = checker.get("session.cookie.partitioned").unwrap_or(false);
+    if partitioned && !secure {
+        checker.contradict(
+            ("session.cookie.partitioned", &true, "conflicts with"),
+            ("session.cookie.secure", &false, "conflicts with"),
+            "browsers accept such a cookie only with secure = true",
+        );
+    }
     let host_prefix = checker.get("session.cookie.host_prefix").unwrap_or(true);
     let is_bound = host_prefix && secure && path == "/" && domain.is_none();
     let prefix = if is_bound { HOST_PREFIX } else { "" };
@@ -56,6 +64,7 @@ pub(super) fn read(checker: &mut Checker<'_>) -> CookieSection {
         path,
         secure,
         same_site,
+        partitioned,
     }
 }
 

@@ -167,7 +167,7 @@ pub struct SessionSection {
     pub limits: session::SessionLimits,
     /// File with the token keys, see [`Config::token_keys`](super::Config::token_keys).
     pub token_keys: PathBuf,
-    /// Attributes of the two cookies.
+    /// Attributes of the cookies.
     pub cookie: CookieSection,
 }
 
@@ -188,7 +188,7 @@ pub enum AtMax {
     Refuse,
 }
 
-/// `session.cookie`: attributes of the two cookies. Both are always `HttpOnly`.
+/// `session.cookie`: attributes of the three cookies. They are always `HttpOnly`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CookieSection {
@@ -206,6 +206,8 @@ pub struct CookieSection {
     pub secure: bool,
     /// `SameSite`.
     pub same_site: SameSite,
+    /// `Partitioned`: in an iframe, the browser keeps separate cookies for each embedding site.
+    pub partitioned: bool,
 }
 
 /// Which cross-site requests carry the cookies.

@@ -1,4 +1,4 @@
-//! The two cookies: the session id, and the token with the versions that the client has seen.
+//! The cookies: session id, the token with the versions that the client has seen, refresh token.
 
 use std::fmt::Write as _;
 
@@ -56,6 +56,7 @@ pub(super) fn set(
         .path(section.path.as_str())
         .http_only(true)
         .secure(section.secure)
+        .partitioned(section.partitioned)
         .same_site(match section.same_site {
             SameSite::Lax => Same::Lax,
             SameSite::Strict => Same::Strict,

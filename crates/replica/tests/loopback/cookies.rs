@@ -42,6 +42,22 @@ async fn cookies_are_as_configured() {
     assert_eq!(browser.ok(cluster.app(2), "/incr").await, "2");
 }
 
+#[tokio::test]
+async fn all_cookies_of_an_application_in_an_iframe_are_partitioned() {
+    let cookie = "session.cookie = { partitioned = true, same_site = 'none' }";
+    let cluster = Cluster::start_with(cookie).await;
+    let mut browser = Browser::default();
+    for path in ["/remember", "/logout"] {
+        let answer = browser.get(cluster.app(1), path).await;
+        let cookies = answer.headers().get_all(SET_COOKIE).iter();
+        let partitioned = cookies.filter(|it| it.to_str().unwrap().contains("; Partitioned"));
+        assert_eq!(partitioned.count(), 3, "{path}");
+    }
+    let insecure = "session.cookie = { partitioned = true, secure = false }";
+    let error = replica::Replica::local_with(insecure).await.unwrap_err().to_string();
+    assert!(error.contains("only with secure = true"), "{error}");
+}
+
 /// Sends a request with each of these header sets; every response sets cookies. Returns the number
 /// of logged warnings about cookies that browsers drop.
 async fn warnings(cluster: &Cluster, log: &Log, heads: &[&[(&'static str, &str)]]) -> usize {
