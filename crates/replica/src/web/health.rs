@@ -1,20 +1,47 @@
 //! Routes for balancers and for monitoring.
 
 use axum::Router;
-use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, RETRY_AFTER};
+use axum::body::Body;
+use axum::extract::{RawPathParams, Request};
+use axum::http::header::{ALLOW, CACHE_CONTROL, CONTENT_TYPE, RETRY_AFTER};
 use axum::http::{HeaderName, StatusCode};
+use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use tower::ServiceExt as _;
 
 use crate::replica::Replica;
+
+const PATH: &str = "/health";
 
 impl Replica {
     /// Serves `/health`: 200 with `ok` or `ok, but …` while this node serves every session,
     /// otherwise 503 with the reason. Merge these routes after adding the layer, because they need
     /// no session.
     pub fn health_routes<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
+        self.health_routes_at(PATH)
+    }
+
+    /// Like [`health_routes`](Self::health_routes) under another path, for an application that has
+    /// its own `/health`.
+    ///
+    /// # Panics
+    /// The path does not begin with `/`.
+    pub fn health_routes_at<S: Clone + Send + Sync + 'static>(&self, path: &str) -> Router<S> {
         let replica = self.clone();
-        Router::new().route("/health", get(move || std::future::ready(answer(&replica))))
+        Router::new().route(path, get(move || std::future::ready(answer(&replica))))
+    }
+
+    /// Adds the health routes to `app`, unless it has its own.
+    pub(super) async fn with_health_routes(&self, app: Router) -> Router {
+        if !has_health_route(&app).await {
+            return app.merge(self.health_routes());
+        }
+        tracing::info!(
+            "the application answers {PATH} itself: to tell a balancer when this node is ready or \
+             drains, use Replica::health there, or merge Replica::health_routes_at"
+        );
+        app
     }
 
     /// Serves the [metrics](Self::metrics) under `/metrics`, for Prometheus.
@@ -37,6 +64,23 @@ impl Replica {
         let replica = self.clone();
         Router::new().route("/metrics", get(async move || (HEADERS, replica.metrics())))
     }
+}
+
+/// True if `app` has a route for `GET /health`, which would make a merge panic. A router does not
+/// list its routes, so this asks a copy in which no handler or layer of the application runs.
+async fn has_health_route(app: &Router) -> bool {
+    // A route such as `/{page}` matches too, but does not conflict.
+    let found = async |captures: RawPathParams, _: Request, _: Next| {
+        if captures.iter().next().is_none() { StatusCode::OK } else { StatusCode::NOT_FOUND }
+    };
+    if !app.has_routes() {
+        return false;
+    }
+    let copy = app.clone().fallback(StatusCode::NOT_FOUND).route_layer(from_fn(found));
+    let request = Request::get(PATH).body(Body::empty()).expect("the path is valid");
+    let Ok(response) = copy.oneshot(request).await;
+    // `Allow` says that the route has only other methods.
+    response.status() == StatusCode::OK && !response.headers().contains_key(ALLOW)
 }
 
 fn answer(replica: &Replica) -> Response {

@@ -3,11 +3,13 @@
 use std::future::ready;
 use std::time::Duration;
 
-use axum::Router;
+use axum::extract::ConnectInfo;
 use axum::response::Response;
 use axum::serve::IncomingStream;
+use axum::{Extension, Router};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
+use tower::Layer as _;
 use tower::util::{MapResponse, service_fn};
 
 use super::connection::ConnectionListener;
@@ -23,6 +25,10 @@ impl Replica {
     /// like [`drain_on`](Self::drain_on), ends all event streams, waits at most 15 s for other open
     /// requests, and [stops](Self::stop) the node.
     ///
+    /// If `app` has its own `/health`, that one answers; see
+    /// [`health_routes_at`](Self::health_routes_at). Handlers can take
+    /// `ConnectInfo<SocketAddr>`, the address of the client.
+    ///
     /// If the handler of a WebSocket has asked for the session or its user, the connection is
     /// closed when that session ends, on any node, and at the shutdown. A sign-in or `renew` ends a
     /// session too. Messages do not prolong it; [`Session::save`](crate::Session::save) does. This
@@ -35,7 +41,7 @@ impl Replica {
     /// [`ServeError`]. End the process in any case.
     ///
     /// # Panics
-    /// `app` has a route `/health` already, or the process cannot listen for signals.
+    /// The process cannot listen for signals.
     pub async fn serve(&self, listener: TcpListener, app: Router) -> Result<(), ServeError> {
         self.serve_until(shutdown_signal(), listener, app).await
     }
@@ -50,10 +56,11 @@ impl Replica {
         let drained = self.drain_on(stopped);
         let for_streams = closed.clone();
         // `with_state` builds the routes now instead of in each request.
-        let app: Router = app.merge(self.health_routes()).with_state(());
+        let app: Router = self.with_health_routes(app).await.with_state(());
         let connect = service_fn(move |incoming: IncomingStream<'_, ConnectionListener>| {
             let (socket, mut closed) = (incoming.io().0.clone(), for_streams.clone());
-            ready(Ok(MapResponse::new(app.clone(), move |mut response: Response| {
+            let app = Extension(ConnectInfo(*incoming.remote_addr())).layer(app.clone());
+            ready(Ok(MapResponse::new(app, move |mut response: Response| {
                 socket.close_with_session(&mut response, &closed);
                 event_stream::end_with(response, || async move {
                     let _ = closed.wait_for(|closed| *closed).await;
@@ -136,6 +143,43 @@ mod tests {
             served.await.unwrap();
         };
         tokio::time::timeout(REQUESTS_TIMEOUT, visit).await.unwrap();
+    }
+
+    /// Serves `app` for one request. Returns the response and the address of the client.
+    async fn ask(app: impl FnOnce(&Replica) -> Router, path: &str) -> (String, SocketAddr) {
+        let replica = Replica::local().await.unwrap();
+        replica.ready().await;
+        let app = app(&replica);
+        let (address, _stop, _) = serve(replica, app).await;
+        let mut stream = TcpStream::connect(address).await.unwrap();
+        let request = format!("GET {path} HTTP/1.0\r\n\r\n");
+        stream.write_all(request.as_bytes()).await.unwrap();
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.unwrap();
+        (response, stream.local_addr().unwrap())
+    }
+
+    #[tokio::test]
+    async fn a_handler_learns_the_address_of_its_client() {
+        let client = async |ConnectInfo(client): ConnectInfo<SocketAddr>| client.to_string();
+        let (response, client) = ask(|_| Router::new().route("/", get(client)), "/").await;
+        assert!(response.ends_with(&client.to_string()), "{response}");
+    }
+
+    #[tokio::test]
+    async fn an_application_can_have_its_own_health_route() {
+        let own = async || "own";
+        for (app, path, body) in [
+            (Router::new().route("/health", get(own)), "/health", "own"),
+            (Router::new().route("/health", get(own)), "/ready", "ok"),
+            (Router::new().nest("/health", Router::new().route("/", get(own))), "/health", "own"),
+            (Router::new().route("/health", axum::routing::post(own)), "/health", "ok"),
+            (Router::new().route("/{page}", get(own)), "/health", "ok"),
+            (Router::new().fallback(own), "/health", "ok"),
+        ] {
+            let (response, _) = ask(|node| app.merge(node.health_routes_at("/ready")), path).await;
+            assert!(response.ends_with(&format!("\r\n\r\n{body}")), "{path}: {response}");
+        }
     }
 
     /// Upgrades the connection, as a WebSocket does, and echoes two bytes. It ignores its session.
