@@ -66,7 +66,7 @@ pub enum WriteError {
         /// The error of the codec.
         source: Box<dyn StdError + Send + Sync>,
     },
-    /// This request has already signed the session out.
+    /// No longer occurs: edits after a sign-out go to a new anonymous session.
     #[error("the session was signed out in this request: sign in before editing again")]
     SignedOut,
     /// The request made more edits than fit into one commit.

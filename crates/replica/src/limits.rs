@@ -27,8 +27,9 @@ pub(crate) const REJOIN_TIMEOUT: Duration =
 /// own limit, `replication.ack_timeout`. For a forwarded commit, this timeout covers both waits.
 pub const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A request that runs longer than this counts as a use of its session before it ends. The handler
+/// A request counts as a use of its session each time that it has run for this long. The handler
 /// has had time to call [`Session::do_not_prolong`](crate::Session::do_not_prolong).
+#[cfg(feature = "axum")]
 pub(crate) const SLOW_REQUEST: Duration = Duration::from_secs(1);
 
 /// First pause of [`Session::update`](crate::Session::update) after a conflict; each further one is
@@ -76,6 +77,10 @@ pub(crate) const PREFIX_TRIES_MAX: usize = 256;
 /// How long a request may still be in progress after a login has replaced its session id, in
 /// milliseconds. Browsers and proxies time out earlier.
 pub(crate) const ROTATION_MS: u64 = 60_000;
+
+/// The latest sessions of a user among which the successor of a replaced id is sought. Each costs a
+/// read, and a browser whose response was lost comes back within seconds.
+pub(crate) const SUCCESSOR_CANDIDATES_MAX: usize = 16;
 
 /// Replaced ids that are remembered because requests still send them; 40 bytes each.
 pub(crate) const ROTATED_IDS_MAX: usize = 16_384;

@@ -175,11 +175,18 @@ impl Replica {
                 (working.is_unavailable, working.context) = (true, seen.clone());
                 working
             }
+            // This tombstone is about to go. A form for its id would soon be refused.
+            OpenOutcome::Ended(Tombstone { reason: EndReason::Rotated, deadline })
+                if deadline < clock.cluster_time() =>
+            {
+                return self.new_session();
+            }
             OpenOutcome::Ended(Tombstone { reason, .. }) => {
                 let is_forgotten = reason == EndReason::Rotated
                     && !application.rotated.lock().is_recent(key, clock.now());
                 let session = self.new_session();
                 session.working().ended = (!is_forgotten).then_some(reason);
+                session.working().replaced_id = (reason == EndReason::Rotated).then_some(id);
                 return session;
             }
             OpenOutcome::NotFound => {

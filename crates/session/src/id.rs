@@ -158,6 +158,14 @@ impl SessionKey {
         self.0[Self::KIND_BYTE] & Self::USER_BIT != 0
     }
 
+    /// In a request for a list, stands for all users whose sessions have the prefix of this key.
+    #[must_use]
+    pub const fn any_user(self) -> Self {
+        let mut key = [u8::MAX; Self::BYTES];
+        [key[0], key[1], key[2]] = self.prefix();
+        Self(key)
+    }
+
     /// The keys that sessions with this prefix can have.
     #[must_use]
     pub fn prefix_range(self) -> RangeInclusive<Self> {

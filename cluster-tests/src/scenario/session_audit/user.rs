@@ -192,8 +192,9 @@ impl<'f> User<'f> {
         let Ok(response) = self.client.get(self.addresses.of(node), path) else {
             return Reply::Unknown;
         };
-        let is_denied =
-            response.status == 401 || response.status != 200 && response.deletes_cookies();
+        // A logout deletes the cookies even if it fails.
+        let drops_session = response.deletes_cookies() && path != "/logout";
+        let is_denied = response.status == 401 || response.status != 200 && drops_session;
         // After the fault, the node may know that the session was ended on the other side.
         if !self.fault.is_over() && !before.is_empty() && !self.may_have_ended {
             self.fault.count(LossKind::SessionDenied, side, is_denied);

@@ -12,7 +12,9 @@ impl Store {
     /// The live sessions of the user with this key, in key order.
     // Rule keys-by-user (D3).
     pub fn sessions_of(&self, user: SessionKey) -> impl Iterator<Item = (SessionKey, &Session)> {
-        self.sessions_with_prefix(user).filter(move |(_, session)| session.user_key() == Some(user))
+        let is_any = user == user.any_user();
+        let is_asked = move |own: SessionKey| is_any || own == user;
+        self.sessions_with_prefix(user).filter(move |(_, it)| it.user_key().is_some_and(is_asked))
     }
 
     /// The live sessions whose keys have the same prefix as `key`.

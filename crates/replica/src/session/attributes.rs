@@ -9,6 +9,7 @@ use session::{AttributeKind, AttributeName, AttributeValue, Edit, EncodedValue, 
 use crate::error::{Error, ReadError, Result, WriteError};
 use crate::session::Session;
 use crate::session::key::{Codec, Counter, IntoValue, Key, Register, Set};
+use crate::session::successor::MADE_FROM;
 
 /// Name prefix of this crate's internal attributes.
 const INTERNAL: &str = "replica.";
@@ -22,7 +23,7 @@ const RESERVED: [&str; 8] = [
     REFRESH_TOKEN,
     RENEWED,
     STARTED_BY,
-    "replica.made-from",
+    MADE_FROM,
     "replica.persistent",
 ];
 
@@ -158,7 +159,7 @@ impl Session {
     /// Removes an attribute of any kind, with its content.
     ///
     /// # Errors
-    /// This request signed the session out.
+    /// The name is reserved, or the request has made too many edits.
     pub fn remove(&self, key: impl Key) -> Result<()> {
         self.edit(Edit::Remove(key.into_name()))
     }

@@ -1,6 +1,5 @@
 //! Commits the changes of a request: creates, writes, replaces or ends its session.
 
-use std::sync::Arc;
 use std::time::Instant;
 
 use protocol::limits::EDITS_MAX;
@@ -14,17 +13,22 @@ use tracing::Instrument as _;
 
 use crate::cluster::driver::{Creation, millis};
 use crate::error::{CommitError, Error, Result};
-use crate::limits::{SLOW_REQUEST, UPDATE_PAUSE_MAX, UPDATE_PAUSE_MIN};
+use crate::limits::{UPDATE_PAUSE_MAX, UPDATE_PAUSE_MIN};
 use crate::replica::Replica;
 use crate::session::Session;
 use crate::session::finish_on_drop::FinishOnDrop;
+use crate::session::form_key;
 use crate::session::key::{Codec, Register};
 use crate::session::remember::start_once;
+use crate::session::successor::MADE_FROM;
 use crate::session::working_copy::{Changes, Keep, State};
 use crate::status::meters::{Meter, MeterSet, Meters};
 
 /// Maximum size of the attribute that marks a renewed session.
 const RENEWED_BYTES: usize = 64;
+
+/// Maximum size of the attribute that names what a session was made from.
+const MADE_FROM_BYTES: usize = 80;
 
 impl Session {
     /// Commits the edits made so far and loads the current state of the session. The layer commits
@@ -114,7 +118,8 @@ impl Session {
         let (is_dirty, keeps_id) = {
             let mut working = self.working();
             working.keep(keep);
-            (working.is_dirty(), working.key.is_some() && working.state == State::Open)
+            let is_dirty = working.is_dirty() || working.state == State::SignedOut;
+            (is_dirty, working.key.is_some() && working.state == State::Open)
         };
         if keeps_id || !is_dirty {
             return self.commit_locked().await;
@@ -132,16 +137,33 @@ impl Session {
 
     /// The caller holds the lock `commit_lock`.
     async fn commit_locked(&self) -> Result<Option<AckReport>, CommitError> {
+        if self.working().state == State::SignedOut {
+            return Box::pin(self.commit_sign_out()).await;
+        }
         if self.working().signs_out() {
             Box::pin(self.end_unknown()).await?;
         }
-        let changes = {
+        self.commit_changes().await
+    }
+
+    /// Ends all that could sign the visitor in again. Then stores the later edits in a new session.
+    async fn commit_sign_out(&self) -> Result<Option<AckReport>, CommitError> {
+        let token_ended = {
             let mut working = self.working();
-            if working.state == State::SignedOut {
-                working.browser_token.end(&self.0.replica);
-            }
-            working.take_changes()?
+            working.has_signed_out = true;
+            working.browser_token.end(&self.0.replica, EndReason::Logout)
         };
+        let ended = self.commit_changes().await?;
+        self.end_unknown().await?;
+        token_ended.await?;
+        self.end_renewal().await?;
+        self.working().note_sign_out();
+        let created = self.commit_changes().await?;
+        Ok(ended.into_iter().chain(created).reduce(worst_report))
+    }
+
+    async fn commit_changes(&self) -> Result<Option<AckReport>, CommitError> {
+        let changes = self.working().take_changes()?;
         let Some(changes) = changes else {
             self.touch();
             return Ok(None);
@@ -206,7 +228,7 @@ impl Session {
         };
         let is_new = changes.state != State::Open || changes.key.is_none();
         if is_new {
-            self.end_refresh_token(&changes);
+            self.end_refresh_token(&changes).await;
         }
         let others = match &changes.end_others_of {
             Some(user) => Box::pin(self.end_others(user)).await,
@@ -222,26 +244,9 @@ impl Session {
         Ok(Some(report))
     }
 
-    /// Records the time of use once while the request still runs, if it takes long. Otherwise only
-    /// its end would count, which may come too late.
-    pub(crate) fn touch_if_slow(&self) {
-        let now = self.driver().clock.cluster_time();
-        let needs_touch = {
-            let working = self.working();
-            working.key.is_some() && working.data.needs_touch(now)
-        };
-        if needs_touch {
-            let session = Arc::downgrade(&self.0);
-            tokio::spawn(async move {
-                tokio::time::sleep(SLOW_REQUEST).await;
-                session.upgrade().map(Self).inspect(Self::touch);
-            });
-        }
-    }
-
     /// Records the time of use, at intervals. It does not wait for the touch, and ignores a session
     /// that has ended meanwhile.
-    fn touch(&self) {
+    pub(crate) fn touch(&self) {
         let driver = self.driver();
         let now = driver.clock.cluster_time();
         let (key, context) = {
@@ -290,7 +295,16 @@ impl Session {
         }
         let generate = || self.0.replica.shared.generate_id(changes.user.as_ref());
         let id = changes.promised_id.clone().unwrap_or_else(generate);
-        let (header, acked) = self.create(&id, changes).await?;
+        let successor = self.successor_to_replace(changes).await;
+        if let Some(successor) = successor.as_ref().filter(|_| !self.working().starts_empty) {
+            successor.pass_attributes_to(&mut changes.edits);
+        }
+        let same_user = changes.key.filter(|_| changes.keeps_user);
+        let replaces = successor.as_ref().map(|successor| successor.key).or(same_user);
+        let (header, acked) = self.create(&id, changes, replaces).await?;
+        if let Some(successor) = successor {
+            self.0.replica.end_successor(successor).await;
+        }
         let mut report = acked.report;
         if let Some(old) = changes.key {
             let ended = self.0.replica.end(old, changes.context.clone(), EndReason::Rotated);
@@ -298,6 +312,10 @@ impl Session {
                 Ok(ended) => report = worst_report(report, ended),
                 // The new session is not a copy of the old one, so it may outlive it.
                 Err(CommitError::Gone(_)) if self.working().is_unavailable => {}
+                Err(CommitError::Gone(_))
+                    if self
+                        .joins_parallel_sign_in(changes, old, (id.key(), header.created))
+                        .await => {}
                 Err(error) => {
                     // No client learns the id of the new session, so end it. The client keeps its
                     // old session, unless that was ended elsewhere, perhaps by a logout: a copy of
@@ -316,6 +334,7 @@ impl Session {
         &self,
         id: &SessionId,
         changes: &mut Changes,
+        replaces: Option<SessionKey>,
     ) -> Result<(SessionHeader, CommitReceipt), CommitError> {
         let replica = &self.0.replica.shared;
         let (section, level) = (replica.config.session(), self.ack_level());
@@ -332,24 +351,14 @@ impl Session {
             absolute_ms: absolute_ms.max(lifetime_ms_min),
             deadline: changes.deadline,
             idle_ms: idle_ms.max(lifetime_ms_min),
-            replaces: changes.key.filter(|_| changes.keeps_user),
+            replaces,
         };
         let key = id.key();
+        // The attributes of the previous session may include its marks.
+        changes.edits.retain(|edit| ![RENEWED, MADE_FROM].contains(&edit.name().as_str()));
         // First, because further edits may follow in another commit.
-        let mark = self.0.replica.application.namespace.mark();
-        let renewed = AttributeName::from_static(RENEWED);
-        // The attributes of the previous session may include this one.
-        changes.edits.retain(|edit| *edit.name() != renewed);
-        let limits = &section.limits;
-        let is_renewal = changes.state == State::Renewing && {
-            // A full session can be renewed too; only its event then counts as a sign-in.
-            let data = &self.working().data;
-            data.attributes.len() < limits.attributes_max
-                && data.size_bytes() + RENEWED_BYTES <= limits.session_bytes_max
-        };
-        let renewal = is_renewal.then(|| Edit::SetRegister(renewed, "".into()));
-        let mut edits: Vec<Edit> =
-            mark.into_iter().chain(renewal).chain(std::mem::take(&mut changes.edits)).collect();
+        let mut edits = self.marks(changes);
+        edits.append(&mut changes.edits);
         let is_starting = self.working().browser_token.is_starting;
         if is_starting {
             edits.iter_mut().for_each(start_once);
@@ -374,6 +383,26 @@ impl Session {
             acked = CommitReceipt { version: further.version, report };
         }
         Ok((header, acked))
+    }
+
+    /// The registers that say where a new session belongs, and what it continues. A full session
+    /// gets a new id too, without the latter; its event then counts as a sign-in.
+    fn marks(&self, changes: &Changes) -> Vec<Edit> {
+        let limits = &self.0.replica.shared.config.session().limits;
+        let origin = self.origin_mark(changes);
+        let working = self.working();
+        let has_room = |attributes: usize, bytes: usize| {
+            working.data.present().count() + attributes <= limits.attributes_max
+                && working.data.size_bytes() + bytes <= limits.session_bytes_max
+        };
+        let mut marks = Vec::from_iter(self.0.replica.application.namespace.mark());
+        if changes.state == State::Renewing && has_room(1, RENEWED_BYTES) {
+            let key = form_key::to_pass_on(&working).map(|key| key.0.to_vec());
+            let name = AttributeName::from_static(RENEWED);
+            marks.push(Edit::SetRegister(name, key.unwrap_or_default().into()));
+        }
+        marks.extend(origin.filter(|_| has_room(2, RENEWED_BYTES + MADE_FROM_BYTES)));
+        marks
     }
 
     /// Ends the remains of a failed creation, whose id no client learns. Best effort: if a session

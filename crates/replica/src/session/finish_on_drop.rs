@@ -7,10 +7,10 @@ use tokio::runtime::Handle;
 
 /// Runs a future in the task of its caller. If the caller drops it too early, a new task finishes
 /// it. Always spawning a task would cost each caller two wake-ups.
-pub(super) struct FinishOnDrop<T: Send + 'static>(Option<Pin<Box<dyn Future<Output = T> + Send>>>);
+pub(crate) struct FinishOnDrop<T: Send + 'static>(Option<Pin<Box<dyn Future<Output = T> + Send>>>);
 
 impl<T: Send + 'static> FinishOnDrop<T> {
-    pub(super) fn new(future: impl Future<Output = T> + Send + 'static) -> Self {
+    pub(crate) fn new(future: impl Future<Output = T> + Send + 'static) -> Self {
         Self(Some(Box::pin(future)))
     }
 }

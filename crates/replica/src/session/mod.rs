@@ -5,7 +5,8 @@ mod attributes;
 pub(crate) mod commit;
 mod ended;
 pub(crate) mod events;
-mod finish_on_drop;
+pub(crate) mod finish_on_drop;
+pub(crate) mod form_key;
 pub(crate) mod key;
 pub(crate) mod namespace;
 mod new_id;
@@ -13,6 +14,7 @@ pub(crate) mod refresh_token;
 pub(crate) mod remember;
 pub(crate) mod rotated_ids;
 pub(crate) mod sign_in;
+mod successor;
 pub(crate) mod users;
 pub(crate) mod working_copy;
 
@@ -94,7 +96,9 @@ impl Session {
     ///
     /// If this session ends elsewhere before the commit, the commit fails with
     /// [`CommitError::Gone`](crate::CommitError::Gone), HTTP 410, and the visitor is not signed in.
-    /// The same holds if the response has an error status (see `SessionLayer`).
+    /// The same holds if the response has an error status (see `SessionLayer`). But if another
+    /// sign-in has replaced it, as after a double click, this one succeeds, and replaces the
+    /// session that the other one gave the same user.
     ///
     /// # Errors
     /// The user's name is empty or longer than 255 bytes; 128 until the cluster speaks wire version
@@ -105,7 +109,8 @@ impl Session {
 
     /// Like [`sign_in`](Self::sign_in), with [`SignIn`] options: other timeouts, cookies that
     /// outlive the browser, and whether the new session keeps the attributes. To change the
-    /// timeouts of a session later, sign the same user in again.
+    /// timeouts later, use [`set_idle_timeout`](Self::set_idle_timeout) and
+    /// [`set_absolute_timeout`](Self::set_absolute_timeout).
     ///
     /// # Errors
     /// The user's name is empty or longer than 255 bytes; or the attributes are to be kept, but the
@@ -155,6 +160,9 @@ impl Session {
 
     /// Signs the visitor out. The session and its content are deleted on all nodes and never come
     /// back (promise P3). The browser's cookies are cleared, even if no node knows the session.
+    ///
+    /// It holds whatever the status of the response, and after a panic. Later edits, such as a
+    /// message for the next page, go to a new anonymous session.
     pub fn sign_out(&self) {
         self.working().sign_out();
     }

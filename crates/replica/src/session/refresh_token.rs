@@ -142,6 +142,21 @@ pub(crate) struct Exchanged {
     pub(crate) earlier: Option<SessionId>,
 }
 
+/// When an exchange stores the successor of a token.
+#[derive(Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(
+    not(feature = "axum"),
+    expect(dead_code, reason = "only browsers exchange in two steps")
+)]
+pub(crate) enum ExchangeStep {
+    /// At once.
+    Whole,
+    /// Not yet: the token stays valid, in case no response brings the client its successor.
+    First,
+    /// Now, after `First`. That may be long ago, so an exchange since then suggests no theft.
+    Second,
+}
+
 impl Replica {
     /// Creates a refresh token for a user who has just authenticated. It and its successors are
     /// valid for `lifetime`, at most 30 days. For browsers,
@@ -203,7 +218,7 @@ impl Replica {
     /// [`RefreshError`], or an error that says to try again.
     pub async fn refresh(&self, token: &str) -> Result<Refreshed> {
         let token = self.verify_refresh_token(token).ok_or(RefreshError::Ended)?;
-        let mut refreshed = self.exchange(token).await?.refreshed;
+        let mut refreshed = self.exchange(token, ExchangeStep::Whole).await?.refreshed;
         refreshed.user = without_namespace(refreshed.user);
         Ok(refreshed)
     }
@@ -219,7 +234,11 @@ impl Replica {
         is_signed.then_some(token)
     }
 
-    pub(crate) async fn exchange(&self, token: RefreshToken) -> Result<Exchanged> {
+    pub(crate) async fn exchange(
+        &self,
+        token: RefreshToken,
+        step: ExchangeStep,
+    ) -> Result<Exchanged> {
         let (key, driver) = (token.key, &self.shared.driver);
         for _ in 0..REFRESH_TRIES_MAX {
             let seen = self.shared.keys.read().verify(key, &token.seen).ok();
@@ -235,6 +254,9 @@ impl Replica {
             let (now, grace_ms) = (driver.clock.cluster_time(), millis(REFRESH_GRACE));
             let (secret, version) = match stored.verify(&token.secret, now, grace_ms) {
                 RefreshVerdict::Again(secret) => (secret, data.version.clone()),
+                RefreshVerdict::Exchange(_, secret) if step == ExchangeStep::First => {
+                    (secret, data.version.clone())
+                }
                 RefreshVerdict::Exchange(next, secret) => {
                     match self.store_successor(key, &data, &next).await {
                         Ok(version) => (secret, version),
@@ -243,6 +265,9 @@ impl Replica {
                         Err(CommitError::Gone(_)) => return Err(RefreshError::Ended.into()),
                         Err(error) => return Err(error.into()),
                     }
+                }
+                RefreshVerdict::Reused if step == ExchangeStep::Second => {
+                    return Err(RefreshError::Reused.into());
                 }
                 // The exchange may be among the writes that were lost in a crash.
                 RefreshVerdict::Reused if !lost.is_empty() => {
@@ -288,7 +313,7 @@ impl Replica {
     /// [`CommitError`]; call it again.
     pub async fn end_refresh_token(&self, token: &str) -> Result<()> {
         let Some(token) = self.verify_refresh_token(token) else { return Ok(()) };
-        self.start_ending(&token).await?;
+        self.start_ending(&token, EndReason::Logout).await?;
         Ok(())
     }
 
@@ -296,9 +321,10 @@ impl Replica {
     pub(crate) fn start_ending(
         &self,
         token: &RefreshToken,
+        reason: EndReason,
     ) -> impl Future<Output = Result<Option<AckReport>, CommitError>> + use<> {
         let seen = self.shared.keys.read().verify(token.key, &token.seen).unwrap_or_default();
-        self.end(token.key, seen.version, EndReason::Logout)
+        self.end(token.key, seen.version, reason)
     }
 
     /// For access tokens, such as JWT, that are verified without a session: true if the refresh

@@ -3,8 +3,11 @@
 use std::time::{Duration, SystemTime};
 
 use protocol::{LABEL, OpenOutcome, STARTED_BY};
-use session::{AttributeName, Edit, EncodedValue, SessionKey, UserName};
+use session::{
+    AttributeName, Edit, EncodedValue, EndReason, Session as Data, SessionKey, UserName,
+};
 
+use crate::error::CommitError;
 use crate::replica::Replica;
 use crate::session::Session;
 use crate::session::refresh_token::{NewToken, RefreshToken, stored_token};
@@ -12,10 +15,10 @@ use crate::session::sign_in::SignIn;
 use crate::session::working_copy::{Changes, State};
 #[cfg(feature = "axum")]
 use {
-    crate::error::{CommitError, Error, Result},
-    crate::session::refresh_token::Exchanged,
+    crate::error::{Error, Result},
+    crate::session::refresh_token::{ExchangeStep, Exchanged, RefreshError},
     crate::session::working_copy::Keep,
-    session::{EditError, EndReason, SessionId, VersionVector},
+    session::{EditError, SessionId, VersionVector},
 };
 
 /// What a request does with the refresh token of its browser.
@@ -23,6 +26,16 @@ use {
 pub(crate) struct BrowserToken {
     /// The valid token that the browser has.
     present: Option<RefreshToken>,
+    /// The key of the token that the browser sent, if another request has just replaced it.
+    pub(crate) replaced: Option<SessionKey>,
+    /// True if the token has signed the visitor in, and the response must bring its successor.
+    is_used: bool,
+    /// The session that the token started before this request.
+    #[cfg(feature = "axum")]
+    pub(crate) earlier_id: Option<SessionId>,
+    /// True if the CSRF token of the request was wrong.
+    #[cfg(feature = "axum")]
+    pub(crate) is_form_refused: bool,
     /// The token that the next commit creates.
     pub(crate) planned: Option<NewToken>,
     /// True while the token signs the visitor in. Parallel requests try to create the same session,
@@ -38,6 +51,11 @@ const TOKEN_LINK: AttributeName = AttributeName::from_static(STARTED_BY);
 
 fn link_to_token(token: SessionKey) -> Edit {
     Edit::SetRegister(TOKEN_LINK, token.0.as_slice().into())
+}
+
+/// The key of the refresh token that started this session.
+pub(crate) fn linked_token(data: &Data) -> Option<SessionKey> {
+    data.attributes.register(STARTED_BY)?.try_into().ok().map(SessionKey)
 }
 
 /// Makes a creation fail if the session exists, and sends it to the one node that can know.
@@ -103,11 +121,17 @@ impl Session {
 
     /// A commit has replaced the session. The old refresh token of the browser ends, unless it
     /// started the new session too.
-    pub(crate) fn end_refresh_token(&self, changes: &Changes) {
-        let token = &mut self.working().browser_token;
-        let is_other = matches!(changes.state, State::SigningIn { .. }) || token.planned.is_some();
-        if is_other && !token.is_starting {
-            token.end(&self.0.replica);
+    pub(crate) async fn end_refresh_token(&self, changes: &Changes) {
+        let ended = {
+            let token = &mut self.working().browser_token;
+            let is_other =
+                matches!(changes.state, State::SigningIn { .. }) || token.planned.is_some();
+            (is_other && !token.is_starting).then(|| token.end(&self.0.replica, EndReason::Rotated))
+        };
+        if let Some(ended) = ended
+            && let Err(error) = ended.await
+        {
+            tracing::warn!("a replaced refresh token may stay valid: {error}");
         }
     }
 
@@ -131,27 +155,40 @@ impl Session {
 }
 
 impl BrowserToken {
+    /// The key of the token that the browser sent, unless that is invalid or has long ended.
+    pub(crate) fn key(&self) -> Option<SessionKey> {
+        self.present.as_ref().map(|token| token.handle().0).or(self.replaced)
+    }
+
     /// The visitor signs out, or signs in without it. Also ends a token that the browser has not
-    /// received yet.
-    pub(crate) fn end(&mut self, replica: &Replica) {
+    /// received yet. It ends even if the returned future is dropped.
+    pub(crate) fn end(
+        &mut self,
+        replica: &Replica,
+        reason: EndReason,
+    ) -> impl Future<Output = Result<(), CommitError>> + use<> {
+        self.is_used = false;
+        let had_answer = self.answer.is_some();
         let answer = self.answer.take().flatten().map(|(token, _)| token);
-        let tokens: Vec<RefreshToken> = self.present.take().into_iter().chain(answer).collect();
-        if !tokens.is_empty() {
-            tokens.iter().for_each(|token| drop(replica.start_ending(token)));
+        let tokens = self.present.take().into_iter().chain(answer);
+        let endings: Vec<_> = tokens.map(|token| replica.start_ending(&token, reason)).collect();
+        if had_answer || !endings.is_empty() || self.replaced.is_some() {
             self.answer = Some(None);
+        }
+        async {
+            for ending in endings {
+                ending.await?;
+            }
+            Ok(())
         }
     }
 }
 
 #[cfg(feature = "axum")]
 impl Session {
-    /// Takes the refresh token that the browser sent. If nobody is signed in, signs its user in.
-    pub(crate) async fn take_refresh_token(&self, text: &str) {
-        let replica = &self.0.replica;
-        let Some(token) = replica.verify_refresh_token(text) else {
-            self.working().browser_token.answer = Some(None);
-            return;
-        };
+    /// Takes a refresh token that the browser sent. If nobody is signed in, signs its user in.
+    pub(crate) async fn take_refresh_token(&self, token: RefreshToken) {
+        let (replica, key) = (&self.0.replica, token.handle().0);
         {
             let mut working = self.working();
             working.browser_token.present = Some(token.clone());
@@ -162,18 +199,28 @@ impl Session {
             let user = working.user().map(|user| user.key().prefix());
             if let Some(prefix) = user {
                 // The token of another user must not sign that user in later.
-                if prefix != token.handle().0.prefix() {
-                    working.browser_token.end(replica);
+                if prefix != key.prefix() {
+                    drop(working.browser_token.end(replica, EndReason::Logout));
                 }
                 return;
             }
         }
         let signed_in = self.sign_in_again(token).await;
+        let is_replaced =
+            matches!(signed_in, Err(Error::Refresh(_))) && self.was_just_replaced(key).await;
         let mut working = self.working();
         working.has_new_id = false;
         working.browser_token.is_starting = false;
         match signed_in {
             Ok(()) => {}
+            // As with a replaced id, the response must not touch the browser's new cookies.
+            Err(Error::Refresh(_)) if is_replaced => {
+                working.browser_token.present = None;
+                working.browser_token.replaced = Some(key);
+                if working.key.is_none() {
+                    working.ended = Some(EndReason::Rotated);
+                }
+            }
             Err(Error::Refresh(_)) => {
                 working.browser_token.present = None;
                 working.browser_token.answer = Some(None);
@@ -188,36 +235,93 @@ impl Session {
         }
     }
 
+    async fn was_just_replaced(&self, token: SessionKey) -> bool {
+        let replica = &self.0.replica;
+        let OpenOutcome::Ended(tombstone) = replica.load(token, None).await else { return false };
+        let clock = &self.driver().clock;
+        tombstone.reason == EndReason::Rotated
+            && tombstone.deadline >= clock.cluster_time()
+            && replica.application.rotated.lock().is_recent(token, clock.now())
+    }
+
     async fn sign_in_again(&self, token: RefreshToken) -> Result<()> {
         let replica = &self.0.replica;
-        let Exchanged { refreshed, id, lifetime, earlier } = replica.exchange(token).await?;
+        let exchanged = replica.exchange(token, ExchangeStep::First).await?;
         {
             let browser = &mut self.working().browser_token;
-            browser.present = Some(refreshed.token.clone());
-            browser.answer = Some(Some((refreshed.token.clone(), refreshed.expires)));
+            browser.answer = None;
+            browser.earlier_id.clone_from(&exchanged.earlier);
+            browser.is_used = true;
             browser.is_starting = true;
         }
         // A parallel request may have started the session.
-        if !self.join_session(&id).await {
-            {
-                let mut working = self.working();
-                working.sign_in(refreshed.user, SignIn { lifetime, ..SignIn::new() });
-                working.edit(link_to_token(refreshed.token.handle().0))?;
-                working.promise_id(id.clone());
+        let id = &exchanged.id;
+        if self.join_session(id).await {
+            return Ok(());
+        }
+        if !matches!(replica.load(id.key(), None).await, OpenOutcome::Ended(_)) {
+            match self.start_session(&exchanged, id.clone()).await {
+                Err(Error::Commit(CommitError::Refused(EditError::Changed(_)))) => {}
+                started => return started,
             }
-            if let Some(label) = &refreshed.label {
-                self.set_label(label)?;
-            }
-            match self.commit(Keep::All).await {
-                Err(CommitError::Refused(EditError::Changed(_)))
-                    if self.join_session(&id).await => {}
-                committed => drop(committed?),
+            if self.join_session(id).await {
+                return Ok(());
             }
         }
-        if let Some(earlier) = earlier {
-            drop(replica.end(earlier.key(), VersionVector::new(), EndReason::Rotated));
+        // That session was renewed or has expired since.
+        let fresh_id = replica.shared.generate_id(Some(&exchanged.refreshed.user));
+        self.start_session(&exchanged, fresh_id).await
+    }
+
+    async fn start_session(&self, exchanged: &Exchanged, id: SessionId) -> Result<()> {
+        let Exchanged { refreshed, lifetime, .. } = exchanged;
+        {
+            let mut working = self.working();
+            working
+                .sign_in(refreshed.user.clone(), SignIn { lifetime: *lifetime, ..SignIn::new() });
+            working.edit(link_to_token(refreshed.token.handle().0))?;
+            working.promise_id(id);
         }
+        if let Some(label) = &refreshed.label {
+            self.set_label(label)?;
+        }
+        self.commit(Keep::All).await?;
         Ok(())
+    }
+
+    /// The response is about to leave. If the refresh token has signed the visitor in, exchanges it
+    /// for its successor. A refused form leaves the browser as it was.
+    pub(crate) async fn exchange_refresh_token(&self) {
+        let replica = &self.0.replica;
+        let (token, is_refused) = {
+            let browser = &mut self.working().browser_token;
+            let is_used = std::mem::take(&mut browser.is_used);
+            let Some(token) = browser.present.clone().filter(|_| is_used) else { return };
+            (token, browser.is_form_refused)
+        };
+        if is_refused {
+            return self.withhold_cookies();
+        }
+        match Box::pin(replica.exchange(token, ExchangeStep::Second)).await {
+            Ok(Exchanged { refreshed, .. }) => {
+                let browser = &mut self.working().browser_token;
+                browser.present = Some(refreshed.token.clone());
+                browser.answer = Some(Some((refreshed.token, refreshed.expires)));
+                if let Some(earlier) = &browser.earlier_id {
+                    drop(replica.end(earlier.key(), VersionVector::new(), EndReason::Rotated));
+                }
+            }
+            // The session has ended with it, and the browser may have newer cookies.
+            Err(Error::Refresh(RefreshError::Ended)) => self.withhold_cookies(),
+            Err(error) => tracing::debug!("a browser keeps its refresh token: {error}"),
+        }
+    }
+
+    /// The browser does not learn of the session that its refresh token has started.
+    fn withhold_cookies(&self) {
+        let mut working = self.working();
+        working.is_client_id_stale = false;
+        working.client_token = working.token();
     }
 
     /// Continues with the session `id` if it exists.

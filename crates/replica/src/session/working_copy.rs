@@ -32,7 +32,7 @@ pub(crate) enum State {
     },
     /// Replace it by a new session with the same user and the same hard deadline.
     Renewing,
-    /// End it; or this request has already ended it.
+    /// End it. The edits go to a new anonymous session.
     SignedOut,
 }
 
@@ -52,6 +52,8 @@ pub(crate) struct WorkingCopy {
     promised_id: Option<SessionId>,
     /// Why the session that the client named has ended.
     pub(crate) ended: Option<EndReason>,
+    /// The id that the client named, if a sign-in or a renewal has replaced it.
+    pub(crate) replaced_id: Option<SessionId>,
     pub(crate) state: State,
     /// The data that reads see.
     pub(crate) data: Data,
@@ -75,6 +77,10 @@ pub(crate) struct WorkingCopy {
     pub(crate) end_others_of: Option<UserName>,
     /// True once the request has called `sign_in` or `renew`.
     pub(crate) has_new_id: bool,
+    /// True if the last sign-in of this request starts without the earlier attributes.
+    pub(crate) starts_empty: bool,
+    /// True once a commit has tried to sign the visitor out.
+    pub(crate) has_signed_out: bool,
     /// The token that the client sent.
     pub(crate) client_token: Option<VersionToken>,
     /// True once a commit has changed or removed the id that the client must hold.
@@ -97,6 +103,7 @@ impl WorkingCopy {
             unknown: None,
             promised_id: None,
             ended: None,
+            replaced_id: None,
             state: State::Open,
             context: data.version.clone(),
             seen: data.version.clone(),
@@ -110,6 +117,8 @@ impl WorkingCopy {
             browser_token: BrowserToken::default(),
             end_others_of: None,
             has_new_id: false,
+            starts_empty: false,
+            has_signed_out: false,
             client_token: None,
             is_client_id_stale: false,
             ack_level: None,
@@ -144,6 +153,18 @@ impl WorkingCopy {
         Some(VersionToken { version: self.seen.clone(), may_expire })
     }
 
+    /// The token that the client must get; `None` if its own will do. With `Vary: Cookie`, a new
+    /// cookie voids the browser's cache. So a use that writes nothing changes the token only when
+    /// the old one promises less than half of the idle timeout.
+    // Rule token-is-version (K1).
+    #[cfg(feature = "axum")]
+    pub(crate) fn new_token(&self, now: Time) -> Option<VersionToken> {
+        let token = self.token()?;
+        let needed = token.may_expire.min(now.plus(self.data.header.idle_ms / 2));
+        let will_do = |own: &VersionToken| own.version == token.version && own.may_expire >= needed;
+        (!self.client_token.as_ref().is_some_and(will_do)).then_some(token)
+    }
+
     /// The write that a register must still contain for a conditional edit to succeed: the last one
     /// that this request saw.
     pub(crate) fn expected(&self, name: &AttributeName) -> Option<Timestamp> {
@@ -166,9 +187,6 @@ impl WorkingCopy {
 
     /// Applies an edit to the working copy. The next commit writes it, unless it changes nothing.
     pub(crate) fn edit(&mut self, edit: Edit) -> Result<(), WriteError> {
-        if self.state == State::SignedOut {
-            return Err(WriteError::SignedOut);
-        }
         if self.edits.len() >= EDITS_MAX {
             return Err(WriteError::TooMany { max: EDITS_MAX });
         }
@@ -230,7 +248,8 @@ impl WorkingCopy {
     pub(crate) fn sign_in(&mut self, user: UserName, options: SignIn) {
         let is_other = self.user().is_some_and(|present| *present != user);
         let default = if is_other { Attributes::Clear } else { Attributes::Keep };
-        if options.attributes.unwrap_or(default) == Attributes::Clear {
+        self.starts_empty = options.attributes.unwrap_or(default) == Attributes::Clear;
+        if self.starts_empty {
             self.clear();
         }
         self.lifetime = options.lifetime;
@@ -262,6 +281,8 @@ impl WorkingCopy {
         self.clear();
         self.state = State::SignedOut;
         self.promised_id = None;
+        self.lifetime = Lifetime::default();
+        self.browser_token.planned = None;
     }
 
     pub(crate) fn signs_out(&self) -> bool {

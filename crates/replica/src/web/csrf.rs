@@ -6,24 +6,50 @@ use axum::extract::{FromRequest, FromRequestParts, Request};
 use axum::http::HeaderName;
 use axum::response::{IntoResponse, Response};
 use serde::Deserialize;
-use session::{SessionId, SessionKey, VersionToken};
-use sha2::{Digest as _, Sha256};
+use session::{EndReason, SessionKey, VersionToken};
 
 use super::extract::LoginSession;
 use crate::error::Error;
-use crate::session::Session;
+use crate::session::remember::linked_token;
+use crate::session::working_copy::{State, WorkingCopy};
+use crate::session::{Session, form_key};
 
 const HEADER: HeaderName = HeaderName::from_static("x-csrf-token");
 
+/// Separates the two parts of a token: one is signed for the session id, one for the device. Either
+/// is enough. The first can be checked even while the session is unavailable.
+const SEPARATOR: char = '.';
+
+/// Nodes of earlier wire versions refuse a token with two parts.
+const TWO_PARTS_SINCE: u8 = 5;
+
 impl Session {
     /// Returns the CSRF token of this session. Put it into a hidden field `csrf` of each form, and
-    /// let scripts send it in the header `X-CSRF-Token`. [`Csrf`] checks it. It changes at sign-in.
-    /// Creates the session if there is none. After [`sign_out`](Self::sign_out), redirect to the
-    /// next form instead of rendering it: the token would not be valid.
+    /// let scripts send it in the header `X-CSRF-Token`. [`Csrf`] checks it. Creates the session if
+    /// there is none.
+    ///
+    /// For a signed-in user it stays valid after [`renew`](Self::renew), and when a
+    /// [remembered](crate::SignIn::remember) visitor gets a new session. It becomes invalid at a
+    /// sign-in, a sign-out, [`sign_out_others`](Self::sign_out_others), and when an anonymous
+    /// session is renewed.
     #[must_use]
     pub fn csrf_token(&self) -> String {
-        let id = self.working().next_id(|user| self.0.replica.shared.generate_id(user));
-        self.0.replica.shared.keys.read().sign(derived(&id.to_cookie()), &VersionToken::default())
+        let shared = &self.0.replica.shared;
+        let sign = |key| shared.keys.read().sign(key, &VersionToken::default());
+        let mut working = self.working();
+        // A new session would take the place of the cookies that may be on their way.
+        let is_replaced = working.state == State::Open && working.ended == Some(EndReason::Rotated);
+        if is_replaced && let Some(key) = keys_without_user(&working).next() {
+            return sign(key);
+        }
+        let id = working.next_id(|user| shared.generate_id(user));
+        let device = next_device_key(&working);
+        drop(working);
+        let token = sign(form_key::of_id(&id));
+        match device.filter(|_| shared.driver.peers.protocol() >= TWO_PARTS_SINCE) {
+            Some(device) => format!("{token}{SEPARATOR}{}", sign(device)),
+            None => token,
+        }
     }
 
     /// Checks a token that was submitted in another way than [`Csrf`] expects.
@@ -31,11 +57,47 @@ impl Session {
     /// # Errors
     /// [`Error::Csrf`], which is HTTP 403: the form does not belong to this session.
     pub fn check_csrf(&self, token: &str) -> Result<(), Error> {
-        let id = self.working().present_id().map(SessionId::to_cookie);
-        let key = derived(&id.ok_or(Error::Csrf)?);
-        let verified = self.0.replica.shared.keys.read().verify(key, token);
-        verified.map(|_| ()).map_err(|_| Error::Csrf)
+        let mut working = self.working();
+        let keys = self.0.replica.shared.keys.read();
+        let is_signed_for =
+            |key| token.splitn(2, SEPARATOR).any(|part| keys.verify(key, part).is_ok());
+        let is_valid = accepted_keys(&working).into_iter().any(is_signed_for);
+        working.browser_token.is_form_refused = !is_valid;
+        if is_valid { Ok(()) } else { Err(Error::Csrf) }
     }
+}
+
+/// The key that outlasts the id which the client has after this request.
+fn next_device_key(working: &WorkingCopy) -> Option<SessionKey> {
+    if working.user().is_none() || working.end_others_of.is_some() {
+        return None;
+    }
+    let remembered = linked_token(&working.data).map(form_key::of_refresh_token);
+    remembered.or_else(|| match working.state {
+        State::Open => form_key::inherited(working),
+        State::Renewing => form_key::to_pass_on(working),
+        State::SigningIn { .. } | State::SignedOut => None,
+    })
+}
+
+/// The keys for which a form of this client may be signed.
+fn accepted_keys(working: &WorkingCopy) -> Vec<SessionKey> {
+    let mut keys = Vec::from_iter(working.present_id().map(form_key::of_id));
+    if working.data.header.user.is_some() {
+        keys.extend(form_key::inherited(working));
+        keys.extend(linked_token(&working.data).map(form_key::of_refresh_token));
+        keys.extend(working.browser_token.earlier_id.as_ref().map(form_key::of_id));
+    } else if working.key.is_none() || working.is_unavailable {
+        keys.extend(keys_without_user(working));
+    }
+    keys
+}
+
+/// The keys that follow from the cookies alone. They may be planted, so they never count for a
+/// signed-in session.
+fn keys_without_user(working: &WorkingCopy) -> impl Iterator<Item = SessionKey> {
+    let id = working.replaced_id.as_ref().map(form_key::of_id);
+    id.into_iter().chain(working.browser_token.key().map(form_key::of_refresh_token))
 }
 
 /// Accepts only requests from pages of the same session: those with its
@@ -90,15 +152,4 @@ impl<T: FromRequest<S>, S: Send + Sync> FromRequest<S> for Csrf<T> {
         let inner = T::from_request(Request::from_parts(parts, body), state).await;
         inner.map(Self).map_err(IntoResponse::into_response)
     }
-}
-
-/// Derives a separate signing key, so that a version token is never valid as a CSRF token.
-fn derived(secret: &str) -> SessionKey {
-    let mut hash = Sha256::new();
-    hash.update("form of ");
-    hash.update(secret);
-    let hash = hash.finalize();
-    let mut key = [0; SessionKey::BYTES];
-    key.copy_from_slice(&hash[..SessionKey::BYTES]);
-    SessionKey(key)
 }

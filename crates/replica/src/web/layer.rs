@@ -12,7 +12,7 @@ use tower::{Layer, Service};
 use tracing::Instrument as _;
 
 use super::error::FailedRequest;
-use super::request::RequestSession;
+use super::request::{RequestSession, SignOutOnDrop};
 use crate::error::Error;
 use crate::replica::Replica;
 
@@ -27,12 +27,14 @@ use crate::replica::Replica;
 ///
 /// | status | committed |
 /// |---|---|
-/// | 5xx, 408 | nothing |
+/// | 5xx, 408 | only a sign-out |
 /// | another 4xx, after `sign_in` or `renew` | only a sign-out |
 /// | any other | everything |
 ///
 /// So if an inner layer answers for a handler, after a timeout or a panic, none of its edits take
 /// effect. The same holds if a panic or an error reaches this layer, or the client disconnects.
+/// But a failure never discards what ends access: [`sign_out`](crate::Session::sign_out) and
+/// [`sign_out_others`](crate::Session::sign_out_others) hold in all these cases.
 /// Edits that [`Session::save`](crate::Session::save) has committed stay in any case. Every
 /// response carries their cookies, but a panic or an error has no response: inside of this layer,
 /// turn both into one.
@@ -166,7 +168,8 @@ where
         let handled = span.in_scope(|| self.inner.call(request));
         let request_span = span.clone();
         let answer = async move {
-            let response = handled.await?.into_response();
+            let _sign_out = SignOutOnDrop(request_session.clone());
+            let response = request_session.keep_alive_during(handled).await?.into_response();
             let response = request_session.finish(response).await;
             request_span.record("status", response.status().as_u16());
             Ok::<_, S::Error>(response)

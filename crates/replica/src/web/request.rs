@@ -8,6 +8,8 @@ use axum::extract::Request;
 use axum::http::header::{CACHE_CONTROL, RETRY_AFTER, SET_COOKIE, VARY};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
+use futures_util::FutureExt as _;
+use protocol::AckReport;
 use session::{EndReason, SessionId};
 use tokio::sync::OnceCell;
 
@@ -17,9 +19,10 @@ use super::error::FailedRequest;
 use super::event_stream;
 use super::layer::Settings;
 use crate::error::{CommitError, Error};
-use crate::limits::COOKIES_PER_NAME_MAX;
+use crate::limits::{COOKIES_PER_NAME_MAX, SLOW_REQUEST};
 use crate::session::Session;
-use crate::session::working_copy::Keep;
+use crate::session::finish_on_drop::FinishOnDrop;
+use crate::session::working_copy::{Keep, State};
 
 /// Header with the acknowledgements of a write: `got/asked`.
 const ACK: HeaderName = HeaderName::from_static("replica-ack");
@@ -59,15 +62,33 @@ impl RequestSession {
 
     async fn open(&self) -> Session {
         let session = self.open_by_id().await;
-        session.touch_if_slow();
-        let Inner { settings, cookies, .. } = &*self.0;
-        let name = &settings.replica.cookie().refresh_token_name;
-        let token = cookies.values(name).next().map(std::str::from_utf8);
-        if let Some(Ok(token)) = token {
+        if self.refresh_tokens().next().is_some() {
             // Rarely needed and large.
-            Box::pin(session.take_refresh_token(token)).await;
+            Box::pin(self.take_refresh_tokens(&session)).await;
         }
         session
+    }
+
+    fn refresh_tokens(&self) -> impl Iterator<Item = &str> {
+        let Inner { settings, cookies, .. } = &*self.0;
+        let values = cookies.values(&settings.replica.cookie().refresh_token_name);
+        values.filter_map(|value| std::str::from_utf8(value).ok()).take(COOKIES_PER_NAME_MAX)
+    }
+
+    /// Uses the first refresh token that has not ended. Without one, the cookie is deleted.
+    async fn take_refresh_tokens(&self, session: &Session) {
+        let replica = &self.0.settings.replica;
+        let tokens = self.refresh_tokens().filter_map(|text| replica.verify_refresh_token(text));
+        let tokens: Vec<_> = tokens.collect();
+        if tokens.is_empty() {
+            session.working().browser_token.answer = Some(None);
+        }
+        for token in tokens {
+            session.take_refresh_token(token).await;
+            if session.working().browser_token.key().is_some() {
+                break;
+            }
+        }
     }
 
     /// Opens the first live session among the ids in the cookies. If a session is unavailable, it
@@ -116,17 +137,78 @@ impl RequestSession {
         texts.iter().copied().find(|text| keys.verify(key, text).is_ok()).or(Some(first))
     }
 
+    /// Waits for the handler. Until it returns, the request counts as a use of its session.
+    pub(super) async fn keep_alive_during<T>(&self, handler: impl Future<Output = T>) -> T {
+        tokio::pin!(handler);
+        loop {
+            if let Ok(handled) = tokio::time::timeout(SLOW_REQUEST, &mut handler).await {
+                return handled;
+            }
+            self.0.opened.get().inspect(|session| session.touch());
+        }
+    }
+
+    /// Commits the changes selected by `keep`. A sign-out holds even if the sign-in after it fails.
+    async fn commit(
+        &self,
+        session: &Session,
+        keep: Keep,
+    ) -> Result<Option<AckReport>, CommitError> {
+        let signs_in = matches!(session.working().state, State::SigningIn { .. });
+        let mut committed = session.commit(keep).await;
+        if committed.is_err() && signs_in && session.working().signs_out() {
+            committed = Box::pin(session.commit(Keep::SignOut)).await.and(committed);
+        }
+        if session.working().has_signed_out {
+            let ended = Box::pin(self.end_duplicates()).await;
+            committed = committed.and_then(|report| ended.map(|()| report));
+        }
+        committed
+    }
+
+    /// Ends what further cookies with our names lead to. They belong to another path or domain, so
+    /// the response cannot delete them, and the next request would use them.
+    async fn end_duplicates(&self) -> Result<(), CommitError> {
+        let Inner { settings, cookies, .. } = &*self.0;
+        let replica = &settings.replica;
+        let ids = cookies.values(&replica.cookie().name);
+        let ids = ids.filter_map(|value| std::str::from_utf8(value).ok()?.parse().ok());
+        let ids: Vec<SessionId> = ids.take(COOKIES_PER_NAME_MAX).collect();
+        if ids.len() > 1 {
+            for id in ids {
+                let token = self.token_of(&id);
+                let session = replica.open_for_login(id, token).await;
+                session.sign_out();
+                session.commit(Keep::All).await?;
+            }
+        }
+        let texts: Vec<&str> = self.refresh_tokens().collect();
+        if texts.len() > 1 {
+            for text in texts {
+                let Some(token) = replica.verify_refresh_token(text) else { continue };
+                replica.start_ending(&token, EndReason::Logout).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Commits the changes that the status allows, and adds cookies to the response. An error
     /// replaces the response.
     pub(super) async fn finish(&self, mut response: Response) -> Response {
         let Some(session) = self.0.opened.get() else {
             return self.render(response);
         };
+        session.exchange_refresh_token().await;
         let keep = changes_to_keep(response.status(), session.working().has_new_id);
-        let committed = session.commit(keep).await;
+        let committed = self.commit(session, keep).await;
         session.working().is_answered = true;
         if let Err(error) = &committed {
+            let signs_out = session.working().signs_out();
             session.discard();
+            if signs_out {
+                // The session may live on, but not in this browser.
+                session.working().note_end();
+            }
             response = Error::from(error.clone()).into_response();
         }
         // Render after the commit: `on_error` may change the status.
@@ -190,10 +272,9 @@ impl RequestSession {
         // `None` if the client has the present value, empty if it must forget its value.
         let id = working.id.as_ref();
         let new_id = is_stale.then(|| id.map(SessionId::to_cookie).unwrap_or_default());
-        let new_token = match (working.key, working.token()) {
-            (Some(key), Some(token)) if Some(&token) != working.client_token.as_ref() => {
-                Some(replica.shared.keys.read().sign(key, &token))
-            }
+        let now = replica.shared.driver.clock.cluster_time();
+        let new_token = match (working.key, working.new_token(now)) {
+            (Some(key), Some(token)) => Some(replica.shared.keys.read().sign(key, &token)),
             (Some(_), _) => None,
             (None, _) => is_stale.then(String::new),
         };
@@ -238,19 +319,38 @@ impl RequestSession {
     }
 }
 
+/// Commits a sign-out although the request ends without a response: after a panic, an error of the
+/// inner service, or when the client disconnects.
+pub(super) struct SignOutOnDrop(pub(super) RequestSession);
+
+impl Drop for SignOutOnDrop {
+    fn drop(&mut self) {
+        let Some(session) = self.0.0.opened.get() else { return };
+        let is_pending = {
+            let working = session.working();
+            !working.is_answered && (working.signs_out() || working.end_others_of.is_some())
+        };
+        if is_pending && tokio::runtime::Handle::try_current().is_ok() {
+            let (request, session) = (self.0.clone(), session.clone());
+            let commit = async move {
+                if let Err(error) = request.commit(&session, Keep::SignOut).await {
+                    tracing::warn!("a request without a response could not sign out: {error}");
+                }
+            };
+            // The first poll passes the end to this node, before the client's next request.
+            FinishOnDrop::new(commit).now_or_never();
+        }
+    }
+}
+
 /// Which changes to commit, by the status of the response. `has_new_id` is true if the handler
 /// called `sign_in` or `renew`.
 fn changes_to_keep(status: StatusCode, has_new_id: bool) -> Keep {
-    if status.is_server_error() || status == StatusCode::REQUEST_TIMEOUT {
-        // The handler may have stopped at any point.
-        Keep::Nothing
-    } else if status.is_client_error() && has_new_id {
-        // A refused login must not sign anyone in.
-        Keep::SignOut
-    } else {
-        // Refused requests may have edits too, for example a count of failed attempts.
-        Keep::All
-    }
+    // The handler may have stopped at any point.
+    let has_failed = status.is_server_error() || status == StatusCode::REQUEST_TIMEOUT;
+    // A refused login must not sign anyone in. Other refused requests may have edits, for example a
+    // count of failed attempts.
+    if has_failed || (status.is_client_error() && has_new_id) { Keep::SignOut } else { Keep::All }
 }
 
 /// True if no header indicates TLS and the client is on another machine.
@@ -295,7 +395,7 @@ mod tests {
         for (statuses, plain, with_new_id) in [
             (&[101, 200, 204, 302, 304][..], Keep::All, Keep::All),
             (&[400, 401, 403, 404, 409, 410, 413, 422, 429, 499], Keep::All, Keep::SignOut),
-            (&[408, 500, 501, 502, 503, 504, 599], Keep::Nothing, Keep::Nothing),
+            (&[408, 500, 501, 502, 503, 504, 599], Keep::SignOut, Keep::SignOut),
         ] {
             for status in statuses {
                 let status = StatusCode::from_u16(*status).unwrap();

@@ -1,15 +1,17 @@
 //! Caching headers of pages that depend on a session.
 
+use std::time::Duration;
+
 use axum::Router;
 use axum::http::header::{CACHE_CONTROL, VARY};
 use axum::http::{Response, StatusCode};
 
 use axum::routing::get;
 use replica::testing::Browser;
-use replica::{Error, Session, SessionLayer};
+use replica::{Error, Replica, Session, SessionLayer};
 
 use crate::cluster::Cluster;
-use crate::support::{COUNT, page, set_cookies, visited};
+use crate::support::{COUNT, app, page, set_cookies, visited};
 
 fn cached_by(answer: &Response<String>) -> (Vec<&str>, Vec<&str>) {
     let all = |name| answer.headers().get_all(name).iter().map(|value| value.to_str().unwrap());
@@ -65,4 +67,20 @@ async fn a_response_without_a_session_is_not_cached() {
     let answer = browser.get(&app, "/").await;
     assert_eq!((answer.status(), answer.body().as_str()), (StatusCode::OK, "false"));
     assert_eq!(cached_by(&answer), (vec!["private"], vec!["Cookie"]));
+}
+
+/// With `Vary: Cookie`, each new cookie voids what the browser has cached.
+#[tokio::test]
+async fn reading_changes_the_cookies_once_in_half_the_idle_timeout() {
+    let node = Replica::local().await.unwrap();
+    let app = app(&node);
+    let mut browser = visited(&app, "/login?user=ada").await;
+    let mut changes = 0;
+    for _ in 0..30 {
+        node.advance_clock(Duration::from_secs(120));
+        let answer = browser.get(&app, "/whoami").await;
+        assert_eq!(answer.body(), "ada");
+        changes += set_cookies(&answer);
+    }
+    assert_eq!(changes, 3, "in an hour");
 }

@@ -101,7 +101,7 @@ async fn plain_edits_are_kept_at_4xx_and_dropped_at_5xx() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_sign_out_is_kept_at_4xx_and_dropped_at_5xx() {
+async fn a_sign_out_is_kept_with_any_status() {
     let cluster = Cluster::start().await;
     let sign_out: fn(&Session) = Session::sign_out;
     let then_sign_in: fn(&Session) = |session| {
@@ -113,15 +113,13 @@ async fn a_sign_out_is_kept_at_4xx_and_dropped_at_5xx() {
         session.sign_out();
     };
     for edit in [sign_out, then_sign_in, first_sign_in] {
-        for (status, is_signed_out) in
-            [(StatusCode::UNAUTHORIZED, true), (StatusCode::SERVICE_UNAVAILABLE, false)]
-        {
+        for status in DISCARDING.into_iter().chain(REFUSING) {
             let mut browser = browser(&cluster, Some("ada")).await;
             let mut stolen = browser.clone();
             browser.expect(&answers(&cluster, status, edit), "/", status).await;
-            assert_eq!(browser.cookies.is_empty(), is_signed_out, "{status}");
+            assert!(browser.cookies.is_empty(), "{status}");
             let user = stolen.ok(cluster.app(2), "/whoami").await;
-            assert_eq!(user, if is_signed_out { "nobody" } else { "ada" }, "{status}");
+            assert_eq!(user, "nobody", "{status}");
         }
     }
     assert_eq!(cluster.node(1).sessions_of("bob").await.unwrap(), []);

@@ -158,7 +158,7 @@ async fn signing_out_leaves_nothing_behind() {
     session.sign_out();
     assert!(!session.is_signed_in());
     assert_eq!(session.get(THEME).unwrap(), None);
-    let refused = session.set(THEME, "light").unwrap_err();
+    let refused = session.require_user().unwrap_err();
     assert_eq!(format!("{refused:?}"), refused.to_string(), "debug prints the message");
     session.sign_in("bob").unwrap();
     session.add(COUNT, 1).unwrap();

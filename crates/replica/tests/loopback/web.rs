@@ -1,5 +1,7 @@
 //! The layer and its extractors, on a standalone node.
 
+use std::time::Duration;
+
 use axum::body::{Body, to_bytes};
 use axum::extract::Request;
 use axum::http::header::{
@@ -15,7 +17,7 @@ use serde::Deserialize;
 use tower::{Layer, ServiceExt, service_fn};
 
 use crate::log::Log;
-use crate::support::{COUNT, app, page};
+use crate::support::{COUNT, app, page, until};
 
 const HEADER: HeaderName = HeaderName::from_static("x-session");
 
@@ -197,4 +199,37 @@ async fn spans_contain_neither_ids_nor_values() {
     for secret in cookies.chain(["ada", "theme", "light"]) {
         assert_eq!(log.count(secret), 0, "{secret}");
     }
+}
+
+#[tokio::test]
+async fn a_request_is_activity_until_its_handler_returns() {
+    let replica = Replica::local().await.unwrap();
+    let node = replica.clone();
+    let upload = async move |session: Session| {
+        for _ in 0..2 {
+            let expires = session.expires();
+            node.advance_clock(Duration::from_secs(20 * 60));
+            until("the use is recorded", || session.expires() > expires).await;
+        }
+        session.add(COUNT, 1).map(drop)
+    };
+    let mut browser = Browser::signed_in(&replica, "ada").await.unwrap();
+    assert_eq!(browser.get(&page(&replica, upload), "/").await.status(), 200);
+
+    let node = replica.clone();
+    let poll = async move |session: Session| {
+        session.do_not_prolong();
+        node.advance_clock(Duration::from_secs(20 * 60));
+        // Another session is used for as long as it takes to record that.
+        let uploads = page(&node, async |session: Session| {
+            let expires = session.expires();
+            until("the use is recorded", || session.expires() > expires).await;
+        });
+        let mut other = Browser::signed_in(&node, "bob").await.unwrap();
+        node.advance_clock(Duration::from_secs(5 * 60));
+        other.get(&uploads, "/").await;
+        node.advance_clock(Duration::from_secs(10 * 60));
+    };
+    browser.get(&page(&replica, poll), "/").await;
+    assert_eq!(replica.sessions_of("ada").await.unwrap(), []);
 }

@@ -7,9 +7,8 @@ use super::*;
 #[cfg_attr(not(feature = "axum"), expect(dead_code, reason = "only responses discard changes"))]
 pub(crate) enum Keep {
     All,
-    /// Only a sign-out.
+    /// Only what ends access: a sign-out, and the sign-out of the user's other sessions.
     SignOut,
-    Nothing,
 }
 
 /// The input of one commit. It is moved out of the working copy, which therefore stays unlocked
@@ -40,8 +39,14 @@ impl WorkingCopy {
     /// Discards the changes that are not to be committed.
     pub(crate) fn keep(&mut self, keep: Keep) {
         if keep != Keep::All {
-            let signs_out = keep == Keep::SignOut && self.signs_out();
+            let signs_out = self.signs_out();
+            // Not for a user whose sign-in is discarded.
+            let ends_others =
+                self.end_others_of.is_some() && self.end_others_of == self.data.header.user;
             self.discard();
+            if ends_others {
+                self.sign_out_others();
+            }
             if signs_out {
                 self.sign_out();
             }
@@ -92,21 +97,28 @@ impl WorkingCopy {
                 (header.user.clone(), deadline)
             }
         };
-        let edits = if self.creates() { self.data.to_edits() } else { self.edits.clone() };
-        Ok(Some(Changes {
+        let mut changes = Changes {
             keeps_user: user.is_some() && user == self.data.header.user,
             end_others_of: self.end_others_of.clone(),
             state: self.state.clone(),
             key: self.key,
             context: self.context.clone(),
-            edits,
+            edits: Vec::new(),
             user,
             deadline,
             lifetime,
-            promised_id: self.promised_id.take(),
-            uncommitted: std::mem::take(&mut self.edits),
-            before: std::mem::take(&mut self.before),
-        }))
+            promised_id: None,
+            uncommitted: Vec::new(),
+            before: None,
+        };
+        // What follows a sign-out belongs to the next session.
+        if self.state != State::SignedOut {
+            changes.edits = if self.creates() { self.data.to_edits() } else { self.edits.clone() };
+            changes.promised_id = self.promised_id.take();
+            changes.uncommitted = std::mem::take(&mut self.edits);
+            changes.before = std::mem::take(&mut self.before);
+        }
+        Ok(Some(changes))
     }
 
     fn creates(&self) -> bool {
@@ -136,6 +148,7 @@ impl WorkingCopy {
         (self.key, self.id) = (Some(id.key()), Some(id));
         self.is_unavailable = false;
         self.ended = None;
+        self.replaced_id = None;
         // Leave changes that the handler requested meanwhile to the next commit.
         if self.state == *by {
             self.state = State::Open;
@@ -157,6 +170,17 @@ impl WorkingCopy {
         self.is_client_id_stale = true;
     }
 
+    /// Records that a sign-out is complete. The edits after it are left for a new session.
+    pub(crate) fn note_sign_out(&mut self) {
+        self.before = Some(AttributeMap::default());
+        if self.replaced_id.take().is_some() || self.ended == Some(EndReason::Rotated) {
+            self.ended = Some(EndReason::Logout);
+        }
+        if self.state == State::SignedOut {
+            self.state = State::Open;
+        }
+    }
+
     /// Records that a commit has failed. The next commit retries edits that certainly did not take
     /// effect, and always retries a sign-out; the other changes are discarded. `fresh_id` replaces
     /// a promised id: under the old id, the next commit could find remains of the failed one.
@@ -175,11 +199,16 @@ impl WorkingCopy {
             self.edits.extend(later);
             self.promised_id = self.promised_id.take().or(fresh_id);
         } else {
-            if self.state == changes.state {
+            let is_unchanged = self.state == changes.state;
+            let signs_out = is_unchanged && self.signs_out();
+            if is_unchanged {
                 self.state = State::Open;
             }
             self.browser_token.planned = None;
             self.restore();
+            if signs_out {
+                self.sign_out();
+            }
             self.replay(later);
         }
     }
@@ -221,7 +250,8 @@ impl WorkingCopy {
     /// Records that the session has ended elsewhere: reads no longer see its content or its user.
     /// Uncommitted edits go to a new session.
     pub(crate) fn note_ended_elsewhere(&mut self, reason: EndReason, now: Time) {
-        (self.key, self.id) = (None, None);
+        self.key = None;
+        self.replaced_id = self.id.take().filter(|_| reason == EndReason::Rotated);
         self.ended = Some(reason);
         self.seen = VersionVector::new();
         self.rebase(empty_data(self.data.header.idle_ms, now));

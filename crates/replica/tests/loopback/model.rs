@@ -1,0 +1,421 @@
+//! A model of what users expect from the web layer. Browsers with several tabs take random steps on
+//! three nodes, while responses are lost or late and time passes (promises P3, P5, P12).
+//!
+//! `PROPTEST_RNG_SEED` chooses other runs, and `PROPTEST_CASES` more of them.
+
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::Path;
+use axum::http::header::SET_COOKIE;
+use axum::http::{Response, StatusCode};
+use axum::routing::get;
+use proptest::prelude::*;
+use proptest::sample::select;
+use proptest::test_runner::{Config, RngSeed, TestRunner};
+use replica::testing::Browser;
+use replica::{Error, LoginSession, Replica, Session, SessionLayer, SignIn};
+
+use crate::support::{MONTH, THEME, set_cookies, until};
+
+const BROWSERS: usize = 12;
+const STEPS: usize = 400;
+const TABS: usize = 2;
+
+const MINUTE: u64 = 60;
+const HOUR: u64 = 60 * MINUTE;
+const DAY: u64 = 24 * HOUR;
+
+/// Seconds: past the grace of a refresh token, past that of a replaced id, within and past the idle
+/// timeout, past the absolute timeout, and past the end of a refresh token.
+const WAITS: [u64; 7] = [31, 61, 20 * MINUTE, HOUR, HOUR, 25 * HOUR, 31 * DAY];
+
+const FAILURES: [u16; 5] = [401, 408, 422, 500, 503];
+
+/// What becomes of a response.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Delivery {
+    AtOnce,
+    Late,
+    Never,
+}
+
+#[derive(Clone, Debug)]
+enum Step {
+    OpenForm {
+        tab: usize,
+    },
+    SendForm {
+        tab: usize,
+    },
+    SendForgedLogout,
+    /// Loads a page that shows the user.
+    Look(Delivery),
+    SignIn {
+        tab: usize,
+        remember: bool,
+        clicks: usize,
+        delivery: Delivery,
+    },
+    FailToSignIn {
+        status: u16,
+    },
+    Renew(Delivery),
+    SignOut {
+        tab: usize,
+        flash: bool,
+        status: u16,
+        delivery: Delivery,
+    },
+    /// A request for a form, which left the browser before its last sign-in.
+    SlowRequest,
+    /// The late responses arrive, the last one first.
+    Deliver,
+    CloseBrowser,
+    /// For all browsers.
+    Wait {
+        seconds: u64,
+    },
+}
+
+fn step() -> impl Strategy<Value = Step> {
+    use Delivery::{AtOnce, Late, Never};
+    let delivery = || select(&[AtOnce, AtOnce, AtOnce, Late, Never][..]);
+    let status = prop_oneof![Just(200), select(&FAILURES[..])];
+    prop_oneof![
+        6 => (0..TABS).prop_map(|tab| Step::OpenForm { tab }),
+        4 => (0..TABS).prop_map(|tab| Step::SendForm { tab }),
+        2 => Just(Step::SendForgedLogout),
+        4 => delivery().prop_map(Step::Look),
+        5 => (0..TABS, any::<bool>(), 1..3usize, delivery()).prop_map(
+            |(tab, remember, clicks, delivery)| Step::SignIn { tab, remember, clicks, delivery }
+        ),
+        1 => select(&FAILURES[..]).prop_map(|status| Step::FailToSignIn { status }),
+        4 => delivery().prop_map(Step::Renew),
+        3 => (0..TABS, any::<bool>(), status, delivery()).prop_map(
+            |(tab, flash, status, delivery)| Step::SignOut { tab, flash, status, delivery }
+        ),
+        2 => Just(Step::SlowRequest),
+        3 => Just(Step::Deliver),
+        1 => Just(Step::CloseBrowser),
+        1 => select(&WAITS[..]).prop_map(|seconds| Step::Wait { seconds }),
+    ]
+}
+
+fn app(node: &Replica) -> Router {
+    type Form = Path<(String, String, bool, u16)>;
+    let status = |code| Ok::<_, Error>(StatusCode::from_u16(code).unwrap());
+    let login = async move |LoginSession(session), Path((csrf, user, remember, code)): Form| {
+        session.check_csrf(&csrf)?;
+        let options = if remember { SignIn::new().remember(MONTH) } else { SignIn::new() };
+        session.sign_in_with(&user, options)?;
+        status(code)
+    };
+    let logout = async move |LoginSession(session), Path((csrf, _, flash, code)): Form| {
+        session.check_csrf(&csrf)?;
+        session.sign_out();
+        if flash {
+            session.set(THEME, "You are signed out")?;
+        }
+        status(code)
+    };
+    let send = async |session: Session, Path(csrf): Path<String>| session.check_csrf(&csrf);
+    let user = async |session: Session| session.user().map(|user| user.as_str().to_owned());
+    Router::new()
+        .route("/form", get(async |session: Session| session.csrf_token()))
+        .route("/send/{csrf}", get(send))
+        .route("/login/{csrf}/{user}/{remember}/{status}", get(login))
+        .route("/logout/{csrf}/{user}/{flash}/{status}", get(logout))
+        .route("/renew", get(async |session: Session| session.renew()))
+        .route("/user", get(async move |session: Session| user(session).await.unwrap_or_default()))
+        .layer(SessionLayer::new(node))
+}
+
+#[derive(Clone, Default)]
+struct Tab {
+    csrf: Option<String>,
+    /// True if the form was opened since the present sign-in.
+    is_current: bool,
+}
+
+/// A sign-in that the user can rely on, because nothing has given a cause to end it.
+struct SignedIn {
+    is_remembered: bool,
+    age_seconds: u64,
+    idle_seconds: u64,
+}
+
+/// A browser, and what its user expects.
+#[derive(Default)]
+struct Visitor {
+    name: String,
+    browser: Browser,
+    tabs: [Tab; TABS],
+    /// Responses on their way, and whether each belongs to a sign-in.
+    late: Vec<(Response<String>, bool)>,
+    before_sign_in: Option<Browser>,
+    signed_in: Option<SignedIn>,
+    /// True if there is a cause to be signed in.
+    may_be_signed_in: bool,
+    may_be_remembered: bool,
+    /// True if the browser has missed cookies since its last sign-in.
+    has_missed_cookies: bool,
+    history: Vec<String>,
+}
+
+type Checked = Result<(), &'static str>;
+
+fn ensure(holds: bool, otherwise: &'static str) -> Checked {
+    if holds { Ok(()) } else { Err(otherwise) }
+}
+
+impl Visitor {
+    async fn take(&mut self, step: &Step, app: &Router) -> Checked {
+        self.history.push(format!("{step:?}"));
+        match *step {
+            Step::OpenForm { tab } => return self.open_form(app, tab).await,
+            Step::SendForm { tab } => {
+                let Some(csrf) = self.tabs[tab].csrf.clone() else { return Ok(()) };
+                let answer = self.get(app, &format!("/send/{csrf}"), Delivery::AtOnce).await;
+                self.check_form(tab, &answer)?;
+            }
+            Step::SendForgedLogout => {
+                let answer = self.get(app, "/logout/x/x/false/200", Delivery::AtOnce).await;
+                ensure(answer.status() == 403, "a forged form was accepted")?;
+                self.check_form_refusal(&answer)?;
+            }
+            Step::Look(delivery) => return self.look(app, delivery).await,
+            Step::SignIn { tab, remember, clicks, delivery } => {
+                if !self.sign_in(app, tab, remember, clicks, delivery).await {
+                    self.open_form(app, tab).await?;
+                    let is_accepted = self.sign_in(app, tab, remember, clicks, delivery).await;
+                    ensure(is_accepted, "a sign-in fails after a reload")?;
+                }
+            }
+            Step::FailToSignIn { status } => {
+                self.open_form(app, 0).await?;
+                let path = self.form_path("login", 0, true, status);
+                self.get(app, &path, Delivery::AtOnce).await;
+            }
+            Step::Renew(delivery) => {
+                self.get(app, "/renew", delivery).await;
+                // The slow request may name a session that is two changes old.
+                self.before_sign_in = None;
+            }
+            Step::SignOut { tab, flash, status, delivery } => {
+                let path = self.form_path("logout", tab, flash, status);
+                let expected = self.signed_in.is_some() && self.tabs[tab].is_current;
+                let answer = self.get(app, &path, delivery).await;
+                if answer.status() == 403 {
+                    ensure(!expected, "a valid logout form was refused")?;
+                    return self.check_form_refusal(&answer);
+                }
+                self.note_end();
+                self.look(app, Delivery::AtOnce).await?;
+                ensure(answer.status() == status, "a logout failed")?;
+            }
+            Step::SlowRequest => {
+                if let Some(mut earlier) = self.before_sign_in.take() {
+                    self.browser.store_cookies(&earlier.get(app, "/form").await);
+                }
+            }
+            Step::Deliver => self.deliver(),
+            Step::CloseBrowser => self.close(),
+            Step::Wait { seconds } => self.wait(seconds),
+        }
+        Ok(())
+    }
+
+    async fn get(&mut self, app: &Router, path: &str, delivery: Delivery) -> Response<String> {
+        let answer = self.browser.clone().get(app, path).await;
+        let route = path.split('/').nth(1).unwrap();
+        let (status, cookies) = (answer.status(), set_cookies(&answer));
+        self.history.push(format!("    {route}: {status}, {cookies} cookies, {delivery:?}"));
+        if let Some(signed_in) = self.signed_in.as_mut().filter(|_| status.is_success()) {
+            signed_in.idle_seconds = 0;
+        }
+        if delivery == Delivery::AtOnce {
+            self.browser.store_cookies(&answer);
+        } else if sets_secret(&answer) {
+            self.signed_in = None;
+            self.has_missed_cookies = true;
+        }
+        if delivery == Delivery::Late {
+            self.late.push((answer.clone(), route == "login" && status == 200));
+        }
+        answer
+    }
+
+    fn form_path(&self, route: &str, tab: usize, option: bool, status: u16) -> String {
+        let csrf = self.tabs[tab].csrf.as_deref().unwrap_or("none");
+        format!("/{route}/{csrf}/{}/{option}/{status}", self.name)
+    }
+
+    async fn open_form(&mut self, app: &Router, tab: usize) -> Checked {
+        let answer = self.get(app, "/form", Delivery::AtOnce).await;
+        ensure(answer.status() == 200, "a form cannot be loaded")?;
+        let is_current = self.signed_in.is_some();
+        self.tabs[tab] = Tab { csrf: Some(answer.into_body()), is_current };
+        Ok(())
+    }
+
+    fn check_form(&self, tab: usize, answer: &Response<String>) -> Checked {
+        if answer.status() == 200 {
+            return Ok(());
+        }
+        let is_valid = self.signed_in.is_some() && self.tabs[tab].is_current;
+        ensure(!is_valid, "a valid form was refused")?;
+        self.check_form_refusal(answer)
+    }
+
+    fn check_form_refusal(&self, answer: &Response<String>) -> Checked {
+        let cookies = answer.headers().get_all(SET_COOKIE).iter();
+        let mut values = cookies.map(|cookie| cookie.to_str().unwrap());
+        let grants = sets_secret(answer) && values.any(|cookie| !cookie.contains("=;"));
+        ensure(!grants, "a refused form signed the visitor in")
+    }
+
+    async fn look(&mut self, app: &Router, delivery: Delivery) -> Checked {
+        let is_expected = self.signed_in.is_some();
+        let answer = self.get(app, "/user", delivery).await;
+        ensure(answer.status() == 200, "a page cannot be loaded")?;
+        if answer.body().is_empty() {
+            return ensure(!is_expected, "signed out without a cause");
+        }
+        ensure(*answer.body() == self.name, "signed in as another user")?;
+        ensure(self.may_be_signed_in, "signed in without a cause")
+    }
+
+    /// False if the form was refused. Only the response to the last click can arrive.
+    async fn sign_in(
+        &mut self,
+        app: &Router,
+        tab: usize,
+        is_remembered: bool,
+        clicks: usize,
+        delivery: Delivery,
+    ) -> bool {
+        let path = self.form_path("login", tab, is_remembered, 200);
+        let before = (!self.has_missed_cookies).then(|| self.browser.clone());
+        for click in 1..=clicks {
+            let delivery = if click == clicks { delivery } else { Delivery::Never };
+            if self.get(app, &path, delivery).await.status() != 200 {
+                return false;
+            }
+            self.may_be_signed_in = true;
+            self.may_be_remembered |= is_remembered;
+        }
+        self.tabs.iter_mut().for_each(|tab| tab.is_current = false);
+        if delivery == Delivery::AtOnce {
+            self.signed_in = Some(SignedIn { is_remembered, age_seconds: 0, idle_seconds: 0 });
+            self.before_sign_in = before;
+            self.has_missed_cookies = false;
+        }
+        true
+    }
+
+    fn note_end(&mut self) {
+        self.signed_in = None;
+        self.before_sign_in = None;
+        self.may_be_signed_in = false;
+    }
+
+    fn deliver(&mut self) {
+        while let Some((answer, is_sign_in)) = self.late.pop() {
+            self.browser.store_cookies(&answer);
+            self.may_be_signed_in |= is_sign_in;
+            if sets_secret(&answer) {
+                // No server can keep a browser from storing what was sent before.
+                self.signed_in = None;
+                self.has_missed_cookies = true;
+            }
+        }
+    }
+
+    fn close(&mut self) {
+        self.late.clear();
+        self.before_sign_in = None;
+        self.tabs = Default::default();
+        self.browser.cookies.retain(|name, _| name.ends_with("-refresh"));
+        self.signed_in.take_if(|signed_in| !signed_in.is_remembered);
+        self.may_be_signed_in &= self.may_be_remembered;
+    }
+
+    fn wait(&mut self, seconds: u64) {
+        self.deliver();
+        self.before_sign_in = None;
+        self.signed_in.take_if(|it| {
+            it.age_seconds += seconds;
+            it.idle_seconds += seconds;
+            let has_expired = it.idle_seconds > 28 * MINUTE || it.age_seconds > 23 * HOUR;
+            it.age_seconds > 29 * DAY || (has_expired && !it.is_remembered)
+        });
+        if seconds > 30 * DAY || (seconds >= HOUR && !self.may_be_remembered) {
+            self.note_end();
+        }
+    }
+}
+
+/// True if the response sets or deletes the session id or the refresh token.
+fn sets_secret(answer: &Response<String>) -> bool {
+    let mut cookies = answer.headers().get_all(SET_COOKIE).iter();
+    cookies.any(|cookie| !cookie.as_bytes().starts_with(b"session-token="))
+}
+
+async fn advance_clocks(nodes: &[Replica], seconds: u64) {
+    for node in nodes {
+        let is_settled = || node.status().peers.iter().all(|peer| peer.lag_sessions == 0);
+        until("all nodes know the last uses", is_settled).await;
+    }
+    nodes.iter().for_each(|node| node.advance_clock(Duration::from_secs(seconds)));
+}
+
+/// Returns the history of each visitor who was let down.
+async fn run(steps: Vec<(usize, usize, Step)>) -> Vec<String> {
+    let nodes: [Replica; 3] = replica::testing::cluster().await.unwrap();
+    let apps = nodes.each_ref().map(app);
+    let visitor = |number| Some(Visitor { name: format!("user{number}"), ..Visitor::default() });
+    let mut visitors: Vec<Option<Visitor>> = (0..BROWSERS).map(visitor).collect();
+    let last = [Step::Deliver, Step::Look(Delivery::AtOnce)];
+    let last = (0..BROWSERS).flat_map(|number| last.clone().map(|step| (number, 0, step)));
+    let mut failures = Vec::new();
+    for (number, node, step) in steps.into_iter().chain(last) {
+        let mut concerned = number..number + 1;
+        if let Step::Wait { seconds } = step {
+            advance_clocks(&nodes, seconds).await;
+            concerned = 0..BROWSERS;
+        }
+        for place in &mut visitors[concerned] {
+            let Some(visitor) = place else { continue };
+            if let Err(fault) = visitor.take(&step, &apps[node]).await {
+                failures.push(format!("FAULT: {fault}\n{}", visitor.history.join("\n")));
+                *place = None;
+            }
+        }
+    }
+    failures
+}
+
+#[test]
+fn a_logout_holds_and_a_login_works_whatever_browsers_do() {
+    let mut config = Config { max_shrink_iters: 0, failure_persistence: None, ..Config::default() };
+    if std::env::var_os("PROPTEST_CASES").is_none() {
+        config.cases = 12;
+    }
+    if config.rng_seed == RngSeed::Random {
+        config.rng_seed = RngSeed::Fixed(1);
+    }
+    println!("seed: {:?}", config.rng_seed);
+    let steps = prop::collection::vec((0..BROWSERS, 0..3usize, step()), STEPS);
+    let outcome = TestRunner::new(config).run(&steps, |steps| {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let failures = runtime.block_on(run(steps));
+        prop_assert!(failures.is_empty(), "{}", failures.join("\n\n"));
+        Ok(())
+    });
+    // The histories say more than the steps of all browsers.
+    if let Err(proptest::test_runner::TestError::Fail(histories, _)) = &outcome {
+        panic!("{histories}");
+    }
+    outcome.unwrap();
+}

@@ -1,0 +1,138 @@
+//! A change of the id never strands a browser, and a planted id gains nothing (promise P5).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::http::StatusCode;
+use replica::{Replica, Session};
+use tokio::sync::Barrier;
+
+use crate::cluster::Cluster;
+use crate::support::{BrowserExt as _, app, page, set_cookies, until_user_has, visited};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_second_click_on_log_in_replaces_the_session_of_the_first() {
+    for login in ["/login?user=ada", "/remember"] {
+        let cluster = Cluster::start().await;
+        let mut other_device = visited(cluster.app(1), login).await;
+        let mut browser = visited(cluster.app(1), "/add?k=cart&v=book").await;
+        let csrf = browser.ok(cluster.app(1), "/form").await;
+        let mut first = browser.clone();
+        first.ok(cluster.app(1), login).await;
+        cluster.settled().await;
+        for app in cluster.apps() {
+            let form = browser.expect(app, "/form", StatusCode::OK).await;
+            assert_eq!(set_cookies(&form), 0);
+            for csrf in [&csrf, form.body()] {
+                browser.ok(app, &format!("/submit?csrf={csrf}")).await;
+            }
+        }
+        browser.ok(cluster.app(2), login).await;
+        assert_eq!(browser.ok(cluster.app(3), "/whoami").await, "ada");
+        assert_eq!(browser.ok(cluster.app(3), "/items?k=cart").await, "book");
+        assert_eq!(first.ok(cluster.app(3), "/whoami").await, "nobody");
+        assert_eq!(other_device.ok(cluster.app(3), "/whoami").await, "ada");
+        until_user_has(cluster.node(1), "ada", 2).await;
+    }
+}
+
+#[tokio::test]
+async fn two_sign_ins_that_have_opened_the_same_session_both_succeed() {
+    let node = Replica::local().await.unwrap();
+    let (app, both_opened) = (app(&node), Arc::new(Barrier::new(2)));
+    let login = page(&node, async move |session: Session| {
+        both_opened.wait().await;
+        session.sign_in("ada")
+    });
+    let browser = visited(&app, "/incr").await;
+    let mut users = Vec::new();
+    let (one, two) = tokio::join!(browser.spawn(&login, "/"), browser.spawn(&login, "/"));
+    for answer in [one.unwrap(), two.unwrap()] {
+        assert_eq!(answer.status(), StatusCode::OK, "{}", answer.body());
+        let mut browser = browser.clone();
+        browser.store_cookies(&answer);
+        users.push(browser.ok(&app, "/whoami").await);
+    }
+    users.sort();
+    assert_eq!(users, ["ada", "nobody"], "the later one replaces the earlier one");
+}
+
+#[tokio::test]
+async fn a_planted_id_neither_reads_nor_ends_nor_forges_after_the_login() {
+    let node = Replica::local().await.unwrap();
+    let app = app(&node);
+    let planted = visited(&app, "/add?k=cart&v=book").await;
+    let mut victim = planted.clone();
+    victim.ok(&app, "/remember").await;
+    let csrf = planted.clone().ok(&app, "/form").await;
+    let forged = format!("/submit?csrf={csrf}");
+    victim.expect(&app, &forged, StatusCode::FORBIDDEN).await;
+    let mut attacker = planted.clone();
+    attacker.ok(&app, "/login?user=eve").await;
+    assert_eq!(attacker.ok(&app, "/items?k=cart").await, "");
+    planted.clone().ok(&app, "/logout").await;
+    assert_eq!(victim.ok(&app, "/whoami").await, "ada");
+    // Planted again, next to the refresh token.
+    node.advance_clock(Duration::from_secs(61));
+    victim.cookies.extend(planted.cookies);
+    victim.expect(&app, &forged, StatusCode::FORBIDDEN).await;
+}
+
+#[tokio::test]
+async fn a_form_follows_the_signed_in_device() {
+    let node = Replica::local().await.unwrap();
+    let app = app(&node);
+    for (start, change, status) in [
+        ("/login?user=ada", "/renew", StatusCode::OK),
+        ("/remember", "/renew", StatusCode::OK),
+        ("/incr", "/renew", StatusCode::FORBIDDEN),
+        ("/login?user=ada", "/login?user=ada", StatusCode::FORBIDDEN),
+        ("/remember", "/remember", StatusCode::FORBIDDEN),
+        ("/login?user=ada", "/logout-others", StatusCode::FORBIDDEN),
+        ("/remember", "/logout-others", StatusCode::FORBIDDEN),
+    ] {
+        let mut browser = visited(&app, start).await;
+        let first = browser.ok(&app, "/form").await;
+        browser.ok(&app, "/renew").await;
+        let second = browser.ok(&app, "/form").await;
+        browser.ok(&app, change).await;
+        for csrf in [first, second] {
+            let answer = browser.get(&app, &format!("/submit?csrf={csrf}")).await;
+            assert_eq!(answer.status(), status, "{start} {change}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_form_in_the_response_that_changes_the_id_is_valid() {
+    let node = Replica::local().await.unwrap();
+    let app = app(&node);
+    let changes: [fn(&Session); 3] =
+        [Session::renew, Session::sign_out_others, |session| session.sign_in("ada").unwrap()];
+    for start in ["/incr", "/login?user=ada", "/remember"] {
+        for (number, change) in changes.into_iter().enumerate() {
+            let form = page(&node, async move |session: Session| {
+                change(&session);
+                session.csrf_token()
+            });
+            let mut browser = visited(&app, start).await;
+            browser.ok(&app, "/renew").await;
+            let csrf = browser.ok(&form, "/").await;
+            let answer = browser.get(&app, &format!("/submit?csrf={csrf}")).await;
+            assert_eq!(answer.status(), StatusCode::OK, "{start} {number}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_slow_request_with_a_replaced_refresh_token_leaves_the_new_cookies_alone() {
+    let node = Replica::local().await.unwrap();
+    let app = app(&node);
+    let mut browser = visited(&app, "/remember").await;
+    browser.cookies.retain(|name, _| name.ends_with("-refresh"));
+    let mut slow = browser.clone();
+    browser.ok(&app, "/remember").await;
+    for path in ["/whoami", "/form", "/incr"] {
+        assert_eq!(set_cookies(&slow.get(&app, path).await), 0, "{path}");
+    }
+}
