@@ -17,6 +17,7 @@ pub mod check;
 pub mod cluster;
 pub mod compat;
 pub mod compose;
+pub mod forms;
 pub mod history;
 pub mod hostile;
 mod latency;
