@@ -53,6 +53,17 @@ async fn a_map_is_one_element_in_any_order() {
 }
 
 #[tokio::test]
+async fn a_float_is_read_exactly() {
+    const RATE: Register<f64> = Register::new("rate");
+    let session = new_session().await;
+    for number in 1..1_000 {
+        let rate = f64::from(number).sqrt() / 7.0;
+        session.set(RATE, rate).unwrap();
+        assert_eq!(session.get(RATE).unwrap().map(f64::to_bits), Some(rate.to_bits()), "{rate}");
+    }
+}
+
+#[tokio::test]
 async fn a_value_that_cannot_be_read_back_is_refused() {
     const PRICE: Register<f64> = Register::new("price");
     let session = new_session().await;
