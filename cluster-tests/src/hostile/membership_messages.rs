@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Context, Waker};
 use std::time::Duration;
 
-use membership::bootstrap::BootstrapState;
+use membership::BootstrapState;
 use membership::hostile::ForgedRequest;
 use membership::{
     ClusterSnapshot, MembershipMessage, NodeStatus, ProposalClient, RaftGroup, RaftId, RaftNode,

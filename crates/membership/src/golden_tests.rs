@@ -1,11 +1,10 @@
-//! Golden bytes of membership messages and of a voter's disk, recorded in `golden.txt` in the
-//! oldest supported wire version.
+//! Golden bytes of membership messages, recorded in `golden.txt` in the oldest supported wire
+//! version.
 //!
-//! The previous release reads these messages, and this release reads its disk. The bytes change
-//! whenever a field changes, here or in openraft. A change on the wire needs a new `WIRE_VERSION`
-//! in `protocol/src/wire.rs`, a change on the disk a new `FORMAT` in `store/mod.rs`; the previous
-//! form must stay readable. Record again only when support for it ends: `REPLICA_BLESS=1 cargo test
-//! -p replica-membership`.
+//! The previous release reads these messages. The bytes change whenever a field changes, here or in
+//! openraft. That needs a new `WIRE_VERSION` in `protocol/src/wire.rs`; the previous form must stay
+//! readable. Record again only when support for it ends: `REPLICA_BLESS=1 cargo test -p
+//! replica-membership`.
 
 #[path = "../../protocol/tests/support/golden.rs"]
 mod golden;
@@ -21,12 +20,12 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use session::{Incarnation, Slot};
 
-use crate::bootstrap::{BootstrapState, FoundingCandidate};
-use crate::message::{ClusterSnapshot, MembershipMessage, NodeStatus};
+use crate::message::{
+    BootstrapState, ClusterSnapshot, FoundingCandidate, MembershipMessage, NodeDetails, NodeStatus,
+};
 use crate::raft_types::{
     CommandResult, Entry, LogId, RaftGroup, RaftId, RaftNode, SnapshotMeta, Vote,
 };
-use crate::store::{self, RaftIdentity, Snapshot, seal};
 use crate::voter::access::AccessDenied;
 use crate::wire::{
     self, ProposalResult, RaftRequest, RaftResponse, RequestHeader, RequestRejection,
@@ -54,21 +53,6 @@ fn message_sample<T: Serialize + DeserializeOwned>(label: &str, message: &T) -> 
     };
     let bytes = wire::encode(WIRE_VERSION_MIN, message);
     GoldenSample { label: label.to_owned(), bytes, round_trips: Box::new(round_trips) }
-}
-
-/// A record as it is on the disk.
-fn record_sample<T: Serialize + DeserializeOwned>(
-    name: &str,
-    label: &str,
-    record: &T,
-) -> GoldenSample {
-    let bytes = seal::seal(name, record);
-    let label = format!("disk: {name}{label}");
-    let name = name.to_owned();
-    let round_trips = move |bytes: &[u8]| {
-        seal::unseal::<T>(&name, bytes).is_ok_and(|read| seal::seal(&name, &read) == bytes)
-    };
-    GoldenSample { label, bytes, round_trips: Box::new(round_trips) }
 }
 
 fn commands() -> Vec<MembershipCommand> {
@@ -255,28 +239,20 @@ fn responses() -> Vec<GoldenSample> {
     responses.map(|answer| message_sample("answer", &answer)).collect()
 }
 
-fn records() -> Vec<GoldenSample> {
-    let tag = seal::entry_tag(log_id().index);
-    let entries = entries().into_iter().map(|entry| record_sample(&tag, "", &entry));
-    let identities = bootstrap_states().into_iter().map(|(label, bootstrap_state)| {
-        let (cluster, node) = ("shop".into(), "n1".into());
-        let identity = RaftIdentity { cluster, node, raft_id: RaftId(7), bootstrap_state };
-        record_sample(store::IDENTITY, &format!(", {label}"), &identity)
-    });
-    let records = [
-        record_sample(store::FORMAT_RECORD, "", &store::FORMAT),
-        record_sample(store::COUNT, "", &300_u64),
-        record_sample(store::WITNESS, "", &300_u64.to_le_bytes()),
-        record_sample(store::VOTE, "", &vote()),
-        record_sample(store::COMMITTED, "", &Some(log_id())),
-        record_sample(store::PURGED, "", &log_id()),
-        record_sample(
-            store::SNAPSHOT,
-            "",
-            &Snapshot { meta: meta(), membership_state: membership_state() },
-        ),
-    ];
-    records.into_iter().chain(entries).chain(identities).collect()
+/// The message that wire version 5 adds. Nodes that support it send it in any version.
+fn details() -> Vec<GoldenSample> {
+    let details = NodeDetails {
+        configured: Copies::Count(NonZeroU16::MIN),
+        last_unanimous: Some(Copies::All),
+        founding_version: 5,
+        has_founding_majority: true,
+        is_member: true,
+        was_member: false,
+        is_stopping: true,
+        has_founded_blindly: false,
+    };
+    let message = MembershipMessage::DetailedStatus(NodeStatus::default(), details);
+    vec![message_sample("message: detailed status", &message)]
 }
 
 /// All samples, with numbered labels.
@@ -292,7 +268,7 @@ fn samples() -> Vec<GoldenSample> {
         *number += 1;
         GoldenSample { label: format!("{} {number}", sample.label), ..sample }
     };
-    [messages, requests, responses(), records()].into_iter().flatten().map(numbered).collect()
+    [messages, requests, responses(), details()].into_iter().flatten().map(numbered).collect()
 }
 
 /// Tests rule frame-format (W1): the bytes change only together with their version.

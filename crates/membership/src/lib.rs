@@ -5,24 +5,21 @@
 //! does not know sessions; `replica` implements [`RaftTransport`] for it.
 //!
 //! ```text
-//! bootstrap        founds a cluster exactly once (pure)
 //! voters           chooses the voters (pure)
 //! suspects         decides which failed members to remove (pure)
-//! trust            decides whose cluster snapshots a node accepts (pure)
 //! message          membership messages between nodes
 //! proposal_client  proposals from nodes that do not vote
 //! voter            proposals, views and status of a voter
-//!   supervisor     keeps Raft running
+//!   supervisor     starts, watches and stops Raft
 //!   watchdog       checks that openraft leaves to its user (pure)
 //!   requests       handles requests from other nodes
 //!   access         which node may propose which change (pure)
-//!   log, machine   log storage and state machine for openraft
+//!   machine        state machine for openraft
 //!   network        sends requests to other voters
-//! store            the Raft directory: vote, log and snapshot on disk
+//! store            vote, log and snapshot, in memory
 //! wire, link       encoding and transport of requests
 //! ```
 
-pub mod bootstrap;
 #[cfg(test)]
 mod cluster_tests;
 #[cfg(test)]
@@ -38,17 +35,19 @@ mod raft_types;
 mod settings;
 mod store;
 pub mod suspects;
-pub mod trust;
 mod voter;
 pub mod voters;
 mod wire;
 
 pub use link::{RaftTransport, RaftTransportError, ResponseFuture};
-pub use message::{ClusterSnapshot, MembershipMessage, NodeStatus, SnapshotVersion};
+pub use message::{
+    BootstrapState, ClusterSnapshot, FoundingCandidate, MembershipMessage, NodeDetails, NodeStatus,
+    SnapshotVersion,
+};
 pub use proposal_client::ProposalClient;
 pub use raft_types::{CommandResult, RaftGroup, RaftId, RaftNode};
 pub use settings::RaftSettings;
-pub use store::{Corruption, OpenStoreError, RaftIdentity, RaftStore, RecoverError, StoreError};
+pub use store::RaftStore;
 pub use voter::access::{AccessDenied, RequestSender};
 pub use voter::requests::VoterResponse;
 pub use voter::supervisor::VoterStartError;

@@ -5,11 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::limits::{ABSENT_MAX, LAYOUTS_MAX};
-use protocol::{Layout, Member, MemberName, View};
+use protocol::{Copies, Layout, Member, MemberName, View};
 use serde::{Deserialize, Serialize};
 use session::Incarnation;
 
-use crate::bootstrap::{BootstrapMessage, BootstrapState, FoundingCandidate};
 use crate::raft_types::{RaftGroup, RaftId, RaftNode};
 use crate::wire;
 
@@ -36,13 +35,16 @@ pub enum MembershipMessage {
         /// Encoded response.
         answer: Vec<u8>,
     },
+    /// Replaces `NodeStatus` if the receiver supports wire version 5, whatever version the cluster
+    /// uses: it concerns only these two nodes.
+    DetailedStatus(NodeStatus, NodeDetails),
 }
 
 /// Status of a node. Sent to every connected node when it changes, and periodically: often to the
 /// nodes that watch this one, rarely to the others.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeStatus {
-    /// Its Raft id and bootstrap state; `None` if it has no Raft directory and cannot vote.
+    /// Its Raft id and group; `None` if it cannot vote.
     pub directory: Option<(RaftId, BootstrapState)>,
     /// Version of its latest cluster snapshot.
     pub seen: Option<SnapshotVersion>,
@@ -52,13 +54,55 @@ pub struct NodeStatus {
     pub leads: bool,
 }
 
-impl NodeStatus {
-    /// The bootstrap message in this status of the named node; `None` if the node cannot vote.
-    #[must_use]
-    pub fn introduction(&self, name: MemberName) -> Option<BootstrapMessage> {
-        let (raft_id, bootstrap_state) = self.directory.clone()?;
-        Some(BootstrapMessage { from: FoundingCandidate { name, raft_id }, bootstrap_state })
-    }
+/// The part of a status that wire version 5 adds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeDetails {
+    /// The number of copies in its configuration.
+    pub configured: Copies,
+    /// The number of copies that all members last had in their configurations.
+    pub last_unanimous: Option<Copies>,
+    /// The latest wire version with which a cluster may be founded for it.
+    pub founding_version: u8,
+    /// True if it reaches enough nodes to found a cluster that needs a majority.
+    pub has_founding_majority: bool,
+    /// True if it accepts its entry in its view, and so could continue that view.
+    pub is_member: bool,
+    /// True if this process has been a member of any cluster, and so may hold sessions.
+    pub was_member: bool,
+    /// True once it is about to stop.
+    pub is_stopping: bool,
+    /// True for some time after it has founded a cluster although not all seeds had answered.
+    pub has_founded_blindly: bool,
+}
+
+/// A node of wire version 4 that may found the cluster.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct FoundingCandidate {
+    /// Its name.
+    pub name: MemberName,
+    /// Its Raft id. A node with a wiped disk is a different candidate.
+    pub raft_id: RaftId,
+}
+
+/// The Raft group of a node. This release sends only `Joined`; nodes of wire version 4 found their
+/// cluster with the other variants.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum BootstrapState {
+    /// In no cluster yet.
+    NotJoined {
+        /// The candidate it votes for; itself, if it is a candidate.
+        supports: Option<FoundingCandidate>,
+    },
+    /// In the cluster of this group. If the founder is alone, it is the first voter.
+    Joined(RaftGroup),
+    /// In the cluster of this group, which starts with these voters. Nodes pass this on until there
+    /// is a cluster snapshot, so that no single node is needed.
+    Founded {
+        /// The group.
+        group: RaftGroup,
+        /// The first voters, including the founder.
+        voters: BTreeMap<RaftId, MemberName>,
+    },
 }
 
 /// Version of a cluster snapshot. Later snapshots compare greater.
@@ -115,6 +159,7 @@ impl ClusterSnapshot {
         };
         let fits = |layout: &Layout| layout.epoch <= *epoch && in_order(&layout.members);
         *generation > 0
+            && *generation == self.group.generation
             && *protocol > 0
             && in_order(members)
             && layouts.len() <= LAYOUTS_MAX

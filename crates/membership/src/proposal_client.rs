@@ -1,5 +1,5 @@
 //! Proposes membership commands from a node that does not vote: to join, to report that it is
-//! synced, to leave. Needs neither a Raft directory nor openraft.
+//! synced, to leave. Needs no openraft.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

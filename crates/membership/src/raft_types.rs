@@ -6,8 +6,7 @@ use protocol::{CommandError, MemberName, MembershipCommand, MembershipState, Zon
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
-/// Id of one Raft directory, generated at random when the directory is created. A node with a wiped
-/// disk is a new voter.
+/// Random id of one voter. A process has a new one in each group, so it never votes twice.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct RaftId(pub u64);
 
@@ -34,8 +33,7 @@ impl From<u64> for RaftId {
 pub struct RaftNode {
     /// Name of the node, used to reach it.
     pub name: MemberName,
-    /// Failure zone. Empty for the first voters: the founder does not know their zones, and the
-    /// choice of voters uses the zones of the members.
+    /// Failure zone.
     pub zone: Zone,
 }
 

@@ -6,7 +6,7 @@ use session::Slot;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RaftSettings {
     /// Heartbeat interval of the leader, in milliseconds, and openraft's timeout for each append
-    /// request. With a slower disk or network, no entry can be committed.
+    /// request. With a slower network, no entry can be committed.
     pub heartbeat_ms: u64,
     /// Minimum election timeout, in milliseconds.
     pub election_ms_min: u64,
@@ -19,8 +19,6 @@ pub struct RaftSettings {
     pub snapshot_entries: u64,
     /// Entries kept before a snapshot, for followers that lag slightly.
     pub kept_entries: u64,
-    /// Interval for reopening the store after a disk failure, in milliseconds.
-    pub reopen_ms: u64,
     /// Number of slots; tests use fewer.
     pub slots: u16,
 }
@@ -37,7 +35,6 @@ impl Default for RaftSettings {
             snapshot_ms: 10_000,
             snapshot_entries: 1_000,
             kept_entries: 200,
-            reopen_ms: 1_000,
             slots: Slot::COUNT,
         }
     }

@@ -2,7 +2,7 @@
 //! Pure.
 //!
 //! One voter for up to two nodes, three for three or four nodes, five for five or more, spread over
-//! zones. Voters that are silent for long, leave, or lost their disk are replaced. There is one
+//! zones. Voters that are silent for long, leave, or were restarted are replaced. There is one
 //! change at a time, and a new voter starts as a learner, so the cluster never waits for a voter
 //! that has to catch up.
 
@@ -37,7 +37,7 @@ pub enum Liveness {
     SilentSince(u64),
 }
 
-/// A member that can vote: it has a Raft directory.
+/// A member that can vote.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VoterCandidate {
     /// Its name.
@@ -55,8 +55,8 @@ pub struct VoterCandidate {
 /// Input for the choice of voters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VoterSelectionInput {
-    /// Members that can vote, by their current Raft ids. The old id of a node that lost its disk is
-    /// not in here.
+    /// Members that can vote, by their current Raft ids. The old id of a restarted node is not in
+    /// here.
     pub candidates: BTreeMap<RaftId, VoterCandidate>,
     /// Current voters.
     pub voters: BTreeSet<RaftId>,
@@ -194,7 +194,7 @@ impl VoterSelection<'_> {
         voters_among(eligible, self.policy.voters_max)
     }
 
-    /// Whether this is a member that stays, has its disk, and is not silent for long.
+    /// Whether this is a member that stays, was not restarted, and is not silent for long.
     fn is_eligible(&self, id: RaftId) -> bool {
         let Some(candidate) = self.input.candidates.get(&id) else { return false };
         let is_responsive = match candidate.liveness {

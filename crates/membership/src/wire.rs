@@ -69,11 +69,11 @@ pub(crate) enum RequestRejection {
     Undecodable,
     #[error("it belongs to another Raft group")]
     OtherGroup,
-    #[error("it has a new Raft id: its disk was wiped")]
+    #[error("it has a new Raft id: it was restarted")]
     OtherVoter,
     #[error("the sender's Raft id belongs to another node")]
     SenderMismatch,
-    #[error("Raft is not running there; the disk may be full")]
+    #[error("Raft is not running there")]
     NotRunning,
     #[error("the cluster was recovered without this voter")]
     OutdatedGroup,

@@ -139,10 +139,10 @@ pub(crate) fn members(args: &OperateArgs, command: Option<&MembersCommand>) -> R
             }
             Some(MembersCommand::Recover { yes: false }) => {
                 print_line(
-                    "This recovers the cluster from this node, after the majority of the voters is \
-                     lost permanently.\nMembers that this node does not reach are removed. If the \
-                     lost voters still run elsewhere,\nthere will be two clusters. To continue, \
-                     add --yes.",
+                    "This recovers the cluster from this node at once, even if it reaches only a \
+                     minority.\nMembers that this node does not reach are removed. If they still \
+                     run elsewhere,\nthere will be two clusters until they meet again. To \
+                     continue, add --yes.",
                 );
                 return Ok(ExitCode::FAILURE);
             }

@@ -13,10 +13,10 @@ use transport::{Endpoint, EndpointConfig, Identity, NodeName, PeerAddress, Revoc
 
 use crate::cluster::clock::Clock;
 use crate::cluster::driver::{Driver, millis};
-use crate::cluster::membership_task::{EVENTS_MAX, LocalNode, MembershipHandle};
-use crate::cluster::peers::{PeerDirectory, hash_of};
+use crate::cluster::membership_task::{EVENTS_MAX, LocalNode, MemberRecord, MembershipHandle};
+use crate::cluster::peers::{PeerDirectory, hash_of, member_name, name_in_use};
 use crate::cluster::tasks::{self, Fatal};
-use crate::config::{Config, ReplicationSection};
+use crate::config::{Config, ReplicationSection, WithoutMajority};
 use crate::error::{OpenError, StartError, StopError};
 use crate::limits::{
     CLOSE_TIMEOUT, FLUSH_POLL_INTERVAL, FLUSH_REPORT_INTERVAL, FLUSH_TIMEOUT, NAME_INTERVAL,
@@ -28,7 +28,6 @@ use crate::secrets::Secrets;
 use crate::session::Session;
 use crate::session::namespace::{Application, Applications, Namespace};
 use crate::session::working_copy::WorkingCopy;
-use crate::status::health::name_in_use;
 
 /// A running node of the cluster. Clones share the same node. Call [`stop`](Self::stop) for a clean
 /// shutdown: if the last clone and the last [`Session`] are dropped without it, the node stops at
@@ -83,7 +82,7 @@ impl Replica {
     fn start_at(host: Option<&str>, config: Config, secrets: Secrets) -> Result<Self, StartError> {
         let cluster = config.cluster();
         let Secrets { identity, revocation, key_file, keys } = secrets;
-        let store = config.open_store(identity.name())?;
+        config.create_data_dir()?;
         let clock = Clock::new();
         let name = identity.name().clone();
         let peers = peers(&config, &name, &clock)?;
@@ -104,8 +103,11 @@ impl Replica {
         let mut tasks = tasks::start(&driver, events, keys.clone(), key_file, every, &fatal);
         let membership = received.map(|received| {
             let local = local_node(&config, host, &name, &driver, start);
+            let needs_majority = cluster.without_majority == WithoutMajority::Refuse;
+            let data_dir = config.node().data_dir.as_deref();
+            let record = MemberRecord::open(data_dir, &member_name(&name), needs_majority);
             let (membership, task) =
-                MembershipHandle::new(&driver, local, config.cluster(), store, &fatal, received);
+                MembershipHandle::new(&driver, local, config.cluster(), record, received);
             tasks.spawn(fatal.on_panic(task));
             membership
         });
@@ -245,7 +247,7 @@ impl Replica {
     }
 
     /// Completes with a reason if this node cannot continue: a task or its network endpoint has
-    /// failed, or it cannot start the bootstrap. End the process then.
+    /// failed. End the process then.
     pub async fn failed(&self) -> String {
         let mut fatal = self.shared.fatal.clone();
         match fatal.wait_for(Option::is_some).await {
@@ -255,9 +257,10 @@ impl Replica {
     }
 
     /// For the graceful shutdown of a server. Waits for `signal`, or for an operator who drains
-    /// this node. Then `/health` reports that the node is draining, and the future completes after
-    /// `node.drain_grace`, so that balancers can react. A node that has never joined its cluster
-    /// skips this time. Call [`stop`](Self::stop) afterwards.
+    /// this node. Then `/health` reports that the node is draining, and the handover of its sessions
+    /// begins. The future completes after `node.drain_grace`, so that balancers can react. A node
+    /// that has never joined its cluster skips this time.
+    /// Call [`stop`](Self::stop) afterwards.
     pub fn drain_on<S>(&self, signal: S) -> impl Future<Output = ()> + Send + 'static + use<S>
     where
         S: Future<Output = ()> + Send + 'static,
@@ -274,6 +277,9 @@ impl Replica {
             if !shared.driver.has_joined() {
                 // It was never healthy, so balancers have nothing to notice.
                 return;
+            }
+            if let Some(membership) = &shared.membership {
+                membership.drain().await;
             }
             let grace = shared.config.node().drain_grace;
             tracing::info!("draining: still serving for {grace:?}, but send no new requests");

@@ -45,9 +45,8 @@ const PACKAGES: [(&str, &str); 9] = [
 ];
 
 /// External crates that only one crate may use.
-const FENCED: [(&str, &str); 9] = [
+const FENCED: [(&str, &str); 8] = [
     ("openraft", "membership"),
-    ("redb", "membership"),
     ("quinn", "transport"),
     ("quinn-proto", "transport"),
     ("rustls", "transport"),

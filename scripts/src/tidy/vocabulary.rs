@@ -20,10 +20,9 @@ const MEMBERSHIP: &[&str] = &["crates/membership/"];
 const TRANSPORT: &[&str] = &["crates/transport/"];
 const QUIC: &[&str] = &["crates/transport/", "crates/bench/processes/src/quic"];
 
-const FENCES: [Fence; 11] = [
+const FENCES: [Fence; 10] = [
     named("bincode", WIRE),
     named("openraft", MEMBERSHIP),
-    named("redb", MEMBERSHIP),
     named("quinn", QUIC),
     named("quinn_proto", TRANSPORT),
     named("rustls", QUIC),

@@ -4,9 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
-use membership::bootstrap::{Bootstrap, BootstrapState, FoundingCandidate};
 use membership::suspects::{RemovalPolicy, SuspectTracker};
-use membership::trust::SnapshotTrust;
 use membership::{ClusterSnapshot, MembershipMessage, NodeStatus, RaftGroup, RaftId, RaftNode};
 use protocol::limits::RETURN_WITHIN_MS;
 use protocol::wire::WIRE_VERSION;
@@ -59,7 +57,6 @@ pub fn snapshot_of(state: &MembershipState) -> ClusterSnapshot {
 
 /// The node "a" and its state.
 pub struct Receiver {
-    bootstrap: Bootstrap,
     suspects: SuspectTracker,
     known: Option<ClusterSnapshot>,
     /// One shard, if the node is a member.
@@ -70,18 +67,13 @@ pub struct Receiver {
 impl Receiver {
     /// A node that has not joined a cluster.
     pub fn not_joined() -> Self {
-        let local = FoundingCandidate { name: NAMES[0].into(), raft_id: RaftId(1) };
-        let bootstrap_state = BootstrapState::NotJoined { supports: None };
-        let bootstrap = Bootstrap::new(local, bootstrap_state, 3, 2, 3)
-            .expect("two of three nodes are a majority");
         let suspects = SuspectTracker::new(RemovalPolicy::default());
-        Self { bootstrap, suspects, known: None, shard: None, now: START }
+        Self { suspects, known: None, shard: None, now: START }
     }
 
     /// A member of the cluster of [`state`].
     pub fn member() -> Self {
         let mut member = Self::not_joined();
-        member.bootstrap.handle_persisted(BootstrapState::Joined(GROUP));
         member.adopt(&snapshot_of(&state()));
         member
     }
@@ -89,16 +81,9 @@ impl Receiver {
     /// Handles a message from the node "b".
     pub fn handle(&mut self, message: &MembershipMessage) {
         match message {
-            MembershipMessage::NodeStatus(status) => self.handle_status(status),
+            MembershipMessage::NodeStatus(status)
+            | MembershipMessage::DetailedStatus(status, _) => self.handle_status(status),
             MembershipMessage::ClusterSnapshot(snapshot) => {
-                let trust = SnapshotTrust {
-                    local: NAMES[0].into(),
-                    known: self.known.as_ref(),
-                    logged: None,
-                    reachable: BTreeMap::new(),
-                    is_cut_off_for_long: true,
-                };
-                let _ = trust.accepts(&NAMES[1].into(), snapshot.group);
                 let is_later = self.known.as_ref().is_none_or(|k| k.version() < snapshot.version());
                 if is_later && snapshot.is_well_formed() {
                     self.adopt(snapshot);
@@ -112,10 +97,6 @@ impl Receiver {
     }
 
     fn handle_status(&mut self, status: &NodeStatus) {
-        if let Some(introduction) = status.introduction(NAMES[1].into()) {
-            self.bootstrap.handle_introduction(introduction);
-        }
-        let _ = self.bootstrap.step();
         self.suspects.handle_report(Incarnation(3), status.suspects.clone(), self.now.0);
         self.decide();
     }

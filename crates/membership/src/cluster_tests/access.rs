@@ -70,7 +70,6 @@ async fn with_lagging_voter(nodes_to_stop: impl FnOnce(&str, &str) -> [String; 2
         harness.open(name);
     }
     harness.isolate(lagging);
-    harness.bootstrap();
     for name in ["d", "e"] {
         harness.start(name).await;
         harness.join(&leader, name).await.expect("the node joins");
@@ -138,14 +137,4 @@ async fn a_node_with_an_outdated_view_can_rejoin() {
     let returned =
         harness.proposal_client(away, 7).propose(&voters, &join_command(away, 7), TIME_LIMIT).await;
     assert!(returned.is_ok(), "{returned:?}");
-}
-
-/// Tests rule voters-decide (V14). With one thread, Raft runs only while the start waits for it.
-#[tokio::test]
-async fn a_restarted_voter_knows_the_voters_at_once() {
-    let mut harness = TestCluster::of(1, 1, SETTINGS).await;
-    let before = harness.voter("a").logged_voters().expect("the founder votes");
-    harness.stop("a").await;
-    harness.start("a").await;
-    assert_eq!(harness.voter("a").logged_voters(), Some(before));
 }

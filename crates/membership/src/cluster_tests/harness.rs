@@ -1,19 +1,17 @@
-//! Nodes in one process, each with its own Raft directory.
+//! Nodes in one process.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, MutexGuard};
-use protocol::{CommandError, Copies, Member, MemberName, View};
+use protocol::{
+    CommandError, Copies, Member, MemberName, MembershipCommand, MembershipState, Rules, View,
+};
 use tokio::task::AbortHandle;
 
 use super::network::{MemoryLink, Network};
-use crate::bootstrap::{
-    Bootstrap, BootstrapMessage, BootstrapState, BootstrapStep, FoundingCandidate,
-};
-use crate::fixtures::{begin_command, join_command};
-use crate::store::memory_disk::MemoryDisk;
+use crate::fixtures::{begin_command, join_command, state_after};
 use crate::voters::{Liveness, VoterCandidate, VoterPolicy, VoterSelectionInput, next_change};
 use crate::{
     ClusterSnapshot, ProposalClient, ProposeError, RaftGroup, RaftId, RaftNode, RaftSettings,
@@ -29,6 +27,9 @@ const GOSSIP_INTERVAL: Duration = Duration::from_millis(30);
 /// Timeout of a proposal.
 pub(crate) const TIME_LIMIT: Duration = Duration::from_secs(20);
 
+/// The generation after a recovery.
+pub(crate) const RECOVERED: u64 = 1 << 40;
+
 pub(crate) const SETTINGS: RaftSettings = RaftSettings {
     heartbeat_ms: 60,
     election_ms_min: 300,
@@ -36,7 +37,6 @@ pub(crate) const SETTINGS: RaftSettings = RaftSettings {
     snapshot_ms: 5_000,
     snapshot_entries: 1_000,
     kept_entries: 200,
-    reopen_ms: 50,
     slots: 16,
 };
 
@@ -54,11 +54,10 @@ pub(crate) async fn until(what: &str, mut condition: impl FnMut() -> bool) {
 /// All nodes of one test.
 pub(crate) struct TestCluster {
     network: Arc<Mutex<Network>>,
-    /// The Raft directory of each node, running or not.
+    /// The store of each node. A node that is stopped and started keeps it, as if it had been paused.
     stores: BTreeMap<MemberName, RaftStore>,
-    /// The simulated disks. Other nodes have a directory in `home`.
-    disks: BTreeMap<MemberName, MemoryDisk>,
-    home: tempfile::TempDir,
+    /// The group that new nodes enter.
+    group: RaftGroup,
     /// Nodes that must hand over their vote.
     leaving: BTreeSet<MemberName>,
     settings: RaftSettings,
@@ -82,20 +81,20 @@ impl TestCluster {
         harness
     }
 
-    /// Founds a cluster of the nodes a, b, …; all are members. The first voters are unchanged.
+    /// Founds a cluster of the nodes a, b, …; all are members, and only a votes.
     pub(crate) async fn founded(count: usize, voters_max: usize, settings: RaftSettings) -> Self {
-        Self::new(voters_max, settings).found(count).await
+        let state = state_after(settings.slots, &[begin_command(Copies::All)]);
+        let store = RaftStore::founding(raft_node("a"), state);
+        let mut harness = Self::new(store.group, voters_max, settings);
+        harness.stores.insert("a".into(), store);
+        for name in &node_names(count) {
+            harness.start(name).await;
+            harness.join("a", name).await.unwrap();
+        }
+        harness
     }
 
-    /// Founds a cluster of the voters a, b, …, on simulated disks.
-    pub(crate) async fn on_memory_disks(count: usize, settings: RaftSettings) -> Self {
-        let mut harness = Self::new(count, settings);
-        let names = node_names(count).into_iter().map(|name| name.as_str().into());
-        harness.disks = names.zip((1..).map(MemoryDisk::new)).collect();
-        harness.found(count).await
-    }
-
-    fn new(voters_max: usize, settings: RaftSettings) -> Self {
+    fn new(group: RaftGroup, voters_max: usize, settings: RaftSettings) -> Self {
         let network: Arc<Mutex<Network>> = Arc::default();
         let shared = Arc::clone(&network);
         let gossip = tokio::spawn(async move {
@@ -108,8 +107,7 @@ impl TestCluster {
         Self {
             network,
             stores: BTreeMap::new(),
-            disks: BTreeMap::new(),
-            home: tempfile::tempdir().unwrap(),
+            group,
             leaving: BTreeSet::new(),
             settings,
             policy: VoterPolicy { voters_max, replace_after_ms: 0 },
@@ -118,90 +116,35 @@ impl TestCluster {
         }
     }
 
-    async fn found(mut self, count: usize) -> Self {
-        let names = node_names(count);
-        for name in &names {
-            self.open(name);
-        }
-        self.bootstrap();
-        for name in &names {
-            self.start(name).await;
-        }
-        self.voter("a").propose(begin_command(Copies::All), TIME_LIMIT).await.unwrap();
-        for name in &names {
-            self.join("a", name).await.unwrap();
-        }
-        self
-    }
-
-    /// Opens the directory of a stopped node like a new process, and creates it if necessary.
+    /// The store of a node; a new one if it has none.
     pub(crate) fn open(&mut self, name: &str) -> RaftStore {
-        self.stores.remove(&name.into());
-        let store = match self.disks.get(&name.into()) {
-            Some(disk) => RaftStore::open_on(Box::new(disk.clone()), "shop", name),
-            None => RaftStore::open(&self.home.path().join(name), "shop", name),
-        };
-        let store = store.unwrap();
-        self.stores.insert(name.into(), store.clone());
-        store
+        let group = self.group;
+        self.stores.entry(name.into()).or_insert_with(|| RaftStore::empty(group)).clone()
     }
 
-    /// Lets the nodes without a cluster found one, or join that of the running nodes.
-    pub(crate) fn bootstrap(&self) {
-        let (count, voters_max) = (self.stores.len(), self.policy.voters_max);
-        let (mut machines, mut joined) = (Vec::new(), Vec::new());
-        for (name, store) in &self.stores {
-            let identity = store.identity();
-            let from = FoundingCandidate { name: name.clone(), raft_id: identity.raft_id };
-            if let Some(voter) = self.network().voters.get(name) {
-                let bootstrap_state = BootstrapState::Joined(voter.group());
-                joined.push(BootstrapMessage { from, bootstrap_state });
-            } else if identity.bootstrap_state.group().is_none() {
-                let new = Bootstrap::new(from, identity.bootstrap_state, count, count, voters_max);
-                machines.push((new.unwrap(), store));
-            }
-        }
-        for _ in 0..count * 4 {
-            let sent: Vec<_> = machines.iter().map(|(machine, _)| machine.introduction()).collect();
-            for (machine, store) in &mut machines {
-                machine.handle_seeds(count);
-                sent.iter().chain(&joined).for_each(|it| machine.handle_introduction(it.clone()));
-                if let BootstrapStep::Persist(bootstrap_state) = machine.step() {
-                    store.write_bootstrap_state(bootstrap_state.clone()).unwrap();
-                    machine.handle_persisted(bootstrap_state);
-                }
-            }
-        }
-        assert!(machines.iter().all(|(it, _)| matches!(it.step(), BootstrapStep::Done { .. })));
-    }
-
-    /// Starts the node on its existing directory.
+    /// Starts the node on its store.
     pub(crate) async fn start(&mut self, name: &str) {
-        let voter =
-            Voter::start(self.open(name), raft_node(name), self.link(name, 0), self.settings);
+        let voter = Voter::start(self.open(name), self.link(name, 0), self.settings);
         let voter = Arc::new(voter.await.unwrap());
         self.network().voters.insert(name.into(), voter);
     }
 
-    /// Starts a node with an empty directory, in the group of the running nodes.
-    pub(crate) async fn start_new(&mut self, name: &str) {
-        self.open(name);
-        self.bootstrap();
-        self.start(name).await;
-    }
-
-    /// Stops the node and closes its directory.
     pub(crate) async fn stop(&self, name: &str) {
         let voter = self.network().voters.remove(&name.into()).unwrap();
         voter.stop().await;
     }
 
-    /// Recovers the cluster from this stopped node, with these members.
-    pub(crate) fn recover(&mut self, name: &str, view: &View, survivors: &[&str]) -> RaftGroup {
+    /// Gives this stopped node the store of a new group with these members.
+    pub(crate) fn recover(&mut self, name: &str, view: &View, survivors: &[&str]) {
         let survives = |member: &&Member| survivors.contains(&member.name.0.as_str());
         let survivors = view.members.iter().filter(survives).filter_map(|it| it.incarnation);
-        let store = self.open(name);
-        store.recover(&raft_node(name), view, self.settings.slots, &survivors.collect()).unwrap()
+        let recover =
+            MembershipCommand::Recover { generation: RECOVERED, survivors: survivors.collect() };
+        let mut state = MembershipState::of_view(view.clone(), SETTINGS.slots, Rules::default());
+        state.apply(RECOVERED, &recover).unwrap();
+        let store = RaftStore::founding(raft_node(name), state);
+        self.group = store.group;
+        self.stores.insert(name.into(), store);
     }
 
     /// The node must hand over its vote.
@@ -209,10 +152,9 @@ impl TestCluster {
         self.leaving.insert(name.into());
     }
 
-    /// Deletes the disk of a stopped node.
+    /// Makes a stopped node forget everything, as a restart does.
     pub(crate) fn wipe(&mut self, name: &str) {
         self.stores.remove(&name.into());
-        std::fs::remove_dir_all(self.home.path().join(name)).unwrap();
     }
 
     /// Disconnects two nodes.
@@ -239,10 +181,6 @@ impl TestCluster {
         Arc::new(MemoryLink { network: Arc::clone(&self.network), local: name.into(), process })
     }
 
-    pub(crate) fn disk(&self, name: &str) -> &MemoryDisk {
-        &self.disks[&name.into()]
-    }
-
     pub(crate) fn voter(&self, name: &str) -> Arc<Voter> {
         self.network().voters[&name.into()].clone()
     }
@@ -257,7 +195,7 @@ impl TestCluster {
     }
 
     pub(crate) fn raft_id(&self, name: &str) -> RaftId {
-        self.stores[&name.into()].identity().raft_id
+        self.stores[&name.into()].raft_id
     }
 
     /// The latest cluster snapshot that a node has.
@@ -306,7 +244,7 @@ impl TestCluster {
         leader.unwrap()
     }
 
-    /// Disconnects two    /// Lets a node join through another one. Returns the log index at which it is a member. A
+    /// Lets a node join through another one. Returns the log index at which it is a member. A
     /// leader that was deposed does not know the outcome; then the command is proposed again, and
     /// refused as unchanged if it had succeeded.
     pub(crate) async fn join(&mut self, via: &str, name: &str) -> Result<u64, ProposeError> {

@@ -1,12 +1,11 @@
-//! Several voters in one process: they stay in agreement through crashes, partitions and lost
-//! disks. Tests wait for conditions with a time limit; durations are not checked.
+//! Several voters in one process: they stay in agreement through crashes, partitions and
+//! restarts. Tests wait for conditions with a time limit; durations are not checked.
 
 mod access;
 mod harness;
 mod network;
 mod recovery;
 mod single_voter;
-mod slow_disk;
 mod storm;
 
 use std::collections::BTreeMap;
@@ -71,14 +70,14 @@ async fn without_a_quorum_nothing_is_committed_and_nothing_is_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_voter_with_a_wiped_disk_returns_as_a_new_voter() {
+async fn a_restarted_voter_returns_as_a_new_voter() {
     let mut harness = TestCluster::of(3, 3, SETTINGS).await;
     let leader = harness.until_leader().await;
     let wiped = if leader == "c" { "b" } else { "c" };
     let old = harness.raft_id(wiped);
     harness.stop(wiped).await;
     harness.wipe(wiped);
-    harness.start_new(wiped).await;
+    harness.start(wiped).await;
     assert_ne!(harness.raft_id(wiped), old);
     harness.settle_voters().await;
     harness.until_converged().await;
@@ -87,24 +86,6 @@ async fn a_voter_with_a_wiped_disk_returns_as_a_new_voter() {
     assert_eq!(voters.len(), 3);
     assert!(voters.contains_key(&harness.raft_id(wiped)) && !voters.contains_key(&old));
     harness.join(wiped, "n1").await.unwrap();
-}
-
-/// The disk is wiped as soon as the cluster serves, before its leader has adjusted the voters.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn any_founder_may_lose_its_disk_right_after_the_founding() {
-    for victim in ["a", "b", "c"] {
-        let mut harness = TestCluster::founded(3, 3, SETTINGS).await;
-        let old = harness.raft_id(victim);
-        harness.stop(victim).await;
-        harness.wipe(victim);
-        harness.start_new(victim).await;
-        let leader = harness.until_leader().await;
-        harness.join(&leader, "n1").await.unwrap();
-        harness.settle_voters().await;
-        let leader = harness.until_leader().await;
-        let voters = harness.raft(&leader).voters;
-        assert!(voters.len() == 3 && !voters.contains_key(&old), "{victim}: {voters:?}");
-    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -202,35 +183,12 @@ async fn a_new_voter_gets_a_snapshot_instead_of_truncated_entries() {
     let leader = harness.until_leader().await;
     let gone = if leader == "c" { "b" } else { "c" };
     harness.stop(gone).await;
-    harness.start_new("d").await;
+    harness.start("d").await;
     harness.settle_voters().await;
     harness.until_converged().await;
     assert_eq!(harness.view("d").members.len(), 8);
     let voters = harness.raft("d").voters;
     assert!(voters.contains_key(&harness.raft_id("d")));
-    // The snapshot is on its disk.
-    harness.stop("d").await;
-    harness.start("d").await;
-    harness.until_converged().await;
-    assert_eq!(harness.view("d").members.len(), 8);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn committed_changes_survive_a_restart_of_all_voters() {
-    let mut harness = TestCluster::of(3, 3, SETTINGS).await;
-    let index = harness.join("b", "n1").await.unwrap();
-    harness.until_converged().await;
-    let before = harness.view("a");
-    for name in ["a", "b", "c"] {
-        harness.stop(name).await;
-    }
-    for name in ["c", "a", "b"] {
-        harness.start(name).await;
-    }
-    harness.until_leader().await;
-    harness.until_converged().await;
-    assert_eq!(harness.view("c"), before);
-    assert!(harness.join("a", "n2").await.unwrap() > index);
 }
 
 /// A leader that reaches only one of four followers keeps that follower from voting. It must step

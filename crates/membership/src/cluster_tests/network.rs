@@ -9,7 +9,6 @@ use parking_lot::Mutex;
 use protocol::MemberName;
 use protocol::wire::WIRE_VERSION;
 
-use crate::trust::{ReachableNode, SnapshotTrust};
 use crate::{
     ClusterSnapshot, RaftTransport, RaftTransportError, RequestSender, ResponseFuture, Voter,
     VoterResponse,
@@ -32,44 +31,23 @@ pub(crate) struct Network {
 }
 
 impl Network {
-    /// Every node receives the snapshots of the nodes that it reaches, keeps the latest one that it
-    /// accepts, and passes it to its voter.
+    /// Every node keeps the latest snapshot of its group among the nodes that it reaches, and passes
+    /// it to its voter.
     pub(crate) fn gossip(&mut self) {
         let Self { voters, cuts, snapshots, blocked, .. } = self;
-        snapshots.retain(|name, _| voters.contains_key(name));
-        let mut running = BTreeMap::new();
+        snapshots
+            .retain(|name, it| voters.get(name).is_some_and(|voter| voter.group() == it.group));
         for (name, voter) in &*voters {
-            if let Some(own) =
-                voter.cluster_snapshot().filter(|it| is_newer(it, snapshots.get(name)))
-            {
-                snapshots.insert(name.clone(), own);
-            }
-            let status = voter.status();
-            let node = ReachableNode {
-                raft_id: Some(status.raft_id),
-                group: snapshots.get(name).map(|known| known.group),
-                leads: status.raft.is_some_and(|raft| raft.is_leader),
+            let is_heard = |sender: &MemberName| {
+                !blocked.contains(name) && !cuts.contains(&(name.clone(), sender.clone()))
             };
-            running.insert(name.clone(), node);
-        }
-        for (name, voter) in voters.iter().filter(|(name, _)| !blocked.contains(*name)) {
-            let mut reachable = running.clone();
-            reachable.retain(|other, _| !cuts.contains(&(name.clone(), other.clone())));
-            for sender in reachable.keys() {
-                let known = snapshots.get(name);
-                let Some(received) = snapshots.get(sender).filter(|it| is_newer(it, known)) else {
-                    continue;
-                };
-                let trust = SnapshotTrust {
-                    local: name.clone(),
-                    known,
-                    logged: voter.logged_voters(),
-                    reachable: reachable.clone(),
-                    is_cut_off_for_long: true,
-                };
-                if trust.accepts(sender, received.group) {
-                    snapshots.insert(name.clone(), received.clone());
-                }
+            let received = snapshots.iter().filter(|(sender, _)| is_heard(sender));
+            let received = received.map(|(_, it)| it.clone()).chain(voter.cluster_snapshot());
+            let of_group = received.filter(|it| it.group == voter.group());
+            if let Some(latest) = of_group.max_by_key(ClusterSnapshot::version)
+                && is_newer(&latest, snapshots.get(name))
+            {
+                snapshots.insert(name.clone(), latest);
             }
             if let Some(snapshot) = snapshots.get(name) {
                 voter.observe(snapshot);

@@ -1,12 +1,10 @@
-//! A majority of the voters is lost permanently, and an operator recovers the cluster from a
-//! survivor. Voters of the old generation have no influence.
+//! A majority of the voters is lost permanently, and a survivor recovers the cluster.
+//! Voters of the old generation have no influence.
 
-use protocol::{MembershipCommand, View};
+use protocol::View;
 
-use super::harness::{SETTINGS, TIME_LIMIT, TestCluster, until};
-use super::{SHORT_TIMEOUT, incarnation, names};
-use crate::ProposeError;
-use crate::fixtures::join_command;
+use super::harness::{RECOVERED, SETTINGS, TestCluster, until};
+use super::{incarnation, names};
 
 /// Three voters; b and c stop, and the cluster is recovered from a, which leads alone.
 async fn recovered(survivors: &[&str]) -> (TestCluster, View) {
@@ -15,8 +13,7 @@ async fn recovered(survivors: &[&str]) -> (TestCluster, View) {
     for name in ["a", "b", "c"] {
         harness.stop(name).await;
     }
-    let group = harness.recover("a", &before, survivors);
-    assert_eq!(group.generation, 2);
+    harness.recover("a", &before, survivors);
     harness.start("a").await;
     until("a leads", || harness.leader().is_some_and(|leader| leader == "a")).await;
     (harness, before)
@@ -26,21 +23,16 @@ async fn recovered(survivors: &[&str]) -> (TestCluster, View) {
 async fn a_survivor_leads_alone_and_others_join() {
     let (mut harness, before) = recovered(&["a"]).await;
     let view = harness.view("a");
-    assert_eq!((view.generation, names(&view)), (2, vec!["a".to_owned()]));
+    assert_eq!((view.generation, names(&view)), (RECOVERED, vec!["a".to_owned()]));
     assert_eq!(
         incarnation(&view, "a"),
         incarnation(&before, "a"),
         "it keeps its incarnation and its data"
     );
     assert!(view.epoch > before.epoch);
-    // An operator who has seen no answer repeats the command; it is refused.
-    let survivors = [incarnation(&view, "a")].into();
-    let again = MembershipCommand::Recover { generation: 2, survivors };
-    let again = harness.voter("a").propose(again, TIME_LIMIT).await;
-    assert!(matches!(again, Err(ProposeError::Refused { .. })), "{again:?}");
     for name in ["b", "c"] {
         harness.wipe(name);
-        harness.start_new(name).await;
+        harness.start(name).await;
         assert!(harness.join("a", name).await.unwrap() > view.epoch);
     }
     harness.settle_voters().await;
@@ -63,16 +55,9 @@ async fn the_returning_old_majority_has_no_influence() {
     for name in ["b", "c"] {
         harness.start(name).await;
     }
-    let outdated = |name: &str| harness.voter(name).status().is_outdated;
-    // The leader of the old group reaches the new voter of a, and learns that it is outdated.
-    until("one of them knows that it is outdated", || outdated("b") || outdated("c")).await;
-    let informed = if outdated("b") { "b" } else { "c" };
-    let command = join_command("x", 99);
-    let refused = harness.voter(informed).propose(command, SHORT_TIMEOUT).await;
-    let is_fenced = matches!(refused, Err(ProposeError::NoLeader | ProposeError::Unknown));
-    assert!(is_fenced, "{refused:?}");
+    until("the old group has a leader", || harness.leads("b") || harness.leads("c")).await;
+    harness.join("b", "x").await.unwrap();
     assert_eq!(names(&harness.view("a")), ["a"]);
-    assert!(!harness.voter("a").status().is_outdated);
     let index = harness.join("a", "n1").await.unwrap();
     assert!(index > before.epoch + 1_000_000, "an index that the old group never reaches");
     assert_eq!(harness.raft("a").voters.len(), 1);
@@ -81,13 +66,12 @@ async fn the_returning_old_majority_has_no_influence() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn another_survivor_keeps_its_incarnation_and_becomes_a_voter_again() {
     let (mut harness, before) = recovered(&["a", "b"]).await;
-    let group = harness.voter("a").group();
     assert_eq!(names(&harness.view("a")), ["a", "b"]);
     assert_eq!(incarnation(&harness.view("a"), "b"), incarnation(&before, "b"));
-    harness.open("b").enter(group).unwrap();
+    harness.wipe("b");
     harness.start("b").await;
     harness.wipe("c");
-    harness.start_new("c").await;
+    harness.start("c").await;
     harness.join("a", "c").await.unwrap();
     harness.settle_voters().await;
     harness.until_converged().await;
@@ -95,7 +79,7 @@ async fn another_survivor_keeps_its_incarnation_and_becomes_a_voter_again() {
     assert_eq!(incarnation(&harness.view("c"), "b"), incarnation(&before, "b"));
 }
 
-/// It has a Raft directory, and knows the members from cluster snapshots.
+/// It knows the members from cluster snapshots.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_never_voted_can_recover_the_cluster() {
     let mut harness = TestCluster::of(3, 3, SETTINGS).await;
@@ -110,12 +94,8 @@ async fn a_node_that_never_voted_can_recover_the_cluster() {
     harness.start("d").await;
     until("d leads", || harness.leader().is_some_and(|leader| leader == "d")).await;
     let view = harness.view("d");
-    assert_eq!((view.generation, names(&view)), (2, vec!["d".to_owned()]));
+    assert_eq!((view.generation, names(&view)), (RECOVERED, vec!["d".to_owned()]));
     assert_eq!(incarnation(&view, "d"), incarnation(&before, "d"));
     harness.join("d", "e").await.unwrap();
-    // It restarts with its new role.
-    harness.stop("d").await;
-    harness.start("d").await;
-    harness.until_leader().await;
     until("it has its view", || names(&harness.view("d")) == ["d", "e"]).await;
 }

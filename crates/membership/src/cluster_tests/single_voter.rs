@@ -1,69 +1,22 @@
-//! A voter with a full or damaged disk, and the requests that it rejects.
+//! The requests that a voter rejects.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use openraft::{CommittedLeaderId, EntryPayload};
 use protocol::wire::WIRE_VERSION;
 use protocol::{MembershipCommand, MembershipState, Rules};
 
-use super::harness::{SETTINGS, TIME_LIMIT, TestCluster, until};
+use super::harness::{SETTINGS, TIME_LIMIT, TestCluster};
 use crate::fixtures::join_command;
 use crate::raft_types::{Entry, LogId, RaftGroup, RaftId, RaftNode, SnapshotMeta, Vote};
-use crate::store::memory_disk::{DiskFault, MemoryDisk};
 use crate::wire::{self, RaftRequest, RaftResponse, RequestHeader, RequestRejection};
-use crate::{RaftSettings, RequestSender, Voter, VoterStartError};
+use crate::{RaftSettings, RequestSender, Voter};
 
-const SHORT_TIMEOUT: Duration = Duration::from_millis(300);
-
-async fn single_voter() -> (Arc<Voter>, MemoryDisk) {
+async fn single_voter() -> Arc<Voter> {
     let settings =
         RaftSettings { heartbeat_ms: 20, election_ms_min: 60, election_ms_max: 120, ..SETTINGS };
-    let cluster = TestCluster::on_memory_disks(1, settings).await;
-    (cluster.voter("a"), cluster.disk("a").clone())
-}
-
-#[tokio::test]
-async fn a_voter_with_a_full_disk_resumes_once_there_is_space() {
-    let (voter, disk) = single_voter().await;
-    let first = voter.propose(join_command("n1", 1), TIME_LIMIT).await.unwrap();
-    disk.set_fault(DiskFault::Full);
-    assert!(voter.propose(join_command("n1", 2), SHORT_TIMEOUT).await.is_err());
-    until("Raft stops", || voter.status().raft.is_none()).await;
-    assert!(voter.status().problem.is_some());
-    assert_eq!(voter.views().borrow().epoch, first, "the view stays as it was");
-    disk.set_fault(DiskFault::None);
-    let second = voter.propose(join_command("n1", 3), TIME_LIMIT).await.unwrap();
-    assert!(second > first);
-    assert_eq!(voter.views().borrow().epoch, second);
-    assert_eq!(voter.status().problem, None);
-}
-
-#[tokio::test]
-async fn a_voter_with_a_damaged_disk_does_not_resume() {
-    let (voter, disk) = single_voter().await;
-    disk.set_fault(DiskFault::Full);
-    assert!(voter.propose(join_command("n1", 1), SHORT_TIMEOUT).await.is_err());
-    until("Raft stops", || voter.status().raft.is_none()).await;
-    disk.set_database_bytes(vec![7; 9_000]);
-    disk.set_fault(DiskFault::None);
-    let is_reported =
-        || voter.status().problem.is_some_and(|what| what.contains("Move its directory"));
-    until("it reports the remedy", is_reported).await;
-    assert_eq!(voter.status().raft, None);
-    voter.stop().await;
-}
-
-#[tokio::test]
-async fn a_voter_stops_when_its_directory_enters_another_group() {
-    let (voter, _) = single_voter().await;
-    voter.shared.store.enter(RaftGroup { generation: 2, founder: RaftId(9) }).unwrap();
-    let is_reported = || voter.status().problem.is_some_and(|what| what.contains("another voter"));
-    let _ = voter.propose(join_command("n1", 1), SHORT_TIMEOUT).await;
-    until("it reports the reason", is_reported).await;
-    assert_eq!(voter.status().raft, None);
-    voter.stop().await;
+    TestCluster::founded(1, 1, settings).await.voter("a")
 }
 
 /// Sends a request from the node n9; returns the reason if it is rejected.
@@ -99,7 +52,7 @@ fn announce_n9(voter: &Voter) {
 
 #[tokio::test]
 async fn misdirected_and_invalid_requests_do_not_reach_raft() {
-    let (voter, _) = single_voter().await;
+    let voter = single_voter().await;
     announce_n9(&voter);
     let (own_id, group) = (voter.status().raft_id, voter.group());
     let header = RequestHeader { group, from: RaftId(9), to: own_id };
@@ -130,7 +83,7 @@ async fn misdirected_and_invalid_requests_do_not_reach_raft() {
 /// Tests rule voters-decide (V14): a cluster certificate does not make a node a voter.
 #[tokio::test]
 async fn a_voter_ignores_raft_requests_of_unknown_voters() {
-    let (voter, _) = single_voter().await;
+    let voter = single_voter().await;
     let (own_id, group) = (voter.status().raft_id, voter.group());
     let header = RequestHeader { group, from: RaftId(9), to: own_id };
     let before = voter.status().raft.unwrap().term;
@@ -159,7 +112,7 @@ async fn a_voter_ignores_raft_requests_of_unknown_voters() {
 /// A member that cannot be stored would stop every voter.
 #[tokio::test]
 async fn an_address_or_zone_that_is_too_long_is_rejected() {
-    let (voter, _) = single_voter().await;
+    let voter = single_voter().await;
     let header =
         RequestHeader { group: voter.group(), from: RaftId(0), to: voter.status().raft_id };
     for (address, zone, is_refused) in [(259, 63, false), (260, 63, true), (259, 64, true)] {
@@ -174,12 +127,4 @@ async fn an_address_or_zone_that_is_too_long_is_rejected() {
             rejection_of(&voter, header, RaftRequest::Propose { command, wait_ms: 0 }).await;
         assert_eq!(rejection.is_some(), is_refused, "{address} {zone}");
     }
-}
-
-#[tokio::test]
-async fn a_node_outside_any_cluster_cannot_start_a_voter() {
-    let mut cluster = TestCluster::on_memory_disks(1, SETTINGS).await;
-    let started =
-        Voter::start(cluster.open("b"), RaftNode::default(), cluster.link("b", 0), SETTINGS);
-    assert!(matches!(started.await, Err(VoterStartError::NotJoined)));
 }

@@ -8,8 +8,8 @@
 //! ```
 //!
 //! A leader that cannot reach half of the members may be on the smaller side of a partition, so it
-//! removes none of them; an operator decides. Every voter sees every view, so that the next leader
-//! knows recent removals and flapping members.
+//! removes none of them; it recovers the cluster instead if that lasts. Every voter sees every
+//! view, so that the next leader knows recent removals and flapping members.
 
 mod quarantine;
 
@@ -33,6 +33,9 @@ pub struct RemovalPolicy {
     /// After a partition of half of the members, the leader removes no member for this long, in
     /// milliseconds: the connections recover one by one, up to a back-off apart.
     pub heal_ms: u64,
+    /// A new generation removes no member for this long, in milliseconds: its members move to it one
+    /// by one.
+    pub generation_grace_ms: u64,
     /// Within this window, in milliseconds, only a minority is removed.
     pub window_ms: u64,
     /// Quarantine after the second removal, in milliseconds. It doubles with each further removal.
@@ -53,6 +56,7 @@ impl Default for RemovalPolicy {
             settle_ms: 2_000,
             report_ms_max: 2_000,
             heal_ms: 6_000,
+            generation_grace_ms: 10_000,
             window_ms: 30_000,
             quarantine_ms_min: 10_000,
             quarantine_ms_max: 600_000,
@@ -109,6 +113,8 @@ pub struct SuspectTracker {
     confirmed_failed: BTreeMap<Incarnation, u64>,
     /// When at least half of the members last appeared to have failed.
     split_ms: Option<u64>,
+    /// The end of `generation_grace_ms`.
+    grace_until_ms: u64,
     /// Removals within the window, oldest first; none is empty.
     recent_removals: VecDeque<RemovalBatch>,
     quarantine: Quarantine,
@@ -129,6 +135,9 @@ impl SuspectTracker {
         }
         let is_same_generation =
             self.view_version.is_some_and(|(generation, _)| generation == view.generation);
+        if !is_same_generation && self.view_version.is_some() {
+            self.grace_until_ms = now_ms + self.policy.generation_grace_ms;
+        }
         let new = is_same_generation.then_some(now_ms);
         let record = |member: &Member| {
             let incarnation = member.incarnation?;
@@ -143,7 +152,8 @@ impl SuspectTracker {
         if is_same_generation {
             self.note_departures(&before, now_ms);
         } else {
-            // An operator recovered the cluster: earlier removals do not matter any more.
+            // The cluster was recovered or merged: earlier removals do not matter any more.
+            self.quarantine = Quarantine::default();
             self.recent_removals.clear();
             self.confirmed_failed.clear();
             self.split_ms = None;
@@ -203,6 +213,14 @@ impl SuspectTracker {
         let removed = self.remove_due(now_ms);
         debug_assert!(!removed.contains(&leader), "a leader never removes itself");
         removed
+    }
+
+    /// How long the leader has been unable to remove a failed member, in milliseconds, as of the
+    /// last [`Self::decide`].
+    #[must_use]
+    pub fn blocked_ms(&self) -> u64 {
+        let since_ms = self.confirmed_failed.values().min();
+        since_ms.map_or(0, |since| self.now_ms.saturating_sub(self.grace_until_ms.max(*since)))
     }
 
     /// Members that any member suspects. The leader checks them itself, because not every node
@@ -333,7 +351,8 @@ impl SuspectTracker {
             self.split_ms = Some(now_ms);
         }
         let is_healing = self.split_ms.is_some_and(|at_ms| now_ms - at_ms < self.policy.heal_ms);
-        let may_remove = if is_split || is_healing { 0 } else { self.removal_budget() };
+        let is_new = now_ms < self.grace_until_ms;
+        let may_remove = if is_split || is_healing || is_new { 0 } else { self.removal_budget() };
         let removed = &due[..due.len().min(may_remove)];
         if !removed.is_empty() {
             self.record_removals(self.members.len(), removed.iter().copied().collect(), now_ms);

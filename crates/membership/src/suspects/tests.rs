@@ -9,6 +9,7 @@ const POLICY: RemovalPolicy = RemovalPolicy {
     settle_ms: 2_000,
     report_ms_max: 2_000,
     heal_ms: 6_000,
+    generation_grace_ms: 10_000,
     window_ms: 30_000,
     quarantine_ms_min: 10_000,
     quarantine_ms_max: 600_000,
@@ -276,15 +277,26 @@ fn removals_of_an_earlier_leader_count() {
 }
 
 #[test]
-fn a_recovered_cluster_forgets_earlier_removals() {
+fn a_recovered_cluster_forgets_earlier_removals_and_waits_for_its_members() {
     let five = view_of(&["z"; 5]);
     let mut suspects = fresh(&five);
     let mut recovered = without(&five, &[4, 5]);
     recovered.generation = 2;
     suspects.handle_view(&recovered, 1_000);
     suspects.handle_view(&five, 1_100);
-    assert_eq!(run(&mut suspects, &recovered, &[(1, &[2])], 1_250, 9_000), [(3_250, 2)]);
-    assert_eq!(suspects.wait_to_join(&"n4".into(), 9_000), None);
+    assert_eq!(run(&mut suspects, &recovered, &[(1, &[2])], 1_250, 12_000), [(11_000, 2)]);
+    assert_eq!(suspects.wait_to_join(&"n4".into(), 12_000), None);
+}
+
+/// Tests rule recover-without-leader (G2).
+#[test]
+fn a_leader_knows_how_long_it_cannot_remove_failed_members() {
+    let view = view_of(&["z"; 4]);
+    let mut suspects = fresh(&view);
+    assert!(run(&mut suspects, &view, &[(1, &[3, 4])], 0, 10_000).is_empty());
+    assert_eq!(suspects.blocked_ms(), 10_000);
+    run(&mut suspects, &view, &[(1, &[])], 10_250, 10_250);
+    assert_eq!(suspects.blocked_ms(), 0);
 }
 
 /// Tests rule remove-confirmed-failures (D5): reports use memory only for members.

@@ -1,17 +1,17 @@
 //! The Raft state machine: applies committed commands to [`MembershipState`] and publishes the
-//! resulting view. Snapshots go to the disk; between snapshots the log is the durable copy.
+//! resulting view.
 
 use std::sync::Arc;
 
 use openraft::storage::RaftStateMachine;
-use openraft::{EntryPayload, ErrorSubject, OptionalSend, RaftSnapshotBuilder};
+use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use protocol::{MembershipState, Rules, View};
 use tokio::sync::watch;
 
 use crate::raft_types::{
     CommandResult, Entry, LogId, Membership, RaftStorageError, SnapshotMeta, TypeConfig,
 };
-use crate::store::{RaftStore, Snapshot, StoreError};
+use crate::store::{RaftStore, Snapshot};
 
 /// The state machine of one voter. A clone builds a snapshot.
 #[derive(Clone)]
@@ -23,26 +23,18 @@ pub(crate) struct StateMachine {
 }
 
 impl StateMachine {
-    /// Loads the latest snapshot; openraft then applies the entries committed after it.
-    pub(crate) fn load(
-        store: RaftStore,
-        slots: u16,
-        views: watch::Sender<Arc<View>>,
-    ) -> Result<Self, StoreError> {
-        let state = store.snapshot_or_initial(slots)?;
+    /// Starts from the snapshot in the store, if there is one.
+    pub(crate) fn new(store: RaftStore, slots: u16, views: watch::Sender<Arc<View>>) -> Self {
+        let state = store.snapshot().unwrap_or_else(|| Snapshot {
+            meta: SnapshotMeta::default(),
+            membership_state: MembershipState::new(slots, Rules::default()),
+        });
         let machine = Self { store, state, views };
         machine.publish();
-        Ok(machine)
+        machine
     }
 
-    async fn persist(&self) -> Result<(), RaftStorageError> {
-        let snapshot = self.state.clone();
-        let write = move |store: &RaftStore| store.write_snapshot(&snapshot);
-        self.store.spawn_write(ErrorSubject::Snapshot(None), write).await
-    }
-
-    /// Publishes the current view unless a later one was published: after a restart, Raft applies
-    /// the log again from the snapshot.
+    /// Publishes the current view if it has changed.
     fn publish(&self) {
         let view = self.state.membership_state.view();
         self.views.send_if_modified(|published| {
@@ -108,7 +100,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         snapshot: Box<MembershipState>,
     ) -> Result<(), RaftStorageError> {
         self.state = Snapshot { meta: meta.clone(), membership_state: *snapshot };
-        self.persist().await?;
+        self.store.keep_snapshot(self.state.clone());
         self.publish();
         Ok(())
     }
@@ -116,8 +108,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     async fn get_current_snapshot(
         &mut self,
     ) -> Result<Option<openraft::Snapshot<TypeConfig>>, RaftStorageError> {
-        let stored = self.store.spawn_read(ErrorSubject::Snapshot(None), RaftStore::snapshot);
-        Ok(stored.await?.map(raft_snapshot))
+        Ok(self.store.snapshot().map(raft_snapshot))
     }
 }
 
@@ -126,7 +117,7 @@ impl RaftSnapshotBuilder<TypeConfig> for StateMachine {
         // The same last entry means the same snapshot.
         let meta = &mut self.state.meta;
         meta.snapshot_id = meta.last_log_id.map_or_else(|| "none".into(), |last| last.to_string());
-        self.persist().await?;
+        self.store.keep_snapshot(self.state.clone());
         Ok(raft_snapshot(self.state.clone()))
     }
 }

@@ -2,7 +2,6 @@
 //! Proposals go to the leader.
 
 pub(crate) mod access;
-mod log;
 mod machine;
 pub(crate) mod network;
 pub(crate) mod requests;
@@ -16,10 +15,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::error::{ChangeMembershipError, ClientWriteError, RaftError};
-use openraft::{ChangeMembers, RaftMetrics, ServerState};
+use openraft::{ChangeMembers, ServerState};
 use parking_lot::Mutex;
 use protocol::{CommandError, MembershipCommand, View};
-use smol_str::SmolStr;
+use smol_str::{SmolStr, ToSmolStr};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -30,7 +29,6 @@ use crate::message::ClusterSnapshot;
 use crate::raft_types::{CommandResult, RaftGroup, RaftId, RaftNode};
 use crate::settings::RaftSettings;
 use crate::store::RaftStore;
-use crate::trust::VoterConfig;
 use crate::voter::access::AccessDenied;
 use crate::voter::network::VoterClient;
 use crate::voter::supervisor::{Raft, VoterShared, VoterStartError};
@@ -87,12 +85,8 @@ pub struct VoterStatus {
     pub raft_id: RaftId,
     /// Status of Raft; `None` while it is not running.
     pub raft: Option<RaftStatus>,
-    /// Why Raft is not running, for example a full disk, or that the disk is slow.
+    /// Why Raft has stopped. It does not start again; start a new voter.
     pub problem: Option<SmolStr>,
-    /// True once a voter of this group reported a later generation: the cluster was recovered
-    /// without this group, which decides nothing any more. Stop the node, move its Raft directory
-    /// away and start it again.
-    pub is_outdated: bool,
     /// True if other nodes replaced this voter while it was offline ([`Voter::observe`]).
     /// It starts no elections until Raft makes it a voter again.
     pub is_replaced: bool,
@@ -130,28 +124,24 @@ pub struct Voter {
 }
 
 impl Voter {
-    /// Starts the voter of this store, which must belong to a Raft group. The first voters know
-    /// each other from the founding; later voters hear from the leader.
+    /// Starts a voter. The founder of a group leads at once; any other hears from the leader.
     ///
     /// # Errors
-    /// [`VoterStartError`]: not bootstrapped, or the disk fails at once.
+    /// [`VoterStartError`].
     pub fn start(
         store: RaftStore,
-        local_node: RaftNode,
         link: Arc<dyn RaftTransport>,
         settings: RaftSettings,
     ) -> BoxFuture<'static, Result<Self, VoterStartError>> {
         Box::pin(async move {
-            let shared = VoterShared::new(store, local_node, link, settings);
-            let shared = Arc::new(shared.ok_or(VoterStartError::NotJoined)?);
-            shared.launch().await?;
+            let shared = Arc::new(VoterShared::launch(store, link, settings).await?);
             let (stop, stopped) = watch::channel(false);
             let supervisor = tokio::spawn(supervisor::run(Arc::clone(&shared), stopped));
             Ok(Self { shared, stop, supervisor: Mutex::new(Some(supervisor)) })
         })
     }
 
-    /// Stops the voter and releases its directory.
+    /// Stops the voter.
     pub async fn stop(&self) {
         // Fails only if the supervisor has already ended.
         let _ = self.stop.send(true);
@@ -159,7 +149,6 @@ impl Voter {
         if let Some(supervisor) = supervisor {
             let _ = supervisor.await;
         }
-        self.shared.store.close();
     }
 
     /// Its Raft group.
@@ -181,30 +170,15 @@ impl Voter {
     pub fn cluster_snapshot(&self) -> Option<ClusterSnapshot> {
         let metrics = self.shared.raft()?.metrics().borrow().clone();
         let view = View::clone(&self.shared.views.borrow());
-        let VoterConfig { group, index: voters_index, voters } = self.config_in(&metrics);
+        let membership = metrics.membership_config.membership();
+        let raft_node = |id: RaftId| Some((id, membership.get_node(&id)?.clone()));
+        let voters = membership.voter_ids().filter_map(raft_node).collect();
+        let voters_index = metrics.membership_config.log_id().map_or(0, |log| log.index);
         if metrics.last_applied.is_none_or(|applied| applied.index < voters_index) {
             return None;
         }
-        let cluster_snapshot = ClusterSnapshot { group, view, voters, voters_index };
+        let cluster_snapshot = ClusterSnapshot { group: self.group(), view, voters, voters_index };
         cluster_snapshot.is_well_formed().then_some(cluster_snapshot)
-    }
-
-    /// The latest voters in the log, committed or not. `None` while Raft is not running, and if the
-    /// log is empty.
-    #[must_use]
-    pub fn logged_voters(&self) -> Option<VoterConfig> {
-        let config = self.config_in(&self.shared.raft()?.metrics().borrow());
-        (!config.voters.is_empty()).then_some(config)
-    }
-
-    fn config_in(&self, metrics: &RaftMetrics<RaftId, RaftNode>) -> VoterConfig {
-        let membership = metrics.membership_config.membership();
-        let raft_node = |id: RaftId| Some((id, membership.get_node(&id)?.clone()));
-        VoterConfig {
-            group: self.shared.group,
-            index: metrics.membership_config.log_id().map_or(0, |log| log.index),
-            voters: membership.voter_ids().filter_map(raft_node).collect(),
-        }
     }
 
     /// Takes an accepted cluster snapshot. It tells this voter whose requests to accept and
@@ -225,15 +199,10 @@ impl Voter {
         {
             (raft.is_leader, raft.leader) = (false, None);
         }
-        let is_outdated = raft.as_ref().is_some_and(|raft| {
-            // Learners are not trusted for this.
-            self.shared.network.is_outdated(raft.voters.keys().copied())
-        });
         VoterStatus {
             raft_id: self.shared.raft_id,
             raft,
-            problem: self.shared.problem(),
-            is_outdated,
+            problem: self.shared.fatal_error().map(|error| error.to_smolstr()),
             is_replaced: self.shared.has_stepped_down(),
         }
     }
@@ -397,13 +366,8 @@ impl VoterShared {
         command: MembershipCommand,
         deadline: Instant,
     ) -> ProposalResult {
-        let (is_leader, is_outdated) = {
-            let metrics = raft.metrics();
-            let metrics = metrics.borrow();
-            let mut voters = metrics.membership_config.membership().voter_ids();
-            (metrics.state == ServerState::Leader, self.network.is_outdated(&mut voters))
-        };
-        if !is_leader || self.has_lost_quorum() || is_outdated {
+        let is_leader = raft.metrics().borrow().state == ServerState::Leader;
+        if !is_leader || self.has_lost_quorum() {
             return ProposalResult::NotLeader;
         }
         let written = tokio::time::timeout_at(deadline, raft.client_write(command)).await;

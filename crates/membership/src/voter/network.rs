@@ -1,6 +1,5 @@
 //! Sends Raft requests to other voters over a [`RaftTransport`].
 
-use std::collections::BTreeSet;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +13,6 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, Snapshot};
-use parking_lot::Mutex;
 use protocol::MemberName;
 
 use crate::link::{RaftTransport, RaftTransportError};
@@ -54,9 +52,6 @@ impl VoterRequestError {
     }
 }
 
-/// Bound on `outdated_reporters`; there are fewer voters and learners.
-const OUTDATED_REPORTERS_MAX: usize = 16;
-
 /// Creates a client for each voter.
 #[derive(Clone)]
 pub(crate) struct VoterClients {
@@ -65,8 +60,6 @@ pub(crate) struct VoterClients {
     local_id: RaftId,
     /// How long to wait before calling an unreachable voter again.
     pause: Duration,
-    /// Voters that reported a later generation of the cluster, at most [`OUTDATED_REPORTERS_MAX`].
-    outdated_reporters: Arc<Mutex<BTreeSet<RaftId>>>,
 }
 
 impl VoterClients {
@@ -76,26 +69,7 @@ impl VoterClients {
         local_id: RaftId,
         pause: Duration,
     ) -> Self {
-        Self { link, group, local_id, pause, outdated_reporters: Arc::default() }
-    }
-
-    /// Returns true if one of these voters reported a later generation.
-    pub(crate) fn is_outdated(&self, mut voters: impl Iterator<Item = RaftId>) -> bool {
-        let outdated_reporters = self.outdated_reporters.lock();
-        !outdated_reporters.is_empty() && voters.any(|voter| outdated_reporters.contains(&voter))
-    }
-
-    fn note_outdated(&self, by: &MemberName, id: RaftId) {
-        let mut outdated_reporters = self.outdated_reporters.lock();
-        if outdated_reporters.len() < OUTDATED_REPORTERS_MAX && outdated_reporters.insert(id) {
-            let generation = self.group.generation;
-            tracing::error!(
-                %by, generation,
-                "the cluster was recovered without this node and runs under a later generation; \
-                 move the Raft directory of this node away and start the node again: it then \
-                 joins as a new voter"
-            );
-        }
+        Self { link, group, local_id, pause }
     }
 
     pub(crate) fn client_for(&self, id: RaftId, name: MemberName) -> VoterClient {
@@ -137,9 +111,6 @@ impl VoterClient {
             response.map_err(|_| VoterRequestError::Timeout(self.name.clone(), time_limit))??;
         match wire::decode(&response) {
             Ok(RaftResponse::Rejected(rejection)) => {
-                if rejection == RequestRejection::OutdatedGroup {
-                    self.network.note_outdated(&self.name, self.id);
-                }
                 Err(VoterRequestError::Rejected(self.name.clone(), rejection))
             }
             Ok(response) => Ok(response),

@@ -6,18 +6,17 @@ use openraft::testing::{StoreBuilder, Suite};
 use protocol::{Copies, View};
 use tokio::sync::watch;
 
-use crate::raft_types::{RaftStorageError, TypeConfig};
+use crate::raft_types::{RaftGroup, RaftId, RaftStorageError, TypeConfig};
 use crate::store::RaftStore;
-use crate::store::memory_disk::MemoryDisk;
 use crate::voter::machine::StateMachine;
 
 struct EmptyStores;
 
 impl StoreBuilder<TypeConfig, RaftStore, StateMachine> for EmptyStores {
     async fn build(&self) -> Result<((), RaftStore, StateMachine), RaftStorageError> {
-        let store = RaftStore::open_on(Box::new(MemoryDisk::new(1)), "suite", "n1").unwrap();
+        let store = RaftStore::empty(RaftGroup { generation: 1, founder: RaftId(1) });
         let views = watch::Sender::new(Arc::new(View::fixed([], Copies::All)));
-        let machine = StateMachine::load(store.clone(), 16, views).unwrap();
+        let machine = StateMachine::new(store.clone(), 16, views);
         Ok(((), store, machine))
     }
 }

@@ -1,6 +1,4 @@
-//! Starts Raft and restarts it after a disk failure. openraft stops permanently at the first
-//! storage error; with a full disk, the node must stop voting until there is space and then
-//! continue.
+//! Starts Raft, carries out the decisions of the watchdog, and stops Raft.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,19 +6,16 @@ use std::time::Duration;
 
 use openraft::error::Fatal;
 use openraft::{Config, ConfigError, ServerState, SnapshotPolicy};
-use parking_lot::{Mutex, RwLock};
-use protocol::{Copies, MemberName, View, Zone};
-use smol_str::{SmolStr, ToSmolStr};
+use parking_lot::Mutex;
+use protocol::{Copies, MemberName, View};
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior};
 
-use crate::bootstrap::BootstrapState;
 use crate::link::RaftTransport;
 use crate::message::ClusterSnapshot;
 use crate::raft_types::{RaftGroup, RaftId, RaftNode, TypeConfig};
 use crate::settings::RaftSettings;
-use crate::store::{OpenStoreError, RaftIdentity, RaftStore, StoreError};
-use crate::trust::VoterConfig;
+use crate::store::RaftStore;
 use crate::voter::access::DenialLog;
 use crate::voter::machine::StateMachine;
 use crate::voter::network::VoterClients;
@@ -29,20 +24,9 @@ use crate::voter::watchdog::{RaftObservation, Watchdog, WatchdogDecision};
 pub(crate) type Raft = openraft::Raft<TypeConfig>;
 type RaftMetrics = openraft::RaftMetrics<RaftId, RaftNode>;
 
-/// A slow write counts against the disk for this many election timeouts. It must expire: a voter
-/// that defers its election while there is no leader writes nothing, and openraft keeps naming the
-/// crashed leader, so nothing else would start an election.
-const SLOW_WRITE_EXPIRY_TIMEOUTS: u32 = 10;
-
 /// Why a voter did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum VoterStartError {
-    /// The directory belongs to no Raft group yet. Run the bootstrap first.
-    #[error("the Raft directory belongs to no cluster yet; run the bootstrap first")]
-    NotJoined,
-    /// The disk failed. Free some space; a voter that ran before retries automatically.
-    #[error("Raft cannot read or write its directory: {0}. Check the disk")]
-    Store(#[from] StoreError),
     /// openraft rejected its stored state or stopped at once.
     #[error("Raft did not start: {0}")]
     Raft(Box<Fatal<RaftId>>),
@@ -58,56 +42,71 @@ impl From<Fatal<RaftId>> for VoterStartError {
     }
 }
 
+/// The voters that one entry of the log sets; during a change, both the old and the new ones.
+struct AnnouncedVoters {
+    index: u64,
+    voters: BTreeMap<RaftId, RaftNode>,
+}
+
 /// State shared by a voter handle and its supervisor task.
 pub(crate) struct VoterShared {
-    pub(crate) store: RaftStore,
-    pub(crate) local_node: RaftNode,
+    pub(crate) raft: Raft,
     pub(crate) raft_id: RaftId,
     pub(crate) group: RaftGroup,
     pub(crate) network: VoterClients,
     pub(crate) views: watch::Sender<Arc<View>>,
     pub(crate) settings: RaftSettings,
-    /// `None` while the disk does not work. Set by `launch`, taken by `run`.
-    raft: RwLock<Option<Raft>>,
     /// The latest decision of the watchdog.
     decision: Mutex<WatchdogDecision>,
     /// The latest voters from a cluster snapshot.
-    announced: Mutex<Option<VoterConfig>>,
+    announced: Mutex<Option<AnnouncedVoters>>,
     /// Recently denied requests.
     pub(crate) denials: Mutex<DenialLog>,
-    problem: Mutex<Option<SmolStr>>,
 }
 
 impl VoterShared {
-    /// Returns `None` if the store belongs to no Raft group.
-    pub(crate) fn new(
+    /// Starts openraft on the store.
+    pub(crate) async fn launch(
         store: RaftStore,
-        local_node: RaftNode,
         link: Arc<dyn RaftTransport>,
         settings: RaftSettings,
-    ) -> Option<Self> {
-        let RaftIdentity { raft_id, bootstrap_state, .. } = store.identity();
-        let group = bootstrap_state.group()?;
+    ) -> Result<Self, VoterStartError> {
+        let RaftStore { group, raft_id, .. } = store;
+        let config = Arc::new(config(&settings).validate()?);
         let pause = Duration::from_millis(settings.heartbeat_ms);
-        let empty_view = View { generation: 0, ..View::fixed([], Copies::All) };
-        Some(Self {
-            store,
-            local_node,
+        let network = VoterClients::new(link, group, raft_id, pause);
+        let views = watch::Sender::new(Arc::new(View::fixed([], Copies::All)));
+        let machine = StateMachine::new(store.clone(), settings.slots, views.clone());
+        let raft = Raft::new(raft_id, config, network.clone(), store, machine).await?;
+        // Raft publishes its first metrics before it answers this.
+        raft.is_initialized().await?;
+        if group.founder == raft_id {
+            raft.trigger().elect().await?;
+        }
+        Ok(Self {
+            raft,
             raft_id,
             group,
-            network: VoterClients::new(link, group, raft_id, pause),
-            views: watch::Sender::new(Arc::new(empty_view)),
+            network,
+            views,
             settings,
-            raft: RwLock::new(None),
             decision: Mutex::default(),
             announced: Mutex::new(None),
             denials: Mutex::default(),
-            problem: Mutex::new(None),
         })
     }
 
+    /// Raft, unless it has stopped.
     pub(crate) fn raft(&self) -> Option<Raft> {
-        self.raft.read().clone()
+        self.fatal_error().is_none().then(|| self.raft.clone())
+    }
+
+    /// Why Raft has stopped.
+    pub(crate) fn fatal_error(&self) -> Option<Fatal<RaftId>> {
+        let metrics = self.raft.metrics();
+        let state = metrics.borrow().running_state.clone();
+        // The metrics channel closes only when the Raft task has ended.
+        state.err().or_else(|| metrics.has_changed().is_err().then_some(Fatal::Panicked))
     }
 
     pub(crate) fn has_lost_quorum(&self) -> bool {
@@ -120,98 +119,16 @@ impl VoterShared {
 
     /// Keeps the latest voters, no matter which node sent them.
     pub(crate) fn note_announced_voters(&self, cluster_snapshot: &ClusterSnapshot) {
-        let ClusterSnapshot { group, voters_index: index, ref voters, .. } = *cluster_snapshot;
+        let ClusterSnapshot { voters_index: index, ref voters, .. } = *cluster_snapshot;
         let mut known = self.announced.lock();
         if known.as_ref().is_none_or(|known| known.index < index) {
-            *known = Some(VoterConfig { group, index, voters: voters.clone() });
+            *known = Some(AnnouncedVoters { index, voters: voters.clone() });
         }
     }
 
     /// Node name of a voter, from the latest cluster snapshot.
     pub(crate) fn announced_name_of(&self, voter: RaftId) -> Option<MemberName> {
         Some(self.announced.lock().as_ref()?.voters.get(&voter)?.name.clone())
-    }
-
-    pub(crate) fn problem(&self) -> Option<SmolStr> {
-        let slow = || {
-            let is_slow = self.decision.lock().defer_election;
-            let bound = self.settings.election_ms_max;
-            is_slow.then(|| format!("the disk is slow: a write takes more than {bound} ms").into())
-        };
-        self.problem.lock().clone().or_else(slow)
-    }
-
-    fn note_problem(&self, problem: &dyn std::fmt::Display) {
-        tracing::error!(voter = %self.raft_id, "Raft is not running: {problem}");
-        *self.problem.lock() = Some(problem.to_smolstr());
-    }
-
-    /// Starts openraft on the current store.
-    pub(crate) async fn launch(&self) -> Result<(), VoterStartError> {
-        let config = Arc::new(config(&self.settings).validate()?);
-        let store = self.store.for_one_run();
-        // Also after a crash in between: the first voters are already on the disk.
-        let is_new = match self.first_voters() {
-            Some(voters) => store.write_first_entry(voters)?,
-            None => false,
-        };
-        let machine = StateMachine::load(store.clone(), self.settings.slots, self.views.clone())?;
-        let raft = Raft::new(self.raft_id, config, self.network.clone(), store, machine).await?;
-        // Raft publishes its first metrics before it answers this. Without them, this node would
-        // know no voters and accept the snapshot of any node.
-        raft.is_initialized().await?;
-        // Only the founder starts an election at once; otherwise the first voters would depose each
-        // other.
-        if is_new && self.group.founder == self.raft_id {
-            raft.trigger().elect().await?;
-        }
-        *self.decision.lock() = WatchdogDecision::default();
-        *self.raft.write() = Some(raft);
-        Ok(())
-    }
-
-    /// The first voters, if this voter is one of them.
-    fn first_voters(&self) -> Option<BTreeMap<RaftId, RaftNode>> {
-        let voters = match self.store.identity().bootstrap_state {
-            // Must be equal on all first voters: it is in the first log entry. So no zones.
-            BootstrapState::Founded { voters, .. } => {
-                let raft_node = |name| RaftNode { name, zone: Zone::default() };
-                voters.into_iter().map(|(id, name)| (id, raft_node(name))).collect()
-            }
-            BootstrapState::Joined(group) => {
-                BTreeMap::from([(group.founder, self.local_node.clone())])
-            }
-            BootstrapState::NotJoined { .. } => BTreeMap::new(),
-        };
-        voters.contains_key(&self.raft_id).then_some(voters)
-    }
-
-    /// Reopens the store and restarts openraft. Returns false if this can never succeed.
-    async fn relaunch(self: &Arc<Self>) -> bool {
-        let shared = Arc::clone(self);
-        let opened = tokio::task::spawn_blocking(move || shared.store.reopen()).await;
-        match opened {
-            Ok(Ok(())) => {}
-            Ok(Err(error @ OpenStoreError::Io { .. })) => {
-                self.note_problem(&error);
-                return true;
-            }
-            // Waiting does not repair the directory; this node must stop being this voter.
-            Ok(Err(error)) => {
-                self.note_problem(&error);
-                return false;
-            }
-            Err(_) => return false,
-        }
-        if self.store.identity().raft_id != self.raft_id {
-            self.note_problem(&"the Raft directory now belongs to another voter");
-            return false;
-        }
-        match self.launch().await {
-            Ok(()) => *self.problem.lock() = None,
-            Err(error) => self.note_problem(&error),
-        }
-        true
     }
 
     fn apply_decision(&self, raft: &Raft, decision: WatchdogDecision) {
@@ -225,15 +142,11 @@ impl VoterShared {
             let replaced = decision.suspend_elections;
             tracing::info!(voter = %self.raft_id, replaced, "voter was replaced or reinstated");
         }
-        if before.defer_election != decision.defer_election {
-            let slow = decision.defer_election;
-            tracing::warn!(voter = %self.raft_id, slow, "Raft disk became slow or recovered");
-        }
-        raft.runtime_config().elect(!decision.suspend_elections && !decision.defer_election);
+        raft.runtime_config().elect(!decision.suspend_elections);
     }
 }
 
-/// Runs until it is stopped or the directory becomes unusable.
+/// Runs until it is stopped or Raft fails.
 pub(crate) async fn run(shared: Arc<VoterShared>, mut stop: watch::Receiver<bool>) {
     let settings = shared.settings;
     let mut ticks = tokio::time::interval(Duration::from_millis(settings.heartbeat_ms.max(1)));
@@ -246,22 +159,7 @@ pub(crate) async fn run(shared: Arc<VoterShared>, mut stop: watch::Receiver<bool
             _ = stop.wait_for(|stop| *stop) => break,
             _ = ticks.tick() => {}
         }
-        let Some(raft) = shared.raft() else {
-            if !shared.relaunch().await {
-                break;
-            }
-            if shared.raft().is_none() {
-                let pause = Duration::from_millis(settings.reopen_ms);
-                let _ = tokio::time::timeout(pause, stop.wait_for(|stop| *stop)).await;
-            }
-            continue;
-        };
-        if let Some(fatal) = fatal_error(&raft) {
-            shared.note_problem(&fatal);
-            shut_down(&shared, &raft).await;
-            watchdog = Watchdog::new(&settings);
-            continue;
-        }
+        let Some(raft) = shared.raft() else { break };
         let quiet = last_published.quiet_for(&raft);
         let random_below = |bound: u64| fastrand::u64(..bound.max(1));
         let decision = watchdog.check(
@@ -276,8 +174,8 @@ pub(crate) async fn run(shared: Arc<VoterShared>, mut stop: watch::Receiver<bool
             let _ = raft.trigger().elect().await;
         }
     }
-    if let Some(raft) = shared.raft() {
-        shut_down(&shared, &raft).await;
+    if let Err(error) = shared.raft.shutdown().await {
+        tracing::error!(voter = %shared.raft_id, %error, "Raft did not shut down cleanly");
     }
 }
 
@@ -306,23 +204,7 @@ fn millis(length: Duration) -> u64 {
     u64::try_from(length.as_millis()).unwrap_or(u64::MAX)
 }
 
-async fn shut_down(shared: &VoterShared, raft: &Raft) {
-    *shared.raft.write() = None;
-    if let Err(error) = raft.shutdown().await {
-        tracing::error!(voter = %shared.raft_id, %error, "Raft did not shut down cleanly");
-    }
-}
-
-fn fatal_error(raft: &Raft) -> Option<Fatal<RaftId>> {
-    let metrics = raft.metrics();
-    let state = metrics.borrow().running_state.clone();
-    // The metrics channel closes only when the Raft task has ended.
-    state.err().or_else(|| metrics.has_changed().is_err().then_some(Fatal::Panicked))
-}
-
 fn observation(shared: &VoterShared, raft: &Raft, quiet: Duration) -> RaftObservation {
-    let time_limit = Duration::from_millis(shared.settings.election_ms_max);
-    let max_age = time_limit.saturating_mul(SLOW_WRITE_EXPIRY_TIMEOUTS);
     let metrics = raft.metrics();
     let metrics = metrics.borrow();
     let voters: Vec<RaftId> = metrics.membership_config.membership().voter_ids().collect();
@@ -338,7 +220,6 @@ fn observation(shared: &VoterShared, raft: &Raft, quiet: Duration) -> RaftObserv
         is_replaced,
         quorum_ack_ms: metrics.millis_since_quorum_ack,
         quiet_ms: millis(quiet),
-        write_ms: millis(shared.store.write_duration(max_age)),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Works around four gaps of openraft 0.9. Pure; the supervisor supplies observations and carries
+//! Works around three gaps of openraft 0.9. Pure; the supervisor supplies observations and carries
 //! out decisions.
 //!
 //! - A voter picks its election timeout only once, so two voters can collide repeatedly. After a
@@ -9,10 +9,6 @@
 //!
 //! - A voter that was replaced while it was offline never learns this from Raft and would start
 //!   elections forever.
-//!
-//! - openraft blocks while it writes. A leader with a slow disk keeps claiming to lead after
-//!   another voter took over, and a candidate with a slow disk returns with a term that deposes the
-//!   new leader. So the first steps down, and the second lets voters with faster disks go first.
 
 use crate::settings::RaftSettings;
 
@@ -30,10 +26,8 @@ pub(crate) struct RaftObservation {
     /// For a leader: milliseconds since a quorum last answered, if ever. This and the fields above
     /// are as of the last metrics update.
     pub(crate) quorum_ack_ms: Option<u64>,
-    /// Milliseconds since the last metrics update: Raft blocks while it writes.
+    /// Milliseconds since the last metrics update.
     pub(crate) quiet_ms: u64,
-    /// Duration of the last write, or of the current one if that is longer.
-    pub(crate) write_ms: u64,
 }
 
 /// What the supervisor must do.
@@ -45,8 +39,6 @@ pub(crate) struct WatchdogDecision {
     pub(crate) lost_quorum: bool,
     /// Start no elections for now, but keep voting for others.
     pub(crate) suspend_elections: bool,
-    /// Let others start an election first: this disk is slow.
-    pub(crate) defer_election: bool,
 }
 
 /// State between two checks.
@@ -78,13 +70,7 @@ impl Watchdog {
         });
         let lost_quorum = observation.voters > 1 && silent_ms > 2 * self.wait_ms;
         let elect = self.is_time_to_elect(observation, now_ms, random_below);
-        let defer_election = observation.write_ms > self.wait_ms;
-        WatchdogDecision {
-            elect,
-            lost_quorum,
-            suspend_elections: observation.is_replaced,
-            defer_election,
-        }
+        WatchdogDecision { elect, lost_quorum, suspend_elections: observation.is_replaced }
     }
 
     fn is_time_to_elect(
@@ -119,7 +105,6 @@ mod tests {
         is_replaced: false,
         quorum_ack_ms: None,
         quiet_ms: 0,
-        write_ms: 0,
     };
 
     fn watchdog() -> Watchdog {
@@ -153,19 +138,6 @@ mod tests {
             "the wait starts again"
         );
         assert!(check(leaderless, 9_352).elect);
-    }
-
-    #[test]
-    fn a_voter_with_a_slow_disk_defers_its_election() {
-        let mut dog = watchdog();
-        let leaderless = RaftObservation { has_leader: false, ..FOLLOWER };
-        let mut check =
-            |write_ms, now| dog.check(RaftObservation { write_ms, ..leaderless }, now, |_| 50);
-        assert!(!check(100, 1_000).defer_election);
-        assert!(check(101, 1_001).defer_election && !check(101, 1_350).elect);
-        let last = check(101, 1_351);
-        assert!(last.defer_election && last.elect && !last.suspend_elections);
-        assert!(!check(5, 1_352).defer_election);
     }
 
     #[test]

@@ -20,8 +20,6 @@ fn node(secret: &str, seeds: &[SocketAddr], listen: SocketAddr) -> Command {
     command
         .env("REPLICA__NODE__LISTEN", listen.to_string())
         .env("REPLICA__APP__HTTP", "127.0.0.1:0");
-    command.env("REPLICA__NODE__DATA_DIR", tempfile::tempdir().unwrap().keep()); // TEMP
-    command.env("REPLICA__CLUSTER__EXPECT", seeds.len().max(1).to_string()); // TEMP
     command
 }
 

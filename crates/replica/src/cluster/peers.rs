@@ -45,7 +45,9 @@ impl ClusterState {
                 self.replaced.insert(name, Incarnation(start));
             }
         }
-        self.replaced.retain(|name, _| after.contains_key(name));
+        // Another generation may list an earlier process than this one did.
+        let is_continued = view.generation == self.view.generation;
+        self.replaced.retain(|name, _| is_continued && after.contains_key(name));
         self.view = view.clone();
     }
 
@@ -170,6 +172,11 @@ impl PeerDirectory {
     // Rule version-overlap (W2).
     pub(crate) fn version_for(&self, peer: &NodeName) -> u8 {
         self.limited(self.names.read().versions.get(peer))
+    }
+
+    /// The latest wire version that `peer` and this process support, whatever the cluster uses.
+    pub(crate) fn common_version(&self, peer: &NodeName) -> u8 {
+        self.names.read().versions.get(peer).copied().unwrap_or(WIRE_VERSION_MIN)
     }
 
     fn limited(&self, common: Option<&u8>) -> u8 {
@@ -352,6 +359,21 @@ pub(crate) enum Mismatch {
          other again"
     )]
     Superseded,
+}
+
+/// Returns a message if most known nodes refuse this process because another one runs under its
+/// name. It then must not serve. One refusal among several nodes does not count: otherwise any node
+/// with a certificate could take another one out of service.
+pub(crate) fn name_in_use(peers: &[transport::PeerStatus]) -> Option<String> {
+    let refused_by: Vec<_> = peers.iter().filter(|peer| peer.name_in_use).collect();
+    if refused_by.len() * 2 <= peers.len() {
+        return None;
+    }
+    let why = refused_by.first()?.last_error.as_deref().unwrap_or_default();
+    Some(format!(
+        "another process uses this node's certificate ({why}): stop one of the two, or issue it \
+         its own certificate with `replica-node cert node`"
+    ))
 }
 
 fn hello(incarnation: Incarnation, copies: Copies, view_hash: u64) -> Hello {
@@ -556,5 +578,29 @@ mod tests {
             |peer: &NodeName, asked| Traffic { peer: member_name(peer), asked, received: !asked };
         assert_eq!(directory.take_traffic(), [traffic(&peers[0], true), traffic(&peers[1], false)]);
         assert_eq!(directory.take_traffic(), []);
+    }
+
+    #[test]
+    fn a_name_is_in_use_if_most_nodes_say_so() {
+        let peer = |name: &str, name_in_use: bool| transport::PeerStatus {
+            name: name.parse().unwrap(),
+            address: None,
+            remote: None,
+            up: !name_in_use,
+            last_error: name_in_use.then(|| format!("{name}: another process runs as n1")),
+            name_in_use,
+            rtt: None,
+        };
+        let warning = |refusing: usize, of: usize| {
+            let peers: Vec<_> = (0..of).map(|at| peer(&format!("n{at}"), at < refusing)).collect();
+            name_in_use(&peers)
+        };
+        for (refusing, of) in [(0, 0), (0, 1), (1, 2), (1, 3), (2, 4)] {
+            assert_eq!(warning(refusing, of), None, "{refusing} of {of}");
+        }
+        for (refusing, of) in [(1, 1), (2, 2), (2, 3)] {
+            let warning = warning(refusing, of).unwrap();
+            assert!(warning.contains("n0: another process runs as n1"), "{warning}");
+        }
     }
 }

@@ -221,9 +221,9 @@ pub enum Fault {
     /// With fixed members, every member must hold every session.
     #[error("does not work with fixed members; replace cluster.members with cluster.seeds")]
     FixedMembers,
-    /// The Raft directory cannot be used.
+    /// `node.data_dir` cannot be used.
     #[error("cannot be used: {0}")]
-    DataDir(membership::OpenStoreError),
+    DataDir(super::OpenStoreError),
     /// The value contradicts another one.
     #[error("{relation} {other}; {remedy}")]
     Contradiction {

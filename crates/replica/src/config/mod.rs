@@ -20,6 +20,7 @@ mod advertise;
 mod check;
 mod cluster;
 mod cookie;
+mod data_dir_error;
 mod error;
 mod host;
 mod keys;
@@ -50,9 +51,9 @@ use serde::de::DeserializeOwned;
 
 pub use error::{ConfigError, Fault, Problem};
 // The types in `Fault`.
-pub use ::membership::OpenStoreError;
 pub use ::protocol::Copies;
 pub use ::session::{SessionLimits, TokenKeys};
+pub use data_dir_error::{Corruption, OpenStoreError};
 pub use memory::Memory;
 #[doc(hidden)]
 pub use replication::copies;

@@ -86,7 +86,7 @@ impl ReplicationSection {
 }
 
 /// Formats a number of copies as configuration keys.
-pub(super) fn describe_copies(copies: Copies) -> String {
+fn describe_copies(copies: Copies) -> String {
     match copies {
         Copies::All => "replication.mode = \"all-to-all\"".to_owned(),
         Copies::Count(count) => {

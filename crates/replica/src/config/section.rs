@@ -11,7 +11,6 @@ use serde::Deserialize;
 use transport::{ClusterName, NodeName};
 
 use super::memory::Memory;
-use super::replication::describe_copies;
 use super::units::Address;
 
 /// `[node]`: settings of this node.
@@ -97,25 +96,18 @@ pub struct ReplicationSection {
 
 impl ReplicationSection {
     /// The command that founds a cluster with this configuration.
-    pub(crate) const fn begin(&self, generation: u64) -> MembershipCommand {
-        MembershipCommand::Begin {
-            generation,
-            copies: self.copies,
-            protocol: protocol::wire::WIRE_VERSION,
-        }
+    pub(crate) const fn begin(&self, generation: u64, protocol: u8) -> MembershipCommand {
+        MembershipCommand::Begin { generation, copies: self.copies, protocol }
     }
 
-    /// Why a node with this configuration may not join a cluster with that view.
-    pub(crate) fn disagrees_with(&self, view: &View) -> Option<String> {
-        let running = view.layouts.last()?.copies;
-        (running != self.copies).then(|| {
-            format!(
-                "this node is configured for {}, but the cluster runs with {}: use the same \
-                 settings, or change the cluster with `replica-node mode`",
-                describe_copies(self.copies),
-                describe_copies(running),
-            )
-        })
+    /// The number of copies that this node announces to the leader.
+    pub(crate) const fn configured(&self) -> Copies {
+        self.copies
+    }
+
+    /// True if the cluster with that view has this number of copies, or is changing to it.
+    pub(crate) fn is_in_force(&self, view: &View) -> bool {
+        view.layouts.last().is_some_and(|layout| layout.copies == self.copies)
     }
 }
 

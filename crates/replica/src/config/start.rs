@@ -3,7 +3,6 @@
 
 use std::fmt::Display;
 
-use membership::RaftStore;
 use protocol::Copies;
 use session::TokenKeys;
 use transport::issue::IssueError;
@@ -15,7 +14,7 @@ use super::error::{ConfigError, Fault};
 use super::secret::{self, Secrets};
 use super::source::Layers;
 use super::token_keys::{self, TokenKeyFile};
-use super::{Config, WithoutMajority, host};
+use super::{Config, OpenStoreError, WithoutMajority, host};
 use crate::error::StartError;
 
 const TLS_CERT: &str = "tls.cert";
@@ -62,12 +61,12 @@ impl Config {
         Ok(self.open_token_keys()?.1)
     }
 
-    /// Opens the Raft directory of the node with this name; `None` if it has none.
-    pub(crate) fn open_store(&self, name: &NodeName) -> Result<Option<RaftStore>, ConfigError> {
+    /// Creates `node.data_dir`, if it is set and the members are not fixed.
+    pub(crate) fn create_data_dir(&self) -> Result<(), ConfigError> {
         let directory = self.node.data_dir.as_ref().filter(|_| !self.cluster.is_fixed());
-        let Some(directory) = directory else { return Ok(None) };
-        let opened = RaftStore::open(directory, self.cluster.name.as_str(), name.as_str());
-        opened.map(Some).map_err(|error| {
+        let Some(directory) = directory else { return Ok(()) };
+        std::fs::create_dir_all(directory).map_err(|source| {
+            let error = OpenStoreError::Io { file: directory.clone(), source };
             self.refused("node.data_dir", format!("{directory:?}"), Fault::DataDir(error))
         })
     }

@@ -3,9 +3,10 @@
 use std::fmt;
 use std::sync::atomic::Ordering;
 
-use protocol::{ClockState, MemberName};
+use protocol::ClockState;
 
 use crate::cluster::membership_task::MembershipHandle;
+use crate::cluster::peers::name_in_use;
 use crate::replica::Replica;
 
 /// Message while memory for sessions is full.
@@ -115,26 +116,11 @@ impl Replica {
             return Health::Starting { reason: format!("catching up with {behind} {members}") };
         }
         let full = driver.is_full().then(|| FULL.to_owned());
-        match progress.stuck.or(full) {
+        match progress.stuck.or(progress.isolation).or(full) {
             Some(reason) => Health::Degraded { reason },
             None => Health::Ready,
         }
     }
-}
-
-/// Returns a message if most known nodes refuse this process because another one runs under its
-/// name. It then must not serve. One refusal among several nodes does not count: otherwise any node
-/// with a certificate could take another one out of service.
-pub(crate) fn name_in_use(peers: &[transport::PeerStatus]) -> Option<String> {
-    let refused_by: Vec<_> = peers.iter().filter(|peer| peer.name_in_use).collect();
-    if refused_by.len() * 2 <= peers.len() {
-        return None;
-    }
-    let why = refused_by.first()?.last_error.as_deref().unwrap_or_default();
-    Some(format!(
-        "another process uses this node's certificate ({why}): stop one of the two, or issue it \
-         its own certificate with `replica-node cert node`"
-    ))
 }
 
 /// Message about a wrong clock of this machine.
@@ -154,31 +140,6 @@ pub(crate) fn wrong_clock(cluster_ahead_ms: i64, members: usize) -> String {
     format!("this machine's clock is {seconds}.{tenths} s {how} {whose}: {remedy}{doubt}")
 }
 
-/// Returns a message if too few voters answer to change the membership. `can_recover` is true if
-/// this node could found a new Raft group.
-pub(crate) fn stuck_membership(
-    voters: &[MemberName],
-    silent: &[MemberName],
-    can_recover: bool,
-) -> Option<String> {
-    if voters.len() > 2 * silent.len() || voters.is_empty() {
-        return None;
-    }
-    let names: Vec<&str> = silent.iter().map(|name| &*name.0).collect();
-    let names = names.join(", ");
-    let (it, them) = if silent.len() == 1 { ("it is", "it") } else { ("they are", "them") };
-    let what = match (voters.len(), silent.len()) {
-        (1, _) => format!("{names}, the only voter, does not answer"),
-        (of, 1) => format!("{names}, one of {of} voters, does not answer"),
-        (of, count) => format!("{count} of {of} voters do not answer ({names})"),
-    };
-    let node = if can_recover { "this node" } else { "a node that has a node.data_dir" };
-    Some(format!(
-        "{what}, so no member can join, leave or be removed: start {them} again; only if {it} lost \
-         permanently, run `replica-node members recover --yes` on {node}"
-    ))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -190,30 +151,6 @@ mod tests {
         replica.shared.driver.endpoint.shutdown(std::time::Duration::ZERO).await;
         let reason = replica.failed().await;
         assert_eq!(replica.health(), Health::Unhealthy { reason });
-    }
-
-    #[test]
-    fn a_name_is_in_use_if_most_nodes_say_so() {
-        let peer = |name: &str, name_in_use: bool| transport::PeerStatus {
-            name: name.parse().unwrap(),
-            address: None,
-            remote: None,
-            up: !name_in_use,
-            last_error: name_in_use.then(|| format!("{name}: another process runs as n1")),
-            name_in_use,
-            rtt: None,
-        };
-        let warning = |refusing: usize, of: usize| {
-            let peers: Vec<_> = (0..of).map(|at| peer(&format!("n{at}"), at < refusing)).collect();
-            name_in_use(&peers)
-        };
-        for (refusing, of) in [(0, 0), (0, 1), (1, 2), (1, 3), (2, 4)] {
-            assert_eq!(warning(refusing, of), None, "{refusing} of {of}");
-        }
-        for (refusing, of) in [(1, 1), (2, 2), (2, 3)] {
-            let warning = warning(refusing, of).unwrap();
-            assert!(warning.contains("n0: another process runs as n1"), "{warning}");
-        }
     }
 
     /// Tests rule wrong-clock (H3): the message names the problem, the offset and the remedy.
@@ -242,26 +179,5 @@ mod tests {
         ] {
             assert_eq!(wrong_clock(ahead_ms, members), expected);
         }
-    }
-
-    #[test]
-    fn a_lost_majority_of_the_voters_is_explained() {
-        let names = |count: usize| -> Vec<MemberName> {
-            ["n1", "n2", "n3", "n4", "n5"][..count].iter().map(|name| (*name).into()).collect()
-        };
-        let stuck = |voters, silent| stuck_membership(&names(voters), &names(silent), true);
-        for (voters, silent) in [(0, 0), (1, 0), (3, 1), (5, 2)] {
-            assert_eq!(stuck(voters, silent), None, "{silent} of {voters}");
-        }
-        assert_eq!(
-            stuck(1, 1).unwrap(),
-            "n1, the only voter, does not answer, so no member can join, leave or be removed: \
-             start it again; only if it is lost permanently, run `replica-node members recover \
-             --yes` on this node"
-        );
-        assert!(stuck(2, 1).unwrap().starts_with("n1, one of 2 voters, does not answer"));
-        assert!(stuck(3, 2).unwrap().starts_with("2 of 3 voters do not answer (n1, n2)"));
-        let elsewhere = stuck_membership(&names(1), &names(1), false).unwrap();
-        assert!(elsewhere.ends_with("on a node that has a node.data_dir"), "{elsewhere}");
     }
 }

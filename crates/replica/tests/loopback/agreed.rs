@@ -1,12 +1,11 @@
-//! Nodes that agree on their members at run time: in one process, over real QUIC, with Raft on real
-//! disks.
+//! Nodes that agree on their members at run time: in one process, over real QUIC.
 
 use std::fs;
 
-use replica::Replica;
 use replica::testing::Browser;
+use replica::{Config, Replica};
 
-use crate::cluster::{ANY_PORT, Cluster, Members};
+use crate::cluster::{Cluster, Members};
 use crate::support::{BrowserExt as _, until, until_health_says, visited};
 
 /// Each session has one backup.
@@ -63,13 +62,14 @@ async fn a_node_that_waits_for_others_says_so() {
     let mut cluster = Cluster::new(Members::Agreed, 3, "");
     cluster.start_node(3).await;
 
-    let missing = format!("{}, {}", cluster.address(1), cluster.address(2));
-    let expected = format!("waiting for nodes: 1 of 3 are up (no answer from {missing})");
+    let others = [cluster.address(1), cluster.address(2)];
+    let missing = format!("{}, {}", others[0].min(others[1]), others[0].max(others[1]));
+    let expected = format!("waiting for nodes: 1 of 3 are up (no answer from {missing}: ");
     until_health_says(cluster.node(3), &expected).await;
     let answer = Browser::default().get(cluster.app(3), "/incr").await;
     assert_eq!(answer.status(), 503, "a non-member creates no session");
     cluster.start_node(1).await;
-    let expected = format!("2 of 3 are up (no answer from {})", cluster.address(2));
+    let expected = format!("2 of 3 are up (no answer from {}: ", cluster.address(2));
     until_health_says(cluster.node(3), &expected).await;
     cluster.start_node(2).await;
     cluster.ready().await;
@@ -116,7 +116,7 @@ async fn sessions_live_on_two_of_four_nodes_and_are_served_by_all() {
     }
 }
 
-/// A node crashes and returns with an empty memory and its old directory.
+/// A node crashes and returns with an empty memory.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_is_gone_is_removed_and_comes_back() {
     let mut cluster = Cluster::agreed(3, BACKUPS).await;
@@ -128,24 +128,6 @@ async fn a_node_that_is_gone_is_removed_and_comes_back() {
     cluster.start_node(2).await;
     cluster.ready().await;
     all_visit(&cluster, &mut visitors).await;
-}
-
-/// Of two nodes, one votes. When it has crashed, the other one continues to serve and names the
-/// remedy.
-#[tokio::test(flavor = "multi_thread")]
-async fn without_the_only_voter_the_other_node_names_the_remedy() {
-    let (mut cluster, voter, left) = two_nodes().await;
-    let mut visitor = visited(cluster.app(left), "/login?user=ada").await;
-    cluster.crash(voter);
-    let health = || cluster.node(left).health().to_string();
-    let expected = format!("ok, but n{voter}, the only voter, does not answer");
-    until("it says who is missing", || health().starts_with(&expected)).await;
-    let health = Browser::default().ok(cluster.app(left), "/health").await;
-    assert!(health.contains("start it again; only if it is lost permanently"), "{health}");
-    assert!(health.contains("`replica-node members recover --yes`"), "{health}");
-    assert_eq!(visitor.ok(cluster.app(left), "/incr").await, "1");
-    cluster.start_node(voter).await;
-    cluster.ready().await;
 }
 
 /// Two processes of one name do not replace each other in a loop: the first one stays the member.
@@ -162,34 +144,6 @@ async fn a_second_process_of_one_name_joins_when_the_first_has_ended() {
     cluster.ready().await;
     assert_eq!(members(cluster.node(1)), ["n1", "n2", "n3", "n4"]);
     all_visit(&cluster, &mut visitors).await;
-}
-
-/// A copy of the only voter's directory does not found a second cluster, and no other node can use
-/// it.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_copied_directory_does_not_vote() {
-    let (mut cluster, voter, other) = two_nodes().await;
-    cluster.crash(voter);
-    cluster.until_port_is_free(voter).await;
-    let (original, copy) = (format!("data-n{voter}"), cluster.folder.path().join("data-copy"));
-    fs::create_dir(&copy).unwrap();
-    for file in fs::read_dir(cluster.folder.path().join(original)).unwrap() {
-        let file = file.unwrap();
-        fs::copy(file.path(), copy.join(file.file_name())).unwrap();
-    }
-    cluster.start_node(voter).await;
-    cluster.ready().await;
-
-    let refused = Replica::start(cluster.config(other, ANY_PORT, "data-copy")).await;
-    let refused = refused.err().unwrap().to_string();
-    let expected = format!("belongs to node n{voter}, this node is n{other}; set another data_dir");
-    assert!(refused.contains("node.data_dir") && refused.contains(&expected), "{refused}");
-
-    let twin = Replica::start(cluster.config(voter, ANY_PORT, "data-copy")).await.unwrap();
-    let refusals = || cluster.node(other).status().network.refused["name_in_use"];
-    until("it is refused again and again", || refusals() > 2).await;
-    assert!(!twin.health().is_ready());
-    assert_eq!(twin.status().voters, Vec::<String>::new(), "the copy must not start Raft");
 }
 
 /// A rolling restart. Each node hands over its sessions before it stops.
@@ -218,4 +172,86 @@ async fn all_nodes_are_stopped_at_once() {
         // Shorter than `node.drain_timeout`, after which `stop` returns an error.
         stopped.await.unwrap().unwrap();
     }
+}
+
+/// Of two nodes, one votes. When it has crashed, the other one continues to serve, and then to
+/// admit members.
+#[tokio::test(flavor = "multi_thread")]
+async fn without_the_only_voter_the_other_node_recovers_the_cluster() {
+    let (mut cluster, voter, left) = two_nodes().await;
+    let mut visitor = visited(cluster.app(left), "/login?user=ada").await;
+    let before = cluster.node(left).status();
+    cluster.crash(voter);
+    let expected = format!("ok, but n{voter}, the only voter, does not answer");
+    until_health_says(cluster.node(left), &expected).await;
+    assert_eq!(visitor.ok(cluster.app(left), "/incr").await, "1");
+    cluster.start_node(voter).await;
+    cluster.ready().await;
+    let after = cluster.node(left).status();
+    assert!(after.generation > before.generation && after.incarnation == before.incarnation);
+    assert_eq!(visitor.ok(cluster.app(voter), "/incr").await, "2");
+}
+
+/// Starts a node with the seeds and `expect` replaced.
+async fn start_with_seeds(cluster: &mut Cluster, number: usize, seeds: &[usize]) {
+    let seeds: Vec<_> = seeds.iter().map(|seed| format!("'{}'", cluster.address(*seed))).collect();
+    let text = format!(
+        "node = {{ listen = '{}', drain_grace = '0s' }}\n\
+         cluster = {{ name = 'shop', seeds = [{}] }}\n\
+         tls = {{ ca = 'ca.pem', cert = 'n{number}.pem', key = 'n{number}.key' }}",
+        cluster.address(number),
+        seeds.join(", ")
+    );
+    let config = Config::from_toml(&text, cluster.folder.path()).unwrap();
+    cluster.insert(number, Replica::start(config).await.unwrap());
+}
+
+/// n1 and n2 found a cluster each, and n3 knows both.
+// Tests rule keep-searching (G7).
+#[tokio::test(flavor = "multi_thread")]
+async fn clusters_that_meet_keep_the_sessions_of_both() {
+    let mut cluster = Cluster::new(Members::Agreed, 3, "");
+    let mut visitors = Vec::new();
+    for number in [1, 2] {
+        start_with_seeds(&mut cluster, number, &[number]).await;
+        cluster.node(number).ready().await;
+        visitors.push((visited(cluster.app(number), "/login?user=ada").await, 0));
+    }
+    start_with_seeds(&mut cluster, 3, &[1, 2]).await;
+    cluster.ready().await;
+    cluster.stop(1).await;
+    cluster.stop(2).await;
+    all_visit(&cluster, &mut visitors).await;
+}
+
+// Tests rule copies-follow-configuration (G9).
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rolling_restart_with_other_copies_changes_the_cluster_at_its_end() {
+    let mut cluster = Cluster::agreed(3, "").await;
+    let mut visitors = visitors(&cluster, 10).await;
+    BACKUPS.clone_into(&mut cluster.extra);
+    for number in [1, 2, 3] {
+        assert_eq!(cluster.node(3).status().backups, None);
+        cluster.stop(number).await;
+        cluster.start_node(number).await;
+        cluster.ready().await;
+        all_visit(&cluster, &mut visitors).await;
+    }
+    until("there is one backup", || cluster.nodes().all(|it| it.status().backups == Some(1))).await;
+    all_visit(&cluster, &mut visitors).await;
+}
+
+/// n1 is told to stop when n2 is about to join.
+// Tests rule last-member-waits (G8).
+#[tokio::test(flavor = "multi_thread")]
+async fn the_last_member_hands_its_sessions_to_a_node_that_has_yet_to_join() {
+    let mut cluster = Cluster::new(Members::Agreed, 2, "");
+    start_with_seeds(&mut cluster, 1, &[1]).await;
+    cluster.node(1).ready().await;
+    let mut visitors = vec![(visited(cluster.app(1), "/login?user=ada").await, 0)];
+    cluster.start_node(2).await;
+    until("n2 knows the cluster", || cluster.node(2).status().generation > 0).await;
+    cluster.stop(1).await;
+    cluster.node(2).ready().await;
+    all_visit(&cluster, &mut visitors).await;
 }

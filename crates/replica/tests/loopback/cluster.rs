@@ -21,7 +21,7 @@ pub(crate) const ANY_PORT: &str = "127.0.0.1:0";
 pub(crate) enum Members {
     /// `cluster.members`
     Fixed,
-    /// `cluster.seeds`, with Raft on real disks.
+    /// `cluster.seeds`
     Agreed,
 }
 
@@ -29,7 +29,7 @@ pub(crate) enum Members {
 pub(crate) struct Cluster {
     members: Members,
     /// The end of each configuration.
-    extra: String,
+    pub(crate) extra: String,
     pub(crate) addresses: Vec<SocketAddr>,
     running: BTreeMap<usize, (Replica, Router)>,
     pub(crate) folder: TempDir,

@@ -154,11 +154,6 @@ impl Driver {
         self.with_cluster(|cluster, now| cluster.liveness.ask(reported_suspects, now));
     }
 
-    /// True while a probe of that process is unanswered.
-    pub(crate) fn is_probing(&self, incarnation: Incarnation) -> bool {
-        self.peers.cluster().liveness.is_waiting_for(incarnation)
-    }
-
     /// True if that member and this process send each other heartbeats.
     pub(crate) fn exchanges_heartbeats(&self, name: &MemberName) -> bool {
         self.peers.cluster().liveness.is_neighbour(name)

@@ -10,7 +10,6 @@ impl Driver {
     /// For this time from now on, another cluster may hold sessions that this one lacks. Each call
     /// replaces the time.
     // Rule unknown-is-not-absent (V16).
-    #[expect(dead_code, reason = "the membership task does not look for other clusters yet")]
     pub(crate) fn expect_other_cluster(&self, time: Duration) {
         // Shards start under the same lock, so none misses the time.
         self.with_cluster(|_, now| {
@@ -22,7 +21,6 @@ impl Driver {
 
     /// An absent process whose entry the leader should drop.
     // Rule absent-entries-expire (V17).
-    #[expect(dead_code, reason = "the leader does not drop absent entries yet")]
     pub(crate) fn expired_absent(&self) -> Option<Incarnation> {
         let shards = self.shards.read();
         shards.first()?.lock().node.expired_absent(self.clock.now()).next()

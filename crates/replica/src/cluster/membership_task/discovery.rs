@@ -1,121 +1,103 @@
-//! Finds the addresses of the other nodes: members from the view, seeds from the configuration and
-//! DNS. Tells the endpoint which peers to connect to.
+//! Knows the addresses of the other nodes, from views and from the search behind the seeds. Tells
+//! the endpoint which peers to connect to, and says what the seeds have answered.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use membership::{RaftId, RaftNode};
-use protocol::View;
-use tokio::sync::mpsc::{self, error::SendError};
-use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::{MissedTickBehavior, timeout};
+use protocol::clusters::SeedAnswers;
+use protocol::{MemberName, View};
+use tokio::sync::watch;
+use tokio::task::AbortHandle;
 use transport::{Endpoint, NodeName, PeerAddress};
 
-use super::LocalNode;
+use super::search::{Answer, Found, Wanted, search};
 use crate::cluster::driver::Driver;
+use crate::cluster::peers::member_name;
 use crate::config::Address;
-
-/// A DNS name may have many addresses; no more than these are tried.
-const ADDRESSES_PER_SEED_MAX: usize = 64;
-
-const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
-
-const SEARCH_INTERVAL: Duration = Duration::from_millis(500);
-
-/// Results of the search that wait for the membership task.
-const FOUND_MAX: usize = 64;
-
-#[derive(Debug)]
-enum DiscoveryResult {
-    /// The addresses that the seeds resolve to, each with its seed.
-    Addresses(BTreeMap<SocketAddr, Address>),
-    /// A node answers at an address.
-    Node { name: NodeName, address: SocketAddr },
-    /// No node answers at that address.
-    NoNode(SocketAddr),
-    /// The seeds resolve to this number of nodes, this one included.
-    Count(usize),
-}
 
 pub(super) struct Discovery {
     seeds: Seeds,
     addresses: PeerAddresses,
     /// The peers that the endpoint was last told to connect with.
-    connected_to: Vec<PeerAddress>,
-    needs_seeds: Arc<AtomicBool>,
-    found: mpsc::Receiver<DiscoveryResult>,
+    dialled: BTreeMap<NodeName, String>,
+    wanted: watch::Sender<Wanted>,
+    found: watch::Receiver<Found>,
     search: AbortHandle,
 }
 
 impl Discovery {
     /// Starts to search for the nodes behind the seeds.
-    pub(super) fn start(endpoint: &Endpoint, local: &LocalNode, seeds: &[Address]) -> Self {
-        let (sender, found) = mpsc::channel(FOUND_MAX);
-        let needs_seeds = Arc::new(AtomicBool::new(true));
-        let (endpoint, own_name) = (endpoint.clone(), local.name.clone());
-        let is_other = |seed: &&Address| seed.to_string() != local.address;
-        let search = search(endpoint, own_name, seeds.to_vec(), needs_seeds.clone(), sender);
+    pub(super) fn start(endpoint: &Endpoint, own_name: &NodeName, seeds: &[Address]) -> Self {
+        let (wanted, to_search) = watch::channel(Wanted::default());
+        let (from_search, found) = watch::channel(Found::default());
+        let search = search(endpoint.clone(), seeds.to_vec(), to_search, from_search);
         Self {
-            seeds: Seeds {
-                others: seeds.iter().filter(is_other).cloned().collect(),
-                resolved: BTreeMap::new(),
-                names: BTreeMap::new(),
-            },
+            seeds: Seeds { own: own_name.clone(), listed: seeds.to_vec(), found: Found::default() },
             addresses: PeerAddresses::default(),
-            connected_to: Vec::new(),
-            needs_seeds,
+            dialled: BTreeMap::new(),
+            wanted,
             found,
             search: tokio::spawn(search).abort_handle(),
         }
     }
 
-    /// Waits for the next result of the search and records it. Returns the number of nodes, if the
-    /// result tells it. Cancel safe.
-    pub(super) async fn next(&mut self) -> Option<usize> {
-        let Some(result) = self.found.recv().await else { return std::future::pending().await };
-        match result {
-            DiscoveryResult::Addresses(resolved) => {
-                self.seeds.names.retain(|address, _| resolved.contains_key(address));
-                self.seeds.resolved = resolved;
-            }
-            DiscoveryResult::Node { name, address } => {
-                self.seeds.names.insert(address, name.clone());
-                self.addresses.seeds.insert(name, address.to_string());
-            }
-            DiscoveryResult::NoNode(address) => drop(self.seeds.names.remove(&address)),
-            DiscoveryResult::Count(nodes) => return Some(nodes),
+    /// Waits for the next result of the search and records it. Cancel safe.
+    pub(super) async fn next(&mut self) {
+        if self.found.changed().await.is_err() {
+            return std::future::pending().await;
         }
-        None
+        self.seeds.found = self.found.borrow_and_update().clone();
     }
 
-    /// The seeds that lead to no connected node.
-    pub(super) fn silent_seeds(&self, driver: &Driver) -> Vec<&Address> {
-        let peers = driver.endpoint.status();
-        self.seeds.silent(peers.iter().filter_map(|peer| peer.remote))
+    /// What the seeds have answered, if this node has the status of the nodes in `reached`.
+    pub(super) fn answers(&self, reached: &BTreeSet<MemberName>) -> SeedAnswers {
+        self.seeds.answers(reached)
     }
 
-    /// The addresses at which this name answers, if there are several.
-    pub(super) fn duplicate_addresses(&self, name: &NodeName) -> Vec<SocketAddr> {
-        self.seeds.duplicates(name)
+    /// Names the seeds at which no node of this cluster answers, with causes and remedies.
+    pub(super) fn missing(&self) -> Option<String> {
+        self.seeds.missing()
+    }
+
+    /// The addresses at which the name of this node answers, if there are several.
+    pub(super) fn duplicate_addresses(&self) -> Vec<SocketAddr> {
+        self.seeds.duplicates()
     }
 
     pub(super) fn handle_view(&mut self, view: &View, voters: &BTreeMap<RaftId, RaftNode>) {
         self.addresses.handle_view(view, voters);
     }
 
-    /// Tells the endpoint which peers to connect to, if that has changed.
-    pub(super) fn connect(&mut self, driver: &Driver) {
-        let connected = driver.connected_peers();
-        let needs_seeds = connected.is_empty() || self.addresses.members.is_empty();
-        self.needs_seeds.store(needs_seeds, Ordering::Relaxed);
-        let peers = self.addresses.peers(&connected);
-        if peers != self.connected_to {
-            driver.endpoint.set_peers(peers.clone());
-            self.connected_to = peers;
+    /// Tells the endpoint to connect with the members of this cluster and of the `others`, and with
+    /// every node that the search has found.
+    // Rule keep-searching (G7).
+    pub(super) fn connect<'a>(&mut self, driver: &Driver, others: impl Iterator<Item = &'a View>) {
+        let connected: BTreeSet<NodeName> = driver.connected_peers().into_iter().collect();
+        // To drop a peer from the list ends its connection, and it may be about to join.
+        let mut peers = self.dialled.clone();
+        peers.retain(|name, _| connected.contains(name));
+        peers.extend(others.flat_map(addresses_in));
+        peers.extend(self.addresses.members.clone());
+        for (address, answer) in &self.seeds.found.answers {
+            // A member that does not answer at its address may have restarted at this one.
+            if let Answer::Node(name) = answer
+                && !connected.contains(name)
+            {
+                peers.insert(name.clone(), address.to_string());
+            }
         }
+        if peers != self.dialled {
+            let peer = |(name, address)| PeerAddress { name, address };
+            driver.endpoint.set_peers(peers.clone().into_iter().map(peer).collect());
+            self.dialled = peers;
+        }
+        let former = self.addresses.absent.values().filter_map(|address| address.parse().ok());
+        self.wanted.send_replace(Wanted {
+            former: former.collect(),
+            known: connected.into_iter().chain([self.seeds.own.clone()]).collect(),
+            is_member: driver.is_member(),
+        });
     }
 }
 
@@ -127,227 +109,185 @@ impl Drop for Discovery {
 
 #[derive(Debug)]
 struct Seeds {
-    /// `cluster.seeds`, except this node.
-    others: Vec<Address>,
-    /// The addresses that the seeds resolve to.
-    resolved: BTreeMap<SocketAddr, Address>,
-    /// The node that last answered at each address.
-    names: BTreeMap<SocketAddr, NodeName>,
+    own: NodeName,
+    /// `cluster.seeds`.
+    listed: Vec<Address>,
+    found: Found,
 }
 
 impl Seeds {
-    /// The seeds that lead neither to a node that answers nor to one of the connected processes.
-    fn silent(&self, connected: impl Iterator<Item = SocketAddr>) -> Vec<&Address> {
-        // An IPv6 socket reports IPv4 peers as IPv4-mapped addresses.
-        let connected = connected.map(|at| SocketAddr::new(at.ip().to_canonical(), at.port()));
-        let answering = connected.chain(self.names.keys().copied());
-        let found: BTreeSet<_> = answering.filter_map(|at| self.resolved.get(&at)).collect();
-        self.others.iter().filter(|seed| !found.contains(seed)).collect()
+    /// The addresses that the seeds resolve to, each with its answer.
+    fn addresses(&self) -> BTreeMap<SocketAddr, &Answer> {
+        let addresses = self.listed.iter().filter_map(|seed| self.found.resolved.get(seed));
+        let answer = |address| self.found.answers.get(address).unwrap_or(&Answer::Silent);
+        addresses.flatten().map(|address| (*address, answer(address))).collect()
     }
 
-    /// The addresses at which this name answers, if there are several. One process with an IPv4 and
-    /// an IPv6 address does not count.
-    fn duplicates(&self, name: &NodeName) -> Vec<SocketAddr> {
-        let named = self.names.iter().filter(|(_, found)| *found == name).map(|(at, _)| *at);
-        let (v4, v6): (Vec<_>, Vec<_>) = named.partition(SocketAddr::is_ipv4);
+    fn unresolved(&self) -> Vec<&Address> {
+        let is_unresolved =
+            |seed: &&Address| self.found.resolved.get(seed).is_none_or(Vec::is_empty);
+        self.listed.iter().filter(is_unresolved).collect()
+    }
+
+    fn answers(&self, reached: &BTreeSet<MemberName>) -> SeedAnswers {
+        if self.listed.is_empty() {
+            return SeedAnswers::NoSeeds;
+        }
+        let addresses = self.addresses();
+        let own = Answer::Node(self.own.clone());
+        let is_reached = |answer: &&Answer| matches!(answer, Answer::Node(name) if reached.contains(&member_name(name)));
+        // A name such as `localhost` has an address of each family, and a node may serve only one.
+        let is_complete = |is_v4: bool| {
+            let family = addresses.iter().filter(|(address, _)| address.is_ipv4() == is_v4);
+            let answers: Vec<&Answer> = family.map(|(_, answer)| *answer).collect();
+            answers.contains(&&own) && answers.iter().all(|it| **it == own || is_reached(it))
+        };
+        let is_pending = addresses.values().any(|answer| **answer == Answer::Silent);
+        if (is_complete(true) || is_complete(false))
+            && !is_pending
+            && self.unresolved().is_empty()
+            && self.duplicates().is_empty()
+        {
+            SeedAnswers::All
+        } else if reached.is_empty() && is_pending {
+            SeedAnswers::Silent
+        } else {
+            SeedAnswers::Some
+        }
+    }
+
+    fn missing(&self) -> Option<String> {
+        let mut problems = Vec::new();
+        let mut unanswered = Vec::new();
+        let addresses = self.addresses();
+        let has_node = |is_v4: bool| {
+            let mut family = addresses.iter().filter(|(address, _)| address.is_ipv4() == is_v4);
+            family.any(|(_, answer)| matches!(answer, Answer::Node(_)))
+        };
+        for (address, answer) in &addresses {
+            match answer {
+                Answer::Node(_) => {}
+                Answer::Refused(why) => problems.push(why.clone()),
+                Answer::Closed if !has_node(address.is_ipv4()) && has_node(address.is_ipv6()) => {}
+                Answer::Silent | Answer::Closed => unanswered.push(address),
+            }
+        }
+        if !unanswered.is_empty() {
+            let ports: BTreeSet<u16> = unanswered.iter().map(|address| address.port()).collect();
+            problems.push(format!(
+                "no answer from {}: start these nodes, or open UDP port {} between the machines",
+                joined(unanswered),
+                joined(ports)
+            ));
+        }
+        if let unresolved @ [_, ..] = &*self.unresolved() {
+            problems.push(format!("cannot resolve {}: check cluster.seeds", joined(unresolved)));
+        }
+        (!problems.is_empty()).then(|| problems.join("; "))
+    }
+
+    /// One process with an IPv4 and an IPv6 address does not count.
+    fn duplicates(&self) -> Vec<SocketAddr> {
+        let own = Answer::Node(self.own.clone());
+        let named = self.addresses().into_iter().filter(|(_, answer)| **answer == own);
+        let (v4, v6): (Vec<_>, Vec<_>) = named.map(|(at, _)| at).partition(SocketAddr::is_ipv4);
         [v4, v6].into_iter().find(|addresses| addresses.len() > 1).unwrap_or_default()
     }
 }
 
+pub(super) fn joined(items: impl IntoIterator<Item = impl ToString>) -> String {
+    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(", ")
+}
+
 #[derive(Debug, Default)]
 struct PeerAddresses {
+    /// Members, and voters that are no longer members.
     members: BTreeMap<NodeName, String>,
-    seeds: BTreeMap<NodeName, String>,
+    /// Removed members that may return.
+    absent: BTreeMap<NodeName, String>,
 }
 
 impl PeerAddresses {
-    /// Takes the addresses of the members. Voters that are no longer members keep their last one.
     fn handle_view(&mut self, view: &View, voters: &BTreeMap<RaftId, RaftNode>) {
-        let voters: BTreeSet<&str> =
-            voters.values().map(|raft_node| raft_node.name.0.as_str()).collect();
-        self.members.retain(|name, _| voters.contains(name.as_str()));
-        for member in view.members.iter().filter(|member| !member.address.is_empty()) {
-            if let Ok(name) = member.name.0.parse() {
-                self.members.insert(name, member.address.to_string());
-            }
-        }
-    }
-
-    /// The nodes to connect with: all members; and all seeds while no member is known or no peer is
-    /// connected. A seed that is connected stays connected, because it may be about to join.
-    fn peers(&self, connected: &[NodeName]) -> Vec<PeerAddress> {
-        let needs_seeds = connected.is_empty() || self.members.is_empty();
-        let mut known = self.members.clone();
-        for (name, address) in &self.seeds {
-            if needs_seeds {
-                known.insert(name.clone(), address.clone());
-            } else if connected.contains(name) {
-                known.entry(name.clone()).or_insert_with(|| address.clone());
-            }
-        }
-        known.into_iter().map(|(name, address)| PeerAddress { name, address }).collect()
+        self.absent.extend(self.members.clone());
+        self.absent.retain(|name, _| view.absent.iter().any(|it| it.name.0 == name.as_str()));
+        self.members.retain(|name, _| voters.values().any(|it| it.name.0 == name.as_str()));
+        self.members.extend(addresses_in(view));
     }
 }
 
-/// Resolves the seeds and asks the nodes there for their names, at intervals while that is needed.
-async fn search(
-    endpoint: Endpoint,
-    own_name: NodeName,
-    seeds: Vec<Address>,
-    needs_seeds: Arc<AtomicBool>,
-    found: mpsc::Sender<DiscoveryResult>,
-) -> Result<(), SendError<DiscoveryResult>> {
-    let mut ticks = tokio::time::interval(SEARCH_INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    loop {
-        ticks.tick().await;
-        if !needs_seeds.load(Ordering::Relaxed) {
-            continue;
-        }
-        let mut resolved = BTreeMap::new();
-        for seed in &seeds {
-            resolved.extend(resolve(seed).await.into_iter().map(|address| (address, seed.clone())));
-        }
-        let mut addresses = resolved.keys().map(|address| (*address, None)).collect();
-        found.send(DiscoveryResult::Addresses(resolved)).await?;
-        // Names are needed for the count only if one seed leads to several nodes.
-        let listed = largest_family(&addresses);
-        if listed <= seeds.len() {
-            found.send(DiscoveryResult::Count(listed)).await?;
-        }
-        let mut asked = JoinSet::new();
-        for address in addresses.keys().copied() {
-            let endpoint = endpoint.clone();
-            asked.spawn(async move { (address, endpoint.identify(address).await) });
-        }
-        while let Some(answer) = asked.join_next().await {
-            match answer {
-                Ok((address, Ok(name))) => {
-                    addresses.insert(address, Some(name.clone()));
-                    found.send(DiscoveryResult::Node { name, address }).await?;
-                }
-                Ok((address, Err(error))) => {
-                    tracing::debug!("seed {address}: {error}");
-                    found.send(DiscoveryResult::NoNode(address)).await?;
-                }
-                // It panicked. The next search asks again.
-                Err(_) => {}
-            }
-        }
-        if listed > seeds.len() {
-            let is_listed = addresses.values().flatten().any(|name| *name == own_name);
-            let count = largest_family(&addresses) + usize::from(!is_listed);
-            found.send(DiscoveryResult::Count(count)).await?;
-        }
-    }
-}
-
-/// Counts the nodes behind these addresses, some of which are known by name. DNS may list a node
-/// under an IPv4 and an IPv6 address, so only the address family with more nodes counts.
-fn largest_family(addresses: &BTreeMap<SocketAddr, Option<NodeName>>) -> usize {
-    let count = |is_v4: bool| {
-        let of_family = addresses.iter().filter(|(address, _)| address.is_ipv4() == is_v4);
-        let (known, unknown): (Vec<_>, Vec<_>) =
-            of_family.map(|(_, name)| name).partition(|name| name.is_some());
-        known.into_iter().collect::<BTreeSet<_>>().len() + unknown.len()
-    };
-    count(true).max(count(false))
-}
-
-async fn resolve(seed: &Address) -> Vec<SocketAddr> {
-    let resolved = tokio::net::lookup_host((seed.host(), seed.port()));
-    match timeout(RESOLVE_TIMEOUT, resolved).await {
-        Ok(Ok(addresses)) => addresses.take(ADDRESSES_PER_SEED_MAX).collect(),
-        Ok(Err(error)) => {
-            tracing::debug!("seed {seed}: {error}");
-            Vec::new()
-        }
-        Err(_) => Vec::new(),
-    }
+fn addresses_in(view: &View) -> impl Iterator<Item = (NodeName, String)> {
+    let members = view.members.iter().filter(|member| !member.address.is_empty());
+    members.filter_map(|member| Some((member.name.0.parse().ok()?, member.address.to_string())))
 }
 
 #[cfg(test)]
 mod tests {
-    use protocol::{Copies, Member, MemberName};
+    use protocol::{AbsentMember, Copies, Member};
+    use session::Incarnation;
 
     use super::*;
 
-    fn view(names: &[&str]) -> View {
-        let member = |name: &&str| Member {
-            address: format!("{name}:1").into(),
-            ..Member::without_process(MemberName::from(*name))
+    fn node(name: &str) -> Answer {
+        Answer::Node(name.parse().unwrap())
+    }
+
+    /// The node a, with one DNS name for these addresses.
+    fn seeds(answers: &[(&str, Answer)]) -> Seeds {
+        let answers: BTreeMap<SocketAddr, Answer> =
+            answers.iter().map(|(at, answer)| (at.parse().unwrap(), answer.clone())).collect();
+        let seed: Address = "app:7".parse().unwrap();
+        let resolved = [(seed.clone(), answers.keys().copied().collect())].into();
+        Seeds { own: "a".parse().unwrap(), listed: vec![seed], found: Found { resolved, answers } }
+    }
+
+    /// Tests rule lowest-name-founds (G1).
+    #[test]
+    fn only_an_address_that_neither_answers_nor_refuses_is_silent() {
+        let answers = |other: Answer, reached: &[&str]| {
+            let seeds = seeds(&[("192.0.2.1:7", node("a")), ("192.0.2.2:7", other)]);
+            seeds.answers(&reached.iter().map(|name| (*name).into()).collect())
         };
-        View { members: names.iter().map(member).collect(), ..View::fixed([], Copies::All) }
-    }
-
-    fn addresses(members: &[&str], seeds: &[&str]) -> PeerAddresses {
-        let mut addresses = PeerAddresses::default();
-        addresses.handle_view(&view(members), &BTreeMap::new());
-        for seed in seeds {
-            addresses.seeds.insert(seed.parse().unwrap(), "127.0.0.1:7".to_owned());
-        }
-        addresses
-    }
-
-    fn peers(addresses: &PeerAddresses, connected: &[&str]) -> Vec<String> {
-        let connected: Vec<NodeName> = connected.iter().map(|name| name.parse().unwrap()).collect();
-        let peers = addresses.peers(&connected).into_iter();
-        peers.map(|peer| format!("{} {}", peer.name, peer.address)).collect()
+        assert_eq!(answers(node("b"), &["b"]), SeedAnswers::All);
+        assert_eq!(answers(node("b"), &[]), SeedAnswers::Some, "b may be in a cluster");
+        assert_eq!(answers(node("a"), &[]), SeedAnswers::Some, "a copy of this node");
+        assert_eq!(answers(Answer::Closed, &[]), SeedAnswers::Some);
+        assert_eq!(answers(Answer::Silent, &[]), SeedAnswers::Silent);
+        assert_eq!(answers(Answer::Silent, &["c"]), SeedAnswers::Some);
+        let unlisted = seeds(&[("192.0.2.2:7", node("b"))]);
+        assert_eq!(unlisted.answers(&["b".into()].into()), SeedAnswers::Some);
+        let alone = seeds(&[("192.0.2.1:7", node("a")), ("[2001:db8::1]:7", Answer::Closed)]);
+        assert_eq!((alone.answers(&[].into()), alone.missing()), (SeedAnswers::All, None));
     }
 
     #[test]
-    fn seeds_are_used_while_no_member_is_known_or_connected() {
-        let addresses = addresses(&["a", "b"], &["b", "c"]);
-        assert_eq!(peers(&addresses, &["a"]), ["a a:1", "b b:1"]);
-        assert_eq!(peers(&addresses, &[]), ["a a:1", "b 127.0.0.1:7", "c 127.0.0.1:7"]);
-        assert_eq!(peers(&addresses, &["c"]), ["a a:1", "b b:1", "c 127.0.0.1:7"], "it is kept");
-        let lost = self::addresses(&[], &["c"]);
-        assert_eq!(peers(&lost, &["c"]), ["c 127.0.0.1:7"]);
+    fn missing_seeds_are_named_with_their_cause() {
+        let refused = Answer::Refused("another secret".to_owned());
+        let missing = seeds(&[("192.0.2.2:7", Answer::Silent), ("192.0.2.3:7", refused)]).missing();
+        let expected = "another secret; no answer from 192.0.2.2:7: start these nodes, or open UDP \
+                        port 7 between the machines";
+        assert_eq!(missing.unwrap(), expected);
+        assert_eq!(seeds(&[]).missing().unwrap(), "cannot resolve app:7: check cluster.seeds");
     }
 
+    /// Tests rule keep-searching (G7).
     #[test]
-    fn a_seed_is_silent_until_a_process_at_its_address_answers() {
-        let seed = |text: &str| text.parse::<Address>().unwrap();
-        let resolved = [("10.0.0.2:7", "n2:7"), ("10.0.0.3:7", "n3:7"), ("10.0.0.4:7", "n3:7")];
-        let resolved = resolved.map(|(address, text)| (address.parse().unwrap(), seed(text)));
-        let mut seeds = Seeds {
-            others: vec![seed("n2:7"), seed("n3:7")],
-            resolved: resolved.into(),
-            names: BTreeMap::new(),
-        };
-        let silent = |seeds: &Seeds, connected: &[&str]| {
-            let silent = seeds.silent(connected.iter().map(|at| at.parse().unwrap()));
-            silent.into_iter().map(ToString::to_string).collect::<Vec<_>>()
-        };
-        assert_eq!(silent(&seeds, &["10.0.0.9:7"]), ["n2:7", "n3:7"]);
-        assert_eq!(silent(&seeds, &["[::ffff:10.0.0.2]:7"]), ["n3:7"]);
-        assert_eq!(silent(&seeds, &["10.0.0.4:7"]), ["n2:7"]);
-        assert!(silent(&seeds, &["10.0.0.2:7", "10.0.0.3:7"]).is_empty());
-        seeds.names.insert("10.0.0.3:7".parse().unwrap(), "n3".parse().unwrap());
-        assert_eq!(silent(&seeds, &[]), ["n2:7"]);
-    }
-
-    #[test]
-    fn a_node_with_several_addresses_is_counted_once() {
-        let count = |addresses: &[(&str, Option<&str>)]| {
-            let parse = |(address, name): &(&str, Option<&str>)| {
-                (address.parse().unwrap(), name.map(|name| name.parse().unwrap()))
+    fn voters_and_absent_members_keep_their_addresses() {
+        let view = |names: &[&str]| {
+            let member = |name: &&str| Member {
+                address: format!("{name}:1").into(),
+                ..Member::without_process((*name).into())
             };
-            largest_family(&addresses.iter().map(parse).collect())
+            View { members: names.iter().map(member).collect(), ..View::fixed([], Copies::All) }
         };
-        assert_eq!(count(&[]), 0);
-        assert_eq!(count(&[("10.0.0.1:7", None), ("10.0.0.2:7", None), ("[fd::1]:7", None)]), 2);
-        let both = [("10.0.0.1:7", Some("a")), ("10.0.0.2:7", Some("a")), ("10.0.0.3:7", None)];
-        assert_eq!(count(&both), 2);
-    }
-
-    #[test]
-    fn a_voter_that_is_no_longer_a_member_keeps_its_address() {
-        let mut addresses = addresses(&["a", "b"], &[]);
-        let raft_node = RaftNode { name: "b".into(), zone: "".into() };
-        addresses.handle_view(&view(&["a"]), &BTreeMap::from([(RaftId(1), raft_node)]));
-        assert_eq!(peers(&addresses, &["a"]), ["a a:1", "b b:1"]);
+        let mut addresses = PeerAddresses::default();
+        addresses.handle_view(&view(&["a", "b", "c", "d"]), &BTreeMap::new());
+        let absent = vec![AbsentMember { name: "c".into(), incarnation: Incarnation(3), start: 3 }];
+        let voter = RaftNode { name: "b".into(), zone: "".into() };
+        addresses.handle_view(&View { absent, ..view(&["a"]) }, &[(RaftId(1), voter)].into());
+        assert_eq!(joined(addresses.members.values()), "a:1, b:1");
+        assert_eq!(joined(addresses.absent.values()), "c:1");
         addresses.handle_view(&view(&["a"]), &BTreeMap::new());
-        assert_eq!(peers(&addresses, &["a"]), ["a a:1"]);
+        assert_eq!((addresses.members.len(), addresses.absent.len()), (1, 0));
     }
 }

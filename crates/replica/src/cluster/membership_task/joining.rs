@@ -17,8 +17,6 @@ pub(super) struct Joining {
     denied: Option<AccessDenied>,
     /// Why this node does not ask to join.
     blocker: Option<String>,
-    /// Why the Raft directory is unusable, if that was found before this node was ever a member.
-    retired_directory: Option<String>,
     /// Epochs of layouts for which the leader knows that this node has caught up.
     reported: BTreeSet<u64>,
 }
@@ -32,10 +30,13 @@ impl Joining {
         self.reported.insert(epoch);
     }
 
-    pub(super) fn note_retired_directory(&mut self, why: &str) {
-        if !self.was_member {
-            self.retired_directory = Some(why.to_owned());
-        }
+    pub(super) const fn was_member(&self) -> bool {
+        self.was_member
+    }
+
+    /// A new generation does not know which members have caught up.
+    pub(super) fn forget_reports(&mut self) {
+        self.reported.clear();
     }
 
     pub(super) fn note_answer(&mut self, result: &Result<(), ProposeError>) {
@@ -53,7 +54,7 @@ impl Joining {
 
     /// Why this node is not a member, as far as this part knows.
     pub(super) fn blocker(&self) -> Option<&String> {
-        self.blocker.as_ref().or(self.retired_directory.as_ref())
+        self.blocker.as_ref()
     }
 
     pub(super) const fn denied(&self) -> Option<AccessDenied> {
@@ -79,8 +80,7 @@ impl Joining {
             return Some(CommandError::VersionTooOld(view.protocol).to_string());
         }
         if !self.was_member {
-            let disagreement = local.replication.disagrees_with(view);
-            return disagreement.or_else(|| self.retired_directory.clone());
+            return None;
         }
         // If this process joined again, it would replace the other one, which would then join again
         // in its turn.
@@ -97,21 +97,25 @@ impl Joining {
 }
 
 impl MembershipTask {
-    /// Proposes the next step of this node: to begin a cluster, to join, to report that it has
-    /// caught up, or to leave.
+    /// Proposes the next step of this node: to join, to report that it has caught up, or to leave.
     pub(super) fn advance_member(&mut self) {
         let Some(view) = self.known.view() else {
             if self.departure.is_requested() {
                 self.departure.complete();
-            } else if let (Some(group), true) = (self.raft.group(), self.raft.leads()) {
-                let begin = self.local.replication.begin(group.generation);
-                self.propose(ProposalKind::Begin, begin);
             }
             return;
         };
+        if let Some(incarnation) = self.retired_incarnation() {
+            // Rule no-incarnation-reuse (G6). The process keeps its data and joins with it.
+            let remove = MembershipCommand::Remove { incarnation, accept_loss: true };
+            self.propose(ProposalKind::Remove(incarnation), remove);
+            return;
+        }
         let Some(incarnation) = self.driver.own_incarnation() else {
             // A node that was removed before it had handed over its sessions joins again to do so.
-            if self.departure.is_requested() && !self.driver.has_sessions_to_return() {
+            let can_return =
+                self.driver.has_sessions_to_return() && !self.reached_nodes().is_empty();
+            if self.departure.is_requested() && !can_return {
                 self.departure.complete();
             } else if self.joining.may_join(&self.local, view) {
                 self.propose(ProposalKind::Join, join(&self.local));
@@ -126,7 +130,7 @@ impl MembershipTask {
             let command = MembershipCommand::Synced { incarnation, epoch };
             self.propose(ProposalKind::Synced(epoch), command);
         }
-        if self.departure.is_requested() {
+        if self.departure.has_begun() {
             self.advance_departure(incarnation);
         }
     }

@@ -1,35 +1,30 @@
-//! The latest snapshot of the cluster that this node trusts: its view, its Raft group, its voters.
+//! The latest snapshot of this node's cluster, and those of other clusters in sight.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use membership::trust::{ReachableNode, SnapshotTrust};
-use membership::{ClusterSnapshot, MembershipMessage, NodeStatus, RaftGroup, SnapshotVersion};
+use membership::{ClusterSnapshot, MembershipMessage, RaftGroup, SnapshotVersion};
+use protocol::clusters::index_max;
 use protocol::{MemberName, View};
+use session::Incarnation;
 use tokio::time::Instant;
 use transport::NodeName;
 
 use super::MembershipTask;
-use crate::cluster::peers::member_name;
+use crate::cluster::peers::{member_incarnation, member_name};
 
-/// Delay between two requests for a snapshot.
+/// Delay between two rounds of requests for snapshots.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(200);
-
-/// Time for a new process to start its voter, which reads the voters from the Raft log.
-const START_GRACE: Duration = Duration::from_secs(5);
-
-/// A node that is cut off from its voters still trusts only them for this many ticks: 10 s, time to
-/// connect and to recover from an overload. Ticks do not pass while this process is paused.
-const CUT_OFF_TICKS_MAX: u32 = 100;
 
 #[derive(Default)]
 pub(super) struct KnownCluster {
     snapshot: Option<ClusterSnapshot>,
-    /// When a newer snapshot was last requested from a peer.
+    /// The latest snapshot of each other generation that a reachable peer is in.
+    others: BTreeMap<u64, ClusterSnapshot>,
+    /// When snapshots were last requested.
     requested: Option<Instant>,
-    is_founded: bool,
-    /// Consecutive ticks at which this node was cut off from its voters.
-    cut_off_ticks: u32,
+    /// The incarnations that this process has had and given up.
+    retired: BTreeSet<Incarnation>,
 }
 
 impl KnownCluster {
@@ -45,161 +40,142 @@ impl KnownCluster {
         self.snapshot.as_ref().map(|snapshot| snapshot.group)
     }
 
+    pub(super) fn generation(&self) -> Option<u64> {
+        self.group().map(|group| group.generation)
+    }
+
     pub(super) fn version(&self) -> Option<SnapshotVersion> {
         self.snapshot.as_ref().map(ClusterSnapshot::version)
     }
 
-    /// True once the founding voters have joined. It stays true when members leave later.
-    pub(super) const fn is_founded(&self) -> bool {
-        self.is_founded
+    pub(super) fn other_views(&self) -> impl Iterator<Item = &View> {
+        self.others.values().map(|snapshot| &snapshot.view)
     }
 
-    /// Adopts a snapshot; false if it is malformed, not newer, or from another cluster.
-    fn replace(&mut self, new: ClusterSnapshot, own_group: Option<RaftGroup>) -> bool {
-        let is_foreign =
-            |group: RaftGroup| group != new.group && group.generation >= new.group.generation;
-        if !new.is_well_formed()
-            || self.version() >= Some(new.version())
-            || own_group.is_some_and(is_foreign)
-            || self.group().is_some_and(is_foreign)
-        {
-            return false;
+    pub(super) fn take_other(&mut self, generation: u64) -> Option<ClusterSnapshot> {
+        self.others.remove(&generation)
+    }
+
+    /// The version of the snapshot that this node has of a generation.
+    fn version_of(&self, generation: u64) -> Option<SnapshotVersion> {
+        if self.generation() == Some(generation) {
+            return self.version();
         }
-        self.requested = None;
-        self.is_founded |= is_founded(&new);
-        self.snapshot = Some(new);
-        true
+        self.others.get(&generation).map(ClusterSnapshot::version)
     }
-}
-
-/// While a cluster is founded, its voters join one after another. Until all have joined, the first
-/// members must not replace the others as voters.
-fn is_founded(snapshot: &ClusterSnapshot) -> bool {
-    // The first entry of the log names the founding voters.
-    snapshot.voters_index > 0 || snapshot.view.members.len() >= snapshot.voters.len()
 }
 
 impl MembershipTask {
-    /// Requests a newer snapshot from a trusted peer. It asks the peer whose status arrived last,
-    /// so that one peer cannot keep this node from asking others.
-    pub(super) fn request_newer_snapshot(&mut self) {
+    /// False for a version so high that no later generation might exist.
+    // Rule generation-is-unique (G3).
+    pub(super) fn is_plausible(&self, version: SnapshotVersion) -> bool {
+        let highest = version.group.generation.max(version.epoch).max(version.voters_index);
+        highest <= index_max(self.driver.clock.now())
+    }
+
+    /// For each generation in sight, requests a newer snapshot from the peer whose status arrived
+    /// last, so that one peer cannot keep this node from asking others.
+    pub(super) fn request_newer_snapshots(&mut self) {
         let now = Instant::now();
-        let is_requested =
-            self.known.requested.is_some_and(|at| now.duration_since(at) < REQUEST_INTERVAL);
-        let offers = self.peers.newer_snapshots(self.known.version());
-        if is_requested || offers.is_empty() {
+        if self.known.requested.is_some_and(|at| now.duration_since(at) < REQUEST_INTERVAL) {
             return;
         }
-        let Some(trust) = self.trust() else { return };
-        let trusted = offers.into_iter().filter(|(name, group)| trust.accepts(name, *group));
-        let mut peers = trusted.filter_map(|(name, _)| name.0.parse().ok());
-        if peers.any(|peer| self.driver.send_message(&peer, &MembershipMessage::SnapshotRequest)) {
-            self.known.requested = Some(now);
+        let reports = self.peers.reported_versions(now);
+        let in_sight: BTreeSet<u64> = reports.iter().map(|(_, it)| it.group.generation).collect();
+        self.known.others.retain(|generation, _| in_sight.contains(generation));
+        let mut asked = BTreeSet::new();
+        for (name, version) in reports {
+            let generation = version.group.generation;
+            if Some(version) > self.known.version_of(generation)
+                && self.accepts(name, version.group)
+                && let Ok(peer) = name.0.parse()
+                && asked.insert(generation)
+            {
+                self.driver.send_message(&peer, &MembershipMessage::SnapshotRequest);
+                self.known.requested = Some(now);
+            }
         }
     }
 
-    /// Measures how long this node is cut off from its voters. While a peer has a newer snapshot,
-    /// also probes them: in a large cluster, most of them send this node no heartbeats.
-    pub(super) fn watch_voters(&mut self) {
-        let is_cut_off = self.trust().is_none_or(|trust| trust.is_cut_off());
-        let ticks = &mut self.known.cut_off_ticks;
-        *ticks = if is_cut_off { ticks.saturating_add(1) } else { 0 };
-        if let Some(known) = self.known.snapshot()
-            && !self.peers.newer_snapshots(Some(known.version())).is_empty()
-        {
-            let voters = known.view.members.iter().filter(|member| known.is_voter(&member.name));
-            self.driver.probe(&voters.filter_map(|voter| voter.incarnation).collect());
+    /// True if this node takes snapshots of `group` from that peer: for its own group only from the
+    /// leader, while there is one; for another only from a peer that says it is in it.
+    // Rule voters-decide (V14).
+    fn accepts(&self, sender: &MemberName, group: RaftGroup) -> bool {
+        if self.known.generation() != Some(group.generation) {
+            return self.peers.get(sender).is_some_and(|peer| peer.group() == Some(group));
         }
+        let is_from_leader = |leader| leader == sender;
+        self.known.group() == Some(group)
+            && !self.raft.leads()
+            && self.leading_voter().is_none_or(is_from_leader)
+    }
+
+    /// A known voter that says that it leads this node's group.
+    fn leading_voter(&self) -> Option<&MemberName> {
+        let known = self.known.snapshot()?;
+        self.peers.leaders(known.group).find(|name| known.is_voter(name))
     }
 
     pub(super) fn handle_snapshot(&mut self, peer: &NodeName, snapshot: ClusterSnapshot) {
-        if self.known.version() >= Some(snapshot.version()) {
+        let generation = snapshot.group.generation;
+        if self.known.version_of(generation) >= Some(snapshot.version()) {
             return;
         }
-        if self.trust().is_some_and(|trust| trust.accepts(&member_name(peer), snapshot.group)) {
+        if !snapshot.is_well_formed()
+            || !self.is_plausible(snapshot.version())
+            || !self.accepts(&member_name(peer), snapshot.group)
+        {
+            return self.driver.meters.cluster_snapshots_refused.count();
+        }
+        if self.known.generation() == Some(generation) {
             self.adopt_snapshot(snapshot);
         } else {
-            self.driver.meters.cluster_snapshots_refused.count();
+            self.known.others.insert(generation, snapshot);
         }
     }
 
     /// Passes a snapshot to all parts, if it is newer than the known one.
     pub(super) fn adopt_snapshot(&mut self, snapshot: ClusterSnapshot) {
-        let now_ms = self.now_ms();
-        if !self.known.replace(snapshot, self.raft.group()) {
+        if self.known.version() >= Some(snapshot.version()) {
             return;
         }
-        let Some(snapshot) = self.known.snapshot() else { return };
+        if self.known.group() != Some(snapshot.group) {
+            // What was proposed to the previous group says nothing about this one.
+            self.proposals = Default::default();
+            self.joining.forget_reports();
+            self.healing.handle_new_generation();
+        }
+        let now_ms = self.now_ms();
         self.suspected.handle_view(&snapshot.view, now_ms);
         self.discovery.handle_view(&snapshot.view, &snapshot.voters);
-        self.driver.handle_view(&snapshot.view);
+        self.known.requested = None;
+        self.known.snapshot = Some(snapshot);
+        let (Some(view), None) = (self.known.view(), self.retired_incarnation()) else { return };
+        let before = self.driver.own_incarnation();
+        self.driver.handle_view(view);
         if self.driver.is_member() {
             self.joining.note_member();
+            self.record.write(view);
         }
+        let after = self.driver.own_incarnation();
+        self.known.retired.extend(before.filter(|_| before != after));
     }
 
-    /// The facts that decide whose snapshots this node accepts. `None` while a restarted node has
-    /// yet to read its voters from the Raft log.
-    // Rule voters-decide (V14).
-    fn trust(&self) -> Option<SnapshotTrust<'_>> {
-        let voter = self.raft.voter();
-        if self.started.elapsed() < START_GRACE && voter.is_none() && self.raft.group().is_some() {
-            return None;
-        }
-        let node = |status: &NodeStatus, leads| ReachableNode {
-            raft_id: status.directory.as_ref().map(|(raft_id, _)| *raft_id),
-            group: status.seen.map(|version| version.group),
-            leads,
-        };
-        let (now, answering) = (Instant::now(), self.answering_peers());
-        let peers = self.peers.iter();
-        let peers = peers.filter(|(name, peer)| answering.contains(name) || !peer.is_silent(now));
-        let peers = peers.map(|(name, peer)| (name.clone(), node(&peer.status, peer.leads())));
-        let (local, status) = (self.local.member_name(), self.own_status());
-        Some(SnapshotTrust {
-            reachable: peers.chain([(local.clone(), node(&status, status.leads))]).collect(),
-            local,
-            known: self.known.snapshot(),
-            logged: voter.and_then(|voter| voter.logged_voters()),
-            is_cut_off_for_long: self.known.cut_off_ticks >= CUT_OFF_TICKS_MAX,
-        })
+    /// The incarnation under which the view lists this process, if the process must not use it. A
+    /// generation may continue an old view, with an incarnation that the process has given up; or a
+    /// forged one, with a wrong entry.
+    // Rule no-incarnation-reuse (G6).
+    pub(super) fn retired_incarnation(&self) -> Option<Incarnation> {
+        let listed = self.listed_incarnation()?;
+        let own = self.known.view()?.members.iter().find(|it| it.incarnation == Some(listed))?;
+        let is_wrong =
+            own.address != self.local.address || own.leaving && !self.departure.has_begun();
+        (is_wrong || self.known.retired.contains(&listed)).then_some(listed)
     }
 
-    /// Connected peers that the failure detector does not suspect. It works even while this task is
-    /// too busy to read their statuses.
-    fn answering_peers(&self) -> BTreeSet<MemberName> {
-        let unreachable = self.driver.unreachable_members();
-        let answers = |peer: &&NodeName| {
-            self.driver.peers.incarnation_of(peer).is_none_or(|it| !unreachable.contains(&it))
-        };
-        self.driver.connected_peers().iter().filter(answers).map(member_name).collect()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeMap;
-
-    use membership::{RaftId, RaftNode};
-    use protocol::{Copies, Member};
-
-    use super::*;
-
-    #[test]
-    fn a_cluster_is_founded_once_its_members_are_as_many_as_its_voters() {
-        let raft_node = |name: &str| RaftNode { name: name.into(), zone: "".into() };
-        let voters: BTreeMap<_, _> =
-            (1..).map(RaftId).zip(["n1", "n2", "n3"].map(raft_node)).collect();
-        let is_founded = |members: &[&str], voters_index| {
-            let members =
-                members.iter().map(|name| Member::without_process((*name).into())).collect();
-            let view = View { members, ..View::fixed([], Copies::All) };
-            let group = RaftGroup { generation: 1, founder: RaftId(1) };
-            is_founded(&ClusterSnapshot { group, view, voters: voters.clone(), voters_index })
-        };
-        assert!(!is_founded(&["n2"], 0));
-        assert!(!is_founded(&["n2", "n4"], 0));
-        assert!(is_founded(&["n2", "n3", "n4"], 0));
-        assert!(is_founded(&["n2"], 5), "the voters have changed since");
+    /// The incarnation under which the view lists this process.
+    pub(super) fn listed_incarnation(&self) -> Option<Incarnation> {
+        let start = Incarnation(self.local.start);
+        member_incarnation(self.known.view()?, &self.local.member_name(), start)
     }
 }

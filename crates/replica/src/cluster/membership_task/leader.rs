@@ -1,5 +1,5 @@
-//! What the leader does for the cluster: it removes members that have failed and chooses the
-//! voters.
+//! What the leader does for the cluster: it removes members that have failed, chooses the voters,
+//! and follows the configured number of copies.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,12 +17,50 @@ use crate::cluster::driver::millis;
 /// removed another voter instead of a crashed one, the rest might have no majority.
 const QUIET_AFTER: Duration = Duration::from_secs(1);
 
+/// The first wire version with `ExpireAbsent`.
+const EXPIRE_ABSENT_VERSION: u8 = 5;
+
 impl MembershipTask {
     /// Does nothing unless this node leads.
     pub(super) fn lead(&mut self) {
         if let Some(raft) = self.raft.status_as_leader() {
             self.remove_failed_members(raft.term);
             self.change_voters(&raft);
+            self.follow_configurations();
+            self.expire_absent();
+        }
+    }
+
+    /// Changes the number of copies when all members have come to be configured for another one. So
+    /// a change by an operator stands until the configurations change.
+    // Rule copies-follow-configuration (G9).
+    fn follow_configurations(&mut self) {
+        let Some(view) = self.known.view() else { return };
+        let (own_name, replication) = (self.local.member_name(), &self.local.replication);
+        let copies = replication.configured();
+        let agrees = |member: &Member| {
+            member.name == own_name
+                || self.peers.details(&member.name).is_some_and(|it| it.configured == copies)
+        };
+        if self.last_unanimous == Some(copies) || !view.members.iter().all(agrees) {
+            return;
+        }
+        if replication.is_in_force(view) {
+            self.last_unanimous = Some(copies);
+        } else if view.next_layout().is_none()
+            && self.propose(ProposalKind::Resize, MembershipCommand::Resize { copies })
+        {
+            tracing::info!("all members have a new [replication]; changing the cluster");
+        }
+    }
+
+    // Rule absent-entries-expire (V17).
+    fn expire_absent(&mut self) {
+        if self.driver.peers.protocol() >= EXPIRE_ABSENT_VERSION
+            && let Some(incarnation) = self.driver.expired_absent()
+        {
+            let command = MembershipCommand::ExpireAbsent { incarnation };
+            self.propose(ProposalKind::ExpireAbsent, command);
         }
     }
 
@@ -57,9 +95,6 @@ impl MembershipTask {
             voters_max: self.config.voters,
             replace_after_ms: millis(self.config.voter_replace_after),
         };
-        if !self.known.is_founded() && input.now_ms < policy.replace_after_ms {
-            return;
-        }
         let Some(change) = next_change(&input, &policy) else { return };
         tracing::info!("changing the voters: {change:?}");
         let changed = async move {
@@ -83,6 +118,9 @@ impl MembershipTask {
                 (own_id, Liveness::AliveSince(0))
             } else if let Some(peer) = self.peers.get(&member.name) {
                 let (raft_id, _) = peer.status.directory.clone()?;
+                if peer.group() != self.raft.group() {
+                    return None;
+                }
                 // A node cannot claim the Raft id of another node's voter.
                 if raft.voters.get(&raft_id).is_some_and(|raft_node| raft_node.name != member.name)
                 {
@@ -118,7 +156,7 @@ impl MembershipTask {
 }
 
 /// A voter that has sent no status since this process started counts as silent since the start. So
-/// a restarted leader gives the other voters time to answer before it replaces them.
+/// a new leader gives the other voters time to answer before it replaces them.
 fn voter_without_status(
     name: &MemberName,
     voters: &BTreeMap<RaftId, RaftNode>,

@@ -2,7 +2,7 @@
 //! it out again. Requests for sessions never wait for it.
 //!
 //! ```text
-//!  seeds ─► Discovery ─► connections ─► PeerStatuses ─► LocalRaft: bootstrap, then voter
+//!  seeds ─► Discovery ─► connections ─► PeerStatuses ─► Healing ─► LocalRaft
 //!                                            │                        │
 //!                                            └───► KnownCluster ◄─────┘
 //!                                                       │ view
@@ -18,15 +18,17 @@
 mod debounced;
 mod departure;
 mod discovery;
+mod healing;
 mod joining;
 mod known_cluster;
 mod leader;
 mod local_raft;
+mod member_record;
 mod peer_statuses;
 mod progress;
 mod proposals;
 mod raft_rpc;
-mod recovery;
+mod search;
 mod status_broadcast;
 mod suspected_members;
 
@@ -34,22 +36,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use membership::{
-    AccessDenied, MembershipMessage, NodeStatus, ProposeError, RaftNode, RaftStore, RequestSender,
+    AccessDenied, MembershipMessage, NodeDetails, NodeStatus, ProposeError, RaftNode, RequestSender,
 };
-use protocol::{MemberName, MembershipCommand, Zone};
+use protocol::{Copies, MemberName, MembershipCommand, Zone};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 use transport::NodeName;
 
 use crate::cluster::driver::{Driver, MembershipEvent, millis};
 use crate::cluster::peers::member_name;
-use crate::cluster::tasks::Fatal;
 use crate::config::{ClusterSection, ReplicationSection};
 use departure::Departure;
 use discovery::Discovery;
+use healing::Healing;
 use joining::Joining;
 use known_cluster::KnownCluster;
 use local_raft::LocalRaft;
+pub(crate) use member_record::MemberRecord;
 use peer_statuses::PeerStatuses;
 pub(crate) use progress::Progress;
 use progress::ProgressLog;
@@ -90,12 +93,14 @@ impl LocalNode {
 
 #[derive(Debug)]
 enum Command {
+    /// Begin to hand over the sessions, but stay a member.
+    Drain,
     /// Hand over the sessions and leave the cluster; answered when this node has left.
     Leave(oneshot::Sender<()>),
     Propose(MembershipCommand, oneshot::Sender<Result<u64, ProposeError>>),
     /// Found a new Raft group with the members that this node reaches; answered with their names.
-    Recover(oneshot::Sender<Result<Vec<String>, String>>),
-    /// End the task; answered when the Raft directory is closed.
+    Recover(oneshot::Sender<Vec<String>>),
+    /// End the task; answered when Raft has stopped.
     Stop(oneshot::Sender<()>),
 }
 
@@ -112,15 +117,14 @@ impl MembershipHandle {
         driver: &Arc<Driver>,
         local: LocalNode,
         config: &ClusterSection,
-        store: Option<RaftStore>,
-        fatal: &Fatal,
+        record: MemberRecord,
         events: mpsc::Receiver<MembershipEvent>,
     ) -> (Self, impl Future<Output = ()> + Send + use<>) {
         let (commands, received) = mpsc::channel(COMMANDS_MAX);
         let (sender, progress) = watch::channel(Progress::default());
         let task = MembershipTask {
-            raft: LocalRaft::new(store, driver, &local, config, fatal),
-            discovery: Discovery::start(&driver.endpoint, &local, &config.seeds),
+            raft: LocalRaft::new(driver),
+            discovery: Discovery::start(&driver.endpoint, &local.name, &config.seeds),
             driver: driver.clone(),
             local,
             config: config.clone(),
@@ -134,6 +138,9 @@ impl MembershipHandle {
             proposals: Proposals::default(),
             joining: Joining::default(),
             departure: Departure::default(),
+            healing: Healing::default(),
+            record,
+            last_unanimous: None,
         };
         (Self { commands, progress }, task.run(events, received))
     }
@@ -142,12 +149,18 @@ impl MembershipHandle {
         self.progress.borrow().clone()
     }
 
+    /// Begins to hand over the sessions of this node. It still serves them.
+    pub(crate) async fn drain(&self) {
+        // If the task has ended, there is nothing to hand over.
+        let _ = self.commands.send(Command::Drain).await;
+    }
+
     /// Hands over the sessions of this node, and returns when it has left the cluster.
     pub(crate) async fn leave(&self) {
         self.send(Command::Leave).await;
     }
 
-    /// Ends the task and closes the Raft directory.
+    /// Ends the task.
     pub(crate) async fn stop(&self) {
         self.send(Command::Stop).await;
     }
@@ -159,10 +172,10 @@ impl MembershipHandle {
         is_done.await.ok()
     }
 
-    /// Founds a new Raft group with the members that this node reaches, after the majority of the
-    /// voters is lost permanently. Returns the names of these members.
+    /// Founds a new Raft group with the members that this node reaches, at once and even if they
+    /// are a minority. Returns their names.
     pub(crate) async fn recover(&self) -> Result<Vec<String>, String> {
-        self.send(Command::Recover).await.unwrap_or_else(|| Err("this node is stopping".to_owned()))
+        self.send(Command::Recover).await.ok_or_else(|| "this node is stopping".to_owned())
     }
 
     /// Proposes a change of the membership to the leader.
@@ -192,6 +205,10 @@ struct MembershipTask {
     proposals: Proposals,
     joining: Joining,
     departure: Departure,
+    healing: Healing,
+    record: MemberRecord,
+    /// The number of copies that all members last had in their configurations.
+    last_unanimous: Option<Copies>,
 }
 
 impl MembershipTask {
@@ -211,6 +228,7 @@ impl MembershipTask {
                     }
                 }
                 command = commands.recv() => match command {
+                    Some(Command::Drain) => self.departure.begin(),
                     Some(Command::Leave(done)) => self.departure.request(done),
                     Some(Command::Propose(command, done)) => {
                         let proposed = self.propose_to_leader(command);
@@ -226,11 +244,7 @@ impl MembershipTask {
                     }
                     None => return,
                 },
-                nodes = self.discovery.next() => {
-                    if let Some(nodes) = nodes {
-                        self.raft.handle_seeds(nodes);
-                    }
-                }
+                () = self.discovery.next() => {}
                 Some((kind, result)) = self.proposals.next() => {
                     self.handle_proposed(kind, &result);
                 }
@@ -243,18 +257,17 @@ impl MembershipTask {
 
     /// Carries out every step that is possible now.
     async fn advance(&mut self) {
-        self.advance_generation().await;
-        self.raft.advance_bootstrap().await;
         if let Some(snapshot) = self.raft.voter().and_then(|voter| voter.cluster_snapshot()) {
             self.adopt_snapshot(snapshot);
         }
+        self.heal().await;
         if let (Some(voter), Some(snapshot)) = (self.raft.voter(), self.known.snapshot()) {
             // A voter that was replaced while it was away learns of it in no other way.
             voter.observe(snapshot);
         }
-        self.request_newer_snapshot();
+        self.request_newer_snapshots();
         self.advance_member();
-        self.discovery.connect(&self.driver);
+        self.discovery.connect(&self.driver, self.known.other_views());
         self.broadcast_status();
         self.publish_progress();
     }
@@ -263,8 +276,8 @@ impl MembershipTask {
         let unreachable = self.driver.unreachable_members();
         self.suspected.update(self.known.view(), unreachable, Instant::now());
         self.disconnect_silent_peers();
-        self.watch_voters();
         self.lead();
+        self.tick_healing();
         self.peers.forget_silent(self.known.view());
     }
 
@@ -276,8 +289,7 @@ impl MembershipTask {
     fn handle_event(&mut self, event: MembershipEvent) -> bool {
         match event {
             MembershipEvent::Connected(peer) => {
-                let status = MembershipMessage::NodeStatus(self.own_status());
-                self.driver.send_message(&peer, &status);
+                self.send_status(&peer, self.own_status(), self.own_details());
             }
             MembershipEvent::Disconnected(peer) => {
                 self.raft.rpc.handle_disconnected(&peer);
@@ -297,7 +309,10 @@ impl MembershipTask {
 
     fn handle_message(&mut self, peer: &NodeName, message: MembershipMessage) -> bool {
         match message {
-            MembershipMessage::NodeStatus(status) => self.handle_status(peer, status),
+            MembershipMessage::NodeStatus(status) => self.handle_status(peer, status, None),
+            MembershipMessage::DetailedStatus(status, details) => {
+                self.handle_status(peer, status, Some(details));
+            }
             MembershipMessage::ClusterSnapshot(snapshot) => self.handle_snapshot(peer, *snapshot),
             MembershipMessage::SnapshotRequest => {
                 if let Some(snapshot) = self.known.snapshot() {
@@ -319,15 +334,16 @@ impl MembershipTask {
         true
     }
 
-    fn handle_status(&mut self, peer: &NodeName, status: NodeStatus) {
-        if let Some(introduction) = status.introduction(member_name(peer)) {
-            self.raft.handle_introduction(introduction);
+    fn handle_status(&mut self, peer: &NodeName, status: NodeStatus, details: Option<NodeDetails>) {
+        if status.leads && status.seen.map(|seen| seen.group) == self.known.group() {
+            // The next leader needs to know it.
+            self.last_unanimous = details.and_then(|it| it.last_unanimous).or(self.last_unanimous);
         }
         if let Some(incarnation) = self.driver.peers.incarnation_of(peer) {
             let now_ms = self.now_ms();
             self.suspected.reports.handle_report(incarnation, status.suspects.clone(), now_ms);
         }
-        self.peers.handle_status(peer, status, Instant::now());
+        self.peers.handle_status(peer, status, details, Instant::now());
     }
 
     /// Passes a request of a peer to the voter of this node.
@@ -345,11 +361,12 @@ impl MembershipTask {
     }
 
     /// True if a process of that name may not join yet, because its member has just failed. A
-    /// member that was removed and returns with its sessions has not crashed, and may join at once.
+    /// process that returns with its sessions has not crashed, and may join at once.
     // Rules flapping-quarantine (D6), return-with-data (V11).
     fn is_quarantined(&self, name: &MemberName, start: u64) -> bool {
         let mut absent = self.known.view().into_iter().flat_map(|view| &view.absent);
-        let returns = absent.any(|absent| absent.name == *name && absent.start == start);
+        let returns = absent.any(|absent| absent.name == *name && absent.start == start)
+            || self.peers.details(name).is_some_and(|details| details.was_member);
         !returns && self.suspected.reports.wait_to_join(name, self.now_ms()).is_some()
     }
 

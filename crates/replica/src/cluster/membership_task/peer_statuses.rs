@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use membership::{NodeStatus, RaftGroup, SnapshotVersion};
+use membership::{NodeDetails, NodeStatus, RaftGroup, SnapshotVersion};
 use protocol::{MemberName, View};
 use tokio::time::Instant;
 use transport::NodeName;
@@ -25,11 +25,17 @@ pub(super) struct PeerStatus {
     /// Since when its status has arrived without a gap.
     pub(super) alive_since: Instant,
     pub(super) status: NodeStatus,
+    /// `None` if it supports only wire version 4.
+    pub(super) details: Option<NodeDetails>,
 }
 
 impl PeerStatus {
     pub(super) fn is_silent(&self, now: Instant) -> bool {
         now.saturating_duration_since(self.received) > SILENT_AFTER
+    }
+
+    pub(super) fn group(&self) -> Option<RaftGroup> {
+        self.status.seen.map(|version| version.group)
     }
 
     pub(super) fn leads(&self) -> bool {
@@ -49,33 +55,35 @@ impl PeerStatuses {
         self.peers.get(name)
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&MemberName, &PeerStatus)> {
-        self.peers.iter()
+    pub(super) fn details(&self, name: &MemberName) -> Option<NodeDetails> {
+        self.peers.get(name)?.details
     }
 
-    /// The peers that report a snapshot newer than `known`, each with its group. The latest report
-    /// comes first.
-    pub(super) fn newer_snapshots(
-        &self,
-        known: Option<SnapshotVersion>,
-    ) -> Vec<(&MemberName, RaftGroup)> {
-        let mut newer: Vec<_> = self.iter().filter(|(_, peer)| peer.status.seen > known).collect();
-        newer.sort_by_key(|(_, peer)| Reverse(peer.received));
-        newer.into_iter().filter_map(|(name, peer)| Some((name, peer.status.seen?.group))).collect()
+    /// The snapshot versions of the peers that are not silent. The latest report comes first.
+    pub(super) fn reported_versions(&self, now: Instant) -> Vec<(&MemberName, SnapshotVersion)> {
+        let mut peers: Vec<_> = self.peers.iter().filter(|(_, it)| !it.is_silent(now)).collect();
+        peers.sort_by_key(|(_, peer)| Reverse(peer.received));
+        peers.into_iter().filter_map(|(name, peer)| Some((name, peer.status.seen?))).collect()
     }
 
-    /// The node that says that it leads, if `accept` agrees.
-    pub(super) fn leader(&self, accept: impl Fn(&MemberName) -> bool) -> Option<&MemberName> {
-        let leader = self.peers.iter().find(|(name, peer)| peer.leads() && accept(name));
-        leader.map(|(name, _)| name)
+    /// The nodes that say that they lead this group.
+    pub(super) fn leaders(&self, group: RaftGroup) -> impl Iterator<Item = &MemberName> {
+        let leads = move |peer: &PeerStatus| peer.leads() && peer.group() == Some(group);
+        self.peers.iter().filter(move |(_, peer)| leads(peer)).map(|(name, _)| name)
     }
 
-    pub(super) fn handle_status(&mut self, peer: &NodeName, status: NodeStatus, now: Instant) {
+    pub(super) fn handle_status(
+        &mut self,
+        peer: &NodeName,
+        status: NodeStatus,
+        details: Option<NodeDetails>,
+        now: Instant,
+    ) {
         self.silent_ticks.remove(peer);
         let name = member_name(peer);
         let before = self.peers.get(&name).filter(|before| !before.is_silent(now));
         let alive_since = before.map_or(now, |before| before.alive_since);
-        self.peers.insert(name, PeerStatus { received: now, alive_since, status });
+        self.peers.insert(name, PeerStatus { received: now, alive_since, status, details });
     }
 
     pub(super) fn handle_disconnected(&mut self, peer: &NodeName) {

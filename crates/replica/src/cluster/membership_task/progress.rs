@@ -1,14 +1,13 @@
 //! Publishes this node's progress in joining the cluster, for health and status.
 
 use membership::ClusterSnapshot;
-use membership::bootstrap::{BootstrapStep, WaitReason};
 use protocol::MemberName;
 use tokio::time::Instant;
 
 use super::MembershipTask;
 use super::debounced::Debounced;
+use super::discovery::joined;
 use crate::config::Backups;
-use crate::status::health::stuck_membership;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Progress {
@@ -21,6 +20,8 @@ pub(crate) struct Progress {
     pub(crate) leader: Option<MemberName>,
     /// What has happened and what to do, if too few voters answer.
     pub(crate) stuck: Option<String>,
+    /// Why this member has never reached another node, although its seeds list some.
+    pub(crate) isolation: Option<String>,
     /// Why Raft is not running on this node.
     pub(crate) problem: Option<String>,
 }
@@ -30,7 +31,9 @@ pub(crate) struct Progress {
 pub(super) struct ProgressLog {
     waiting: Debounced,
     few_backups: Debounced,
-    recovery: Debounced,
+    isolation: Debounced,
+    /// True once this process has been connected with another node.
+    has_met_peer: bool,
     stuck: Debounced,
 }
 
@@ -42,14 +45,15 @@ impl MembershipTask {
             let raft = status.raft.as_ref()?;
             raft.voters.get(&raft.leader?).map(|raft_node| raft_node.name.clone())
         });
-        let reported_leader =
-            || self.peers.leader(|name| known.is_some_and(|known| known.is_voter(name))).cloned();
+        let reported_leader = || self.peers.leaders(known?.group).next().cloned();
+        self.log.has_met_peer |= !self.driver.connected_peers().is_empty();
         let progress = Progress {
             waits_for: self.waits_for(),
             group: known.map(|it| format!("{}.{}", it.group.generation, it.group.founder)),
             voters: known.map(voter_names).unwrap_or_default(),
             leader: leader.or_else(reported_leader),
             stuck: known.and_then(|known| self.stuck(known)),
+            isolation: self.isolation(),
             problem: status.and_then(|status| status.problem).map(|problem| problem.to_string()),
         };
         self.log_progress(&progress);
@@ -61,19 +65,18 @@ impl MembershipTask {
         // `may_join` logs its own reasons.
         let waits_for = progress.waits_for.clone().filter(|_| self.joining.blocker().is_none());
         let shortage = self.known.view().and_then(Backups::of).and_then(Backups::shortage);
-        let unconfirmed = self.unconfirmed_recovery();
-        let ProgressLog { waiting, few_backups, recovery, stuck } = &mut self.log;
+        let ProgressLog { waiting, few_backups, isolation, stuck, .. } = &mut self.log;
         let warnings = [
             waiting.update(waits_for, now),
             few_backups.update(shortage, now),
-            recovery.update(unconfirmed, now),
+            isolation.update(progress.isolation.clone(), now),
         ];
         warnings.into_iter().flatten().for_each(|text| tracing::warn!("{text}"));
         let was_stuck = stuck.is_logged();
         match stuck.update(progress.stuck.clone(), now) {
             Some(text) => tracing::error!("{text}"),
             None if was_stuck && progress.stuck.is_none() => {
-                tracing::info!("a majority of the voters answers again");
+                tracing::info!("the members can change again");
             }
             None => {}
         }
@@ -91,7 +94,15 @@ impl MembershipTask {
         let voters = voter_names(known);
         let silent: Vec<MemberName> =
             voters.iter().filter(|name| !answers(name)).cloned().collect();
-        stuck_membership(&voters, &silent, self.raft.store().is_some())
+        stuck_membership(&voters, &silent, self.needs_majority())
+    }
+
+    fn isolation(&self) -> Option<String> {
+        if self.log.has_met_peer || !self.driver.is_member() {
+            return None;
+        }
+        let missing = self.discovery.missing()?;
+        Some(format!("this node runs alone and shares no sessions ({missing})"))
     }
 
     fn waits_for(&self) -> Option<String> {
@@ -105,53 +116,82 @@ impl MembershipTask {
             let why = self.joining.denied().map(|why| format!(": {why}")).unwrap_or_default();
             return Some(format!("waiting for the voters to accept this node{why}"));
         }
-        let missing = || match &*self.discovery.silent_seeds(&self.driver) {
-            [] => format!("seeds: {}", joined(&self.config.seeds)),
-            silent => format!("no answer from {}", joined(silent)),
-        };
-        if let copies @ [_, ..] = &*self.discovery.duplicate_addresses(&self.local.name) {
+        let missing = self.discovery.missing().map(|it| format!(" ({it})")).unwrap_or_default();
+        if let copies @ [_, ..] = &*self.discovery.duplicate_addresses() {
             return Some(format!(
                 "{} answers at {}: if these are several processes, issue each node its own \
-                 certificate with `replica-node cert node` ({})",
+                 certificate with `replica-node cert node`{missing}",
                 self.local.name,
                 joined(copies),
-                missing()
             ));
         }
-        Some(match self.raft.bootstrap_step() {
-            Some(BootstrapStep::Wait(WaitReason::MoreNodes { answered, expect })) => {
-                format!("waiting for nodes: {answered} of {expect} are up ({})", missing())
-            }
-            Some(BootstrapStep::Wait(WaitReason::LowerName(name))) => {
-                format!("waiting for {name}, which has the lowest name, to found the cluster")
-            }
-            Some(BootstrapStep::Wait(WaitReason::Founder(claimant))) => format!(
-                "waiting for {} to found the cluster; if its disk is lost, move away the data \
-                 directories of all nodes that have never been in a cluster",
-                claimant.name
-            ),
-            Some(BootstrapStep::Wait(WaitReason::Votes { votes, expect })) => {
-                format!("founding the cluster: {votes} of {expect} nodes agree")
-            }
-            Some(BootstrapStep::Wait(WaitReason::TwoClusters)) => {
-                "two clusters of the same name answer; correct cluster.seeds".to_owned()
-            }
-            Some(BootstrapStep::Done { .. } | BootstrapStep::Persist(_)) => {
-                format!("waiting for the voters of the cluster to answer ({})", missing())
-            }
-            None => format!(
-                "waiting for a cluster to join ({}); this node cannot found one, because it has no \
-                 node.data_dir",
-                missing()
-            ),
+        let reached = self.reached_nodes();
+        let (answered, expect) = (1 + reached.len(), self.config.expect);
+        Some(if reached.values().any(|node| node.generation.is_some()) {
+            let remedy = if self.needs_majority() { RECOVER_BY_HAND } else { "" };
+            format!("waiting for the cluster to elect a leader{missing}{remedy}")
+        } else if self.needs_majority() && !self.has_founding_majority() {
+            format!(
+                "waiting for nodes: {answered} are up, which is not known to be a \
+                 majority{missing}{RECOVER_BY_HAND}"
+            )
+        } else if answered < expect {
+            format!("waiting for nodes: {answered} of {expect} are up{missing}")
+        } else {
+            format!("looking for a cluster before founding one{missing}")
         })
     }
 }
 
-fn joined(addresses: &[impl ToString]) -> String {
-    addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+/// The remedy for a cluster that needs a majority and has lost it.
+const RECOVER_BY_HAND: &str = "; only if the other nodes are lost permanently, run `replica-node \
+                               members recover --yes` on one node";
+
+/// Returns a message if too few voters answer to change the membership.
+fn stuck_membership(
+    voters: &[MemberName],
+    silent: &[MemberName],
+    needs_majority: bool,
+) -> Option<String> {
+    if voters.len() > 2 * silent.len() || voters.is_empty() {
+        return None;
+    }
+    let names = joined(silent);
+    let what = match (voters.len(), silent.len()) {
+        (1, _) => format!("{names}, the only voter, does not answer"),
+        (of, 1) => format!("{names}, one of {of} voters, does not answer"),
+        (of, count) => format!("{count} of {of} voters do not answer ({names})"),
+    };
+    let remedy =
+        if needs_majority { RECOVER_BY_HAND } else { "; the cluster recovers within seconds" };
+    Some(format!("{what}, so no member can join, leave or be removed{remedy}"))
 }
 
 fn voter_names(known: &ClusterSnapshot) -> Vec<MemberName> {
     known.voters.values().map(|raft_node| raft_node.name.clone()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lost_majority_of_the_voters_is_explained() {
+        let names = |count: usize| -> Vec<MemberName> {
+            ["n1", "n2", "n3", "n4", "n5"][..count].iter().map(|name| (*name).into()).collect()
+        };
+        let stuck = |voters, silent| stuck_membership(&names(voters), &names(silent), false);
+        for (voters, silent) in [(0, 0), (1, 0), (3, 1), (5, 2)] {
+            assert_eq!(stuck(voters, silent), None, "{silent} of {voters}");
+        }
+        assert_eq!(
+            stuck(1, 1).unwrap(),
+            "n1, the only voter, does not answer, so no member can join, leave or be removed; the \
+             cluster recovers within seconds"
+        );
+        assert!(stuck(2, 1).unwrap().starts_with("n1, one of 2 voters, does not answer"));
+        assert!(stuck(3, 2).unwrap().starts_with("2 of 3 voters do not answer (n1, n2)"));
+        let by_hand = stuck_membership(&names(1), &names(1), true).unwrap();
+        assert!(by_hand.contains("`replica-node members recover --yes`"), "{by_hand}");
+    }
 }

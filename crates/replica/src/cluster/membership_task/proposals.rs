@@ -23,8 +23,6 @@ const DENIED_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum ProposalKind {
-    /// Write the first view of a new cluster.
-    Begin,
     Join,
     /// This node has caught up with the layout of an epoch.
     Synced(u64),
@@ -32,6 +30,8 @@ pub(super) enum ProposalKind {
     Leave,
     Remove(Incarnation),
     ChangeVoters,
+    Resize,
+    ExpireAbsent,
 }
 
 #[derive(Default)]

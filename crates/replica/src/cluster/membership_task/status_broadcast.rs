@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use membership::bootstrap::{BootstrapMessage, BootstrapState};
-use membership::{MembershipMessage, NodeStatus};
+use membership::{BootstrapState, MembershipMessage, NodeDetails, NodeStatus};
 use protocol::MemberName;
 use tokio::time::Instant;
+use transport::NodeName;
 
 use super::MembershipTask;
 use crate::cluster::peers::member_name;
@@ -17,9 +17,12 @@ const REPEAT_INTERVAL: Duration = Duration::from_millis(500);
 /// Once per this many repetitions, the other peers get it as well, in case a message was lost.
 const REPEATS_PER_FULL_BROADCAST: u32 = 60;
 
+/// The first wire version with [`NodeDetails`].
+const DETAILS_VERSION: u8 = 5;
+
 #[derive(Default)]
 pub(super) struct StatusBroadcast {
-    last: Option<NodeStatus>,
+    last: Option<(NodeStatus, NodeDetails)>,
     sent: Option<Instant>,
     /// How often the same status was repeated.
     repeats: u32,
@@ -33,7 +36,7 @@ enum Recipients {
 
 impl StatusBroadcast {
     /// The recipients of the status; `None` if it is not due.
-    fn next(&mut self, status: &NodeStatus, now: Instant) -> Option<Recipients> {
+    fn next(&mut self, status: &(NodeStatus, NodeDetails), now: Instant) -> Option<Recipients> {
         let is_changed = self.last.as_ref() != Some(status);
         if !is_changed && self.sent.is_some_and(|sent| now < sent + REPEAT_INTERVAL) {
             return None;
@@ -41,20 +44,14 @@ impl StatusBroadcast {
         self.repeats = if is_changed { 0 } else { self.repeats.wrapping_add(1) };
         self.last = Some(status.clone());
         self.sent = Some(now);
-        let is_full = status.leads || self.repeats.is_multiple_of(REPEATS_PER_FULL_BROADCAST);
+        let is_full = status.0.leads || self.repeats.is_multiple_of(REPEATS_PER_FULL_BROADCAST);
         Some(if is_full { Recipients::AllPeers } else { Recipients::VotersAndNeighbours })
     }
 }
 
 impl MembershipTask {
     pub(super) fn own_status(&self) -> NodeStatus {
-        let directory =
-            self.raft.introduction().map(|BootstrapMessage { from, bootstrap_state }| {
-                // The group is final once this node knows a snapshot: most founding voters have
-                // begun.
-                let group = bootstrap_state.group().filter(|_| self.known.snapshot().is_some());
-                (from.raft_id, group.map_or(bootstrap_state, BootstrapState::Joined))
-            });
+        let directory = self.raft.raft_id().zip(self.raft.group().map(BootstrapState::Joined));
         NodeStatus {
             directory,
             seen: self.known.version(),
@@ -63,19 +60,41 @@ impl MembershipTask {
         }
     }
 
+    pub(super) fn own_details(&self) -> NodeDetails {
+        NodeDetails {
+            configured: self.local.replication.configured(),
+            last_unanimous: self.last_unanimous,
+            founding_version: self.record.founding_version(),
+            has_founding_majority: self.needs_majority() && self.has_founding_majority(),
+            is_member: self.can_continue_view(),
+            was_member: self.joining.was_member(),
+            is_stopping: self.departure.has_begun(),
+            has_founded_blindly: self.healing.has_founded_blindly(),
+        }
+    }
+
     /// Sends the status where it is due. What an idle node sends does not grow with the cluster.
+    /// Without a leader all peers get it, because a recovery keeps only the nodes that send it.
     pub(super) fn broadcast_status(&mut self) {
-        let status = self.own_status();
+        let status = (self.own_status(), self.own_details());
         let Some(recipients) = self.broadcast.next(&status, Instant::now()) else { return };
         let mut peers = self.driver.connected_peers();
-        if let Recipients::VotersAndNeighbours = recipients {
+        if let (Recipients::VotersAndNeighbours, true) = (recipients, self.has_leader()) {
             let distant = self.distant_non_voters();
             peers.retain(|peer| !distant.contains(&member_name(peer)));
         }
-        let message = MembershipMessage::NodeStatus(status);
         for peer in peers {
-            self.driver.send_message(&peer, &message);
+            self.send_status(&peer, status.0.clone(), status.1);
         }
+    }
+
+    pub(super) fn send_status(&self, peer: &NodeName, status: NodeStatus, details: NodeDetails) {
+        let message = if self.driver.peers.common_version(peer) >= DETAILS_VERSION {
+            MembershipMessage::DetailedStatus(status, details)
+        } else {
+            MembershipMessage::NodeStatus(status)
+        };
+        self.driver.send_message(peer, &message);
     }
 
     /// Members that do not act on this node's silence.

@@ -1,13 +1,15 @@
-//! Errors of the Raft store, each with its remedy.
+//! Errors of `node.data_dir`. Only [`OpenStoreError::Io`] still occurs, because Raft needs no disk.
+//! The other variants remain for programs that name them.
 
 use std::path::PathBuf;
 
 use protocol::MemberName;
 use smol_str::SmolStr;
 
-use super::FORMAT;
+/// The last format of the Raft directory.
+const FORMAT: u16 = 2;
 
-/// Why a Raft directory was not opened.
+/// Why `node.data_dir` was not opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenStoreError {
     /// Another process uses it. Stop that process, or give each node its own directory.
@@ -79,7 +81,7 @@ pub enum OpenStoreError {
 /// Damage in a Raft directory.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Corruption {
-    /// redb rejects the file.
+    /// The database rejects the file.
     #[error("the database is damaged ({0})")]
     Database(SmolStr),
     /// A mandatory record is missing.
@@ -109,46 +111,3 @@ pub enum Corruption {
         written: u64,
     },
 }
-
-/// Why reading or writing the store failed.
-#[derive(Clone, Debug, thiserror::Error)]
-pub enum StoreError {
-    /// The disk failed or is full. Free some space; the node retries automatically.
-    #[error("{0}")]
-    Disk(SmolStr),
-    /// A record changed after it was checked: the disk or the memory is broken.
-    #[error(transparent)]
-    Damaged(#[from] Corruption),
-    /// An earlier write failed, and the store was not reopened since.
-    #[error("the store is closed after a failed write")]
-    Closed,
-    /// The entries do not continue the log: a bug.
-    #[error("log entry {found} does not follow {last:?}")]
-    Gap {
-        /// Index of the entry.
-        found: u64,
-        /// Index of the last entry.
-        last: Option<u64>,
-    },
-}
-
-impl From<redb::Error> for StoreError {
-    fn from(error: redb::Error) -> Self {
-        if let redb::Error::Corrupted(what) = error {
-            return Corruption::Database(what.into()).into();
-        }
-        // No other error means damage.
-        Self::Disk(error.to_string().into())
-    }
-}
-
-macro_rules! impl_from_redb_errors {
-    ($($error:ident),*) => {$(
-        impl From<redb::$error> for StoreError {
-            fn from(error: redb::$error) -> Self {
-                redb::Error::from(error).into()
-            }
-        }
-    )*};
-}
-impl_from_redb_errors!(StorageError, TableError, TransactionError, CommitError);
