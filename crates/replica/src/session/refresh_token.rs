@@ -133,6 +133,7 @@ impl NewToken {
 }
 
 /// A refresh token that was exchanged, and the session that it starts.
+#[cfg_attr(not(feature = "axum"), expect(dead_code, reason = "only browsers start sessions"))]
 pub(crate) struct Exchanged {
     pub(crate) refreshed: Refreshed,
     /// Equal for parallel requests, so that they start one session.
@@ -144,10 +145,6 @@ pub(crate) struct Exchanged {
 
 /// When an exchange stores the successor of a token.
 #[derive(Clone, Copy, PartialEq, Eq)]
-#[cfg_attr(
-    not(feature = "axum"),
-    expect(dead_code, reason = "only browsers exchange in two steps")
-)]
 pub(crate) enum ExchangeStep {
     /// At once.
     Whole,

@@ -42,7 +42,6 @@ pub(crate) struct BrowserToken {
     /// and only one of them may succeed.
     pub(crate) is_starting: bool,
     /// The new cookie and when it expires, or `Some(None)` to delete it.
-    #[cfg_attr(not(feature = "axum"), expect(dead_code, reason = "only responses set cookies"))]
     pub(crate) answer: Option<Option<(RefreshToken, SystemTime)>>,
 }
 
