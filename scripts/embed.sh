@@ -1,8 +1,7 @@
 #!/usr/bin/env bash
 # Follows README.md like a new user: creates a project outside of this workspace with its commands,
-# copies the program, creates certificates with `replica-node cert`, runs the program as two nodes,
-# and uses both with the cookies of one browser. If a step fails, prints the logs of both
-# nodes and exits with an error.
+# copies the program, runs it as two nodes with a secret, and uses both with the cookies of one
+# browser. If a step fails, prints the logs of both nodes and exits with an error.
 set -euo pipefail
 
 repo=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
@@ -83,28 +82,23 @@ commands=$(block sh)
 CARGO_TERM_QUIET=true source <(echo "${commands/--git REPOSITORY replica-sessions/--path \"\$repo\"/crates/replica}")
 block rust >src/main.rs
 grep -q 'fn main' src/main.rs || fail "README.md has no program"
-# With the features of the tests, which have built most of it.
-cargo build --quiet --manifest-path "$repo/Cargo.toml" --workspace --bin replica-node --example counter
 # A separate target folder, because the profiles of the workspace do not apply to this project. It is
 # inside the workspace's folder, so that the next run can reuse it.
 CARGO_PROFILE_DEV_DEBUG=0 CARGO_TARGET_DIR="$repo/target/embed" cargo build --quiet
-target="${CARGO_TARGET_DIR:-$repo/target}"
 
-echo "== certificates"
+echo "== two nodes"
 free_port udp && quic1=$chosen
 free_port udp && quic2=$chosen
 free_port tcp && http1=$chosen
 free_port tcp && http2=$chosen
-members=(--member "n1=127.0.0.1:$quic1" --member "n2=127.0.0.1:$quic2")
 cd "$work"
-"$target/debug/replica-node" cert ca --cluster shop --out ca >/dev/null
-"$target/debug/replica-node" cert node n1 --ca ca --out n1 "${members[@]}" >/dev/null
-"$target/debug/replica-node" cert node n2 --ca ca --out n2 "${members[@]}" >/dev/null
-
-echo "== two nodes"
-"$repo/target/embed/debug/my-service" n1/node.toml "127.0.0.1:$http1" >n1.log 2>&1 &
+REPLICA__CLUSTER__SECRET=$(openssl rand -hex 32)
+export REPLICA__CLUSTER__SECRET REPLICA__CLUSTER__SEEDS="127.0.0.1:$quic1,127.0.0.1:$quic2"
+export REPLICA__SESSION__COOKIE__SECURE=false
+program="$repo/target/embed/debug/my-service"
+REPLICA__NODE__LISTEN="127.0.0.1:$quic1" "$program" "127.0.0.1:$http1" >n1.log 2>&1 &
 nodes+=($!)
-"$repo/target/embed/debug/my-service" n2/node.toml "127.0.0.1:$http2" >n2.log 2>&1 &
+REPLICA__NODE__LISTEN="127.0.0.1:$quic2" "$program" "127.0.0.1:$http2" >n2.log 2>&1 &
 nodes+=($!)
 first="http://127.0.0.1:$http1" second="http://127.0.0.1:$http2"
 wait_for "the first node serves" curl --silent --fail --max-time 5 "$first/health"

@@ -1,6 +1,6 @@
 //! Counts visits, and remembers a theme and the user.
 //!
-//! Without arguments it runs alone; with `node.toml 127.0.0.1:8080`, it is a node of a cluster.
+//! Without arguments it runs alone; with an HTTP address, it is a node of a cluster.
 
 use axum::{
     Router,
@@ -29,17 +29,17 @@ async fn login(session: Session, user: String) -> replica::Result<()> {
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     tracing_subscriber::fmt().with_env_filter("info,openraft=off").init();
-    let mut args = std::env::args().skip(1);
-    let replica = match args.next() {
-        Some(file) => Replica::start(Config::load(file)?).await?,
-        None => Replica::local().await?, // without any files, for a first try and for tests
+    let address = std::env::args().nth(1);
+    let replica = match address {
+        Some(_) => Replica::start(Config::from_env()?).await?,
+        None => Replica::local().await?, // alone, for a first try and for tests
     };
     let app = Router::new()
         .route("/", get(visit))
         .route("/theme", post(set_theme))
         .route("/login", post(login))
         .layer(SessionLayer::new(&replica));
-    let address = args.next().unwrap_or_else(|| "127.0.0.1:8080".into());
+    let address = address.unwrap_or_else(|| "127.0.0.1:8080".into());
     let listener = tokio::net::TcpListener::bind(address).await?;
     println!("http://{}", listener.local_addr()?);
     Ok(replica.serve(listener, app).await?) // until Ctrl-C, then a clean stop

@@ -12,9 +12,9 @@ use std::process::Command;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use replica::config::generate_token_key;
+use replica::config::{generate_secret, generate_token_key};
 use replica::operate::{Request, read_answer};
-use replica::{Config, Counter, Replica};
+use replica::{Counter, Replica};
 use tempfile::TempDir;
 use test_support::client::{Client, Response};
 use test_support::ports::{free_tcp_ports, free_udp_ports};
@@ -34,7 +34,7 @@ const BLOCKED_PROGRAM: &str = "BLOCKED_PROGRAM";
 
 #[test]
 fn the_example_counts_visits_and_signs_in() {
-    let (mut process, address, _folder) = start();
+    let (mut process, address, _node) = start();
     let mut client = Client::new();
     assert_eq!(client.get(address, "/").unwrap().body, "Hello, guest. Visit 1, theme light.");
     client.post(address, "/theme", "dark").unwrap();
@@ -176,7 +176,7 @@ fn csrf(page: &str) -> &str {
 /// a second signal.
 #[test]
 fn a_second_signal_ends_the_program_at_once() {
-    let (mut process, address, _folder) = start();
+    let (mut process, address, _node) = start();
     let _login = begin_login(address);
     process.signal(Signal::TERM).unwrap();
     wait_until("the listener is closed", || TcpStream::connect(address).is_err()).unwrap();
@@ -213,9 +213,9 @@ fn a_second_signal_ends_a_program_with_a_blocked_thread() {
 /// A process manager sends SIGTERM although an operator has stopped the node already.
 #[test]
 fn a_signal_after_an_operators_drain_cuts_nothing_short() {
-    let (mut process, address, folder) = start();
+    let (mut process, address, node) = start();
     let mut login = begin_login(address);
-    drain(folder.path());
+    drain(&node);
     wait_until("the listener is closed", || TcpStream::connect(address).is_err()).unwrap();
     process.signal(Signal::TERM).unwrap();
     login.write_all(b"ada").unwrap();
@@ -235,12 +235,12 @@ fn begin_login(address: SocketAddr) -> TcpStream {
     login
 }
 
-/// Drains the node of this folder as `replica-node drain` does.
-fn drain(folder: &Path) {
-    let file = |name: &str| folder.join(name);
+/// Drains the node as `replica-node drain` does.
+fn drain(node: &Node) {
+    let file = |name: &str| node.folder.path().join(name);
     let paths = TlsPaths { ca: file("ca.pem"), cert: file("ann.pem"), key: file("ann.key") };
     let identity = OperatorIdentity::load(&paths, &"shop".parse().unwrap()).unwrap();
-    let address = Config::load(file("node.toml")).unwrap().node().listen.to_string();
+    let address = node.quic.to_string();
     Runtime::new().unwrap().block_on(async {
         let operator = Operator::connect(&identity, &address, &Limits::default()).await.unwrap();
         let answer = operator.request(Request::Drain.to_bytes()).await.unwrap();
@@ -270,17 +270,30 @@ async fn a_local_node_keeps_sessions() {
     replica.stop().await.unwrap();
 }
 
+/// What an operator needs to reach a node.
+struct Node {
+    folder: TempDir,
+    quic: SocketAddr,
+}
+
 /// Starts the program as a node that is the only member of its cluster.
-fn start() -> (Process, SocketAddr, TempDir) {
+fn start() -> (Process, SocketAddr, Node) {
     let folder = TempDir::new().unwrap();
-    configure(folder.path());
+    write_keys(folder.path());
+    let quic = free_udp_ports(1).unwrap()[0];
     let address = free_tcp_ports(1).unwrap()[0];
     let mut command = Command::new(EXAMPLES.join("counter"));
-    command.arg(folder.path().join("node.toml")).arg(address.to_string());
+    command.arg(address.to_string()).current_dir(folder.path()).envs([
+        ("REPLICA__NODE__LISTEN", &*quic.to_string()),
+        ("REPLICA__NODE__DRAIN_GRACE", "10ms"),
+        ("REPLICA__CLUSTER__NAME", "shop"),
+        ("REPLICA__CLUSTER__MEMBERS__N1", &*quic.to_string()),
+        ("REPLICA__REPLICATION__ACK", "local"),
+    ]);
     let process = Process::start(&mut command).unwrap();
     let healthy = wait_until("it is healthy", || Client::new().get_ok(address, "/health").is_ok());
     assert!(healthy.is_ok(), "{}", process.errors());
-    (process, address, folder)
+    (process, address, Node { folder, quic })
 }
 
 /// Sends SIGTERM, and returns the exit status.
@@ -289,28 +302,22 @@ fn terminate(process: &mut Process) -> Option<i32> {
     process.wait_for_exit(TIMEOUT).unwrap().code()
 }
 
-/// Without a configuration, the program prints one clear line.
+/// Without seeds, the program prints one clear line.
 #[test]
 fn the_example_says_what_is_missing() {
-    let folder = TempDir::new().unwrap();
-    let path = folder.path().join("nowhere.toml");
-    let output = Command::new(EXAMPLES.join("counter")).arg(&path).output().unwrap();
+    let mut command = Command::new(EXAMPLES.join("counter"));
+    command.arg("127.0.0.1:0").env("REPLICA__CLUSTER__SECRET", generate_secret());
+    let output = command.output().unwrap();
     let error = String::from_utf8(output.stderr).unwrap();
     assert!(!output.status.success());
     assert_eq!(error.lines().count(), 1, "{error}");
-    assert!(error.contains(path.to_str().unwrap()), "{error}");
+    assert!(error.contains("cluster.seeds"), "{error}");
 }
 
-fn configure(folder: &Path) {
+fn write_keys(folder: &Path) {
     let ca = Ca::create(&"shop".parse().unwrap(), Validity::days(2)).unwrap();
     let node = ca.node(&"n1".parse().unwrap(), Validity::days(1)).unwrap();
     let operator = ca.operator(&"ann".parse().unwrap(), Validity::days(1)).unwrap();
-    let quic = free_udp_ports(1).unwrap()[0];
-    let config = format!(
-        "node = {{ listen = \"{quic}\", drain_grace = \"10ms\" }}\n\
-         cluster = {{ name = \"shop\", members = {{ n1 = \"{quic}\" }} }}\n\
-         replication = {{ ack = \"local\" }}\n"
-    );
     fs::write(folder.join("ca.pem"), &ca.files().cert_pem).unwrap();
     fs::write(folder.join("node.pem"), &node.cert_pem).unwrap();
     fs::write(folder.join("ann.pem"), &operator.cert_pem).unwrap();
@@ -322,5 +329,4 @@ fn configure(folder: &Path) {
         fs::write(folder.join(name), secret).unwrap();
         fs::set_permissions(folder.join(name), Permissions::from_mode(0o600)).unwrap();
     }
-    fs::write(folder.join("node.toml"), config).unwrap();
 }
