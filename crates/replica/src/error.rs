@@ -9,7 +9,6 @@ use session::{AttributeKind, AttributeName, EndReason, NameError};
 use thiserror::Error;
 
 use crate::config::ConfigError;
-use crate::session::refresh_token::RefreshError;
 
 /// Result of the operations that a handler performs on a session.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -249,3 +248,16 @@ debug_is_the_message!(StartError, OpenError, WriteError, ReadError, CommitError,
 
 #[cfg(feature = "axum")]
 debug_is_the_message!(ServeError);
+
+/// Why a refresh token was refused. The user must sign in with a password.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum RefreshError {
+    /// It is invalid, it has expired, or its user was signed out.
+    #[error("the refresh token is no longer valid: sign in again")]
+    Ended,
+    /// It was used before, more than 30 seconds ago. Either this client or the earlier one has
+    /// stolen it. All sessions that the token started have ended.
+    #[error("the refresh token was used twice, so it may be stolen: sign in again")]
+    Reused,
+}

@@ -36,11 +36,13 @@ pub use ::session::{
     AttributeKind, AttributeName, EditError, EndReason, IdPrefix, NameError, ParseIdError,
     SessionId, SessionKey, UserName,
 };
+pub use cluster::meters::MeterStatus;
 pub use config::Config;
 #[cfg(feature = "axum")]
 pub use error::ServeError;
 pub use error::{
-    CommitError, Error, OpenError, ReadError, Result, StartError, StopError, WriteError,
+    CommitError, Error, OpenError, ReadError, RefreshError, Result, StartError, StopError,
+    WriteError,
 };
 #[expect(deprecated, reason = "exported for the programs that still use them")]
 pub use former_names::{Kind, Name, Report, User};
@@ -50,12 +52,11 @@ pub use replica::Replica;
 pub use session::Session;
 pub use session::events::{SessionEvent, SessionEventKind, SessionEvents};
 pub use session::key::{Codec, Counter, IntoValue, Json, JsonError, Key, Raw, Register, Set};
-pub use session::refresh_token::{RefreshError, RefreshToken, Refreshed};
+pub use session::refresh_token::{RefreshToken, Refreshed};
 pub use session::sign_in::{Attributes, SignIn};
 pub use session::users::{EndedAll, ParseHandleError, SessionHandle, SessionSummary};
 pub use signal::shutdown_signal;
 pub use status::health::Health;
-pub use status::meters::MeterStatus;
 pub use status::network::{LaneStatus, NetworkStatus};
 pub use status::{MemberStatus, PeerStatus, Status};
 #[cfg(feature = "local")]

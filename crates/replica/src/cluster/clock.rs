@@ -9,7 +9,6 @@ use session::Time;
 use crate::cluster::uptime::uptime;
 use crate::limits::{SLEW_HORIZON_S, SLEW_PPM_MAX, STEP_US};
 use crate::read_mostly::ReadMostly;
-use crate::status::health::wrong_clock;
 
 /// Each tick chooses a new slew rate. A rate applies for at most this time, in microseconds. If the
 /// next tick is late, because the process or the machine was paused, the rest of the time passes at
@@ -186,6 +185,23 @@ fn micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 
+/// Message about a wrong clock of this machine.
+// Rule wrong-clock (H3).
+pub(crate) fn wrong_clock(cluster_ahead_ms: i64, members: usize) -> String {
+    let whose = if members == 2 { "the other member's" } else { "most members' clocks" };
+    let seconds = cluster_ahead_ms.unsigned_abs() / 1_000;
+    let tenths = cluster_ahead_ms.unsigned_abs() % 1_000 / 100;
+    let (how, remedy) = if cluster_ahead_ms < 0 {
+        // Within a process, time never goes back (rule H2).
+        ("ahead of", "correct it (run NTP or chrony), then restart this node")
+    } else {
+        ("behind", "correct it (run NTP or chrony); this node then resumes automatically")
+    };
+    // With two members, either clock may be the wrong one.
+    let doubt = if members == 2 { "; if it is right, correct the other clock" } else { "" };
+    format!("this machine's clock is {seconds}.{tenths} s {how} {whose}: {remedy}{doubt}")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -303,5 +319,33 @@ mod tests {
         let right = Reading { monotonic: SECOND, wall: START + SECOND };
         assert_eq!(slewed.adjust(right, PeerClocks::Ahead(3_600_000)), ClockAdjustment::Slewing);
         assert_eq!(slewed.at(SECOND), START + SECOND);
+    }
+
+    /// Tests rule wrong-clock (H3): the message names the problem, the offset and the remedy.
+    #[test]
+    fn a_wrong_clock_is_explained() {
+        for (ahead_ms, members, expected) in [
+            (
+                -60_040,
+                3,
+                "this machine's clock is 60.0 s ahead of most members' clocks: correct it (run NTP \
+                 or chrony), then restart this node",
+            ),
+            (
+                250,
+                5,
+                "this machine's clock is 0.2 s behind most members' clocks: correct it (run NTP \
+                 or chrony); this node then resumes automatically",
+            ),
+            (
+                3_600_000,
+                2,
+                "this machine's clock is 3600.0 s behind the other member's: correct it (run NTP \
+                 or chrony); this node then resumes automatically; if it is right, correct the \
+                 other clock",
+            ),
+        ] {
+            assert_eq!(wrong_clock(ahead_ms, members), expected);
+        }
     }
 }

@@ -3,8 +3,10 @@
 
 pub(crate) mod clock;
 pub(crate) mod driver;
+pub(crate) mod histogram;
 pub(crate) mod majority;
 pub(crate) mod membership_task;
+pub(crate) mod meters;
 mod peer_quota;
 pub(crate) mod peers;
 pub(crate) mod tasks;

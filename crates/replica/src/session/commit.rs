@@ -12,6 +12,7 @@ use session::{
 use tracing::Instrument as _;
 
 use crate::cluster::driver::{Creation, millis};
+use crate::cluster::meters::{Meter, MeterSet, Meters};
 use crate::error::{CommitError, Error, Result};
 use crate::limits::{UPDATE_PAUSE_MAX, UPDATE_PAUSE_MIN};
 use crate::replica::Replica;
@@ -22,7 +23,6 @@ use crate::session::key::{Codec, Register};
 use crate::session::remember::start_once;
 use crate::session::successor::MADE_FROM;
 use crate::session::working_copy::{Changes, Keep, State};
-use crate::status::meters::{Meter, MeterSet, Meters};
 
 /// Maximum size of the attribute that marks a renewed session.
 const RENEWED_BYTES: usize = 64;

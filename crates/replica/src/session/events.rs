@@ -6,6 +6,7 @@ use protocol::SessionDetails;
 use session::{EncodedValue, EndReason, SessionKey, UserName};
 use tokio::sync::broadcast::{Receiver, error::RecvError};
 
+use crate::cluster::driver::Report;
 use crate::limits::LOST_MAX;
 use crate::replica::Replica;
 use crate::session::namespace::{Namespace, without_namespace};
@@ -65,15 +66,25 @@ impl SessionEvent {
 }
 
 /// An event, for the application that it concerns.
-#[derive(Clone, Debug)]
-pub(crate) struct Report {
+struct AddressedEvent {
     event: SessionEvent,
     /// `None` if it is unknown.
     namespace: Option<Namespace>,
 }
 
-impl From<protocol::SessionEvent> for Report {
-    fn from(event: protocol::SessionEvent) -> Self {
+impl AddressedEvent {
+    fn of(report: Report) -> Self {
+        match report {
+            Report::Changed(event) => Self::of_change(event),
+            Report::Lost { key, namespace } => {
+                let (session, kind) = (SessionHandle(key), SessionEventKind::Lost);
+                let event = SessionEvent { session, kind, user: None, is_refresh_token: false };
+                Self { event, namespace: Some(Namespace::of(Some(namespace.as_bytes()))) }
+            }
+        }
+    }
+
+    fn of_change(event: protocol::SessionEvent) -> Self {
         let kind = match event.change {
             protocol::SessionChange::Created => match &event.details {
                 Some(details) if details.is_renewal => SessionEventKind::Renewed,
@@ -111,9 +122,9 @@ impl SessionEvents {
     /// dropped, which is logged.
     pub async fn next(&mut self) -> Option<SessionEvent> {
         loop {
-            match self.reports.recv().await {
-                Ok(Report { namespace: Some(other), .. }) if other != self.namespace => {}
-                Ok(Report { event, .. }) => return Some(event),
+            match self.reports.recv().await.map(AddressedEvent::of) {
+                Ok(AddressedEvent { namespace: Some(other), .. }) if other != self.namespace => {}
+                Ok(AddressedEvent { event, .. }) => return Some(event),
                 Err(RecvError::Lagged(missed)) => {
                     tracing::error!("{missed} session events were dropped: handle them faster");
                 }
@@ -134,10 +145,8 @@ impl Replica {
     pub(crate) fn report_lost(&self, key: SessionKey) {
         let mut lost = self.application.lost.lock();
         if lost.len() < LOST_MAX && lost.insert(key) {
-            let (session, kind) = (SessionHandle(key), SessionEventKind::Lost);
-            let event = SessionEvent { session, kind, user: None, is_refresh_token: false };
-            let namespace = Some(self.application.namespace.clone());
-            self.shared.driver.report(Report { event, namespace });
+            let namespace = self.application.namespace.name().to_owned();
+            self.shared.driver.report(Report::Lost { key, namespace });
         }
     }
 

@@ -84,6 +84,10 @@ impl Namespace {
         (!self.0.is_empty()).then(|| Edit::SetRegister(name, self.0.as_bytes().into()))
     }
 
+    pub(crate) fn name(&self) -> &str {
+        &self.0
+    }
+
     /// The namespace in this register.
     pub(crate) fn of(register: Option<&[u8]>) -> Self {
         Self(String::from_utf8_lossy(register.unwrap_or_default()).into_owned())

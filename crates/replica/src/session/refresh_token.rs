@@ -13,10 +13,9 @@ use session::{
     Session as Data, SessionId, SessionKey, StoredRefreshToken, Time, UserName, VersionToken,
     VersionVector, purge_after,
 };
-use thiserror::Error;
 
 use crate::cluster::driver::{Creation, millis};
-use crate::error::{CommitError, OpenError, Result};
+use crate::error::{CommitError, OpenError, RefreshError, Result};
 use crate::limits::{REFRESH_GRACE, REFRESH_TRIES_MAX};
 use crate::replica::Replica;
 use crate::session::commit::into_receipt;
@@ -73,19 +72,6 @@ impl FromStr for RefreshToken {
         let secret = URL_SAFE_NO_PAD.decode(secret).ok().and_then(|bytes| bytes.try_into().ok());
         Ok(Self { key, secret: secret.ok_or(RefreshError::Ended)?, seen })
     }
-}
-
-/// Why a refresh token was refused. The user must sign in with a password.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-#[non_exhaustive]
-pub enum RefreshError {
-    /// It is invalid, it has expired, or its user was signed out.
-    #[error("the refresh token is no longer valid: sign in again")]
-    Ended,
-    /// It was used before, more than 30 seconds ago. Either this client or the earlier one has
-    /// stolen it. All sessions that the token started have ended.
-    #[error("the refresh token was used twice, so it may be stolen: sign in again")]
-    Reused,
 }
 
 /// The result of [`Replica::refresh`].

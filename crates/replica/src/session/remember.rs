@@ -15,8 +15,9 @@ use crate::session::sign_in::SignIn;
 use crate::session::working_copy::{Changes, State};
 #[cfg(feature = "axum")]
 use {
+    crate::error::RefreshError,
     crate::error::{Error, Result},
-    crate::session::refresh_token::{ExchangeStep, Exchanged, RefreshError},
+    crate::session::refresh_token::{ExchangeStep, Exchanged},
     crate::session::working_copy::Keep,
     session::{EditError, SessionId, VersionVector},
 };

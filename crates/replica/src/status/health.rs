@@ -5,15 +5,11 @@ use std::sync::atomic::Ordering;
 
 use protocol::ClockState;
 
+use crate::cluster::clock::wrong_clock;
+use crate::cluster::driver::FULL;
 use crate::cluster::membership_task::MembershipHandle;
 use crate::cluster::peers::name_in_use;
 use crate::replica::Replica;
-
-/// Message while memory for sessions is full.
-// Rule memory-pressure (M1).
-pub(crate) const FULL: &str = "memory for sessions is full (limits.memory): sessions cannot be \
-    created or grow, and new visitors get 503. Give the nodes more memory, or shorten \
-    session.idle_timeout";
 
 /// Health of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -123,61 +119,16 @@ impl Replica {
     }
 }
 
-/// Message about a wrong clock of this machine.
-// Rule wrong-clock (H3).
-pub(crate) fn wrong_clock(cluster_ahead_ms: i64, members: usize) -> String {
-    let whose = if members == 2 { "the other member's" } else { "most members' clocks" };
-    let seconds = cluster_ahead_ms.unsigned_abs() / 1_000;
-    let tenths = cluster_ahead_ms.unsigned_abs() % 1_000 / 100;
-    let (how, remedy) = if cluster_ahead_ms < 0 {
-        // Within a process, time never goes back (rule H2).
-        ("ahead of", "correct it (run NTP or chrony), then restart this node")
-    } else {
-        ("behind", "correct it (run NTP or chrony); this node then resumes automatically")
-    };
-    // With two members, either clock may be the wrong one.
-    let doubt = if members == 2 { "; if it is right, correct the other clock" } else { "" };
-    format!("this machine's clock is {seconds}.{tenths} s {how} {whose}: {remedy}{doubt}")
-}
-
+#[cfg(feature = "local")]
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[cfg(feature = "local")]
     #[tokio::test]
     async fn a_node_whose_endpoint_has_failed_is_unhealthy() {
         let replica = Replica::local().await.unwrap();
         replica.shared.driver.endpoint.shutdown(std::time::Duration::ZERO).await;
         let reason = replica.failed().await;
         assert_eq!(replica.health(), Health::Unhealthy { reason });
-    }
-
-    /// Tests rule wrong-clock (H3): the message names the problem, the offset and the remedy.
-    #[test]
-    fn a_wrong_clock_is_explained() {
-        for (ahead_ms, members, expected) in [
-            (
-                -60_040,
-                3,
-                "this machine's clock is 60.0 s ahead of most members' clocks: correct it (run NTP \
-                 or chrony), then restart this node",
-            ),
-            (
-                250,
-                5,
-                "this machine's clock is 0.2 s behind most members' clocks: correct it (run NTP \
-                 or chrony); this node then resumes automatically",
-            ),
-            (
-                3_600_000,
-                2,
-                "this machine's clock is 3600.0 s behind the other member's: correct it (run NTP \
-                 or chrony); this node then resumes automatically; if it is right, correct the \
-                 other clock",
-            ),
-        ] {
-            assert_eq!(wrong_clock(ahead_ms, members), expected);
-        }
     }
 }

@@ -5,8 +5,8 @@ use std::fmt;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use self::Values::{By, Durations, One};
+use crate::cluster::histogram::HistogramSnapshot;
 use crate::replica::Replica;
-use crate::status::histogram::HistogramSnapshot;
 use crate::status::{PeerStatus, Status};
 
 /// A family of metrics.

@@ -2,8 +2,6 @@
 //! secrets.
 
 pub(crate) mod health;
-pub(crate) mod histogram;
-pub(crate) mod meters;
 pub(crate) mod metrics;
 pub(crate) mod network;
 
@@ -15,10 +13,10 @@ use session::SessionId;
 
 use crate::cluster::driver::Driver;
 use crate::cluster::membership_task::MembershipHandle;
+use crate::cluster::meters::MeterStatus;
 use crate::cluster::peers::{ClusterState, member_name};
 use crate::config::Backups;
 use crate::replica::Replica;
-use crate::status::meters::MeterStatus;
 use crate::status::network::NetworkStatus;
 
 /// The status of this node at one point in time.

@@ -30,16 +30,17 @@ use transport::{Endpoint, NodeName, SendError};
 pub(crate) use self::create::Creation;
 pub(crate) use self::pause_recovery::PAUSE_MIN;
 use self::pause_recovery::PauseRecovery;
+pub(crate) use self::session_events::Report;
 use self::shard::{Output, Pending, Shard, SuspendedShard};
+pub(crate) use self::tick::FULL;
 use crate::cluster::clock::Clock;
 use crate::cluster::majority::Majority;
+use crate::cluster::meters::Meters;
 use crate::cluster::peer_quota::PeerQuota;
 use crate::cluster::peers::{ClusterState, PeerDirectory, member_name};
 use crate::config::ClusterSection;
 use crate::limits::{COMMIT_TIMEOUT, OPEN_TIMEOUT, SHARDS};
 use crate::read_mostly::ReadMostly;
-use crate::session::events::Report;
-use crate::status::meters::Meters;
 
 /// All shards of this process and their shared state.
 pub(crate) struct Driver {
@@ -415,7 +416,7 @@ impl Driver {
 
     fn handle_event(&self, event: Event) {
         match event {
-            Event::Session(event) => self.report(event.into()),
+            Event::Session(event) => self.report(Report::Changed(event)),
             Event::Synced(epoch) => {
                 *self.synced_in.lock().entry(epoch).or_default() += 1;
                 self.update_synced();

@@ -1,10 +1,21 @@
 //! Passes the events of all shards to the application.
 
+use session::SessionKey;
 use tokio::sync::broadcast;
 
 use super::Driver;
 use crate::limits::EVENTS_WAITING_MAX;
-use crate::session::events::Report;
+
+/// An event for the applications on this node.
+#[derive(Clone, Debug)]
+pub(crate) enum Report {
+    Changed(protocol::SessionEvent),
+    /// A client still had the session. `namespace` is the name of the application that it asked.
+    Lost {
+        key: SessionKey,
+        namespace: String,
+    },
+}
 
 impl Driver {
     /// Subscribes to session events.

@@ -8,7 +8,12 @@ use super::Driver;
 use crate::cluster::clock::{ClockAdjustment, PeerClocks};
 use crate::cluster::peers::Traffic;
 use crate::limits::SHARDS;
-use crate::status::health::FULL;
+
+/// Message while memory for sessions is full.
+// Rule memory-pressure (M1).
+pub(crate) const FULL: &str = "memory for sessions is full (limits.memory): sessions cannot be \
+    created or grow, and new visitors get 503. Give the nodes more memory, or shorten \
+    session.idle_timeout";
 
 /// Reconnect to a peer that has been suspected for this time, in milliseconds. The peer may have a
 /// new address or may have lost its side of the connection. QUIC would notice only after its long

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use serde::Serialize;
 
-use crate::status::histogram::{Histogram, HistogramSnapshot};
+use crate::cluster::histogram::{Histogram, HistogramSnapshot};
 
 /// Number of counter sets. With more threads than this, several threads share a set.
 const SETS: usize = 16;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::status::meters::Meter;
+use crate::cluster::meters::Meter;
 
 /// Upper bounds of the buckets, in microseconds. In one data centre, a commit takes about a
 /// millisecond. A commit that times out waiting for acknowledgements takes
