@@ -247,7 +247,8 @@ fn details() -> Vec<GoldenSample> {
         founding_version: 5,
         has_founding_majority: true,
         is_member: true,
-        was_member: false,
+        may_hold_sessions: false,
+        former_members: 3,
         is_stopping: true,
         has_founded_blindly: false,
     };

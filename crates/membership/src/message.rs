@@ -67,8 +67,11 @@ pub struct NodeDetails {
     pub has_founding_majority: bool,
     /// True if it accepts its entry in its view, and so could continue that view.
     pub is_member: bool,
-    /// True if this process has been a member of any cluster, and so may hold sessions.
-    pub was_member: bool,
+    /// True if it is a member of any cluster, or has kept sessions from one.
+    pub may_hold_sessions: bool,
+    /// The number of members that its cluster has had, while the view is not yet a majority of
+    /// them; otherwise 0. Only in a cluster that needs a majority.
+    pub former_members: usize,
     /// True once it is about to stop.
     pub is_stopping: bool,
     /// True for some time after it has founded a cluster although not all seeds had answered.

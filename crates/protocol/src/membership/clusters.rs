@@ -220,7 +220,8 @@ impl Surroundings<'_> {
 
     fn reaches_majority(&self) -> bool {
         let members = self.view.map_or(0, |view| view.members.len());
-        2 * (1 + self.companions().count()) > members
+        // Restarted members count if their disks agree that the nodes in reach are a majority.
+        2 * (1 + self.companions().count()) > members || self.has_founding_majority
     }
 
     // Rule lowest-name-founds (G1).

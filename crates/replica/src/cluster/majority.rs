@@ -5,6 +5,7 @@
 //! an even number of members never both accept writes.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -44,11 +45,32 @@ struct LostMajority {
 pub(crate) struct Majority {
     choice: WithoutMajority,
     lost: Mutex<Option<LostMajority>>,
+    /// The size of the cluster that a new generation replaces, until most of that number have
+    /// joined; otherwise 0. The first member of a generation is not a majority of one.
+    former_members: AtomicUsize,
 }
 
 impl Majority {
     pub(crate) const fn new(choice: WithoutMajority) -> Self {
-        Self { choice, lost: Mutex::new(None) }
+        Self { choice, lost: Mutex::new(None), former_members: AtomicUsize::new(0) }
+    }
+
+    pub(crate) fn former_members(&self) -> usize {
+        self.former_members.load(Ordering::Relaxed)
+    }
+
+    /// Counts this number of members until the view has a majority of them.
+    pub(crate) fn replace_cluster(&self, members: usize) {
+        self.former_members.store(members, Ordering::Relaxed);
+    }
+
+    /// True if a view of this size is a majority of the former members. These no longer count then.
+    pub(crate) fn is_complete(&self, members: usize) -> bool {
+        let is_complete = 2 * members > self.former_members();
+        if is_complete {
+            self.replace_cluster(0);
+        }
+        is_complete
     }
 
     /// Why this node refuses writes; `None` if it accepts them.
@@ -93,7 +115,7 @@ impl Driver {
             let Some(own) = self.peers.own_incarnation(&cluster.view) else { return };
             let mut answering: BTreeSet<Incarnation> = cluster.liveness.answering().collect();
             answering.insert(own);
-            let members = cluster.view.members.len();
+            let members = cluster.view.members.len().max(self.majority.former_members());
             let incarnations: BTreeSet<Incarnation> =
                 cluster.view.members.iter().filter_map(|m| m.incarnation).collect();
             let reached = incarnations.intersection(&answering).count();
@@ -132,6 +154,14 @@ mod tests {
             assert!(reach(members, members).is_majority());
         }
         assert!(!reach(1, 2).is_majority() && reach(2, 3).is_majority());
+    }
+
+    #[test]
+    fn former_members_count_until_most_of_their_number_have_joined() {
+        let majority = Majority::new(WithoutMajority::Refuse);
+        majority.replace_cluster(4);
+        assert!(!majority.is_complete(2) && majority.former_members() == 4);
+        assert!(majority.is_complete(3) && majority.is_complete(1));
     }
 
     #[test]

@@ -83,10 +83,10 @@ impl MembershipTask {
     fn doubt_missing_sessions(&self, reached: &BTreeMap<MemberName, ReachedNode>) {
         let own = self.known.generation();
         let may_hold_sessions = |(name, node): (&MemberName, &ReachedNode)| {
-            self.peers.details(name).is_some_and(|details| {
-                let is_outside = !node.is_member || node.generation != own;
-                details.has_founded_blindly
-                    || details.was_member && !details.is_stopping && is_outside
+            let is_elsewhere = node.generation.is_some() && node.generation != own;
+            self.peers.details(name).map_or(is_elsewhere, |details| {
+                let is_outside = is_elsewhere || !node.is_member;
+                details.has_founded_blindly || details.may_hold_sessions && is_outside
             })
         };
         if self.healing.has_founded_blindly() || reached.iter().any(may_hold_sessions) {
@@ -105,7 +105,7 @@ impl MembershipTask {
             let listed = self.known.view().and_then(|view| member_incarnation(view, &name, start));
             let is_trusted = listed.is_some_and(|it| !self.suspected.get().contains(&it));
             let node = ReachedNode {
-                generation: status.group().map(|group| group.generation),
+                generation: status.generation(),
                 leads: status.leads(),
                 is_member: is_trusted && status.details.is_none_or(|details| details.is_member),
                 takes_part: status.details.is_some(),
@@ -144,6 +144,8 @@ impl MembershipTask {
             seeds: self.discovery.answers(&reached.keys().cloned().collect()),
             has_founding_majority: self.needs_majority()
                 && self.has_founding_majority()
+                // `expect` may be less than half of a cluster that has grown.
+                && (self.record.size().is_some() || !self.can_continue_view())
                 && reached.keys().all(agrees),
             reached,
         }
@@ -171,8 +173,14 @@ impl MembershipTask {
             // The others refuse this process, so it would only serve beside them.
             _ if name_in_use(&self.driver.endpoint.status()).is_some() => {}
             ClusterStep::Found if self.departure.is_requested() && !self.joining.was_member() => {}
-            ClusterStep::Found => self.found().await,
-            ClusterStep::Recover => drop(self.recover().await),
+            ClusterStep::Found => {
+                self.require_majority_of(self.record.size().unwrap_or(self.config.expect));
+                self.found().await;
+            }
+            ClusterStep::Recover => {
+                self.require_majority_of(self.known.view().map_or(0, |view| view.members.len()));
+                self.recover().await;
+            }
         }
         let has_stopped = self.raft.status().is_none_or(|status| status.raft.is_none());
         if let Some(group) = self.known.group()
@@ -182,12 +190,25 @@ impl MembershipTask {
         }
     }
 
+    /// Refuses writes until most of this number of nodes are members, if a minority must.
+    fn require_majority_of(&self, members: usize) {
+        let former = self.driver.majority.former_members();
+        self.driver.majority.replace_cluster(if self.needs_majority() {
+            members.max(former)
+        } else {
+            0
+        });
+    }
+
     // Rule follow-higher-generation (G4).
     async fn follow(&mut self, generation: u64) {
         let Some(snapshot) = self.known.take_other(generation) else { return };
         if self.joining.was_member() {
             tracing::info!("moving to generation {generation} of the cluster");
         }
+        let leader = self.peers.leaders(snapshot.group).find_map(|name| self.peers.details(name));
+        self.driver.majority.replace_cluster(0);
+        self.require_majority_of(leader.map_or(0, |details| details.former_members));
         self.raft.start(RaftStore::empty(snapshot.group)).await;
         self.adopt_snapshot(snapshot);
     }
@@ -205,6 +226,12 @@ impl MembershipTask {
         if let SeedAnswers::Silent | SeedAnswers::Some = self.discovery.answers(&reached) {
             self.healing.founded_blindly = Some(Instant::now());
             self.driver.expect_other_cluster(OTHER_CLUSTER_DOUBT);
+        }
+        if reached.is_empty() && self.record.is_first_start_after_upgrade() {
+            tracing::warn!(
+                "founding a cluster alone: this release does not read the members from raft.redb. \
+                 If other nodes still run, stop this one and add them to cluster.seeds"
+            );
         }
         tracing::info!("founding a cluster; {} other nodes are in reach", reached.len());
         self.last_unanimous = Some(self.local.replication.configured());

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use membership::{AccessDenied, ProposeError};
+use protocol::clusters::RECOVER_AFTER_MS;
 use protocol::wire::WIRE_VERSION;
 use protocol::{CommandError, MembershipCommand, View};
 use smol_str::SmolStr;
@@ -99,6 +100,11 @@ impl Joining {
 impl MembershipTask {
     /// Proposes the next step of this node: to join, to report that it has caught up, or to leave.
     pub(super) fn advance_member(&mut self) {
+        // A majority would have recovered by now, and a minority can neither join nor leave.
+        let is_minority = self.needs_majority() && self.healing.stuck_ms() > 2 * RECOVER_AFTER_MS;
+        if self.departure.is_requested() && is_minority {
+            return self.departure.complete();
+        }
         let Some(view) = self.known.view() else {
             if self.departure.is_requested() {
                 self.departure.complete();

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use membership::{ClusterSnapshot, MembershipMessage, RaftGroup, SnapshotVersion};
-use protocol::clusters::index_max;
-use protocol::{MemberName, View};
+use protocol::clusters::{RECOVER_AFTER_MS, index_max};
+use protocol::{Member, MemberName, View};
 use session::Incarnation;
 use tokio::time::Instant;
 use transport::NodeName;
@@ -56,6 +56,13 @@ impl KnownCluster {
         self.others.remove(&generation)
     }
 
+    /// True if this process may run as that member: the entry is its own, and not one of before.
+    fn is_usable(&self, entry: &Member, address: &str, is_stopping: bool) -> bool {
+        entry.address == address
+            && (is_stopping || !entry.leaving)
+            && entry.incarnation.is_some_and(|it| !self.retired.contains(&it))
+    }
+
     /// The version of the snapshot that this node has of a generation.
     fn version_of(&self, generation: u64) -> Option<SnapshotVersion> {
         if self.generation() == Some(generation) {
@@ -69,8 +76,7 @@ impl MembershipTask {
     /// False for a version so high that no later generation might exist.
     // Rule generation-is-unique (G3).
     pub(super) fn is_plausible(&self, version: SnapshotVersion) -> bool {
-        let highest = version.group.generation.max(version.epoch).max(version.voters_index);
-        highest <= index_max(self.driver.clock.now())
+        highest_index(version) <= index_max(self.driver.clock.now())
     }
 
     /// For each generation in sight, requests a newer snapshot from the peer whose status arrived
@@ -134,6 +140,22 @@ impl MembershipTask {
         }
     }
 
+    /// Adopts the snapshot of this node's voter. A forged log may go beyond every generation that
+    /// other nodes accept; the voter is then replaced by an empty one.
+    pub(super) async fn adopt_logged_snapshot(&mut self) {
+        let Some(snapshot) = self.raft.voter().and_then(|voter| voter.cluster_snapshot()) else {
+            return;
+        };
+        // This node's own generation may be a little ahead of the bound.
+        let later = self.driver.clock.now().plus(RECOVER_AFTER_MS);
+        if highest_index(snapshot.version()) <= index_max(later) {
+            self.adopt_snapshot(snapshot);
+        } else {
+            self.driver.meters.cluster_snapshots_refused.count();
+            self.raft.stop().await;
+        }
+    }
+
     /// Passes a snapshot to all parts, if it is newer than the known one.
     pub(super) fn adopt_snapshot(&mut self, snapshot: ClusterSnapshot) {
         if self.known.version() >= Some(snapshot.version()) {
@@ -155,7 +177,9 @@ impl MembershipTask {
         self.driver.handle_view(view);
         if self.driver.is_member() {
             self.joining.note_member();
-            self.record.write(view);
+            if self.driver.majority.is_complete(view.members.len()) {
+                self.record.write(view);
+            }
         }
         let after = self.driver.own_incarnation();
         self.known.retired.extend(before.filter(|_| before != after));
@@ -168,14 +192,39 @@ impl MembershipTask {
     pub(super) fn retired_incarnation(&self) -> Option<Incarnation> {
         let listed = self.listed_incarnation()?;
         let own = self.known.view()?.members.iter().find(|it| it.incarnation == Some(listed))?;
-        let is_wrong =
-            own.address != self.local.address || own.leaving && !self.departure.has_begun();
-        (is_wrong || self.known.retired.contains(&listed)).then_some(listed)
+        let is_usable = self.known.is_usable(own, &self.local.address, self.departure.has_begun());
+        (!is_usable).then_some(listed)
     }
 
     /// The incarnation under which the view lists this process.
     pub(super) fn listed_incarnation(&self) -> Option<Incarnation> {
         let start = Incarnation(self.local.start);
         member_incarnation(self.known.view()?, &self.local.member_name(), start)
+    }
+}
+
+fn highest_index(version: SnapshotVersion) -> u64 {
+    version.group.generation.max(version.epoch).max(version.voters_index)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Tests rule no-incarnation-reuse (G6).
+    #[test]
+    fn a_process_does_not_run_under_an_old_or_wrong_entry() {
+        let known = KnownCluster { retired: [Incarnation(2)].into(), ..KnownCluster::default() };
+        let entry = |incarnation, leaving| Member {
+            incarnation: Some(Incarnation(incarnation)),
+            address: "a:1".into(),
+            leaving,
+            ..Member::without_process("a".into())
+        };
+        assert!(known.is_usable(&entry(3, false), "a:1", false));
+        assert!(!known.is_usable(&entry(2, false), "a:1", false));
+        assert!(!known.is_usable(&entry(3, false), "a:2", false));
+        assert!(!known.is_usable(&entry(3, true), "a:1", false));
+        assert!(known.is_usable(&entry(3, true), "a:1", true));
     }
 }

@@ -71,6 +71,15 @@ impl MemberRecord {
         }
     }
 
+    /// The number of recorded members.
+    pub(super) fn size(&self) -> Option<usize> {
+        self.last().map(|last| last.members.len())
+    }
+
+    pub(super) fn is_first_start_after_upgrade(&self) -> bool {
+        self.has_raft_file && self.last().is_none()
+    }
+
     fn last(&self) -> Option<LastCluster> {
         self.last.as_ref()?.borrow().clone()
     }

@@ -235,6 +235,7 @@ impl MembershipTask {
                         tokio::spawn(async move { done.send(proposed.await) });
                     }
                     Some(Command::Recover(done)) => {
+                        self.driver.majority.replace_cluster(0);
                         let _ = done.send(self.recover().await);
                     }
                     Some(Command::Stop(done)) => {
@@ -257,9 +258,7 @@ impl MembershipTask {
 
     /// Carries out every step that is possible now.
     async fn advance(&mut self) {
-        if let Some(snapshot) = self.raft.voter().and_then(|voter| voter.cluster_snapshot()) {
-            self.adopt_snapshot(snapshot);
-        }
+        self.adopt_logged_snapshot().await;
         self.heal().await;
         if let (Some(voter), Some(snapshot)) = (self.raft.voter(), self.known.snapshot()) {
             // A voter that was replaced while it was away learns of it in no other way.
@@ -366,7 +365,7 @@ impl MembershipTask {
     fn is_quarantined(&self, name: &MemberName, start: u64) -> bool {
         let mut absent = self.known.view().into_iter().flat_map(|view| &view.absent);
         let returns = absent.any(|absent| absent.name == *name && absent.start == start)
-            || self.peers.details(name).is_some_and(|details| details.was_member);
+            || self.peers.details(name).is_some_and(|details| details.may_hold_sessions);
         !returns && self.suspected.reports.wait_to_join(name, self.now_ms()).is_some()
     }
 

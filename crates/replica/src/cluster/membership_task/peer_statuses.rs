@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use membership::{NodeDetails, NodeStatus, RaftGroup, SnapshotVersion};
+use membership::{BootstrapState, NodeDetails, NodeStatus, RaftGroup, SnapshotVersion};
 use protocol::{MemberName, View};
 use tokio::time::Instant;
 use transport::NodeName;
@@ -36,6 +36,15 @@ impl PeerStatus {
 
     pub(super) fn group(&self) -> Option<RaftGroup> {
         self.status.seen.map(|version| version.group)
+    }
+
+    /// Its generation. A node of wire version 4 knows that from its disk before it has a view.
+    pub(super) fn generation(&self) -> Option<u64> {
+        let on_disk = || match self.status.directory.as_ref()?.1 {
+            BootstrapState::Joined(group) | BootstrapState::Founded { group, .. } => Some(group),
+            BootstrapState::NotJoined { .. } => None,
+        };
+        self.group().or_else(on_disk).map(|group| group.generation)
     }
 
     pub(super) fn leads(&self) -> bool {

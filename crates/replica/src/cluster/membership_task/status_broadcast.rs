@@ -67,7 +67,8 @@ impl MembershipTask {
             founding_version: self.record.founding_version(),
             has_founding_majority: self.needs_majority() && self.has_founding_majority(),
             is_member: self.can_continue_view(),
-            was_member: self.joining.was_member(),
+            may_hold_sessions: self.driver.is_member() || self.driver.has_sessions_to_return(),
+            former_members: self.driver.majority.former_members(),
             is_stopping: self.departure.has_begun(),
             has_founded_blindly: self.healing.has_founded_blindly(),
         }
