@@ -44,7 +44,7 @@ pub enum Rule {
     DigestLastAccess,
     /// E4: writes to a copy that was forgotten and came back use a new edition.
     Editions,
-    /// P3: sessions that differ are requested at once. Off: not while their slot is being written.
+    /// R1: sessions that differ are requested at once. Off: not while their slot is being written.
     NeedAtOnce,
     /// V2: an acknowledgement from a later epoch counts once this node adopts that epoch.
     AckAfterAdopting,
@@ -94,7 +94,7 @@ pub enum Rule {
     LeastRecentFirst,
     /// M1: the first reachable owner evicts. Off: every owner does.
     FirstEvicts,
-    /// P3: when a peer is suspected, the other owners compare with each other.
+    /// R1: when a peer is suspected, the other owners compare with each other.
     CompareOnSuspicion,
     /// B1: an acknowledgement resets the resend delay.
     ResendDelayResets,

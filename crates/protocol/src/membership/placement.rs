@@ -67,7 +67,7 @@ pub struct Placement {
 
 impl Placement {
     /// Computes the owners of `slot_count` slots, beginning with `first_slot`.
-    // Rules rendezvous-placement (P1), overlapping-layouts (V4), write-to-each-layout (V5).
+    // Rules rendezvous-placement (O1), overlapping-layouts (V4), write-to-each-layout (V5).
     #[must_use]
     pub fn new(view: &View, first_slot: u16, slot_count: u16) -> Self {
         let rankings: Vec<Ranking> = view.layouts.iter().map(Ranking::new).collect();
@@ -357,7 +357,7 @@ mod tests {
         }
     }
 
-    /// Tests rule rendezvous-placement (P1).
+    /// Tests rule rendezvous-placement (O1).
     #[test]
     fn owners_for_fewer_copies_are_a_prefix_of_those_for_more() {
         for zones in [1, 2, 3] {
@@ -375,7 +375,7 @@ mod tests {
         }
     }
 
-    /// Tests rule rendezvous-placement (P1): copies share a zone only if there are more copies than
+    /// Tests rule rendezvous-placement (O1): copies share a zone only if there are more copies than
     /// zones.
     #[test]
     fn copies_are_spread_over_the_zones() {
@@ -390,7 +390,7 @@ mod tests {
         }
     }
 
-    /// Tests rule rendezvous-placement (P1): whichever member is removed, the next primary already
+    /// Tests rule rendezvous-placement (O1): whichever member is removed, the next primary already
     /// holds the slot.
     #[test]
     fn the_next_primary_holds_the_slot_already() {
@@ -414,7 +414,7 @@ mod tests {
         }
     }
 
-    /// Tests rule rendezvous-placement (P1): no slot moves between members that stay.
+    /// Tests rule rendezvous-placement (O1): no slot moves between members that stay.
     #[test]
     fn a_join_changes_only_the_slots_that_the_joiner_gains() {
         for copies in [1, 2, 3] {
@@ -429,7 +429,7 @@ mod tests {
         }
     }
 
-    /// Tests rule rendezvous-placement (P1): a new member takes its share of the slots, and hardly
+    /// Tests rule rendezvous-placement (O1): a new member takes its share of the slots, and hardly
     /// more.
     #[test]
     fn a_join_moves_only_its_share() {
@@ -446,7 +446,7 @@ mod tests {
         }
     }
 
-    /// Tests rule rendezvous-placement (P1).
+    /// Tests rule rendezvous-placement (O1).
     #[test]
     fn primaries_are_spread() {
         for zones in [1, 2, 4] {
@@ -461,7 +461,7 @@ mod tests {
         }
     }
 
-    /// Tests rule rendezvous-placement (P1): a new process of a member owns the same slots.
+    /// Tests rule rendezvous-placement (O1): a new process of a member owns the same slots.
     #[test]
     fn a_restarted_member_gets_its_slots_back() {
         let mut view = view(1..=5, 1, 2);

@@ -108,7 +108,7 @@ impl Node {
     /// here, an owner gets the tombstone instead (rule T5). A former owner will drop its copy. That
     /// copy is requested only if it may be the last to name a refresh token which must end too
     /// (rule D10).
-    // Rule pull-repair (P3): at once, however recent the last write on either side is.
+    // Rule pull-repair (R1): at once, however recent the last write on either side is.
     fn differing_keys(
         &mut self,
         from: Incarnation,
@@ -206,7 +206,7 @@ impl Node {
 
 // The side that answers.
 impl Node {
-    // Rules pull-repair (P3), outbox-overflow (L1). A peer with an earlier epoch ignores slots that
+    // Rules pull-repair (R1), outbox-overflow (L1). A peer with an earlier epoch ignores slots that
     // it does not know it owns. They must not count as compared, so they stay in the outbox.
     pub(crate) fn handle_root(
         &mut self,

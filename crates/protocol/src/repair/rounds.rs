@@ -113,7 +113,7 @@ impl Round {
     /// True if a request should be repeated: it has waited long enough, and either a later request
     /// was answered, or nothing at all arrived. Answers come in the order of the requests. On a
     /// line that is only slow, neither happens, so nothing is requested twice.
-    // Rule pull-repair (P3).
+    // Rule pull-repair (R1).
     fn is_lost(&self, asked: SentRequest, now: Time) -> bool {
         let overtaken = asked.sequence < self.last_answered;
         let silence = now.since(asked.at.max(self.progress));
@@ -338,7 +338,7 @@ impl Repair {
     /// Puts slots into the order in which they are compared with `peer`: first a part that no other
     /// peer begins with, then the others from their ends. So a node that lacks everything gets each
     /// slot from one peer, and the faster peers send more.
-    // Rule pull-repair (P3).
+    // Rule pull-repair (R1).
     pub(crate) fn order_slots<T>(&self, peer: Incarnation, slots: &mut [T]) {
         let position = self.peers.keys().take_while(|other| **other < peer).count();
         let start_of = |part: usize| part * slots.len() / self.peers.len().max(1);

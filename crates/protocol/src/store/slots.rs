@@ -226,7 +226,7 @@ mod tests {
         assert_eq!(store.edition(key(0, 9), session(1, NOW).header.created.hlc), 1);
     }
 
-    /// Tests rule pull-repair (P3): the digest of some slots equals the root of a store with only
+    /// Tests rule pull-repair (R1): the digest of some slots equals the root of a store with only
     /// these slots.
     #[test]
     fn root_of_covers_only_the_given_slots() {

@@ -150,7 +150,7 @@ fn a_repeated_end_is_stored_once() {
     assert_eq!(store.sweep(last.plus(1), 10).tombstones, 1);
 }
 
-/// Tests rule pull-repair (P3): a list comes in pages, and has each key once.
+/// Tests rule pull-repair (R1): a list comes in pages, and has each key once.
 #[test]
 fn bound_list_keys_max() {
     let mut store = store();

@@ -289,7 +289,7 @@ fn acks_of_batches_that_were_never_sent_confirm_nothing() {
     }
 }
 
-/// Tests rules read-covers-token (K2) and pull-repair (P3): an answer counts only if there was a
+/// Tests rules read-covers-token (K2) and pull-repair (R1): an answer counts only if there was a
 /// request.
 #[test]
 fn unsolicited_answers_are_ignored() {
@@ -335,7 +335,7 @@ fn a_misaddressed_envelope_is_ignored() {
     assert_eq!(deliver(Envelope { from: Incarnation(3), ..good }, Incarnation(3)), (1, Vec::new()));
 }
 
-/// Tests rule pull-repair (P3): a peer cannot defer sessions that were not requested.
+/// Tests rule pull-repair (R1): a peer cannot defer sessions that were not requested.
 #[test]
 fn a_supply_defers_only_what_was_asked_for() {
     let mut net = Net::synced(2);

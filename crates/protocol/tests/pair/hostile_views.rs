@@ -107,7 +107,7 @@ fn acks_without_ownership_or_batch_do_not_count() {
     assert_eq!(net.done(0, ticket).report, AckReport { asked: 1, got: 0 });
 }
 
-/// Tests rules pull-repair (P3) and peer-violation (V10): a list must be sorted, and begin after
+/// Tests rules pull-repair (R1) and peer-violation (V10): a list must be sorted, and begin after
 /// the requested key.
 #[test]
 fn pages_out_of_order_are_a_violation() {
@@ -129,7 +129,7 @@ fn pages_out_of_order_are_a_violation() {
     assert_ignored(&mut net, Message::List { round: 1, slot, after: None, entries, more: true });
 }
 
-/// Tests rule pull-repair (P3): a node requests nothing for slots that it does not own.
+/// Tests rule pull-repair (R1): a node requests nothing for slots that it does not own.
 #[test]
 fn digests_of_slots_that_a_node_does_not_own_are_ignored() {
     let (mut net, _, foreign) = three_members();
@@ -168,7 +168,7 @@ fn deltas_for_a_slot_that_a_node_does_not_own_are_not_kept() {
     assert_eq!(net.node(0).counters().not_owned, 2);
 }
 
-/// Tests rule pull-repair (P3): supplied deltas for a slot that the receiver does not own are
+/// Tests rule pull-repair (R1): supplied deltas for a slot that the receiver does not own are
 /// dropped.
 #[test]
 fn supplies_of_a_slot_that_a_node_does_not_own_are_not_kept() {

@@ -77,7 +77,7 @@ fn a_removed_process_is_ignored() {
     assert!(is_authoritative_for_all(net.node(2)));
 }
 
-/// Tests rules rendezvous-placement (P1) and return-with-data (V11): a new process of a member owns
+/// Tests rules rendezvous-placement (O1) and return-with-data (V11): a new process of a member owns
 /// the same slots.
 #[test]
 fn a_restarted_process_gets_its_slots_back() {

@@ -59,7 +59,7 @@ fn a_commit_does_not_wait_for_a_peer_that_must_compare_first() {
     assert!(net.now.since(before) <= 100);
 }
 
-/// Tests rule pull-repair (P3): missing sessions are requested at once, however busy their slot is.
+/// Tests rule pull-repair (R1): missing sessions are requested at once, however busy their slot is.
 #[test]
 fn a_slot_that_is_written_all_the_time_is_repaired_as_well() {
     let mut net = Net::synced(3);
@@ -82,7 +82,7 @@ fn a_slot_that_is_written_all_the_time_is_repaired_as_well() {
     }
 }
 
-/// Tests rule pull-repair (P3): a comparison of equal copies costs two small messages.
+/// Tests rule pull-repair (R1): a comparison of equal copies costs two small messages.
 #[test]
 fn an_idle_cluster_repairs_nothing() {
     let mut net = Net::synced(3);
@@ -217,7 +217,7 @@ fn after_a_partition_all_copies_become_equal() {
     }
 }
 
-/// Tests rule pull-repair (P3): a new node gets most sessions from one of its peers only.
+/// Tests rule pull-repair (R1): a new node gets most sessions from one of its peers only.
 #[test]
 fn a_joining_node_gets_its_sessions_about_once() {
     let mut net = Net::agreed_with(3, 0, 1, |_| {});

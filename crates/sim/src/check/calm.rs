@@ -46,7 +46,7 @@ impl Simulation {
 
     // --- after the load ---
 
-    /// S1, P3: ten seconds of calm are enough to catch up, even under load.
+    /// S1, R1: ten seconds of calm are enough to catch up, even under load.
     pub(crate) fn check_after_load(&mut self) -> Result<(), Violation> {
         self.check_goodput()?;
         for host in &self.hosts {
@@ -59,7 +59,7 @@ impl Simulation {
             // A slow host may still be comparing, and a small outbox overflows again.
             if behind > 0 && !self.has_any(&[FaultKind::SmallOutbox, FaultKind::Slow]) {
                 let detail = format!("n{}: {behind} slots behind under load", host.index + 1);
-                return Err(Violation::new("P3", detail));
+                return Err(Violation::new("R1", detail));
             }
         }
         Ok(())

@@ -169,7 +169,7 @@ impl Simulation {
         }
     }
 
-    /// P3: when a peer is suspected, the others compare their data.
+    /// R1: when a peer is suspected, the others compare their data.
     pub(crate) fn check_compares(&mut self, host: usize) -> Result<(), Violation> {
         let now = self.hosts[host].now(self.now_us);
         let Some(process) = &mut self.hosts[host].process else { return Ok(()) };
@@ -187,7 +187,7 @@ impl Simulation {
             None => Ok(()),
             Some(peer) => {
                 let detail = format!("suspects a peer and does not compare itself with {peer:?}");
-                Err(Violation::by(host, "P3 suspected", detail))
+                Err(Violation::by(host, "R1 suspected", detail))
             }
         }
     }

@@ -13,7 +13,7 @@ impl Cluster {
     /// # Errors
     /// Returns an error if the cluster does not converge.
     // Tests rules catch-up-before-switch (V7), drop-after-handoff (V9), dirty-until-acked (B1),
-    // pull-repair (P3).
+    // pull-repair (R1).
     pub(super) fn converge(&mut self, plan: &Plan, drop_in_flight: bool) -> Result<(), Violation> {
         if drop_in_flight {
             self.in_flight.clear();

@@ -72,7 +72,7 @@ fn steps_at(repair: &mut Repair, now: Time) -> Vec<Step> {
     std::iter::from_fn(|| repair.next_step(PEER, &empty, now)).map(|(_, step)| step).collect()
 }
 
-/// Tests rule pull-repair (P3): listed differences are requested, and then the comparison is
+/// Tests rule pull-repair (R1): listed differences are requested, and then the comparison is
 /// complete.
 #[test]
 fn a_comparison_ends_when_everything_listed_has_arrived() {
@@ -95,7 +95,7 @@ fn a_comparison_ends_when_everything_listed_has_arrived() {
     assert!(repair.round_mut(PEER, number).is_none());
 }
 
-/// Tests rule pull-repair (P3): between equal copies, nothing is requested.
+/// Tests rule pull-repair (R1): between equal copies, nothing is requested.
 #[test]
 fn equal_sides_are_done_at_once() {
     let (mut repair, number) = started();
@@ -103,7 +103,7 @@ fn equal_sides_are_done_at_once() {
     assert_eq!(steps(&mut repair), [Step::Complete(u64::MAX)]);
 }
 
-/// Tests rule pull-repair (P3): what another peer has sent meanwhile is not requested.
+/// Tests rule pull-repair (R1): what another peer has sent meanwhile is not requested.
 #[test]
 fn data_received_from_another_peer_is_not_requested() {
     let (mut repair, number) = started();
@@ -124,7 +124,7 @@ fn data_received_from_another_peer_is_not_requested() {
     assert_eq!(repair.next_step(PEER, &empty, NOW), None);
 }
 
-/// Tests rule pull-repair (P3): each peer starts with different slots.
+/// Tests rule pull-repair (R1): each peer starts with different slots.
 #[test]
 fn a_node_that_lacks_everything_gets_a_part_from_each_peer() {
     let mut repair = Repair::new(INTERVAL_MS, 1);
@@ -191,7 +191,7 @@ fn only_deferred_sessions_are_requested_again() {
     assert_eq!(steps(&mut repair), [Step::Need(2, vec![key(0, 2)])]);
 }
 
-/// Tests rule pull-repair (P3): a lost request is repeated.
+/// Tests rule pull-repair (R1): a lost request is repeated.
 #[test]
 fn bound_round_repeat_ms() {
     let (mut repair, number) = started();
@@ -202,7 +202,7 @@ fn bound_round_repeat_ms() {
     assert_eq!(repair.handle_tick(NOW.plus(2 * ROUND_REPEAT_MS)), root);
 }
 
-/// Tests rule pull-repair (P3): a lost request is repeated even if many others are answered
+/// Tests rule pull-repair (R1): a lost request is repeated even if many others are answered
 /// meanwhile.
 #[test]
 fn a_lost_request_is_repeated_while_others_are_answered() {
@@ -212,7 +212,7 @@ fn a_lost_request_is_repeated_while_others_are_answered() {
     assert_eq!(repeated, [(PEER, RepairAction::Repeat(number, lost))]);
 }
 
-/// Tests rule pull-repair (P3): a lost request for sessions is repeated while only lists are
+/// Tests rule pull-repair (R1): a lost request for sessions is repeated while only lists are
 /// answered.
 #[test]
 fn a_lost_need_is_repeated_while_lists_are_answered() {
@@ -227,7 +227,7 @@ fn a_lost_need_is_repeated_while_lists_are_answered() {
     assert_eq!(repeated, [(PEER, RepairAction::Repeat(number, lost))]);
 }
 
-/// Tests rule pull-repair (P3): on a slow line, nothing is requested twice.
+/// Tests rule pull-repair (R1): on a slow line, nothing is requested twice.
 #[test]
 fn a_slow_answer_is_not_requested_twice() {
     let (mut repair, number, asked) = differing(LISTS_IN_FLIGHT_MAX);
@@ -239,7 +239,7 @@ fn a_slow_answer_is_not_requested_twice() {
     }
 }
 
-/// Tests rule pull-repair (P3): a comparison that stalls is abandoned, and another starts soon.
+/// Tests rule pull-repair (R1): a comparison that stalls is abandoned, and another starts soon.
 #[test]
 fn bound_round_stall_ms() {
     let (mut repair, number) = started();
@@ -252,7 +252,7 @@ fn bound_round_stall_ms() {
     assert!(repair.round_mut(PEER, number).is_none(), "late answers are ignored");
 }
 
-/// Tests rule pull-repair (P3): the interval varies by a fifth, so that nodes do not compare at the
+/// Tests rule pull-repair (R1): the interval varies by a fifth, so that nodes do not compare at the
 /// same time.
 #[test]
 fn bound_repair_interval_ms() {
