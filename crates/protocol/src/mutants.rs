@@ -29,7 +29,7 @@ impl Node {
         }
     }
 
-    /// Does what rule P3 forbids: a comparison begins again while a wanted session is being written.
+    /// Does what rule R1 forbids: a comparison begins again while a wanted session is being written.
     pub(crate) fn only_if_quiet(
         &mut self,
         from: Incarnation,
