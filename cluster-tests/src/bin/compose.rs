@@ -53,7 +53,7 @@ struct UpArgs {
 
 #[derive(Args)]
 struct TestArgs {
-    /// Run all scenarios, not only `login`
+    /// Run all scenarios, not only `login` and `scale`
     #[arg(long, conflicts_with = "scenarios")]
     full: bool,
     /// Run only this scenario; can be given more than once
@@ -123,7 +123,7 @@ fn run_scenarios(engine: &Engine, folders: &BuildFolders, args: &TestArgs) -> Re
     status.during("building the image", || build_image(engine, folders))?;
     let scenarios = match args.scenarios.as_slice() {
         [] if args.full => ContainerScenario::value_variants(),
-        [] => &[ContainerScenario::Login],
+        [] => &[ContainerScenario::Login, ContainerScenario::Scale],
         chosen => chosen,
     };
     let mut reports = Vec::new();

@@ -2,27 +2,18 @@
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 
 use super::engine::Engine;
 use super::image::{BuildFolders, container_user, path_text};
 use crate::addresses::NodeAddresses;
-use crate::client::Client;
 use crate::cluster::{Nodes, node_name};
 use crate::node_program::NodeProgram;
 use crate::scenario::Mode;
-use crate::wait::wait_for_within;
 
 /// Nodes in `compose.yaml`.
 pub(super) const NODES_MAX: usize = 5;
-
-const START_TIMEOUT: Duration = Duration::from_secs(180);
-
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
-
-const HTTP_PORT: &str = "8080";
 
 /// Interval of the engine's health checks in tests. Each check starts a process.
 const HEALTH_INTERVAL: &str = "5m";
@@ -57,8 +48,7 @@ impl<'e> Containers<'e> {
         mode: Mode,
         project: Option<&str>,
     ) -> Result<Self> {
-        let random = || format!("{}{:04x}", super::project_prefix(), fastrand::u16(..));
-        let name = project.map_or_else(random, str::to_owned);
+        let name = project.map_or_else(super::new_project_name, str::to_owned);
         let containers = Self {
             engine,
             folders,
@@ -117,14 +107,7 @@ impl<'e> Containers<'e> {
     }
 
     fn wait_until_serving(&mut self, node: usize) -> Result<()> {
-        let name = node_name(node);
-        let poll = || {
-            // The port changes with each start.
-            let http = self.published(&name).ok()?;
-            let mut client = Client::new().with_timeout(Duration::from_secs(3));
-            client.get_ok(http, "/health").is_ok().then_some(http)
-        };
-        let http = wait_for_within(&format!("{name} serves"), START_TIMEOUT, POLL_INTERVAL, poll);
+        let http = self.engine.wait_until_serving(&self.container(&node_name(node))?);
         self.http.set(node, http.with_context(|| self.logs())?);
         self.is_running[node] = true;
         Ok(())
@@ -132,9 +115,7 @@ impl<'e> Containers<'e> {
 
     /// The address of a service on this machine.
     pub fn published(&self, service: &str) -> Result<SocketAddr> {
-        let output = self.engine.docker(&["port", &self.container(service)?, HTTP_PORT])?;
-        let address = output.lines().next().unwrap_or_default();
-        address.trim().parse().with_context(|| format!("{service} has no published port: {output}"))
+        self.engine.published(&self.container(service)?)
     }
 
     /// The id of the container of a service.

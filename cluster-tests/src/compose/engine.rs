@@ -1,12 +1,15 @@
 //! Runs `docker` and Compose. Every command has a time limit.
 
+use std::net::SocketAddr;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow};
 
+use crate::client::Client;
 use crate::process;
+use crate::wait::wait_for_within;
 
 /// Label of everything that `compose.yaml` creates, so that `down` finds it.
 const LABEL: &str = "replica.compose=yes";
@@ -16,6 +19,12 @@ const TIMEOUT_S: &str = "180";
 
 /// Pause between two searches for containers that an interrupted command may still create.
 const REMOVE_INTERVAL: Duration = Duration::from_millis(500);
+
+const START_TIMEOUT: Duration = Duration::from_secs(180);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+const HTTP_PORT: &str = "8080";
 
 /// Both forms of Compose. Only the first one is tested.
 const COMPOSE_COMMANDS: [&[&str]; 2] = [&["docker-compose"], &["docker", "compose"]];
@@ -60,6 +69,24 @@ impl Engine {
     /// Runs a Compose command, with variables for `compose.yaml`.
     pub(super) fn compose(&self, args: &[&str], variables: &[(&str, String)]) -> Result<String> {
         run(&[self.compose, args].concat(), variables)
+    }
+
+    /// The HTTP address of a container on this machine. It changes with each start.
+    pub(super) fn published(&self, container: &str) -> Result<SocketAddr> {
+        let output = self.docker(&["port", container, HTTP_PORT])?;
+        let address = output.lines().next().unwrap_or_default();
+        address
+            .trim()
+            .parse()
+            .with_context(|| format!("{container} has no published port: {output}"))
+    }
+
+    /// Waits until the `/health` of a running container is 200, and returns its address.
+    pub(super) fn wait_until_serving(&self, container: &str) -> Result<SocketAddr> {
+        let http = self.published(container)?;
+        let mut client = Client::new().with_timeout(Duration::from_secs(3));
+        let poll = || client.get_ok(http, "/health").is_ok().then_some(http);
+        wait_for_within(&format!("{container} serves"), START_TIMEOUT, POLL_INTERVAL, poll)
     }
 
     /// Blocks new commands, waits for running ones, and removes everything with `name` in its name.

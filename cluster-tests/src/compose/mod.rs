@@ -1,5 +1,6 @@
 //! Tests on nodes in containers, each with its own address. `compose.yaml` in this package defines
-//! the services; `scenario` has the tests that need no containers.
+//! the services, and `compose.scale.yaml` one service with identical replicas. `scenario` has the
+//! tests that need no containers.
 //!
 //! ```text
 //!  clients ──► 127.0.0.1:PORT ══ front ══► n1 … n5 ══ cluster ══ QUIC between the nodes
@@ -10,6 +11,8 @@ mod containers;
 mod engine;
 mod image;
 mod login;
+mod scale;
+mod scaled_service;
 
 use std::time::Instant;
 
@@ -33,6 +36,9 @@ pub enum ContainerScenario {
     /// A client logs in on one node and uses its session on all; the node is killed, and the
     /// session survives
     Login,
+    /// One service with a secret and no volume is scaled from 3 to 5, 1 and 3 containers; nobody is
+    /// signed out
+    Scale,
     /// The leader is killed, then another node; each is removed, and returns
     Kill,
     /// The leader is disconnected from the other nodes until it is removed, and returns
@@ -55,19 +61,20 @@ impl ContainerScenario {
         engine: &Engine,
         folders: &BuildFolders,
     ) -> Result<ScenarioReport> {
-        let nodes = if matches!(self, Self::Kill | Self::Cut) { NODES_MAX } else { FOUNDERS };
-        let mut containers =
-            Containers::new(engine, folders, run.program, run.settings.mode, None)?;
-        containers.create(nodes, &["balancer"])?;
-        let containers = &mut containers;
+        let start = |nodes| {
+            let mut containers =
+                Containers::new(engine, folders, run.program, run.settings.mode, None)?;
+            containers.create(nodes, &["balancer"])?;
+            anyhow::Ok(containers)
+        };
         match self {
-            Self::Login => login::login(run, containers),
-            Self::Kill => run.under_load(containers, None, kill),
-            Self::Cut => run.under_load(containers, None, cut),
-            Self::Drain => {
-                run.under_load(containers, None, |test| restart_each(test, LoadTest::stop))
-            }
-            Self::ModeChange => run.under_load(containers, None, |test| {
+            Self::Login => login::login(run, &mut start(FOUNDERS)?),
+            Self::Scale => scale::scale(run, engine, folders),
+            Self::Kill => run.under_load(&mut start(NODES_MAX)?, None, kill),
+            Self::Cut => run.under_load(&mut start(NODES_MAX)?, None, cut),
+            Self::Drain => run
+                .under_load(&mut start(FOUNDERS)?, None, |test| restart_each(test, LoadTest::stop)),
+            Self::ModeChange => run.under_load(&mut start(FOUNDERS)?, None, |test| {
                 for mode in [run.settings.mode.other(), run.settings.mode] {
                     change_mode(test, mode, 1)?;
                     test.wait_for_requests()?;
@@ -81,6 +88,10 @@ impl ContainerScenario {
 /// The names of all projects that this process creates begin with this.
 pub fn project_prefix() -> String {
     format!("replica-test-{}-", std::process::id())
+}
+
+fn new_project_name() -> String {
+    format!("{}{:04x}", project_prefix(), fastrand::u16(..))
 }
 
 fn kill(test: &mut LoadTest<'_, Containers<'_>>) -> Result<()> {
