@@ -13,6 +13,10 @@
 //! may be lost if that node crashes, or is cut off and removed. Then a client may see an older
 //! value again, but never one older than the last fully acknowledged write.
 //!
+//! A session is gone once all processes that held it have ended. Until the cluster has healed, its
+//! client may be unable to sign in. The old cookies may get 503 for longer, because nodes wait for
+//! a holder to return.
+//!
 //! After a login or logout with unknown outcome, the client continues without that session, and
 //! nothing is expected of it any more.
 
@@ -86,6 +90,10 @@ pub struct Findings {
     pub partially_acknowledged: u64,
     /// Reads that lack such a write, because its node crashed or was removed.
     pub partially_acknowledged_lost: u64,
+    /// Sessions that no running process held.
+    pub sessions_without_holder: u64,
+    /// Requests of their clients that failed for that reason.
+    pub refused_without_holder: u64,
 }
 
 impl Findings {
@@ -97,7 +105,14 @@ impl Findings {
 pub fn check(history: &History) -> Findings {
     let mut findings = Findings::default();
     for (client, calls) in history.clients.iter().enumerate() {
-        let mut model = ClientModel { client, history, session: None, findings: &mut findings };
+        let mut model = ClientModel {
+            client,
+            history,
+            session: None,
+            outages: 0,
+            has_lost_cookies: false,
+            findings: &mut findings,
+        };
         calls.iter().for_each(|call| model.handle_call(call));
     }
     findings
@@ -108,6 +123,10 @@ struct ClientModel<'a> {
     client: usize,
     history: &'a History,
     session: Option<SessionModel>,
+    /// How often all holders of its sessions have ended.
+    outages: usize,
+    /// It still sends the cookies of a session that was lost in an outage.
+    has_lost_cookies: bool,
     findings: &'a mut Findings,
 }
 
@@ -148,6 +167,29 @@ struct RegisterModel {
 
 impl ClientModel<'_> {
     fn handle_call(&mut self, call: &Call) {
+        let outages = self.history.outages_before(self.client, call).count();
+        if outages > self.outages && self.session.take().is_some() {
+            self.findings.sessions_without_holder += 1;
+            self.has_lost_cookies = true;
+        }
+        self.outages = outages;
+        self.handle_outcome(call);
+        let is_signed_out = call.outcome == Outcome::NoSession && call.op != Op::CountEnded;
+        if is_signed_out || matches!(call.op, Op::Login { .. } | Op::Logout) {
+            self.has_lost_cookies = false;
+        }
+    }
+
+    fn is_in_outage(&self, call: &Call) -> bool {
+        self.history.outages_before(self.client, call).any(|outage| call.sent <= outage.until)
+    }
+
+    /// Whether a call may ask for a session, or for a tombstone, that no process holds.
+    fn asks_for_lost_data(&self, call: &Call) -> bool {
+        if call.op == Op::CountEnded { self.outages > 0 } else { self.has_lost_cookies }
+    }
+
+    fn handle_outcome(&mut self, call: &Call) {
         let history = self.history;
         match &call.outcome {
             Outcome::Done { value, .. } => return self.handle_done(call, *value),
@@ -167,6 +209,14 @@ impl ClientModel<'_> {
             }
             Outcome::Unknown { .. } if history.was_down(call) => {
                 self.findings.failed_in_flight += 1;
+            }
+            Outcome::Refused { status: 0 | 503, .. } | Outcome::ForwardUnanswered { .. }
+                if self.is_in_outage(call) =>
+            {
+                self.findings.refused_without_holder += 1;
+            }
+            Outcome::Refused { status: 503, .. } if self.asks_for_lost_data(call) => {
+                self.findings.refused_without_holder += 1;
             }
             Outcome::Refused { .. }
             | Outcome::ForwardUnanswered { .. }

@@ -104,6 +104,17 @@ impl FaultPeriod {
     }
 }
 
+/// A period that began with the end of every process that held the sessions of some clients. No
+/// request was in flight at that moment.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Outage {
+    /// The clients whose sessions are gone.
+    pub clients: Vec<usize>,
+    pub from: Duration,
+    /// When the cluster had full copies again.
+    pub until: Duration,
+}
+
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct History {
     /// The calls of each client in their order.
@@ -113,6 +124,8 @@ pub struct History {
     /// When nodes may not have reached all others. They may then refuse requests with 503, and if
     /// they are removed, writes that only they had may be lost.
     pub disruptions: Vec<FaultPeriod>,
+    /// When sessions lost all their copies.
+    pub outages: Vec<Outage>,
     /// Nodes that were cut off return with all their writes, even if they were removed meanwhile.
     pub removed_nodes_keep_writes: bool,
     /// Requests that a stopped node did not receive, so that another node got them.
@@ -162,6 +175,16 @@ impl History {
     /// Whether any node may not have reached all others, and so may have lost a forwarded write.
     pub(crate) fn was_any_disrupted(&self, call: &Call) -> bool {
         self.disruptions.iter().any(|fault| fault.overlaps(call))
+    }
+
+    /// The outages that took the sessions of a client before it sent a call.
+    pub(crate) fn outages_before(
+        &self,
+        client: usize,
+        call: &Call,
+    ) -> impl Iterator<Item = &Outage> {
+        let is_before = move |it: &&Outage| it.from <= call.sent && it.clients.contains(&client);
+        self.outages.iter().filter(is_before)
     }
 
     /// Whether a write that only one node had at `since` may be lost at the end of a call, because

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use parking_lot::RwLock;
 
 use crate::addresses::NodeAddresses;
 use crate::balancer::Balancer;
@@ -42,11 +43,19 @@ pub struct LoadProgress {
     pub requests: AtomicU64,
     /// All times in the history are relative to this.
     pub started: Instant,
+    /// Each client has a read lock while it sends a request.
+    in_flight: RwLock<()>,
 }
 
 impl LoadProgress {
     pub fn since(started: Instant) -> Self {
-        Self { requests: AtomicU64::new(0), started }
+        Self { requests: AtomicU64::new(0), started, in_flight: RwLock::new(()) }
+    }
+
+    /// Runs `act` while no request is in flight.
+    pub(crate) fn between_requests<T>(&self, act: impl FnOnce() -> T) -> T {
+        let _clients_wait = self.in_flight.write();
+        act()
     }
 
     /// Waits for more requests. Fails if no request is answered for a long time.
@@ -80,7 +89,9 @@ pub fn run_during<T>(
     let run_client = |number, is_over: IsOver<'_>| {
         let mut client = LoadClient::new(number, settings.seed, balancer, progress.started);
         while !is_over() {
+            let in_flight = progress.in_flight.read();
             client.send_next(balancer);
+            drop(in_flight);
             std::thread::sleep(settings.think_time);
             progress.requests.fetch_add(1, Ordering::Relaxed);
         }
@@ -222,9 +233,14 @@ impl LoadClient {
     }
 }
 
-fn path(op: Op, user: usize) -> String {
+/// The user as whom a client signs in.
+pub(crate) fn user_name(client: usize) -> String {
+    format!("u{client}")
+}
+
+fn path(op: Op, client: usize) -> String {
     match op {
-        Op::Login { value } => format!("/login?user=u{user}&k0={value}"),
+        Op::Login { value } => format!("/login?user={}&k0={value}", user_name(client)),
         Op::Get { key } => format!("/get?k=k{key}"),
         Op::Set { key, value } => format!("/set?k=k{key}&v={value}"),
         Op::Increment => "/incr".to_owned(),

@@ -9,13 +9,15 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use clap::Parser;
 use cluster_tests::chaos::{self, ChaosRun, ChaosSettings, PartitionLength, Summary};
+use cluster_tests::cluster::Credentials;
 use cluster_tests::node_program::{NodeProgram, main_or_node};
 use cluster_tests::scenario::{Mode, StatusLine};
 use serde_json::json;
 
-/// Kills, pauses, restarts, drains and cuts off real nodes under load, over a bad network. The exit
-/// status is 1 if an acknowledged write is lost, an answer is stale, an ended session returns, or a
-/// request fails that must not fail. Writes a report, a plot, and all faults as JSON.
+/// Kills, pauses, restarts, drains and cuts off real nodes under load, over a bad network; ends most
+/// or all of them, wipes their disks and renames them. The exit status is 1 if a write is lost that
+/// a running node held, an answer is stale, an ended session returns, or a request fails that must
+/// not fail. Writes a report, a plot, and all faults as JSON.
 #[derive(Parser)]
 #[command(bin_name = "cargo x chaos")]
 struct Arguments {
@@ -25,6 +27,9 @@ struct Arguments {
     /// Run only in this mode
     #[arg(long)]
     mode: Option<Mode>,
+    /// How nodes prove that they belong to the cluster
+    #[arg(long, default_value = "files")]
+    credentials: Credentials,
     /// Seed for faults and requests; random by default
     #[arg(long)]
     seed: Option<u64>,
@@ -56,6 +61,7 @@ fn run(arguments: &Arguments) -> Result<ExitCode> {
         }
         let settings = ChaosSettings {
             mode,
+            credentials: arguments.credentials,
             length: Duration::try_from_secs_f64(arguments.minutes * 60.0).context("--minutes")?,
             seed,
             clients: arguments.clients,

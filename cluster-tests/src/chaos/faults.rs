@@ -20,12 +20,24 @@ const LONG_INTERVAL: u8 = 4;
 /// Long enough that the other nodes always remove a node that is cut off.
 const REMOVAL_MS: Range<u64> = 8_000..15_000;
 
+/// Long enough that the survivors of a lost majority continue without the others.
+const RECOVERY_MS: Range<u64> = 12_000..16_000;
+
+/// One node in this many starts again with an empty disk, and one in this many with a new name.
+const DISK_LOSS_INTERVAL: u8 = 3;
+
 const LINK_FAULT_MS: Range<u64> = 3_000..15_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum NodeFaultKind {
     /// SIGKILL, and a restart.
     Kill,
+    /// SIGKILL to more than half of the nodes, and a restart.
+    KillMost,
+    /// SIGKILL to all nodes, and a restart.
+    KillAll,
+    /// SIGTERM to all nodes, and a restart.
+    StopAll,
     /// SIGSTOP, then SIGCONT.
     Pause,
     /// SIGTERM, and a restart.
@@ -44,9 +56,23 @@ pub(super) enum NodeFaultKind {
     Rebinding,
 }
 
+impl NodeFaultKind {
+    /// Whether more nodes end at once than any acknowledgement level survives.
+    const fn is_outage(self) -> bool {
+        matches!(self, Self::KillMost | Self::KillAll | Self::StopAll)
+    }
+
+    const fn restarts_nodes(self) -> bool {
+        self.is_outage() || matches!(self, Self::Kill | Self::Restart | Self::Drain)
+    }
+}
+
 /// All kinds with their names in reports.
-const NODE_FAULTS: [(NodeFaultKind, &str); 10] = [
+const NODE_FAULTS: [(NodeFaultKind, &str); 13] = [
     (NodeFaultKind::Kill, "kill"),
+    (NodeFaultKind::KillMost, "kill most"),
+    (NodeFaultKind::KillAll, "kill all"),
+    (NodeFaultKind::StopAll, "stop all"),
     (NodeFaultKind::Pause, "pause"),
     (NodeFaultKind::Restart, "restart"),
     (NodeFaultKind::Drain, "drain"),
@@ -99,6 +125,10 @@ pub(super) struct NodeFault {
     pub(super) name: &'static str,
     pub(super) nodes: Vec<usize>,
     pub(super) length: Duration,
+    /// Those of the nodes that start again with an empty disk.
+    pub(super) wiped: Vec<usize>,
+    /// Those that start again with an empty disk and a new name.
+    pub(super) renamed: Vec<usize>,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -138,8 +168,14 @@ impl FaultGenerator {
         crashes_max: usize,
         partitions: PartitionLength,
     ) -> Self {
-        let (random, node_faults, link_faults) = (Rng::with_seed(seed), [0; 10], [0; 6]);
-        Self { random, nodes, crashes_max, partitions, node_faults, link_faults }
+        Self {
+            random: Rng::with_seed(seed),
+            nodes,
+            crashes_max,
+            partitions,
+            node_faults: [0; NODE_FAULTS.len()],
+            link_faults: [0; LINK_FAULTS.len()],
+        }
     }
 
     pub(super) fn next_node_fault(&mut self) -> NodeFault {
@@ -152,6 +188,8 @@ impl FaultGenerator {
                 let max = if is_until_removal { minority } else { self.crashes_max };
                 self.random.usize(1..=max)
             }
+            NodeFaultKind::KillMost => self.random.usize(self.nodes / 2 + 1..self.nodes),
+            NodeFaultKind::KillAll | NodeFaultKind::StopAll => self.nodes,
             NodeFaultKind::PairCut => 2,
             NodeFaultKind::Pause
             | NodeFaultKind::Restart
@@ -168,6 +206,8 @@ impl FaultGenerator {
         let is_long = self.random.u8(..LONG_INTERVAL) == 0 && has_length;
         let length = if is_until_removal {
             REMOVAL_MS
+        } else if kind == NodeFaultKind::KillMost && self.random.bool() {
+            RECOVERY_MS
         } else if is_long || kind == NodeFaultKind::Flapping {
             LONG_MS
         } else {
@@ -177,7 +217,15 @@ impl FaultGenerator {
         let mut nodes: Vec<usize> = (0..self.nodes).collect();
         self.random.shuffle(&mut nodes);
         nodes.truncate(count);
-        NodeFault { kind, name, nodes, length }
+        let mut fault = NodeFault { kind, name, nodes, length, wiped: vec![], renamed: vec![] };
+        for node in fault.nodes.iter().filter(|_| kind.restarts_nodes()) {
+            match self.random.u8(..DISK_LOSS_INTERVAL) {
+                0 => fault.wiped.push(*node),
+                1 => fault.renamed.push(*node),
+                _ => {}
+            }
+        }
+        fault
     }
 
     /// Draws a fault of all links, or of the links of one node.
@@ -221,11 +269,11 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_affects_no_more_nodes_than_may_crash() {
+    fn only_an_outage_affects_more_nodes_than_may_crash() {
         for crashes_max in [1, 2] {
             let mut generator = FaultGenerator::new(4, 5, crashes_max, PartitionLength::Short);
             let faults = (0..500).map(|_| generator.next_node_fault());
-            let sizes = faults.map(|fault| {
+            let sizes = faults.filter(|fault| !fault.kind.is_outage()).map(|fault| {
                 let distinct: BTreeSet<&usize> = fault.nodes.iter().collect();
                 assert_eq!(distinct.len(), fault.nodes.len());
                 // Only one node of a pair may be removed.
@@ -233,6 +281,20 @@ mod tests {
             });
             assert_eq!(sizes.max(), Some(crashes_max));
         }
+    }
+
+    #[test]
+    fn most_nodes_die_and_return_with_their_disks_without_them_or_with_new_names() {
+        let mut generator = FaultGenerator::new(5, 5, 1, PartitionLength::Short);
+        let mut faults: Vec<_> = (0..500).map(|_| generator.next_node_fault()).collect();
+        faults.retain(|fault| fault.kind == NodeFaultKind::KillMost);
+        let sizes: BTreeSet<usize> = faults.iter().map(|fault| fault.nodes.len()).collect();
+        assert_eq!(sizes, BTreeSet::from([3, 4]));
+        assert!(faults.iter().any(|fault| fault.length >= ms(RECOVERY_MS.start)));
+        assert!(faults.iter().any(|fault| {
+            let changed = [fault.wiped.len(), fault.renamed.len()];
+            !changed.contains(&0) && changed[0] + changed[1] < fault.nodes.len()
+        }));
     }
 
     #[test]

@@ -8,10 +8,13 @@
 //!  check         every response                             (summary, report, plot)
 //! ```
 //!
-//! A node fault begins only when all nodes are members with full copies, and affects no more nodes
-//! than may crash at the acknowledgement level. So no acknowledged write may be lost.
+//! A node fault begins only when all nodes are members with full copies. Most faults affect no more
+//! nodes than may crash at the acknowledgement level, so no acknowledged write may be lost. An
+//! outage ends most nodes or all, and takes exactly the sessions that only they held (holders).
+//! Nodes return with their disks, with empty ones, or with new names. No operator repairs anything.
 
 mod faults;
+mod holders;
 mod inject;
 mod plot;
 mod report;
@@ -27,7 +30,7 @@ pub use plot::plot;
 pub use report::markdown;
 pub use summary::Summary;
 
-use crate::cluster::{Cluster, Nodes as _, Setup};
+use crate::cluster::{Cluster, Credentials, Nodes as _, Setup};
 use crate::history::{CRASH_DETECTED_WITHIN, FaultPeriod, History};
 use crate::load::LoadSettings;
 use crate::node_program::NodeProgram;
@@ -35,9 +38,12 @@ use crate::proxy::{Conditions, DatagramCounts, Proxy};
 use crate::scenario::{LOG_LEVEL, LoadTest, Mode, StatusLine};
 use crate::wait::{IsOver, in_background, wait_for_within};
 use faults::FaultGenerator;
-use inject::inject_node_faults;
+use inject::Injector;
 
 const NODES: usize = 5;
+
+/// Backups of each session in `primary-backup`.
+const BACKUPS: u16 = 1;
 
 /// Pause between two link faults.
 const LINK_PAUSE_MS: std::ops::Range<u64> = 1_000..5_000;
@@ -53,6 +59,7 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(660);
 #[derive(Debug, Clone, Copy)]
 pub struct ChaosSettings {
     pub mode: Mode,
+    pub credentials: Credentials,
     /// How long faults are injected.
     pub length: Duration,
     /// Determines the faults and the requests.
@@ -114,13 +121,14 @@ pub fn run(
     let proxy = std::sync::Arc::clone(cluster.proxy()?);
     let ChaosSettings { clients, seed, think_time, .. } = *settings;
     let load = LoadSettings { clients, seed, think_time };
+    let mut injector = Injector::new(program, settings, &cluster)?;
     let (mut faults, mut disruptions, started) = (Vec::new(), Vec::new(), Instant::now());
     let (load, record, injected) = LoadTest::run(&mut cluster, status, &load, |test| {
         let started = test.progress.started;
         let (link_faults, injected) = in_background(
             1,
             |_, is_over| inject_link_faults(settings, &proxy, started, is_over),
-            || inject_node_faults(test, settings, &mut faults),
+            || injector.run(test),
         );
         for (fault, disruption) in link_faults.into_iter().flatten() {
             faults.push(fault);
@@ -129,6 +137,7 @@ pub fn run(
         injected
     });
     let elapsed = started.elapsed();
+    faults.extend(injector.faults);
     faults.sort_by_key(|fault| fault.until);
     proxy.heal();
     status.step("waiting until all nodes have all writes");
@@ -146,21 +155,32 @@ pub fn run(
     status.step("checking");
     let (downtimes, disruptions) = (record.downtimes, [record.disruptions, disruptions].concat());
     let removed_nodes_keep_writes = settings.partitions == PartitionLength::UntilRemoval;
-    let history =
-        History { downtimes, disruptions, removed_nodes_keep_writes, ..load.into_history() };
+    let history = History {
+        downtimes,
+        disruptions,
+        outages: injector.outages,
+        removed_nodes_keep_writes,
+        ..load.into_history()
+    };
     Ok(ChaosRun { settings: *settings, faults, history, elapsed, convergence, problems })
 }
 
 fn start(program: &NodeProgram, settings: &ChaosSettings) -> Result<Cluster> {
+    let backups = BACKUPS.to_string();
     let variables = &[
         ("REPLICA__REPLICATION__MODE", settings.mode.name()),
-        ("REPLICA__REPLICATION__BACKUPS", "1"),
+        ("REPLICA__REPLICATION__BACKUPS", &backups),
         ("REPLICA__REPLICATION__ACK", settings.ack_level()),
         // Longer than the balancer needs to notice.
         ("REPLICA__NODE__DRAIN_GRACE", "1s"),
         ("RUST_LOG", LOG_LEVEL),
     ];
-    let setup = Setup { variables, proxy_seed: Some(settings.seed), ..Setup::default() };
+    let setup = Setup {
+        variables,
+        proxy_seed: Some(settings.seed),
+        credentials: settings.credentials,
+        ..Setup::default()
+    };
     let mut cluster = Cluster::prepare(program, NODES, setup)?;
     cluster.start_nodes(0..NODES)?;
     cluster.wait_for_full_copies()?;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::{ChaosRun, NODES, PartitionLength, Summary};
+use crate::cluster::Credentials;
 use crate::proxy::DatagramCounts;
 
 /// Problems that are written out. The others are only counted.
@@ -17,6 +18,10 @@ pub fn markdown(run: &ChaosRun, summary: &Summary, plot: &str) -> String {
     let verdict = if summary.has_passed() { "All checks passed." } else { "**Checks failed.**" };
     let is_until_removal = settings.partitions == PartitionLength::UntilRemoval;
     let partitions = if is_until_removal { " --long-partitions" } else { "" };
+    let credentials = match settings.credentials {
+        Credentials::Secret => " --credentials secret",
+        Credentials::Files => "",
+    };
     let Summary { requests, reads, writes, .. } = summary;
     let check = |(name, count, meaning): &_| format!("| {name} | {count} | {meaning} |\n");
     let checks: String = summary.checks.iter().map(check).collect();
@@ -33,11 +38,11 @@ pub fn markdown(run: &ChaosRun, summary: &Summary, plot: &str) -> String {
         "# Chaos, {mode}, {elapsed} minutes
 
 Five real nodes on loopback, connected through a proxy; {clients} clients behind a balancer that \
-follows `/health`; level `{level}`; faults of at most {crashes_max} of {NODES} nodes at once; seed \
-{seed}. {verdict}
+follows `/health`; level `{level}`; outages, and other faults of at most {crashes_max} of {NODES} \
+nodes at once; seed {seed}. {verdict}
 
 ```sh
-cargo x chaos --minutes {length} --mode {mode} --seed {seed} --clients {clients}{partitions}
+cargo x chaos --minutes {length} --mode {mode} --seed {seed} --clients {clients}{partitions}{credentials}
 ```
 
 ![Requests per second, failures, and faults over time]({plot})

@@ -116,6 +116,8 @@ fn checks(findings: &Findings, ended: u64) -> Vec<Check> {
         ("refused", findings.refused_while_disrupted, "503 from a node that was cut off"),
         ("partially acknowledged", findings.partially_acknowledged, "writes with fewer copies"),
         ("of these, lost", findings.partially_acknowledged_lost, "because their node was removed"),
+        ("without a holder", findings.sessions_without_holder, "sessions whose nodes all ended"),
+        ("refused without a holder", findings.refused_without_holder, "requests of their users"),
         ("checks of ended sessions", ended, "requests with the cookies of an ended session"),
     ]
 }
@@ -124,6 +126,7 @@ fn checks(findings: &Findings, ended: u64) -> Vec<Check> {
 mod tests {
     use super::*;
     use crate::chaos::{ChaosSettings, InjectedFault, PartitionLength};
+    use crate::cluster::Credentials;
     use crate::history::{Call, History};
     use crate::proxy::DatagramCounts;
     use crate::scenario::Mode;
@@ -158,6 +161,7 @@ mod tests {
         };
         let settings = ChaosSettings {
             mode: Mode::AllToAll,
+            credentials: Credentials::Files,
             length: S * 8,
             seed: 1,
             clients: 2,

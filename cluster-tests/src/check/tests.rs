@@ -2,7 +2,7 @@
 
 use super::ViolationKind::*;
 use super::*;
-use crate::history::FaultPeriod;
+use crate::history::{FaultPeriod, Outage};
 
 type Step = (Op, Outcome);
 
@@ -277,4 +277,33 @@ fn a_violation_is_found_anywhere_in_a_long_history() {
             assert_eq!(is_found, is_changed, "{kind:?} {position}");
         }
     }
+}
+
+/// The violations if the sessions of `client` lose all copies before the second step, and the
+/// cluster has healed before the third.
+fn found_after_outage(client: usize, steps: &[Step]) -> Vec<(ViolationKind, u64)> {
+    let at = Duration::from_millis(1);
+    let outages = vec![Outage { clients: vec![client], from: at, until: at }];
+    kinds(&check(&History { outages, ..history(steps) }))
+}
+
+#[test]
+fn an_outage_ends_only_the_sessions_that_it_took() {
+    let signed_out = (GET, Outcome::NoSession);
+    assert_eq!(found_after_outage(0, &[login(1), signed_out.clone()]), []);
+    assert_eq!(found_after_outage(1, &[login(1), signed_out.clone()]), [(LostSession, 1)]);
+    assert_eq!(found_after_outage(0, &[login(1), login(2), signed_out]), [(LostSession, 1)]);
+    assert_eq!(found_after_outage(0, &[login(1), get(1)]), [(Resurrection, 1)]);
+}
+
+#[test]
+fn after_an_outage_only_requests_for_lost_sessions_may_fail() {
+    let unavailable = (GET, refused(503));
+    let lost = [login(1), (GET, refused(0)), unavailable.clone()];
+    assert_eq!(found_after_outage(0, &lost), []);
+    assert_eq!(found_after_outage(1, &lost), [(UnexpectedError, 1); 2]);
+    assert_eq!(found_after_outage(0, &[login(1), login(2), unavailable]), [(UnexpectedError, 1)]);
+    let no_login = (Op::Login { value: 2 }, refused(503));
+    let steps = [login(1), no_login.clone(), no_login];
+    assert_eq!(found_after_outage(0, &steps), [(UnexpectedError, 1)]);
 }
