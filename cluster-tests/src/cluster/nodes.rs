@@ -99,6 +99,22 @@ pub trait Nodes {
         })
     }
 
+    /// Whether exactly the running nodes are one healthy cluster with a leader. No other node
+    /// votes, and no member is leaving.
+    fn is_one_cluster(&self) -> bool {
+        let running = self.running_names();
+        let first = self.running().first().and_then(|node| self.status(*node).ok());
+        let Some(first) = first else { return false };
+        let agrees = |status: &Value| {
+            let mut members = status["members"].as_array().into_iter().flatten();
+            status["group"] == first["group"]
+                && status["leader"].as_str().is_some_and(|leader| running.contains(leader))
+                && voters(status).is_subset(&running)
+                && members.all(|member| member["leaving"] == false)
+        };
+        self.all(agrees) && self.has_full_copies()
+    }
+
     /// Whether every node sees exactly the running nodes as members.
     fn members_are_running(&self) -> bool {
         let running = self.running_names();

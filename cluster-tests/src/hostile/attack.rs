@@ -5,14 +5,15 @@ use membership::ClusterSnapshot;
 use protocol::limits::{FRAME_BYTES_MAX, NEED_KEYS_MAX};
 use protocol::wire::{Frame, WIRE_VERSION};
 use protocol::{
-    Batch, Commit, DeltaRefusal, Envelope, Heartbeat, Lifecycle, MemoryPressure, Message,
+    Batch, Commit, DeltaRefusal, Envelope, Heartbeat, Lifecycle, MemberName, MemoryPressure,
+    Message,
 };
 use session::{
     AttributeMap, Delta, DeltaBody, HybridTime, Incarnation, SessionFragment, SessionHeader,
     SessionKey, Slot, Time, Timestamp, VersionVector,
 };
 
-use super::{frame, membership_messages as messages};
+use super::{Forgery, frame, membership_messages as messages};
 
 /// Numbers of the lanes.
 const CONTROL: usize = 0;
@@ -53,8 +54,12 @@ pub enum Attack {
     /// Edits for the node to execute, which build on a version that no node has.
     ForwardedEdits,
     MembershipRequests,
-    /// Snapshots of a cluster without the other members.
+    /// Snapshots of a cluster without the other members: of the present generation, and of one
+    /// above the limit.
     FalseSnapshots,
+    /// A member list of a higher generation, which nodes may follow.
+    #[value(skip)]
+    ForgedGeneration(Forgery),
     /// Membership commands that only voters may request.
     ForbiddenCommands,
     /// Raft requests from a non-voter, partly in the name of a voter.
@@ -99,6 +104,7 @@ impl Attack {
             Self::FalseSnapshots => {
                 ("false snapshots", "meters.cluster_snapshots_refused", 10, false)
             }
+            Self::ForgedGeneration(_) => ("forged generation", CONTROL, 1, false),
             Self::ForbiddenCommands => ("forbidden commands", CONTROL, 10, false),
             Self::RaftRequests => ("Raft requests", "meters.requests_denied", 10, false),
             Self::CloseReasons => ("close reasons", "network.links_down", 50, false),
@@ -114,6 +120,7 @@ impl Attack {
 #[derive(Debug, Clone)]
 pub(super) struct AttackContext {
     pub(super) victim: Incarnation,
+    pub(super) name: MemberName,
     pub(super) own: Incarnation,
     pub(super) other_member: Incarnation,
     pub(super) generation: u64,
@@ -162,11 +169,6 @@ impl AttackContext {
         (shard, keys)
     }
 
-    fn now(&self) -> Time {
-        let since = std::time::SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-        Time(since.as_millis() as u64)
-    }
-
     fn delta(&self, random: &mut fastrand::Rng, fragment: SessionFragment) -> Vec<u8> {
         let key = self.key(random);
         let deltas = vec![Delta { key, body: DeltaBody::Fragment(fragment) }];
@@ -175,7 +177,7 @@ impl AttackContext {
 
     /// A valid new session.
     fn new_session(&self) -> SessionFragment {
-        let now = self.now();
+        let now = now();
         let created = Timestamp { hlc: HybridTime::at(now), incarnation: self.own };
         let hard_deadline = now.plus(LIFETIME_MS);
         SessionFragment {
@@ -216,6 +218,9 @@ impl AttackContext {
             Attack::MembershipRequests => (CONTROL, messages::request(number)),
             Attack::FalseSnapshots => {
                 (CONTROL, messages::false_snapshot(self.own, snapshot, number))
+            }
+            Attack::ForgedGeneration(forgery) => {
+                (CONTROL, forgery.message(&self.name, snapshot, number))
             }
             Attack::ForbiddenCommands => {
                 (CONTROL, messages::forbidden_command(self.victim, snapshot, number))
@@ -289,13 +294,13 @@ impl AttackContext {
     }
 
     fn missing_base(&self, random: &mut fastrand::Rng) -> Vec<u8> {
-        let hlc = HybridTime::at(self.now().minus(1));
+        let hlc = HybridTime::at(now().minus(1));
         let base = Timestamp { hlc, incarnation: self.own }.into();
         self.delta(random, SessionFragment { header: None, base, ..self.new_session() })
     }
 
     fn future_clock(&self, number: u64, random: &mut fastrand::Rng) -> (usize, Vec<u8>) {
-        let future = self.now().plus(FUTURE_MS);
+        let future = now().plus(FUTURE_MS);
         let mut session = self.new_session();
         match number % 3 {
             0 => {
@@ -318,16 +323,17 @@ impl AttackContext {
             1 => (self.generation.wrapping_sub(1), self.epoch),
             _ => (self.generation.wrapping_add(1), self.epoch.wrapping_add(later)),
         };
-        let other = Self { generation, epoch, sessions: Vec::new(), snapshot: None, ..*self };
+        let name = self.name.clone();
+        let other = Self { name, generation, epoch, sessions: Vec::new(), snapshot: None, ..*self };
         other.delta(random, self.new_session())
     }
 
     fn forwarded_edit(&self, number: u64, random: &mut fastrand::Rng) -> Vec<u8> {
         let key = self.key(random);
-        let unknown = Timestamp { hlc: HybridTime::at(self.now()), incarnation: self.own };
+        let unknown = Timestamp { hlc: HybridTime::at(now()), incarnation: self.own };
         let (context, level) = (unknown.into(), protocol::Ack::All);
         let commit = Commit { key, lifecycle: Lifecycle::Keep, context, edits: Vec::new(), level };
-        let deadline = self.now().plus(LIFETIME_MS);
+        let deadline = now().plus(LIFETIME_MS);
         self.encode(self.shard_of(key), Message::Forward { request: number, deadline, commit })
     }
 
@@ -373,9 +379,14 @@ impl AttackContext {
 
     /// A valid heartbeat.
     pub(super) fn heartbeat(&self) -> Vec<u8> {
-        let heartbeat = Heartbeat { sent: self.now(), echo: None };
+        let heartbeat = Heartbeat { sent: now(), echo: None };
         frame(&Frame::Heartbeat(heartbeat).encode(WIRE_VERSION))
     }
+}
+
+pub(super) fn now() -> Time {
+    let since = std::time::SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    Time(since.as_millis() as u64)
 }
 
 /// Never the key of a user: nodes would refuse a session under it before the intended check.
@@ -404,6 +415,7 @@ mod tests {
     fn frames_with_invalid_content_can_be_decoded() {
         let context = AttackContext {
             victim: Incarnation(1),
+            name: "c".into(),
             own: Incarnation(4),
             other_member: Incarnation(2),
             generation: 0,

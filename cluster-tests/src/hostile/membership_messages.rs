@@ -7,23 +7,25 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Context, Waker};
 use std::time::Duration;
 
-use membership::BootstrapState;
 use membership::hostile::ForgedRequest;
 use membership::{
-    ClusterSnapshot, MembershipMessage, NodeStatus, ProposalClient, RaftGroup, RaftId, RaftNode,
-    RaftTransport, ResponseFuture,
+    BootstrapState, ClusterSnapshot, MembershipMessage, NodeStatus, ProposalClient, RaftGroup,
+    RaftId, RaftNode, RaftTransport, ResponseFuture,
 };
 use protocol::wire::{Frame, WIRE_VERSION};
 use protocol::{Copies, MemberName, MembershipCommand};
 use session::Incarnation;
 
 /// The voter that the attacker claims to be.
-const FORGED_VOTER: RaftId = RaftId(0x11e5);
+pub(super) const FORGED_VOTER: RaftId = RaftId(0x11e5);
 
 /// How far the epochs of forged snapshots are ahead.
 const EPOCHS_AHEAD: u64 = 1_000;
 
-fn frame(message: &MembershipMessage) -> Vec<u8> {
+/// Above every generation that a node accepts, whatever its clock says.
+const GENERATION_ABOVE_LIMIT: u64 = u64::MAX - 1;
+
+pub(super) fn frame(message: &MembershipMessage) -> Vec<u8> {
     Frame::MembershipMessage(message.to_bytes(WIRE_VERSION)).encode(WIRE_VERSION)
 }
 
@@ -35,8 +37,8 @@ pub(super) fn request(number: u64) -> Vec<u8> {
     frame(&MembershipMessage::Request { number, request: vec![u8::MAX; 64] })
 }
 
-/// Claims that the attacker is the only member: after a decision of voters, or after a recovery by
-/// an operator. First requests the real snapshot, to make a plausible one.
+/// Claims that the attacker is the only member: after a decision of voters, or in a generation that
+/// nothing could replace. First requests the real snapshot, to make a plausible one.
 pub(super) fn false_snapshot(
     own: Incarnation,
     known: Option<&ClusterSnapshot>,
@@ -44,14 +46,16 @@ pub(super) fn false_snapshot(
 ) -> Vec<u8> {
     let Some(known) = known else { return frame(&MembershipMessage::SnapshotRequest) };
     let snapshot = snapshot_without_others(own, known, number.is_multiple_of(2));
-    if number % 4 < 2 {
+    announce(snapshot, number / 2)
+}
+
+/// In turn the snapshot, and the status of its leader.
+pub(super) fn announce(snapshot: ClusterSnapshot, number: u64) -> Vec<u8> {
+    if number.is_multiple_of(2) {
         return frame(&MembershipMessage::ClusterSnapshot(Box::new(snapshot)));
     }
-    // A node that believes this status requests the snapshot. The directory must be new each time,
-    // because nodes ignore old ones.
-    let state = BootstrapState::Joined(snapshot.group);
     frame(&MembershipMessage::NodeStatus(NodeStatus {
-        directory: Some((RaftId(FORGED_VOTER.0 + number), state)),
+        directory: Some((FORGED_VOTER, BootstrapState::Joined(snapshot.group))),
         seen: Some(snapshot.version()),
         leads: true,
         ..NodeStatus::default()
@@ -69,11 +73,13 @@ pub(super) fn forbidden_command(
     let Some((group, id, node)) = voter_of(victim, known) else {
         return frame(&MembershipMessage::SnapshotRequest);
     };
+    let mut members = known.into_iter().flat_map(|known| &known.view.members);
+    let member = members.find(|member| member.name == node.name);
     let command = match number % 3 {
         0 => MembershipCommand::Remove { incarnation: victim, accept_loss: true },
         1 => MembershipCommand::Join {
             name: node.name.clone(),
-            address: "127.0.0.1:9".into(),
+            address: member.map(|member| member.address.clone()).unwrap_or_default(),
             zone: node.zone.clone(),
             start: number,
             version: WIRE_VERSION,
@@ -152,8 +158,8 @@ fn snapshot_without_others(
         snapshot.voters = BTreeMap::from([(FORGED_VOTER, node)]);
     }
     if is_recovery {
-        snapshot.view.generation += 1;
-        snapshot.group.generation += 1;
+        snapshot.view.generation = GENERATION_ABOVE_LIMIT;
+        snapshot.group.generation = GENERATION_ABOVE_LIMIT;
         snapshot.group.founder = FORGED_VOTER;
     }
     snapshot.voters_index = snapshot.view.epoch;

@@ -2,6 +2,7 @@
 //! owner sends invalid messages to the other members.
 
 mod attack;
+mod forged_lists;
 mod lossy_relay;
 mod membership_messages;
 mod stolen_identity;
@@ -16,6 +17,7 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 
 pub use attack::Attack;
+pub use forged_lists::{ForgedList, Forgery};
 pub(crate) use lossy_relay::LossyRelay;
 pub(crate) use stolen_identity::AttackCounters;
 pub use stolen_identity::{RunningAttack, StolenIdentity};

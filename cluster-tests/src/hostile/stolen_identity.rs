@@ -10,8 +10,8 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use bytes::Bytes;
 use membership::MembershipMessage;
-use protocol::Message;
 use protocol::wire::{Frame, Hello};
+use protocol::{MemberName, Message};
 use session::Incarnation;
 use tokio::sync::mpsc::{self, Sender};
 use tokio::task::JoinHandle;
@@ -30,9 +30,9 @@ const BURST_INTERVAL: Duration = Duration::from_millis(5);
 /// A little shorter than the interval of real members.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(400);
 
-/// Delay of the attack on each new link. Without it, no heartbeat would arrive, and the attacker
-/// would be removed.
-const ATTACK_DELAY: Duration = Duration::from_millis(50);
+/// Delay of the attack on each new link. Nodes look at their links ten times a second, and remove a
+/// member unless the leader and another node have seen it connected at the same time within 2 s.
+const ATTACK_DELAY: Duration = Duration::from_millis(500);
 
 /// Frames that may wait for a lane.
 const QUEUE_MAX: usize = 256;
@@ -99,6 +99,7 @@ impl Drop for RunningAttack {
 /// A certificate with a matching introduction.
 #[derive(Debug)]
 pub struct StolenIdentity {
+    name: MemberName,
     certificate: CertAndKey,
     pub introduction: Bytes,
     own: Incarnation,
@@ -129,7 +130,9 @@ impl StolenIdentity {
         let TlsPaths { cert, key, .. } = tls_paths(cluster, node);
         let [cert_pem, key_pem] = [std::fs::read_to_string(cert)?, std::fs::read_to_string(key)?];
         let certificate = CertAndKey { cert_pem, key_pem };
-        Ok(Self { certificate, introduction, own, process: AtomicU64::new(fastrand::u64(1..)) })
+        let name = node_name(node).as_str().into();
+        let process = AtomicU64::new(fastrand::u64(1..));
+        Ok(Self { name, certificate, introduction, own, process })
     }
 
     pub(crate) const fn incarnation(&self) -> Incarnation {
@@ -163,6 +166,7 @@ impl StolenIdentity {
             let other = victims.iter().map(|(other, _)| *other).find(|other| *other != victim);
             let context = AttackContext {
                 victim: Incarnation(cluster.counter(victim, "incarnation")?),
+                name: self.name.clone(),
                 own: self.own,
                 other_member: Incarnation(
                     cluster.counter(other.context("an attack needs two nodes")?, "incarnation")?,

@@ -1,6 +1,5 @@
-//! Clusters form or restart as a whole. There must never be two of them.
+//! Clusters form or restart as a whole. In the end there must be exactly one.
 
-use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
@@ -9,7 +8,7 @@ use rustix::process::Signal;
 use super::load_test::LOG_LEVEL;
 use super::untouched_sessions::UntouchedSessions;
 use super::{ScenarioReport, ScenarioRun};
-use crate::cluster::{Cluster, Nodes as _, Setup, node_name};
+use crate::cluster::{Cluster, Nodes as _, Setup, node_name, voters};
 use crate::wait::{TIMEOUT, run_for, wait_for_within};
 
 /// Longest time between the starts of two nodes.
@@ -27,8 +26,8 @@ enum Variant {
     AllTogether,
     /// One node starts after the others have formed the cluster.
     LateNode,
-    /// One node loses its disk.
-    WipedDisk,
+    /// One node is killed after the cluster has formed, and returns without its memory of it.
+    Restart,
     /// One node crashes while the cluster forms, and returns.
     Crash,
 }
@@ -36,7 +35,7 @@ enum Variant {
 /// Forms several clusters of three to five nodes, started in random order.
 pub(super) fn bootstrap(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
     let mut report = run.new_report();
-    let variants = [Variant::AllTogether, Variant::LateNode, Variant::WipedDisk, Variant::Crash];
+    let variants = [Variant::AllTogether, Variant::LateNode, Variant::Restart, Variant::Crash];
     for (round, variant) in (1..=run.settings.options.rounds).zip(variants.into_iter().cycle()) {
         let (nodes, seed) = (3 + round % 3, fastrand::u64(..1 << 32));
         let what = format!("round {round}: {nodes} nodes, {variant:?}, seed {seed}");
@@ -78,9 +77,9 @@ fn form_cluster(run: &ScenarioRun<'_>, nodes: usize, variant: Variant, seed: u64
     }
     let group = raft_group(&cluster)?;
     cluster.start_nodes(late.iter().copied())?;
-    if variant == Variant::WipedDisk {
+    if variant == Variant::Restart {
+        cluster.wait_until("three nodes vote", || cluster.all(|it| voters(it).len() >= 3))?;
         cluster.kill(victim)?;
-        std::fs::remove_dir_all(cluster.path(&node_name(victim)).join("data"))?;
         cluster.start_node(victim)?;
     }
     ensure!(raft_group(&cluster)? == group, "a second cluster has replaced the first");
@@ -89,23 +88,17 @@ fn form_cluster(run: &ScenarioRun<'_>, nodes: usize, variant: Variant, seed: u64
 
 /// Waits until all running nodes are members of one cluster, and returns its Raft group.
 fn raft_group(cluster: &Cluster) -> Result<String> {
-    let are_members = || cluster.members_are_running().then_some(());
-    wait_for_within("all nodes are members", CLUSTER_TIMEOUT, POLL_INTERVAL, are_members)?;
-    let group = |node| {
-        let status = cluster.status(node)?;
-        Ok(format!("{} of generation {}", status["group"], status["generation"]))
-    };
-    let groups = cluster.running().into_iter().map(group);
-    let mut groups = groups.collect::<Result<BTreeSet<String>>>()?;
-    ensure!(groups.len() == 1, "more than one cluster: {groups:?}");
-    groups.pop_first().context("no node is running")
+    let is_one = || cluster.is_one_cluster().then_some(());
+    wait_for_within("all nodes are one cluster", CLUSTER_TIMEOUT, POLL_INTERVAL, is_one)
+        .with_context(|| cluster.describe())?;
+    Ok(cluster.status(cluster.running()[0])?["group"].to_string())
 }
 
-/// Stops all nodes and starts them, then kills all and starts them. They must form the same cluster
-/// again, say that the old sessions are lost, and accept new ones.
+/// Stops all nodes and starts them, then kills all and starts them. They must form one cluster
+/// again, say at once that the old sessions are lost, and accept new ones.
 pub(super) fn all_down(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
     let mut cluster = run.start(3)?;
-    let (nodes, group) = (cluster.running(), raft_group(&cluster)?);
+    let nodes = cluster.running();
     let mut recovery = Duration::ZERO;
     for signal in [Signal::TERM, Signal::KILL] {
         let sessions = UntouchedSessions::create(&cluster, SESSIONS, run.status)?;
@@ -116,13 +109,10 @@ pub(super) fn all_down(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
         cluster.start_nodes(nodes.iter().copied())?;
         cluster.wait_until_connected()?;
         recovery = recovery.max(since.elapsed());
-        ensure!(raft_group(&cluster)? == group, "a second cluster has replaced the first");
-        let all = (0..SESSIONS).collect();
-        wait_for_within("all sessions are reported lost", CLUSTER_TIMEOUT, POLL_INTERVAL, || {
-            let mut report = run.new_report();
-            sessions.check_with_lost(&cluster, &all, &mut report);
-            report.has_passed().then_some(())
-        })?;
+        raft_group(&cluster)?;
+        let mut report = run.new_report();
+        sessions.check_with_lost(&cluster, &(0..SESSIONS).collect(), &mut report);
+        ensure!(report.has_passed(), "after {signal:?}: {}", report.problems.join("; "));
     }
     let mut report = run.under_load(&mut cluster, None, |_| Ok(()))?;
     report.recovery = recovery;

@@ -1,6 +1,6 @@
 //! Two of five nodes crash at once, and some sessions lose both copies. All other sessions must
 //! work, every user must be able to log out, and lost sessions must be reported after a while.
-//! Every user must be able to log in, unless the dead owners of that user cannot be replaced.
+//! Every user must be able to log in, at the latest when the cluster has recovered by itself.
 
 use std::time::{Duration, Instant};
 
@@ -52,7 +52,7 @@ impl State {
     }
 }
 
-/// First kills two voters, so that membership cannot change, then a voter and another node.
+/// First kills two voters, so that the cluster must recover, then a voter and another node.
 pub(super) fn double_crash(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
     let mut report = run.new_report();
     for killed_voters in [2, 1] {
@@ -102,7 +102,7 @@ fn crash(cluster: &mut Cluster, killed_voters: usize, report: &mut ScenarioRepor
     let third = |users: &[usize], part| -> Vec<usize> {
         users.iter().copied().filter(|user| user % 3 == part).collect()
     };
-    // The sessions of a user share their owners, and only a majority of the voters replaces those.
+    // The sessions of a user share their owners, which stay until a leader replaces them.
     let with_owner = if killed_voters == 1 { all.clone() } else { reachable.clone() };
     let new_browsers = vec![CookieJar::default(); SESSIONS];
     for (what, users, jars, path) in [
@@ -126,6 +126,10 @@ fn crash(cluster: &mut Cluster, killed_voters: usize, report: &mut ScenarioRepor
     report.note(format!("{} sessions were reported lost within {seconds} s", waiting.len()));
     let unreported = states.iter().filter(|state| **state != State::Lost);
     expect_none(report, "lost sessions that are still only unavailable", unreported);
+    cluster.wait_for_full_copies()?;
+    let states = send(&all, &new_browsers, "/login?user=d#");
+    let refused = states.iter().filter(|state| **state != State::Available);
+    expect_none(report, "refused logins after the removal", refused);
     cluster.start_nodes(victims)?;
     cluster.wait_for_full_copies()
 }

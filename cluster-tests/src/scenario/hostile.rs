@@ -1,6 +1,7 @@
 //! An attacker has stolen the identity of a member and attacks the other members in every way.
 //! Clients without a valid certificate connect at the same time. Users of the honest nodes must not
-//! notice anything, and no node may panic or use much more memory.
+//! notice anything, and no node may panic or use much more memory. Only a forged member list of a
+//! higher generation is believed, and the cluster must heal by itself after the revocation.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -8,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use clap::ValueEnum as _;
 use tokio::runtime::Runtime;
 
@@ -17,8 +18,8 @@ use super::untouched_sessions::UntouchedSessions;
 use super::{LoadTest, ScenarioReport, ScenarioRun};
 use crate::cluster::{Cluster, Nodes as _, Setup, members, node_name};
 use crate::hostile::{
-    Attack, AttackCounters, ConnectionAttempts, DatagramFlood, LossyRelay, RunningAttack,
-    StolenIdentity, UnauthenticatedClient,
+    Attack, AttackCounters, ConnectionAttempts, DatagramFlood, ForgedList, Forgery, LossyRelay,
+    RunningAttack, StolenIdentity, UnauthenticatedClient,
 };
 use crate::wait::{run_for, wait_until};
 
@@ -47,6 +48,9 @@ const COUNTED_DIVISOR: u64 = 4;
 
 /// Attacks over a lossy network last this many times longer, because each new link takes longer.
 const LOSSY_FACTOR: u32 = 3;
+
+/// An attack is repeated if a removal of the attacker has spoilt it, up to this many attempts.
+const ATTEMPTS_MAX: usize = 3;
 
 /// Longest time until all nodes know a revoked certificate.
 const REVOKED_WITHIN: Duration = Duration::from_secs(90);
@@ -109,7 +113,7 @@ impl<'r> Attacker<'r> {
         let identity = steal_identity(test, runtime)?;
         let mut attacker = Self { runtime, identity, length, initial_memory: PerNode::new() };
         let name = format!("the attacker behaves like {}", node_name(STOLEN));
-        attacker.attack(test, &name, &honest_nodes(test.cluster), None, length)?;
+        attacker.attack_as_member(test, &name, &honest_nodes(test.cluster), None, length)?;
         attacker.initial_memory = resident_bytes(test.cluster)?;
         Ok(attacker)
     }
@@ -126,10 +130,9 @@ impl<'r> Attacker<'r> {
 
     fn attack_in_every_way(&mut self, test: &mut LoadTest<'_>) -> Result<()> {
         for attack in Attack::value_variants().iter().copied() {
-            self.become_member(test)?;
             let (name, nodes) = (attack.profile().name, honest_nodes(test.cluster));
             let denied = denied_requests(test.cluster)?;
-            self.attack(test, name, &nodes, Some(attack), self.length)?;
+            self.attack_as_member(test, name, &nodes, Some(attack), self.length)?;
             if attack == Attack::ForbiddenCommands {
                 check_commands_were_denied(test, name, denied)?;
             }
@@ -139,7 +142,6 @@ impl<'r> Attacker<'r> {
 
     /// A third of the datagrams is lost, so that streams arrive with gaps.
     fn attack_over_lossy_network(&mut self, test: &mut LoadTest<'_>) -> Result<()> {
-        self.become_member(test)?;
         let start = |node| self.runtime.block_on(LossyRelay::start(test.cluster.quic(node)));
         let relays = HONEST.into_iter().map(start).collect::<Result<Vec<LossyRelay>>>()?;
         let nodes: Vec<(usize, SocketAddr)> =
@@ -147,7 +149,7 @@ impl<'r> Attacker<'r> {
         // Before and after this, nodes may not know that the earlier links have ended.
         self.identity.restart();
         let (name, length) = ("gaps in streams", LOSSY_FACTOR * self.length);
-        self.attack(test, name, &nodes, Some(Attack::RepairRequests), length)?;
+        self.attack_as_member(test, name, &nodes, Some(Attack::RepairRequests), length)?;
         self.identity.restart();
         let dropped: Vec<u64> = relays.iter().map(LossyRelay::dropped).collect();
         ensure!(dropped.iter().all(|count| *count > 0), "no datagram was dropped: {dropped:?}");
@@ -155,7 +157,26 @@ impl<'r> Attacker<'r> {
         Ok(())
     }
 
-    /// Attacks nodes in one way, and checks the counters of both ends.
+    /// Nodes rightly remove an attacker whose links are down too often, and then ignore its messages.
+    fn attack_as_member(
+        &mut self,
+        test: &mut LoadTest<'_>,
+        name: &str,
+        nodes: &[(usize, SocketAddr)],
+        attack: Option<Attack>,
+        length: Duration,
+    ) -> Result<()> {
+        for _ in 0..ATTEMPTS_MAX {
+            self.become_member(test)?;
+            if self.attack(test, name, nodes, attack, length)? {
+                return Ok(());
+            }
+        }
+        bail!("{name}: the attacker was removed in each of {ATTEMPTS_MAX} attempts")
+    }
+
+    /// Attacks nodes in one way, and checks the counters of both ends. Returns false if they are
+    /// wrong and the attacker was removed.
     fn attack(
         &self,
         test: &mut LoadTest<'_>,
@@ -163,7 +184,7 @@ impl<'r> Attacker<'r> {
         nodes: &[(usize, SocketAddr)],
         attack: Option<Attack>,
         length: Duration,
-    ) -> Result<()> {
+    ) -> Result<bool> {
         test.step(name);
         let counter = attack.map_or("network.links_up", |attack| attack.profile().counter);
         let before = counters(test.cluster, counter)?;
@@ -177,18 +198,22 @@ impl<'r> Attacker<'r> {
             running.is_over()
         })?;
         ensure!(is_serving, "{name}: a node has stopped serving");
-        if !self.is_member(test.cluster)? {
-            // This is correct if its links ended before a heartbeat arrived.
+        let is_removed = !self.is_member(test.cluster)?;
+        if is_removed {
             test.note(format!("{name}: the attacker was removed"));
         }
         for ((node, _), counters) in nodes.iter().zip(&running.counters) {
             let counted = test.cluster.counter(*node, counter)? - before[node];
             let result =
                 format!("{name} at {}: {counters:?}, {counter} +{counted}", node_name(*node));
-            check_counters(counters, counted, counter, attack).with_context(|| result.clone())?;
+            let checked = check_counters(counters, counted, counter, attack);
+            if checked.is_err() && is_removed {
+                return Ok(false);
+            }
+            checked.with_context(|| result.clone())?;
             test.note(result);
         }
-        Ok(())
+        Ok(true)
     }
 
     /// Clients connect that are refused before they become peers, or that send nothing.
@@ -254,24 +279,36 @@ impl<'r> Attacker<'r> {
         Ok(())
     }
 
-    /// Uses the certificate of a node that never was a member. It is then revoked at one node.
+    /// Uses the certificate of a node that never was a member, at last for a member list of the
+    /// largest generation. The certificate is then revoked at one node.
     fn use_revoked_certificate(&self, test: &mut LoadTest<'_>) -> Result<()> {
         let identity = StolenIdentity::of_unused_node(test.cluster, UNUSED, HONEST[0]);
         let identity = Arc::new(self.runtime.block_on(identity)?);
         self.attack_as_non_member(test, &identity, "unknown node")?;
-        test.step("revoked certificate");
+        test.begin_disruption(HONEST);
+        let forgery = Forgery::of_largest_generation(ForgedList::WithGhost);
+        let attack = Some(Attack::ForgedGeneration(forgery));
         let until = tokio::time::Instant::now() + REVOKED_WITHIN;
-        let idle = identity.attack(test.cluster, &honest_nodes(test.cluster), None, until)?;
-        wait_for_links(&idle)?;
+        let running = identity.attack(test.cluster, &honest_nodes(test.cluster), attack, until)?;
+        test.wait_until("all nodes follow the forged list", |cluster| {
+            cluster.all(|status| forgery.is_followed(status))
+        })?;
+        wait_for_links(&running)?;
         let counter = "network.refused.revoked";
         let before = counters(test.cluster, counter)?;
         test.cluster.revoke(UNUSED, HONEST[0])?;
+        let since = Instant::now();
         test.wait_until("all nodes refuse the certificate", |cluster| {
             let refused = counters(cluster, counter);
             refused.is_ok_and(|now| now.iter().all(|(node, count)| *count > before[node]))
         })?;
-        let closed = idle.each(|counters| &counters.links_closed_by_node);
+        let closed = running.each(|counters| &counters.links_closed_by_node);
         ensure!(closed.iter().all(|count| *count > 0), "revoked, but not all closed: {closed:?}");
+        test.wait_until("the cluster has healed", |cluster| forgery.is_overcome(cluster))?;
+        let seconds = since.elapsed().as_secs_f64();
+        test.note(format!("forged generation: healed {seconds:.1} s after the revocation"));
+        test.end_disruption();
+        test.begin_disruption([STOLEN]);
         Ok(())
     }
 

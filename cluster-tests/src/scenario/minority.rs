@@ -47,11 +47,13 @@ fn split(nodes: usize, minority: usize) -> (Vec<usize>, Vec<usize>) {
     ((nodes - minority..nodes).collect(), (0..nodes - minority).collect())
 }
 
-/// Short and long partitions, of two of five nodes and of one of three.
+/// Partitions of two of five nodes, of one of three, and into halves. A brief one ends before the
+/// smaller side recovers; after the others, two clusters merge.
 pub(super) fn cut_off(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
     let mut report = run.new_report();
-    let [short, long] = [15, 60].map(Duration::from_secs);
-    let all = [(2, 5, short), (1, 3, short), (2, 5, long), (1, 3, long)];
+    let [brief, short, long] = [6, 15, 60].map(Duration::from_secs);
+    let all =
+        [(2, 5, brief), (2, 5, short), (1, 3, short), (2, 4, short), (2, 5, long), (1, 3, long)];
     let quick = [(2, 5, run.settings.fault)];
     let partitions = if run.settings.options.quick { &quick[..] } else { &all };
     for &(minority, nodes, length) in partitions {

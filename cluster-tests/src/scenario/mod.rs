@@ -81,12 +81,12 @@ pub enum Scenario {
     JoinMany,
     /// An operator drains nodes
     Drain,
-    /// Clusters are formed: in any order, with a node that is late, one that loses its disk, one
-    /// that crashes
+    /// Clusters are formed: in any order, with a node that is late, one that restarts, one that
+    /// crashes
     Bootstrap,
     /// All nodes are stopped and started, then killed and started
     AllDown,
-    /// The leader is killed, then another voter: membership cannot change any more
+    /// The leader is killed, then another voter: the cluster recovers by itself
     VoterLoss,
     /// In a large cluster three nodes crash one after another, then as many at once as there are
     /// backups, then one more: only sessions without a copy on other nodes may be lost
@@ -128,7 +128,7 @@ pub enum Scenario {
     DoubleCrash,
     /// Sessions are large, and the network loses 2 % or carries 400 kB/s
     LargeSessions,
-    /// Four nodes are separated into two halves
+    /// Four nodes are separated into two halves: briefly, then until each is a cluster
     EvenSplit,
     /// The connections of one node fail and return, once a second
     Flapping,
@@ -136,9 +136,9 @@ pub enum Scenario {
     Rebinding,
     /// Wall clocks are slightly wrong, then an hour ahead, then an hour behind
     ClockSkew,
-    /// A voter cannot write to its disk
+    /// No node can write to its disk while a member is replaced
     FullDisk,
-    /// The disk of a voter, then of the leader, takes two seconds for each write
+    /// All disks take two seconds for each write while a member is replaced
     SlowDisk,
     /// A second process uses the name of a node: the leader, a voter, another node
     DuplicateName,

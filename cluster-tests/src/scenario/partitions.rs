@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 
 use super::{LoadTest, Mode, ScenarioReport, ScenarioRun};
-use crate::cluster::{node_name, node_names};
+use crate::cluster::{Cluster, Nodes as _, node_name, node_names};
 use crate::proxy::{Link, links, links_between};
 use crate::wait::run_for;
 
@@ -16,6 +16,12 @@ const MEMBER_CHANGE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Time between two changes of ports: longer than nodes need to remove a member.
 const PORT_CHANGE_INTERVAL: Duration = Duration::from_secs(8);
+
+/// Longer than nodes need to remove a member, and shorter than they wait before they recover.
+const BRIEF_SPLIT: Duration = Duration::from_secs(6);
+
+/// Long enough for both sides to recover.
+const LONG_SPLIT: Duration = Duration::from_secs(20);
 
 fn all_except(nodes: &[usize]) -> Vec<usize> {
     (0..NODES).filter(|node| !nodes.contains(node)).collect()
@@ -68,7 +74,7 @@ pub(super) fn pair_cut(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
     })
 }
 
-/// Only one node reaches both of two groups. At most one group may continue to decide.
+/// Only one node reaches both of two groups.
 pub(super) fn bridge(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
     run.behind_proxy(NODES, surviving_two(run.settings.mode), |test| {
         cut(test, "only n3 reaches all", &links_between(&[0, 1], &[3, 4]), run.settings.fault)
@@ -87,11 +93,17 @@ pub(super) fn cut_off(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
     })
 }
 
-/// Two halves are disconnected. Neither may remove the other.
+/// Two halves are disconnected. At first neither may remove the other. After a longer time each is
+/// a cluster of its own, and the two must merge.
 pub(super) fn even_split(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
     run.behind_proxy(4, &[], |test| {
         let links = links_between(&[0, 1], &[2, 3]);
-        test.without_removal(|test| cut(test, "two halves", &links, run.settings.fault))
+        test.without_removal(|test| cut(test, "two halves", &links, BRIEF_SPLIT))?;
+        let before = test.cluster.counter(0, "generation")?;
+        cut(test, "two clusters", &links, LONG_SPLIT.max(run.settings.fault))?;
+        test.wait_until("they are one cluster", Cluster::is_one_cluster)?;
+        ensure!(test.cluster.counter(0, "generation")? > before, "no half has recovered");
+        Ok(())
     })
 }
 

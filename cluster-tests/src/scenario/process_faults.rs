@@ -90,18 +90,15 @@ pub(super) fn crash(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
     Ok(report)
 }
 
-/// Kills two of three voters, one after another. Membership cannot change any more, but clients
-/// continue. Then both voters return.
+/// Kills two of three voters, one after another. Clients continue, and the cluster removes both
+/// without an operator. Then both return.
 pub(super) fn voter_loss(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
     run.on(NODES, |test| {
         let first = test.node_with(Role::Leader)?;
         // Sessions survive the second crash only if they have two copies again.
         test.kill_and_recover(first)?;
         let second = test.node_with(Role::Leader)?;
-        test.kill(second)?;
-        for _ in 0..3 {
-            test.wait_for_requests()?;
-        }
+        test.kill_and_recover(second)?;
         test.start(second)?;
         test.start(first)?;
         test.wait_for_full_copies(Instant::now())

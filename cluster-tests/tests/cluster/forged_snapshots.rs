@@ -1,13 +1,14 @@
-//! A removed member, whose certificate is still valid, floods the cluster with forged snapshots.
+//! A removed member, whose certificate is still valid, sends forged member lists. Nodes refuse
+//! those that contradict their leader, and no other one outlives the revocation of the certificate.
 //! Tests rule voters-decide (V14).
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_tests::client::Client;
-use cluster_tests::cluster::{Cluster, Nodes as _, Setup, members, node_name, voters};
-use cluster_tests::hostile::{Attack, RunningAttack, StolenIdentity};
-use cluster_tests::wait::{TIMEOUT, run_for, wait_for};
+use cluster_tests::client::{Client, CookieJar};
+use cluster_tests::cluster::{Cluster, Nodes as _, Setup, members, voters};
+use cluster_tests::hostile::{Attack, ForgedList, Forgery, RunningAttack, StolenIdentity};
+use cluster_tests::wait::{TIMEOUT, run_for};
 use tokio::runtime::Runtime;
 use tokio::time::Instant;
 
@@ -19,97 +20,149 @@ const REFUSALS: u64 = 100;
 /// Long enough for a node to count its peers as unreachable.
 const HANG: Duration = Duration::from_secs(5);
 
+const VARIABLES: [(&str, &str); 2] =
+    [("REPLICA__REPLICATION__ACK", "all"), ("REPLICA__NODE__RELOAD_INTERVAL", "100ms")];
+
+/// The honest nodes come first, then the stolen one, then one that has not started yet.
 struct AttackedCluster {
     _attack: RunningAttack,
     _runtime: Runtime,
     cluster: Cluster,
-    client: Client,
+    stolen: usize,
+    /// Its counter is 1.
+    signed_in: Client,
+    signed_out: CookieJar,
 }
 
 impl AttackedCluster {
     /// Starts the honest nodes and one more, which is removed and then attacks them.
-    fn start(honest: usize, voter_count: usize) -> Self {
+    fn start(honest: usize, attack: Attack) -> Self {
         let (stolen, unused) = (honest, honest + 1);
-        let variables = &[("REPLICA__REPLICATION__ACK", "all")];
-        let setup = Setup { variables, joining_later: 1, ..Setup::default() };
+        let setup = Setup { variables: &VARIABLES, joining_later: 1, ..Setup::default() };
         let mut cluster = Cluster::prepare(&program(), honest + 1, setup).unwrap();
         cluster.start_nodes(0..=stolen).unwrap();
         let have_voters = |cluster: &Cluster, count| {
-            cluster.has_full_copies()
-                && cluster.all(|it| voters(it).len() == count && voters(it).is_subset(&members(it)))
+            cluster.is_one_cluster() && cluster.all(|it| voters(it).len() == count)
         };
         cluster.wait_until("three nodes vote", || have_voters(&cluster, 3)).unwrap();
 
         let runtime = runtime();
         let identity = runtime.block_on(StolenIdentity::of_member(&cluster, stolen, unused));
         let identity = Arc::new(identity.unwrap());
-        cluster.kill(stolen).unwrap();
-        cluster.wait_until("the member is removed", || have_voters(&cluster, voter_count)).unwrap();
-        let client = Client::logged_in(cluster.http(0), "ada").unwrap();
+        cluster.stop(stolen).unwrap();
+        let voter_count = if honest < 3 { 1 } else { 3 };
+        cluster.wait_until("the member has left", || have_voters(&cluster, voter_count)).unwrap();
+
+        let mut signed_in = Client::logged_in(cluster.http(0), "ada").unwrap();
+        signed_in.get_ok(cluster.http(0), "/incr").unwrap();
+        let signed_out = Client::logged_in(cluster.http(0), "bob").unwrap().jar;
+        Client::with_jar(signed_out.clone()).get_ok(cluster.http(0), "/logout").unwrap();
 
         let victims: Vec<_> = (0..honest).map(|node| (node, cluster.quic(node))).collect();
         let until = Instant::now() + 10 * TIMEOUT;
-        let attack = runtime.block_on(async {
-            identity.attack(&cluster, &victims, Some(Attack::FalseSnapshots), until).unwrap()
-        });
-        Self { _attack: attack, _runtime: runtime, cluster, client }
+        let attack = runtime
+            .block_on(async { identity.attack(&cluster, &victims, Some(attack), until).unwrap() });
+        Self { _attack: attack, _runtime: runtime, cluster, stolen, signed_in, signed_out }
     }
 
-    /// Waits for a condition. Fails as soon as a node adopts a forged view, which has no members.
-    fn wait_until(&self, what: &str, condition: impl Fn() -> bool) {
-        let reached = self.cluster.wait_until(what, || {
-            for node in self.cluster.running() {
-                let is_deceived = members(&self.cluster.status(node).unwrap()).is_empty();
-                assert!(!is_deceived, "{}", self.cluster.describe());
-            }
-            condition()
-        });
-        reached.unwrap();
+    fn wait_until(&self, what: &str, condition: impl Fn(&Cluster) -> bool) {
+        let reached = self.cluster.wait_until(what, || condition(&self.cluster));
+        assert!(reached.is_ok(), "{what}:\n{}", self.cluster.describe());
     }
 
-    fn check_every_node_refuses_and_serves(&mut self) {
+    /// Fails as soon as a node adopts a false snapshot, which has no members.
+    fn check_every_node_refuses(&self) {
         for node in self.cluster.running() {
             let refused =
                 || self.cluster.counter(node, "meters.cluster_snapshots_refused").unwrap();
             let before = refused();
-            self.wait_until("snapshots are refused", || refused() > before + REFUSALS);
-            self.client.get_ok(self.cluster.http(node), "/incr").unwrap();
+            self.wait_until("snapshots are refused", |cluster| {
+                assert!(cluster.all(|it| !members(it).is_empty()), "{}", cluster.describe());
+                refused() > before + REFUSALS
+            });
         }
     }
 
-    fn leader(&self) -> usize {
-        let leads =
-            |node: &usize| self.cluster.status(*node).unwrap()["leader"] == node_name(*node);
-        let find = || self.cluster.running().into_iter().find(leads);
-        wait_for("a node leads", find).unwrap()
+    /// Only one node gets the revocation list. The attack goes on.
+    fn revoke(&self) {
+        self.cluster.revoke(self.stolen, 0).unwrap();
+        self.wait_until("all nodes have the revocation list", |cluster| {
+            cluster.all(|it| it["network"]["revocation_list"] == 1)
+        });
+    }
+
+    /// Checks that the cluster admits a node, which only working voters can, and that no session
+    /// has changed.
+    fn check_cluster_works(&mut self) {
+        self.cluster.start_node(self.stolen + 1).unwrap();
+        self.wait_until("the new node is a member", Cluster::is_one_cluster);
+        for node in self.cluster.running() {
+            let node = self.cluster.http(node);
+            assert_eq!(self.signed_in.get_ok(node, "/count").unwrap().body, "1");
+            let response = Client::with_jar(self.signed_out.clone()).get(node, "/count").unwrap();
+            assert_eq!(response.status, 401);
+        }
     }
 }
 
 #[test]
-fn forged_snapshots_are_refused_during_an_election_and_a_restart() {
-    let mut test = AttackedCluster::start(3, 3);
-    test.check_every_node_refuses_and_serves();
-    let leader = test.leader();
-    test.cluster.stop(leader).unwrap();
-    test.wait_until("the leader has left", || test.cluster.members_are_running());
-    test.cluster.start_node(leader).unwrap();
-    test.check_every_node_refuses_and_serves();
+fn nodes_with_a_leader_refuse_false_snapshots() {
+    for honest in [3, 2] {
+        let mut test = AttackedCluster::start(honest, Attack::FalseSnapshots);
+        test.check_every_node_refuses();
+        test.check_cluster_works();
+    }
 }
 
+/// A node without a leader believes any peer.
 #[test]
-fn forged_snapshots_are_refused_while_the_other_voters_hang() {
-    let mut test = AttackedCluster::start(3, 3);
-    test.check_every_node_refuses_and_serves();
-    [1, 2].into_iter().for_each(|node| test.cluster.pause(node).unwrap());
+fn a_false_snapshot_that_arrives_while_the_voters_hang_does_not_outlive_the_revocation() {
+    let mut test = AttackedCluster::start(3, Attack::FalseSnapshots);
+    test.check_every_node_refuses();
+    [0, 1].into_iter().for_each(|node| test.cluster.pause(node).unwrap());
     run_for(HANG);
-    [1, 2].into_iter().for_each(|node| test.cluster.resume(node).unwrap());
-    test.check_every_node_refuses_and_serves();
+    [0, 1].into_iter().for_each(|node| test.cluster.resume(node).unwrap());
+    test.revoke();
+    test.wait_until("the cluster has healed", Cluster::is_one_cluster);
+    test.check_cluster_works();
+}
+
+fn follow_and_heal(list: ForgedList) {
+    let forgery = Forgery::of_largest_generation(list);
+    let mut test = AttackedCluster::start(3, Attack::ForgedGeneration(forgery));
+    test.wait_until("all nodes follow", |cluster| cluster.all(|it| forgery.is_followed(it)));
+    test.revoke();
+    test.wait_until("the cluster has healed", |cluster| forgery.is_overcome(cluster));
+    test.check_cluster_works();
 }
 
 #[test]
-fn a_sole_voter_refuses_a_forged_recovery() {
-    let mut test = AttackedCluster::start(2, 1);
-    test.check_every_node_refuses_and_serves();
-    // Only a voter that still works can admit a node.
-    test.cluster.start_node(3).unwrap();
+fn a_forged_member_does_not_outlive_the_revocation() {
+    follow_and_heal(ForgedList::WithGhost);
+}
+
+#[test]
+fn a_list_that_replaces_all_processes_does_not_outlive_the_revocation() {
+    follow_and_heal(ForgedList::OtherProcesses);
+}
+
+#[test]
+fn a_forged_wire_version_does_not_outlive_the_revocation() {
+    follow_and_heal(ForgedList::UnknownVersion);
+}
+
+#[test]
+fn forged_departures_do_not_outlive_the_revocation() {
+    follow_and_heal(ForgedList::AllLeaving);
+}
+
+#[test]
+fn a_cluster_outbids_a_smaller_list_of_the_largest_generation() {
+    let forgery = Forgery::of_largest_generation(ForgedList::Empty);
+    let mut test = AttackedCluster::start(2, Attack::ForgedGeneration(forgery));
+    test.wait_until("the cluster is above the forged generation", |cluster| {
+        assert!(cluster.all(|it| !forgery.is_followed(it)), "{}", cluster.describe());
+        forgery.is_overcome(cluster)
+    });
+    test.check_cluster_works();
 }

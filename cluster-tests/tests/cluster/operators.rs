@@ -1,8 +1,11 @@
 //! Operator commands on a running cluster.
 
+use std::time::Duration;
+
 use cluster_tests::client::Client;
 use cluster_tests::cluster::{Cluster, Nodes as _, Setup, node_name, voters};
-use cluster_tests::wait::{IsOver, in_background, wait_until};
+use cluster_tests::wait::{IsOver, in_background, run_for, wait_until};
+use protocol::clusters::RECOVER_AFTER_MS;
 
 use super::program;
 
@@ -51,6 +54,7 @@ fn the_number_of_copies_of_a_running_cluster_is_changed_and_nothing_is_lost() {
 #[test]
 fn a_node_that_does_not_vote_accepts_commands_too() {
     let cluster = Cluster::start(&program(), 4).unwrap();
+    wait_for_voters(&cluster, 3);
     let voters = voters(&cluster.status(0).unwrap());
     let other = (0..4).find(|node| !voters.contains(&node_name(*node))).unwrap();
     let output = cluster.operate(other, &["mode", "primary-backup", "--backups", "1"]).unwrap();
@@ -108,23 +112,45 @@ fn one_survivor_can_recover_the_cluster() {
     cluster.kill(1).unwrap();
     // Sessions need no majority.
     increment(&cluster, &mut clients, 2, 1);
+    wait_until_unreachable(&cluster, 2, &[0, 1]);
     assert!(cluster.operate(2, &["members", "recover"]).is_err(), "it needs a confirmation");
     let output = cluster.operate(2, &["members", "recover", "--yes"]).unwrap();
     assert!(output.contains("members now: n3"), "{output}");
     increment(&cluster, &mut clients, 2, 2);
-    // A lost node cannot return with its old directory.
-    cluster.spawn(0).unwrap();
-    cluster.process(0).unwrap().wait_for_error("move the directory away").unwrap();
-    cluster.kill(0).unwrap();
-    for node in [0, 1] {
-        let data = cluster.path(&node_name(node)).join("data");
-        std::fs::rename(&data, data.with_extension("old")).unwrap();
-    }
     cluster.start_nodes([0, 1]).unwrap();
     cluster.wait_until_connected().unwrap();
     for (node, expected) in [(0, 3), (1, 4), (2, 5)] {
         increment(&cluster, &mut clients, node, expected);
     }
+}
+
+/// A minority that must refuse writes does not recover by itself, nor found a cluster after a
+/// restart.
+#[test]
+fn a_minority_that_refuses_writes_waits_for_the_operator() {
+    let refuse = [("REPLICA__CLUSTER__WITHOUT_MAJORITY", "refuse")];
+    let mut cluster = Cluster::start_with(&program(), 5, &refuse).unwrap();
+    wait_for_voters(&cluster, 5);
+    (1..5).for_each(|node| cluster.kill(node).unwrap());
+    cluster.spawn(1).unwrap();
+    let log_in = || Client::new().get(cluster.http(0), "/login?user=ada").unwrap().status;
+    wait_until("n1 refuses writes", || log_in() == 503).unwrap();
+    run_for(Duration::from_millis(RECOVER_AFTER_MS * 3 / 2));
+    assert_eq!(log_in(), 503);
+    cluster.operate(0, &["members", "recover", "--yes"]).unwrap();
+    cluster.wait_until_serving(1).unwrap();
+    cluster.wait_for_full_copies().unwrap();
+    wait_until("n1 accepts writes", || log_in() == 200).unwrap();
+}
+
+fn wait_until_unreachable(cluster: &Cluster, observer: usize, nodes: &[usize]) {
+    wait_until("the lost nodes are unreachable", || {
+        let status = cluster.status(observer).unwrap();
+        let peers = status["peers"].as_array().unwrap();
+        let is_lost = |name| nodes.iter().any(|node| name == &node_name(*node));
+        !peers.iter().any(|peer| is_lost(&peer["name"]) && peer["reachable"] == true)
+    })
+    .unwrap();
 }
 
 fn wait_for_voters(cluster: &Cluster, count: usize) {
@@ -143,7 +169,7 @@ fn every_survivor_of_a_recovery_can_vote_again() {
     wait_for_voters(&cluster, 3);
     cluster.kill(0).unwrap();
     cluster.kill(1).unwrap();
-    cluster.process(3).unwrap().wait_for_error("members recover").unwrap();
+    wait_until_unreachable(&cluster, 3, &[0, 1]);
     let output = cluster.operate(3, &["members", "recover", "--yes"]).unwrap();
     assert!(output.contains("members now: n3, n4"), "{output}");
     wait_for_voters(&cluster, 1);
@@ -151,19 +177,20 @@ fn every_survivor_of_a_recovery_can_vote_again() {
     wait_for_voters(&cluster, 3);
 }
 
-/// The sole voter of two nodes hangs, and the operator recovers on the other node.
+/// The sole voter of two nodes hangs, and the other node recovers without an operator.
 #[test]
 fn a_sole_voter_that_returns_after_a_recovery_forms_no_second_cluster() {
     let cluster = Cluster::start(&program(), 2).unwrap();
     let voter = usize::from(voters(&cluster.status(0).unwrap()).contains("n2"));
     let survivor = 1 - voter;
     let mut clients = log_in(&cluster, 4);
+    cluster.wait_until_converged().unwrap();
+    let generation = |node| cluster.counter(node, "generation").unwrap();
+    let before = generation(survivor);
     cluster.pause(voter).unwrap();
-    cluster.process(survivor).unwrap().wait_for_error("members recover").unwrap();
-    cluster.operate(survivor, &["members", "recover", "--yes"]).unwrap();
+    wait_until("the survivor recovers", || generation(survivor) > before).unwrap();
     increment(&cluster, &mut clients, survivor, 1);
     cluster.resume(voter).unwrap();
-    let is_one_cluster = || cluster.has_full_copies() && cluster.all(|it| it["generation"] == 2);
-    cluster.wait_until("both are members of generation 2", is_one_cluster).unwrap();
+    cluster.wait_until("both are one cluster", || cluster.is_one_cluster()).unwrap();
     increment(&cluster, &mut clients, voter, 2);
 }
