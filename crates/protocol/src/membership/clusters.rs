@@ -138,6 +138,9 @@ impl Surroundings<'_> {
     /// The next step under these rules, for tests that switch one off.
     #[must_use]
     pub fn decide_with(&self, policy: &ClusterPolicy, rules: Rules) -> ClusterStep {
+        if self.awaits_moved_member() {
+            return ClusterStep::Stay;
+        }
         // Rule follow-higher-generation (G4).
         let not_smaller = self
             .higher_views()
@@ -181,6 +184,16 @@ impl Surroundings<'_> {
 
     fn generation(&self) -> Option<u64> {
         self.view.map(|view| view.generation)
+    }
+
+    /// True if a member has moved to a higher generation whose view or leader is not known yet. It
+    /// may have recovered this cluster a moment ago, and its status arrives first.
+    fn awaits_moved_member(&self) -> bool {
+        let is_known = |generation| self.higher_views().any(|it| Some(it.generation) == generation);
+        let has_moved = |node: &ReachedNode| {
+            node.is_member && node.generation > self.generation() && !is_known(node.generation)
+        };
+        self.stuck_ms < RECOVER_AFTER_MS + OUTBID_AFTER_MS && self.reached.values().any(has_moved)
     }
 
     /// The views of higher generations whose leader is in reach.
@@ -335,6 +348,8 @@ mod tests {
         let step = |reached: &[_]| first_step(&node(Some(&view), reached), &SERVE);
         assert_eq!(step(&[("c", MEMBER)]), Some((ClusterStep::Recover, 10)));
         assert_eq!(step(&[("a", MEMBER)]), None);
+        let has_just_recovered = ReachedNode { is_member: true, ..HIGHER };
+        assert_eq!(step(&[("a", has_just_recovered)]), Some((ClusterStep::Recover, 13)));
         let restarted = ReachedNode { is_member: false, ..MEMBER };
         assert_eq!(step(&[("a", restarted)]), Some((ClusterStep::Recover, 10)));
         let leader = Surroundings { leads: true, ..node(Some(&view), &[("a", MEMBER)]) };

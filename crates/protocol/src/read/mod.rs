@@ -318,6 +318,9 @@ impl Node {
             return Some(ReadResult::Serve { lost: VersionVector::new() });
         }
         if !idle {
+            if self.was_left_behind(&lost, now) {
+                return Some(ReadResult::Final(OpenOutcome::Unavailable));
+            }
             return Some(ReadResult::Serve { lost });
         }
         // According to its token, the session may have been used on a node that cannot be asked.

@@ -22,6 +22,16 @@ impl Node {
         if is_awaited || is_elsewhere { OpenOutcome::Unavailable } else { opened }
     }
 
+    /// True if one of these writers is absent since a recovery, and may still return. A recovery
+    /// may keep only a minority, which lacks even writes with all their acknowledgements.
+    // Rule report-lost-writes (K3).
+    pub(crate) fn was_left_behind(&self, writers: &VersionVector, now: Time) -> bool {
+        writers.iter().map(|(writer, _)| writer.process()).any(|process| {
+            let may_return = |since: &Time| now.since(*since) < self.options.return_within_ms;
+            process.0 < self.view.generation && self.absent.get(&process).is_some_and(may_return)
+        })
+    }
+
     /// True if the member has been silent for so long that no request waits for it any more.
     // Rule wait-for-absent (V13).
     pub(crate) fn is_presumed_dead(&self, member: Incarnation, now: Time) -> bool {
