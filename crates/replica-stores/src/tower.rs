@@ -31,6 +31,8 @@ trait LibrarySession: Send + Sync {
     /// The record that the library would save under its present id.
     async fn unsaved_record(&self) -> Option<(SessionId, Data)>;
     async fn cycle_id(&self);
+    /// True if the handler has emptied the session, as a logout does.
+    async fn is_flushed(&self) -> bool;
 }
 
 fn session_of(extensions: &http::Extensions) -> Option<Arc<dyn LibrarySession>> {
@@ -134,6 +136,10 @@ macro_rules! implement_store {
                         INSPECTED.with(Cell::take)
                     };
                     INSPECTED.scope(Cell::new(None), inspect).await
+                }
+
+                async fn is_flushed(&self) -> bool {
+                    self.is_modified() && self.is_empty().await
                 }
 
                 async fn cycle_id(&self) {

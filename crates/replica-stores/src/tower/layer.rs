@@ -155,6 +155,10 @@ where
             } else {
                 handled.keep_sign_out().await;
             }
+            if handled.session.is_flushed().await {
+                // A logout with a replaced id deletes nothing, but must still remove the cookie.
+                observe(|request| request.changes_id = true);
+            }
             guard.0 = None;
             response
         })

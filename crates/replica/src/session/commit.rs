@@ -413,7 +413,12 @@ impl Session {
 
     async fn end(&self, key: SessionKey, changes: &Changes) -> Result<AckReport, CommitError> {
         let report = self.0.replica.end(key, changes.context.clone(), EndReason::Logout).await?;
-        self.working().note_end();
+        let mut working = self.working();
+        if report.is_none() {
+            // A parallel request may have replaced the session since this one opened it.
+            working.replaced_id = working.id.clone();
+        }
+        working.note_end();
         Ok(report.unwrap_or_default())
     }
 }

@@ -137,6 +137,8 @@ impl<T: FromRequest<S>, S: Send + Sync> FromRequest<S> for Csrf<T> {
         // A login must work even if the session is unavailable.
         let session = LoginSession::from_request_parts(&mut parts, state).await;
         let LoginSession(session) = session.map_err(IntoResponse::into_response)?;
+        // Until the check: a body that cannot be read must not sign anybody in.
+        session.working().browser_token.is_form_refused = true;
         let header = parts.headers.get(HEADER).and_then(|value| value.to_str().ok());
         let mut token = header.map(str::to_owned);
         if token.is_none() {

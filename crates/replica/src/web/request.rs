@@ -155,7 +155,17 @@ impl RequestSession {
         keep: Keep,
     ) -> Result<Option<AckReport>, CommitError> {
         let signs_in = matches!(session.working().state, State::SigningIn { .. });
+        let ends_others_of = {
+            let working = session.working();
+            let is_own = |user: &_| working.data.header.user.as_ref() == Some(user);
+            working.end_others_of.clone().filter(is_own)
+        };
         let mut committed = session.commit(keep).await;
+        if let (Err(_), Some(user)) = (&committed, ends_others_of) {
+            // The other devices are signed out even without a new id for this one. The client gets
+            // the first error either way.
+            let _ = Box::pin(session.end_others(&user)).await;
+        }
         if committed.is_err() && signs_in && session.working().signs_out() {
             committed = Box::pin(session.commit(Keep::SignOut)).await.and(committed);
         }

@@ -187,3 +187,32 @@ async fn a_late_response_with_a_new_id_does_not_undo_a_logout() {
         }
     }
 }
+
+/// A page whose handler lets `browser` renew its session on `app`, and then calls `then`.
+fn overtaken(node: &Replica, app: &Router, browser: &Browser, then: fn(&Session)) -> Router {
+    let (app, browser) = (app.clone(), browser.clone());
+    let handler = move |session: Session| async move {
+        browser.clone().ok(&app, "/renew").await;
+        then(&session);
+    };
+    Router::new().route("/", get(handler)).layer(SessionLayer::new(node))
+}
+
+#[tokio::test]
+async fn a_logout_ends_a_session_that_was_renewed_while_its_handler_ran() {
+    let (node, app) = node().await;
+    let mut browser = visited(&app, "/login?user=ada").await;
+    let logout = overtaken(&node, &app, &browser, Session::sign_out);
+    browser.ok(&logout, "/").await;
+    assert_eq!(node.status().signed_in, 0);
+}
+
+#[tokio::test]
+async fn other_devices_are_signed_out_even_if_this_one_gets_no_new_id() {
+    let (node, app) = node().await;
+    let mut other = visited(&app, "/login?user=ada").await;
+    let mut browser = visited(&app, "/login?user=ada").await;
+    let page = overtaken(&node, &app, &browser, |session| session.sign_out_others().unwrap());
+    assert_eq!(browser.get(&page, "/").await.status(), StatusCode::GONE);
+    assert_eq!(other.ok(&app, "/whoami").await, "nobody");
+}
