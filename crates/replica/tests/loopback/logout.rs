@@ -212,7 +212,7 @@ async fn other_devices_are_signed_out_even_if_this_one_gets_no_new_id() {
     let (node, app) = node().await;
     let mut other = visited(&app, "/login?user=ada").await;
     let mut browser = visited(&app, "/login?user=ada").await;
-    let page = overtaken(&node, &app, &browser, |session| session.sign_out_others().unwrap());
+    let page = overtaken(&node, &app, &browser, Session::sign_out_others);
     assert_eq!(browser.get(&page, "/").await.status(), StatusCode::GONE);
     assert_eq!(other.ok(&app, "/whoami").await, "nobody");
 }
