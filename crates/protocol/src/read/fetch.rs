@@ -70,8 +70,14 @@ impl Node {
         if self.view.layouts.first().is_some_and(|oldest| epoch < oldest.epoch) {
             return;
         }
-        // A peer that was an owner in such a layout and is one again cannot confirm either.
-        let synced = asked_for.is_none_or(|key| !self.is_outdated(from, epoch, key)) && synced;
+        // A peer that was an owner in such a layout and is one again cannot confirm either. Nor can
+        // one that does not know yet that its slot has moved: it no longer hears of ends.
+        // Rule fetch-without-keeping (N3).
+        let can_confirm = |key: SessionKey| {
+            let may_own = epoch > self.view.epoch || self.placement.is_owner(key.slot(), from);
+            may_own && !self.is_outdated(from, epoch, key)
+        };
+        let synced = synced && asked_for.is_none_or(can_confirm);
         if self.pending_reads.answer(request, from, synced, now) {
             self.advance_read(request, now);
         }

@@ -348,6 +348,33 @@ fn an_owner_in_an_old_layout_serves_while_no_newer_owner_answers() {
     assert!(matches!(net.open(2, key, None), OpenOutcome::Session { .. }));
 }
 
+/// Tests rule fetch-without-keeping (N3): a writer in the token is asked too. If it does not know yet
+/// that its slot has moved, it calls a copy current whose end it has missed.
+#[test]
+fn a_former_owner_confirms_no_ended_session() {
+    let (mut net, key) = Net::owned_by(4, 2, &[0, 1]);
+    let seen = net.session(0, key).expect("a has created it").version.clone();
+    net.hold_views();
+    net.drain_member(0);
+    net.deliver_view(&[0, 1, 2, 3]);
+    net.run_until("the others have caught up", |net| {
+        net.hosts[1..].iter().all(|host| !host.synced.is_empty())
+    });
+    (1..4).for_each(|host| net.report(host));
+    net.deliver_view(&[1, 2, 3]);
+    net.log_out(1, key, Ack::All);
+    assert!(net.node(0).is_authoritative_for(key) && !net.has_ended(0, key), "a missed the logout");
+    let reader = (2..4).find(|host| !net.node(*host).owns(key)).expect("only two own it");
+    let a = net.incarnation(0);
+    net.lose(move |e| e.from != a && is_fetched(e));
+    let ticket = net.ask_open(reader, key, Some(seen.clone()));
+    net.run_ms(200);
+    assert!(!net.hosts[reader].opened.contains_key(&ticket), "no owner has answered");
+    net.lose_nothing();
+    let ticket = net.ask_open(reader, key, Some(seen));
+    assert!(matches!(net.opened(reader, ticket), OpenOutcome::Ended(_)));
+}
+
 /// Three nodes own a session, and two of them will own it after a transition. The transition is
 /// over, but no node knows that yet.
 fn owned_by_two() -> (Net, SessionKey) {
