@@ -54,7 +54,7 @@ impl<'e> ScaledService<'e> {
     }
 
     /// Lets Compose add or remove containers, and waits until all serve. Fails unless the removed
-    /// ones end with status 0 within the 10 s that Compose gives them.
+    /// ones end with status 0.
     pub(super) fn scale(&mut self, size: usize) -> Result<()> {
         // Compose removes the containers with the highest numbers.
         let surplus = self.containers.split_off(size.min(self.containers.len()));
