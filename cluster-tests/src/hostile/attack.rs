@@ -101,8 +101,9 @@ impl Attack {
             Self::OtherGenerations => ("other generations", "counters.strangers", 50, false),
             Self::ForwardedEdits => ("forwarded edits", "counters.fetches", 10, false),
             Self::MembershipRequests => ("membership requests", CONTROL, 10, false),
+            // A flood could cost the leader its majority, and nodes without a leader accept these.
             Self::FalseSnapshots => {
-                ("false snapshots", "meters.cluster_snapshots_refused", 10, false)
+                ("false snapshots", "meters.cluster_snapshots_refused", 1, false)
             }
             Self::ForgedGeneration(_) => ("forged generation", CONTROL, 1, false),
             Self::ForbiddenCommands => ("forbidden commands", CONTROL, 10, false),

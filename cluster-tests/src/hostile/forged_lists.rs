@@ -42,9 +42,10 @@ impl Forgery {
         Self { list, generation: index_max(now()) }
     }
 
-    /// Whether the status of a node shows the forged generation.
+    /// Whether the status of a node shows the forged Raft group.
     pub fn is_followed(&self, status: &Value) -> bool {
-        status["generation"] == self.generation
+        let prefix = format!("{}.", self.generation);
+        status["group"].as_str().is_some_and(|group| group.starts_with(&prefix))
     }
 
     /// Whether exactly the running nodes are one healthy cluster above the forged generation, and

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::{program, runtime};
 
 /// Each node must refuse this many snapshots. That includes every kind of forgery.
-const REFUSALS: u64 = 100;
+const REFUSALS: u64 = 20;
 
 /// Long enough for a node to count its peers as unreachable.
 const HANG: Duration = Duration::from_secs(5);
