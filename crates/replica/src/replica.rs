@@ -229,7 +229,7 @@ impl Replica {
         &self.shared.config
     }
 
-    /// The UDP address at which other members reach this node.
+    /// The UDP address to which this node is bound.
     #[must_use]
     pub fn local_addr(&self) -> std::net::SocketAddr {
         self.shared.driver.endpoint.local_addr()

@@ -44,6 +44,8 @@ impl Joining {
         match result {
             Ok(()) => self.denied = None,
             Err(ProposeError::Denied(why)) if self.denied == Some(*why) => {}
+            // Normal right after a founding. `/health` and the log say so if it lasts.
+            Err(ProposeError::NoLeader) => {}
             Err(error) => {
                 if let ProposeError::Denied(why) = error {
                     self.denied = Some(*why);

@@ -85,7 +85,9 @@ impl MembershipTask {
 
     /// Starts the next change of the voters, if one is due.
     fn change_voters(&mut self, raft: &RaftStatus) {
-        if !self.proposals.may_start(ProposalKind::ChangeVoters) {
+        // A founder that has yet to join would replace itself.
+        let is_joining = !self.driver.is_member() && !self.departure.has_begun();
+        if is_joining || !self.proposals.may_start(ProposalKind::ChangeVoters) {
             return;
         }
         let (Some(input), Some(voter)) = (self.selection_input(raft), self.raft.voter()) else {

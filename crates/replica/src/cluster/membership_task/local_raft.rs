@@ -116,9 +116,11 @@ impl LocalRaft {
     }
 }
 
-/// True if a voter leads and others have confirmed it.
+/// True if a voter leads and others have confirmed it. A leader that has given its vote away only
+/// finishes that change: if it added itself as a learner, it would never step down.
 fn is_leading(raft: &RaftStatus) -> bool {
-    raft.is_leader && (raft.voters.len() == 1 || raft.quorum_ack_ms.is_some())
+    let votes = raft.leader.is_some_and(|leader| raft.voters.contains_key(&leader));
+    raft.is_leader && votes && (raft.voters.len() == 1 || raft.quorum_ack_ms.is_some())
 }
 
 #[cfg(test)]
@@ -148,5 +150,6 @@ mod tests {
         assert!(is_leading(&status(true, 3, Some(0))));
         assert!(is_leading(&status(true, 1, None)));
         assert!(!is_leading(&status(false, 1, None)));
+        assert!(!is_leading(&RaftStatus { leader: Some(RaftId(9)), ..status(true, 3, Some(0)) }));
     }
 }

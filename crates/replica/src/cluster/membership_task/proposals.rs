@@ -108,10 +108,11 @@ impl MembershipTask {
         async move {
             match (own_voter, voters) {
                 (Some(voter), _) => voter.propose(command, ANSWER_TIMEOUT).await,
-                (None, Some((group, voters))) => {
+                (None, Some((group, voters))) if !voters.is_empty() => {
                     ProposalClient::new(rpc, group).propose(&voters, &command, ANSWER_TIMEOUT).await
                 }
-                (None, None) => Err(ProposeError::NoLeader),
+                // A founder is the only voter, and leads in a moment.
+                (None, _) => Err(ProposeError::NoLeader),
             }
         }
     }
