@@ -52,7 +52,8 @@ fn begin() -> MembershipState {
 /// The cluster snapshot that a voter sends for this state.
 pub fn snapshot_of(state: &MembershipState) -> ClusterSnapshot {
     let voters = BTreeMap::from([(RaftId(1), RaftNode { name: "b".into(), zone: "".into() })]);
-    ClusterSnapshot { group: GROUP, view: state.view().clone(), voters, voters_index: 1 }
+    let group = RaftGroup { generation: state.view().generation, ..GROUP };
+    ClusterSnapshot { group, view: state.view().clone(), voters, voters_index: 1 }
 }
 
 /// The node "a" and its state.

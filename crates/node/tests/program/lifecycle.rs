@@ -78,7 +78,7 @@ fn a_waiting_node_names_its_missing_peer_and_stops_at_the_first_signal() {
     let line =
         node.wait_for_error("waiting for nodes: 1 of 2 are up (no answer from 127.").unwrap();
     let other = std::fs::read_to_string(cluster.config("n2")).unwrap();
-    let missing = line.rsplit(' ').next().unwrap().trim_end_matches(')');
+    let missing = line.split("no answer from ").nth(1).unwrap().split(": ").next().unwrap();
     assert!(other.contains(&format!("listen = \"{missing}\"")), "{missing} in {other}");
     node.signal(Signal::INT).unwrap();
     assert_eq!(exit_code(&mut node), Some(0));

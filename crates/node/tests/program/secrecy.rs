@@ -25,7 +25,7 @@ fn sessions_leave_no_trace_in_logs_metrics_and_errors() {
         format!("/set?k=k&v={VALUE}"),
         format!("/add?k=k&v={VALUE}"), // refused: it is a register
         format!("/set?k=large&v={}", VALUE.repeat(1_000)), // refused: it is too large
-        format!("/login?user={}", USER.repeat(20)),
+        format!("/login?user={}", USER.repeat(30)), // refused: it is too long
         "/count".to_owned(),
         format!("/logout-user?user={USER}"),
         "/get?k=k".to_owned(),
