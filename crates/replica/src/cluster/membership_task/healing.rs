@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use membership::{RaftSettings, RaftStore};
 use protocol::clusters::{
-    ClusterPolicy, ClusterStep, ReachedNode, SeedAnswers, Surroundings, next_generation,
+    ClusterPolicy, ClusterStep, RECOVER_AFTER_MS, ReachedNode, SeedAnswers, Surroundings,
+    next_generation,
 };
 use protocol::wire::{WIRE_VERSION, WIRE_VERSION_MIN};
 use protocol::{MemberName, MembershipCommand, MembershipState, Rules};
@@ -85,7 +86,8 @@ impl MembershipTask {
         let may_hold_sessions = |(name, node): (&MemberName, &ReachedNode)| {
             let is_elsewhere = node.generation.is_some() && node.generation != own;
             self.peers.details(name).map_or(is_elsewhere, |details| {
-                let is_outside = is_elsewhere || !node.is_member;
+                // A peer that has just joined may know that before this node does.
+                let is_outside = is_elsewhere || !node.is_member && !details.is_member;
                 details.has_founded_blindly || details.may_hold_sessions && is_outside
             })
         };
@@ -223,7 +225,10 @@ impl MembershipTask {
         let begin = self.local.replication.begin(generation, protocol.max(WIRE_VERSION_MIN));
         let mut state = MembershipState::new(RaftSettings::default().slots, Rules::default());
         state.apply(generation, &begin).expect("the state is new and the generation is not 0");
-        if let SeedAnswers::Silent | SeedAnswers::Some = self.discovery.answers(&reached) {
+        // All of `expect` may be there before each address has been asked for its name.
+        let has_timed_out = self.healing.stuck_ms >= RECOVER_AFTER_MS;
+        let answers = self.discovery.answers(&reached);
+        if has_timed_out && matches!(answers, SeedAnswers::Silent | SeedAnswers::Some) {
             self.healing.founded_blindly = Some(Instant::now());
             self.driver.expect_other_cluster(OTHER_CLUSTER_DOUBT);
         }
