@@ -14,6 +14,9 @@ enum Storm {
     Merge,
 }
 
+/// Runs of merging clusters that count as one seed. Together they take as long as one other storm.
+const MERGES_PER_SEED: u64 = 5;
+
 const STORMS: [Storm; 4] = [
     Storm::OneCluster(Views::Fixed),
     Storm::OneCluster(Views::AgreedAll),
@@ -34,7 +37,10 @@ impl Storm {
         let scenario = |views| Scenario { rules: Rules::without(rule), ..Scenario::of(views) };
         match self {
             Self::OneCluster(views) => sim::run(&scenario(views), seed).err(),
-            Self::Merge => sim::merge::run(&scenario(Views::AgreedBackups), seed).err(),
+            Self::Merge => {
+                let mut seeds = seed * MERGES_PER_SEED..(seed + 1) * MERGES_PER_SEED;
+                seeds.find_map(|seed| sim::merge::run(&scenario(Views::AgreedBackups), seed).err())
+            }
         }
     }
 }
