@@ -414,9 +414,7 @@ impl Session {
     async fn end(&self, key: SessionKey, changes: &Changes) -> Result<AckReport, CommitError> {
         // A parallel request may have renewed the session since this one opened it.
         let is_signed_in = self.working().data.header.user.is_some();
-        let is_replaced = is_signed_in
-            && matches!(self.0.replica.load(key, None).await,
-                OpenOutcome::Ended(tombstone) if tombstone.reason == EndReason::Rotated);
+        let is_replaced = is_signed_in && self.driver().is_replaced(key).await;
         let report = self.0.replica.end(key, changes.context.clone(), EndReason::Logout).await?;
         let mut working = self.working();
         if is_replaced {

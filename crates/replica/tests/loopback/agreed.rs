@@ -87,8 +87,8 @@ async fn copies_of_a_certificate_are_reported_before_there_is_a_cluster() {
     let (one, two) =
         (cluster.addresses.iter().min().unwrap(), cluster.addresses.iter().max().unwrap());
     let expected = format!("n1 answers at {one}, {two}: if these are several processes, issue");
-    for node in [first, second] {
-        until_health_says(&node, &expected).await;
+    for node in [&first, &second] {
+        until_health_says(node, &expected).await;
     }
 }
 

@@ -23,7 +23,7 @@ use protocol::{
     ClockState, Commit, CommitOutcome, Event, Lane, LivenessEvent, Node, OpenOutcome, Options,
     StateRef, Ticket, Transmit, View,
 };
-use session::{Incarnation, SessionKey, Slot, Time, VersionToken};
+use session::{EndReason, Incarnation, SessionKey, Slot, Time, VersionToken};
 use tokio::sync::{OwnedSemaphorePermit, broadcast, mpsc, watch};
 use transport::{Endpoint, NodeName, SendError};
 
@@ -158,8 +158,27 @@ impl Driver {
     /// Opens a session for a client with that token. If this process was removed by mistake, the
     /// request waits until the process is a member again and asks the new shards.
     pub(crate) async fn open(&self, key: SessionKey, token: Option<VersionToken>) -> OpenOutcome {
+        let (opened, is_local) = self.read(key, token).await;
+        match &opened {
+            OpenOutcome::Session { .. } if is_local => self.meters.opens_hit.count(),
+            OpenOutcome::Session { .. } => self.meters.opens_fetched.count(),
+            OpenOutcome::Ended(_) => self.meters.opens_ended.count(),
+            OpenOutcome::NotFound => self.meters.opens_unknown.count(),
+            OpenOutcome::Unavailable => self.meters.opens_unavailable.count(),
+        }
+        opened
+    }
+
+    /// True if the session has ended because its id was replaced. This does not count as an open.
+    pub(crate) async fn is_replaced(&self, key: SessionKey) -> bool {
+        let (opened, _) = self.read(key, None).await;
+        matches!(opened, OpenOutcome::Ended(end) if end.reason == EndReason::Rotated)
+    }
+
+    /// The session, and whether this node has answered without asking another.
+    async fn read(&self, key: SessionKey, token: Option<VersionToken>) -> (OpenOutcome, bool) {
         let deadline = self.clock.now().plus(millis(OPEN_TIMEOUT));
-        let (opened, is_local) = loop {
+        loop {
             let token = token.clone();
             let pending = self.ask(key, |node, ticket, now| {
                 node.open(ticket, key, token, deadline, now);
@@ -172,15 +191,7 @@ impl Driver {
             if is_closed || !self.wait_until_member(deadline).await {
                 break (OpenOutcome::Unavailable, false);
             }
-        };
-        match &opened {
-            OpenOutcome::Session { .. } if is_local => self.meters.opens_hit.count(),
-            OpenOutcome::Session { .. } => self.meters.opens_fetched.count(),
-            OpenOutcome::Ended(_) => self.meters.opens_ended.count(),
-            OpenOutcome::NotFound => self.meters.opens_unknown.count(),
-            OpenOutcome::Unavailable => self.meters.opens_unavailable.count(),
         }
-        opened
     }
 
     /// Starts a commit at once and returns a future of its outcome. If this process is between two
