@@ -46,7 +46,7 @@ async fn until_signed_out(jar: &Jar, site: &Site) {
 #[tokio::test]
 async fn a_request_with_the_cookie_from_before_a_login_leaves_the_browser_signed_in() {
     for site in layered_sites().await {
-        for late in ["/", "/get:cart", "/set:theme=dark", "/clear"] {
+        for late in ["/", "/get:cart", "/set:theme=dark"] {
             let mut jar = Jar::after(&site, "/set:cart=book").await;
             let mut old = jar.clone();
             jar.ok(&site, LOGIN).await;
@@ -57,6 +57,20 @@ async fn a_request_with_the_cookie_from_before_a_login_leaves_the_browser_signed
             jar.ok(&site, "/end").await;
             assert_eq!(jar, Jar::default(), "{late}");
         }
+    }
+}
+
+/// The store cannot tell a login from another change of id, so the logout wins.
+#[tokio::test]
+async fn a_logout_with_the_cookie_from_before_a_new_id_signs_the_browser_out() {
+    let [tower, _] = layered_sites().await;
+    for logout in ["/clear", "/end"] {
+        let mut jar = Jar::after(&tower, "/set:cart=book").await;
+        let old = jar.clone();
+        jar.ok(&tower, LOGIN).await;
+        let answer = old.request(&tower, "GET", logout).await;
+        assert_eq!(jar.receive(answer).0, 200);
+        assert_eq!(jar.ok(&tower, "/get:user").await, "-", "{logout}");
     }
 }
 
