@@ -125,7 +125,7 @@ async fn a_node_that_is_gone_is_removed_and_comes_back() {
     all_visit(&cluster, &mut visitors).await;
     until("n2 is removed", || members(cluster.node(1)) == ["n1", "n3"]).await;
     cluster.ready().await;
-    cluster.start_node(2).await;
+    cluster.start_at_new_address(2).await;
     cluster.ready().await;
     all_visit(&cluster, &mut visitors).await;
 }
@@ -155,7 +155,7 @@ async fn all_nodes_are_restarted_one_after_the_other() {
         cluster.stop(number).await;
         cluster.ready().await;
         all_visit(&cluster, &mut visitors).await;
-        cluster.start_node(number).await;
+        cluster.start_at_new_address(number).await;
         cluster.ready().await;
     }
     all_visit(&cluster, &mut visitors).await;
@@ -185,7 +185,7 @@ async fn without_the_only_voter_the_other_node_recovers_the_cluster() {
     let expected = format!("ok, but n{voter}, the only voter, does not answer");
     until_health_says(cluster.node(left), &expected).await;
     assert_eq!(visitor.ok(cluster.app(left), "/incr").await, "1");
-    cluster.start_node(voter).await;
+    cluster.start_at_new_address(voter).await;
     cluster.ready().await;
     let after = cluster.node(left).status();
     assert!(after.generation > before.generation && after.incarnation == before.incarnation);
@@ -233,7 +233,7 @@ async fn a_rolling_restart_with_other_copies_changes_the_cluster_at_its_end() {
     for number in [1, 2, 3] {
         assert_eq!(cluster.node(3).status().backups, None);
         cluster.stop(number).await;
-        cluster.start_node(number).await;
+        cluster.start_at_new_address(number).await;
         cluster.ready().await;
         all_visit(&cluster, &mut visitors).await;
     }
