@@ -16,6 +16,7 @@ mod node;
 mod page;
 mod serve;
 mod setup;
+mod system;
 mod token;
 mod watch;
 
@@ -27,12 +28,12 @@ use std::time::Duration;
 
 use tokio::net::TcpListener;
 use tokio::runtime::Builder;
-use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::cli::DemoArgs;
 use crate::{Result, print_line, runtime};
 use fleet::Fleet;
 use setup::Setup;
+use system::StopSignals;
 
 /// Default port of the page, if it is free.
 const PAGE_PORT: u16 = 8080;
@@ -68,31 +69,6 @@ async fn run(args: &DemoArgs) -> Result<ExitCode> {
         () = signals.recv() => print_line("Stopped without waiting."),
     }
     Ok(ExitCode::SUCCESS)
-}
-
-/// Ctrl-C, a closed terminal, or `kill`.
-struct StopSignals {
-    interrupt: Signal,
-    hangup: Signal,
-    terminate: Signal,
-}
-
-impl StopSignals {
-    fn listen() -> io::Result<Self> {
-        Ok(Self {
-            interrupt: signal(SignalKind::interrupt())?,
-            hangup: signal(SignalKind::hangup())?,
-            terminate: signal(SignalKind::terminate())?,
-        })
-    }
-
-    async fn recv(&mut self) {
-        tokio::select! {
-            _ = self.interrupt.recv() => {}
-            _ = self.hangup.recv() => {}
-            _ = self.terminate.recv() => {}
-        }
-    }
 }
 
 async fn listen(asked: Option<u16>) -> Result<TcpListener> {

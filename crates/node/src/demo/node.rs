@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use parking_lot::Mutex;
-use rustix::process::{Pid, Signal, kill_process};
 use serde::Serialize;
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, BufReader};
@@ -14,6 +13,7 @@ use tokio::process::{Child, ChildStdin, Command};
 
 use super::journal::Journal;
 use super::setup::{NodeSetup, VARIABLES};
+use super::system::{self, Signal};
 use crate::print_line;
 
 /// Maximum length of a stored log line, in characters.
@@ -68,7 +68,7 @@ pub(super) struct Node {
 struct State {
     phase: Phase,
     /// `None` if there is no process.
-    pid: Option<Pid>,
+    pid: Option<u32>,
     /// The process ends when this is closed.
     stdin: Option<ChildStdin>,
     /// Restart the process once it has ended.
@@ -86,7 +86,7 @@ struct State {
 pub(super) struct NodeView {
     name: String,
     phase: Phase,
-    pid: Option<i32>,
+    pid: Option<u32>,
     answers: bool,
     status: Option<Value>,
 }
@@ -110,7 +110,6 @@ impl Node {
 
     pub(super) fn view(&self) -> NodeView {
         let State { phase, pid, answers, ref status, .. } = *self.state.lock();
-        let pid = pid.map(|pid| pid.as_raw_nonzero().get());
         NodeView { name: self.name().to_owned(), phase, pid, answers, status: status.clone() }
     }
 
@@ -141,7 +140,7 @@ impl Node {
             return Ok(());
         }
         let mut child = self.command()?.spawn()?;
-        state.pid = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
+        state.pid = child.id();
         state.phase = Phase::Starting;
         state.stdin = child.stdin.take();
         state.start_again = false;
@@ -164,7 +163,7 @@ impl Node {
         // In a process group of its own, so that Ctrl-C reaches only the demo, which ends its nodes
         // in order. If the demo is killed, the standard input of the nodes closes. The system wakes
         // a paused node, because its group is then orphaned.
-        command.process_group(0).kill_on_drop(true);
+        system::use_own_group(command.kill_on_drop(true));
         Ok(command)
     }
 
@@ -182,21 +181,22 @@ impl Node {
             };
         };
         let (signals, message): (&[Signal], _) = match (action, state.phase) {
-            (Action::Kill, _) => (&[Signal::KILL], "killed (SIGKILL)"),
-            (Action::Pause, Phase::Up) => (&[Signal::STOP], "paused (SIGSTOP)"),
+            (Action::Kill, _) => (&[Signal::Kill], "killed (SIGKILL)"),
+            (Action::Pause, _) if !system::CAN_PAUSE => return Err("this system cannot pause it"),
+            (Action::Pause, Phase::Up) => (&[Signal::Pause], "paused (SIGSTOP)"),
             (Action::Pause, _) => return Err("it is not running"),
-            (Action::Resume, Phase::Paused) => (&[Signal::CONT], "resumed (SIGCONT)"),
+            (Action::Resume, Phase::Paused) => (&[Signal::Resume], "resumed (SIGCONT)"),
             (Action::Resume, _) => return Err("it is not paused"),
             (Action::Restart, Phase::Ending) => return Err("it is stopping"),
             (Action::Restart, _) => {
                 state.start_again = true;
-                (&[Signal::CONT, Signal::TERM], "restarting (SIGTERM)")
+                (&[Signal::Resume, Signal::Terminate], "restarting (SIGTERM)")
             }
         };
         // Log the action before its consequences.
         self.journal.add(self.name(), message);
         for signal in signals {
-            kill_process(pid, *signal).map_err(|_| "the process has ended")?;
+            system::send(*signal, pid, &mut state.stdin).map_err(|_| "the process has ended")?;
         }
         state.phase = match action {
             Action::Kill | Action::Restart => Phase::Ending,
@@ -212,8 +212,10 @@ impl Node {
         state.start_again = false;
         if let Some(pid) = state.pid {
             state.phase = Phase::Ending;
-            // The process may have ended already.
-            let _ = kill_process(pid, Signal::CONT).and_then(|()| kill_process(pid, Signal::TERM));
+            for signal in [Signal::Resume, Signal::Terminate] {
+                // The process may have ended already.
+                let _ = system::send(signal, pid, &mut state.stdin);
+            }
         }
     }
 
