@@ -140,7 +140,7 @@ impl VoterShared {
         }
         if before.suspend_elections != decision.suspend_elections {
             let replaced = decision.suspend_elections;
-            tracing::info!(voter = %self.raft_id, replaced, "voter was replaced or reinstated");
+            tracing::debug!(voter = %self.raft_id, replaced, "voter was replaced or reinstated");
         }
         raft.runtime_config().elect(!decision.suspend_elections);
     }

@@ -4,7 +4,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use membership::voters::{Liveness, VoterCandidate, VoterPolicy, VoterSelectionInput, next_change};
+use membership::voters::{
+    Liveness, VoterCandidate, VoterChange, VoterPolicy, VoterSelectionInput, next_change,
+};
 use membership::{RaftId, RaftNode, RaftStatus};
 use protocol::{Member, MemberName, MembershipCommand};
 use tokio::time::Instant;
@@ -98,7 +100,7 @@ impl MembershipTask {
             replace_after_ms: millis(self.config.voter_replace_after),
         };
         let Some(change) = next_change(&input, &policy) else { return };
-        tracing::info!("changing the voters: {change:?}");
+        tracing::info!("changing the voters: {}", describe(&change, raft));
         let changed = async move {
             if let Err(error) = voter.change_voters(change, ANSWER_TIMEOUT).await {
                 tracing::debug!("the voters were not changed: {error}");
@@ -154,6 +156,25 @@ impl MembershipTask {
             leader: own_id,
             now_ms: at(now),
         })
+    }
+}
+
+/// A change of the voters in words, for the log.
+fn describe(change: &VoterChange, raft: &RaftStatus) -> String {
+    let name = |id: &RaftId| {
+        let raft_node = raft.voters.get(id).or_else(|| raft.learners.get(id));
+        raft_node.map_or_else(|| id.to_string(), |raft_node| raft_node.name.to_string())
+    };
+    match change {
+        VoterChange::AddLearner { raft_node, .. } => format!("{} prepares to vote", raft_node.name),
+        VoterChange::Promote { add, instead_of: None } => format!("{} votes", name(add)),
+        VoterChange::Promote { add, instead_of: Some(old) } => {
+            format!("{} votes instead of {}", name(add), name(old))
+        }
+        VoterChange::PromoteTwo([one, two]) => format!("{} and {} vote", name(one), name(two)),
+        VoterChange::RemoveVoter(id) => format!("{} no longer votes", name(id)),
+        VoterChange::RemoveLearner(id) => format!("{} no longer prepares to vote", name(id)),
+        VoterChange::LeaveJointConfig(_) => "completing an interrupted change".to_owned(),
     }
 }
 
