@@ -95,6 +95,8 @@ cd "$work"
 REPLICA__CLUSTER__SECRET=$(openssl rand -hex 32)
 export REPLICA__CLUSTER__SECRET REPLICA__CLUSTER__SEEDS="127.0.0.1:$quic1,127.0.0.1:$quic2"
 export REPLICA__SESSION__COOKIE__SECURE=false
+# No balancer has to notice the stop.
+export REPLICA__NODE__DRAIN_GRACE=1s
 program="$repo/target/embed/debug/my-service"
 REPLICA__NODE__LISTEN="127.0.0.1:$quic1" "$program" "127.0.0.1:$http1" >n1.log 2>&1 &
 nodes+=($!)

@@ -27,6 +27,7 @@ mod secrets;
 mod session;
 mod signal;
 mod status;
+mod system;
 #[cfg(feature = "testing")]
 pub mod testing;
 #[cfg(feature = "axum")]

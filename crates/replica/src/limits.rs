@@ -23,6 +23,10 @@ pub const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) const REJOIN_TIMEOUT: Duration =
     Duration::from_millis(protocol::limits::RECONNECT_GRACE_MS);
 
+/// For this long after its start, a process holds requests until it is a member. It may search for
+/// 10 s before it founds a cluster. If it takes much longer, something is wrong, and requests fail.
+pub(crate) const FIRST_JOIN_TIMEOUT: Duration = Duration::from_secs(15);
+
 /// How long a commit waits for a node that can execute it. The wait for acknowledgements has its
 /// own limit, `replication.ack_timeout`. For a forwarded commit, this timeout covers both waits.
 pub const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -59,7 +59,7 @@ pub(crate) struct Shared {
 
 impl Replica {
     /// Starts this node. It finds the other nodes, joins their cluster or founds a new one with
-    /// them, and catches up. Sessions are unavailable until the node is a member.
+    /// them, and catches up. Requests wait until the node is a member, but only in its first 15 s.
     /// [`ready`](Self::ready) completes when it serves every session without help.
     ///
     /// # Errors
@@ -259,7 +259,8 @@ impl Replica {
     /// For the graceful shutdown of a server. Waits for `signal`, or for an operator who drains
     /// this node. Then `/health` reports that the node is draining, and the handover of its sessions
     /// begins. The future completes after `node.drain_grace`, so that balancers can react. A node
-    /// that has never joined its cluster skips this time.
+    /// that has never joined its cluster skips this time, and so does one whose
+    /// [`shutdown_signal`](crate::shutdown_signal) was Ctrl-C in a terminal.
     /// Call [`stop`](Self::stop) afterwards.
     pub fn drain_on<S>(&self, signal: S) -> impl Future<Output = ()> + Send + 'static + use<S>
     where
@@ -275,13 +276,18 @@ impl Replica {
             }
             shared.is_draining.store(true, Ordering::Relaxed);
             if !shared.driver.has_joined() {
-                // It was never healthy, so balancers have nothing to notice.
+                // It was never healthy, so balancers have nothing to notice. Requests that wait for
+                // its membership would only delay the stop.
+                shared.driver.close();
                 return;
             }
             if let Some(membership) = &shared.membership {
                 membership.drain().await;
             }
             let grace = shared.config.node().drain_grace;
+            if grace.is_zero() || crate::signal::is_stopped_from_terminal() {
+                return;
+            }
             tracing::info!("draining: still serving for {grace:?}, but send no new requests");
             tokio::time::sleep(grace).await;
         }

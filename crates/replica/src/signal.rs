@@ -1,50 +1,67 @@
 //! Signals with which users and process managers stop a program.
 
+use std::io::{self, IsTerminal as _};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use tokio::sync::oneshot;
+
+use crate::system::{StopSignal, StopSignals};
+
 /// Exit status if a second signal ended the process.
-#[cfg(unix)]
 const STATUS_INTERRUPTED: i32 = 3;
 
-/// Listens for Ctrl-C and SIGTERM from this call on, and completes on the first of them. The next
-/// one ends the process at once with status 3, even while its threads are blocked. On non-Unix
-/// systems, only the first Ctrl-C has an effect.
+/// Signals within this time of the first one are copies of it. Supervisors such as GNU `timeout`
+/// signal a process and then its group, and wrappers pass on a Ctrl-C that the process has got too.
+const COPIES_WITHIN: Duration = Duration::from_millis(500);
+
+static IS_STOPPED_FROM_TERMINAL: AtomicBool = AtomicBool::new(false);
+
+/// Listens for Ctrl-C and SIGTERM from this call on, and completes on the first of them. Another
+/// one, at least half a second later, ends the process at once with status 3, even while its
+/// threads are blocked. On Windows, Ctrl-Break and the shutdown of the system count as SIGTERM.
 ///
 /// # Panics
-/// Outside of a tokio runtime with I/O enabled, or if the process cannot listen for signals.
+/// If the process cannot listen for signals.
 pub fn shutdown_signal() -> impl Future<Output = ()> + Send + 'static {
-    let signal = first_signal();
+    let (first, signalled) = oneshot::channel();
+    listen(first).expect("cannot listen for signals");
     async {
-        signal.await;
+        // The thread drops the sender only by using it.
+        let _ = signalled.await;
         tracing::info!("stopping; a second signal ends this process at once");
     }
 }
 
-#[cfg(unix)]
-fn first_signal() -> impl Future<Output = ()> + Send + 'static {
-    use std::sync::Arc;
-    use std::sync::atomic::AtomicBool;
-
-    use signal_hook::consts::{SIGINT, SIGTERM};
-    use signal_hook::flag;
-    use tokio::signal::unix::{SignalKind, signal};
-
-    let is_stopping = Arc::new(AtomicBool::new(false));
-    for signal in [SIGINT, SIGTERM] {
-        // In this order, so that the first signal only sets the flag.
-        flag::register_conditional_shutdown(signal, STATUS_INTERRUPTED, Arc::clone(&is_stopping))
-            .and_then(|_| flag::register(signal, Arc::clone(&is_stopping)))
-            .expect("cannot register signal handlers");
-    }
-    let mut terminate = signal(SignalKind::terminate()).expect("cannot listen for SIGTERM");
-    let mut interrupt = signal(SignalKind::interrupt()).expect("cannot listen for Ctrl-C");
-    async move {
-        tokio::select! {
-            _ = terminate.recv() => {}
-            _ = interrupt.recv() => {}
-        }
-    }
+/// True if somebody has pressed Ctrl-C. Without a terminal, SIGINT comes from a process manager.
+pub(crate) fn is_stopped_from_terminal() -> bool {
+    IS_STOPPED_FROM_TERMINAL.load(Ordering::Relaxed)
 }
 
-#[cfg(not(unix))]
-async fn first_signal() {
-    tokio::signal::ctrl_c().await.expect("cannot listen for Ctrl-C");
+/// Uses a thread and a runtime of its own, because those of the application may be blocked.
+fn listen(first: oneshot::Sender<()>) -> io::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
+    let signals = {
+        let _context = runtime.enter();
+        StopSignals::listen()?
+    };
+    let thread = std::thread::Builder::new().name("replica-signals".to_owned());
+    thread.spawn(move || runtime.block_on(handle(signals, first))).map(drop)
+}
+
+async fn handle(mut signals: StopSignals, first: oneshot::Sender<()>) {
+    let signal = signals.next().await;
+    let received = Instant::now();
+    let has_terminal = io::stdin().is_terminal() || io::stderr().is_terminal();
+    if signal == StopSignal::Interrupt && has_terminal {
+        IS_STOPPED_FROM_TERMINAL.store(true, Ordering::Relaxed);
+    }
+    // The application may have stopped waiting.
+    let _ = first.send(());
+    loop {
+        signals.next().await;
+        if received.elapsed() >= COPIES_WITHIN {
+            std::process::exit(STATUS_INTERRUPTED);
+        }
+    }
 }

@@ -35,13 +35,13 @@ pub use crate::memory::mem;
 /// Header with the name of the node that answered.
 const NODE: HeaderName = HeaderName::from_static("replica-node");
 
-/// Serves HTTP until `shutdown` completes and all requests have finished. Unless `is_open`, the
-/// only route is `/health`. The futures are boxed so that the server is compiled in this crate.
+/// Serves HTTP until the node has drained after `signal`. Unless `is_open`, the only routes are
+/// `/health` and `/live`. The futures are boxed so that the server is compiled in this crate.
 pub fn serve(
     replica: Replica,
     listener: TcpListener,
     is_open: bool,
-    shutdown: BoxFuture<'static, ()>,
+    signal: BoxFuture<'static, ()>,
 ) -> BoxFuture<'static, io::Result<()>> {
     Box::pin(async move {
         let http = listener.local_addr()?;
@@ -49,18 +49,19 @@ pub fn serve(
             warn_beyond_loopback(http, is_open);
         }
         let router = router(&replica, http, is_open);
-        axum::serve(listener, router).with_graceful_shutdown(shutdown).await
+        replica.serve_requests(signal, listener, router).await.map_err(io::Error::other)
     })
 }
 
 fn router(replica: &Replica, http: SocketAddr, is_open: bool) -> Router {
+    let probes = replica.health_routes().merge(replica.live_routes_at("/live"));
     if !is_open {
-        return replica.health_routes();
+        return probes;
     }
     let status = Router::new().route("/status.json", get(status)).with_state(replica.clone());
     let router = contract::routes(replica)
         .merge(shop::routes(replica))
-        .merge(replica.health_routes())
+        .merge(probes)
         .merge(replica.metrics_routes())
         .merge(status);
     let name = HeaderValue::try_from(replica.name()).expect("the name of a node is a DNS label");
@@ -84,7 +85,7 @@ fn warn_beyond_loopback(http: SocketAddr, is_open: bool) {
         );
     } else {
         tracing::warn!(
-            "app.http = \"{http}\" is not on loopback: only /health is served there; \
+            "app.http = \"{http}\" is not on loopback: only /health and /live are served there; \
              app.contract = true serves the pages and endpoints as well, which have no password"
         );
     }

@@ -15,7 +15,6 @@ use axum::http::StatusCode;
 use replica::{Config, Replica, shutdown_signal};
 use tokio::net::TcpListener;
 use tokio::runtime::Builder;
-use tokio::sync::oneshot;
 
 use crate::cli::{HealthArgs, RunArgs};
 use crate::{Result, client, print_line, runtime};
@@ -56,19 +55,8 @@ async fn run_node(source: Source<'_>, config: Config, app: &App) -> Result<ExitC
     let http = listener.local_addr()?;
     let replica = Replica::start(config).await?;
     tracing::info!("{} serves http://{http}/", replica.name());
-    let (closing, closed) = oneshot::channel();
-    let drained = replica.drain_on(signalled);
-    let shutdown = Box::pin(async {
-        drained.await;
-        let _ = closing.send(());
-    });
-    let server = service::serve(replica.clone(), listener, app.is_open(), shutdown);
     let ready = tokio::spawn(print_when_ready(replica.clone(), http));
-    tokio::select! {
-        served = server => served.map_err(|error| format!("the HTTP server failed: {error}"))?,
-        reason = replica.failed() => return Err(format!("this node cannot continue: {reason}").into()),
-        () = stop::overdue(closed) => {}
-    }
+    service::serve(replica.clone(), listener, app.is_open(), Box::pin(signalled)).await?;
     ready.abort();
     stop::flushed(&replica).await;
     replica.stop().await?;

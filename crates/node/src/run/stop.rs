@@ -5,13 +5,9 @@ use std::process;
 use std::time::{Duration, Instant};
 
 use replica::Replica;
-use tokio::sync::oneshot;
 
 /// Exit status if standard input was closed, with `--end-with-stdin`.
 const STATUS_ABANDONED: i32 = 4;
-
-/// How long open requests may take during shutdown.
-const REQUESTS_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How often a drain checks whether the other nodes have everything.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -27,17 +23,6 @@ pub(super) fn end_with_stdin() {
         let _ = io::copy(&mut io::stdin().lock(), &mut io::sink());
         process::exit(STATUS_ABANDONED)
     });
-}
-
-/// Completes if requests are still open some time after the listener has `closed`: a stalled client
-/// must not prevent the shutdown.
-pub(super) async fn overdue(closed: oneshot::Receiver<()>) {
-    if closed.await.is_err() {
-        // The server has ended already.
-        return std::future::pending().await;
-    }
-    tokio::time::sleep(REQUESTS_TIMEOUT).await;
-    tracing::warn!("closing requests that are still open after {REQUESTS_TIMEOUT:?}");
 }
 
 /// Waits until every reachable member has all writes of this node. There is no timeout, because

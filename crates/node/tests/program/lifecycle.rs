@@ -1,12 +1,14 @@
 //! The life cycle of a node: ready, healthy, draining, ended.
 
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
+use std::process::Command;
+use std::time::Duration;
 
 use rustix::process::Signal;
 use test_support::client::Client;
 use test_support::process::Process;
 use test_support::program::ready_field;
-use test_support::wait::wait_until;
+use test_support::wait::{run_for, wait_for, wait_until};
 
 use super::support::{Cluster, exit_code, program, run_ok, start, wait_until_ready};
 
@@ -43,28 +45,81 @@ fn a_node_is_ready_healthy_and_ends_with_status_0() {
     assert_eq!(down.status.code(), Some(1));
 }
 
+/// Starts a node that would serve for five minutes after a signal.
+fn start_with_long_grace(command: &mut Command) -> (Process, SocketAddr) {
+    start(command.env("REPLICA__NODE__DRAIN_GRACE", "5m"))
+}
+
+fn wait_until_draining(http: SocketAddr) {
+    wait_until("draining", || Client::new().get(http, "/health").unwrap().status == 503).unwrap();
+}
+
 #[test]
-fn ctrl_c_drains_as_well() {
+fn ctrl_c_in_a_terminal_waits_for_no_balancer() {
     let cluster = Cluster::new(1);
-    let (mut node, _) = start(&mut cluster.node("n1"));
+    let node = cluster.node("n1");
+    let mut in_terminal = Command::new("sh");
+    in_terminal.args(["-c", r#"exec "$@" </dev/ptmx"#, "sh"]);
+    in_terminal.arg(node.get_program()).args(node.get_args());
+    let (mut node, _) = start_with_long_grace(&mut in_terminal);
     node.signal(Signal::INT).unwrap();
     assert_eq!(exit_code(&mut node), Some(0));
 }
 
+/// Some process managers stop a service with SIGINT.
 #[test]
 fn a_draining_node_serves_until_a_second_signal_ends_it() {
+    for signal in [Signal::TERM, Signal::INT] {
+        let cluster = Cluster::new(1);
+        let (mut node, http) = start_with_long_grace(&mut cluster.node("n1"));
+        let mut client = Client::new();
+        client.get_ok(http, "/login?user=u").unwrap();
+        node.signal(signal).unwrap();
+        wait_until_draining(http);
+        assert_eq!(client.get(http, "/health").unwrap().body, "draining");
+        assert_eq!(client.get_ok(http, "/live").unwrap().body, "ok");
+        let written = client.get(http, "/incr").unwrap();
+        assert_eq!((written.body.as_str(), written.header("connection")), ("1", Some("close")));
+        let ended = wait_for("a later signal ends it", || {
+            node.signal(signal).unwrap();
+            node.wait_for_exit(Duration::ZERO).ok()
+        });
+        assert_eq!(ended.unwrap().code(), Some(3));
+    }
+}
+
+/// GNU `timeout` signals the process, and then its group.
+#[test]
+fn a_signal_that_arrives_twice_is_one_signal() {
     let cluster = Cluster::new(1);
-    let mut command = cluster.node("n1");
-    command.env("REPLICA__NODE__DRAIN_GRACE", "5m");
-    let (mut node, http) = start(&mut command);
-    let mut client = Client::new();
-    client.get_ok(http, "/login?user=u").unwrap();
+    let (mut node, _) = start(cluster.node("n1").env("REPLICA__NODE__DRAIN_GRACE", "1s"));
     node.signal(Signal::TERM).unwrap();
-    wait_until("draining", || client.get(http, "/health").unwrap().status == 503).unwrap();
-    assert_eq!(client.get(http, "/health").unwrap().body, "draining");
-    assert_eq!(client.get(http, "/incr").unwrap().body, "1");
+    // The system would merge the second one with a first one that is still pending.
+    node.wait_for_error("stopping").unwrap();
     node.signal(Signal::TERM).unwrap();
-    assert_eq!(exit_code(&mut node), Some(3));
+    assert_eq!(exit_code(&mut node), Some(0));
+}
+
+/// Starts a node, and returns its HTTP address before it is ready.
+fn start_listening(command: &mut Command) -> (Process, SocketAddr) {
+    let node = Process::start(command).unwrap();
+    let line = node.wait_for_error(" serves http://").unwrap();
+    let http = line.split("http://").nth(1).unwrap().trim_end_matches('/').parse().unwrap();
+    (node, http)
+}
+
+/// nginx sends requests to every port that is open.
+#[test]
+fn a_request_to_a_starting_node_waits_until_the_node_has_joined() {
+    let cluster = Cluster::new(2);
+    let (_first, http) = start_listening(&mut cluster.node("n1"));
+    assert_eq!(Client::new().get(http, "/health").unwrap().status, 503);
+    assert_eq!(Client::new().get_ok(http, "/live").unwrap().body, "ok");
+    let login = std::thread::spawn(move || Client::logged_in(http, "u"));
+    // Longer than a request waits for a member that is disconnected.
+    run_for(Duration::from_millis(1_500));
+    let _second = start(&mut cluster.node("n2"));
+    login.join().unwrap().unwrap();
 }
 
 /// The first thing that a new user does.
@@ -93,6 +148,31 @@ fn a_node_ends_when_its_standard_input_is_closed() {
     node.close_stdin();
     assert_eq!(exit_code(&mut node), Some(4));
     assert!(TcpStream::connect(http).is_err());
+}
+
+#[test]
+fn an_ordinary_stop_is_logged_in_words_and_warns_about_nobody() {
+    let cluster = Cluster::new(3);
+    let names = ["n1", "n2", "n3"];
+    let mut nodes = names.map(|name| Process::start(&mut cluster.node(name)).unwrap());
+    for node in &nodes {
+        wait_until_ready(node);
+    }
+    let logs = |node: &Process, text| node.error_lines().iter().any(|line| line.contains(text));
+    wait_until("the voters change", || nodes.iter().any(|node| logs(node, "prepares to vote")))
+        .unwrap();
+    let earlier = nodes.each_ref().map(|node| node.error_lines().len());
+    for node in &mut nodes {
+        node.signal(Signal::TERM).unwrap();
+        assert_eq!(exit_code(node), Some(0));
+    }
+    for (node, earlier) in nodes.iter().zip(earlier) {
+        for line in &node.error_lines()[earlier..] {
+            let blames = !line.contains(" INFO ") && line.contains("not answer");
+            let is_dump = ["{", "Voter(", "0ns"].iter().any(|part| line.contains(part));
+            assert!(!blames && !is_dump, "{line}\n{}", node.errors());
+        }
+    }
 }
 
 #[test]

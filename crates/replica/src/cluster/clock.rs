@@ -6,9 +6,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use protocol::ClockState;
 use session::Time;
 
-use crate::cluster::uptime::uptime;
 use crate::limits::{SLEW_HORIZON_S, SLEW_PPM_MAX, STEP_US};
 use crate::read_mostly::ReadMostly;
+use crate::system::uptime;
 
 /// Each tick chooses a new slew rate. A rate applies for at most this time, in microseconds. If the
 /// next tick is late, because the process or the machine was paused, the rest of the time passes at

@@ -10,4 +10,3 @@ pub(crate) mod meters;
 mod peer_quota;
 pub(crate) mod peers;
 pub(crate) mod tasks;
-pub(crate) mod uptime;

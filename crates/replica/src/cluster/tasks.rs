@@ -13,9 +13,9 @@ use transport::{Event, Events};
 
 use crate::cluster::driver::{Driver, PAUSE_MIN};
 use crate::cluster::peers::Mismatch;
-use crate::cluster::uptime::uptime;
 use crate::config::TokenKeyFile;
 use crate::read_mostly::ReadMostly;
+use crate::system::uptime;
 
 /// Starts the tasks of every node. They end when the set is dropped.
 pub(crate) fn start(

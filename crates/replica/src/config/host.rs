@@ -3,6 +3,7 @@
 use transport::NodeName;
 
 use super::token_keys::random_key;
+use crate::system;
 
 /// Longest part of a node's name that comes from the host name. Kubernetes puts what tells pods
 /// apart at the end of up to 63 bytes, so little is cut: only room for the suffix.
@@ -13,10 +14,8 @@ const SUFFIX_BYTES: usize = 4;
 
 /// The host name, if the system reveals it.
 pub(super) fn name() -> Option<String> {
-    let name = std::fs::read_to_string("/proc/sys/kernel/hostname")
-        .or_else(|_| std::env::var("HOSTNAME"))
-        .or_else(|_| std::env::var("COMPUTERNAME"));
-    Some(name.ok()?.trim().to_owned()).filter(|name| !name.is_empty())
+    let name = system::host_name().or_else(|| std::env::var("HOSTNAME").ok());
+    Some(name?.trim().to_owned()).filter(|name| !name.is_empty())
 }
 
 /// A name that no other process has: the host name and a random suffix.

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Deserializer};
 
 use super::units::{ByteSize, SizeVisitor};
+use crate::system;
 
 /// Divides the granted memory by default. The other half is for the embedding program, connections
 /// and allocator overhead.
@@ -28,7 +29,10 @@ impl Memory {
     /// The limit in bytes. [`Memory::Auto`] reads it from the system, so call this only once.
     pub fn bytes(self) -> u64 {
         match self {
-            Self::Auto => granted(Path::new("/")).unwrap_or(UNKNOWN_BYTES) / AUTO_DIVISOR,
+            Self::Auto => {
+                let granted = granted(system::memory_bytes(), Path::new("/"));
+                granted.unwrap_or_else(assumed) / AUTO_DIVISOR
+            }
             Self::Bytes(bytes) => bytes,
         }
     }
@@ -49,9 +53,8 @@ impl<'de> Deserialize<'de> for Memory {
 /// The memory that the system grants to this process, in bytes: the smallest of the machine's
 /// memory and the limits of its control group and all parent groups. `root` is `/`, except in
 /// tests.
-fn granted(root: &Path) -> Option<u64> {
+fn granted(machine: Option<u64>, root: &Path) -> Option<u64> {
     let text = |path: &Path| fs::read_to_string(root.join(path)).ok();
-    let machine = text("proc/meminfo".as_ref()).and_then(|text| total_of(&text));
     let groups = text("proc/self/cgroup".as_ref()).unwrap_or_default();
     groups
         .lines()
@@ -63,11 +66,12 @@ fn granted(root: &Path) -> Option<u64> {
         .min()
 }
 
-/// Parses `MemTotal:       16318480 kB`.
-fn total_of(meminfo: &str) -> Option<u64> {
-    let line = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
-    let kibibytes: u64 = line.trim().strip_suffix("kB")?.trim_end().parse().ok()?;
-    kibibytes.checked_mul(1024)
+fn assumed() -> u64 {
+    let limit = (UNKNOWN_BYTES / AUTO_DIVISOR) >> 20;
+    tracing::warn!(
+        "the system does not report its memory, so sessions get {limit} MiB; set limits.memory"
+    );
+    UNKNOWN_BYTES
 }
 
 /// The files with the limits of a group and its parents. `line` is a line of `/proc/self/cgroup`:
@@ -93,7 +97,6 @@ fn limit_files(line: &str) -> Option<Vec<PathBuf>> {
 mod tests {
     use super::*;
 
-    const MEMINFO: &str = "MemTotal:       16318480 kB\nMemFree:         1117944 kB\n";
     const MACHINE: u64 = 16_318_480 * 1024;
 
     /// The granted memory on a system with these files.
@@ -104,16 +107,14 @@ mod tests {
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, text).unwrap();
         }
-        granted(root.path())
+        granted(Some(MACHINE), root.path())
     }
 
     #[test]
     fn the_machine_counts_where_no_group_is_limited() {
-        assert_eq!(granted_with(&[]), None);
-        assert_eq!(granted_with(&[("proc/meminfo", "MemFree: 1 kB\n")]), None);
-        assert_eq!(granted_with(&[("proc/meminfo", MEMINFO)]), Some(MACHINE));
+        assert_eq!(granted(None, tempfile::tempdir().unwrap().path()), None);
+        assert_eq!(granted_with(&[]), Some(MACHINE));
         let unlimited = [
-            ("proc/meminfo", MEMINFO),
             ("proc/self/cgroup", "0::/a.slice/b.service\n"),
             ("sys/fs/cgroup/a.slice/b.service/memory.max", "max\n"),
         ];
@@ -123,7 +124,6 @@ mod tests {
     #[test]
     fn the_tightest_group_around_the_process_counts() {
         let nested = [
-            ("proc/meminfo", MEMINFO),
             ("proc/self/cgroup", "0::/a.slice/b.service\n"),
             ("sys/fs/cgroup/a.slice/b.service/memory.max", "4294967296\n"),
             ("sys/fs/cgroup/a.slice/memory.max", "2147483648\n"),
@@ -136,7 +136,6 @@ mod tests {
         let v2 = [("proc/self/cgroup", "0::/\n"), ("sys/fs/cgroup/memory.max", "536870912\n")];
         assert_eq!(granted_with(&v2), Some(512 << 20));
         let v1 = [
-            ("proc/meminfo", MEMINFO),
             ("proc/self/cgroup", "11:cpu,cpuacct:/docker/c0ffee\n9:memory:/docker/c0ffee\n"),
             ("sys/fs/cgroup/memory/memory.limit_in_bytes", "268435456\n"),
         ];
@@ -146,7 +145,6 @@ mod tests {
     #[test]
     fn version_1_without_a_limit_is_the_machine() {
         let files = [
-            ("proc/meminfo", MEMINFO),
             ("proc/self/cgroup", "9:memory:/\n"),
             ("sys/fs/cgroup/memory/memory.limit_in_bytes", "9223372036854771712\n"),
         ];

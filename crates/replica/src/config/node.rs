@@ -11,6 +11,10 @@ use super::units::{HOUR, MILLISECOND, MINUTE, PORT, SECOND};
 /// Longest name of a zone, in bytes.
 const ZONE_BYTES_MAX: usize = 63;
 
+/// Longer than the default checks of HAProxy take to fail (three, 2 s apart), and shorter than the
+/// 10 s after which Docker kills a process.
+const DRAIN_GRACE: Duration = Duration::from_secs(7);
+
 pub(super) fn read(checker: &mut Checker<'_>) -> NodeSection {
     let listen = checker.parse("node.listen", listen);
     NodeSection {
@@ -19,7 +23,7 @@ pub(super) fn read(checker: &mut Checker<'_>) -> NodeSection {
         name: checker.parse("node.name", str::parse),
         zone: checker.parse("node.zone", zone),
         data_dir: checker.optional_path("node.data_dir"),
-        drain_grace: checker.duration("node.drain_grace", 3 * SECOND, Duration::ZERO..=5 * MINUTE),
+        drain_grace: checker.duration("node.drain_grace", DRAIN_GRACE, Duration::ZERO..=5 * MINUTE),
         drain_timeout: checker.duration("node.drain_timeout", MINUTE, SECOND..=HOUR),
         reload_interval: checker.duration(
             "node.reload_interval",

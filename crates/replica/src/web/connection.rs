@@ -4,47 +4,43 @@
 //! marks the response with the session, and the listener keeps a handle on each socket.
 
 use std::io::{self, IoSlice};
-use std::net::{Shutdown, SocketAddr};
+use std::net::Shutdown;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 
 use axum::response::Response;
-use axum::serve::Listener;
 use parking_lot::Mutex;
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::{Notify, watch};
 
+use super::listener::Unread;
 use crate::Session;
 
 /// Extension of a response with status 101: the session that the handler used.
 #[derive(Clone)]
 pub(super) struct UpgradedSession(pub(super) Session);
 
-/// Accepts [`Connection`]s.
-pub(super) struct ConnectionListener(pub(super) TcpListener);
-
-impl Listener for ConnectionListener {
-    type Io = Connection;
-    type Addr = SocketAddr;
-
-    async fn accept(&mut self) -> (Connection, SocketAddr) {
-        let (stream, address) = Listener::accept(&mut self.0).await;
-        let (stream, is_closed) = (Mutex::new(stream), AtomicBool::new(false));
-        let socket = Socket { stream, is_closed, dropped: Notify::new() };
-        (Connection(Arc::new(socket)), address)
-    }
-
-    fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.0.local_addr()
-    }
+/// A TCP connection that another task can close.
+pub(super) struct Connection {
+    pub(super) socket: Arc<Socket>,
+    /// `None` after the first read.
+    unread: Option<Unread>,
 }
 
-/// A TCP connection that another task can close.
-pub(super) struct Connection(pub(super) Arc<Socket>);
+impl Connection {
+    pub(super) fn new(stream: TcpStream, unread: Unread) -> Self {
+        let socket = Socket {
+            stream: Mutex::new(stream),
+            is_closed: AtomicBool::new(false),
+            dropped: Notify::new(),
+        };
+        Self { socket: Arc::new(socket), unread: Some(unread) }
+    }
+}
 
 pub(super) struct Socket {
     stream: Mutex<TcpStream>,
@@ -58,17 +54,18 @@ impl Socket {
     /// If the response upgrades the connection, closes this socket when its session ends, or when
     /// the server is `stopping`: a stopped node cannot notice a logout.
     pub(super) fn close_with_session(
-        self: Arc<Self>,
+        self: &Arc<Self>,
         response: &mut Response,
         stopping: &watch::Receiver<bool>,
     ) {
         let Some(UpgradedSession(session)) = response.extensions_mut().remove() else { return };
         let mut stopping = stopping.clone();
+        let socket = self.clone();
         tokio::spawn(async move {
             tokio::select! {
-                () = self.dropped.notified() => {}
-                _ = session.until_ended() => self.close(),
-                _ = stopping.wait_for(|stopping| *stopping) => self.close(),
+                () = socket.dropped.notified() => {}
+                _ = session.until_ended() => socket.close(),
+                _ = stopping.wait_for(|stopping| *stopping) => socket.close(),
             }
         });
     }
@@ -82,20 +79,24 @@ impl Socket {
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        self.0.dropped.notify_one();
+        self.socket.dropped.notify_one();
     }
 }
 
 impl AsyncRead for Connection {
     fn poll_read(
-        self: Pin<&mut Self>,
+        mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.0.is_closed.load(Ordering::Relaxed) {
+        if self.socket.is_closed.load(Ordering::Relaxed) {
             return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
         }
-        Pin::new(&mut *self.0.stream.lock()).poll_read(context, buffer)
+        let read = Pin::new(&mut *self.socket.stream.lock()).poll_read(context, buffer);
+        if read.is_ready() {
+            self.unread = None;
+        }
+        read
     }
 }
 
@@ -105,7 +106,7 @@ impl AsyncWrite for Connection {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut *self.0.stream.lock()).poll_write(context, bytes)
+        Pin::new(&mut *self.socket.stream.lock()).poll_write(context, bytes)
     }
 
     fn poll_write_vectored(
@@ -113,7 +114,7 @@ impl AsyncWrite for Connection {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut *self.0.stream.lock()).poll_write_vectored(context, slices)
+        Pin::new(&mut *self.socket.stream.lock()).poll_write_vectored(context, slices)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -121,28 +122,32 @@ impl AsyncWrite for Connection {
     }
 
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut *self.0.stream.lock()).poll_flush(context)
+        Pin::new(&mut *self.socket.stream.lock()).poll_flush(context)
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut *self.0.stream.lock()).poll_shutdown(context)
+        Pin::new(&mut *self.socket.stream.lock()).poll_shutdown(context)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use axum::serve::Listener as _;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpListener;
 
+    use super::super::listener::ConnectionListener;
     use super::*;
 
     #[tokio::test]
     async fn unread_bytes_do_not_reach_the_handler_after_the_close() {
-        let mut listener = ConnectionListener(TcpListener::bind("127.0.0.1:0").await.unwrap());
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (mut listener, _port) = ConnectionListener::new(listener).unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let (mut connection, _) = listener.accept().await;
         client.write_all(&[1, 2]).await.unwrap();
         assert_eq!(connection.read_u8().await.unwrap(), 1);
-        connection.0.close();
+        connection.socket.close();
         assert!(connection.read_u8().await.is_err());
     }
 }

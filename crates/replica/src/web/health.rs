@@ -12,14 +12,15 @@ use tower::ServiceExt as _;
 
 use crate::replica::Replica;
 
-const PATH: &str = "/health";
+const HEALTH: &str = "/health";
+pub(super) const LIVE: &str = "/live";
 
 impl Replica {
     /// Serves `/health`: 200 with `ok` or `ok, but …` while this node serves every session,
     /// otherwise 503 with the reason. Merge these routes after adding the layer, because they need
     /// no session.
     pub fn health_routes<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
-        self.health_routes_at(PATH)
+        self.health_routes_at(HEALTH)
     }
 
     /// Like [`health_routes`](Self::health_routes) under another path, for an application that has
@@ -32,14 +33,25 @@ impl Replica {
         Router::new().route(path, get(move || std::future::ready(answer(&replica))))
     }
 
+    /// Serves a liveness probe under this path, usually `/live`: 200 with `ok`, or 503 with the
+    /// reason if only a restart helps, because the node has [failed](Self::failed). A node that
+    /// starts, drains or is cut off is alive: a restart would lose its sessions.
+    ///
+    /// # Panics
+    /// The path does not begin with `/`.
+    pub fn live_routes_at<S: Clone + Send + Sync + 'static>(&self, path: &str) -> Router<S> {
+        let replica = self.clone();
+        Router::new().route(path, get(move || std::future::ready(liveness(&replica))))
+    }
+
     /// Adds the health routes to `app`, unless it has its own.
     pub(super) async fn with_health_routes(&self, app: Router) -> Router {
-        if !has_health_route(&app).await {
+        if !has_route(&app, HEALTH).await {
             return app.merge(self.health_routes());
         }
         tracing::info!(
-            "the application answers {PATH} itself: to tell a balancer when this node is ready or \
-             drains, use Replica::health there, or merge Replica::health_routes_at"
+            "the application answers {HEALTH} itself: to tell a balancer when this node is ready \
+             or drains, use Replica::health there, or merge Replica::health_routes_at"
         );
         app
     }
@@ -66,9 +78,9 @@ impl Replica {
     }
 }
 
-/// True if `app` has a route for `GET /health`, which would make a merge panic. A router does not
-/// list its routes, so this asks a copy in which no handler or layer of the application runs.
-async fn has_health_route(app: &Router) -> bool {
+/// True if `app` has a route for a GET of exactly this path. A router does not list its routes, so
+/// this asks a copy in which no handler or layer of the application runs.
+pub(super) async fn has_route(app: &Router, path: &str) -> bool {
     // A route such as `/{page}` matches too, but does not conflict.
     let found = async |captures: RawPathParams, _: Request, _: Next| {
         if captures.iter().next().is_none() { StatusCode::OK } else { StatusCode::NOT_FOUND }
@@ -77,7 +89,7 @@ async fn has_health_route(app: &Router) -> bool {
         return false;
     }
     let copy = app.clone().fallback(StatusCode::NOT_FOUND).route_layer(from_fn(found));
-    let request = Request::get(PATH).body(Body::empty()).expect("the path is valid");
+    let request = Request::get(path).body(Body::empty()).expect("the path is valid");
     let Ok(response) = copy.oneshot(request).await;
     // `Allow` says that the route has only other methods.
     response.status() == StatusCode::OK && !response.headers().contains_key(ALLOW)
@@ -92,4 +104,29 @@ fn answer(replica: &Replica) -> Response {
     }
     let retry = [(RETRY_AFTER, "1")];
     (StatusCode::SERVICE_UNAVAILABLE, no_store, retry, text).into_response()
+}
+
+pub(super) fn liveness(replica: &Replica) -> Response {
+    // A shard that is locked for good makes the probe time out.
+    replica.shared.driver.for_each_shard(|_| {});
+    let no_store = [(CACHE_CONTROL, "no-store")];
+    match replica.shared.fatal.borrow().clone() {
+        None => (no_store, "ok").into_response(),
+        Some(reason) => (StatusCode::SERVICE_UNAVAILABLE, no_store, reason).into_response(),
+    }
+}
+
+#[cfg(feature = "local")]
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_node_is_alive_until_it_has_failed() {
+        let replica = Replica::local().await.unwrap();
+        assert_eq!(liveness(&replica).status(), StatusCode::OK);
+        replica.shared.driver.endpoint.shutdown(std::time::Duration::ZERO).await;
+        replica.failed().await;
+        assert_eq!(liveness(&replica).status(), StatusCode::SERVICE_UNAVAILABLE);
+    }
 }

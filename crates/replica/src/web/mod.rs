@@ -9,6 +9,7 @@ mod event_stream;
 mod extract;
 mod health;
 mod layer;
+mod listener;
 mod long_poll;
 mod request;
 mod serve;

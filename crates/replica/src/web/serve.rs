@@ -1,19 +1,25 @@
 //! Serves an application until the process is asked to stop, and then stops the node cleanly.
 
+use std::convert::Infallible;
 use std::future::ready;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use axum::extract::ConnectInfo;
+use axum::Router;
+use axum::extract::{ConnectInfo, Request};
+use axum::http::header::CONNECTION;
+use axum::http::{HeaderValue, Method, StatusCode, Version};
 use axum::response::Response;
 use axum::serve::IncomingStream;
-use axum::{Extension, Router};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
-use tower::Layer as _;
-use tower::util::{MapResponse, service_fn};
+use tower::{ServiceExt as _, service_fn};
 
-use super::connection::ConnectionListener;
-use super::event_stream;
+use super::connection::Socket;
+use super::listener::ConnectionListener;
+use super::{event_stream, health};
 use crate::{Replica, ServeError, shutdown_signal};
 
 /// How long open requests may take during the shutdown. Downloads may never end.
@@ -26,8 +32,9 @@ impl Replica {
     /// requests, and [stops](Self::stop) the node.
     ///
     /// If `app` has its own `/health`, that one answers; see
-    /// [`health_routes_at`](Self::health_routes_at). Handlers can take
-    /// `ConnectInfo<SocketAddr>`, the address of the client.
+    /// [`health_routes_at`](Self::health_routes_at). [`/live`](Self::live_routes_at) is served too,
+    /// unless `app` has that route, or a wildcard or fallback that answers it with another status
+    /// than 4xx. Handlers can take `ConnectInfo<SocketAddr>`, the address of the client.
     ///
     /// If the handler of a WebSocket has asked for the session or its user, the connection is
     /// closed when that session ends, on any node, and at the shutdown. A sign-in or `renew` ends a
@@ -46,38 +53,111 @@ impl Replica {
         self.serve_until(shutdown_signal(), listener, app).await
     }
 
-    async fn serve_until(
+    /// The part of [`serve`](Self::serve) that handles HTTP, for a program that has its own
+    /// `signal`, or work to do before it calls [`stop`](Self::stop). It adds no route to `app`.
+    ///
+    /// # Errors
+    /// [`ServeError`]. End the process in any case.
+    pub async fn serve_requests(
         &self,
-        stopped: impl Future<Output = ()> + Send + 'static,
+        signal: impl Future<Output = ()> + Send + 'static,
         listener: TcpListener,
         app: Router,
     ) -> Result<(), ServeError> {
+        Site { replica: self.clone(), app, answers_live: false }.serve(signal, listener).await
+    }
+
+    async fn serve_until(
+        &self,
+        signal: impl Future<Output = ()> + Send + 'static,
+        listener: TcpListener,
+        app: Router,
+    ) -> Result<(), ServeError> {
+        let answers_live = !health::has_route(&app, health::LIVE).await;
+        let app = self.with_health_routes(app).await;
+        Site { replica: self.clone(), app, answers_live }.serve(signal, listener).await?;
+        Ok(self.stop().await?)
+    }
+}
+
+/// An application and its node.
+#[derive(Clone)]
+struct Site {
+    replica: Replica,
+    app: Router,
+    /// The node answers `/live` if the application refuses it. A route would take the path away
+    /// from wildcards and fallbacks.
+    answers_live: bool,
+}
+
+impl Site {
+    async fn serve(
+        mut self,
+        signal: impl Future<Output = ()> + Send + 'static,
+        listener: TcpListener,
+    ) -> Result<(), ServeError> {
+        // This builds the routes now instead of in each request.
+        self.app = self.app.with_state(());
+        let (listener, port) = ConnectionListener::new(listener)?;
         let (closing, closed) = watch::channel(false);
-        let drained = self.drain_on(stopped);
-        let for_streams = closed.clone();
-        // `with_state` builds the routes now instead of in each request.
-        let app: Router = self.with_health_routes(app).await.with_state(());
+        let replica = self.replica.clone();
+        let drained = replica.drain_on(signal);
+        let overdue = overdue(closed.clone());
         let connect = service_fn(move |incoming: IncomingStream<'_, ConnectionListener>| {
-            let (socket, mut closed) = (incoming.io().0.clone(), for_streams.clone());
-            let app = Extension(ConnectInfo(*incoming.remote_addr())).layer(app.clone());
-            ready(Ok(MapResponse::new(app, move |mut response: Response| {
-                socket.close_with_session(&mut response, &closed);
-                event_stream::end_with(response, || async move {
-                    let _ = closed.wait_for(|closed| *closed).await;
-                })
-            })))
+            let client = Arc::new(Client {
+                site: self.clone(),
+                address: *incoming.remote_addr(),
+                socket: incoming.io().socket.clone(),
+                closed: closed.clone(),
+            });
+            ready(Ok(service_fn(move |request| client.clone().answer(request))))
         });
-        let server = axum::serve(ConnectionListener(listener), connect);
-        let server = server.with_graceful_shutdown(async move {
+        let server = axum::serve(listener, connect).with_graceful_shutdown(async move {
             drained.await;
+            port.close().await;
             closing.send_replace(true);
         });
         tokio::select! {
-            served = server => served?,
-            reason = self.failed() => return Err(ServeError::Failed(reason)),
-            () = overdue(closed) => {}
+            served = server => Ok(served?),
+            reason = replica.failed() => Err(ServeError::Failed(reason)),
+            () = overdue => Ok(()),
         }
-        Ok(self.stop().await?)
+    }
+}
+
+/// What the requests of one connection share.
+struct Client {
+    site: Site,
+    address: SocketAddr,
+    socket: Arc<Socket>,
+    /// True once the port is closed.
+    closed: watch::Receiver<bool>,
+}
+
+impl Client {
+    async fn answer(self: Arc<Self>, mut request: Request) -> Result<Response, Infallible> {
+        let Site { replica, app, answers_live } = &self.site;
+        let is_probe = *answers_live
+            && request.uri().path() == health::LIVE
+            && matches!(*request.method(), Method::GET | Method::HEAD);
+        let is_http_1 = request.version() <= Version::HTTP_11;
+        request.extensions_mut().insert(ConnectInfo(self.address));
+        let Ok(mut response) = app.clone().oneshot(request).await;
+        if is_probe && response.status().is_client_error() {
+            response = health::liveness(replica);
+        }
+        let is_draining = replica.shared.is_draining.load(Ordering::Relaxed);
+        if is_draining && is_http_1 && response.status() != StatusCode::SWITCHING_PROTOCOLS {
+            // Otherwise the shutdown may close the connection just as the next request is sent.
+            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        }
+        self.socket.close_with_session(&mut response, &self.closed);
+        Ok(event_stream::end_with(response, || {
+            let mut closed = self.closed.clone();
+            async move {
+                let _ = closed.wait_for(|closed| *closed).await;
+            }
+        }))
     }
 }
 
@@ -94,11 +174,7 @@ async fn overdue(mut closed: watch::Receiver<bool>) {
 #[cfg(feature = "testing")]
 #[cfg(test)]
 mod tests {
-    use std::net::SocketAddr;
-
     use axum::body::Body;
-    use axum::extract::Request;
-    use axum::http::StatusCode;
     use axum::http::header::CONTENT_TYPE;
     use axum::routing::get;
     use futures_util::stream;
@@ -179,6 +255,46 @@ mod tests {
         ] {
             let (response, _) = ask(|node| app.merge(node.health_routes_at("/ready")), path).await;
             assert!(response.ends_with(&format!("\r\n\r\n{body}")), "{path}: {response}");
+        }
+    }
+
+    #[tokio::test]
+    async fn the_node_answers_live_unless_the_application_does() {
+        let own = async || "own";
+        let refuse = async || (StatusCode::UNAUTHORIZED, "refused");
+        for (app, body) in [
+            (Router::new(), "ok"),
+            (Router::new().route("/live", get(own)), "own"),
+            (Router::new().route("/live", get(refuse)), "refused"),
+            (Router::new().route("/live", axum::routing::post(own)), "ok"),
+            (Router::new().route("/{page}", get(own)), "own"),
+            (Router::new().fallback(own), "own"),
+            (Router::new().fallback(refuse), "ok"),
+        ] {
+            let (response, _) = ask(|_| app, "/live").await;
+            assert!(response.ends_with(&format!("\r\n\r\n{body}")), "{body}: {response}");
+        }
+    }
+
+    /// The system has queued these connections, and the server has seen none of them.
+    #[tokio::test]
+    async fn requests_that_arrive_just_before_the_port_closes_are_answered() {
+        let replica = Replica::local().await.unwrap();
+        replica.ready().await;
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let mut clients = Vec::new();
+        for _ in 0..100 {
+            let mut stream = TcpStream::connect(address).await.unwrap();
+            stream.write_all(b"GET /live HTTP/1.1\r\nHost: x\r\n\r\n").await.unwrap();
+            clients.push(stream);
+        }
+        let _silent = TcpStream::connect(address).await.unwrap();
+        replica.serve_until(ready(()), listener, Router::new()).await.unwrap();
+        for mut stream in clients {
+            let mut response = String::new();
+            stream.read_to_string(&mut response).await.unwrap();
+            assert!(response.starts_with("HTTP/1.1 200"), "{response}");
         }
     }
 

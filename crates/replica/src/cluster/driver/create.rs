@@ -31,7 +31,7 @@ impl Driver {
         level: Ack,
     ) -> (Option<SessionHeader>, CommitOutcome) {
         let until = Instant::now() + Duration::from_millis(2 * SKEW_MS_MAX);
-        let deadline = self.clock.now().plus(millis(COMMIT_TIMEOUT));
+        let mut deadline = self.clock.now().plus(millis(COMMIT_TIMEOUT));
         loop {
             let (mut new_header, edits) = (None, edits.clone());
             let pending = self.ask_to_write(key, |node, ticket, now| {
@@ -49,7 +49,8 @@ impl Driver {
                 let commit = Commit { key, lifecycle, context, edits, level };
                 node.commit(ticket, commit, now.plus(millis(COMMIT_TIMEOUT)), now);
             });
-            if matches!(pending, Pending::NotAMember) && self.wait_until_member(deadline).await {
+            if matches!(pending, Pending::NotAMember) && self.wait_until_member(&mut deadline).await
+            {
                 continue;
             }
             let outcome = pending.commit_outcome().await;

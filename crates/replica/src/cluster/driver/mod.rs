@@ -53,6 +53,8 @@ pub(crate) struct Driver {
     /// The options of shard 0.
     options: Options,
     pub(crate) clock: Clock,
+    /// When this process started.
+    started: Time,
     pub(crate) endpoint: Endpoint,
     pub(crate) peers: PeerDirectory,
     pub(crate) majority: Majority,
@@ -103,6 +105,7 @@ impl Driver {
             snapshots: Mutex::default(),
             other_cluster_until: Mutex::default(),
             options,
+            started: clock.now(),
             clock,
             endpoint,
             peers,
@@ -177,7 +180,7 @@ impl Driver {
 
     /// The session, and whether this node has answered without asking another.
     async fn read(&self, key: SessionKey, token: Option<VersionToken>) -> (OpenOutcome, bool) {
-        let deadline = self.clock.now().plus(millis(OPEN_TIMEOUT));
+        let mut deadline = self.clock.now().plus(millis(OPEN_TIMEOUT));
         loop {
             let token = token.clone();
             let pending = self.ask(key, |node, ticket, now| {
@@ -188,7 +191,7 @@ impl Driver {
             if let Some(Event::Opened(_, opened)) = pending.answer().await {
                 break (opened, is_local);
             }
-            if is_closed || !self.wait_until_member(deadline).await {
+            if is_closed || !self.wait_until_member(&mut deadline).await {
                 break (OpenOutcome::Unavailable, false);
             }
         }
@@ -204,9 +207,9 @@ impl Driver {
         let mut pending = self.start_commit(commit.clone());
         async move {
             if matches!(pending, Pending::NotAMember) {
-                let deadline = driver.clock.now().plus(millis(COMMIT_TIMEOUT));
+                let mut deadline = driver.clock.now().plus(millis(COMMIT_TIMEOUT));
                 while matches!(pending, Pending::NotAMember)
-                    && driver.wait_until_member(deadline).await
+                    && driver.wait_until_member(&mut deadline).await
                 {
                     pending = driver.start_commit(commit.clone());
                 }
@@ -377,7 +380,9 @@ impl Driver {
                     self.call_all(|node, now| node.handle_reachable(incarnation, true, now));
                 }
                 LivenessEvent::Suspected(name, incarnation) => {
-                    tracing::warn!("{name} does not answer");
+                    if cluster.view.members.iter().any(|it| it.name == name && !it.leaving) {
+                        tracing::warn!("{name} does not answer");
+                    }
                     self.call_all(|node, now| node.handle_reachable(incarnation, false, now));
                 }
                 LivenessEvent::Clock(state) => {

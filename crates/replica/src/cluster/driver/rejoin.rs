@@ -1,10 +1,11 @@
-//! Requests while this process is between two memberships, or another cluster is near.
+//! Requests while this process is not a member, or another cluster is near.
 
 use std::time::Duration;
 
 use session::{Incarnation, Time};
 
 use super::{Driver, millis};
+use crate::limits::FIRST_JOIN_TIMEOUT;
 
 impl Driver {
     /// For this time from now on, another cluster may hold sessions that this one lacks. Each call
@@ -28,12 +29,24 @@ impl Driver {
 
     /// Waits until this process is a member. One that has been a member before is about to return,
     /// so its requests wait until their deadline. Returns false if it is no member by then.
+    ///
+    /// A starting process gets requests from balancers that only check its port. They wait for its
+    /// first membership, and that time moves their deadline.
     // Rule requests-outlast-removal (V15).
-    pub(super) async fn wait_until_member(&self, deadline: Time) -> bool {
+    pub(super) async fn wait_until_member(&self, deadline: &mut Time) -> bool {
+        let since = self.clock.now();
+        let is_starting = !self.has_joined();
+        let until = match is_starting {
+            true => self.started.plus(millis(FIRST_JOIN_TIMEOUT)),
+            false => *deadline,
+        };
         while !self.wait_for_rejoin().await {
-            if !self.has_joined() || self.is_closed() || self.clock.now() >= deadline {
+            if self.is_closed() || self.clock.now() >= until {
                 return false;
             }
+        }
+        if is_starting {
+            *deadline = deadline.plus(self.clock.now().0.saturating_sub(since.0));
         }
         true
     }

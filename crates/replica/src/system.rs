@@ -1,0 +1,131 @@
+//! Everything in this crate that differs between Linux, macOS and Windows.
+
+use std::io;
+use std::time::Duration;
+
+/// The time since a fixed point in the past. It never goes back, and includes the sleep of the
+/// machine, during which `std::time::Instant` stops on Linux and macOS.
+#[cfg(any(target_os = "linux", target_os = "macos"))]
+pub(crate) fn uptime() -> Duration {
+    use rustix::time::{ClockId, clock_gettime};
+
+    #[cfg(target_os = "linux")]
+    const CLOCK: ClockId = ClockId::Boottime;
+    #[cfg(target_os = "macos")]
+    const CLOCK: ClockId = ClockId::Monotonic;
+
+    clock_gettime(CLOCK).try_into().unwrap_or_default()
+}
+
+/// The time since a fixed point in the past. It never goes back.
+#[cfg(not(any(target_os = "linux", target_os = "macos")))]
+pub(crate) fn uptime() -> Duration {
+    static START: std::sync::OnceLock<std::time::Instant> = std::sync::OnceLock::new();
+    START.get_or_init(std::time::Instant::now).elapsed()
+}
+
+/// The name of this machine.
+#[cfg(target_os = "linux")]
+pub(crate) fn host_name() -> Option<String> {
+    std::fs::read_to_string("/proc/sys/kernel/hostname").ok()
+}
+
+/// The name of this machine.
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn host_name() -> Option<String> {
+    sysinfo::System::host_name()
+}
+
+/// The memory of this machine, in bytes.
+#[cfg(target_os = "linux")]
+pub(crate) fn memory_bytes() -> Option<u64> {
+    // Such as `MemTotal:       16318480 kB`.
+    let text = std::fs::read_to_string("/proc/meminfo").ok()?;
+    let line = text.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
+    let kibibytes: u64 = line.trim().strip_suffix("kB")?.trim_end().parse().ok()?;
+    kibibytes.checked_mul(1024)
+}
+
+/// The memory of this machine, in bytes.
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn memory_bytes() -> Option<u64> {
+    let mut system = sysinfo::System::new();
+    system.refresh_memory();
+    Some(system.total_memory()).filter(|bytes| *bytes > 0)
+}
+
+/// A request to stop this process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum StopSignal {
+    /// Ctrl-C or SIGINT.
+    Interrupt,
+    Terminate,
+}
+
+#[cfg(unix)]
+pub(crate) struct StopSignals {
+    interrupt: tokio::signal::unix::Signal,
+    terminate: tokio::signal::unix::Signal,
+}
+
+#[cfg(unix)]
+impl StopSignals {
+    pub(crate) fn listen() -> io::Result<Self> {
+        use tokio::signal::unix::{SignalKind, signal};
+
+        Ok(Self {
+            interrupt: signal(SignalKind::interrupt())?,
+            terminate: signal(SignalKind::terminate())?,
+        })
+    }
+
+    pub(crate) async fn next(&mut self) -> StopSignal {
+        tokio::select! {
+            _ = self.interrupt.recv() => StopSignal::Interrupt,
+            _ = self.terminate.recv() => StopSignal::Terminate,
+        }
+    }
+}
+
+#[cfg(windows)]
+pub(crate) struct StopSignals {
+    ctrl_c: tokio::signal::windows::CtrlC,
+    ctrl_break: tokio::signal::windows::CtrlBreak,
+    shutdown: tokio::signal::windows::CtrlShutdown,
+}
+
+#[cfg(windows)]
+impl StopSignals {
+    pub(crate) fn listen() -> io::Result<Self> {
+        use tokio::signal::windows::{ctrl_break, ctrl_c, ctrl_shutdown};
+
+        Ok(Self { ctrl_c: ctrl_c()?, ctrl_break: ctrl_break()?, shutdown: ctrl_shutdown()? })
+    }
+
+    pub(crate) async fn next(&mut self) -> StopSignal {
+        tokio::select! {
+            _ = self.ctrl_c.recv() => StopSignal::Interrupt,
+            _ = self.ctrl_break.recv() => StopSignal::Terminate,
+            _ = self.shutdown.recv() => StopSignal::Terminate,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn time_passes() {
+        let before = uptime();
+        while uptime() <= before {
+            std::hint::spin_loop();
+        }
+    }
+
+    #[test]
+    fn the_machine_has_a_name_and_more_memory_than_a_test_needs() {
+        assert!(host_name().is_some_and(|name| !name.trim().is_empty()));
+        assert!(memory_bytes().is_some_and(|bytes| bytes > 1 << 28));
+    }
+}
