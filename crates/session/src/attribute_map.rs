@@ -14,14 +14,15 @@ use crate::attribute_ref::{AttributeRef, ValueRef};
 use crate::name::check as check_name;
 use crate::packing::{NO_BASE, Packer, Unpacker};
 use crate::{
-    Attribute, AttributeName, HybridTime, Incarnation, Timestamp, UnsortedEntries, VersionVector,
+    Attribute, AttributeName, HybridTime, Incarnation, OVERFLOW, Timestamp, UnsortedEntries,
+    VersionVector,
 };
 
 /// A map sorted by name, in one allocation. Most sessions have few and small attributes, and a tree
 /// would take several times their size. A clone shares the memory, and a change copies it.
 ///
 /// ```text
-/// map       = base of the timestamps · size · attribute …
+/// map       = base of the timestamps · size, and one bit for an overflow · attribute …
 /// attribute = length of the name · length of the content · name · content
 /// ```
 #[derive(Clone, Default)]
@@ -69,6 +70,8 @@ struct MapBuilder {
     packer: Packer,
     /// See [`AttributeMap::size_bytes`].
     size: usize,
+    /// See [`AttributeMap::has_overflow`].
+    has_overflow: bool,
 }
 
 impl MapBuilder {
@@ -76,11 +79,12 @@ impl MapBuilder {
         // `finish` packs the head after the attributes, then moves it in front of them.
         let mut bytes = Vec::with_capacity(2 * HEAD_BYTES_MAX + capacity);
         bytes.extend_from_slice(&[0; HEAD_BYTES_MAX]);
-        Self { packer: Packer { bytes, base }, size: 0 }
+        Self { packer: Packer { bytes, base }, size: 0, has_overflow: false }
     }
 
     fn push(&mut self, name: &[u8], attribute: &AttributeRef<'_>) {
         self.size += name.len() + attribute.size_bytes();
+        self.has_overflow |= name == OVERFLOW.as_bytes();
         let start = self.packer.bytes.len();
         // A name has at most 128 bytes.
         self.packer.bytes.extend_from_slice(&[name.len().to_le_bytes()[0], 0]);
@@ -100,14 +104,14 @@ impl MapBuilder {
     }
 
     fn finish(self) -> AttributeMap {
-        let Self { mut packer, size } = self;
+        let Self { mut packer, size, has_overflow } = self;
         let end = packer.bytes.len();
         if end == HEAD_BYTES_MAX {
             return AttributeMap::default();
         }
         packer.bytes.extend_from_slice(&packer.base.hlc.0.to_le_bytes());
         packer.number(packer.base.incarnation.0);
-        packer.number(size as u64);
+        packer.number((size as u64) << 1 | u64::from(has_overflow));
         let start = HEAD_BYTES_MAX - (packer.bytes.len() - end);
         packer.bytes.copy_within(end.., start);
         AttributeMap(Some(packer.bytes[start..end].into()))
@@ -132,7 +136,7 @@ impl AttributeMap {
         self.0.is_none()
     }
 
-    /// The packed attributes, and their size for limits.
+    /// The packed attributes, and the number with their size and the bit for an overflow.
     #[inline]
     fn body(&self) -> (Unpacker<'_>, usize) {
         let Some((hlc, bytes)) = self.0.as_deref().and_then(<[u8]>::split_first_chunk) else {
@@ -141,8 +145,8 @@ impl AttributeMap {
         let mut body = Unpacker { bytes, base: NO_BASE };
         let hlc = HybridTime(u64::from_le_bytes(*hlc));
         body.base = Timestamp { hlc, incarnation: Incarnation(body.number()) };
-        let size = usize::try_from(body.number()).unwrap_or(usize::MAX);
-        (body, size)
+        let summary = usize::try_from(body.number()).unwrap_or(usize::MAX);
+        (body, summary)
     }
 
     #[inline]
@@ -212,7 +216,12 @@ impl AttributeMap {
 
     /// The size of all names and attributes, for limits.
     pub(crate) fn size_bytes(&self) -> usize {
-        self.body().1
+        self.body().1 >> 1
+    }
+
+    /// True if an attribute has the name [`OVERFLOW`]. Each commit asks, so this does not search.
+    pub(crate) fn has_overflow(&self) -> bool {
+        self.body().1 & 1 == 1
     }
 
     /// True if `version` covers all attributes, and each of them was written.
@@ -260,9 +269,10 @@ impl AttributeMap {
         grows_by: usize,
         mut change: impl FnMut(Option<AttributeRef<'a>>, T) -> AttributeRef<'a>,
     ) -> Self {
-        let (Unpacker { bytes: map, base }, size) = self.body();
+        let (Unpacker { bytes: map, base }, summary) = self.body();
         let mut builder = MapBuilder::new(base, map.len() + grows_by);
-        builder.size = size;
+        builder.size = summary >> 1;
+        builder.has_overflow = summary & 1 == 1;
         // Everything before this position has been copied.
         let mut copied = 0;
         for (name, value) in changes {
@@ -394,7 +404,7 @@ mod tests {
         #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
         #[test]
-        fn attributes_are_a_map(steps in prop::collection::vec(("[a-f]", prop_oneof![240_usize..270, 0_usize..70_000]), 0..20)) {
+        fn attributes_are_a_map(steps in prop::collection::vec(("[a-e]|z|replica[.]overflow", prop_oneof![240_usize..270, 0_usize..70_000]), 0..20)) {
             let (mut attributes, mut model) = (AttributeMap::default(), BTreeMap::new());
             for (name, len) in steps {
                 let name = AttributeName::new(name).expect("a short name");
@@ -408,6 +418,7 @@ mod tests {
                 prop_assert_eq!((attributes.len(), attributes.is_empty()), (model.len(), model.is_empty()));
                 let size: usize = model.iter().map(|(name, a)| name.as_str().len() + AttributeRef::from(a).size_bytes()).sum();
                 prop_assert_eq!(attributes.size_bytes(), size);
+                prop_assert_eq!(attributes.has_overflow(), model.keys().any(|name| name.as_str() == OVERFLOW));
                 prop_assert!(attributes.iter().eq(model.clone()));
             }
             let again: AttributeMap = model.into_iter().rev().collect();

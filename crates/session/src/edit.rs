@@ -340,7 +340,7 @@ impl<'a> Draft<'a> {
             |draft: &&AttributeDraft<'_>| draft.old_bytes.is_none() && *draft.name != OVERFLOW_NAME;
         let new = self.drafts.iter().filter(is_new).count();
         let held = &self.session.attributes;
-        let names = || held.len() - usize::from(held.contains_key(&OVERFLOW_NAME));
+        let names = || held.len() - usize::from(held.has_overflow());
         if new > 0 && names() + new > limits.attributes_max {
             return Err(EditError::TooManyAttributes { max: limits.attributes_max as u64 });
         }

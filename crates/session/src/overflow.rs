@@ -31,7 +31,7 @@ impl Session {
         let removed = self.attributes.removed();
         let is_short = removed >= limits.attributes_max / REMOVED_SHARE
             || self.attributes.len() >= limits.attributes_max;
-        let is_needed = removed > 0 && is_short && !self.attributes.contains_key(&OVERFLOW_NAME);
+        let is_needed = removed > 0 && is_short && !self.attributes.has_overflow();
         // The empty element is no register. It only creates the set.
         is_needed.then(|| Edit::Insert(OVERFLOW_NAME.clone(), "".into()))
     }
@@ -47,6 +47,9 @@ impl Session {
     }
 
     pub(crate) fn overflow(&self) -> Option<Overflow> {
+        if !self.attributes.has_overflow() {
+            return None;
+        }
         match self.attributes.view(&OVERFLOW_NAME)?.content {
             ValueRef::Set(set) => Some(Overflow(set.into_owned())),
             ValueRef::Absent | ValueRef::Counter(_) | ValueRef::Register(_) => None,
