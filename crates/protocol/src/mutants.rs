@@ -1,8 +1,8 @@
 //! Code that is wrong on purpose. It runs only in tests that switch a [`Rule`](crate::Rule) off.
 
 use session::{
-    Attribute, Delta, DeltaBody, Incarnation, Session, SessionHeader, SessionKey, Time, Timestamp,
-    VersionVector,
+    Attribute, Delta, DeltaBody, Edit, Incarnation, OVERFLOW, Session, SessionHeader, SessionKey,
+    Time, Timestamp, VersionVector,
 };
 
 use crate::commit::Requester;
@@ -64,6 +64,18 @@ pub(crate) fn open_with_stamp(mut delta: Delta, session: &Session, stamp: Timest
                 change.attributes.insert(&name, &Attribute { since: Some(stamp), ..attribute });
             }
         }
+    }
+    delta
+}
+
+/// Does what rule A6 forbids: a commit that removes an attribute leaves the overflow as it is.
+pub(crate) fn spare_overflow(mut delta: Delta, session: &Session, edits: &[Edit]) -> Delta {
+    if let DeltaBody::Fragment(change) = &mut delta.body
+        && edits.iter().any(|edit| matches!(edit, Edit::Remove(_)))
+        && let Some((name, overflow)) =
+            session.attributes.iter().find(|(name, _)| name.as_str() == OVERFLOW)
+    {
+        change.attributes.insert(&name, &overflow);
     }
     delta
 }

@@ -38,6 +38,8 @@ pub enum Rule {
     FirstAddition,
     /// A3: an edit carries the version that its request has seen.
     EditsCarryContext,
+    /// A6: a removal also removes the registers in the overflow.
+    OverflowRemoval,
     /// K2: every owner is asked before writes named by a token are reported as lost.
     AskAll,
     /// E3: digests cover the last access.
@@ -141,7 +143,7 @@ mod switched {
     impl Rule {
         /// Rules whose absence storms notice within 2,000 seeds, in the order of their declaration.
         /// Tests of this crate cover the others.
-        pub const ALL: [Self; 59] = [
+        pub const ALL: [Self; 60] = [
             Self::BaseCheck,
             Self::VectorToken,
             Self::DeadOnArrival,
@@ -157,6 +159,7 @@ mod switched {
             Self::AckNamesBatch,
             Self::FirstAddition,
             Self::EditsCarryContext,
+            Self::OverflowRemoval,
             Self::AskAll,
             Self::DigestLastAccess,
             Self::NeedAtOnce,

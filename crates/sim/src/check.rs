@@ -5,6 +5,7 @@ mod evictions;
 pub(crate) mod exchanges;
 pub(crate) mod heal;
 pub(crate) mod lifecycle;
+mod overflow;
 pub(crate) mod transitions;
 mod views;
 
@@ -63,6 +64,7 @@ impl Simulation {
         match opened {
             OpenOutcome::Session { session, lost } => {
                 self.check_served(host, *key, session)?;
+                self.check_stays_replaced(host, *key, session)?;
                 self.check_stays_ended(host, *key, &request)?;
                 let missing = session.version.missing_from(&token.version);
                 if !lost.covers_all(&missing) {
@@ -200,6 +202,7 @@ impl Simulation {
         let CommitOutcome::Done(acked) = outcome else { return Ok(()) };
         let (asked, got) = (acked.report.asked, usize::from(acked.report.got));
         self.check_not_fenced(request.host, got)?;
+        self.note_replaced(key, request, &acked.version);
         if request.stage == Stage::Ending && request.is_late {
             let detail = format!("request {id} replaced {key:?}, which had already ended");
             return Err(Violation::new("D2", detail));

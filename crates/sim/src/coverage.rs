@@ -45,6 +45,7 @@ points! {
     ForwardRefused "a forwarded commit is refused",
     ForwardRepeated "a forwarded commit is resent",
     ForwardTwice "a forwarded commit arrives twice",
+    OverflowReplaced "a register in the overflow is replaced or removed",
     // The remaining points need agreed views.
     ThreeLayouts "two transitions overlap",
     RemovedWithLoss "a member is removed although data is lost",

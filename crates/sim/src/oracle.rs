@@ -8,8 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::{Commit, Message, REFRESH_TOKEN, STARTED_BY, StateRef};
 use session::{
-    AttributeValue, Delta, DeltaBody, Edit, EncodedValue, HybridTime, Incarnation, RefreshSecret,
-    SKEW_MS_MAX, Session, SessionHeader, SessionKey, SessionState, Time, Timestamp, VersionVector,
+    AttributeName, AttributeValue, Delta, DeltaBody, Edit, EncodedValue, HybridTime, Incarnation,
+    RefreshSecret, SKEW_MS_MAX, Session, SessionHeader, SessionKey, SessionState, Time, Timestamp,
+    VersionVector,
 };
 
 use crate::Violation;
@@ -74,6 +75,9 @@ pub(crate) struct Record {
     pub(crate) values: BTreeSet<EncodedValue>,
     /// Elements that requests tried to remove, and the version they had seen.
     removals: Vec<(EncodedValue, VersionVector)>,
+    /// Writes of registers that a request has seen and then replaced or removed, each with the
+    /// version after that commit.
+    pub(crate) replaced: Vec<(AttributeName, Timestamp, VersionVector)>,
     /// True once a request tried to remove the whole set, and so any element.
     is_set_removed: bool,
     /// Sum of the additions that clients attempted.

@@ -256,6 +256,10 @@ impl Node {
             Ok(Some(delta)) if rules.off(Rule::FirstAddition) => {
                 crate::mutants::open_with_stamp(delta, session, stamp)
             }
+            #[cfg(feature = "mutants")]
+            Ok(Some(delta)) if rules.off(Rule::OverflowRemoval) => {
+                crate::mutants::spare_overflow(delta, session, &commit.edits)
+            }
             Ok(Some(delta)) => delta,
             // Rule confirm-idle (E1): a request that changes nothing is at most a touch, and no
             // client waits for it.

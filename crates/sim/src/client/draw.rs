@@ -1,7 +1,7 @@
 //! The random choices of a client: host, purpose, edits, key.
 
 use session::{
-    AttributeName, Edit, EncodedValue, SESSION_BYTES_MAX, SessionId, SessionKey, UserName,
+    AttributeName, Edit, EncodedValue, OVERFLOW, SESSION_BYTES_MAX, SessionId, SessionKey, UserName,
 };
 
 use super::{COUNTER, Purpose};
@@ -10,6 +10,9 @@ use crate::simulation::Simulation;
 
 /// How long a draining host still accepts requests, in microseconds.
 const DRAIN_GRACE_US: u64 = 1_000_000;
+
+/// In one of this many seeds, sessions get an overflow (rule A6).
+const SEEDS_PER_OVERFLOW: u64 = 8;
 
 impl Simulation {
     /// Picks a host like a load balancer: it skips hosts without a process and hosts that are
@@ -42,6 +45,10 @@ impl Simulation {
     }
 
     pub(super) fn draw_edit(&mut self) -> Edit {
+        if self.settings.seed % SEEDS_PER_OVERFLOW == 5 && self.rng.u8(0..5) == 0 {
+            // It begins at any time, so that writers disagree about where a name is stored.
+            return Edit::Insert(name(OVERFLOW), "".into());
+        }
         let register = name(["a", "b", "c"][self.rng.usize(0..3)]);
         let element = EncodedValue::from(["w", "x", "y", "z"][self.rng.usize(0..4)]);
         match self.rng.u8(0..20) {
