@@ -1,0 +1,63 @@
+//! The current view, and which processes of its members are connected.
+
+use std::collections::BTreeMap;
+
+use protocol::{Liveness, MemberName, View};
+use session::{Incarnation, Time};
+
+/// The view, with the connections and liveness of its members. Its lock is held while the shards
+/// are informed of a change, so that all shards see changes in the same order. Never lock it while
+/// holding a shard.
+#[derive(Debug)]
+pub(crate) struct ClusterState {
+    pub(crate) view: View,
+    pub(crate) liveness: Liveness,
+    pub(crate) connections: BTreeMap<MemberName, Connection>,
+    /// The previous process of each member, by its start number. It may still run: a new view does
+    /// not stop old processes.
+    replaced: BTreeMap<MemberName, Incarnation>,
+}
+
+impl ClusterState {
+    pub(super) fn new(view: View, liveness: Liveness) -> Self {
+        Self { view, liveness, connections: BTreeMap::new(), replaced: BTreeMap::new() }
+    }
+
+    /// Adopts a newer view.
+    pub(crate) fn adopt(&mut self, view: &View) {
+        let starts = |view: &View| -> BTreeMap<MemberName, u64> {
+            view.members.iter().map(|member| (member.name.clone(), member.start)).collect()
+        };
+        let (before, after) = (starts(&self.view), starts(view));
+        for (name, start) in before {
+            if after.get(&name).is_some_and(|now| *now != start) {
+                self.replaced.insert(name, Incarnation(start));
+            }
+        }
+        // Another generation may list an earlier process than this one did.
+        let is_continued = view.generation == self.view.generation;
+        self.replaced.retain(|name, _| is_continued && after.contains_key(name));
+        self.view = view.clone();
+    }
+
+    /// True if another process of that name has replaced the one with this start number.
+    pub(crate) fn is_replaced(&self, name: &MemberName, start: Incarnation) -> bool {
+        self.replaced.get(name) == Some(&start)
+    }
+
+    /// Makes this process the member `incarnation`. Restarts the liveness checks of all peers.
+    pub(crate) fn start_as(&mut self, incarnation: Incarnation, now: Time) {
+        self.liveness = Liveness::new(incarnation);
+        self.liveness.begin_clock_check(self.view.members.len(), now);
+        self.connections.values_mut().for_each(|connection| connection.incarnation = None);
+    }
+}
+
+/// A connected process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Connection {
+    /// The number from its handshake.
+    pub(crate) announced: Incarnation,
+    /// `None` while it is not a member.
+    pub(crate) incarnation: Option<Incarnation>,
+}
