@@ -256,8 +256,10 @@ fn encode_checked<T, C: Codec<T>>(
     name: &AttributeName,
     value: impl IntoValue<T>,
 ) -> Result<EncodedValue> {
+    let value = IntoValue::<T>::into_value(value);
+    let value: &T = value.borrow();
     let encoded = encode::<T, C>(name, value)?;
-    C::decode(encoded.bytes()).map_err(|source| WriteError::Unreadable {
+    C::check(value, encoded.bytes()).map_err(|source| WriteError::Unreadable {
         name: name.clone(),
         source: Box::new(source),
     })?;

@@ -1,6 +1,8 @@
 //! Typed keys: an attribute name with its value type and its merge behaviour, so that a call site
 //! cannot choose the wrong one.
 
+mod non_finite;
+
 use std::borrow::Borrow;
 use std::marker::PhantomData;
 use std::mem::take;
@@ -30,6 +32,15 @@ pub trait Codec<T> {
     /// The bytes are not a valid value.
     fn decode(bytes: &[u8]) -> Result<T, Self::Error>;
 
+    /// Checks, before a write, that `value` can be read back from its encoded `bytes`.
+    ///
+    /// # Errors
+    /// The bytes cannot be decoded, or would become another value.
+    fn check(value: &T, bytes: &[u8]) -> Result<(), Self::Error> {
+        let _ = value;
+        Self::decode(bytes).map(drop)
+    }
+
     /// Makes the bytes of equal values equal, if [`encode`](Self::encode) does not. The result is
     /// only compared, never stored.
     #[must_use]
@@ -58,6 +69,9 @@ pub enum JsonError {
         /// In bytes.
         column: usize,
     },
+    /// JSON stores NaN and infinity as `null`, which this type would read as something else.
+    #[error("JSON has no NaN and no infinity: store a finite number, or use another codec")]
+    NotFinite,
 }
 
 impl<T: Serialize + DeserializeOwned> Codec<T> for Json {
@@ -70,6 +84,15 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for Json {
     fn decode(bytes: &[u8]) -> Result<T, JsonError> {
         serde_json::from_slice(bytes)
             .map_err(|error| JsonError::Decode { line: error.line(), column: error.column() })
+    }
+
+    fn check(value: &T, bytes: &[u8]) -> Result<(), JsonError> {
+        let read: T = Self::decode(bytes)?;
+        let has_null = bytes.windows(4).any(|word| word == b"null");
+        if has_null && non_finite::count(&read) < non_finite::count(value) {
+            return Err(JsonError::NotFinite);
+        }
+        Ok(())
     }
 
     fn normalize(bytes: Vec<u8>) -> Vec<u8> {

@@ -78,6 +78,37 @@ async fn a_value_that_cannot_be_read_back_is_refused() {
 }
 
 #[tokio::test]
+async fn a_number_that_would_be_read_as_none_is_refused() {
+    #[derive(Serialize, Deserialize)]
+    enum Offer {
+        Prices { by_day: HashMap<u8, Vec<(u128, Option<f32>)>> },
+    }
+    const PRICE: Register<Option<f64>> = Register::new("price");
+    let offer = |price| Offer::Prices { by_day: [(1, vec![(u128::MAX, price)])].into() };
+    let offers = Set::<Offer>::new("offers");
+    let session = new_session().await;
+    session.set(PRICE, None).unwrap();
+    session.insert(offers.clone(), offer(None)).unwrap();
+    let nested = session.insert(offers, offer(Some(f32::INFINITY)));
+    for result in [session.set(PRICE, Some(f64::NAN)), nested] {
+        assert!(matches!(result, Err(Error::Write(WriteError::Unreadable { .. }))), "{result:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_type_that_reads_null_as_nan_may_store_it() {
+    #[derive(Serialize, Deserialize)]
+    struct Rate(#[serde(deserialize_with = "null_as_nan")] f64);
+    fn null_as_nan<'de, D: serde::Deserializer<'de>>(json: D) -> Result<f64, D::Error> {
+        Ok(Option::deserialize(json)?.unwrap_or(f64::NAN))
+    }
+    const RATE: Register<Rate> = Register::new("rate");
+    let session = new_session().await;
+    session.set(RATE, Rate(f64::NAN)).unwrap();
+    assert!(session.get(RATE).unwrap().unwrap().0.is_nan());
+}
+
+#[tokio::test]
 async fn the_names_that_the_library_interprets_are_reserved() {
     let session = new_session().await;
     for name in
