@@ -2,14 +2,13 @@
 
 pub(crate) mod middleware;
 
-use std::time::Duration;
-
 use actix_web::dev::ServiceRequest;
 use replica::{IdPrefix, SessionId};
 use time::OffsetDateTime;
 
 use crate::ReplicaStore;
-use crate::changes::{Data, Key, origin};
+use crate::changes::{Data, origin};
+use crate::marks::Mark;
 use crate::request::has_layer;
 use crate::store::is_gone;
 
@@ -52,30 +51,16 @@ fn ending_of(request: &ServiceRequest) -> impl Fn() -> Option<Ending> + use<> {
     move || versions.iter().find_map(|ending| ending())
 }
 
-/// The id of a session that is ended as soon as it is created. Its tombstone tells all nodes that
-/// `renew` has replaced the session `key`: `delete` is the same call for that and for a logout.
-fn renewal_mark(key: Key) -> SessionId {
-    let mut bytes = *b"................ renewed session";
-    bytes[..key.len()].copy_from_slice(&key);
-    SessionId::from_random(bytes)
-}
+/// Says that `renew` has replaced a session: `delete` is the same call for that and for a logout.
+const RENEWED: Mark = Mark(*b" renewed session");
 
 impl ReplicaStore {
-    async fn mark_as_renewed(&self, key: Key) -> replica::Result<()> {
-        let mark = self.replica.new_session_with(None, Duration::ZERO, |_| renewal_mark(key))?;
-        mark.save().await?;
-        mark.sign_out();
-        mark.save().await.map(drop)
-    }
-
     /// Sets the expiry after a request that has only read. If the session has ended meanwhile, the
     /// library sends its cookie again. That is harmless after a logout, but would undo a login.
     async fn update_expiry(&self, id: SessionId, expiry: OffsetDateTime) -> replica::Result<()> {
-        let mark = renewal_mark(id.key().0);
+        let key = id.key().0;
         let saved = self.save_session(id, None, expiry).await;
-        if saved.as_ref().is_err_and(is_gone)
-            && self.replica.open(mark, None).await?.ended().is_none()
-        {
+        if saved.as_ref().is_err_and(is_gone) && !self.has_mark(RENEWED, key).await? {
             return Ok(());
         }
         saved
@@ -138,8 +123,7 @@ macro_rules! implement_store {
                     let created = self.create_session(&mut data, expiry, random_id).await;
                     let id = created.map_err(|error| SaveError::Other(error.into()))?;
                     if let Some(key) = renewed {
-                        // A login must work even if there is no memory for anonymous sessions.
-                        let _ = self.mark_as_renewed(key).await;
+                        self.set_mark(RENEWED, key).await;
                     }
                     Ok(session_key(&id))
                 }

@@ -1,4 +1,4 @@
-//! Keeps a request with an old cookie from replacing the cookie of a parallel login.
+//! Keeps a request with a dead cookie from replacing the cookie of a parallel login.
 //!
 //! The server cannot tell whether the browser is about to get that login's cookie, or has lost the
 //! response. So a new session of such a request goes into a second cookie, the *fallback*. It names
@@ -52,7 +52,7 @@ impl SessionCookies {
         headers: impl Iterator<Item = &'h [u8]>,
         observed: &Observed,
     ) -> Option<Vec<Vec<u8>>> {
-        let may_be_late = observed.is_stale || self.replaced_header.is_some();
+        let may_be_late = observed.is_stale() || self.replaced_header.is_some();
         let old = self.sent.as_ref().filter(|_| may_be_late && !observed.changes_id);
         if old.is_none() && !self.has_fallback {
             return None;

@@ -36,6 +36,8 @@
 mod actix;
 mod changes;
 mod cookies;
+mod late_logout;
+mod marks;
 mod request;
 mod store;
 #[cfg(any(feature = "tower-sessions", feature = "tower-sessions-0-14"))]

@@ -27,12 +27,21 @@ pub(crate) struct Observed {
     pub(crate) loaded: Option<SessionId>,
     /// The session that the request has deleted last.
     pub(crate) deleted: Option<SessionId>,
-    /// True if the session of the cookie was deleted, perhaps by a login that sends another cookie.
-    pub(crate) is_stale: bool,
+    /// The session of the cookie, if another request has deleted it, perhaps to change its id.
+    pub(crate) deleted_elsewhere: Option<SessionId>,
+    /// True if the loaded session had ended when the request saved it.
+    pub(crate) is_outlived: bool,
     /// True if the request has signed in or out, or asked for a new id.
     pub(crate) changes_id: bool,
     /// True if the request has created or saved a session.
     pub(crate) has_written: bool,
+}
+
+impl Observed {
+    /// True if the cookie leads to no session. A parallel login may be sending another one.
+    pub(crate) const fn is_stale(&self) -> bool {
+        self.loaded.is_none() || self.is_outlived
+    }
 }
 
 /// Records something for the layer of the present request; `None` if there is no layer.
@@ -59,6 +68,17 @@ pub(crate) enum Activity {
 }
 
 impl Request {
+    /// The present request; without a layer, one that nobody watches.
+    #[cfg(any(feature = "tower-sessions", feature = "tower-sessions-0-14"))]
+    pub(crate) fn current() -> Self {
+        OBSERVED.try_with(|observed| Self(observed.clone())).unwrap_or_default()
+    }
+
+    /// Runs work that belongs to this request, also in another task.
+    pub(crate) fn scope<F: Future>(&self, work: F) -> impl Future<Output = F::Output> + use<F> {
+        OBSERVED.scope(self.0.clone(), work)
+    }
+
     /// Runs the library and the handler.
     pub(crate) async fn run<T>(
         &self,
@@ -68,7 +88,7 @@ impl Request {
     ) -> T {
         tokio::select! {
             biased;
-            response = OBSERVED.scope(self.0.clone(), response) => response,
+            response = self.scope(response) => response,
             never = self.keep_alive(store), if activity == Activity::Write => match never {},
         }
     }

@@ -7,7 +7,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use replica::{Ack, CommitError, EndReason, Error, IdPrefix, Replica, Result, Session, SessionId};
+use replica::{
+    Ack, CommitError, EndReason, Error, IdPrefix, Replica, Result, Session, SessionId, UserName,
+};
 use time::OffsetDateTime;
 
 use crate::changes::{self, Data, EXPIRY, Key, SaveHistory};
@@ -43,6 +45,8 @@ pub struct ReplicaStore {
 /// A session that this store has deleted.
 struct Deleted {
     key: Key,
+    id: SessionId,
+    user: Option<UserName>,
     /// Hashes of the names of its last entries.
     names: Vec<u64>,
 }
@@ -84,21 +88,33 @@ impl ReplicaStore {
     ) -> Result<SessionId> {
         // If the session that the request replaces had ended before, perhaps by a logout, only the
         // changes of this request outlive it.
-        let remaining =
-            changes::origin(data).and_then(|key| self.take_deleted(key)).unwrap_or_default();
-        let entries = changes::inherited(data, &remaining, &self.history);
+        let origin = changes::origin(data);
+        let old = origin.and_then(|key| self.take_deleted(key));
+        let remaining = old.as_ref().map_or(&[][..], |old| &old.names);
+        let entries = changes::inherited(data, remaining, &self.history);
+        // Without its origin, the record was flushed: a logout, and then perhaps a message.
+        if origin.is_none() && observe(|it| it.deleted == it.deleted_elsewhere) == Some(true) {
+            self.finish_logout().await;
+        }
         let lifetime = (expiry - OffsetDateTime::now_utc()).try_into().unwrap_or_default();
         let user = self.user_of(&entries);
         if user.is_none() && self.has_deleted.load(Ordering::Relaxed) {
             self.warn_about_unknown_users();
         }
         let session = self.replica.new_session_with(user.as_deref(), lifetime, generate_id)?;
+        let continued = old.filter(|old| old.user.is_some() && old.user == session.user());
+        if let Some(old) = &continued {
+            session.continue_from(old.id.clone());
+        }
         session.set(EXPIRY, milliseconds(expiry))?;
         for (name, value) in &entries {
             session.set(changes::register(name)?, value)?;
         }
         session.set_ack_level(ACK_LEVEL);
         session.save().await?;
+        if let Some(old) = &continued {
+            self.check_successor(&session, &old.id).await?;
+        }
         let id = session.id().ok_or(CommitError::Gone(None))?;
         *data = entries;
         changes::mark_as_loaded(data, &id, &mut self.history.lock());
@@ -120,12 +136,18 @@ impl ReplicaStore {
         data: Option<&Data>,
         expiry: OffsetDateTime,
     ) -> Result<()> {
-        let written = self.write(id, data, expiry).await;
+        let written = self.write(id.clone(), data, expiry).await;
         if !written.as_ref().is_err_and(is_gone) {
             observe(|request| request.has_written |= written.is_ok());
             return written;
         }
-        let has_layer = observe(|request| request.is_stale = true).is_some();
+        if data.is_some_and(|data| self.signs_out(data))
+            && self.replica.open_for_login(id.clone(), None).await.ended()
+                == Some(EndReason::Logout)
+        {
+            self.end_successor(&id).await;
+        }
+        let has_layer = observe(|request| request.is_outlived = true).is_some();
         let loses_nothing = data.is_none_or(|data| changes::changes_nothing(data, &self.history));
         if (has_layer && loses_nothing) || data.is_some_and(Data::is_empty) {
             Ok(())
@@ -185,7 +207,7 @@ impl ReplicaStore {
     ) -> Result<Option<(Data, OffsetDateTime)>> {
         let session = self.replica.open(id.clone(), None).await?;
         let Some(expiry) = expiry_of(&session)? else {
-            observe(|request| request.is_stale |= session.ended() == Some(EndReason::Logout));
+            note_if_deleted_elsewhere(&session, &id);
             return Ok(None);
         };
         let mut data = changes::entries(&session)?;
@@ -200,16 +222,22 @@ impl ReplicaStore {
         let session = self.replica.open_for_login(id.clone(), None).await;
         self.has_deleted.store(true, Ordering::Relaxed);
         self.knows_about_users.fetch_or(session.is_signed_in(), Ordering::Relaxed);
-        let names = session.exists().then(|| changes::name_hashes(&session));
+        note_if_deleted_elsewhere(&session, &id);
+        let live = session.exists().then(|| Deleted {
+            key,
+            id: id.clone(),
+            user: session.user(),
+            names: changes::name_hashes(&session),
+        });
         session.sign_out();
         session.save().await?;
         self.take_deleted(key);
-        if let Some(names) = names {
+        if let Some(live) = live {
             let mut deleted = self.deleted.lock();
             if deleted.len() >= DELETED_MAX {
                 deleted.pop_front();
             }
-            deleted.push_back(Deleted { key, names });
+            deleted.push_back(live);
         }
         observe(|request| {
             request.deleted = Some(id);
@@ -225,17 +253,23 @@ impl ReplicaStore {
         }
     }
 
-    /// The names that a session had when this store deleted it.
-    fn take_deleted(&self, key: Key) -> Option<Vec<u64>> {
+    /// What a session was when this store deleted it.
+    fn take_deleted(&self, key: Key) -> Option<Deleted> {
         let mut deleted = self.deleted.lock();
         let index = deleted.iter().rposition(|known| known.key == key)?;
-        Some(deleted.remove(index)?.names)
+        deleted.remove(index)
     }
 
     /// The user who is signed in.
     pub(crate) fn user_of(&self, data: &Data) -> Option<String> {
         let user = crate::user::user_of(data, self.user_entry);
         user.inspect(|_| self.knows_about_users.store(true, Ordering::Relaxed))
+    }
+
+    /// True if the request has cleared this record, or removed its user.
+    pub(crate) fn signs_out(&self, data: &Data) -> bool {
+        changes::loaded_data(data)
+            .is_none_or(|loaded| self.user_of(loaded).is_some() && self.user_of(data).is_none())
     }
 
     fn warn_about_unknown_users(&self) {
@@ -246,6 +280,14 @@ impl ReplicaStore {
             );
         }
     }
+}
+
+fn note_if_deleted_elsewhere(session: &Session, id: &SessionId) {
+    observe(|request| {
+        if session.ended() == Some(EndReason::Logout) && request.deleted.as_ref() != Some(id) {
+            request.deleted_elsewhere = Some(id.clone());
+        }
+    });
 }
 
 /// True if the session has ended or expired.

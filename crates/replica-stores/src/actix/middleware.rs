@@ -6,7 +6,6 @@ use std::pin::Pin;
 use actix_web::Error;
 use actix_web::dev::{Service, ServiceRequest, ServiceResponse, Transform, forward_ready};
 use actix_web::http::header::{COOKIE, HeaderValue, SET_COOKIE};
-use replica::SessionId;
 
 use super::{Ending, ending_of};
 use crate::ReplicaStore;
@@ -25,8 +24,10 @@ impl ReplicaStore {
     /// `.wrap(sessions).wrap(store.middleware())`. The store works without it, but cannot see
     /// requests and cookies. With it:
     ///
-    /// - A request with the cookie from before a login does not replace the new cookie. If it
-    ///   starts a session, that gets a second cookie, `id.fallback`, until the next login.
+    /// - A request with the cookie of an ended or expired session does not replace the cookie of a
+    ///   parallel login. If it starts a session, that gets a second cookie, `id.fallback`, until
+    ///   the next login.
+    /// - `purge` also ends the session to which a parallel `renew` has just moved the user.
     /// - `purge` holds although another middleware fails, the handler panics, or the request is
     ///   cancelled.
     /// - A session does not expire while a `POST`, `PUT`, `PATCH` or `DELETE` uses it.
@@ -92,11 +93,8 @@ where
         let response = self.inner.call(request);
         Box::pin(async move {
             let response = guard.request.run(&guard.store, activity, response).await;
-            if let Some(id) = guard.unfinished_purge() {
-                guard
-                    .request
-                    .run(&guard.store, Activity::Read, guard.store.delete_after_failure(id))
-                    .await;
+            if let Some(purge) = guard.unfinished_purge() {
+                purge.await;
             }
             let mut response = response?;
             let mut observed = guard.request.observed();
@@ -122,21 +120,31 @@ struct PurgeOnDrop {
 }
 
 impl PurgeOnDrop {
-    /// The session that the handler has purged, if the library has not deleted it.
-    fn unfinished_purge(&self) -> Option<SessionId> {
+    /// What is left to do if the handler has purged its session: the library has not deleted it, or
+    /// a parallel request may have renewed it.
+    fn unfinished_purge(&self) -> Option<impl Future<Output = ()> + Send + use<>> {
         let observed = self.request.observed();
-        let is_unfinished = (self.ending)() == Some(Ending::Purged) && observed.deleted.is_none();
-        observed.loaded.filter(|_| is_unfinished)
+        let undeleted = observed.loaded.filter(|_| observed.deleted.is_none());
+        let is_unfinished = undeleted.is_some() || observed.deleted_elsewhere.is_some();
+        if !is_unfinished || (self.ending)() != Some(Ending::Purged) {
+            return None;
+        }
+        let store = self.store.clone();
+        Some(self.request.scope(async move {
+            if let Some(id) = undeleted {
+                store.delete_after_failure(id).await;
+            }
+            store.finish_logout().await;
+        }))
     }
 }
 
 impl Drop for PurgeOnDrop {
     fn drop(&mut self) {
-        if let Some(id) = self.unfinished_purge()
+        if let Some(purge) = self.unfinished_purge()
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
-            let store = self.store.clone();
-            runtime.spawn(async move { store.delete_after_failure(id).await });
+            runtime.spawn(purge);
         }
     }
 }

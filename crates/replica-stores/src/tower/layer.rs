@@ -14,7 +14,18 @@ use crate::changes::loaded_data;
 use crate::cookies::{DEFAULT_NAME, SessionCookies};
 use crate::request::{Activity, Request, observe};
 
-type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+/// The items of a `Service` that has the readiness, response and error of its field `inner: S`.
+macro_rules! same_as_inner {
+    () => {
+        type Response = S::Response;
+        type Error = S::Error;
+        type Future = Pin<Box<dyn Future<Output = Result<S::Response, S::Error>> + Send>>;
+
+        fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
+            self.inner.poll_ready(context)
+        }
+    };
+}
 
 /// The layer of tower-sessions or axum-login, wrapped by [`ReplicaStore::layer`].
 #[derive(Clone, Debug)]
@@ -28,8 +39,10 @@ impl ReplicaStore {
     /// Wraps the `SessionManagerLayer` or `AuthManagerLayer` that uses this store. The store works
     /// without it, but cannot see requests and cookies. With it:
     ///
-    /// - A request with the cookie from before a login does not remove or replace the new cookie.
-    ///   If it starts a session, that gets a second cookie, `id.fallback`, until the next login.
+    /// - A request with the cookie of an ended or expired session does not remove or replace the
+    ///   cookie of a parallel login. If it starts a session, that gets a second cookie,
+    ///   `id.fallback`, until the next login.
+    /// - A logout also ends the session to which a parallel `cycle_id` has just moved the user.
     /// - A login gets a fresh id, also without `cycle_id`, and also after `clear` with the cookie
     ///   of an expired session.
     /// - A logout by `clear`, or by removing the user's entry, holds although the request fails.
@@ -80,13 +93,7 @@ where
     S: Service<HttpRequest<B>, Response = Response<R>, Future: Send + 'static, Error: Send>,
     R: Send,
 {
-    type Response = S::Response;
-    type Error = S::Error;
-    type Future = BoxFuture<Result<S::Response, S::Error>>;
-
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
-        self.inner.poll_ready(context)
-    }
+    same_as_inner!();
 
     fn call(&mut self, mut request: HttpRequest<B>) -> Self::Future {
         let headers = request.headers().get_all(COOKIE).iter().map(HeaderValue::as_bytes);
@@ -127,13 +134,7 @@ where
     B: Send + 'static,
     R: Send,
 {
-    type Response = S::Response;
-    type Error = S::Error;
-    type Future = BoxFuture<Result<S::Response, S::Error>>;
-
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
-        self.inner.poll_ready(context)
-    }
+    same_as_inner!();
 
     fn call(&mut self, request: HttpRequest<B>) -> Self::Future {
         // Only the original is ready.
@@ -147,7 +148,7 @@ where
             };
             // Otherwise `clear` would keep the id of a session that has expired.
             session.load().await;
-            let handled = Handled { store, session };
+            let handled = Handled { store, session, request: Request::current() };
             let mut guard = SignOutOnDrop(Some(handled.clone()));
             let response = inner.call(request).await;
             if response.as_ref().is_ok_and(|response| !response.status().is_server_error()) {
@@ -155,10 +156,7 @@ where
             } else {
                 handled.keep_sign_out().await;
             }
-            if handled.session.is_flushed().await {
-                // A logout with a replaced id deletes nothing, but must still remove the cookie.
-                observe(|request| request.changes_id = true);
-            }
+            handled.finish_flush().await;
             guard.0 = None;
             response
         })
@@ -170,6 +168,7 @@ where
 struct Handled {
     store: ReplicaStore,
     session: Arc<dyn LibrarySession>,
+    request: Request,
 }
 
 impl Handled {
@@ -187,11 +186,17 @@ impl Handled {
     /// tower-sessions saves nothing after a failure. If that would undo a logout, ends the session.
     async fn keep_sign_out(&self) {
         let Some((id, data)) = self.session.unsaved_record().await else { return };
-        let has_signed_out = loaded_data(&data).is_none_or(|loaded| {
-            self.store.user_of(loaded).is_some() && self.store.user_of(&data).is_none()
-        });
-        if has_signed_out {
+        if self.store.signs_out(&data) {
             self.store.delete_after_failure(id).await;
+            self.store.finish_logout().await;
+        }
+    }
+
+    /// With a replaced id, the library deletes nothing at a logout.
+    async fn finish_flush(&self) {
+        if self.session.is_flushed().await {
+            observe(|request| request.changes_id = true);
+            self.store.finish_logout().await;
         }
     }
 }
@@ -204,7 +209,10 @@ impl Drop for SignOutOnDrop {
         if let Some(handled) = self.0.take()
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
-            runtime.spawn(async move { handled.keep_sign_out().await });
+            runtime.spawn(handled.request.clone().scope(async move {
+                handled.keep_sign_out().await;
+                handled.finish_flush().await;
+            }));
         }
     }
 }

@@ -1,5 +1,9 @@
 //! In both libraries, a logout holds and a login is not lost.
 
+use std::io;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 use replica::Replica;
 use replica::testing::cluster;
 use replica_stores::ReplicaStore;
@@ -57,6 +61,106 @@ async fn a_request_with_the_cookie_from_before_a_login_leaves_the_browser_signed
             jar.ok(&site, "/end").await;
             assert_eq!(jar, Jar::default(), "{late}");
         }
+    }
+}
+
+#[tokio::test]
+async fn a_request_with_an_expired_or_invalid_cookie_leaves_a_parallel_login_alone() {
+    let store = store(&Replica::local().await.unwrap());
+    let setup = Setup::new(Some(&store));
+    let expiring = sites(&store, &Setup { lifetime: Duration::ZERO, ..setup.clone() }).await;
+    for (site, expiring) in sites(&store, &setup).await.iter().zip(&expiring) {
+        let invalid = Jar([("id".to_owned(), "invalid".to_owned())].into());
+        for old in [Jar::after(expiring, "/set:cart=book").await, invalid] {
+            for late in ["/", "/get:cart", "/set:theme=dark"] {
+                let mut jar = old.clone();
+                jar.ok(site, LOGIN).await;
+                assert_eq!(jar.receive(old.request(site, "GET", late).await).0, 200);
+                assert_eq!(jar.ok(site, "/get:user").await, "ada", "{late}");
+            }
+            // Without a login, the visitor has a new session.
+            let mut jar = old;
+            jar.ok(site, "/set:theme=dark").await;
+            assert_eq!(jar.ok(site, "/get:theme").await, "dark");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_late_response_with_a_new_id_does_not_undo_a_logout() {
+    let node = Replica::local().await.unwrap();
+    let store = store(&node);
+    let [tower, actix] = sites(&store, &Setup::new(Some(&store))).await;
+    let is_signed_out = async |mut jar: Jar, site: &Site, late: Answer| {
+        jar.receive(late);
+        jar.ok(site, "/get:user").await == "-" && node.sessions_of("ada").await.unwrap().is_empty()
+    };
+    // The logout arrives after the renewal.
+    for (site, logout) in [(&tower, "/end"), (&tower, "/clear/fail"), (&actix, "/end/fail")] {
+        let mut jar = Jar::after(site, LOGIN).await;
+        let late = jar.request(site, "GET", "/renew").await;
+        jar.get(site, logout).await;
+        assert!(is_signed_out(jar, site, late).await, "{logout}");
+    }
+    // The renewal overtakes the logout.
+    let logouts = ["end", "clear", "remove:user", "clear/fail", "end/set:flash=bye"];
+    let cases = logouts.map(|logout| (&tower, logout)).into_iter();
+    for (site, logout) in cases.chain(logouts[..3].iter().map(|logout| (&actix, *logout))) {
+        let mut jar = Jar::after(site, LOGIN).await;
+        let mut late = Answer::default();
+        let renew = async { late = jar.request(site, "GET", "/renew").await };
+        let answer =
+            during(site, jar.request(site, "GET", &format!("/wait/{logout}")), renew).await;
+        jar.receive(answer);
+        assert!(is_signed_out(jar, site, late).await, "{logout}");
+    }
+    // The logout arrives when the old session has ended and the new one does not exist yet.
+    let mut jar = Jar::after(&tower, LOGIN).await;
+    let slow = jar.request(&tower, "GET", "/renew/wait");
+    let late = during(&tower, slow, jar.ok(&tower, "/end")).await;
+    assert!(is_signed_out(jar, &tower, late).await);
+}
+
+#[tokio::test]
+async fn a_planted_id_does_not_sign_out_after_the_login() {
+    for site in layered_sites().await {
+        for planted in ["/set:cart=book", "/set:user=eve/renew"] {
+            let mut planted = Jar::after(&site, planted).await;
+            let mut victim = planted.clone();
+            victim.ok(&site, LOGIN).await;
+            planted.ok(&site, "/end").await;
+            assert_eq!(victim.ok(&site, "/get:user").await, "ada");
+        }
+    }
+}
+
+#[derive(Clone, Default)]
+struct Log(Arc<Mutex<Vec<u8>>>);
+
+impl io::Write for Log {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.lock().write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+#[tokio::test]
+async fn a_store_that_finds_no_user_at_a_login_warns_once() {
+    let log = Log::default();
+    let writer = log.clone();
+    let subscriber = tracing_subscriber::fmt().with_writer(move || writer.clone()).finish();
+    // With a single subscriber, tracing lets another thread decide that nobody wants this line.
+    let _second = tracing::Dispatch::new(tracing_subscriber::registry());
+    let _capturing = tracing::subscriber::set_default(subscriber);
+    let node = Replica::local().await.unwrap();
+    for (store, warnings) in [(store(&node), 0), (ReplicaStore::new(&node), 1)] {
+        let site = Site::tower(store, &Setup::new(None));
+        Jar::after(&site, LOGIN).await.ok(&site, LOGIN).await;
+        let text = String::from_utf8(log.0.lock().clone()).unwrap();
+        assert_eq!(text.matches("with_user_entry").count(), warnings, "{text}");
     }
 }
 

@@ -35,4 +35,23 @@ impl Replica {
         working.lifetime_ms_min = millis(lifetime).min(ABSOLUTE_TIMEOUT_MS_MAX);
         Ok(Session::new(self.clone(), working))
     }
+
+    /// For a logout with an id that a parallel request has replaced: ends the session that
+    /// [continues](Session::continue_from) it, if that began in the last minute.
+    ///
+    /// # Errors
+    /// No node with the sessions of its user answers.
+    #[doc(hidden)]
+    pub async fn end_successor_of(&self, id: &SessionId) -> Result<()> {
+        Ok(self.sign_out_successor(id.key(), |_| true).await?)
+    }
+}
+
+impl Session {
+    /// Notes that this [new session](Replica::new_session_with) continues an ended session of the
+    /// same user. Never pass the id from before a login: it may be planted.
+    #[doc(hidden)]
+    pub fn continue_from(&self, id: SessionId) {
+        self.working().replaced_id = Some(id);
+    }
 }

@@ -102,21 +102,30 @@ impl Session {
     /// For a sign-out with a replaced id: ends the session whose cookies may still be on their way,
     /// unless it began with a sign-in. Otherwise a planted id could sign its victim out.
     pub(super) async fn end_renewal(&self) -> Result<(), CommitError> {
-        let replica = &self.0.replica;
-        let earliest = self.driver().clock.cluster_time().minus(ROTATION_MS);
         for key in self.replaced_keys() {
-            if let Some(found) = replica.find_successor(key.any_user(), &[key], None).await?
-                && found.is_renewal()
-                && found.data.header.created.hlc.time() >= earliest
-            {
-                replica.end(found.key, found.data.version, EndReason::Logout).await?;
-            }
+            self.0.replica.sign_out_successor(key, Successor::is_renewal).await?;
         }
         Ok(())
     }
 }
 
 impl Replica {
+    /// Ends the session of the same user that has just been made from `key`, if it `is_meant`.
+    pub(super) async fn sign_out_successor(
+        &self,
+        key: SessionKey,
+        is_meant: fn(&Successor) -> bool,
+    ) -> Result<(), CommitError> {
+        let earliest = self.shared.driver.clock.cluster_time().minus(ROTATION_MS);
+        if let Some(found) = self.find_successor(key.any_user(), &[key], None).await?
+            && is_meant(&found)
+            && found.data.header.created.hlc.time() >= earliest
+        {
+            self.end(found.key, found.data.version, EndReason::Logout).await?;
+        }
+        Ok(())
+    }
+
     /// The latest session of `user` that was made from one of the `replaced` keys.
     async fn find_successor(
         &self,
