@@ -89,6 +89,9 @@ pub(crate) struct WorkingCopy {
     pub(crate) ack_level: Option<Ack>,
     /// The worst acknowledgement among the commits of this request.
     pub(crate) report: Option<AckReport>,
+    /// True once the request has made or checked a CSRF token.
+    #[cfg(feature = "axum")]
+    pub(crate) has_form: bool,
     /// True once the response is sent: later edits are lost unless they are saved.
     pub(crate) is_answered: bool,
 }
@@ -123,6 +126,8 @@ impl WorkingCopy {
             is_client_id_stale: false,
             ack_level: None,
             report: None,
+            #[cfg(feature = "axum")]
+            has_form: false,
             is_answered: false,
         }
     }
@@ -141,6 +146,13 @@ impl WorkingCopy {
             State::SigningIn { user, .. } => Some(user),
             State::SignedOut => None,
         }
+    }
+
+    /// True if another request has just given the client a new id, and this one does not sign in or
+    /// out. It must create no session: those cookies may still be on their way.
+    #[cfg(feature = "axum")]
+    pub(crate) fn is_just_replaced(&self) -> bool {
+        self.state == State::Open && self.ended == Some(EndReason::Rotated)
     }
 
     // Rule token-is-version (K1).

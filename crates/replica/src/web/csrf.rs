@@ -6,7 +6,7 @@ use axum::extract::{FromRequest, FromRequestParts, Request};
 use axum::http::HeaderName;
 use axum::response::{IntoResponse, Response};
 use serde::Deserialize;
-use session::{EndReason, SessionKey, VersionToken};
+use session::{SessionKey, VersionToken};
 
 use super::extract::LoginSession;
 use crate::error::Error;
@@ -37,9 +37,10 @@ impl Session {
         let shared = &self.0.replica.shared;
         let sign = |key| shared.keys.read().sign(key, &VersionToken::default());
         let mut working = self.working();
-        // A new session would take the place of the cookies that may be on their way.
-        let is_replaced = working.state == State::Open && working.ended == Some(EndReason::Rotated);
-        if is_replaced && let Some(key) = keys_without_user(&working).next() {
+        working.has_form = true;
+        if working.is_just_replaced()
+            && let Some(key) = keys_without_user(&working).next()
+        {
             return sign(key);
         }
         let id = working.next_id(|user| shared.generate_id(user));
@@ -62,6 +63,7 @@ impl Session {
         let is_signed_for =
             |key| token.splitn(2, SEPARATOR).any(|part| keys.verify(key, part).is_ok());
         let is_valid = accepted_keys(&working).into_iter().any(is_signed_for);
+        working.has_form = true;
         working.browser_token.is_form_refused = !is_valid;
         if is_valid { Ok(()) } else { Err(Error::Csrf) }
     }

@@ -96,9 +96,7 @@ impl FailedRequest {
     /// when they load a page. Scripts usually send `*/*`, for which this is false.
     #[must_use]
     pub fn accepts(&self, media_type: &str) -> bool {
-        let accept = self.accept.as_ref().and_then(|value| value.to_str().ok()).unwrap_or_default();
-        let mut types = accept.split(',').filter_map(|range| range.split(';').next());
-        types.any(|named| named.trim().eq_ignore_ascii_case(media_type))
+        accepts(self.accept.as_ref(), media_type)
     }
 
     /// Path and query, encoded as a value for the query of another URL: append it to `/login?next=`
@@ -119,6 +117,13 @@ impl FailedRequest {
         }
         encoded
     }
+}
+
+/// True if this value of the header `Accept` names the media type.
+pub(super) fn accepts(accept: Option<&HeaderValue>, media_type: &str) -> bool {
+    let accept = accept.and_then(|value| value.to_str().ok()).unwrap_or_default();
+    let mut types = accept.split(',').filter_map(|range| range.split(';').next());
+    types.any(|named| named.trim().eq_ignore_ascii_case(media_type))
 }
 
 #[cfg(test)]

@@ -39,6 +39,10 @@ use crate::replica::Replica;
 /// response carries their cookies, but a panic or an error has no response: inside of this layer,
 /// turn both into one.
 ///
+/// For a minute after a sign-in or a renewal, edits with the old id are not stored, because a new
+/// session would replace the new cookies. They get 410, unless the request accepts `text/html`, makes
+/// or checks a CSRF token, or is refused anyway: a login page works although its response was lost.
+///
 /// If the handler asked for the session, the response has `Vary: Cookie` and, unless the handler
 /// set its own, `Cache-Control: private`. If it sets cookies, it has `no-store`.
 #[derive(Clone, Debug)]

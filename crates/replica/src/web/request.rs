@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use axum::extract::Request;
-use axum::http::header::{CACHE_CONTROL, RETRY_AFTER, SET_COOKIE, VARY};
+use axum::http::header::{ACCEPT, CACHE_CONTROL, RETRY_AFTER, SET_COOKIE, VARY};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use futures_util::FutureExt as _;
@@ -15,7 +15,7 @@ use tokio::sync::OnceCell;
 
 use super::connection::UpgradedSession;
 use super::cookies::{self, Cookies};
-use super::error::FailedRequest;
+use super::error::{FailedRequest, accepts};
 use super::event_stream;
 use super::layer::Settings;
 use crate::error::{CommitError, Error};
@@ -36,6 +36,7 @@ struct Inner {
     cookies: Cookies,
     /// True if the response would send a `Secure` cookie over plain HTTP.
     is_exposed: bool,
+    accept: Option<HeaderValue>,
     /// For `on_error`; `None` without it.
     request: Option<FailedRequest>,
     /// Empty until a handler asks for the session.
@@ -52,7 +53,8 @@ impl RequestSession {
         };
         let request = settings.on_error.is_some().then(|| FailedRequest::of(request));
         let (settings, opened) = (settings.clone(), OnceCell::new());
-        Self(Arc::new(Inner { settings, cookies, is_exposed, request, opened }))
+        let accept = headers.get(ACCEPT).cloned();
+        Self(Arc::new(Inner { settings, cookies, is_exposed, accept, request, opened }))
     }
 
     /// Returns the session of this request, which may be unavailable. The first call opens it.
@@ -209,6 +211,9 @@ impl RequestSession {
             return self.render(response);
         };
         session.exchange_refresh_token().await;
+        if self.answers_without_storing(session, response.status()) {
+            session.discard();
+        }
         let keep = changes_to_keep(response.status(), session.working().has_new_id);
         let committed = self.commit(session, keep).await;
         session.working().is_answered = true;
@@ -235,6 +240,16 @@ impl RequestSession {
             let session = session.clone();
             async move { session.until_ended().await }
         })
+    }
+
+    /// Edits with a replaced id cannot be stored. A script gets 410 and can repeat them. But if the
+    /// new id was lost, pages and forms must work, or their user could not sign in again.
+    fn answers_without_storing(&self, session: &Session, status: StatusCode) -> bool {
+        let working = session.working();
+        working.is_just_replaced()
+            && (working.has_form
+                || status.is_client_error()
+                || accepts(self.0.accept.as_ref(), "text/html"))
     }
 
     /// Lets the application render an error of this crate.

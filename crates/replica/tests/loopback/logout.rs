@@ -11,7 +11,9 @@ use axum::routing::get;
 use replica::testing::Browser;
 use replica::{Replica, Session, SessionLayer};
 
-use crate::support::{BrowserExt as _, COUNT, THEME, app, page, set_cookies, visited};
+use crate::support::{
+    BrowserExt as _, COUNT, THEME, app, page, set_cookies, until_user_has, visited,
+};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -140,6 +142,26 @@ async fn a_logout_form_that_outlasts_its_session_signs_out_and_a_forged_one_chan
     browser.ok(&page(&node, logout), "/").await;
     assert_eq!(browser.cookies.len(), 0);
     assert_eq!(stolen.ok(&app, "/whoami").await, "nobody");
+}
+
+/// The handler needs its session before it can check the form, so the refresh token has started one.
+#[tokio::test]
+async fn refused_forms_of_a_remembered_visitor_add_no_device_and_use_up_no_token() {
+    let node = Replica::local_with("session.max_per_user = 2").await.unwrap();
+    let app = app(&node);
+    let mut other_device = visited(&app, "/login?user=ada").await;
+    let mut browser = visited(&app, "/remember").await;
+    browser.cookies.retain(|name, _| name.ends_with("-refresh"));
+    for _ in 0..3 {
+        node.advance_clock(Duration::from_secs(61));
+        let refused = browser.expect(&app, "/submit?csrf=x", StatusCode::FORBIDDEN).await;
+        assert_eq!(set_cookies(&refused), 0);
+    }
+    let sessions = node.sessions_of("ada").await.unwrap().len();
+    assert_eq!(browser.ok(&app, "/whoami").await, "ada");
+    assert!(node.sessions_of("ada").await.unwrap().len() <= sessions, "it continues that session");
+    assert_eq!(other_device.ok(&app, "/whoami").await, "ada");
+    until_user_has(&node, "ada", 2).await;
 }
 
 #[tokio::test]

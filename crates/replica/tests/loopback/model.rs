@@ -16,7 +16,7 @@ use proptest::test_runner::{Config, RngSeed, TestRunner};
 use replica::testing::Browser;
 use replica::{Error, LoginSession, Replica, Session, SessionLayer, SignIn};
 
-use crate::support::{MONTH, THEME, set_cookies, until};
+use crate::support::{COUNT, MONTH, THEME, set_cookies, until};
 
 const BROWSERS: usize = 12;
 const STEPS: usize = 400;
@@ -119,10 +119,11 @@ fn app(node: &Replica) -> Router {
         }
         status(code)
     };
+    let form = async |session: Session| session.add(COUNT, 1).map(|_| session.csrf_token());
     let send = async |session: Session, Path(csrf): Path<String>| session.check_csrf(&csrf);
     let user = async |session: Session| session.user().map(|user| user.as_str().to_owned());
     Router::new()
-        .route("/form", get(async |session: Session| session.csrf_token()))
+        .route("/form", get(form))
         .route("/send/{csrf}", get(send))
         .route("/login/{csrf}/{user}/{remember}/{status}", get(login))
         .route("/logout/{csrf}/{user}/{flash}/{status}", get(logout))

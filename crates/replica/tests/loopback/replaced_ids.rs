@@ -3,12 +3,21 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::http::StatusCode;
-use replica::{Replica, Session};
+use axum::Router;
+use axum::body::Body;
+use axum::extract::{Path, Request};
+use axum::http::header::ACCEPT;
+use axum::http::{HeaderName, Response, StatusCode};
+use axum::response::Redirect;
+use axum::routing::get;
+use replica::testing::Browser;
+use replica::{Error, Replica, Session, SessionLayer};
 use tokio::sync::Barrier;
 
-use crate::cluster::Cluster;
-use crate::support::{BrowserExt as _, app, page, set_cookies, until_user_has, visited};
+use crate::cluster::{Cluster, Members};
+use crate::support::{
+    BrowserExt as _, COUNT, THEME, app, page, set_cookies, until_user_has, visited,
+};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_second_click_on_log_in_replaces_the_session_of_the_first() {
@@ -134,5 +143,96 @@ async fn a_slow_request_with_a_replaced_refresh_token_leaves_the_new_cookies_alo
     browser.ok(&app, "/remember").await;
     for path in ["/whoami", "/form", "/incr"] {
         assert_eq!(set_cookies(&slow.get(&app, path).await), 0, "{path}");
+    }
+}
+
+#[tokio::test]
+async fn login_pages_that_edit_the_session_work_with_a_replaced_id() {
+    let node = Replica::local().await.unwrap();
+    let app = app(&node);
+    let form = async |session: Session| session.add(COUNT, 1).map(|_| session.csrf_token());
+    let mut browser = visited(&app, "/incr").await;
+    let mut lost = browser.clone();
+    lost.ok(&app, "/login?user=ada").await;
+    let cookies = browser.cookies.clone();
+
+    let csrf = browser.ok(&page(&node, form), "/").await;
+    let wrong_password = async move |session: Session| {
+        session.check_csrf(&csrf)?;
+        session.set(THEME, "Wrong password")?;
+        Ok::<_, Error>(Redirect::to("/login"))
+    };
+    let answer = browser.expect(&page(&node, wrong_password), "/", StatusCode::SEE_OTHER).await;
+    assert!(!answer.headers().contains_key("replica-ack"), "nothing was stored");
+    let counts_attempt =
+        async |session: Session| session.add(COUNT, 1).map(|_| StatusCode::UNAUTHORIZED);
+    browser.expect(&page(&node, counts_attempt), "/", StatusCode::UNAUTHORIZED).await;
+    let any_page = Request::get("/incr").header(ACCEPT, "text/html,*/*;q=0.8");
+    assert_eq!(browser.send(&app, any_page.body(Body::empty()).unwrap()).await.status(), 200);
+    // A script learns that its edit is lost, and can send it again with the new cookies.
+    browser.expect(&app, "/incr", StatusCode::GONE).await;
+
+    assert_eq!(browser.cookies, cookies);
+    assert_eq!(lost.ok(&app, "/count").await, "1", "no edit reaches the successor");
+    browser.ok(&app, "/login?user=ada").await;
+    assert_eq!(browser.ok(&app, "/whoami").await, "ada");
+}
+
+#[tokio::test]
+async fn a_client_with_a_header_that_lost_its_new_id_signs_in_at_once() {
+    const HEADER: HeaderName = HeaderName::from_static("x-session");
+    let node = Replica::local().await.unwrap();
+    let handler = async |session: Session, Path(action): Path<String>| {
+        match action.as_str() {
+            "count" => drop(session.add(COUNT, 1)?),
+            "login" => session.sign_in("ada")?,
+            "renew" => session.renew(),
+            _ => {}
+        }
+        Ok::<_, Error>(format!("{} {}", session.is_signed_in(), session.count(COUNT)?))
+    };
+    let app = Router::new().route("/{action}", get(handler));
+    let app = app.layer(SessionLayer::new(&node).session_header(HEADER));
+    let ask = async |path: &str, value: &str| {
+        let request = Request::get(path).header(HEADER, value).body(Body::empty()).unwrap();
+        Browser::default().send(&app, request).await
+    };
+    let value_of = |answer: Response<String>| answer.headers()[HEADER].to_str().unwrap().to_owned();
+    let mut held = value_of(ask("/count", "").await);
+    for change in ["/login", "/renew"] {
+        let lost = value_of(ask(change, &held).await);
+        for (path, status) in [("/read", StatusCode::OK), ("/count", StatusCode::GONE)] {
+            let answer = ask(path, &held).await;
+            assert_eq!((answer.status(), answer.headers().get(HEADER)), (status, None), "{change}");
+        }
+        held = value_of(ask("/login", &held).await);
+        assert_eq!(ask("/read", &held).await.body(), "true 1", "{change}");
+        assert_eq!(ask("/read", &lost).await.body(), "false 0", "{change}");
+    }
+}
+
+/// Until fixed members have announced their version, they may run the previous release.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_form_of_wire_version_4_stays_valid_in_version_5() {
+    let mut cluster = Cluster::new(Members::Fixed, 3, "");
+    for number in [1, 2] {
+        cluster.start_node(number).await;
+    }
+    cluster.node(1).ready().await;
+    let mut browser = visited(cluster.app(1), "/remember").await;
+    let before_renewal = browser.ok(cluster.app(1), "/form").await;
+    browser.ok(cluster.app(1), "/renew").await;
+    let after_renewal = browser.ok(cluster.app(1), "/form").await;
+    assert!(!after_renewal.contains('.'), "the previous release refuses a second part");
+
+    cluster.start_node(3).await;
+    cluster.settled().await;
+    let new = browser.ok(cluster.app(3), "/form").await;
+    assert_eq!(new.split_once('.').map(|(first, _)| first), Some(&*after_renewal));
+    for app in cluster.apps() {
+        for csrf in [&before_renewal, &after_renewal, &new] {
+            browser.ok(app, &format!("/submit?csrf={csrf}")).await;
+        }
+        browser.expect(app, "/submit?csrf=x.x", StatusCode::FORBIDDEN).await;
     }
 }
