@@ -34,6 +34,7 @@ impl App {
 
 fn address<'de, D: Deserializer<'de>>(deserializer: D) -> Result<SocketAddr, D::Error> {
     let expected = "an IP address and a port, such as \"127.0.0.1:8080\" or \"[::1]:8080\"";
-    SocketAddr::deserialize(deserializer)
-        .map_err(|_| D::Error::invalid_value(Unexpected::Other("another value"), &expected))
+    let text = String::deserialize(deserializer).ok();
+    let address = text.as_deref().and_then(replica::config::local_address);
+    address.ok_or_else(|| D::Error::invalid_value(Unexpected::Other("another value"), &expected))
 }

@@ -7,13 +7,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use ::config::Value;
-use humantime_serde::Serde;
 use humantime_serde::re::humantime::format_duration;
 use serde::de::DeserializeOwned;
 
 use super::error::{ConfigError, Fault, Problem};
 use super::source::{Layers, sorted, table_of};
-use super::units::{ByteSize, Texts};
+use super::units::{ByteSize, Period, Texts};
 use super::{keys, secret, strict};
 
 /// Reads and checks values. A value of the wrong type counts as absent, so that one run finds all
@@ -118,7 +117,7 @@ impl<'a> Checker<'a> {
         default: Duration,
         bounds: RangeInclusive<Duration>,
     ) -> Duration {
-        let Some(duration) = self.get(key).map(Serde::into_inner) else { return default };
+        let Some(Period(duration)) = self.get(key) else { return default };
         self.within(key, duration, &bounds, format_duration)
     }
 

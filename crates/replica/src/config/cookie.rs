@@ -92,6 +92,7 @@ fn path(path: &str) -> Result<String, Fault> {
 }
 
 fn domain(domain: &str) -> Result<String, Fault> {
+    let domain = domain.strip_suffix('.').unwrap_or(domain);
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
     let is_name = domain.split('.').all(|label| !label.is_empty() && label.bytes().all(allowed));
     if is_name && domain.len() <= SCOPE_BYTES_MAX && domain.parse::<IpAddr>().is_err() {

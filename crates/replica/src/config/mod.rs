@@ -71,9 +71,12 @@ pub use transport::{
     ClusterName, Identity, IdentityError, NameError as NodeNameError, NodeName, RevocationPaths,
     StartError as EndpointError, TlsPaths,
 };
+#[doc(hidden)]
+pub use units::local_address;
 pub use units::{Address, AddressError};
 
 use check::Checker;
+pub(crate) use replication::describe_copies;
 pub(crate) use section::Backups;
 use source::{Layers, Text};
 

@@ -1,12 +1,12 @@
 //! Reads `[node]`.
 
-use std::net::{Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use super::check::Checker;
 use super::error::Fault;
 use super::section::NodeSection;
-use super::units::{HOUR, MILLISECOND, MINUTE, PORT, SECOND};
+use super::units::{Address, HOUR, MILLISECOND, MINUTE, PORT, SECOND, local_address};
 
 /// Longest name of a zone, in bytes.
 const ZONE_BYTES_MAX: usize = 63;
@@ -19,7 +19,7 @@ pub(super) fn read(checker: &mut Checker<'_>) -> NodeSection {
     let listen = checker.parse("node.listen", listen);
     NodeSection {
         listen: listen.unwrap_or_else(|| (Ipv6Addr::UNSPECIFIED, PORT).into()),
-        advertise: checker.parse("node.advertise", str::parse),
+        advertise: checker.parse("node.advertise", advertise),
         name: checker.parse("node.name", str::parse),
         zone: checker.parse("node.zone", zone),
         data_dir: checker.optional_path("node.data_dir"),
@@ -35,7 +35,18 @@ pub(super) fn read(checker: &mut Checker<'_>) -> NodeSection {
 
 fn listen(text: &str) -> Result<SocketAddr, Fault> {
     let expected = "an IP address and a port, such as \"0.0.0.0:7001\" or \"[::]:7001\"";
-    text.parse().map_err(|_| Fault::must_be(expected))
+    local_address(text).ok_or_else(|| Fault::must_be(expected))
+}
+
+fn advertise(text: &str) -> Result<Address, Fault> {
+    let address: Address = text.parse()?;
+    if address.host().parse().is_ok_and(|ip: IpAddr| ip.is_unspecified()) {
+        return Err(Fault::must_be(
+            "an address that other nodes can dial, not a wildcard; remove it, and the node finds \
+             its address itself",
+        ));
+    }
+    Ok(address)
 }
 
 fn zone(text: &str) -> Result<String, Fault> {

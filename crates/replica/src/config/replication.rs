@@ -86,7 +86,7 @@ impl ReplicationSection {
 }
 
 /// Formats a number of copies as configuration keys.
-fn describe_copies(copies: Copies) -> String {
+pub(crate) fn describe_copies(copies: Copies) -> String {
     match copies {
         Copies::All => "replication.mode = \"all-to-all\"".to_owned(),
         Copies::Count(count) => {

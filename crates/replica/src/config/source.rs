@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use ::config::{Environment, FileFormat, Format, Map, Source, Value, ValueKind};
 
 use super::error::{ConfigError, Fault, Problem, ValueSource};
-use super::keys::TABLES;
+use super::keys::{APP, TABLES};
 use super::secret;
 
 /// Prefix of the environment variables that set keys: `REPLICA__SESSION__IDLE_TIMEOUT`.
@@ -93,7 +93,7 @@ fn has_deep_key(line: &str) -> bool {
     false
 }
 
-/// Reads a text file, unless it is too long or not UTF-8.
+/// Reads a text file without its byte order mark, unless it is too long or not UTF-8.
 pub(super) fn read_bounded(path: &Path, bytes_max: u64) -> Result<String, Fault> {
     let mut bytes = Vec::new();
     let file = File::open(path).map_err(Fault::Unreadable)?;
@@ -101,7 +101,8 @@ pub(super) fn read_bounded(path: &Path, bytes_max: u64) -> Result<String, Fault>
     if bytes.len() as u64 > bytes_max {
         return Err(Fault::TooLong { bytes_max });
     }
-    String::from_utf8(bytes).map_err(|_| Fault::NotUtf8)
+    let text = str::from_utf8(&bytes).map_err(|_| Fault::NotUtf8)?;
+    Ok(text.trim_start_matches('\u{feff}').to_owned())
 }
 
 fn file_problem(label: String, fault: Fault) -> Problem {
@@ -113,7 +114,12 @@ fn file_problem(label: String, fault: Fault) -> Problem {
 fn one_line(error: &str) -> String {
     let mut lines = error.lines().map(str::trim).filter(|line| !line.is_empty());
     let first = lines.next().unwrap_or_default();
-    let reason = lines.next_back();
+    let is_typographic = |letter| "\u{a0}\u{202f}\u{200b}“”„‘’".contains(letter);
+    let reason = if error.contains(is_typographic) {
+        Some("the line has a no-break space or a typographic quote")
+    } else {
+        lines.next_back()
+    };
     match (first.strip_prefix("TOML parse error at "), reason) {
         (Some(position), Some(reason)) => format!("{position}: {reason}"),
         _ => first.to_owned(),
@@ -321,7 +327,9 @@ fn own_variables(
                 let fault = Fault::TooDeep { parts_max: KEY_PARTS_MAX };
                 problems.push(variable_problem(truncate(&name), truncate(&key), fault));
             }
-            Ok(value) => drop(own.insert(name, (key, value))),
+            // Blanks may belong to a text of the application, but to none of ours.
+            Ok(value) if is_within(&key, APP) => drop(own.insert(name, (key, value))),
+            Ok(value) => drop(own.insert(name, (key, value.trim().to_owned()))),
             Err(_) => problems.push(variable_problem(name, key, Fault::NotUtf8)),
         }
     }

@@ -1,5 +1,6 @@
 //! Strict deserialization: a fraction is not an integer, and a number is not a string. The text
-//! of an environment variable is parsed as the expected type.
+//! of an environment variable is parsed as the expected type. The name of a choice may have any
+//! letter case, and any separator between its words.
 //!
 //! The conversion of the `config` crate rounds 1.5 to 2, reads `"yes"` as 1 and an empty list in
 //! the environment as a list with one empty string, and its errors do not name the key.
@@ -97,6 +98,16 @@ fn plain(expected: &str) -> &str {
     }
 }
 
+/// The only variant that `typed` spells, or else `typed` itself.
+fn choice<'a>(typed: &'a str, variants: &[&'a str]) -> &'a str {
+    let letters = |name: &str| name.trim().replace(['-', '_', ' '], "").to_ascii_lowercase();
+    let mut same = variants.iter().filter(|variant| letters(variant) == letters(typed));
+    match (same.next(), same.next()) {
+        (Some(variant), None) => variant,
+        _ => typed,
+    }
+}
+
 struct Strict<'a>(&'a Value);
 
 impl Strict<'_> {
@@ -109,6 +120,11 @@ impl Strict<'_> {
     /// The text of a variable parsed as `T`, if possible.
     fn parsed<T: FromStr>(&self) -> Option<T> {
         self.variable()?.parse().ok()
+    }
+
+    /// True for a string that would be a `T` without its quotes.
+    fn is_quoted<T: FromStr>(&self) -> bool {
+        matches!(&self.0.kind, ValueKind::String(text) if text.parse::<T>().is_ok())
     }
 
     fn table<'de, V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, StrictError> {
@@ -132,6 +148,9 @@ macro_rules! parse_variable {
         $(fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, StrictError> {
             match self.parsed::<$number>() {
                 Some(number) => visitor.$visit(number),
+                None if self.is_quoted::<$number>() => {
+                    Err(StrictError::new(Fault::must_be("a number, without quotes")))
+                }
                 None => self.deserialize_any(visitor),
             }
         })*
@@ -158,8 +177,15 @@ impl<'de> Deserializer<'de> for Strict<'_> {
         }
     }
 
+    fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, StrictError> {
+        let ValueKind::String(text) = &self.0.kind else { return self.deserialize_any(visitor) };
+        match text.trim().to_ascii_lowercase().parse() {
+            Ok(value) => visitor.visit_bool(value),
+            Err(_) => self.deserialize_any(visitor),
+        }
+    }
+
     parse_variable! {
-        deserialize_bool bool => visit_bool,
         deserialize_i8 i64 => visit_i64,
         deserialize_i16 i64 => visit_i64,
         deserialize_i32 i64 => visit_i64,
@@ -223,7 +249,7 @@ impl<'de> Deserializer<'de> for Strict<'_> {
         visitor: V,
     ) -> Result<V::Value, StrictError> {
         if let ValueKind::String(name) = &self.0.kind {
-            visitor.visit_enum(StrDeserializer::new(name))
+            visitor.visit_enum(StrDeserializer::new(choice(name, variants)))
         } else if let Some(table) = table_of(self.0) {
             visitor.visit_enum(MapAccessDeserializer::new(Entries::new(table)))
         } else {

@@ -1,10 +1,11 @@
 //! Values with a syntax of their own: durations, byte sizes and addresses.
 
 use std::fmt;
-use std::net::Ipv6Addr;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::str::FromStr;
 use std::time::Duration;
 
+use humantime_serde::re::humantime;
 use serde::de::{self, Deserialize, Deserializer, Unexpected, Visitor};
 use thiserror::Error;
 
@@ -20,7 +21,11 @@ pub(super) const PORT: u16 = 7001;
 
 const UNITS: [(&str, u64); 4] = [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
 
+/// The first letters of the units, in lower case.
+const UNIT_LETTERS: [(&str, u64); 3] = [("g", 1 << 30), ("m", 1 << 20), ("k", 1 << 10)];
+
 /// A number of bytes, written as a whole number or with a unit: `4096`, `"64KiB"`, `"512MiB"`.
+/// `Mi`, `MB` and `m` all mean `MiB`, as they do for the memory of Docker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ByteSize(pub(super) u64);
 
@@ -28,9 +33,12 @@ impl FromStr for ByteSize {
     type Err = ();
 
     fn from_str(text: &str) -> Result<Self, ()> {
-        let (number, unit) = UNITS
+        let text = text.to_ascii_lowercase();
+        let text = text.strip_suffix('b').unwrap_or(&text);
+        let with_letter = text.strip_suffix('i').unwrap_or(text);
+        let (number, unit) = UNIT_LETTERS
             .iter()
-            .find_map(|(name, bytes)| Some((text.strip_suffix(name)?, *bytes)))
+            .find_map(|(letter, bytes)| Some((with_letter.strip_suffix(letter)?, *bytes)))
             .unwrap_or((text, 1));
         let number = number.trim_end();
         // `u64::from_str` would accept a sign.
@@ -61,7 +69,7 @@ impl<'de> Deserialize<'de> for ByteSize {
     }
 }
 
-/// Parses a string, or the digits of an integer.
+/// Parses a string in lower case, or the digits of an integer.
 pub(super) struct SizeVisitor<T> {
     pub(super) expected: &'static str,
     pub(super) parse: fn(&str) -> Option<T>,
@@ -83,7 +91,48 @@ impl<T> Visitor<'_> for SizeVisitor<T> {
     }
 
     fn visit_str<E: de::Error>(self, text: &str) -> Result<T, E> {
-        (self.parse)(text).ok_or_else(|| E::invalid_value(Unexpected::Str(text), &self))
+        let parsed = (self.parse)(&text.to_ascii_lowercase());
+        parsed.ok_or_else(|| E::invalid_value(Unexpected::Str(text), &self))
+    }
+}
+
+/// A duration with its unit in any letter case: `"30m"`, `"2H"`, `"1 hour 30 minutes"`.
+pub(super) struct Period(pub(super) Duration);
+
+impl<'de> Deserialize<'de> for Period {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_str(PeriodVisitor)
+    }
+}
+
+struct PeriodVisitor;
+
+impl Visitor<'_> for PeriodVisitor {
+    type Value = Period;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a duration")
+    }
+
+    fn visit_str<E: de::Error>(self, text: &str) -> Result<Period, E> {
+        if text.split(|letter: char| !letter.is_alphabetic()).any(|unit| unit == "M") {
+            let expected = "written with \"m\" or \"days\": \"M\" can mean minutes or months";
+            return Err(E::invalid_value(Unexpected::Str(text), &expected));
+        }
+        let parsed = humantime::parse_duration(&text.to_ascii_lowercase());
+        parsed.map(Period).map_err(|_| E::invalid_value(Unexpected::Str(text), &self))
+    }
+}
+
+/// Parses an address of this machine: an IP address and a port. `localhost` means 127.0.0.1.
+#[must_use]
+pub fn local_address(text: &str) -> Option<SocketAddr> {
+    let text = text.trim();
+    match text.rsplit_once(':') {
+        Some((host, port)) if host.trim_end_matches('.').eq_ignore_ascii_case("localhost") => {
+            Some((Ipv4Addr::LOCALHOST, port.parse().ok()?).into())
+        }
+        Some(_) | None => text.parse().ok(),
     }
 }
 
@@ -144,6 +193,7 @@ impl FromStr for Address {
             return Err(AddressError);
         }
         let port: u16 = port.parse().map_err(|_| AddressError)?;
+        let host = host.strip_suffix('.').unwrap_or(host);
         let host = match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
             // The canonical form gives equal addresses equal strings.
             Some(v6) => v6.parse::<Ipv6Addr>().map_err(|_| AddressError)?.to_string(),
@@ -170,7 +220,7 @@ impl fmt::Debug for Address {
     }
 }
 
-/// A list of strings: a list, or one comma-separated string, as in an environment variable.
+/// A list of strings: a list, or one string with commas or line breaks, as in an environment variable.
 pub(super) struct Texts(pub(super) Vec<String>);
 
 impl<'de> Deserialize<'de> for Texts {
@@ -189,7 +239,7 @@ impl<'de> Visitor<'de> for TextsVisitor {
     }
 
     fn visit_str<E: de::Error>(self, text: &str) -> Result<Texts, E> {
-        let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
+        let parts = text.split([',', '\n']).map(str::trim).filter(|part| !part.is_empty());
         Ok(Texts(parts.map(str::to_owned).collect()))
     }
 
@@ -214,7 +264,7 @@ mod tests {
         ] {
             assert_eq!(text.parse(), Ok(ByteSize(bytes)), "{text}");
         }
-        for wrong in ["", "KiB", "1.5MiB", "-1", "+1", "1MB", "1m", "99999999999GiB", "0x10"] {
+        for wrong in ["", "KiB", "1.5MiB", "-1", "+1", "1iB", "1MM", "99999999999GiB", "0x10"] {
             assert!(wrong.parse::<ByteSize>().is_err(), "{wrong:?}");
         }
         let shown = [0, 1_000, 1_024, 3 << 20, 5 << 30].map(|bytes| ByteSize(bytes).to_string());

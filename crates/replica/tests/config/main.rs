@@ -6,6 +6,7 @@
 mod mistakes;
 mod secret;
 mod shipped_files;
+mod spellings;
 mod start;
 #[cfg(unix)]
 mod token_keys;

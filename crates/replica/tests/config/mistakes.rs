@@ -45,7 +45,7 @@ const TABLE: &[(&str, &str)] = &[
     ),
     (
         "[limits]\nconnections_max = \"300\"\n",
-        "limits.connections_max = \"300\" must be a non-negative integer",
+        "limits.connections_max = \"300\" must be a number, without quotes",
     ),
     (
         "[session]\ncookie = { secure = \"yes\" }\n",
@@ -78,8 +78,8 @@ const TABLE: &[(&str, &str)] = &[
          \"30s\", \"30m\" or \"24h\"",
     ),
     (
-        "[limits]\nmemory = \"512MB\"\n",
-        "limits.memory = \"512MB\" must be \"auto\" or a number of bytes such as \"512MiB\"",
+        "[limits]\nmemory = \"50%\"\n",
+        "limits.memory = \"50%\" must be \"auto\" or a number of bytes such as \"512MiB\"",
     ),
     (
         "[limits]\nframe_bytes_max = \"1.5MiB\"\n",
@@ -88,8 +88,8 @@ const TABLE: &[(&str, &str)] = &[
     ),
     // Addresses and names.
     (
-        "[node]\nlisten = \"localhost:7001\"\n",
-        "node.listen = \"localhost:7001\" must be an IP address and a port, such as \
+        "[node]\nlisten = \"n1:7001\"\n",
+        "node.listen = \"n1:7001\" must be an IP address and a port, such as \
          \"0.0.0.0:7001\" or \"[::]:7001\"",
     ),
     (
