@@ -48,6 +48,8 @@ pub(crate) enum Command {
     Status(OperateArgs),
     /// List the members, remove one, or recover the cluster
     Members(MembersArgs),
+    /// List, end and count sessions, or explain why one has ended
+    Sessions(SessionsArgs),
     /// Change how many nodes keep each session, on the running cluster
     #[command(name = "mode")]
     Mode(ModeArgs),
@@ -111,6 +113,44 @@ pub(crate) enum MembersCommand {
     },
 }
 
+/// Arguments of `sessions`.
+#[derive(Debug, Args)]
+pub(crate) struct SessionsArgs {
+    #[command(flatten)]
+    pub(crate) operate: OperateArgs,
+    #[command(subcommand)]
+    pub(crate) command: SessionsCommand,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum SessionsCommand {
+    /// List the sessions of a user, the latest first
+    List(UserArgs),
+    /// Sign a user out, on all nodes
+    End {
+        #[command(flatten)]
+        user: UserArgs,
+        /// End only this session; `sessions list` shows the handles
+        #[arg(long, value_name = "HANDLE", allow_hyphen_values = true)]
+        handle: Option<String>,
+    },
+    /// Count the sessions of the whole cluster
+    Count,
+    /// Read a Cookie header or a handle from standard input, and say what became of its session
+    Explain,
+}
+
+/// A user of an application.
+#[derive(Debug, Args)]
+pub(crate) struct UserArgs {
+    /// The name with which the application has signed the user in
+    #[arg(long = "user", value_name = "NAME")]
+    pub(crate) name: String,
+    /// The namespace of the application, if it uses one
+    #[arg(long, value_name = "NAME")]
+    pub(crate) namespace: Option<String>,
+}
+
 /// Arguments of `mode`.
 #[derive(Debug, Args)]
 pub(crate) struct ModeArgs {
@@ -149,7 +189,7 @@ pub(crate) struct RunArgs {
     #[command(flatten)]
     pub(crate) config: ConfigArgs,
     /// Format of log lines; the variable RUST_LOG selects which are written
-    #[arg(long, value_enum, default_value_t = LogFormat::Text)]
+    #[arg(long, value_enum, ignore_case = true, default_value_t = LogFormat::Text)]
     pub(crate) log: LogFormat,
     /// Exit when standard input is closed, so that no node outlives the program that started it
     #[arg(long)]
@@ -178,7 +218,7 @@ pub(crate) struct ConfigArgs {
 #[derive(Debug, Args)]
 pub(crate) struct HealthArgs {
     /// HTTP address of the node
-    #[arg(long, value_name = "ADDR", conflicts_with = "config")]
+    #[arg(long, value_name = "ADDR", value_parser = local_address, conflicts_with = "config")]
     pub(crate) http: Option<SocketAddr>,
     /// Configuration file of the node, instead of its address. Default: node.toml if it exists,
     /// else only the variables
@@ -192,7 +232,7 @@ pub(crate) enum CertCommand {
     Ca(AuthorityArgs),
     /// Create a folder with all files that a node needs, or one for each node
     Node(NodeArgs),
-    /// Create an operator's certificate, for status, members, mode and drain
+    /// Create an operator's certificate, for status, sessions, members, mode and drain
     Operator(OperatorArgs),
     /// Replace the certificate and key of a node; its name and configuration stay
     Renew(RenewArgs),
@@ -242,7 +282,7 @@ pub(crate) struct NodeArgs {
     #[command(flatten)]
     pub(crate) issue: IssueArgs,
     /// Address on which the node listens for other nodes (UDP)
-    #[arg(long, value_name = "ADDR", requires = "name")]
+    #[arg(long, value_name = "ADDR", value_parser = local_address, requires = "name")]
     pub(crate) listen: Option<SocketAddr>,
     /// Name and address of a node that starts with this one, including itself. Repeat it for each
     /// node, and use the same list for all. Nodes that join later need only some of the addresses
@@ -256,7 +296,7 @@ pub(crate) struct NodeArgs {
     pub(crate) mode: String,
     /// HTTP address of `replica-node run`. Default: 127.0.0.1:8080, and the following ports for
     /// other members on the same host
-    #[arg(long, value_name = "ADDR", requires = "name")]
+    #[arg(long, value_name = "ADDR", value_parser = local_address, requires = "name")]
     pub(crate) http: Option<SocketAddr>,
 }
 
@@ -293,6 +333,11 @@ pub(crate) struct RevokeArgs {
     /// Folder that `cert ca` wrote
     #[arg(long, value_name = "DIR", default_value = ".")]
     pub(crate) ca: PathBuf,
+}
+
+fn local_address(text: &str) -> Result<SocketAddr, &'static str> {
+    replica::config::local_address(text)
+        .ok_or("expected an IP address or localhost, and a port, such as 127.0.0.1:8080")
 }
 
 /// `--member NAME=HOST:PORT`. The address is checked as part of the configuration.

@@ -16,6 +16,7 @@ pub(crate) fn dispatch(command: Command) -> Result<ExitCode> {
         Command::Health(args) => run::health(&args),
         Command::Status(args) => operate::status(&args),
         Command::Members(args) => operate::members(&args.operate, args.command.as_ref()),
+        Command::Sessions(args) => operate::sessions(&args.operate, &args.command),
         Command::Mode(args) => operate::set_mode(&args),
         Command::Drain(args) => operate::drain(&args),
         Command::Upgrade(args) => operate::upgrade(&args),

@@ -1,12 +1,14 @@
-//! Operator commands: `status`, `members`, `mode`, `drain`, `upgrade`. They connect to the QUIC
-//! port of a node with the secret of the cluster, or a certificate from `cert operator`.
+//! Operator commands: `status`, `sessions`, `members`, `mode`, `drain`, `upgrade`. They connect to
+//! the QUIC port of a node with the secret of the cluster, or a certificate from `cert operator`.
+
+mod sessions;
 
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use replica::Config;
-use replica::config::{copies, operator_from_env};
+use replica::config::{Copies, copies, operator_from_env};
 use replica::operate::{Request, read_answer};
 use serde_json::Value;
 use tokio::runtime::Builder;
@@ -15,6 +17,7 @@ use transport::{ClusterName, Limits, Operator, OperatorIdentity, TlsPaths};
 
 use crate::cli::{MembersCommand, ModeArgs, OperateArgs};
 use crate::{Result, print_line, runtime};
+pub(crate) use sessions::sessions;
 
 /// Polling interval while a change is in progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -163,7 +166,7 @@ pub(crate) fn members(args: &OperateArgs, command: Option<&MembersCommand>) -> R
 /// `mode`
 pub(crate) fn set_mode(args: &ModeArgs) -> Result<ExitCode> {
     let copies = copies(&args.word, args.backups)?;
-    let backups = serde_json::json!((args.word == "primary-backup").then_some(args.backups));
+    let backups = serde_json::json!((copies != Copies::All).then_some(args.backups));
     run(connect_to_voter(&args.operate), async |operator| {
         ask(operator, &Request::Resize { copies }).await?;
         let began = Instant::now();

@@ -1,6 +1,9 @@
 //! Operator requests and their answers. They arrive on the port of the node, so the embedding
 //! program needs no code for them. An operator with a certificate of the cluster can read the
-//! status of a node, drain it, and change the cluster.
+//! status of a node, drain it, change the cluster, and list and end sessions.
+
+mod explain;
+mod sessions;
 
 use std::sync::Weak;
 
@@ -11,7 +14,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use transport::Operators;
 
+use crate::config::describe_copies;
 use crate::replica::{Replica, Shared};
+pub use explain::{Holding, describe_holdings};
+pub use sessions::{SLOTS, SessionCount, SessionRequest};
 
 /// An operator request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,6 +47,8 @@ pub enum Request {
     /// Recover after the majority of the voters is lost permanently: this node founds a new Raft
     /// group with the members that it reaches.
     Recover,
+    /// List, end, count or explain sessions.
+    Sessions(SessionRequest),
 }
 
 /// The answer of a node: a result, or one line that says why the request failed.
@@ -55,6 +63,21 @@ impl Request {
     pub fn to_bytes(&self) -> Bytes {
         serde_json::to_vec(self).expect("all map keys are strings").into()
     }
+
+    /// The change to the cluster that this request asks for, for the log.
+    fn change(&self) -> Option<String> {
+        Some(match self {
+            Self::Status | Self::Sessions(_) => return None,
+            Self::Resize { copies } => format!("set {}", describe_copies(*copies)),
+            Self::Drain => "drain this node".to_owned(),
+            Self::Remove { name, accept_loss: false } => format!("remove {name:?}"),
+            Self::Remove { name, accept_loss: true } => {
+                format!("remove {name:?}, even if sessions are lost")
+            }
+            Self::Upgrade => "raise the wire version".to_owned(),
+            Self::Recover => "recover the cluster".to_owned(),
+        })
+    }
 }
 
 /// Decodes an answer.
@@ -62,24 +85,34 @@ impl Request {
 /// # Errors
 /// The error message of the node, or that its answer cannot be decoded.
 pub fn read_answer(bytes: &[u8]) -> Answer {
-    serde_json::from_slice::<Answer>(bytes)
-        .unwrap_or_else(|error| Err(format!("the node runs another release: {error}")))
+    match serde_json::from_slice::<Answer>(bytes) {
+        Ok(Err(why)) if why.starts_with(UNKNOWN_REQUEST) => Err(
+            "this node runs an older release, which does not know this command; upgrade it, or \
+             choose another node with --node"
+                .to_owned(),
+        ),
+        Ok(answer) => answer,
+        Err(error) => Err(format!("the node runs another release: {error}")),
+    }
 }
+
+/// How every release begins its answer to a request that it cannot decode.
+const UNKNOWN_REQUEST: &str = "this node runs another release";
 
 /// Answers operators until the node stops.
 pub(crate) async fn serve(shared: Weak<Shared>, mut operators: Operators) {
     while let Some(request) = operators.next().await {
         let Some(shared) = shared.upgrade() else { return };
         tokio::spawn(async move {
-            let who = request.operator.clone();
+            let who = format!("operator {} at {}", request.operator, request.from);
             let answer = match serde_json::from_slice::<Request>(&request.bytes) {
                 Ok(asked) => {
-                    if asked != Request::Status {
-                        tracing::warn!("operator {who} asks for {asked:?}");
+                    if let Some(change) = asked.change() {
+                        tracing::warn!("{who} asks to {change}");
                     }
-                    Replica::of(shared).execute(asked).await
+                    Replica::of(shared).execute(asked, &who).await
                 }
-                Err(error) => Err(format!("this node runs another release: {error}")),
+                Err(error) => Err(format!("{UNKNOWN_REQUEST}: {error}")),
             };
             let bytes = serde_json::to_vec(&answer).unwrap_or_default();
             request.answer(bytes.into());
@@ -88,8 +121,10 @@ pub(crate) async fn serve(shared: Weak<Shared>, mut operators: Operators) {
 }
 
 impl Replica {
-    async fn execute(&self, request: Request) -> Answer {
+    /// `who` names the operator in the log.
+    async fn execute(&self, request: Request, who: &str) -> Answer {
         match request {
+            Request::Sessions(request) => self.execute_for_sessions(request, who).await,
             Request::Status => Ok(self.status().to_json()),
             Request::Drain => {
                 self.shared.drain_requested.send_replace(true);
@@ -172,5 +207,11 @@ mod tests {
         assert!(read_answer(b"x").is_err_and(|error| error.contains("another release")));
         assert_eq!(read_answer(b"{\"Err\":\"no\"}"), Err("no".to_owned()));
         assert_eq!(read_answer(b"{\"Ok\":7}"), Ok(json!(7)));
+    }
+
+    #[test]
+    fn the_refusal_of_a_released_node_becomes_a_remedy() {
+        let released = br#"{"Err":"this node runs another release: unknown variant `sessions`"}"#;
+        assert!(read_answer(released).unwrap_err().contains("upgrade it, or choose another node"));
     }
 }

@@ -55,7 +55,8 @@ impl CookieJar {
         self.0.values().map(String::as_str)
     }
 
-    fn header(&self) -> String {
+    /// The value of the `Cookie` header.
+    pub fn header(&self) -> String {
         self.0.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join("; ")
     }
 }

@@ -11,4 +11,5 @@ mod lifecycle;
 mod operator;
 mod secrecy;
 mod secret;
+mod sessions;
 mod support;

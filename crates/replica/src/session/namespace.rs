@@ -58,6 +58,16 @@ impl Applications {
 pub(crate) struct Namespace(String);
 
 impl Namespace {
+    pub(crate) fn check_name(name: &str) -> Result<(), String> {
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
+        if (1..=NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_allowed) {
+            return Ok(());
+        }
+        Err(format!(
+            "{name:?} is not a valid namespace: use 1 to 32 letters, digits, hyphens and underscores"
+        ))
+    }
+
     /// The name under which nodes that speak this wire version store a user.
     fn user(&self, name: &str, wire_version: u8) -> Result<UserName, NameError> {
         if !(1..=USER_BYTES_MAX).contains(&name.len()) {
@@ -154,12 +164,9 @@ impl Replica {
     /// The name does not have 1 to 32 letters, digits, hyphens and underscores.
     #[must_use]
     pub fn namespace(&self, name: &str) -> Self {
-        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
-        assert!(
-            (1..=NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_allowed),
-            "{name:?} is not a valid namespace: use 1 to 32 letters, digits, hyphens and \
-             underscores"
-        );
+        if let Err(why) = Namespace::check_name(name) {
+            panic!("{why}");
+        }
         let mut cookie = self.shared.config.session().cookie.clone();
         for cookie in [&mut cookie.name, &mut cookie.token_name, &mut cookie.refresh_token_name] {
             // Configured names contain no dot, so no two applications share a name.

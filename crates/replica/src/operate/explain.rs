@@ -1,0 +1,328 @@
+//! Answers "why was I signed out?" from the cookies of a visitor. This does not count as a use of
+//! the session.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use protocol::{LABEL, NAMESPACE, OpenOutcome, REFRESH_TOKEN, StateRef};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use session::{EndReason, SKEW_MS_MAX, Session, SessionId, SessionKey, Time, VersionVector};
+
+use super::Answer;
+use super::sessions::date;
+use crate::replica::Replica;
+use crate::session::key::{Codec as _, Json};
+use crate::session::namespace::{Namespace, without_namespace};
+use crate::session::refresh_token::RefreshToken;
+use crate::session::system_time;
+use crate::session::users::SessionHandle;
+
+/// Most sessions that one request looks up. A browser has two for each application.
+const CANDIDATES_MAX: usize = 16;
+
+/// What one node has of a session.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum Holding {
+    /// A copy of this version.
+    Copy(VersionVector),
+    /// The knowledge that it has ended.
+    Tombstone,
+    /// Nothing.
+    Nothing,
+}
+
+/// A word for each holding: `current`, `behind`, `ended`, or `none` if no node has anything.
+#[must_use]
+pub fn describe_holdings(holdings: &[Holding]) -> Vec<&'static str> {
+    let is_newer = |other: &Holding, own: &Holding| match (other, own) {
+        (Holding::Nothing, _) | (_, Holding::Tombstone) => false,
+        (Holding::Tombstone, _) | (_, Holding::Nothing) => true,
+        (Holding::Copy(other), Holding::Copy(own)) => !own.covers_all(other),
+    };
+    let describe = |own: &Holding| match own {
+        _ if holdings.iter().any(|other| is_newer(other, own)) => "behind",
+        Holding::Copy(_) => "current",
+        Holding::Tombstone => "ended",
+        Holding::Nothing => "none",
+    };
+    holdings.iter().map(describe).collect()
+}
+
+/// What the cluster knows of one session.
+#[derive(Default, Serialize)]
+struct Explanation {
+    handle: String,
+    /// `alive`, `ended`, `expired`, `lost`, `unavailable` or `unknown`.
+    state: &'static str,
+    /// How it ended.
+    reason: Option<&'static str>,
+    /// The same as a sentence.
+    why: &'static str,
+    /// The token among the cookies: `valid`, `invalid` or `missing`.
+    token: &'static str,
+    /// When it times out unless it is used; for a session that is gone, according to its token.
+    expires: Option<String>,
+    /// The nodes that should hold it.
+    owners: Vec<String>,
+    #[serde(flatten)]
+    details: Option<Details>,
+}
+
+/// Only a live session has these.
+#[derive(Serialize)]
+struct Details {
+    is_refresh_token: bool,
+    user: Option<String>,
+    namespace: Option<String>,
+    label: Option<String>,
+    created: String,
+    last_access: String,
+    /// When it ends even if it is used.
+    deadline: String,
+    /// True if the visitor has seen writes that no node has any more.
+    has_lost_writes: bool,
+}
+
+/// A value in the pasted text, with the name of its cookie or an empty one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Pasted<'a> {
+    name: &'a str,
+    value: &'a str,
+}
+
+impl Replica {
+    /// Explains the sessions that the text names. Leaves out those that nobody knows, unless there
+    /// is no other: they are usually cookies of other programs.
+    pub(super) async fn explain(&self, text: &str) -> Answer {
+        let pasted = split(text);
+        let is_ours = |cookie: &&Pasted<'_>| cookie.name.starts_with(&self.cookie().name);
+        let ours = pasted.iter().filter(is_ours);
+        let mut keys = Vec::new();
+        for key in ours.chain(&pasted).flat_map(|cookie| keys_of(cookie.value)) {
+            if keys.len() < CANDIDATES_MAX && !keys.contains(&key) {
+                keys.push(key);
+            }
+        }
+        let lookups = keys.into_iter().map(|key| {
+            let (replica, text) = (self.clone(), text.to_owned());
+            tokio::spawn(async move { replica.explain_one(key, &split(&text)).await })
+        });
+        let mut found = Vec::new();
+        for lookup in lookups.collect::<Vec<_>>() {
+            found.push(lookup.await.map_err(|error| error.to_string())?);
+        }
+        if found.iter().all(|it| it.state == "unknown") {
+            found.truncate(1);
+        } else {
+            found.retain(|it| it.state != "unknown");
+        }
+        if found.is_empty() {
+            return Err(format!(
+                "the input names no session; give it the whole Cookie header, the value of the \
+                 cookie {}, or a handle",
+                self.cookie().name
+            ));
+        }
+        Ok(json!(found))
+    }
+
+    async fn explain_one(&self, key: SessionKey, pasted: &[Pasted<'_>]) -> Explanation {
+        let driver = &self.shared.driver;
+        // A token is a cookie of its own, or the last part of a value with dots.
+        let mut texts = pasted.iter().filter_map(|cookie| cookie.value.rsplit('.').next());
+        let token = texts.find_map(|text| self.shared.keys.read().verify(key, text).ok());
+        let has_token = pasted.iter().any(|it| it.name.starts_with(&self.cookie().token_name));
+        let may_expire = token.as_ref().map(|token| token.may_expire);
+        let known = Explanation {
+            handle: SessionHandle(key).to_string(),
+            token: match token {
+                Some(_) => "valid",
+                None if has_token => "invalid",
+                None => "missing",
+            },
+            owners: self.owner_names(key),
+            ..Explanation::default()
+        };
+        let (state, why) = match driver.open(key, token).await {
+            OpenOutcome::Session { session, lost } => {
+                let idle = session.last_access.plus(session.header.idle_ms);
+                return Explanation {
+                    state: "alive",
+                    why: "it has neither ended nor timed out",
+                    expires: Some(date_of(idle.min(session.header.hard_deadline))),
+                    details: Some(details(&session, &lost)),
+                    ..known
+                };
+            }
+            OpenOutcome::Ended(tombstone) => {
+                let (reason, why) = describe_end(tombstone.reason);
+                let state =
+                    if tombstone.reason == EndReason::Expired { "expired" } else { "ended" };
+                return Explanation { state, reason: Some(reason), why, ..known };
+            }
+            OpenOutcome::Unavailable => {
+                ("unavailable", "a node that may hold it does not answer, so requests get 503")
+            }
+            OpenOutcome::NotFound => describe_absence(may_expire, driver.clock.cluster_time()),
+        };
+        Explanation { state, why, expires: may_expire.map(date_of), ..known }
+    }
+
+    fn owner_names(&self, key: SessionKey) -> Vec<String> {
+        let mut names = Vec::new();
+        self.shared.driver.for_each_shard(|node| {
+            if node.store().holds(key.slot()) {
+                let owners = node.owners(key).into_iter();
+                names.extend(owners.filter_map(|it| Some(node.view().name_of(it)?.to_string())));
+            }
+        });
+        names
+    }
+
+    pub(super) fn holding(&self, SessionHandle(key): SessionHandle) -> Holding {
+        let mut holding = Holding::Nothing;
+        self.shared.driver.for_each_shard(|node| match node.store().get(key) {
+            Some(StateRef::Alive(session)) => holding = Holding::Copy(session.version.clone()),
+            Some(StateRef::Ended(_)) => holding = Holding::Tombstone,
+            None => {}
+        });
+        holding
+    }
+}
+
+/// Splits headers, a cookie file of curl, or a table that was copied from a browser.
+fn split(text: &str) -> Vec<Pasted<'_>> {
+    let words =
+        text.split(|letter: char| letter.is_whitespace() || ";,'\"\u{feff}".contains(letter));
+    let pairs = words.map(|word| word.split_once('=').unwrap_or(("", word)));
+    pairs
+        .filter(|(_, value)| !value.is_empty())
+        .map(|(name, value)| Pasted { name, value })
+        .collect()
+}
+
+/// The sessions that a value may name.
+fn keys_of(value: &str) -> Vec<SessionKey> {
+    let id = value.split('.').next().and_then(|id| id.parse::<SessionId>().ok());
+    let refresh_token = value.parse::<RefreshToken>().ok().map(|token| token.handle());
+    let handle = refresh_token.or_else(|| value.parse().ok());
+    let ids = id.into_iter().chain(tower_sessions_id(value)).map(|id| id.key());
+    handle.map(|SessionHandle(key)| key).into_iter().chain(ids).collect()
+}
+
+/// The id under which `replica-stores` keeps the session of a cookie of tower-sessions.
+fn tower_sessions_id(value: &str) -> Option<SessionId> {
+    let bytes = [&URL_SAFE_NO_PAD.decode(value).ok()?[..], b" tower-sessions "].concat();
+    bytes.try_into().ok().map(SessionId::from_random)
+}
+
+fn details(session: &Session, lost: &VersionVector) -> Details {
+    let Session { header, attributes, .. } = session;
+    let namespace = attributes.register(NAMESPACE).map(|name| Namespace::of(Some(name)));
+    Details {
+        is_refresh_token: attributes.register(REFRESH_TOKEN).is_some(),
+        user: header.user.clone().map(|user| without_namespace(user).as_str().to_owned()),
+        namespace: namespace.map(|namespace| namespace.name().to_owned()),
+        label: attributes.register(LABEL).and_then(|label| Json::decode(label).ok()),
+        created: date_of(header.created.hlc.time()),
+        last_access: date_of(session.last_access),
+        deadline: date_of(header.hard_deadline),
+        has_lost_writes: !lost.is_empty(),
+    }
+}
+
+fn date_of(time: Time) -> String {
+    date(system_time(time))
+}
+
+/// The reason as a word and as a sentence.
+const fn describe_end(reason: EndReason) -> (&'static str, &'static str) {
+    match reason {
+        EndReason::Logout => ("logout", "the user signed out"),
+        EndReason::Forced => (
+            "forced",
+            "the application or an operator ended it, or its refresh token was used twice",
+        ),
+        EndReason::Rotated => {
+            ("rotated", "a sign-in or a renewal replaced its id, and this is the old cookie")
+        }
+        EndReason::MaxSessions => {
+            ("max-sessions", "the user had more sessions than session.max_per_user")
+        }
+        EndReason::Evicted => ("evicted", "memory was short (limits.memory)"),
+        EndReason::Expired => ("expired", "it was not used for its idle timeout"),
+        EndReason::Conflict => ("conflict", "two different sessions had the same id"),
+    }
+}
+
+/// The state of a session that no node has, and its cause. `may_expire` comes from its token.
+fn describe_absence(may_expire: Option<Time>, now: Time) -> (&'static str, &'static str) {
+    match may_expire {
+        Some(time) if time > now.plus(2 * SKEW_MS_MAX) => (
+            "lost",
+            "it has not timed out, but no node has it: all nodes with a copy stopped or crashed",
+        ),
+        Some(_) => ("expired", "it has reached its idle or its absolute timeout"),
+        None => (
+            "unknown",
+            "no node has it: it has timed out, was lost, or belongs to another cluster. Its \
+             token cookie, if valid, tells which",
+        ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use session::{HybridTime, Incarnation, Timestamp};
+
+    use super::*;
+
+    #[test]
+    fn a_node_is_behind_if_another_has_what_it_lacks() {
+        let copy = |writer, time| {
+            let hlc = HybridTime::at(Time(time));
+            Holding::Copy(Timestamp { hlc, incarnation: Incarnation(writer) }.into())
+        };
+        let (ended, nothing) = (Holding::Tombstone, Holding::Nothing);
+        for (holdings, expected) in [
+            ([copy(1, 5), copy(1, 5)], ["current", "current"]),
+            ([copy(1, 5), copy(1, 4)], ["current", "behind"]),
+            ([copy(1, 5), copy(2, 5)], ["behind", "behind"]),
+            ([copy(1, 5), nothing.clone()], ["current", "behind"]),
+            ([copy(1, 5), ended.clone()], ["behind", "ended"]),
+            ([nothing.clone(), ended], ["behind", "ended"]),
+            ([nothing.clone(), nothing], ["none", "none"]),
+        ] {
+            assert_eq!(describe_holdings(&holdings), expected, "{holdings:?}");
+        }
+    }
+
+    #[test]
+    fn an_id_is_found_however_it_was_copied() {
+        let id = SessionId::from_random([7; 32]);
+        for form in [
+            "ID\r\n",
+            "\u{feff}ID.token",
+            "Cookie: lang=de; __Host-session=ID; other=a=b",
+            "set-cookie: session=\"ID\"; Path=/; HttpOnly",
+            "#HttpOnly_127.0.0.1\tFALSE\t/\tFALSE\t0\tsession\tID",
+            "curl -H 'Cookie: session=ID' http://shop/",
+        ] {
+            let text = form.replace("ID", &id.to_cookie());
+            let keys: Vec<_> = split(&text).iter().flat_map(|it| keys_of(it.value)).collect();
+            assert_eq!(keys, [id.key()], "{form}");
+        }
+        let tower = SessionId::from_random(*b"0123456789abcdef tower-sessions ");
+        assert!(keys_of("MDEyMzQ1Njc4OWFiY2RlZg").contains(&tower.key()));
+    }
+
+    #[test]
+    fn the_token_tells_a_lost_session_from_an_expired_one() {
+        let state = |may_expire| describe_absence(may_expire, Time(100_000)).0;
+        assert_eq!(state(Some(Time(200_000))), "lost");
+        assert_eq!(state(Some(Time(99_000))), "expired");
+        assert_eq!(state(None), "unknown");
+    }
+}

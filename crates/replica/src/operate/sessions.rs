@@ -1,0 +1,181 @@
+//! Operator requests about sessions. No answer contains a session id or the value of an attribute.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::time::SystemTime;
+
+use humantime_serde::re::humantime::format_rfc3339_seconds;
+use protocol::{AckReport, Node, REFRESH_TOKEN, StateRef};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use session::{SessionKey, Slot, Time};
+
+use super::Answer;
+use crate::error::Result;
+use crate::replica::Replica;
+use crate::session::namespace::Namespace;
+use crate::session::users::{EndedAll, SessionHandle, SessionSummary};
+
+/// Number of slots in every cluster.
+pub const SLOTS: usize = Slot::COUNT as usize;
+
+/// An operator request about sessions. `Debug` hides users and cookies.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+#[non_exhaustive]
+pub enum SessionRequest {
+    /// List the sessions of a user.
+    List {
+        /// The namespace of the application, if it uses one.
+        namespace: Option<String>,
+        /// The name of the user.
+        user: String,
+    },
+    /// End sessions of a user.
+    End {
+        /// The namespace of the application, if it uses one.
+        namespace: Option<String>,
+        /// The name of the user.
+        user: String,
+        /// The only session to end; `None` for all.
+        handle: Option<String>,
+    },
+    /// Return a [`SessionCount`] for each slot of which this node has all sessions, by slot.
+    Count,
+    /// Say what has become of the sessions that some cookies name.
+    Explain {
+        /// The cookies, in any common form, or a handle.
+        cookies: String,
+    },
+    /// Return this node's [`Holding`](super::Holding) of a session, without asking another node.
+    Inspect {
+        /// The session.
+        handle: String,
+    },
+}
+
+impl fmt::Debug for SessionRequest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SessionRequest").finish_non_exhaustive()
+    }
+}
+
+/// The live sessions in some slots. All sessions of a user are in one slot, so counts can be added.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct SessionCount {
+    /// Sessions, without refresh tokens.
+    pub sessions: u64,
+    /// Sessions among them with a signed-in user.
+    pub signed_in: u64,
+    /// Users with such a session.
+    pub users: u64,
+    /// Refresh tokens.
+    pub refresh_tokens: u64,
+}
+
+impl std::iter::Sum for SessionCount {
+    fn sum<I: Iterator<Item = Self>>(counts: I) -> Self {
+        counts.fold(Self::default(), |sum, count| Self {
+            sessions: sum.sessions.saturating_add(count.sessions),
+            signed_in: sum.signed_in.saturating_add(count.signed_in),
+            users: sum.users.saturating_add(count.users),
+            refresh_tokens: sum.refresh_tokens.saturating_add(count.refresh_tokens),
+        })
+    }
+}
+
+impl Replica {
+    pub(super) async fn execute_for_sessions(&self, request: SessionRequest, who: &str) -> Answer {
+        match request {
+            SessionRequest::List { namespace, user } => {
+                let sessions = self.application_in(namespace.as_deref())?.sessions_of(&user).await;
+                Ok(sessions.map_err(|error| error.to_string())?.iter().map(summary).collect())
+            }
+            SessionRequest::End { namespace, user, handle } => {
+                let handle = handle.as_deref().map(parse_handle).transpose()?;
+                let application = self.application_in(namespace.as_deref())?;
+                let outcome = application.end_for_operator(&user, handle).await;
+                let asked = if handle.is_some() { "one session" } else { "all sessions" };
+                match &outcome {
+                    Ok(all) => tracing::warn!("{who} ends {asked} of a user: {} ended", all.ended),
+                    Err(error) => tracing::warn!("{who} fails to end {asked} of a user: {error}"),
+                }
+                let EndedAll { ended, report } = outcome.map_err(|error| error.to_string())?;
+                Ok(json!({ "ended": ended, "acks": report.got, "acks_asked": report.asked }))
+            }
+            SessionRequest::Count => {
+                let driver = self.shared.driver.clone();
+                // It reads every session.
+                let counted = tokio::task::spawn_blocking(move || {
+                    let (now, mut counts) = (driver.clock.cluster_time(), BTreeMap::new());
+                    driver.for_each_shard(|node| counts.extend(count(node, now)));
+                    json!(counts)
+                });
+                counted.await.map_err(|error| error.to_string())
+            }
+            SessionRequest::Explain { cookies } => self.explain(&cookies).await,
+            SessionRequest::Inspect { handle } => Ok(json!(self.holding(parse_handle(&handle)?))),
+        }
+    }
+
+    fn application_in(&self, namespace: Option<&str>) -> Result<Self, String> {
+        let Some(name) = namespace else { return Ok(self.clone()) };
+        Namespace::check_name(name)?;
+        Ok(self.namespace(name))
+    }
+
+    /// Like `end_one` or `end_all`, and both with their acknowledgements.
+    async fn end_for_operator(&self, user: &str, only: Option<SessionHandle>) -> Result<EndedAll> {
+        let Some(handle) = only else { return self.end_all(user).await };
+        let report: Option<AckReport> = match self.open_one(user, handle).await? {
+            Some(_) => self.end_key(handle.0).await?,
+            None => None,
+        };
+        Ok(EndedAll { ended: report.iter().count(), report: report.unwrap_or_default() })
+    }
+}
+
+fn parse_handle(text: &str) -> Result<SessionHandle, String> {
+    text.parse().map_err(|error| format!("{error}; `sessions list` shows the handles"))
+}
+
+fn summary(session: &SessionSummary) -> Value {
+    json!({
+        "handle": session.handle.to_string(),
+        "created": date(session.created),
+        "last_access": date(session.last_access),
+        "label": session.label,
+    })
+}
+
+/// In UTC, as RFC 3339 writes it.
+pub(super) fn date(time: SystemTime) -> String {
+    format_rfc3339_seconds(time).to_string()
+}
+
+/// Counts the slots for which this shard is authoritative.
+fn count(node: &Node, now: Time) -> BTreeMap<u16, SessionCount> {
+    let key_in = |slot: u16| SessionKey((u128::from(slot) << 116).to_be_bytes());
+    let is_complete = |key: SessionKey| node.owns(key) && node.is_authoritative_for(key);
+    let slots = (0..Slot::COUNT).filter(|slot| is_complete(key_in(*slot)));
+    let mut counts: BTreeMap<_, _> = slots.map(|slot| (slot, SessionCount::default())).collect();
+    let mut users = BTreeSet::new();
+    for (key, state) in node.store().iter() {
+        let StateRef::Alive(session) = state else { continue };
+        let Some(count) = counts.get_mut(&key.slot().number()) else { continue };
+        if session.is_idle(now) || session.is_past_deadline(now) {
+            continue;
+        }
+        if session.attributes.register(REFRESH_TOKEN).is_some() {
+            count.refresh_tokens += 1;
+            continue;
+        }
+        count.sessions += 1;
+        if let Some(user) = &session.header.user {
+            count.signed_in += 1;
+            count.users += u64::from(users.insert(user.as_str()));
+        }
+    }
+    counts
+}
