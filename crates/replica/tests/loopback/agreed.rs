@@ -3,7 +3,7 @@
 use std::fs;
 
 use replica::testing::Browser;
-use replica::{Config, Replica};
+use replica::{Config, PeerStatus, Replica};
 
 use crate::cluster::{Cluster, Members};
 use crate::support::{BrowserExt as _, until, until_health_says, visited};
@@ -122,10 +122,15 @@ async fn a_node_that_is_gone_is_removed_and_comes_back() {
     let mut cluster = Cluster::agreed(3, BACKUPS).await;
     let mut visitors = visitors(&cluster, 10).await;
     cluster.crash(2);
+    // A write that is forwarded to n2 as it crashes has an unknown outcome (rule F1).
+    for node in cluster.nodes() {
+        let is_linked = |peer: &PeerStatus| peer.name == "n2" && peer.reachable;
+        until("the link is down", || !node.status().peers.iter().any(is_linked)).await;
+    }
     all_visit(&cluster, &mut visitors).await;
     until("n2 is removed", || members(cluster.node(1)) == ["n1", "n3"]).await;
     cluster.ready().await;
-    cluster.start_at_new_address(2).await;
+    cluster.start_node(2).await;
     cluster.ready().await;
     all_visit(&cluster, &mut visitors).await;
 }
@@ -155,7 +160,7 @@ async fn all_nodes_are_restarted_one_after_the_other() {
         cluster.stop(number).await;
         cluster.ready().await;
         all_visit(&cluster, &mut visitors).await;
-        cluster.start_at_new_address(number).await;
+        cluster.start_node(number).await;
         cluster.ready().await;
     }
     all_visit(&cluster, &mut visitors).await;
@@ -185,7 +190,7 @@ async fn without_the_only_voter_the_other_node_recovers_the_cluster() {
     let expected = format!("ok, but n{voter}, the only voter, does not answer");
     until_health_says(cluster.node(left), &expected).await;
     assert_eq!(visitor.ok(cluster.app(left), "/incr").await, "1");
-    cluster.start_at_new_address(voter).await;
+    cluster.start_node(voter).await;
     cluster.ready().await;
     let after = cluster.node(left).status();
     assert!(after.generation > before.generation && after.incarnation == before.incarnation);
@@ -233,7 +238,7 @@ async fn a_rolling_restart_with_other_copies_changes_the_cluster_at_its_end() {
     for number in [1, 2, 3] {
         assert_eq!(cluster.node(3).status().backups, None);
         cluster.stop(number).await;
-        cluster.start_at_new_address(number).await;
+        cluster.start_node(number).await;
         cluster.ready().await;
         all_visit(&cluster, &mut visitors).await;
     }

@@ -118,12 +118,6 @@ impl Cluster {
         self.try_start_node(number).await.unwrap();
     }
 
-    /// Starts a node that has ended again, as a replaced container. Its old socket may still be open.
-    pub(crate) async fn start_at_new_address(&mut self, number: usize) {
-        self.addresses[number - 1] = UdpSocket::bind(ANY_PORT).unwrap().local_addr().unwrap();
-        self.start_node(number).await;
-    }
-
     /// The socket of a node closes a moment after its crash or stop.
     pub(crate) async fn until_port_is_free(&self, number: usize) {
         until("the port is free", || UdpSocket::bind(self.address(number)).is_ok()).await;

@@ -293,7 +293,7 @@ impl Endpoint {
         let _ = timeout_at(flush_until.into(), self.shared.operator_queue.all_disconnected()).await;
         self.shared.close();
         let until = until.min(Instant::now() + CLOSE_WAIT_MAX);
-        let _ = timeout_at(until.into(), self.shared.endpoint.wait_idle()).await;
+        socket::release(self.shared.endpoint.clone(), until).await;
     }
 }
 
@@ -464,5 +464,7 @@ impl Drop for StopOnDrop {
             task.abort();
         }
         self.0.close();
+        let until = Instant::now() + CLOSE_WAIT_MAX;
+        self.0.runtime.spawn(socket::release(self.0.endpoint.clone(), until));
     }
 }

@@ -1,4 +1,5 @@
-//! The UDP socket: sets large buffers, and counts datagrams, bytes and stray datagrams.
+//! The UDP socket: sets large buffers, counts datagrams, bytes and stray datagrams, and frees the
+//! port after a stop.
 
 use std::fmt;
 use std::io::{self, IoSliceMut};
@@ -6,6 +7,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::Instant;
 
 use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, UdpPoller};
@@ -61,6 +63,51 @@ fn open(address: SocketAddr) -> io::Result<Socket> {
 /// Linux reports twice the granted size, to account for its own overhead (socket(7)).
 fn granted_bytes(reported: usize) -> usize {
     if cfg!(target_os = "linux") { reported / 2 } else { reported }
+}
+
+/// Takes the socket from a closed endpoint when its connections have ended, or else at `until`.
+/// quinn keeps a connection whose first packet has already closed it until the idle timeout, and the
+/// socket as long as any handle exists. The port would stay bound meanwhile.
+pub(crate) async fn release(endpoint: quinn::Endpoint, until: Instant) {
+    let _ = tokio::time::timeout_at(until.into(), endpoint.wait_idle()).await;
+    // quinn also keeps the socket before the current one.
+    for _ in 0..2 {
+        // It fails only if the new socket has no address.
+        let _ = endpoint.rebind_abstract(Arc::new(NoSocket));
+    }
+}
+
+/// Receives nothing, and drops what is sent.
+#[derive(Debug)]
+struct NoSocket;
+
+impl AsyncUdpSocket for NoSocket {
+    fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
+        Box::pin(Self)
+    }
+
+    fn try_send(&self, _: &Transmit<'_>) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn poll_recv(
+        &self,
+        _: &mut Context<'_>,
+        _: &mut [IoSliceMut<'_>],
+        _: &mut [RecvMeta],
+    ) -> Poll<io::Result<usize>> {
+        Poll::Pending
+    }
+
+    fn local_addr(&self) -> io::Result<SocketAddr> {
+        Ok((Ipv4Addr::UNSPECIFIED, 0).into())
+    }
+}
+
+impl UdpPoller for NoSocket {
+    fn poll_writable(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
 }
 
 /// Generates and recognises the connection ids of this node. The key stays the same after a

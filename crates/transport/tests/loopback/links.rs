@@ -243,6 +243,13 @@ async fn an_endpoint_that_is_dropped_stops_and_frees_its_port() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stopped_endpoint_frees_its_port_although_a_handle_remains() {
+    let (a, _b) = Cluster::new("c1").pair().await;
+    a.endpoint.shutdown(TIME_LIMIT).await;
+    until(|| std::net::UdpSocket::bind(a.address()).is_ok()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_peer_that_is_disconnected_comes_back() {
     let (mut a, mut b) = Cluster::new("c1").pair().await;
     a.endpoint.disconnect(&b.name, "nonsense in a frame");
