@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 
-use super::{LoadTest, Mode, ScenarioReport, ScenarioRun};
+use super::{LoadTest, Mode, Role, ScenarioReport, ScenarioRun};
 use crate::cluster::{Cluster, Nodes as _, node_name, node_names};
 use crate::proxy::{Link, links, links_between};
 use crate::wait::run_for;
@@ -70,7 +70,14 @@ pub(super) fn one_way(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
 /// Two nodes cannot reach each other, but reach all others.
 pub(super) fn pair_cut(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
     run.behind_proxy(NODES, &[], |test| {
-        cut(test, "n2 and n4 are disconnected", &links_between(&[1], &[3]), run.settings.fault)
+        cut(test, "n2 and n4 are disconnected", &links_between(&[1], &[3]), run.settings.fault)?;
+        // The member with the lowest name is the one that would recover the cluster (rule G2).
+        let leader = test.node_with(Role::Leader)?;
+        let links = links_between(&[leader], &[usize::from(leader == 0)]);
+        let before = test.cluster.counter(leader, "generation")?;
+        cut(test, "a member is disconnected from the leader", &links, LONG_SPLIT)?;
+        ensure!(test.cluster.counter(leader, "generation")? == before, "a node has recovered");
+        Ok(())
     })
 }
 

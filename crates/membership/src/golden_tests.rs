@@ -251,6 +251,7 @@ fn details() -> Vec<GoldenSample> {
         former_members: 3,
         is_stopping: true,
         has_founded_blindly: false,
+        has_leader: true,
     };
     let message = MembershipMessage::DetailedStatus(NodeStatus::default(), details);
     vec![message_sample("message: detailed status", &message)]

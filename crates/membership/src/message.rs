@@ -76,6 +76,8 @@ pub struct NodeDetails {
     pub is_stopping: bool,
     /// True for some time after it has founded a cluster although not all seeds had answered.
     pub has_founded_blindly: bool,
+    /// True if it leads its group, or reaches the leader.
+    pub has_leader: bool,
 }
 
 /// A node of wire version 4 that may found the cluster.

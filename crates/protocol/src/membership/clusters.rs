@@ -59,6 +59,8 @@ pub struct ReachedNode {
     pub generation: Option<u64>,
     /// True if it leads that generation.
     pub leads: bool,
+    /// True if it leads that generation, or reaches the leader.
+    pub has_leader: bool,
     /// True if it is the process that the view of the deciding node lists under its name.
     pub is_member: bool,
     /// False for a release that neither founds nor recovers without an operator or a disk.
@@ -162,7 +164,7 @@ impl Surroundings<'_> {
             && !rules.off(Rule::LargerOutbids);
         // Rule recover-without-leader (G2).
         let recovers = self.stuck_ms >= RECOVER_AFTER_MS
-            && (self.leads || self.is_first())
+            && (self.leads || self.is_first() && !self.has_leader_out_of_reach())
             && !rules.off(Rule::StuckRecovers);
         if !outbids && !recovers {
             ClusterStep::Stay
@@ -231,6 +233,13 @@ impl Surroundings<'_> {
         })
     }
 
+    /// True if only the link to the leader is missing. A recovery would take the nodes in between
+    /// away from that leader, which would then take them back.
+    fn has_leader_out_of_reach(&self) -> bool {
+        let is_led = |node: &ReachedNode| node.has_leader && node.generation >= self.generation();
+        self.reached.values().any(is_led) && !self.reached.values().any(|node| node.leads)
+    }
+
     fn reaches_majority(&self) -> bool {
         let members = self.view.map_or(0, |view| view.members.len());
         // Restarted members count if their disks agree that the nodes in reach are a majority.
@@ -281,11 +290,16 @@ mod tests {
     const SERVE: ClusterPolicy =
         ClusterPolicy { expect: 1, silent_wait_ms: 120_000, needs_majority: false };
     const REFUSE: ClusterPolicy = ClusterPolicy { needs_majority: true, ..SERVE };
-    const NEW: ReachedNode =
-        ReachedNode { generation: None, leads: false, is_member: false, takes_part: true };
+    const NEW: ReachedNode = ReachedNode {
+        generation: None,
+        leads: false,
+        has_leader: false,
+        is_member: false,
+        takes_part: true,
+    };
     const MEMBER: ReachedNode = ReachedNode { generation: Some(5), is_member: true, ..NEW };
     const HIGHER: ReachedNode = ReachedNode { generation: Some(9), ..NEW };
-    const HIGHER_LEADER: ReachedNode = ReachedNode { leads: true, ..HIGHER };
+    const HIGHER_LEADER: ReachedNode = ReachedNode { leads: true, has_leader: true, ..HIGHER };
     static NAME: MemberName = MemberName(smol_str::SmolStr::new_static("b"));
 
     /// Each letter is a member.
@@ -357,6 +371,15 @@ mod tests {
         let removed = |reached| Surroundings { is_member: false, ..node(Some(&view), reached) };
         assert_eq!(first_step(&removed(&[("c", MEMBER)]), &SERVE), None);
         assert_eq!(first_step(&removed(&[]), &SERVE), Some((ClusterStep::Found, 10)));
+    }
+
+    /// Tests rule recover-without-leader (G2).
+    #[test]
+    fn a_cut_link_to_the_leader_starts_no_generation() {
+        let view = view(5, "abc");
+        let member = node(Some(&view), &[("c", ReachedNode { has_leader: true, ..MEMBER })]);
+        assert_eq!(first_step(&member, &SERVE), None);
+        assert_eq!(first_step(&Surroundings { is_member: false, ..member }, &SERVE), None);
     }
 
     /// Tests rules lowest-name-founds (G1), recover-without-leader (G2).

@@ -44,6 +44,11 @@ impl World {
         self.processes[index].log().is_some_and(|log| self.logs[log].leader == Some(index))
     }
 
+    fn has_leader(&self, index: usize) -> bool {
+        let leader = self.processes[index].log().and_then(|log| self.logs[log].leader);
+        leader.is_some_and(|leader| self.reaches(index, leader))
+    }
+
     fn surroundings(&self, index: usize) -> Surroundings<'_> {
         let process = &self.processes[index];
         let others = || self.in_reach(index).filter(|other| *other != index);
@@ -51,6 +56,7 @@ impl World {
             let node = ReachedNode {
                 generation: self.processes[other].generation(),
                 leads: self.leads(other),
+                has_leader: self.has_leader(other),
                 is_member: process.view().is_some_and(|view| listed(view, other).is_some()),
                 takes_part: true,
             };

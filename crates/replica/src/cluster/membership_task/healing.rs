@@ -109,6 +109,7 @@ impl MembershipTask {
             let node = ReachedNode {
                 generation: status.generation(),
                 leads: status.leads(),
+                has_leader: status.details.is_some_and(|details| details.has_leader),
                 is_member: is_trusted && status.details.is_none_or(|details| details.is_member),
                 takes_part: status.details.is_some(),
             };
@@ -231,12 +232,6 @@ impl MembershipTask {
         if has_timed_out && matches!(answers, SeedAnswers::Silent | SeedAnswers::Some) {
             self.healing.founded_blindly = Some(Instant::now());
             self.driver.expect_other_cluster(OTHER_CLUSTER_DOUBT);
-        }
-        if reached.is_empty() && self.record.is_first_start_after_upgrade() {
-            tracing::warn!(
-                "founding a cluster alone: this release does not read the members from raft.redb. \
-                 If other nodes still run, stop this one and add them to cluster.seeds"
-            );
         }
         tracing::info!("founding a cluster; {} other nodes are in reach", reached.len());
         self.last_unanimous = Some(self.local.replication.configured());

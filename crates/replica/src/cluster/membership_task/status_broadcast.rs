@@ -71,6 +71,7 @@ impl MembershipTask {
             former_members: self.driver.majority.former_members(),
             is_stopping: self.departure.has_begun(),
             has_founded_blindly: self.healing.has_founded_blindly(),
+            has_leader: self.has_leader(),
         }
     }
 
