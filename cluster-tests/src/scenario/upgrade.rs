@@ -74,6 +74,7 @@ fn on_released_cluster(
         cluster.wait_until_connected()?;
     } else {
         start_founders(&mut cluster, NODES)?;
+        forget_seeds(&cluster, 0)?;
     }
     let untouched = UntouchedSessions::create(&cluster, run.settings.sessions, run.status)?;
     let browsers = remember_users(&cluster)?;
@@ -81,6 +82,21 @@ fn on_released_cluster(
         act(test, &released)?;
         check_remembered(test.cluster, browsers)
     })
+}
+
+/// From its next start on, the node is configured as the first one of a cluster that has grown.
+/// Nodes of the previous release do not look for it, so it must find them by its `data_dir`.
+fn forget_seeds(cluster: &Cluster, node: usize) -> Result<()> {
+    let path = cluster.path(&node_name(node)).join("node.toml");
+    let before = std::fs::read_to_string(&path)?;
+    let lines = before.lines().map(|line| match line.split_once(" = ") {
+        Some(("seeds", _)) => "seeds = []",
+        Some(("expect", _)) => "expect = 1",
+        _ => line,
+    });
+    let after = lines.collect::<Vec<_>>().join("\n");
+    ensure!(after.contains("seeds = []"), "{} has no seeds", path.display());
+    Ok(std::fs::write(path, after)?)
 }
 
 /// Returns closed browsers, which have only their refresh tokens.

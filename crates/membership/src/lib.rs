@@ -17,6 +17,7 @@
 //!   machine        state machine for openraft
 //!   network        sends requests to other voters
 //! store            vote, log and snapshot, in memory
+//! released_log     reads the members from the disk of release 0.1.0
 //! wire, link       encoding and transport of requests
 //! ```
 
@@ -32,6 +33,7 @@ mod link;
 mod message;
 mod proposal_client;
 mod raft_types;
+mod released_log;
 mod settings;
 mod store;
 pub mod suspects;
@@ -46,6 +48,7 @@ pub use message::{
 };
 pub use proposal_client::ProposalClient;
 pub use raft_types::{CommandResult, RaftGroup, RaftId, RaftNode};
+pub use released_log::{ReadLogError, last_released_view};
 pub use settings::RaftSettings;
 pub use store::RaftStore;
 pub use voter::access::{AccessDenied, RequestSender};

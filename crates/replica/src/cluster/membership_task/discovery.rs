@@ -27,13 +27,23 @@ pub(super) struct Discovery {
 }
 
 impl Discovery {
-    /// Starts to search for the nodes behind the seeds.
-    pub(super) fn start(endpoint: &Endpoint, own_name: &NodeName, seeds: &[Address]) -> Self {
+    /// Starts to search for the nodes behind the seeds, and for the `remembered` ones.
+    pub(super) fn start(
+        endpoint: &Endpoint,
+        own_name: &NodeName,
+        seeds: &[Address],
+        remembered: &[Address],
+    ) -> Self {
         let (wanted, to_search) = watch::channel(Wanted::default());
         let (from_search, found) = watch::channel(Found::default());
         let search = search(endpoint.clone(), seeds.to_vec(), to_search, from_search);
         Self {
-            seeds: Seeds { own: own_name.clone(), listed: seeds.to_vec(), found: Found::default() },
+            seeds: Seeds {
+                own: own_name.clone(),
+                listed: seeds.to_vec(),
+                remembered: remembered.to_vec(),
+                found: Found::default(),
+            },
             addresses: PeerAddresses::default(),
             dialled: BTreeMap::new(),
             wanted,
@@ -66,6 +76,7 @@ impl Discovery {
     }
 
     pub(super) fn handle_view(&mut self, view: &View, voters: &BTreeMap<RaftId, RaftNode>) {
+        self.seeds.remembered.clear();
         self.addresses.handle_view(view, voters);
     }
 
@@ -94,7 +105,7 @@ impl Discovery {
         }
         let former = self.addresses.absent.values().filter_map(|address| address.parse().ok());
         self.wanted.send_replace(Wanted {
-            former: former.collect(),
+            former: former.chain(self.seeds.remembered.iter().cloned()).collect(),
             known: connected.into_iter().chain([self.seeds.own.clone()]).collect(),
             is_member: driver.is_member(),
         });
@@ -112,6 +123,8 @@ struct Seeds {
     own: NodeName,
     /// `cluster.seeds`.
     listed: Vec<Address>,
+    /// Addresses of members from before this start, until this node knows a cluster.
+    remembered: Vec<Address>,
     found: Found,
 }
 
@@ -130,6 +143,26 @@ impl Seeds {
     }
 
     fn answers(&self, reached: &BTreeSet<MemberName>) -> SeedAnswers {
+        match self.answers_of_listed(reached) {
+            SeedAnswers::NoSeeds | SeedAnswers::All if self.awaits_remembered(reached) => {
+                SeedAnswers::Some
+            }
+            answers => answers,
+        }
+    }
+
+    /// True if a former member may run at its address, and has not sent its status yet.
+    fn awaits_remembered(&self, reached: &BTreeSet<MemberName>) -> bool {
+        let is_awaited = |address| match self.found.answers.get(address) {
+            None | Some(Answer::Silent) => true,
+            Some(Answer::Node(name)) => *name != self.own && !reached.contains(&member_name(name)),
+            Some(Answer::Closed | Answer::Refused(_)) => false,
+        };
+        let mut resolved = self.remembered.iter().map(|member| self.found.resolved.get(member));
+        resolved.any(|addresses| addresses.is_none_or(|it| it.iter().any(is_awaited)))
+    }
+
+    fn answers_of_listed(&self, reached: &BTreeSet<MemberName>) -> SeedAnswers {
         if self.listed.is_empty() {
             return SeedAnswers::NoSeeds;
         }
@@ -238,7 +271,12 @@ mod tests {
             answers.iter().map(|(at, answer)| (at.parse().unwrap(), answer.clone())).collect();
         let seed: Address = "app:7".parse().unwrap();
         let resolved = [(seed.clone(), answers.keys().copied().collect())].into();
-        Seeds { own: "a".parse().unwrap(), listed: vec![seed], found: Found { resolved, answers } }
+        Seeds {
+            own: "a".parse().unwrap(),
+            listed: vec![seed],
+            remembered: Vec::new(),
+            found: Found { resolved, answers },
+        }
     }
 
     /// Tests rule lowest-name-founds (G1).
@@ -258,6 +296,20 @@ mod tests {
         assert_eq!(unlisted.answers(&["b".into()].into()), SeedAnswers::Some);
         let alone = seeds(&[("192.0.2.1:7", node("a")), ("[2001:db8::1]:7", Answer::Closed)]);
         assert_eq!((alone.answers(&[].into()), alone.missing()), (SeedAnswers::All, None));
+    }
+
+    /// Tests rule lowest-name-founds (G1).
+    #[test]
+    fn a_node_without_seeds_waits_for_the_members_that_it_remembers() {
+        let answers = |answer: Answer, reached: &[&str]| {
+            let mut seeds = seeds(&[("192.0.2.2:7", answer)]);
+            seeds.remembered = std::mem::take(&mut seeds.listed);
+            seeds.answers(&reached.iter().map(|name| (*name).into()).collect())
+        };
+        assert_eq!(answers(Answer::Silent, &[]), SeedAnswers::Some);
+        assert_eq!(answers(node("b"), &[]), SeedAnswers::Some);
+        assert_eq!(answers(node("b"), &["b"]), SeedAnswers::NoSeeds);
+        assert_eq!(answers(Answer::Closed, &[]), SeedAnswers::NoSeeds);
     }
 
     #[test]

@@ -10,6 +10,8 @@ use protocol::{MemberName, View};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
+use crate::config::Address;
+
 const FILE: &str = "members.json";
 
 /// The Raft log of the releases that kept it on disk. It stays untouched, so that they still start.
@@ -21,6 +23,13 @@ struct LastCluster {
     wire_version: u8,
 }
 
+impl LastCluster {
+    fn of(view: &View) -> Self {
+        let members = view.members.iter().map(|member| member.name.clone()).collect();
+        Self { members, wire_version: view.protocol }
+    }
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct MemberRecord {
     /// A task writes each change; `None` if the record is not needed.
@@ -28,6 +37,8 @@ pub(crate) struct MemberRecord {
     /// True if this node was in a cluster whose members the record may not name.
     has_history: bool,
     has_raft_file: bool,
+    /// The other members in the Raft file, while they may still run the release that wrote it.
+    released_peers: Vec<Address>,
 }
 
 impl MemberRecord {
@@ -40,17 +51,23 @@ impl MemberRecord {
         }
         let path = data_dir.join(FILE);
         let last = read(&path).filter(|last| last.members.contains(name));
+        let is_upgraded = last.as_ref().is_some_and(|last| last.wire_version > WIRE_VERSION_MIN);
+        let released = (has_raft_file && !is_upgraded).then(|| read_raft_file(data_dir, name));
+        let released = released.flatten();
+        // A damaged record may have named later members than the Raft file.
+        let last = if path.exists() { last } else { released.as_ref().map(LastCluster::of) };
+        let peers = released.iter().flat_map(|view| &view.members).filter(|it| it.name != *name);
+        let released_peers = peers.filter_map(|member| member.address.parse().ok()).collect();
         let has_history = has_raft_file || path.exists();
         let (sender, changes) = watch::channel(last);
         tokio::spawn(write_changes(path, changes));
-        Self { last: Some(sender), has_history, has_raft_file }
+        Self { last: Some(sender), has_history, has_raft_file, released_peers }
     }
 
     /// Records a view in which this node is a member.
     pub(super) fn write(&self, view: &View) {
         let Some(last) = &self.last else { return };
-        let members = view.members.iter().map(|member| member.name.clone()).collect();
-        let new = Some(LastCluster { members, wire_version: view.protocol });
+        let new = Some(LastCluster::of(view));
         last.send_if_modified(|last| std::mem::replace(last, new.clone()) != new);
     }
 
@@ -76,13 +93,24 @@ impl MemberRecord {
         self.last().map(|last| last.members.len())
     }
 
-    pub(super) fn is_first_start_after_upgrade(&self) -> bool {
-        self.has_raft_file && self.last().is_none()
+    pub(super) fn released_peers(&self) -> &[Address] {
+        &self.released_peers
     }
 
     fn last(&self) -> Option<LastCluster> {
         self.last.as_ref()?.borrow().clone()
     }
+}
+
+fn read_raft_file(data_dir: &Path, name: &MemberName) -> Option<View> {
+    let path = data_dir.join(RAFT_FILE);
+    membership::last_released_view(&path, name).unwrap_or_else(|error| {
+        tracing::warn!(
+            "cannot read the members from {path:?}: {error}. If nodes of release 0.1.0 still run, \
+             cluster.seeds must list one of them"
+        );
+        None
+    })
 }
 
 fn read(path: &Path) -> Option<LastCluster> {

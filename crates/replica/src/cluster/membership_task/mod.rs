@@ -124,7 +124,12 @@ impl MembershipHandle {
         let (sender, progress) = watch::channel(Progress::default());
         let task = MembershipTask {
             raft: LocalRaft::new(driver),
-            discovery: Discovery::start(&driver.endpoint, &local.name, &config.seeds),
+            discovery: Discovery::start(
+                &driver.endpoint,
+                &local.name,
+                &config.seeds,
+                record.released_peers(),
+            ),
             driver: driver.clone(),
             local,
             config: config.clone(),
