@@ -8,6 +8,7 @@ mod manifest;
 mod markers;
 mod message_hash;
 mod named_tests;
+mod packages;
 mod paths;
 mod rules;
 mod rust_source;
@@ -50,7 +51,7 @@ impl Display for Finding {
 
 type Check = fn(&Tree) -> Vec<Finding>;
 
-const CHECKS: [(&str, Check); 11] = [
+const CHECKS: [(&str, Check); 12] = [
     ("crate edges", manifest::check),
     ("determinism fence", fence::check),
     ("fenced words", vocabulary::check),
@@ -59,6 +60,7 @@ const CHECKS: [(&str, Check); 11] = [
     ("hash of message.rs", message_hash::check),
     ("named tests", named_tests::check),
     ("links", links::check),
+    ("published packages", packages::check),
     ("paths", paths::check),
     ("markers", markers::check),
     ("test switches", switches::check),
