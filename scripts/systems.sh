@@ -1,0 +1,35 @@
+#!/usr/bin/env bash
+# Type-checks the published crates for macOS and Windows, with the oldest supported Rust. Nothing is
+# linked or run. micromamba installs the compiler into the target folder.
+set -euo pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+
+readonly TARGETS=(aarch64-apple-darwin x86_64-pc-windows-msvc)
+version=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)
+folder="${CARGO_TARGET_DIR:-$PWD/target}/tools/rust-$version"
+
+if [[ ! -d $folder/bin ]]; then
+    packages=("rust=$version")
+    for target in "$(uname -m)-unknown-linux-gnu" "${TARGETS[@]}"; do
+        packages+=("rust-std-$target=$version")
+    done
+    # Its dependencies are a C compiler, which this machine has.
+    micromamba create -q -y -p "$folder" -c conda-forge --no-deps "${packages[@]}"
+fi
+
+# A check needs no C code. Settings for a native library replace the build script that compiles it.
+ring=$(cargo pkgid ring)
+ring=${ring##*@}
+arguments=()
+for target in "${TARGETS[@]}"; do
+    arguments+=(--target "$target")
+    for library in "ring_core_${ring//./_}_" mimalloc; do
+        arguments+=(--config "target.$target.$library.rustc-link-lib=[]")
+    done
+done
+
+export PATH="$folder/bin:$PATH" RUSTC="$folder/bin/rustc" CARGO_TARGET_DIR="$folder/target"
+export CARGO_BUILD_RUSTFLAGS="-D warnings"
+cargo check --locked "${arguments[@]}" --no-default-features -p replica-node -p replica-stores \
+    --features replica-node/ring,replica-sessions/testing,replica-stores/tower-sessions
+echo "systems: ok"
