@@ -66,13 +66,25 @@ async fn a_node_that_waits_for_others_says_so() {
     let missing = format!("{}, {}", others[0].min(others[1]), others[0].max(others[1]));
     let expected = format!("waiting for nodes: 1 of 3 are up (no answer from {missing}: ");
     until_health_says(cluster.node(3), &expected).await;
-    let answer = Browser::default().get(cluster.app(3), "/incr").await;
-    assert_eq!(answer.status(), 503, "a non-member creates no session");
+    let app = cluster.app(3).clone();
+    let early = tokio::spawn(async move { visited(&app, "/incr").await });
     cluster.start_node(1).await;
     let expected = format!("2 of 3 are up (no answer from {}: ", cluster.address(2));
     until_health_says(cluster.node(3), &expected).await;
+    assert!(!early.is_finished(), "a non-member creates no session");
     cluster.start_node(2).await;
     cluster.ready().await;
+    assert_eq!(early.await.unwrap().ok(cluster.app(1), "/incr").await, "2");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_stops_before_it_has_joined_refuses_the_requests_that_wait() {
+    let mut cluster = Cluster::new(Members::Agreed, 2, "");
+    cluster.start_node(1).await;
+    let mut browser = Browser::default();
+    let request = browser.get(cluster.app(1), "/incr");
+    let (answer, ()) = tokio::join!(biased; request, cluster.node(1).drain_on(async {}));
+    assert_eq!(answer.status(), 503);
 }
 
 /// All machines got a copy of the files of n1.
