@@ -19,8 +19,6 @@ services:
     # The engine resolves names without a dot itself.
     dns_opt: ["ndots:1"]
     mem_limit: "${REPLICA_MEMORY:-512m}"
-    # A little longer than a drain may take, so that the test holds on a busy machine too.
-    stop_grace_period: 75s
     labels: &labels
       replica.compose: "yes"
 

@@ -263,10 +263,15 @@ impl Cluster {
     pub fn set_variables(
         &mut self,
         node: usize,
-        variables: impl IntoIterator<Item = (&'static str, String)>,
+        variables: impl IntoIterator<Item = (impl Into<String>, String)>,
     ) {
-        let variables = variables.into_iter().map(|(key, value)| (key.to_owned(), value));
+        let variables = variables.into_iter().map(|(key, value)| (key.into(), value));
         self.nodes[node].variables.extend(variables);
+    }
+
+    /// Removes a variable that the set-up gave to all nodes, so that its default applies.
+    pub(crate) fn remove_variable(&mut self, name: &str) {
+        self.variables.retain(|(key, _)| key != name);
     }
 
     pub fn node_count(&self) -> usize {

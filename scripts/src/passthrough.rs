@@ -21,7 +21,7 @@ enum Program {
     Script(&'static str),
 }
 
-const TABLE: [Passthrough; 11] = [
+const TABLE: [Passthrough; 13] = [
     (
         "sim",
         "Simulator: [--mode M] --seeds N | --seed S [--trace] | --coverage",
@@ -67,6 +67,16 @@ const TABLE: [Passthrough; 11] = [
         "races",
         "Compares session stores under race conditions; needs redis-server",
         Program::Script("scripts/races.sh"),
+    ),
+    (
+        "recipes",
+        "Runs the files of configs/: [nginx] [haproxy] [docker] [kubernetes] [systemd] [prometheus]",
+        Program::Script("scripts/recipes.sh"),
+    ),
+    (
+        "systems",
+        "Type-checks the published crates for macOS and Windows",
+        Program::Script("scripts/systems.sh"),
     ),
     (
         "embed",

@@ -120,12 +120,14 @@ fn test(engine: &Engine, folders: &BuildFolders, args: &TestArgs) -> Result<Exit
 
 fn run_scenarios(engine: &Engine, folders: &BuildFolders, args: &TestArgs) -> Result<ExitCode> {
     let (program, status) = (&NodeProgram::this()?, &StatusLine::default());
-    status.during("building the image", || build_image(engine, folders))?;
     let scenarios = match args.scenarios.as_slice() {
         [] if args.full => ContainerScenario::value_variants(),
         [] => &[ContainerScenario::Login, ContainerScenario::Scale],
         chosen => chosen,
     };
+    if scenarios != [ContainerScenario::Recipe] {
+        status.during("building the image", || build_image(engine, folders))?;
+    }
     let mut reports = Vec::new();
     for scenario in scenarios {
         for mode in [Mode::AllToAll, Mode::PrimaryBackup] {

@@ -26,7 +26,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 const HTTP_PORT: &str = "8080";
 
-/// Both forms of Compose. Only the first one is tested.
+/// Both ways to start Compose. The first one may be version 1 or 2.
 const COMPOSE_COMMANDS: [&[&str]; 2] = [&["docker-compose"], &["docker", "compose"]];
 
 /// From now on, only commands that clean up run.

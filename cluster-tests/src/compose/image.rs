@@ -58,12 +58,7 @@ pub fn build_image(engine: &Engine, folders: &BuildFolders) -> Result<()> {
     std::fs::create_dir_all(context.join("data"))?;
     let root = context.join("root");
     copy(&compile_node(folders)?, &root.join("replica-node"))?;
-    let balancer = compile_balancer(folders)?;
-    copy(&balancer, &root.join("balancer"))?;
-    let libraries = process::run(Command::new("ldd").arg(&balancer))?;
-    for library in libraries.split_whitespace().filter_map(|word| word.strip_prefix('/')) {
-        copy(&Path::new("/").join(library), &root.join(library))?;
-    }
+    copy_with_libraries(&compile_balancer(folders)?, &root, "balancer")?;
     let file = folders.package.join("Dockerfile");
     let (file, context) = (path_text(&file)?, path_text(&context)?);
     let user = format!("OWNER={}", container_user());
@@ -83,6 +78,15 @@ fn compile_balancer(folders: &BuildFolders) -> Result<PathBuf> {
     compile(folders, "balancer", &arguments)
 }
 
+/// As the tests build it.
+pub(super) fn compile_example(folders: &BuildFolders, name: &str) -> Result<PathBuf> {
+    compile(
+        folders,
+        &format!("examples/{name}"),
+        &["build", "-q", "--workspace", "--example", name],
+    )
+}
+
 fn compile(folders: &BuildFolders, program: &str, arguments: &[&str]) -> Result<PathBuf> {
     let mut command = cargo();
     command.args(arguments).current_dir(&folders.package).env("CARGO_TARGET_DIR", &folders.target);
@@ -90,7 +94,17 @@ fn compile(folders: &BuildFolders, program: &str, arguments: &[&str]) -> Result<
     Ok(folders.target.join("debug").join(program))
 }
 
-fn copy(from: &Path, to: &Path) -> Result<()> {
+/// Copies a program to `name` in the root folder of an image, with the libraries that it loads.
+pub(super) fn copy_with_libraries(program: &Path, root: &Path, name: &str) -> Result<()> {
+    copy(program, &root.join(name))?;
+    let libraries = process::run(Command::new("ldd").arg(program))?;
+    for library in libraries.split_whitespace().filter_map(|word| word.strip_prefix('/')) {
+        copy(&Path::new("/").join(library), &root.join(library))?;
+    }
+    Ok(())
+}
+
+pub(super) fn copy(from: &Path, to: &Path) -> Result<()> {
     std::fs::create_dir_all(to.parent().context("a file has no folder")?)?;
     std::fs::copy(from, to).with_context(|| format!("cannot copy {}", from.display()))?;
     Ok(())

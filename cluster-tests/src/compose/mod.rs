@@ -11,6 +11,7 @@ mod containers;
 mod engine;
 mod image;
 mod login;
+mod recipe;
 mod scale;
 mod scaled_service;
 
@@ -47,6 +48,9 @@ pub enum ContainerScenario {
     Drain,
     /// An operator changes the mode, and changes it back
     ModeChange,
+    /// The files of configs/docker build the program of the README, which is scaled from 3 to 5 and
+    /// 2 containers behind HAProxy
+    Recipe,
 }
 
 impl ContainerScenario {
@@ -70,6 +74,7 @@ impl ContainerScenario {
         match self {
             Self::Login => login::login(run, &mut start(FOUNDERS)?),
             Self::Scale => scale::scale(run, engine, folders),
+            Self::Recipe => recipe::scale_under_load(run, engine, folders),
             Self::Kill => run.under_load(&mut start(NODES_MAX)?, None, kill),
             Self::Cut => run.under_load(&mut start(NODES_MAX)?, None, cut),
             Self::Drain => run

@@ -25,6 +25,7 @@ mod mode_change;
 mod operations;
 mod partitions;
 mod process_faults;
+mod recipes;
 mod report;
 mod retries;
 mod rollouts;
@@ -48,6 +49,7 @@ pub use load_test::ScenarioRun;
 pub(crate) use load_test::{LoadTest, Role};
 pub(crate) use mode_change::change_mode;
 pub(crate) use process_faults::restart_each;
+pub(crate) use recipes::recipe;
 pub use report::{ScenarioReport, print_table};
 pub use status_line::StatusLine;
 
@@ -159,13 +161,21 @@ pub enum Scenario {
     /// An attacker with the certificate of a member sends every kind of invalid message; others
     /// connect without one
     Hostile,
+    /// Rolling restarts with slow starts behind configs/nginx.conf, round robin and sticky
+    Nginx,
+    /// The same behind configs/haproxy.cfg
+    Haproxy,
+    /// A real control plane runs configs/kubernetes: rollouts, evictions, and a stop of all pods
+    Kubernetes,
 }
 
 impl Scenario {
-    /// All scenarios except the flood, which takes as long as all others together.
+    /// All scenarios except the flood, which takes as long as all others together, and those of
+    /// `cargo x recipes`, which need other programs.
     pub fn all() -> Vec<Self> {
+        let by_name = [Self::Flood, Self::Nginx, Self::Haproxy, Self::Kubernetes];
         let all = Self::value_variants().iter().copied();
-        all.filter(|scenario| *scenario != Self::Flood).collect()
+        all.filter(|scenario| !by_name.contains(scenario)).collect()
     }
 
     /// Short scenarios of different kinds.
@@ -247,6 +257,9 @@ impl Scenario {
             Self::HotSession => hot_session::hot_session_and_user(run),
             Self::Users => users::stay_signed_in(run),
             Self::Hostile => hostile::all_attacks(run),
+            Self::Nginx => recipes::rolling_restarts(run, &recipes::NGINX),
+            Self::Haproxy => recipes::rolling_restarts(run, &recipes::HAPROXY),
+            Self::Kubernetes => recipes::kubernetes(run),
         }
     }
 }
@@ -370,6 +383,7 @@ impl Settings {
             Scenario::Upgrade | Scenario::UpgradeFixed => Self { sessions: 500, ..default },
             // The load only shows whether requests fail.
             Scenario::Operations | Scenario::Rollouts => Self { clients: 8, ..default },
+            Scenario::Kubernetes => Self { clients: 8, sessions: 500, ..default },
             Scenario::Surge => Self { fault: fault(20), ..default },
             Scenario::Flapping => Self { fault: fault(30), ..default },
             _ => default,

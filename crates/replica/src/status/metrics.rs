@@ -290,6 +290,7 @@ mod tests {
     use super::*;
 
     const MONITORING: &str = include_str!("../../../../docs/monitoring.md");
+    const ALERTS: &str = include_str!("../../../../configs/prometheus/alerts.yml");
 
     fn documentation() -> String {
         let mut table = String::from("| metric | type | meaning |\n|---|---|---|\n");
@@ -316,7 +317,8 @@ mod tests {
         let mut names: BTreeSet<String> = METRICS.iter().map(|metric| metric.name.into()).collect();
         names.insert("replica_commit_seconds_bucket".to_owned());
         let is_part = |character: char| character.is_ascii_alphanumeric() || character == '_';
-        let words = MONITORING.split(|character| !is_part(character));
+        let text = [MONITORING, ALERTS].join("\n");
+        let words = text.split(|character| !is_part(character));
         let used: Vec<&str> = words.filter(|word| word.starts_with("replica_")).collect();
         assert!(used.len() > METRICS.len(), "the table and the alerts");
         for name in used {

@@ -1,0 +1,257 @@
+//! Stands in for a machine of Kubernetes: it runs each pod as a process with the pod's variables,
+//! volumes and probes, and follows the Services with a DNS name and the addresses for clients.
+
+use std::collections::BTreeMap;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use rustix::process::Signal;
+use serde_json::{Value, json};
+
+use super::behind::Behind;
+use super::control_plane::{ControlPlane, items, text};
+use crate::client::Client;
+use crate::cluster::{Cluster, Nodes as _, SEEDS};
+use crate::process::Process;
+use crate::system_faults::Dns;
+
+pub(super) const PODS: &str = "/api/v1/namespaces/default/pods";
+
+/// The Service for visitors.
+const SERVICE: &str = "my-service";
+
+/// The port on which the image of `configs/docker` listens.
+const HTTP_PORT: u64 = 8080;
+
+const MACHINE: &str = "machine";
+
+/// Endpoints cannot be on loopback. So the API gets this and the number of the node, and nothing is
+/// ever sent there.
+const POD_NETWORK: &str = "192.0.2.";
+
+pub(super) struct Kubelet<'p> {
+    plane: &'p ControlPlane,
+    dns: Dns,
+    /// By their uid.
+    pods: BTreeMap<String, Pod>,
+    /// Each pod gets a node of the cluster that has not run yet.
+    started: usize,
+    /// The Service that the pods name as their seed.
+    seed: Option<String>,
+}
+
+struct Pod {
+    name: String,
+    node: usize,
+    readiness: Probe,
+    liveness: Probe,
+    is_ready: bool,
+    /// After SIGTERM: the process, and when it would be killed.
+    stopping: Option<(Process, Instant)>,
+}
+
+struct Probe {
+    path: String,
+    period: Duration,
+    timeout: Duration,
+    failures_max: u64,
+    failures: u64,
+    next: Instant,
+}
+
+impl<'p> Kubelet<'p> {
+    pub(super) fn register(plane: &ControlPlane) -> Result<()> {
+        let node = json!({ "apiVersion": "v1", "kind": "Node", "metadata": { "name": MACHINE } });
+        plane.post("/api/v1/nodes", &node)
+    }
+
+    pub(super) const fn new(plane: &'p ControlPlane, dns: Dns) -> Self {
+        Self { plane, dns, pods: BTreeMap::new(), started: 0, seed: None }
+    }
+
+    /// Pods that have ever started.
+    pub(super) const fn started(&self) -> usize {
+        self.started
+    }
+
+    /// The names of the pods, if all of them are ready and none is stopping.
+    pub(super) fn settled(&self) -> Option<Vec<String>> {
+        let name = |pod: &Pod| (pod.is_ready && pod.stopping.is_none()).then(|| pod.name.clone());
+        self.pods.values().map(name).collect()
+    }
+
+    /// Does what is due. Fails where a kubelet would kill a container.
+    pub(super) fn step(&mut self, nodes: &mut Behind) -> Result<()> {
+        for object in items(&self.plane.get(PODS)?["items"]) {
+            let uid = text(&object["metadata"]["uid"]).to_owned();
+            let pod = match self.pods.remove(&uid) {
+                Some(pod) => pod,
+                None => self.start(object, &mut nodes.cluster)?,
+            };
+            if let Some(pod) = pod.follow(object, self.plane, &mut nodes.cluster)? {
+                self.pods.insert(uid, pod);
+            }
+        }
+        if let Some(seed) = &self.seed {
+            self.dns.publish(&nodes.cluster, &self.endpoints(seed)?, Duration::ZERO)?;
+        }
+        let served = self.endpoints(SERVICE)?;
+        for node in 0..self.started {
+            let nowhere = (Ipv4Addr::LOCALHOST, 0).into();
+            nodes.front.set(node, if served.contains(&node) { nodes.http(node) } else { nowhere });
+        }
+        Ok(())
+    }
+
+    fn start(&mut self, object: &Value, cluster: &mut Cluster) -> Result<Pod> {
+        let name = text(&object["metadata"]["name"]).to_owned();
+        let container = &object["spec"]["containers"][0];
+        let node = self.started;
+        ensure!(node < cluster.node_count(), "{name} is one pod too many");
+        self.started += 1;
+        let binding = json!({
+            "apiVersion": "v1", "kind": "Binding",
+            "metadata": { "name": name }, "target": { "name": MACHINE },
+        });
+        self.plane.post(&format!("{PODS}/{name}/binding"), &binding)?;
+        for variable in items(&container["env"]) {
+            let (key, value) = (text(&variable["name"]), self.value_of(variable)?);
+            if key == SEEDS {
+                let service =
+                    self.plane.get(&format!("/api/v1/namespaces/default/services/{value}"));
+                ensure!(service?["spec"]["clusterIP"] == "None", "{value} is not headless");
+                self.seed = Some(value);
+            } else {
+                cluster.set_variables(node, [(key, on_volume(value, object, cluster)?)]);
+            }
+        }
+        cluster.spawn(node)?;
+        cluster.wait_until_listening(node)?;
+        let readiness = Probe::of(container, "readinessProbe")?;
+        let liveness = Probe::of(container, "livenessProbe")?;
+        let pod = Pod { name, node, readiness, liveness, is_ready: false, stopping: None };
+        pod.report(self.plane)?;
+        Ok(pod)
+    }
+
+    fn value_of(&self, variable: &Value) -> Result<String> {
+        if let Some(value) = variable["value"].as_str() {
+            return Ok(value.to_owned());
+        }
+        let source = &variable["valueFrom"]["secretKeyRef"];
+        let path = format!("/api/v1/namespaces/default/secrets/{}", text(&source["name"]));
+        let encoded = &self.plane.get(&path)?["data"][text(&source["key"])];
+        Ok(String::from_utf8(BASE64_STANDARD.decode(text(encoded))?)?)
+    }
+
+    /// The nodes to which a Service leads.
+    fn endpoints(&self, service: &str) -> Result<Vec<usize>> {
+        let slices = self.plane.get(&format!(
+            "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices\
+             ?labelSelector=kubernetes.io/service-name={service}"
+        ))?;
+        let has_port =
+            |slice: &&Value| service != SERVICE || slice["ports"][0]["port"] == HTTP_PORT;
+        let all = items(&slices["items"]).filter(has_port).flat_map(|it| items(&it["endpoints"]));
+        let ready = all.filter(|endpoint| endpoint["conditions"]["ready"] == true);
+        let node = |it: &Value| text(&it["addresses"][0]).strip_prefix(POD_NETWORK)?.parse().ok();
+        Ok(ready.filter_map(node).collect())
+    }
+}
+
+/// A path on a volume of the pod becomes a folder that belongs to the volume's claim.
+fn on_volume(value: String, pod: &Value, cluster: &Cluster) -> Result<String> {
+    for mount in items(&pod["spec"]["containers"][0]["volumeMounts"]) {
+        let Ok(rest) = Path::new(&value).strip_prefix(text(&mount["mountPath"])) else { continue };
+        let volume = items(&pod["spec"]["volumes"]).find(|volume| volume["name"] == mount["name"]);
+        let claim = volume.and_then(|volume| volume["persistentVolumeClaim"]["claimName"].as_str());
+        let folder = cluster.path(claim.context("a volume has no claim")?);
+        std::fs::create_dir_all(&folder)?;
+        return Ok(folder.join(rest).display().to_string());
+    }
+    ensure!(!value.starts_with('/'), "{value} is on no volume");
+    Ok(value)
+}
+
+impl Pod {
+    /// Probes or stops the pod. Returns it unless it has ended.
+    fn follow(
+        mut self,
+        object: &Value,
+        plane: &ControlPlane,
+        cluster: &mut Cluster,
+    ) -> Result<Option<Self>> {
+        let name = &self.name;
+        if let Some((process, deadline)) = &mut self.stopping {
+            let Ok(status) = process.wait_for_exit(Duration::ZERO) else {
+                ensure!(Instant::now() < *deadline, "{name} is killed:\n{}", process.errors());
+                return Ok(Some(self));
+            };
+            ensure!(status.success(), "{name} ended with {status}:\n{}", process.errors());
+            plane.kubectl(&["delete", "pod", name, "--force", "--wait=false"])?;
+            return Ok(None);
+        }
+        if let Some(grace) = object["metadata"]["deletionGracePeriodSeconds"].as_u64() {
+            let process = cluster.detach(self.node)?;
+            process.signal(Signal::TERM)?;
+            self.stopping = Some((process, Instant::now() + Duration::from_secs(grace)));
+            return Ok(Some(self));
+        }
+        let http = cluster.http(self.node);
+        self.liveness.run(http);
+        // Stricter than a kubelet, because no pod of this test lives long enough to be restarted.
+        ensure!(self.liveness.failures == 0, "{name} fails its liveness probe");
+        if let Some(is_ready) = self.readiness.run(http)
+            && is_ready != self.is_ready
+        {
+            self.is_ready = is_ready;
+            self.report(plane)?;
+        }
+        Ok(Some(self))
+    }
+
+    fn report(&self, plane: &ControlPlane) -> Result<()> {
+        let ip = format!("{POD_NETWORK}{}", self.node);
+        let ready = if self.is_ready { "True" } else { "False" };
+        let patch = json!({ "status": {
+            "phase": "Running", "podIP": ip, "podIPs": [{ "ip": ip }],
+            "conditions": [{ "type": "Ready", "status": ready }],
+        }});
+        let command = ["patch", "pod", &self.name, "--subresource=status", "--type=merge", "-p"];
+        plane.kubectl(&[&command[..], &[&patch.to_string()]].concat()).map(drop)
+    }
+}
+
+impl Probe {
+    /// The API server has filled in the defaults.
+    fn of(container: &Value, kind: &str) -> Result<Self> {
+        let probe = &container[kind];
+        let port = items(&container["ports"]).find(|it| it["name"] == probe["httpGet"]["port"]);
+        if !port.is_some_and(|port| port["containerPort"] == HTTP_PORT) {
+            bail!("the {kind} does not name the port {HTTP_PORT}: {probe}");
+        }
+        let number = |field| probe[field].as_u64().unwrap_or_default();
+        Ok(Self {
+            path: text(&probe["httpGet"]["path"]).to_owned(),
+            period: Duration::from_secs(number("periodSeconds")),
+            timeout: Duration::from_secs(number("timeoutSeconds")),
+            failures_max: number("failureThreshold"),
+            failures: 0,
+            next: Instant::now() + Duration::from_secs(number("initialDelaySeconds")),
+        })
+    }
+
+    /// Probes if that is due. Returns the verdict, if this probe gives one.
+    fn run(&mut self, http: SocketAddr) -> Option<bool> {
+        if Instant::now() < self.next {
+            return None;
+        }
+        self.next = Instant::now() + self.period;
+        let is_ok = Client::new().with_timeout(self.timeout).get_ok(http, &self.path).is_ok();
+        self.failures = if is_ok { 0 } else { self.failures + 1 };
+        (is_ok || self.failures >= self.failures_max).then_some(is_ok)
+    }
+}

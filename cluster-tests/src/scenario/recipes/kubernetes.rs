@@ -1,0 +1,123 @@
+//! The manifests for Kubernetes. The real API server validates them, the real controllers decide
+//! when pods start and stop, and the pods run as processes.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use serde_json::json;
+
+use super::behind::Behind;
+use super::control_plane::ControlPlane;
+use super::kubelet::{Kubelet, PODS};
+use super::{prepare, recipe};
+use crate::addresses::NodeAddresses;
+use crate::cluster::Nodes as _;
+use crate::scenario::untouched_sessions::UntouchedSessions;
+use crate::scenario::{ScenarioReport, ScenarioRun};
+use crate::wait::wait_for_within;
+
+const REPLICAS: usize = 3;
+
+/// Pods of one workload: the first ones, a rollout, an eviction, and a start after a full stop.
+const PODS_MAX: usize = 3 * REPLICAS + 1;
+
+const TIMEOUT: Duration = Duration::from_secs(180);
+
+const STEP_INTERVAL: Duration = Duration::from_millis(250);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Workload {
+    Deployment,
+    StatefulSet,
+}
+
+pub(in crate::scenario) fn kubernetes(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
+    run.status.step("starting the control plane");
+    let plane = ControlPlane::start()?;
+    Kubelet::register(&plane)?;
+    let policy = "pod-security.kubernetes.io/enforce=restricted";
+    plane.kubectl(&["label", "namespace", "default", policy])?;
+    let secret = format!("--from-literal=secret={}", run.program.run(["secret"])?.trim());
+    plane.kubectl(&["create", "secret", "generic", "my-service", &secret])?;
+    apply(&plane, "service")?;
+    let mut report = operate(run, &plane, Workload::Deployment)?;
+    report.merge(operate(run, &plane, Workload::StatefulSet)?);
+    report.note(format!("Kubernetes {}", plane.get("/version")?["gitVersion"]));
+    Ok(report)
+}
+
+fn apply(plane: &ControlPlane, manifest: &str) -> Result<()> {
+    let file = recipe(&format!("kubernetes/{manifest}.yaml")).display().to_string();
+    plane.kubectl(&["apply", "--validate=strict", "-f", &file]).map(drop)
+}
+
+/// Starts a workload, replaces and evicts its pods under load, and stops it.
+fn operate(
+    run: &ScenarioRun<'_>,
+    plane: &ControlPlane,
+    workload: Workload,
+) -> Result<ScenarioReport> {
+    let kind = format!("{workload:?}").to_lowercase();
+    let object = format!("{kind}/my-service");
+    let (cluster, dns) = prepare(run, PODS_MAX)?;
+    let mut nodes = Behind { cluster, front: NodeAddresses::unknown(PODS_MAX) };
+    let mut kubelet = Kubelet::new(plane, dns);
+    run.status.step(&format!("applying the {kind}"));
+    apply(plane, &kind)?;
+    settle(&mut kubelet, &mut nodes, REPLICAS, REPLICAS)?;
+    nodes.wait_for_full_copies()?;
+    let sessions = UntouchedSessions::create(&nodes.cluster, run.settings.sessions, run.status)?;
+
+    let mut report = run.under_load(&mut nodes, Some(&sessions), |test| {
+        test.step(&format!("rolling out the {kind}"));
+        plane.kubectl(&["rollout", "restart", &object])?;
+        let pods = settle(&mut kubelet, test.cluster, REPLICAS, REPLICAS)?;
+        test.step("evicting a pod");
+        evict(plane, &pods[0])?;
+        let refusal = evict(plane, &pods[1]).err().context("two pods were evicted at once")?;
+        ensure!(refusal.to_string().contains("disruption budget"), "{refusal}");
+        settle(&mut kubelet, test.cluster, 1, REPLICAS)?;
+        test.note(format!("{workload:?}: {} requests", test.requests()));
+        Ok(())
+    })?;
+
+    let mut scale = |nodes: &mut Behind, size: usize| {
+        run.status.step(&format!("scaling the {kind} to {size}"));
+        plane.kubectl(&["scale", &object, &format!("--replicas={size}")])?;
+        settle(&mut kubelet, nodes, size, size).map(drop)
+    };
+    scale(&mut nodes, 0)?;
+    if workload == Workload::StatefulSet {
+        scale(&mut nodes, REPLICAS)?;
+        sessions.check(&nodes.cluster, &mut report);
+    }
+    Ok(report)
+}
+
+fn evict(plane: &ControlPlane, pod: &str) -> Result<()> {
+    let eviction =
+        json!({ "apiVersion": "policy/v1", "kind": "Eviction", "metadata": { "name": pod } });
+    plane.post(&format!("{PODS}/{pod}/eviction"), &eviction)
+}
+
+/// Runs the kubelet until `new` more pods have started, and exactly `size` pods exist, all ready and
+/// behind the Service. Returns their names.
+fn settle(
+    kubelet: &mut Kubelet<'_>,
+    nodes: &mut Behind,
+    new: usize,
+    size: usize,
+) -> Result<Vec<String>> {
+    let started = kubelet.started() + new;
+    let step = || {
+        if let Err(error) = kubelet.step(nodes) {
+            return Some(Err(error));
+        }
+        let is_served =
+            nodes.running().iter().all(|&node| nodes.front.of(node) == nodes.http(node));
+        let is_done = |pods: &Vec<String>| pods.len() == size && kubelet.started() == started;
+        kubelet.settled().filter(|pods| is_served && is_done(pods)).map(Ok)
+    };
+    let pods = wait_for_within(&format!("{size} pods are ready"), TIMEOUT, STEP_INTERVAL, step);
+    pods.flatten().with_context(|| nodes.logs())
+}

@@ -1,0 +1,31 @@
+# Your service behind HAProxy, on http://127.0.0.1:8080. Copy this folder's files into your package:
+#
+#   echo "REPLICA_SECRET=$(openssl rand -hex 32)" > .env    # keep it out of git
+#   docker compose up -d --scale app=3
+
+services:
+  app:
+    build:
+      context: .
+      args:
+        BUILD_IMAGE: "${BUILD_IMAGE:-rust:1-bookworm}"
+        RUN_IMAGE: "${RUN_IMAGE:-debian:bookworm-slim}"
+    environment:
+      REPLICA__CLUSTER__SECRET: "${REPLICA_SECRET:?set it to the output of: openssl rand -hex 32}"
+      # The name of this service resolves to all of its containers.
+      REPLICA__CLUSTER__SEEDS: "app"
+      # Only to try it without HTTPS.
+      #REPLICA__SESSION__COOKIE__SECURE: "false"
+    # Sessions may take half of it.
+    mem_limit: 1g
+    read_only: true
+    restart: unless-stopped
+    # The default of 10 s leaves little time to hand over many sessions.
+    stop_grace_period: 2m
+
+  balancer:
+    image: "${BALANCER_IMAGE:-haproxy:lts}"
+    command: ["haproxy", "-f", "/etc/haproxy.cfg"]
+    volumes: ["./haproxy.cfg:/etc/haproxy.cfg:ro"]
+    ports: ["${LISTEN:-127.0.0.1:8080}:8080"]
+    restart: unless-stopped

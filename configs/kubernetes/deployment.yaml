@@ -1,0 +1,60 @@
+# Nodes without a disk: sessions survive while a pod runs. It needs service.yaml.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: my-service
+spec:
+  replicas: 3
+  strategy:
+    # An old pod stops only when its replacement is ready.
+    rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
+  selector:
+    matchLabels: {app: my-service}
+  template:
+    metadata:
+      labels: {app: my-service}
+    spec:
+      # Covers the drain, open requests and the handover of many sessions.
+      terminationGracePeriodSeconds: 120
+      automountServiceAccountToken: false
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        seccompProfile: {type: RuntimeDefault}
+      topologySpreadConstraints:
+        - topologyKey: kubernetes.io/hostname
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {app: my-service}
+      containers:
+        - name: my-service
+          # Built with ../docker/Dockerfile.
+          image: my-service:1
+          ports:
+            - {name: http, containerPort: 8080}
+            - {name: quic, containerPort: 7001, protocol: UDP}
+          env:
+            - name: REPLICA__CLUSTER__SECRET
+              valueFrom:
+                secretKeyRef: {name: my-service, key: secret}
+            - {name: REPLICA__CLUSTER__SEEDS, value: my-service-nodes}
+            # If a network policy drops UDP, a rollout then stalls instead of losing the sessions.
+            # Remove it if you run a single pod.
+            - {name: REPLICA__CLUSTER__EXPECT, value: "2"}
+          readinessProbe:
+            httpGet: {path: /health, port: http}
+            periodSeconds: 2
+          # Never /health: a restart would lose the sessions of a node that is only cut off.
+          livenessProbe:
+            httpGet: {path: /live, port: http}
+            timeoutSeconds: 5
+            failureThreshold: 6
+          resources:
+            requests: {cpu: 250m, memory: 1Gi}
+            # Sessions may take half of it.
+            limits: {memory: 1Gi}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}

@@ -1,0 +1,38 @@
+# What both deployment.yaml and statefulset.yaml need. Apply this file and one of them:
+#
+#   kubectl create secret generic my-service --from-literal=secret="$(openssl rand -hex 32)"
+#   kubectl apply -f service.yaml -f deployment.yaml
+
+# For visitors: point your Ingress here.
+apiVersion: v1
+kind: Service
+metadata:
+  name: my-service
+spec:
+  selector: {app: my-service}
+  ports:
+    - {name: http, port: 80, targetPort: http}
+---
+# For the nodes: this name resolves to all pods.
+apiVersion: v1
+kind: Service
+metadata:
+  name: my-service-nodes
+spec:
+  clusterIP: None
+  # A pod is ready only after it has found the others.
+  publishNotReadyAddresses: true
+  selector: {app: my-service}
+  ports:
+    - {name: quic, port: 7001, protocol: UDP}
+---
+# Maintenance of machines stops one pod at a time.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: my-service
+spec:
+  maxUnavailable: 1
+  unhealthyPodEvictionPolicy: AlwaysAllow
+  selector:
+    matchLabels: {app: my-service}

@@ -1,0 +1,50 @@
+# Run by `promtool test rules`: each alert fires for the node `bad`, and not for the node `good`.
+rule_files: [alerts.yml]
+tests:
+  - interval: 1m
+    input_series:
+      - {series: 'replica_health{instance="good", state="starting"}', values: 1 0x10}
+      - {series: 'replica_health{instance="bad", state="starting"}', values: 1x10}
+      - {series: 'replica_health{instance="good", state="degraded"}', values: 0x5 1 0x5}
+      - {series: 'replica_health{instance="bad", state="degraded"}', values: 1x10}
+      - {series: 'replica_certificate_expires_in_seconds{instance="good"}', values: 9000000x10}
+      - {series: 'replica_certificate_expires_in_seconds{instance="bad"}', values: 86400x10}
+      - {series: 'replica_memory_used_bytes{instance="good"}', values: 50x10}
+      - {series: 'replica_memory_used_bytes{instance="bad"}', values: 90x10}
+      - {series: 'replica_memory_limit_bytes{instance="good"}', values: 100x10}
+      - {series: 'replica_memory_limit_bytes{instance="bad"}', values: 100x10}
+      - {series: 'replica_slots_lost_total{instance="good"}', values: 2x10}
+      - {series: 'replica_slots_lost_total{instance="bad"}', values: 0x10}
+      - {series: 'replica_writes_lost_total{instance="good"}', values: 0x10}
+      - {series: 'replica_writes_lost_total{instance="bad"}', values: 0x5 1x5}
+    alert_rule_test:
+      - alertname: NodeNotReady
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {instance: bad, state: starting}
+            exp_annotations:
+              summary: "bad is starting: its /health says why"
+      - alertname: NodeDegraded
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {instance: bad, state: degraded}
+            exp_annotations:
+              summary: "bad needs an operator: its /health says why"
+      - alertname: CertificateExpires
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {instance: bad}
+            exp_annotations:
+              summary: "Run replica-node cert renew for bad"
+      - alertname: MemoryNearlyFull
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {instance: bad}
+            exp_annotations:
+              summary: "Give bad more memory, or shorten session.idle_timeout"
+      - alertname: DataLost
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {instance: bad}
+            exp_annotations:
+              summary: "bad misses data: raise replication.backups or replication.ack"

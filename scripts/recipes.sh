@@ -1,0 +1,82 @@
+#!/usr/bin/env bash
+# Runs the recipes in configs/: all of them, or those that the arguments name. Installs missing
+# programs: Debian's with apt-get, which may start their services, and the others with micromamba
+# into the target folder.
+# shellcheck disable=SC2317,SC2329 # The loop at the end calls the functions.
+set -euo pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+
+readonly RECIPES=(prometheus systemd nginx haproxy docker kubernetes)
+readonly TOOLS="${CARGO_TARGET_DIR:-$PWD/target}/tools"
+export PATH="$PATH:/usr/sbin"
+
+# debian PROGRAM PACKAGE
+debian() {
+    command -v "$1" >/dev/null && return
+    local apt=(apt-get -q -y -o DPkg::Lock::Timeout=120)
+    ((EUID == 0)) || apt=(sudo "${apt[@]}")
+    "${apt[@]}" update && "${apt[@]}" install --no-install-recommends "$2"
+}
+
+# conda FOLDER PACKAGE…
+conda() {
+    local folder=$TOOLS/$1
+    shift
+    [[ -d $folder/bin ]] || micromamba create -q -y -p "$folder" -c conda-forge "$@"
+}
+
+check_prometheus() {
+    debian promtool prometheus && promtool test rules configs/prometheus/alerts_test.yml
+}
+
+# `cargo test` runs the command of the unit. systemd only warns about an unknown key.
+check_systemd() {
+    local unit=$TOOLS/my-service.service warnings
+    debian systemd-analyze systemd || return
+    sed 's|/usr/local/bin/my-service|/bin/true|' configs/systemd/my-service.service >"$unit"
+    warnings=$(systemd-analyze verify "$unit" 2>&1) && ! grep my-service <<<"$warnings" && return
+    echo "$warnings"
+    return 1
+}
+
+check_nginx() {
+    debian nginx nginx && cargo x cluster --scenario nginx
+}
+
+check_haproxy() {
+    debian haproxy haproxy && cargo x cluster --scenario haproxy
+}
+
+# One mode with each version of Compose.
+check_docker() {
+    local test=(cargo x compose test --scenario recipe)
+    debian docker docker.io && debian haproxy haproxy &&
+        conda compose-1 docker-compose=1 && conda compose-2 docker-compose=2 &&
+        CI=true PATH="$TOOLS/compose-1/bin:$PATH" "${test[@]}" --mode all-to-all &&
+        CI=true PATH="$TOOLS/compose-2/bin:$PATH" "${test[@]}" --mode primary-backup
+}
+
+check_kubernetes() {
+    debian openssl openssl &&
+        conda kubernetes kubernetes-server=1.34 kubernetes-client=1.34 etcd &&
+        PATH="$TOOLS/kubernetes/bin:$PATH" cargo x cluster --scenario kubernetes
+}
+
+(($# > 0)) || set -- "${RECIPES[@]}"
+for recipe; do
+    if ! declare -F "check_$recipe" >/dev/null; then
+        echo "usage: cargo x recipes [RECIPE]…, of: ${RECIPES[*]}" >&2
+        exit 2
+    fi
+done
+mkdir -p "$TOOLS"
+failed=()
+for recipe; do
+    echo "== $recipe"
+    "check_$recipe" || failed+=("$recipe")
+done
+if ((${#failed[@]} > 0)); then
+    echo "recipes: FAILED: ${failed[*]}" >&2
+    exit 1
+fi
+echo "recipes: ok"
