@@ -1,9 +1,12 @@
 //! Nodes that agree on their members at run time: in one process, over real QUIC.
 
 use std::fs;
+use std::sync::mpsc;
 
 use replica::testing::Browser;
 use replica::{Config, PeerStatus, Replica};
+use tokio::runtime::Builder;
+use tokio::sync::oneshot;
 
 use crate::cluster::{Cluster, Members};
 use crate::support::{BrowserExt as _, until, until_health_says, visited};
@@ -211,6 +214,11 @@ async fn without_the_only_voter_the_other_node_recovers_the_cluster() {
 
 /// Starts a node with the seeds and `expect` replaced.
 async fn start_with_seeds(cluster: &mut Cluster, number: usize, seeds: &[usize]) {
+    let config = config_with_seeds(cluster, number, seeds);
+    cluster.insert(number, Replica::start(config).await.unwrap());
+}
+
+fn config_with_seeds(cluster: &Cluster, number: usize, seeds: &[usize]) -> Config {
     let seeds: Vec<_> = seeds.iter().map(|seed| format!("'{}'", cluster.address(*seed))).collect();
     let text = format!(
         "node = {{ listen = '{}', drain_grace = '0s' }}\n\
@@ -219,8 +227,7 @@ async fn start_with_seeds(cluster: &mut Cluster, number: usize, seeds: &[usize])
         cluster.address(number),
         seeds.join(", ")
     );
-    let config = Config::from_toml(&text, cluster.folder.path()).unwrap();
-    cluster.insert(number, Replica::start(config).await.unwrap());
+    Config::from_toml(&text, cluster.folder.path()).unwrap()
 }
 
 /// n1 and n2 found a cluster each, and n3 knows both.
@@ -266,9 +273,38 @@ async fn the_last_member_hands_its_sessions_to_a_node_that_has_yet_to_join() {
     start_with_seeds(&mut cluster, 1, &[1]).await;
     cluster.node(1).ready().await;
     let mut visitors = vec![(visited(cluster.app(1), "/login?user=ada").await, 0)];
-    cluster.start_node(2).await;
-    until("n2 knows the cluster", || cluster.node(2).status().generation > 0).await;
-    cluster.stop(1).await;
-    cluster.node(2).ready().await;
+    let (resume, resumed) = mpsc::channel();
+    let late = start_and_freeze(config_with_seeds(&cluster, 2, &[1]), resumed).await;
+    let last = cluster.node(1).clone();
+    let resume_during_stop = async {
+        let is_leaving = || last.status().members.iter().any(|member| member.leaving);
+        until("n1 is leaving", is_leaving).await;
+        assert_eq!(members(&last), ["n1"]);
+        resume.send(()).unwrap();
+    };
+    tokio::join!(cluster.stop(1), resume_during_stop);
+    cluster.insert(2, late);
+    cluster.ready().await;
     all_visit(&cluster, &mut visitors).await;
+}
+
+/// Starts a node that stands still from the moment it knows a cluster, before it can ask to join.
+/// It continues at a message, and its thread ends with the sender.
+async fn start_and_freeze(config: Config, resumed: mpsc::Receiver<()>) -> Replica {
+    let (started, node) = oneshot::channel();
+    std::thread::spawn(move || {
+        // The condition below is checked after each task.
+        let runtime = Builder::new_current_thread().event_interval(1).enable_all().build().unwrap();
+        let node = runtime.block_on(Replica::start(config)).unwrap();
+        runtime.block_on(async {
+            while node.status().generation == 0 {
+                tokio::task::yield_now().await;
+            }
+        });
+        started.send(node).unwrap();
+        if resumed.recv().is_ok() {
+            let _ = runtime.block_on(runtime.spawn_blocking(move || resumed.recv()));
+        }
+    });
+    node.await.unwrap()
 }
