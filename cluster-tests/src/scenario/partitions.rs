@@ -67,18 +67,26 @@ pub(super) fn one_way(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
     })
 }
 
-/// Two nodes cannot reach each other, but reach all others.
+/// Two nodes cannot reach each other, but reach all others. One of them is removed, and nobody
+/// recovers the cluster (rule G2).
 pub(super) fn pair_cut(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
-    run.behind_proxy(NODES, &[], |test| {
-        cut(test, "n2 and n4 are disconnected", &links_between(&[1], &[3]), run.settings.fault)?;
-        // The member with the lowest name is the one that would recover the cluster (rule G2).
-        let leader = test.node_with(Role::Leader)?;
-        let links = links_between(&[leader], &[usize::from(leader == 0)]);
-        let before = test.cluster.counter(leader, "generation")?;
-        cut(test, "a member is disconnected from the leader", &links, LONG_SPLIT)?;
-        ensure!(test.cluster.counter(leader, "generation")? == before, "a node has recovered");
-        Ok(())
-    })
+    let cut_pair = |with_leader: bool| {
+        run.behind_proxy(NODES, &[], |test| {
+            let leader = test.node_with(Role::Leader)?;
+            // The first of them has the lowest name, and would be the one to recover.
+            let others = all_except(&[leader]);
+            let pair = [others[0], if with_leader { leader } else { others[1] }];
+            let before = test.cluster.counter(leader, "generation")?;
+            let what = format!("{} are disconnected", node_names(&pair));
+            let length = LONG_SPLIT.max(run.settings.fault);
+            cut(test, &what, &links_between(&pair[..1], &pair[1..]), length)?;
+            ensure!(test.cluster.counter(leader, "generation")? == before, "a node has recovered");
+            Ok(())
+        })
+    };
+    let mut report = cut_pair(false)?;
+    report.merge(cut_pair(true)?);
+    Ok(report)
 }
 
 /// Only one node reaches both of two groups.

@@ -215,11 +215,11 @@ impl SuspectTracker {
         removed
     }
 
-    /// How long the leader has been unable to remove a failed member, in milliseconds, as of the
-    /// last [`Self::decide`].
+    /// How long the leader has been unable to remove one of the members that it suspects itself, in
+    /// milliseconds, as of the last [`Self::decide`]. A recovery would keep all others.
     #[must_use]
-    pub fn blocked_ms(&self) -> u64 {
-        let since_ms = self.confirmed_failed.values().min();
+    pub fn blocked_ms(&self, suspected: &BTreeSet<Incarnation>) -> u64 {
+        let since_ms = suspected.iter().filter_map(|it| self.confirmed_failed.get(it)).min();
         since_ms.map_or(0, |since| self.now_ms.saturating_sub(self.grace_until_ms.max(*since)))
     }
 

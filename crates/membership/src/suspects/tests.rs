@@ -294,9 +294,11 @@ fn a_leader_knows_how_long_it_cannot_remove_failed_members() {
     let view = view_of(&["z"; 4]);
     let mut suspects = fresh(&view);
     assert!(run(&mut suspects, &view, &[(1, &[3, 4])], 0, 10_000).is_empty());
-    assert_eq!(suspects.blocked_ms(), 10_000);
+    let suspected = [Incarnation(3), Incarnation(4)].into();
+    assert_eq!(suspects.blocked_ms(&suspected), 10_000);
+    assert_eq!(suspects.blocked_ms(&[].into()), 0, "only other members suspect them");
     run(&mut suspects, &view, &[(1, &[])], 10_250, 10_250);
-    assert_eq!(suspects.blocked_ms(), 0);
+    assert_eq!(suspects.blocked_ms(&suspected), 0);
 }
 
 /// Tests rule remove-confirmed-failures (D5): reports use memory only for members.

@@ -133,7 +133,8 @@ impl MembershipTask {
     fn surroundings<'a>(&'a self, name: &'a MemberName) -> Surroundings<'a> {
         let reached = self.reached_nodes();
         let leads = self.raft.leads();
-        let blocked_ms = if leads { self.suspected.reports.blocked_ms() } else { 0 };
+        let blocked_ms =
+            if leads { self.suspected.reports.blocked_ms(self.suspected.get()) } else { 0 };
         // Another node may remember a later list of members than this one.
         let agrees = |name| self.peers.details(name).is_none_or(|it| it.has_founding_majority);
         Surroundings {
