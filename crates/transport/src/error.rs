@@ -174,11 +174,14 @@ pub(crate) fn peer_reason_text(error: &ConnectionError) -> Option<String> {
     })
 }
 
+/// Comes before the reason that a peer gives for a refusal.
+pub(crate) const REFUSED_BY_PEER: &str = "it refused this node";
+
 fn connection_error_text(error: &ConnectionError) -> String {
     if let ConnectionError::TransportError(error) = error {
         return reason_text(error.reason.as_bytes());
     }
-    let refused = |reason| format!("it refused this node: {reason}");
+    let refused = |reason| format!("{REFUSED_BY_PEER}: {reason}");
     peer_reason_text(error).map_or_else(|| error.to_string(), refused)
 }
 

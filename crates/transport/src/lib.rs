@@ -44,7 +44,9 @@ mod limits;
 mod link;
 mod name;
 mod operators;
+mod probe;
 mod random;
+mod system;
 mod tls;
 
 pub use counters::{Counters, LaneCounters, Refusal};
@@ -60,14 +62,16 @@ pub use name::{ClusterName, NAME_BYTES_MAX, NameError, NodeName};
 pub use operators::client::{Operator, OperatorError};
 pub use operators::exchange::RequestRejection;
 pub use operators::{OperatorRequest, Operators};
+pub use probe::{Obstacle, probe};
+pub use system::exposed_permissions;
 #[cfg(feature = "issue")]
 pub use tls::cluster_secret::{ClusterSecret, SecretAuthority};
-pub use tls::credentials::exposed_permissions;
 pub use tls::identity::{
     Holder, Identity, IdentityError, OperatorIdentity, PEM_BYTES_MAX, TlsFile, TlsPaths,
 };
 #[cfg(feature = "issue")]
 pub use tls::issue;
+pub use tls::problem::CertificateProblem;
 pub use tls::revocation::files::{RevocationFileError, RevocationPaths};
-pub use tls::revocation::{RevocationError, RevocationList, Serial, SerialError};
+pub use tls::revocation::{ListNumber, RevocationError, RevocationList, Serial, SerialError};
 pub use tls::subject::SubjectError;

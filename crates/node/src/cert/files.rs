@@ -1,7 +1,8 @@
-//! Writes new files: all of them, or none. Never overwrites a file.
+//! Writes new files: all of them, or none. Never overwrites a file. Tells git to ignore the secret
+//! ones.
 
 use std::fs;
-use std::io;
+use std::io::{self, Write as _};
 use std::path::Path;
 
 use transport::issue::{FileAccess, write_new};
@@ -18,6 +19,8 @@ pub(super) fn write_all(
         return Err(exists(&path));
     }
     fs::create_dir_all(folder).map_err(|error| cannot_write(folder, &error))?;
+    let secrets = files.iter().filter(|(.., readers)| *readers == FileAccess::Secret);
+    let ignore_file = folder.join(".gitignore");
     let mut list = String::new();
     for (index, (name, text, readers)) in files.iter().enumerate() {
         let path = folder.join(name);
@@ -32,7 +35,22 @@ pub(super) fn write_all(
         let note = if *readers == FileAccess::Secret { "  (secret)" } else { "" };
         list += &format!("  {}{note}\n", path.display());
     }
+    if let Err(error) = ignore(&ignore_file, secrets.map(|(name, ..)| *name)) {
+        let path = ignore_file.display();
+        eprintln!("warning: cannot write {path}: {error}; keep the secret files out of git");
+    }
     Ok(list)
+}
+
+/// Appends the names that a `.gitignore` lacks.
+fn ignore<'a>(path: &Path, names: impl Iterator<Item = &'a str>) -> io::Result<()> {
+    let mut file = fs::File::options().read(true).append(true).create(true).open(path)?;
+    let present = io::read_to_string(&file)?;
+    let lines = names.map(|name| format!("/{name}"));
+    let missing = lines.filter(|line| !present.lines().any(|known| known == line));
+    let missing: String = missing.map(|line| line + "\n").collect();
+    let line_break = if present.is_empty() || present.ends_with('\n') { "" } else { "\n" };
+    write!(file, "{line_break}{missing}")
 }
 
 fn exists(path: &Path) -> String {

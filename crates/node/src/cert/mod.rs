@@ -122,7 +122,8 @@ fn load(args: &IssueArgs) -> Result<Ca> {
 }
 
 fn read(path: &Path) -> Result<String> {
-    Ok(std::fs::read_to_string(path).map_err(|error| cannot_read(path, &error))?)
+    let text = std::fs::read_to_string(path).map_err(|error| cannot_read(path, &error))?;
+    Ok(text.trim_start_matches('\u{feff}').to_owned())
 }
 
 fn cannot_read(path: &Path, error: &io::Error) -> String {

@@ -43,12 +43,14 @@ pub(crate) fn revoke(args: &RevokeArgs) -> Result<String> {
     let ca = Ca::load(&args.ca.join(CA_CERT), &args.ca.join(CA_KEY))?;
     let path = args.ca.join(REVOKED);
     let (serial, holder) = find(&ca, &args.certificate)?;
-    let (list, already) = match newest(&ca, &path)? {
+    let (earlier, of_others) = read_lists(&ca, &path)?;
+    let (list, already) = match earlier {
         Some(list) if list.revokes(&serial) => (list, " already"),
         earlier => {
             let text = ca.revoke(earlier.as_ref(), &serial)?;
-            replace(&path, &text, FileAccess::Public)?;
-            (read_list(&ca, &path, &text)?, "")
+            let list = ca.revocation_list(&text)?;
+            replace(&path, &(of_others + &text), FileAccess::Public)?;
+            (list, "")
         }
     };
     Ok(format!(
@@ -82,17 +84,15 @@ fn no_certificate(ca: &Ca, certificate: &str) -> String {
     )
 }
 
-/// The latest revocation list of a CA; `None` if nothing was revoked.
-fn newest(ca: &Ca, path: &Path) -> Result<Option<RevocationList>> {
+/// The latest revocation list of a CA, if it has revoked anything, and the lists of the other CAs.
+fn read_lists(ca: &Ca, path: &Path) -> Result<(Option<RevocationList>, String)> {
     match fs::read_to_string(path) {
-        Ok(text) => read_list(ca, path, &text).map(Some),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Ok(text) => {
+            Ok(ca.split_lists(&text).map_err(|why| format!("{}: {why}", path.display()))?)
+        }
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok((None, String::new())),
         Err(error) => Err(cannot_read(path, &error).into()),
     }
-}
-
-fn read_list(ca: &Ca, path: &Path, text: &str) -> Result<RevocationList> {
-    Ok(ca.revocation_list(text).map_err(|error| format!("{}: {error}", path.display()))?)
 }
 
 /// Replaces a file atomically.

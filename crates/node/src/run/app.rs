@@ -5,6 +5,8 @@ use std::net::{Ipv4Addr, SocketAddr};
 use serde::Deserialize;
 use serde::de::{Deserializer, Error as _, Unexpected};
 
+use super::source::Source;
+
 /// Default port of `app.http`.
 pub(crate) const HTTP_PORT: u16 = 8080;
 
@@ -26,6 +28,15 @@ impl Default for App {
 }
 
 impl App {
+    /// The message for an address on which this machine cannot listen.
+    pub(super) fn cannot_listen(&self, source: Source<'_>, error: &std::io::Error) -> String {
+        format!(
+            "{source}: app.http = \"{}\": {error}; choose another address or port, or stop the \
+             program that uses it",
+            self.http
+        )
+    }
+
     /// True if all routes are served, not only `/health`.
     pub(super) fn is_open(&self) -> bool {
         self.contract || self.http.ip().is_loopback()

@@ -1,4 +1,7 @@
-//! `replica-node check`: validates a configuration and the files that it names.
+//! `replica-node check`: validates a configuration, and the files and addresses that it names.
+
+use std::io::ErrorKind;
+use std::net::TcpListener;
 
 use replica::config::ClusterSection;
 
@@ -14,6 +17,17 @@ pub(crate) fn check(args: &ConfigArgs) -> Result<String> {
     let app: App = config.app()?;
     let identity = config.identity()?;
     config.token_keys()?;
+    let udp = config.try_start(&identity)?;
+    let tcp = match TcpListener::bind(app.http) {
+        Ok(_) => None,
+        Err(error) if error.kind() == ErrorKind::AddrInUse => {
+            Some(format!("TCP {} is in use", app.http))
+        }
+        Err(error) => return Err(app.cannot_listen(source, &error).into()),
+    };
+    for in_use in udp.iter().chain(&tcp) {
+        eprintln!("warning: {in_use}; the node cannot start until that process has stopped");
+    }
     let revocation = config.revocation();
     if let Some(list) = &revocation.given {
         let failed = |error| format!("{source}: tls.revoked: {error}");

@@ -45,13 +45,8 @@ pub(crate) fn run(args: &RunArgs) -> Result<ExitCode> {
 async fn run_node(source: Source<'_>, config: Config, app: &App) -> Result<ExitCode> {
     let signalled = shutdown_signal();
     // First, so that nothing must be undone if the port is in use.
-    let listener = TcpListener::bind(app.http).await.map_err(|error| {
-        format!(
-            "{source}: app.http = \"{}\": {error}; choose another address or port, or stop the program \
-             that uses it",
-            app.http
-        )
-    })?;
+    let listener = TcpListener::bind(app.http).await;
+    let listener = listener.map_err(|error| app.cannot_listen(source, &error))?;
     let http = listener.local_addr()?;
     let replica = Replica::start(config).await?;
     tracing::info!("{} serves http://{http}/", replica.name());

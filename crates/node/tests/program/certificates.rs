@@ -154,3 +154,19 @@ fn a_node_gets_a_new_certificate_and_the_old_one_is_revoked_once() {
     let printed = refused(&mut program(["cert", "revoke", n1_text, "--ca", ca_text]));
     assert!(printed.contains("revoked.pem: it is not a list of revoked certificates"), "{printed}");
 }
+
+#[test]
+fn git_ignores_every_secret() {
+    let cluster = Cluster::new(1);
+    let ignored =
+        |folder: &str| fs::read_to_string(cluster.path(folder).join(".gitignore")).unwrap();
+    assert_eq!(ignored("ca"), "/ca.key\n/token.keys\n");
+    assert_eq!(ignored("n1"), "/node.key\n/token.keys\n");
+
+    let (ca, project) = (cluster.path("ca"), cluster.path("project"));
+    fs::create_dir(&project).unwrap();
+    fs::write(project.join(".gitignore"), "/target").unwrap();
+    let (ca, project) = (ca.to_str().unwrap(), project.to_str().unwrap());
+    run_ok(["cert", "operator", "ann", "--ca", ca, "--out", project]);
+    assert_eq!(ignored("project"), "/target\n/ann.key\n");
+}

@@ -3,6 +3,7 @@
 // A failure in a helper fails the test.
 #![allow(unreachable_pub, clippy::unwrap_used)]
 
+mod causes;
 mod certificates;
 mod configuration;
 mod contract;

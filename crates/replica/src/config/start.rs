@@ -2,6 +2,9 @@
 //! Problems are reported like all others, at the key to correct.
 
 use std::fmt::Display;
+use std::io::ErrorKind;
+use std::net::{Ipv4Addr, Ipv6Addr, UdpSocket};
+use std::path::Path;
 
 use protocol::Copies;
 use session::TokenKeys;
@@ -25,7 +28,7 @@ impl Config {
     /// instead; without `node.name`, each call then chooses a new name.
     ///
     /// # Errors
-    /// A file is missing, invalid or does not match the others; or [`check_start`] fails.
+    /// A file is missing, invalid, revoked or does not match the others; or [`check_start`] fails.
     ///
     /// [`check_start`]: Self::check_start
     pub fn identity(&self) -> Result<Identity, ConfigError> {
@@ -37,6 +40,7 @@ impl Config {
                 issued.map_err(|error| refused_issue(&self.layers, &error))?
             }
             None => Identity::load(&self.tls, &self.cluster.name)
+                .and_then(|it| it.check_not_revoked(&self.revocation()).map(|()| it))
                 .map_err(|error| self.refused_identity(error))?,
         };
         self.check_start(identity.name())?;
@@ -59,6 +63,41 @@ impl Config {
     /// Same as [`TokenKeyFile::open`].
     pub fn token_keys(&self) -> Result<TokenKeys, ConfigError> {
         Ok(self.open_token_keys()?.1)
+    }
+
+    /// Tries what a start needs besides the identity and the token keys, and undoes it. Returns a
+    /// warning if the port is in use: the node itself may have it.
+    ///
+    /// # Errors
+    /// The errors of a start, and an expired authority, with which a node would still start.
+    #[doc(hidden)]
+    pub fn try_start(&self, identity: &Identity) -> Result<Option<String>, StartError> {
+        identity.check_authority().map_err(|error| self.refused_identity(error))?;
+        let folders = self.node.data_dir.iter().flat_map(|folder| folder.ancestors());
+        let missing: Vec<&Path> = folders.take_while(|it| it.symlink_metadata().is_err()).collect();
+        let created = self.create_data_dir();
+        for folder in missing {
+            // Fails if it was not created, or if a node has written into it meanwhile.
+            let _ = std::fs::remove_dir(folder);
+        }
+        created?;
+        let address = self.node.listen;
+        let bound = UdpSocket::bind(address).or_else(|error| {
+            // Like the endpoint on a system without IPv6.
+            if address.ip() == Ipv6Addr::UNSPECIFIED && error.kind() != ErrorKind::AddrInUse {
+                return UdpSocket::bind((Ipv4Addr::UNSPECIFIED, address.port()));
+            }
+            Err(error)
+        });
+        match bound {
+            Ok(_) => Ok(None),
+            Err(error) if error.kind() == ErrorKind::AddrInUse => {
+                Ok(Some(format!("UDP {address} is in use")))
+            }
+            Err(source) => {
+                Err(self.refused_start(transport::StartError::Listen { address, source }))
+            }
+        }
     }
 
     /// Creates `node.data_dir`, if it is set and the members are not fixed.

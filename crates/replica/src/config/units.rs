@@ -278,7 +278,7 @@ mod tests {
         }
         assert_eq!("N1.Example:7".parse::<Address>().unwrap().host(), "n1.example");
         assert_eq!("[0:0::1]:7".parse::<Address>().unwrap().host(), "::1");
-        let long = format!("{}:1", "a.".repeat(127));
+        let long = format!("{}a:1", "a.".repeat(127));
         for wrong in [
             "", "n1", ":1", "n1:", "n1:0", "n1:65536", "n1:+1", "::1:7", "[n1]:7", "a b:1",
             "a..b:1", &long,

@@ -98,8 +98,10 @@ impl Replica {
         if let ClockState::Wrong { cluster_ahead_ms } = clock {
             return Health::Unhealthy { reason: wrong_clock(cluster_ahead_ms, members) };
         }
+        let certificate = driver.endpoint.certificate_problem();
+        let lockout = certificate.filter(|it| it.prevents_links()).map(|it| it.to_string());
         if let Some(reason) = driver.majority.refusal() {
-            return Health::Unhealthy { reason };
+            return Health::Unhealthy { reason: lockout.unwrap_or(reason) };
         }
         let mut behind = 0;
         let mut is_synced = true;
@@ -112,7 +114,8 @@ impl Replica {
             return Health::Starting { reason: format!("catching up with {behind} {members}") };
         }
         let full = driver.is_full().then(|| FULL.to_owned());
-        match progress.stuck.or(progress.isolation).or(full) {
+        let worst = lockout.or(progress.stuck).or(progress.isolation).or(full);
+        match worst.or_else(|| certificate.map(|problem| problem.to_string())) {
             Some(reason) => Health::Degraded { reason },
             None => Health::Ready,
         }

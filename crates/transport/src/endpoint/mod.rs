@@ -34,6 +34,7 @@ use crate::name::{ClusterName, NodeName};
 use crate::operators::{OperatorQueue, Operators};
 use crate::tls::Settings;
 use crate::tls::identity::{Holder, Identity};
+use crate::tls::problem::CertificateProblem;
 use crate::tls::reload;
 use crate::tls::revocation::Revocations;
 use crate::tls::revocation::files::{self, Files, RevocationPaths};
@@ -233,6 +234,11 @@ impl Endpoint {
     /// Status of all peers and strangers, sorted by name.
     pub fn status(&self) -> Vec<PeerStatus> {
         self.shared.peers.all().iter().map(|peer| peer_status(peer)).collect()
+    }
+
+    /// What is wrong with the certificate of this node, if anything.
+    pub fn certificate_problem(&self) -> Option<CertificateProblem> {
+        CertificateProblem::find(&self.shared)
     }
 
     /// The counters since the start.

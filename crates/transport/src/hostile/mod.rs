@@ -107,6 +107,15 @@ impl HostileConnection {
         Ok(HostileStream(stream))
     }
 
+    /// Returns the content of the next stream that the node opens.
+    ///
+    /// # Errors
+    /// The connection has ended.
+    pub async fn next_stream(&self) -> Result<Vec<u8>, HostileError> {
+        let mut stream = self.connection.accept_uni().await.map_err(failed)?;
+        stream.read_to_end(OPERATOR_ANSWER_BYTES_MAX).await.map_err(failed)
+    }
+
     /// Opens a stream like an operator's request, once the node allows it, and sends any bytes.
     ///
     /// # Errors
@@ -272,12 +281,12 @@ impl HostileServer {
         credentials: &CertAndKey,
         messages: Option<ServerMessages>,
     ) -> Result<Self, HostileError> {
-        let (cert, key) = parse(credentials)?;
+        let (chain, key) = parse(credentials)?;
         let mut tls = rustls::ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&TLS13])
             .map_err(failed)?
             .with_no_client_auth()
-            .with_single_cert(vec![cert], key)
+            .with_single_cert(chain, key)
             .map_err(failed)?;
         tls.alpn_protocols = Purpose::ALL.map(|purpose| purpose.alpn().to_vec()).to_vec();
         let tls = QuicServerConfig::try_from(tls).map_err(failed)?;
@@ -375,20 +384,21 @@ fn client_config(
     let mut tls = match credentials {
         None => builder.with_no_client_auth(),
         Some(files) => {
-            let (cert, key) = parse(files)?;
-            builder.with_client_auth_cert(vec![cert], key).map_err(failed)?
+            let (chain, key) = parse(files)?;
+            builder.with_client_auth_cert(chain, key).map_err(failed)?
         }
     };
     tls.alpn_protocols = vec![protocol.to_vec()];
     Ok(ClientConfig::new(Arc::new(QuicClientConfig::try_from(tls).map_err(failed)?)))
 }
 
-type Parsed = (CertificateDer<'static>, PrivateKeyDer<'static>);
+type Parsed = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
 fn parse(files: &CertAndKey) -> Result<Parsed, HostileError> {
-    let cert = CertificateDer::from_pem_slice(files.cert_pem.as_bytes()).map_err(failed)?;
+    let chain = CertificateDer::pem_slice_iter(files.cert_pem.as_bytes());
+    let chain = chain.collect::<Result<_, _>>().map_err(failed)?;
     let key = PrivateKeyDer::from_pem_slice(files.key_pem.as_bytes()).map_err(failed)?;
-    Ok((cert, key))
+    Ok((chain, key))
 }
 
 /// Accepts any server certificate.

@@ -1,10 +1,11 @@
 //! Reads the certificate, key and authorities from PEM files and checks them against each other
 //! before use. This detects exposed, truncated, expired and mismatched files.
 
-use std::fs::{File, Metadata};
+use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use rustls::crypto::CryptoProvider;
 #[cfg(feature = "aws-lc-rs")]
@@ -18,6 +19,7 @@ use sha2::{Digest as _, Sha256};
 use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
 
 use crate::name::{ClusterName, NodeName};
+use crate::system::exposed_permissions;
 use crate::tls::expiry::Lifetime;
 use crate::tls::identity::{Holder, IdentityError, PEM_BYTES_MAX, TlsFile, TlsPaths};
 #[cfg(feature = "issue")]
@@ -29,13 +31,25 @@ use crate::tls::subject::Subject;
 pub(crate) struct Credentials {
     pub(crate) name: NodeName,
     pub(crate) cluster: ClusterName,
+    /// The content of `tls.ca`. Every accepted certificate leads to one of them.
+    pub(crate) roots: Vec<CertificateDer<'static>>,
+    /// The roots, and the intermediates of the own certificate. They may sign revocation lists.
     pub(crate) authorities: Vec<CertificateDer<'static>>,
     pub(crate) certified: Arc<CertifiedKey>,
     /// Derives keys that must be the same after a restart.
     pub(crate) secret: Secret,
     pub(crate) fingerprint: Fingerprint,
-    /// `None` only if the certificate has no readable validity.
+    /// Of the certificate, or of an intermediate that expires earlier. `None` only if the
+    /// certificate has no readable validity.
     pub(crate) lifetime: Option<Lifetime>,
+    /// Of the root that it leads to. TLS ignores it.
+    pub(crate) root_lifetime: Option<Lifetime>,
+}
+
+impl std::fmt::Debug for Credentials {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Credentials").field("name", &self.name).finish_non_exhaustive()
+    }
 }
 
 /// Digests of the three files, to detect changes.
@@ -76,7 +90,7 @@ impl Credentials {
         holder: Holder,
         expected: &ClusterName,
     ) -> Result<Self, IdentityError> {
-        let authorities = certificates(TlsFile::Ca, &paths.ca, &files.ca)?;
+        let roots = certificates(TlsFile::Ca, &paths.ca, &files.ca)?;
         let chain = certificates(TlsFile::Cert, &paths.cert, &files.cert)?;
         let key = PrivateKeyDer::from_pem_slice(&files.key)
             .map_err(|_| IdentityError::NotPem { what: TlsFile::Key, path: paths.key.clone() })?;
@@ -85,12 +99,20 @@ impl Credentials {
             let (path, expected) = (paths.cert.clone(), expected.clone());
             return Err(IdentityError::OtherCluster { path, found: cluster, expected });
         }
-        check_issued(paths, holder, &authorities, &chain)?;
-        let lifetime = EndEntityCert::try_from(&chain[0]).ok().as_ref().and_then(Lifetime::of);
-        let secret = Secret::new(key.secret_der());
-        let certified = certify(paths, holder, chain, key)?;
-        let fingerprint = files.fingerprint();
-        Ok(Self { name, cluster, authorities, certified, secret, fingerprint, lifetime })
+        let Issuers { intermediates, root_lifetime } = check_issued(paths, holder, &roots, &chain)?;
+        let lifetimes = [&chain[0]].into_iter().chain(&intermediates).filter_map(Lifetime::of);
+        let lifetime = lifetimes.min_by_key(Lifetime::until);
+        Ok(Self {
+            name,
+            cluster,
+            authorities: [roots.clone(), intermediates].concat(),
+            roots,
+            secret: Secret::new(key.secret_der()),
+            certified: certify(paths, holder, chain, key)?,
+            fingerprint: files.fingerprint(),
+            lifetime,
+            root_lifetime,
+        })
     }
 }
 
@@ -122,36 +144,25 @@ impl PemFiles {
 }
 
 /// Reads at most [`PEM_BYTES_MAX`] bytes of a file.
-pub(crate) fn read_pem(path: &Path) -> io::Result<Vec<u8>> {
+pub(crate) fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     File::open(path)?.take(PEM_BYTES_MAX).read_to_end(&mut bytes)?;
     Ok(bytes)
 }
 
+/// Reads a PEM file without its byte order marks.
+pub(crate) fn read_pem(path: &Path) -> io::Result<String> {
+    read_bytes(path).map(|bytes| pem_text(&bytes))
+}
+
+/// A byte order mark would hide the section after it. Concatenated files have several.
+pub(crate) fn pem_text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).replace('\u{feff}', "")
+}
+
 fn read_file(what: TlsFile, path: &Path) -> Result<Vec<u8>, IdentityError> {
-    read_pem(path).map_err(|source| IdentityError::Read { what, path: path.to_owned(), source })
-}
-
-/// Returns the permissions of a secret file if too many users can access it. The owner may have any
-/// access. The group may read the file if it belongs to root: Kubernetes mounts secrets like this
-/// for processes that do not run as root.
-#[cfg(unix)]
-pub fn exposed_permissions(file: &Metadata) -> Option<u32> {
-    use std::os::unix::fs::{MetadataExt, PermissionsExt};
-
-    /// All access for the group and for others.
-    const OTHERS: u32 = 0o077;
-    const GROUP_READS: u32 = 0o040;
-
-    let permissions = file.permissions().mode() & 0o7777;
-    let allowed = if file.uid() == 0 { GROUP_READS } else { 0 };
-    (permissions & OTHERS & !allowed != 0).then_some(permissions)
-}
-
-/// Always `None`: the permissions can only be checked on Unix.
-#[cfg(not(unix))]
-pub fn exposed_permissions(_: &Metadata) -> Option<u32> {
-    None
+    let failed = |source| IdentityError::Read { what, path: path.to_owned(), source };
+    read_pem(path).map(String::into_bytes).map_err(failed)
 }
 
 fn check_private(path: &Path) -> Result<(), IdentityError> {
@@ -197,18 +208,24 @@ fn names(
     }
 }
 
+/// The authorities between a certificate and its root.
+struct Issuers {
+    intermediates: Vec<CertificateDer<'static>>,
+    root_lifetime: Option<Lifetime>,
+}
+
 /// Performs the checks of the other side in advance, because this message can name the file.
 fn check_issued(
     paths: &TlsPaths,
     holder: Holder,
-    authorities: &[CertificateDer<'static>],
+    roots: &[CertificateDer<'static>],
     chain: &[CertificateDer<'static>],
-) -> Result<(), IdentityError> {
+) -> Result<Issuers, IdentityError> {
     let unusable = |what, path: &Path, detail| {
         let path = path.to_owned();
         IdentityError::Unusable { what, path, detail }
     };
-    let anchors: Vec<TrustAnchor<'_>> = authorities
+    let anchors: Vec<TrustAnchor<'_>> = roots
         .iter()
         .map(|ca| {
             anchor_from_trusted_cert(ca).map_err(|detail| unusable(TlsFile::Ca, &paths.ca, detail))
@@ -217,23 +234,35 @@ fn check_issued(
     let certificate = EndEntityCert::try_from(&chain[0])
         .map_err(|detail| unusable(TlsFile::Cert, &paths.cert, detail))?;
     let algorithms = provider().signature_verification_algorithms.all;
-    // A node is the server of some connections and the client of others.
-    let usages = match holder {
-        Holder::Node => &[KeyUsage::server_auth(), KeyUsage::client_auth()][..],
-        Holder::Operator => &[KeyUsage::client_auth()],
-    };
-    for usage in usages.iter().copied() {
+    let verify = |usage| {
         let now = UnixTime::now();
         certificate
             .verify_for_usage(algorithms, &anchors, &chain[1..], now, usage, None, None)
-            .map_err(|detail| refused(paths, holder, detail))?;
+            .map_err(|detail| refused(paths, holder, &chain[0], detail))
+    };
+    // A node is the server of some connections and the client of others.
+    if holder == Holder::Node {
+        verify(KeyUsage::server_auth())?;
     }
-    Ok(())
+    let path = verify(KeyUsage::client_auth())?;
+    // A root that was renewed with the same key may be there twice.
+    let used = roots.iter().zip(&anchors).filter(|(_, anchor)| *anchor == path.anchor());
+    Ok(Issuers {
+        intermediates: path.intermediate_certificates().map(|it| it.der().into_owned()).collect(),
+        root_lifetime: used.filter_map(|(root, _)| Lifetime::of(root)).max_by_key(Lifetime::until),
+    })
 }
 
-fn refused(paths: &TlsPaths, holder: Holder, detail: webpki::Error) -> IdentityError {
+fn refused(
+    paths: &TlsPaths,
+    holder: Holder,
+    certificate: &CertificateDer<'_>,
+    detail: webpki::Error,
+) -> IdentityError {
     let path = paths.cert.clone();
-    if matches!(detail, webpki::Error::CertExpired { .. }) {
+    // Otherwise an intermediate has expired.
+    let is_over = || Lifetime::of(certificate).is_none_or(|own| own.is_over(SystemTime::now()));
+    if matches!(detail, webpki::Error::CertExpired { .. }) && is_over() {
         IdentityError::Expired { path, holder }
     } else if matches!(detail, webpki::Error::CertNotValidYet { .. }) {
         IdentityError::NotYetValid { path, holder }

@@ -5,7 +5,9 @@ use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
+use rustls_pki_types::UnixTime;
 use thiserror::Error;
 
 use crate::name::{ClusterName, NodeName};
@@ -13,7 +15,7 @@ use crate::tls::credentials::Credentials;
 #[cfg(feature = "issue")]
 use crate::tls::issue::{Ca, IssueError, Validity};
 use crate::tls::revocation::Revocations;
-use crate::tls::revocation::files::{self, RevocationFileError};
+use crate::tls::revocation::files::{self, RevocationFileError, RevocationPaths};
 use crate::tls::subject::SubjectError;
 
 /// Size limit of a PEM file, in bytes. A typical certificate chain has a few thousand.
@@ -104,7 +106,10 @@ pub enum IdentityError {
         permissions: u32,
     },
     /// The file contains no PEM section of the expected kind.
-    #[error("{path} contains no {what} in PEM format; use the file that `cert` wrote")]
+    #[error(
+        "{path} contains no {what} in PEM format (text in UTF-8, without a passphrase); use the \
+         file that `cert` wrote"
+    )]
     NotPem {
         /// The expected content.
         what: TlsFile,
@@ -112,7 +117,7 @@ pub enum IdentityError {
         path: PathBuf,
     },
     /// The certificate cannot be parsed or verified.
-    #[error("the {what} {path} is unusable: {detail:?}; use the file that `cert` wrote")]
+    #[error("the {what} {path} is unusable: {}", explain(*.what, .detail))]
     Unusable {
         /// The expected content.
         what: TlsFile,
@@ -216,6 +221,44 @@ pub enum IdentityError {
     },
 }
 
+/// The cause and the remedy of a failed verification.
+fn explain(what: TlsFile, detail: &webpki::Error) -> String {
+    use webpki::Error as Detail;
+
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the other errors are rare")]
+    let cause = match detail {
+        Detail::CertRevoked => return "it is revoked; replace it with `cert renew`".to_owned(),
+        Detail::CertExpired { .. } if what == TlsFile::Ca => {
+            return "it has expired; create a new authority with `cert ca`".to_owned();
+        }
+        Detail::CertExpired { .. } => {
+            return "the authority that issued it has expired; get one of a valid authority"
+                .to_owned();
+        }
+        Detail::RequiredEkuNotFoundContext(usages) => {
+            let is_client = usages.required == webpki::KeyUsage::client_auth();
+            let usage = if is_client { "clientAuth" } else { "serverAuth" };
+            return format!(
+                "it lacks the extended key usage {usage}; a node needs serverAuth and clientAuth, \
+                 an operator clientAuth"
+            );
+        }
+        Detail::BadDer | Detail::BadDerTime | Detail::TrailingData(_) => "it is damaged",
+        Detail::CaUsedAsEndEntity => "it is marked as an authority (CA:TRUE)",
+        Detail::EndEntityUsedAsCa => "its issuer is not marked as an authority (CA:TRUE)",
+        Detail::PathLenConstraintViolated => "its root allows fewer intermediates (pathlen)",
+        Detail::NameConstraintViolation => "its authority may not issue this name",
+        Detail::UnsupportedCertVersion => "it is not of X.509 version 3",
+        Detail::UnsupportedCriticalExtension => "it has an unknown critical extension",
+        Detail::UnsupportedSignatureAlgorithmContext(_)
+        | Detail::UnsupportedSignatureAlgorithmForPublicKeyContext(_) => {
+            "it is signed with an unsupported algorithm, such as SHA-1"
+        }
+        other => &format!("it fails the check {other}"),
+    };
+    format!("{cause}; use the file that `cert` wrote")
+}
+
 impl IdentityError {
     /// The file to correct. If two files do not match, it is the one that belongs to this node
     /// alone.
@@ -299,7 +342,37 @@ impl Identity {
     /// # Errors
     /// The problem and its remedy.
     pub fn check_revocations(&self, file: &Path) -> Result<(), RevocationFileError> {
-        files::learn(file, &Revocations::new(self.credentials.authorities.clone()))
+        files::learn(file, &Revocations::trial(self.credentials.authorities.clone()))
+    }
+
+    /// Checks that no list in these files revokes the certificate. Ignores invalid files.
+    ///
+    /// # Errors
+    /// Every other node would refuse it.
+    pub fn check_not_revoked(&self, lists: &RevocationPaths) -> Result<(), IdentityError> {
+        let revocations = Revocations::trial(self.credentials.authorities.clone());
+        for file in lists.kept.iter().chain(&lists.given) {
+            // The endpoint reports them when it starts.
+            let _ = files::learn(file, &revocations);
+        }
+        if !revocations.revokes(&self.credentials.certified.cert) {
+            return Ok(());
+        }
+        let (path, detail) = (self.paths.cert.clone(), webpki::Error::CertRevoked);
+        Err(IdentityError::Unusable { what: TlsFile::Cert, path, detail })
+    }
+
+    /// Checks that the root of the certificate has not expired. Nodes accept it even then, because
+    /// TLS ignores the dates of a root.
+    ///
+    /// # Errors
+    /// It has expired.
+    pub fn check_authority(&self) -> Result<(), IdentityError> {
+        let expired = self.credentials.root_lifetime.filter(|it| it.is_over(SystemTime::now()));
+        let Some(expired) = expired else { return Ok(()) };
+        let not_after = UnixTime::since_unix_epoch(Duration::from_secs(expired.until()));
+        let detail = webpki::Error::CertExpired { time: UnixTime::now(), not_after };
+        Err(IdentityError::Unusable { what: TlsFile::Ca, path: self.paths.ca.clone(), detail })
     }
 
     /// Derives 32 secret bytes from the private key. They are the same after every restart. Each

@@ -4,7 +4,6 @@
 //! are sufficient to issue all other certificates.
 
 use std::fmt;
-use std::fs::OpenOptions;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -12,16 +11,20 @@ use std::time::{Duration, SystemTime};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, DistinguishedName,
     DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose,
-    RevokedCertParams, SerialNumber,
+    PublicKeyData as _, RevokedCertParams, SerialNumber,
 };
+use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
-use rustls_pki_types::{CertificateDer, CertificateRevocationListDer};
 use thiserror::Error;
+use webpki::EndEntityCert;
 
 use crate::limits::REVOCATION_LIST_BYTES_MAX;
 use crate::name::{ClusterName, NodeName};
+use crate::system;
+use crate::tls::credentials::read_pem;
 use crate::tls::identity::{Holder, IdentityError};
-use crate::tls::revocation::{RevocationError, RevocationList, Serial};
+use crate::tls::revocation::files::{lists_in, pem};
+use crate::tls::revocation::{ListNumber, RevocationError, RevocationList, Serial};
 use crate::tls::subject::{self, Subject};
 
 /// Certificates are valid from a little before their issue, for machines whose clock is behind.
@@ -115,6 +118,8 @@ impl fmt::Debug for CertAndKey {
 pub struct Ca {
     cluster: ClusterName,
     issuer: Issuer<'static, KeyPair>,
+    /// Its own certificate. The file may also have those of other authorities.
+    certificate: CertificateDer<'static>,
     files: CertAndKey,
 }
 
@@ -151,32 +156,43 @@ impl Ca {
         validity: Validity,
     ) -> Result<Self, IssueError> {
         let params = authority_params(cluster, validity)?;
-        let cert_pem = params.self_signed(&key)?.pem();
-        let files = CertAndKey { cert_pem, key_pem: key.serialize_pem() };
-        Ok(Self { cluster: cluster.clone(), issuer: Issuer::new(params, key), files })
+        let signed = params.self_signed(&key)?;
+        let files = CertAndKey { cert_pem: signed.pem(), key_pem: key.serialize_pem() };
+        let certificate = signed.der().clone();
+        Ok(Self { cluster: cluster.clone(), issuer: Issuer::new(params, key), certificate, files })
     }
 
-    /// Loads an authority that [`create`](Self::create) made.
+    /// Loads an authority that [`create`](Self::create) made. If `cert` has several, it is
+    /// the one that belongs to `key`.
     ///
     /// # Errors
     /// A file cannot be read, is not PEM, or does not belong to an authority.
     pub fn load(cert: &Path, key: &Path) -> Result<Self, IssueError> {
         let read = |path: &Path| {
-            std::fs::read_to_string(path)
-                .map_err(|source| IssueError::Read { path: path.to_owned(), source })
+            read_pem(path).map_err(|source| IssueError::Read { path: path.to_owned(), source })
         };
         let files = CertAndKey { cert_pem: read(cert)?, key_pem: read(key)? };
-        let not_an_authority = || IssueError::NotAnAuthority { path: cert.to_owned() };
-        let der = CertificateDer::from_pem_slice(files.cert_pem.as_bytes())
-            .map_err(|_| not_an_authority())?;
-        let Ok(Subject::Authority { cluster }) = Subject::read(&der) else {
-            return Err(not_an_authority());
-        };
+        let certificates = CertificateDer::pem_slice_iter(files.cert_pem.as_bytes()).flatten();
+        let authorities = certificates.filter_map(|it| match Subject::read(&it) {
+            Ok(Subject::Authority { cluster }) => Some((it, cluster)),
+            Ok(Subject::Holder { .. }) | Err(_) => None,
+        });
+        let authorities: Vec<_> = authorities.collect();
+        if authorities.is_empty() {
+            return Err(IssueError::NotAnAuthority { path: cert.to_owned() });
+        }
+        let mismatch = IdentityError::KeyMismatch { cert: cert.to_owned(), key: key.to_owned() };
         let key = KeyPair::from_pem(&files.key_pem)?;
+        let has_key = |certificate: &CertificateDer<'_>| {
+            EndEntityCert::try_from(certificate)
+                .is_ok_and(|it| *it.subject_public_key_info() == key.subject_public_key_info())
+        };
+        let own = authorities.into_iter().find(|(certificate, _)| has_key(certificate));
+        let (certificate, cluster) = own.ok_or_else(|| Box::new(mismatch))?;
         // Issued certificates contain only the distinguished name of the authority, which depends
         // only on the cluster. The validity here is not used.
         let params = authority_params(&cluster, Validity::days(1))?;
-        Ok(Self { cluster, issuer: Issuer::new(params, key), files })
+        Ok(Self { cluster, issuer: Issuer::new(params, key), certificate, files })
     }
 
     /// The cluster that this authority is for.
@@ -219,16 +235,34 @@ impl Ca {
         (cluster == self.cluster).then_some(Issued { serial, holder, name })
     }
 
-    /// Parses a revocation list of this authority.
+    /// Parses the newest list of this authority in a file.
     ///
     /// # Errors
     /// It is not a revocation list, or another authority has signed it.
     pub fn revocation_list(&self, pem: &str) -> Result<RevocationList, RevocationError> {
-        let malformed = |_| RevocationError::Malformed;
-        let list =
-            CertificateRevocationListDer::from_pem_slice(pem.as_bytes()).map_err(malformed)?;
-        let own = CertificateDer::from_pem_slice(self.files.cert_pem.as_bytes());
-        RevocationList::read(&list, &[own.map_err(malformed)?])
+        self.split_lists(pem)?.0.ok_or(RevocationError::OtherAuthority)
+    }
+
+    /// Splits a file into the newest list of this authority, and the lists of the other authorities
+    /// in its certificate file, as PEM.
+    ///
+    /// # Errors
+    /// The file has other content, or a list of an unknown authority.
+    pub fn split_lists(
+        &self,
+        text: &str,
+    ) -> Result<(Option<RevocationList>, String), RevocationError> {
+        let trusted = CertificateDer::pem_slice_iter(self.files.cert_pem.as_bytes());
+        let trusted: Vec<_> = trusted.flatten().collect();
+        let mut own = Vec::new();
+        let mut others = String::new();
+        for der in lists_in(text.as_bytes())? {
+            match RevocationList::read(&der, std::slice::from_ref(&self.certificate)) {
+                Ok(list) => own.push(list),
+                Err(_) => others += &RevocationList::read(&der, &trusted).map(|_| pem(&der))?,
+            }
+        }
+        Ok((own.into_iter().max_by_key(RevocationList::number), others))
     }
 
     /// Signs a new revocation list and returns it as PEM. It contains this certificate and all
@@ -254,11 +288,11 @@ impl Ca {
             .map(|(serial, since)| entry(serial, SystemTime::UNIX_EPOCH + since))
             .collect();
         revoked_certs.push(entry(serial, now));
-        let number = earlier.map_or(0, RevocationList::number).saturating_add(1);
+        let number = earlier.map_or_else(ListNumber::default, RevocationList::number).next();
         let list = CertificateRevocationListParams {
             this_update: now.into(),
             next_update: (SystemTime::UNIX_EPOCH + NEVER).into(),
-            crl_number: number.into(),
+            crl_number: SerialNumber::from_slice(number.bytes()),
             issuing_distribution_point: None,
             revoked_certs,
             key_identifier_method: KeyIdMethod::Sha256,
@@ -333,19 +367,11 @@ pub enum FileAccess {
 /// # Errors
 /// `AlreadyExists` if the file exists, or another system error.
 pub fn write_new(path: &Path, bytes: &[u8], readers: FileAccess) -> io::Result<()> {
-    let mut options = OpenOptions::new();
-    options.write(true).create_new(true);
-    #[cfg(unix)]
-    {
-        use std::os::unix::fs::OpenOptionsExt;
-        options.mode(match readers {
-            FileAccess::Public => 0o644,
-            FileAccess::Secret => 0o600,
-        });
-    }
-    #[cfg(not(unix))]
-    let _ = readers;
-    let mut file = options.open(path)?;
+    let permissions = match readers {
+        FileAccess::Public => 0o644,
+        FileAccess::Secret => 0o600,
+    };
+    let mut file = system::create_new(permissions).open(path)?;
     file.write_all(bytes)?;
     file.sync_all()
 }

@@ -8,6 +8,7 @@ pub(crate) mod expiry;
 pub(crate) mod identity;
 #[cfg(feature = "issue")]
 pub mod issue;
+pub(crate) mod problem;
 pub(crate) mod reload;
 pub(crate) mod revocation;
 pub(crate) mod secret;
@@ -60,12 +61,29 @@ impl Purpose {
         }
     }
 
+    /// All its names, the preferred one first.
+    fn names(self) -> Vec<Vec<u8>> {
+        let newer = (self == Self::Lanes).then_some(LANES_2);
+        newer.into_iter().chain([self.alpn()]).map(<[u8]>::to_vec).collect()
+    }
+
     /// The purpose of an established connection.
     pub(crate) fn of(connection: &Connection) -> Option<Self> {
-        let data = connection.handshake_data()?.downcast::<HandshakeData>().ok()?;
-        let agreed = data.protocol?;
-        Self::ALL.into_iter().find(|purpose| purpose.alpn() == agreed)
+        let agreed = protocol_of(connection)?;
+        Self::ALL.into_iter().find(|purpose| purpose.names().contains(&agreed))
     }
+}
+
+/// Like `replica-lanes/1`, and the numbers of revocation lists may exceed 64 bits.
+const LANES_2: &[u8] = b"replica-lanes/2";
+
+/// False for release 0.1.0, which ends a link that brings a list with a long number.
+pub(crate) fn takes_long_list_numbers(connection: &Connection) -> bool {
+    protocol_of(connection).is_some_and(|agreed| agreed == LANES_2)
+}
+
+fn protocol_of(connection: &Connection) -> Option<Vec<u8>> {
+    connection.handshake_data()?.downcast::<HandshakeData>().ok()?.protocol
 }
 
 /// Settings for new connections. They are replaced as a whole when the certificate changes.
@@ -74,6 +92,9 @@ pub(crate) struct Settings {
     pub(crate) server: ServerConfig,
     pub(crate) lanes: ClientConfig,
     pub(crate) identify: ClientConfig,
+    pub(crate) credentials: Arc<Credentials>,
+    /// True while the files differ from these settings, and cannot be used.
+    pub(crate) is_outdated: bool,
 }
 
 impl Settings {
@@ -86,6 +107,8 @@ impl Settings {
             server: server(credentials, roots, limits)?,
             lanes: client(credentials, one, Purpose::Lanes, limits)?,
             identify: client(credentials, any, Purpose::Identify, limits)?,
+            credentials: credentials.clone(),
+            is_outdated: false,
         })
     }
 }
@@ -102,7 +125,7 @@ pub(crate) fn operator(
 
 fn roots(credentials: &Credentials) -> Result<RootCertStore, TlsErrorKind> {
     let mut roots = RootCertStore::empty();
-    for authority in &credentials.authorities {
+    for authority in &credentials.roots {
         roots.add(authority.clone())?;
     }
     Ok(roots)
@@ -118,7 +141,7 @@ fn server(
         .with_protocol_versions(&[&TLS13])?
         .with_client_cert_verifier(verifier)
         .with_cert_resolver(Arc::new(SingleCertAndKey::from(credentials.certified.clone())));
-    tls.alpn_protocols = Purpose::ALL.map(|purpose| purpose.alpn().to_vec()).to_vec();
+    tls.alpn_protocols = Purpose::ALL.map(Purpose::names).concat();
     // A resumed session would not present its certificate again, and early data could be replayed.
     tls.session_storage = Arc::new(NoServerSessionStorage {});
     tls.send_tls13_tickets = 0;
@@ -146,7 +169,7 @@ fn client(
         .dangerous()
         .with_custom_certificate_verifier(verifier)
         .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(credentials.certified.clone())));
-    tls.alpn_protocols = vec![purpose.alpn().to_vec()];
+    tls.alpn_protocols = purpose.names();
     tls.resumption = Resumption::disabled();
     tls.enable_early_data = false;
     let mut config = ClientConfig::new(Arc::new(QuicClientConfig::try_from(tls)?));
@@ -178,7 +201,7 @@ pub(crate) fn authenticate(
     holder: Holder,
     cluster: &ClusterName,
 ) -> Result<NodeName, Refusal> {
-    let certificate = certificate_of(connection).ok_or(Refusal::NoCertificate)?;
+    let certificate = chain_of(connection).into_iter().next().ok_or(Refusal::NoCertificate)?;
     let names = Subject::read(&certificate).ok().and_then(|subject| subject.names_of(holder));
     let (name, found) = names.ok_or(match holder {
         Holder::Node => Refusal::NotANode,
@@ -187,8 +210,8 @@ pub(crate) fn authenticate(
     if found == *cluster { Ok(name) } else { Err(Refusal::OtherCluster) }
 }
 
-/// The certificate at the other end of a connection, if it sent one.
-pub(crate) fn certificate_of(connection: &Connection) -> Option<CertificateDer<'static>> {
-    let chain = connection.peer_identity()?.downcast::<Vec<CertificateDer<'static>>>().ok()?;
-    chain.into_iter().next()
+/// The certificate at the other end of a connection and its intermediates; empty if it sent none.
+pub(crate) fn chain_of(connection: &Connection) -> Vec<CertificateDer<'static>> {
+    let chain = connection.peer_identity().and_then(|chain| chain.downcast().ok());
+    chain.map(|chain| *chain).unwrap_or_default()
 }

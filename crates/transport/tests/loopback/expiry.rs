@@ -73,3 +73,30 @@ async fn reloading_certificates_loses_no_frames() {
     }
     assert_eq!(b.counters().links_up, 1, "the link is not re-established");
 }
+
+#[cfg(unix)]
+#[tokio::test]
+async fn a_key_is_reloaded_once_its_permissions_are_corrected() {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    let cluster = Cluster::new("c1");
+    let node = cluster.start("n1");
+    let key = cluster.path("n1.key");
+    let chmod = |bits| std::fs::set_permissions(&key, std::fs::Permissions::from_mode(bits));
+    chmod(0o644).unwrap();
+    let issued = cluster.certificate("n1");
+    std::fs::write(&key, issued.key_pem).unwrap();
+    replace(&cluster.path("n1.pem"), &issued.cert_pem);
+    node.counted(|counters| counters.reloads_failed > 0).await;
+    chmod(0o600).unwrap();
+    node.counted(|counters| counters.reloads == 1).await;
+}
+
+#[tokio::test]
+async fn a_certificate_is_reloaded_once_it_is_valid() {
+    let cluster = Cluster::new("c1");
+    let node = cluster.start("n1");
+    let soon = Validity { from: SystemTime::now() + Duration::from_secs(2), ..Validity::days(1) };
+    cluster.write("n1", &cluster.ca.node(&node_name("n1"), soon).unwrap());
+    node.counted(|counters| counters.reloads == 1).await;
+}

@@ -10,6 +10,7 @@ mod identities;
 mod links;
 mod operator_refusals;
 mod operators;
+mod other_tools;
 mod refusals;
 mod restart;
 mod revocation;

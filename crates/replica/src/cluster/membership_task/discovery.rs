@@ -147,7 +147,10 @@ impl Seeds {
             SeedAnswers::NoSeeds | SeedAnswers::All if self.awaits_remembered(reached) => {
                 SeedAnswers::Some
             }
-            answers => answers,
+            answers @ (SeedAnswers::NoSeeds
+            | SeedAnswers::All
+            | SeedAnswers::Silent
+            | SeedAnswers::Some) => answers,
         }
     }
 
@@ -192,6 +195,7 @@ impl Seeds {
     fn missing(&self) -> Option<String> {
         let mut problems = Vec::new();
         let mut unanswered = Vec::new();
+        let mut by_cause: BTreeMap<&String, Vec<&SocketAddr>> = BTreeMap::new();
         let addresses = self.addresses();
         let has_node = |is_v4: bool| {
             let mut family = addresses.iter().filter(|(address, _)| address.is_ipv4() == is_v4);
@@ -202,19 +206,28 @@ impl Seeds {
                 Answer::Node(_) => {}
                 Answer::Refused(why) => problems.push(why.clone()),
                 Answer::Closed if !has_node(address.is_ipv4()) && has_node(address.is_ipv6()) => {}
-                Answer::Silent | Answer::Closed => unanswered.push(address),
+                Answer::Silent | Answer::Closed => match self.found.causes.get(address) {
+                    Some(cause) => by_cause.entry(cause).or_default().push(address),
+                    None => unanswered.push(address),
+                },
             }
+        }
+        for (cause, addresses) in by_cause {
+            problems.push(format!("cannot reach {}: {cause}", joined(addresses)));
         }
         if !unanswered.is_empty() {
             let ports: BTreeSet<u16> = unanswered.iter().map(|address| address.port()).collect();
             problems.push(format!(
-                "no answer from {}: start these nodes, or open UDP port {} between the machines",
+                "no answer from {}: start these nodes, or open UDP port {} between the machines, \
+                 with an MTU of at least 1280",
                 joined(unanswered),
                 joined(ports)
             ));
         }
-        if let unresolved @ [_, ..] = &*self.unresolved() {
-            problems.push(format!("cannot resolve {}: check cluster.seeds", joined(unresolved)));
+        if let unresolved @ [first, ..] = &*self.unresolved() {
+            let error = self.found.lookup_errors.get(first).map(|error| format!(" ({error})"));
+            let names = joined(unresolved) + &error.unwrap_or_default();
+            problems.push(format!("cannot resolve {names}: check cluster.seeds"));
         }
         (!problems.is_empty()).then(|| problems.join("; "))
     }
@@ -275,7 +288,7 @@ mod tests {
             own: "a".parse().unwrap(),
             listed: vec![seed],
             remembered: Vec::new(),
-            found: Found { resolved, answers },
+            found: Found { resolved, answers, ..Found::default() },
         }
     }
 
@@ -317,9 +330,12 @@ mod tests {
         let refused = Answer::Refused("another secret".to_owned());
         let missing = seeds(&[("192.0.2.2:7", Answer::Silent), ("192.0.2.3:7", refused)]).missing();
         let expected = "another secret; no answer from 192.0.2.2:7: start these nodes, or open UDP \
-                        port 7 between the machines";
+                        port 7 between the machines, with an MTU of at least 1280";
         assert_eq!(missing.unwrap(), expected);
         assert_eq!(seeds(&[]).missing().unwrap(), "cannot resolve app:7: check cluster.seeds");
+        let mut unknown = seeds(&[]);
+        unknown.found.lookup_errors.insert(unknown.listed[0].clone(), "no such name".to_owned());
+        assert!(unknown.missing().unwrap().starts_with("cannot resolve app:7 (no such name): "));
     }
 
     /// Tests rule keep-searching (G7).

@@ -47,12 +47,17 @@ impl MembershipTask {
         });
         let reported_leader = || self.peers.leaders(known?.group).next().cloned();
         self.log.has_met_peer |= !self.driver.connected_peers().is_empty();
+        // If the others refuse this node, their silence is only a symptom, and a recovery is wrong.
+        let cause = |symptom: String| {
+            let problem = self.driver.endpoint.certificate_problem();
+            problem.filter(|it| it.prevents_links()).map_or(symptom, |it| it.to_string())
+        };
         let progress = Progress {
-            waits_for: self.waits_for(),
+            waits_for: self.waits_for().map(cause),
             group: known.map(|it| format!("{}.{}", it.group.generation, it.group.founder)),
             voters: known.map(voter_names).unwrap_or_default(),
             leader: leader.or_else(reported_leader),
-            stuck: known.and_then(|known| self.stuck(known)),
+            stuck: known.and_then(|known| self.stuck(known)).map(cause),
             isolation: self.isolation(),
             problem: status.and_then(|status| status.problem).map(|problem| problem.to_string()),
         };

@@ -2,14 +2,13 @@
 //! another cluster may appear behind them at any time.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::ErrorKind;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, timeout};
-use transport::{Endpoint, IdentifyError, NodeName};
+use transport::{Endpoint, IdentifyError, NodeName, Obstacle};
 
 use crate::config::Address;
 
@@ -24,8 +23,8 @@ const RESOLVE_INTERVAL: Duration = Duration::from_secs(5);
 /// How often an address without a connected node is asked.
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);
 
-/// How long an answer, and then a refusal by ICMP, is awaited before the next probe.
-const PROBE_INTERVAL: Duration = Duration::from_millis(250);
+/// How long an answer is awaited before the path is probed.
+const PROBE_DELAY: Duration = Duration::from_millis(250);
 
 /// What was last found at an address.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,7 +53,25 @@ pub(super) struct Wanted {
 pub(super) struct Found {
     /// The addresses of each seed and former member. One that is missing was not resolved yet.
     pub(super) resolved: BTreeMap<Address, Vec<SocketAddr>>,
+    /// Why a name has resolved to no address.
+    pub(super) lookup_errors: BTreeMap<Address, String>,
     pub(super) answers: BTreeMap<SocketAddr, Answer>,
+    /// Why an address is silent or closed, with the remedy, if the system reveals it.
+    pub(super) causes: BTreeMap<SocketAddr, String>,
+}
+
+impl Found {
+    fn record_lookup(&mut self, seed: Address, resolved: Result<Vec<SocketAddr>, String>) {
+        self.lookup_errors.remove(&seed);
+        self.lookup_errors.extend(resolved.clone().err().map(|error| (seed.clone(), error)));
+        self.resolved.insert(seed, resolved.unwrap_or_default());
+    }
+
+    fn record_answer(&mut self, address: SocketAddr, answer: Answer, cause: Option<String>) {
+        self.causes.remove(&address);
+        self.causes.extend(cause.map(|cause| (address, cause)));
+        self.answers.insert(address, answer);
+    }
 }
 
 // Rule keep-searching (G7).
@@ -72,12 +89,12 @@ pub(super) async fn search(
     loop {
         let is_round = tokio::select! {
             _ = rounds.tick() => true,
-            Some((seed, addresses)) = lookups.next() => {
-                found.send_modify(|found| drop(found.resolved.insert(seed, addresses)));
+            Some((seed, resolved)) = lookups.next() => {
+                found.send_modify(|found| found.record_lookup(seed, resolved));
                 false
             }
-            Some((address, answer)) = questions.next() => {
-                found.send_modify(|found| drop(found.answers.insert(address, answer)));
+            Some((address, (answer, cause))) = questions.next() => {
+                found.send_modify(|found| found.record_answer(address, answer, cause));
                 continue;
             }
         };
@@ -89,10 +106,12 @@ pub(super) async fn search(
                 lookups.start((*target).clone(), resolve((*target).clone()));
             }
         }
-        found.send_modify(|Found { resolved, answers }| {
+        found.send_modify(|Found { resolved, lookup_errors, answers, causes }| {
             resolved.retain(|target, _| targets.contains(target));
+            lookup_errors.retain(|target, _| targets.contains(target));
             let addresses: BTreeSet<SocketAddr> = resolved.values().flatten().copied().collect();
             answers.retain(|address, _| addresses.contains(address));
+            causes.retain(|address, _| addresses.contains(address));
             for address in addresses {
                 let is_due = match answers.get(&address) {
                     None => true,
@@ -133,64 +152,50 @@ impl<K: Clone + Ord + Send + 'static, T: Send + 'static> Tasks<K, T> {
     }
 }
 
-async fn resolve(seed: Address) -> Vec<SocketAddr> {
+async fn resolve(seed: Address) -> Result<Vec<SocketAddr>, String> {
     let resolved = tokio::net::lookup_host((seed.host(), seed.port()));
     match timeout(RESOLVE_TIMEOUT, resolved).await {
-        Ok(Ok(addresses)) => addresses.take(ADDRESSES_PER_SEED_MAX).collect(),
-        Ok(Err(error)) => {
-            tracing::debug!("seed {seed}: {error}");
-            Vec::new()
-        }
-        Err(_) => Vec::new(),
+        Ok(Ok(addresses)) => Ok(addresses.take(ADDRESSES_PER_SEED_MAX).collect()),
+        Ok(Err(error)) => Err(error.to_string()),
+        Err(_) => Err("the name server does not answer".to_owned()),
     }
 }
 
-async fn ask(endpoint: Endpoint, address: SocketAddr) -> Answer {
-    tokio::select! {
-        identified = endpoint.identify(address) => match identified {
-            Ok(name) => Answer::Node(name),
-            Err(IdentifyError::NoAnswer { .. }) => Answer::Silent,
-            Err(IdentifyError::Dial { .. }) => Answer::Closed,
-            Err(error @ (IdentifyError::Refused { .. } | IdentifyError::RefusedByPeer { .. })) => {
-                Answer::Refused(error.to_string())
+/// The answer, and the cause if there is none.
+async fn ask(endpoint: Endpoint, address: SocketAddr) -> (Answer, Option<String>) {
+    let mut cause = None;
+    let until_closed = async {
+        tokio::time::sleep(PROBE_DELAY).await;
+        cause = Some(match transport::probe(address).await {
+            Obstacle::Closed => return,
+            Obstacle::SmallMtu => "the MTU of the path is too small for QUIC, which sends 1200 \
+                                   bytes of UDP; raise it to at least 1280"
+                .to_owned(),
+            Obstacle::Unreachable(error) => {
+                let family = if address.is_ipv4() { "IPv4" } else { "IPv6" };
+                format!("{error}; check this machine's {family} routes, and the firewalls for UDP")
             }
-        },
-        Ok(()) = until_refused(address) => Answer::Closed,
-    }
-}
-
-/// Completes if the host says that nothing listens at the address. The socket of the endpoint is
-/// not connected, so the system does not report that to it.
-async fn until_refused(address: SocketAddr) -> std::io::Result<()> {
-    tokio::time::sleep(PROBE_INTERVAL).await;
-    let any: IpAddr =
-        if address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-    let socket = UdpSocket::bind((any, 0))?;
-    socket.set_nonblocking(true)?;
-    socket.connect(address)?;
-    loop {
-        let sent = socket.send(&[]);
-        tokio::time::sleep(PROBE_INTERVAL).await;
-        let error = sent.err().or(socket.take_error()?);
-        if error.is_some_and(|error| error.kind() == ErrorKind::ConnectionRefused) {
-            return Ok(());
+        });
+        // A node may run behind the obstacle, so the address is silent, not closed.
+        std::future::pending::<()>().await;
+    };
+    let identified = tokio::select! {
+        identified = endpoint.identify(address) => identified,
+        () = until_closed => return (Answer::Closed, None),
+    };
+    match identified {
+        Ok(name) => (Answer::Node(name), None),
+        Err(IdentifyError::NoAnswer { .. }) => (Answer::Silent, cause),
+        Err(IdentifyError::Dial { .. }) if address.is_ipv6() && endpoint.local_addr().is_ipv4() => {
+            let cause = "it is an IPv6 address, and this node listens only on IPv4; correct \
+                         cluster.seeds or node.listen";
+            (Answer::Closed, Some(cause.to_owned()))
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn a_closed_port_refuses_and_a_mute_one_does_not() {
-        let mute = UdpSocket::bind("127.0.0.1:0").unwrap();
-        // It takes packets only from `mute`, and keeps the port from other tests.
-        let closed = UdpSocket::bind("127.0.0.1:0").unwrap();
-        closed.connect(mute.local_addr().unwrap()).unwrap();
-        tokio::select! {
-            refused = until_refused(closed.local_addr().unwrap()) => refused.unwrap(),
-            _ = until_refused(mute.local_addr().unwrap()) => panic!("a mute port has refused"),
+        Err(IdentifyError::Dial { source, .. }) => {
+            (Answer::Closed, Some(format!("{source}; correct cluster.seeds")))
+        }
+        Err(error @ (IdentifyError::Refused { .. } | IdentifyError::RefusedByPeer { .. })) => {
+            (Answer::Refused(error.to_string()), None)
         }
     }
 }

@@ -17,12 +17,12 @@ use tokio::time::{MissedTickBehavior, interval};
 use super::{NewestLists, RevocationError, Revocations};
 use crate::counters::count;
 use crate::endpoint::Shared;
-use crate::tls::credentials::read_pem;
+use crate::tls::credentials::{pem_text, read_bytes};
 
 /// Length of a line of PEM, in characters (RFC 7468 section 2).
 const PEM_LINE: usize = 64;
 
-/// Files with revocation lists (PEM, one or more per file). A missing file revokes nothing.
+/// Files with revocation lists (one or more in PEM, or one in DER). A missing file revokes nothing.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RevocationPaths {
     /// An administrator puts new lists here. The file is checked for changes.
@@ -133,19 +133,27 @@ pub(crate) async fn run(shared: Arc<Shared>, mut files: Files, every: Duration) 
 
 /// Applies the lists in a file.
 pub(crate) fn learn(path: &Path, revocations: &Revocations) -> Result<(), RevocationFileError> {
-    let bytes = match read_pem(path) {
+    let bytes = match read_bytes(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         Err(source) => return Err(RevocationFileError::Read { path: path.to_owned(), source }),
         Ok(bytes) => bytes,
     };
     let invalid = |source| RevocationFileError::Invalid { path: path.to_owned(), source };
-    let lists = CertificateRevocationListDer::pem_slice_iter(&bytes).collect::<Result<Vec<_>, _>>();
-    let lists = lists.ok().filter(|lists| !lists.is_empty());
-    let lists = lists.ok_or(RevocationError::Malformed).map_err(invalid)?;
-    lists.iter().try_for_each(|list| revocations.learn(list)).map_err(invalid)
+    // A list that cannot be used must not keep the others from taking effect.
+    let learned = lists_in(&bytes).map_err(invalid)?.into_iter().map(|it| revocations.learn(&it));
+    learned.fold(Ok(()), Result::and).map_err(invalid)
 }
 
-fn pem(der: &[u8]) -> String {
+/// The lists in the content of a file; at least one.
+pub(crate) fn lists_in(bytes: &[u8]) -> Result<Vec<Vec<u8>>, RevocationError> {
+    let text = pem_text(bytes);
+    let lists = CertificateRevocationListDer::pem_slice_iter(text.as_bytes());
+    let lists: Result<Vec<_>, _> = lists.map(|list| list.map(|der| der.to_vec())).collect();
+    let lists = lists.map_err(|_| RevocationError::Malformed)?;
+    Ok(if lists.is_empty() { vec![bytes.to_vec()] } else { lists })
+}
+
+pub(crate) fn pem(der: &[u8]) -> String {
     let text = STANDARD.encode(der);
     let mut pem = "-----BEGIN X509 CRL-----\n".to_owned();
     let mut rest = text.as_str();

@@ -17,6 +17,11 @@ use rustls_pki_types::CertificateDer;
 use thiserror::Error;
 use tokio::sync::watch;
 use webpki::{BorrowedCertRevocationList, EndEntityCert};
+use x509_cert::crl::TbsCertList;
+use x509_cert::der::asn1::{AnyRef, BitStringRef};
+use x509_cert::der::oid::AssociatedOid as _;
+use x509_cert::der::{Decode as _, Encode as _, Tag, Tagged as _};
+use x509_cert::ext::pkix::CrlNumber;
 
 use crate::counters::Refusal;
 use crate::event::FrameViolation;
@@ -25,8 +30,10 @@ use crate::link::lane::ReadEnd;
 use crate::tls;
 use crate::tls::credentials::provider;
 
-mod der;
 pub(crate) mod files;
+mod number;
+
+pub use number::ListNumber;
 
 /// First byte of a stream with a revocation list. The lanes use smaller values.
 const LIST_TAG: u8 = 4;
@@ -94,8 +101,17 @@ pub enum RevocationError {
          {REVOCATION_LIST_BYTES_MAX} bytes; use the file that `cert revoke` wrote"
     )]
     Malformed,
+    /// The list is genuine, but of a kind that nodes cannot apply.
+    #[error(
+        "it must be a complete list of X.509 version 2 with a number and a next update, and without \
+         unknown critical extensions; for `openssl ca`, set `crlnumber`"
+    )]
+    Unsupported,
     /// The list is not signed by a trusted authority.
-    #[error("it is not signed by an authority in `tls.ca`; use this cluster's revocation list")]
+    #[error(
+        "it is not signed by an authority in `tls.ca` or `tls.cert`; use this cluster's revocation \
+         list, or add its signer to `tls.ca`"
+    )]
     OtherAuthority,
     /// A newer list is active, but lacks an entry of this one.
     #[error(
@@ -105,9 +121,9 @@ pub enum RevocationError {
     )]
     Outdated {
         /// The number of the refused list.
-        number: u64,
+        number: ListNumber,
         /// The number of the active list.
-        newest: u64,
+        newest: ListNumber,
     },
 }
 
@@ -115,7 +131,7 @@ pub enum RevocationError {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RevocationList {
     der: Bytes,
-    number: u64,
+    number: ListNumber,
     /// The public key of the signer. Lists of one key replace each other.
     signer: Vec<u8>,
     /// The name of the authority that issued the revoked certificates.
@@ -134,26 +150,26 @@ impl RevocationList {
         if der.len() > REVOCATION_LIST_BYTES_MAX {
             return Err(RevocationError::Malformed);
         }
-        let signed = der::Signed::read(der).ok_or(RevocationError::Malformed)?;
+        let signed = Signed::read(der).ok_or(RevocationError::Malformed)?;
         let signer = authorities.iter().find_map(|authority| signer(&signed, authority));
         let signer = signer.ok_or(RevocationError::OtherAuthority)?;
-        let malformed = |_| RevocationError::Malformed;
-        let list = BorrowedCertRevocationList::from_der(der).map_err(malformed)?;
+        let unsupported = |_| RevocationError::Unsupported;
+        let list = BorrowedCertRevocationList::from_der(der).map_err(unsupported)?;
         let revoked = list.into_iter().map(|entry| {
             entry.map(|entry| {
                 let since = Duration::from_secs(entry.revocation_date.as_secs());
                 (Serial::new(entry.serial_number), since)
             })
         });
-        let revoked = revoked.collect::<Result<_, _>>().map_err(malformed)?;
-        let number = der::list_number(signed.contents).ok_or(RevocationError::Malformed)?;
+        let revoked = revoked.collect::<Result<_, _>>().map_err(unsupported)?;
+        let number = signed.number().ok_or(RevocationError::Unsupported)?;
         let issuer = webpki::CertRevocationList::from(list).issuer().to_vec();
         Ok(Self { der: Bytes::copy_from_slice(der), number, signer, issuer, revoked })
     }
 
     /// The number of the list. For each authority, the list with the highest number is active.
     #[must_use]
-    pub fn number(&self) -> u64 {
+    pub fn number(&self) -> ListNumber {
         self.number
     }
 
@@ -181,14 +197,44 @@ impl RevocationList {
     }
 }
 
+/// The outer structure of a revocation list (RFC 5280 section 5.1).
+struct Signed<'a> {
+    /// The signed bytes.
+    content: Vec<u8>,
+    /// The `AlgorithmIdentifier` without its header.
+    algorithm: &'a [u8],
+    signature: &'a [u8],
+}
+
+impl<'a> Signed<'a> {
+    fn read(der: &'a [u8]) -> Option<Self> {
+        let parts = Vec::<AnyRef<'a>>::from_der(der).ok()?;
+        let [content, algorithm, signature] = parts[..] else { return None };
+        // The signature does not cover this tag.
+        algorithm.tag().assert_eq(Tag::Sequence).ok()?;
+        Some(Self {
+            content: content.to_der().ok()?,
+            algorithm: algorithm.value(),
+            signature: signature.decode_as::<BitStringRef<'a>>().ok()?.as_bytes()?,
+        })
+    }
+
+    fn number(&self) -> Option<ListNumber> {
+        let list: TbsCertList = TbsCertList::from_der(&self.content).ok()?;
+        let extension = list.crl_extensions?.into_iter().find(|it| it.extn_id == CrlNumber::OID)?;
+        let CrlNumber(number) = CrlNumber::from_der(extension.extn_value.as_bytes()).ok()?;
+        ListNumber::new(number.as_bytes())
+    }
+}
+
 /// Returns the public key of the authority if it signed the list.
-fn signer(signed: &der::Signed<'_>, authority: &CertificateDer<'_>) -> Option<Vec<u8>> {
+fn signer(signed: &Signed<'_>, authority: &CertificateDer<'_>) -> Option<Vec<u8>> {
     let authority = EndEntityCert::try_from(authority).ok()?;
     let algorithms = provider().signature_verification_algorithms.all;
     let mut fitting =
         algorithms.iter().filter(|known| known.signature_alg_id().as_ref() == signed.algorithm);
     fitting
-        .any(|known| authority.verify_signature(*known, signed.bytes, signed.signature).is_ok())
+        .any(|known| authority.verify_signature(*known, &signed.content, signed.signature).is_ok())
         .then(|| authority.subject_public_key_info().as_ref().to_vec())
 }
 
@@ -197,10 +243,12 @@ fn signer(signed: &der::Signed<'_>, authority: &CertificateDer<'_>) -> Option<Ve
 pub(crate) struct NewestLists(Vec<Arc<RevocationList>>);
 
 impl NewestLists {
-    fn revokes(&self, certificate: &CertificateDer<'_>) -> bool {
-        let Ok(parsed) = EndEntityCert::try_from(certificate) else { return false };
-        let serial = Serial::new(parsed.serial());
-        self.0.iter().any(|list| list.issuer == parsed.issuer() && list.revokes(&serial))
+    /// True if a certificate or one of its intermediates is revoked.
+    fn revokes(&self, chain: &[CertificateDer<'_>]) -> bool {
+        self.0.iter().any(|list| {
+            let mut parsed = chain.iter().filter_map(|it| EndEntityCert::try_from(it).ok());
+            parsed.any(|it| list.issuer == it.issuer() && list.revokes(&Serial::new(it.serial())))
+        })
     }
 }
 
@@ -210,11 +258,19 @@ pub(crate) struct Revocations {
     /// Only lists of these authorities are accepted.
     authorities: RwLock<Vec<CertificateDer<'static>>>,
     newest: watch::Sender<NewestLists>,
+    /// True if the lists are only checked.
+    is_trial: bool,
 }
 
 impl Revocations {
     pub(crate) fn new(authorities: Vec<CertificateDer<'static>>) -> Self {
-        Self { authorities: RwLock::new(authorities), newest: watch::Sender::default() }
+        let newest = watch::Sender::default();
+        Self { authorities: RwLock::new(authorities), newest, is_trial: false }
+    }
+
+    /// For checking files: it logs nothing.
+    pub(crate) fn trial(authorities: Vec<CertificateDer<'static>>) -> Self {
+        Self { is_trial: true, ..Self::new(authorities) }
     }
 
     /// Replaces the trusted authorities. Lists that are already active stay.
@@ -222,11 +278,11 @@ impl Revocations {
         *self.authorities.write() = authorities;
     }
 
-    /// The highest list number, and the number of revoked certificates; 0 without a list.
+    /// The last 64 bits of the highest list number, and the number of revoked certificates; 0 without a list.
     pub(crate) fn summary(&self) -> (u64, usize) {
         let NewestLists(lists) = &*self.newest.borrow();
         let number = lists.iter().map(|list| list.number()).max();
-        (number.unwrap_or(0), lists.iter().map(|list| list.certificates()).sum())
+        (number.map_or(0, ListNumber::low), lists.iter().map(|list| list.certificates()).sum())
     }
 
     /// Applies a list if it is newer than the current one.
@@ -250,30 +306,32 @@ impl Revocations {
                 None => lists.push(list.clone()),
             }
             let (number, certificates) = (list.number, list.certificates());
-            tracing::info!(
-                "revocation list {number} is active; revoked certificates: {certificates}"
-            );
+            if !self.is_trial {
+                tracing::info!(
+                    "revocation list {number} is active; revoked certificates: {certificates}"
+                );
+            }
             true
         });
         outcome
     }
 
+    /// True if a certificate or one of its intermediates is revoked.
+    pub(crate) fn revokes(&self, chain: &[CertificateDer<'_>]) -> bool {
+        self.newest.borrow().revokes(chain)
+    }
+
     /// Returns an error if the certificate at the other end of a connection is revoked.
     pub(crate) fn check(&self, connection: &Connection) -> Result<(), Refusal> {
-        let certificate = tls::certificate_of(connection);
-        let is_revoked =
-            certificate.is_some_and(|certificate| self.newest.borrow().revokes(&certificate));
-        if is_revoked { Err(Refusal::Revoked) } else { Ok(()) }
+        if self.revokes(&tls::chain_of(connection)) { Err(Refusal::Revoked) } else { Ok(()) }
     }
 
     /// Completes once the certificate at the other end of a connection is revoked. Returns the
     /// reason for closing the connection.
     pub(crate) async fn revoked(&self, connection: &Connection) -> &'static str {
-        let Some(certificate) = tls::certificate_of(connection) else {
-            return std::future::pending().await;
-        };
+        let chain = tls::chain_of(connection);
         // The channel cannot be closed, because `self` holds its sender.
-        let _ = self.newest.subscribe().wait_for(|newest| newest.revokes(&certificate)).await;
+        let _ = self.newest.subscribe().wait_for(|newest| newest.revokes(&chain)).await;
         REVOKED
     }
 
@@ -289,9 +347,11 @@ impl Revocations {
     async fn send_lists(&self, connection: &Connection) -> ReadEnd {
         let mut newest = self.newest.subscribe();
         let mut sent_lists = NewestLists::default();
+        let takes_long_numbers = tls::takes_long_list_numbers(connection);
         loop {
             let now = newest.borrow_and_update().clone();
-            for list in now.0.iter().filter(|list| !sent_lists.0.contains(list)) {
+            let new = now.0.iter().filter(|list| !sent_lists.0.contains(list));
+            for list in new.filter(|list| takes_long_numbers || !list.number.is_long()) {
                 if send(connection, list).await.is_err() {
                     return ReadEnd::Lost;
                 }
@@ -322,7 +382,7 @@ impl Revocations {
                 // While an authority is being replaced, nodes may trust different ones.
                 Ok(())
                 | Err(RevocationError::OtherAuthority | RevocationError::Outdated { .. }) => {}
-                Err(RevocationError::Malformed) => return violation,
+                Err(RevocationError::Malformed | RevocationError::Unsupported) => return violation,
             }
         }
         ReadEnd::Lost
@@ -341,6 +401,28 @@ async fn send(connection: &Connection, list: &RevocationList) -> Result<(), Writ
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::tls::issue::{Ca, Validity};
+
+    /// A peer controls these bytes.
+    #[test]
+    fn a_changed_list_is_refused() {
+        use rustls_pki_types::pem::PemObject as _;
+
+        let ca = Ca::create(&"c1".parse().unwrap(), Validity::days(1)).unwrap();
+        let trusted = [CertificateDer::from_pem_slice(ca.files().cert_pem.as_bytes()).unwrap()];
+        let pem = ca.revoke(None, &"07".parse().unwrap()).unwrap();
+        let der = ca.revocation_list(&pem).unwrap().der.to_vec();
+        assert_eq!(RevocationList::read(&der, &trusted).unwrap().number().low(), 1);
+        assert!(RevocationList::read(&[&der[..], &[0]].concat(), &trusted).is_err());
+        for at in 0..der.len() {
+            assert!(RevocationList::read(&der[..at], &trusted).is_err(), "cut after {at} bytes");
+            for bits in [1, 0x80, 0xff] {
+                let mut changed = der.clone();
+                changed[at] ^= bits;
+                assert!(RevocationList::read(&changed, &trusted).is_err(), "byte {at} ^ {bits}");
+            }
+        }
+    }
 
     #[test]
     fn a_serial_number_is_read_as_tools_write_it() {
