@@ -26,6 +26,11 @@ const LIFETIME_MS: u64 = 600_000;
 /// One hour: further ahead than nodes accept from any clock.
 const FUTURE_MS: u64 = 3_600_000;
 
+/// A forwarded write is refused only if its sender has this much time left to ask another owner. An
+/// attack that reads nothing may have held the write for all of its time. It then stays unanswered,
+/// which the checks expect from the attacker, and does not look like a failure of the other owners.
+const REFUSE_BEFORE_MS: u64 = 2_000;
+
 /// One acknowledgement in this many uses the name of another member.
 const FOREIGN_ACK_INTERVAL: u64 = 100;
 
@@ -355,6 +360,9 @@ impl AttackContext {
             Message::Deltas(batch) => Message::Ack { batch: batch.number, refused: Vec::new() },
             Message::Fetch { request, .. } => {
                 Message::Fetched { request, synced: false, delta: None }
+            }
+            Message::Forward { deadline, .. } if deadline < now().plus(REFUSE_BEFORE_MS) => {
+                return None;
             }
             Message::Forward { request, .. } => Message::Forwarded { request, outcome: None },
             Message::Root { round, .. } => Message::Same { round },
