@@ -246,6 +246,16 @@ pub const UNPROVEN_ENDS_WINDOW_MS: u64 = 60_000;
 /// dropped; the requester asks again.
 pub const ANSWERS_MAX: usize = 8_192;
 
+/// Changes of one shard that wait for the log; 16 bytes each. A disk that falls further behind, for
+/// minutes under any load, counts as failed.
+pub const JOURNAL_KEYS_MAX: usize = 1 << 19;
+
+/// An end that waits this many milliseconds for the disk fails. A request has five seconds.
+pub const SYNC_WAIT_MS: u64 = 3_000;
+
+/// Start numbers that a log remembers. Other logs name only processes that ran last.
+pub const LOG_STARTS_MAX: usize = 64;
+
 const _: () = assert!(FRAME_BYTES_MAX >= 16 * SESSION_BYTES_MAX);
 const _: () = assert!(BATCH_BYTES_MAX * 2 < FRAME_BYTES_MAX);
 const _: () = assert!(BATCHES_IN_FLIGHT_MAX < BATCHES_REMEMBERED_MAX);

@@ -6,7 +6,7 @@ use session::{HybridClock, Incarnation, SessionKey, Slot, Time, VersionToken};
 
 use crate::commit::{ForwardedCommits, PendingCommits, UnprovenEnds};
 use crate::counters::Counters;
-use crate::event::{Event, Ticket};
+use crate::event::{CommitOutcome, Event, OpenOutcome, Ticket};
 use crate::handoff::CatchUp;
 use crate::limits::ANSWERS_MAX;
 use crate::liveness::ClockState;
@@ -14,6 +14,7 @@ use crate::membership::{Copies, Layout, Member, Placement, View};
 use crate::memory::PeerPressure;
 use crate::message::{Commit, Envelope, Lane, Message};
 use crate::options::Options;
+use crate::persistence::Unsynced;
 use crate::read::PendingReads;
 use crate::rejoin::Snapshot;
 use crate::repair::{ByteBudget, Repair};
@@ -109,6 +110,8 @@ pub struct Node {
     pub(crate) behind: Option<((u64, u64), Time)>,
     pub(crate) transmits: VecDeque<Transmit>,
     pub(crate) events: VecDeque<Event>,
+    /// Output that waits for the log (rule J2).
+    pub(crate) unsynced: Unsynced,
     pub(crate) counters: Counters,
 }
 
@@ -116,11 +119,8 @@ impl Node {
     /// Creates the shard of a process that has just started, with its first view.
     #[must_use]
     pub fn new(options: Options, view: View, now: Time) -> Self {
-        let slots = Slot::COUNT / options.shards;
-        let first = slots * options.shard;
-        let store = Store::new(first, slots, options.digest_seed, options.rules);
-        let clock = HybridClock::new(options.incarnation);
-        Self::build(options, view, Snapshot::new(store, clock), now)
+        let snapshot = Snapshot::new(&options);
+        Self::build(options, view, snapshot, now)
     }
 
     pub(crate) fn build(options: Options, view: View, snapshot: Snapshot, now: Time) -> Self {
@@ -158,6 +158,7 @@ impl Node {
             behind: None,
             transmits: VecDeque::new(),
             events: VecDeque::new(),
+            unsynced: snapshot.unsynced,
             counters: Counters::default(),
             view: View::fixed([], Copies::All),
             options,
@@ -186,7 +187,7 @@ impl Node {
         let in_layout =
             |layout: &Layout| layout.members.iter().any(|member| member.incarnation == local);
         let settled = self.view.layouts.first().is_some_and(in_layout);
-        !self.removed && (settled || self.catch_up.has_reported_sync())
+        !self.removed && !self.view.is_restoring() && (settled || self.catch_up.has_reported_sync())
     }
 
     /// Number of members that this node still has to catch up with.
@@ -266,7 +267,7 @@ impl Node {
         self.outbox.peer(peer).is_some_and(|outbox| outbox.may_lack(key))
     }
 
-    /// The store, for checkers that drain its journal.
+    /// The store, for logs and checkers that take its changes.
     pub fn store_mut(&mut self) -> &mut Store {
         &mut self.store
     }
@@ -391,6 +392,7 @@ impl Node {
         self.tick_evict(now);
         self.tick_user_limits(now);
         self.tick_events(now);
+        self.store.log_journal().into_iter().for_each(|journal| journal.handle_tick(now));
     }
 
     // --- commands ---
@@ -405,12 +407,21 @@ impl Node {
         deadline: Time,
         now: Time,
     ) {
+        if self.awaits_restore() {
+            return self.events.push_back(Event::Opened(ticket, OpenOutcome::Unavailable));
+        }
         self.start_open(ticket, key, token, deadline, now);
     }
 
     /// Executes the edits of one request, here or at another owner. [`Event::Committed`] answers,
     /// at the latest by `deadline` plus the timeout for acknowledgements.
     pub fn commit(&mut self, ticket: Ticket, commit: Commit, deadline: Time, now: Time) {
+        if self.awaits_restore() {
+            return self.events.push_back(Event::Committed(ticket, CommitOutcome::Unavailable));
+        }
+        if self.store.log_journal().is_some() {
+            self.unsynced.note_commit(ticket, &commit);
+        }
         self.start_commit(ticket, commit, deadline, now);
     }
 
@@ -423,19 +434,30 @@ impl Node {
 
     /// The next event for the application.
     pub fn poll_event(&mut self) -> Option<Event> {
-        self.events.pop_front()
+        match self.store.log_journal() {
+            Some(journal) => {
+                self.unsynced.poll_event(&mut self.events, journal, self.options.rules)
+            }
+            None => self.events.pop_front(),
+        }
     }
 
     /// The next message for a peer: answers and requests first, then deltas for peers that can take
     /// a batch.
     pub fn poll_transmit(&mut self, now: Time) -> Option<Transmit> {
-        if let Some(transmit) = self.transmits.pop_front() {
+        if let Some(transmit) = self.poll_synced_transmit() {
             return Some(transmit);
         }
         self.poll_batch(now)
     }
 
     // --- shared helpers ---
+
+    /// True while another member may hold the end of a session that is alive here.
+    // Rule restore-is-a-barrier (J7).
+    fn awaits_restore(&self) -> bool {
+        self.view.is_restoring() && !self.options.rules.off(Rule::RestoreBarrier)
+    }
 
     pub(crate) fn is_reachable(&self, peer: Incarnation) -> bool {
         self.peers.contains(&peer) && self.is_connected(peer)

@@ -1,8 +1,8 @@
 //! What a shard takes along when its process is removed, or moves to another cluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
-use session::{HybridClock, Incarnation, SessionKey, Time};
+use session::{Delta, DeltaBody, HybridClock, Incarnation, SessionKey, Slot, Time};
 
 use crate::commit::{ForwardedCommits, Requester, quorum};
 use crate::event::{CommitOutcome, Event, OpenOutcome};
@@ -10,8 +10,9 @@ use crate::limits::COMPANIONS_MS;
 use crate::membership::{Copies, Member, View};
 use crate::node::Node;
 use crate::options::Options;
+use crate::persistence::{LogRecord, Unsynced};
 use crate::read::{PendingReads, Purpose};
-use crate::rules::Rule;
+use crate::rules::{Rule, Rules};
 use crate::session_events::HeldEvents;
 use crate::store::Store;
 
@@ -27,22 +28,28 @@ pub struct Snapshot {
     pub(crate) forwarded_commits: ForwardedCommits,
     pub(crate) absent: BTreeMap<Incarnation, Time>,
     pub(crate) other_cluster_until: Time,
+    pub(crate) unsynced: Unsynced,
+    rules: Rules,
     /// The last view in which the process was a member.
     view: View,
 }
 
 impl Snapshot {
     /// The state of a process that has just started.
-    pub(crate) fn new(store: Store, clock: HybridClock) -> Self {
+    #[must_use]
+    pub fn new(options: &Options) -> Self {
+        let slots = Slot::COUNT / options.shards;
         Self {
-            store,
-            clock,
+            store: Store::new(slots * options.shard, slots, options.digest_seed, options.rules),
+            clock: HybridClock::new(options.incarnation),
             held_events: HeldEvents::default(),
             users_over_limit: BTreeMap::new(),
             pending_reads: PendingReads::default(),
             forwarded_commits: ForwardedCommits::default(),
             absent: BTreeMap::new(),
             other_cluster_until: Time(0),
+            unsynced: Unsynced::default(),
+            rules: options.rules,
             view: View::fixed([], Copies::All),
         }
     }
@@ -53,7 +60,24 @@ impl Snapshot {
         &self.store
     }
 
-    /// Answers the requests whose deadline has passed. The others wait for the restored shard.
+    /// The copies, for a log that takes their changes.
+    pub const fn store_mut(&mut self) -> &mut Store {
+        &mut self.store
+    }
+
+    /// Takes the next record of a log. Returns false if this shard cannot have written it.
+    #[must_use]
+    pub fn load(&mut self, record: LogRecord, now: Time) -> bool {
+        if let LogRecord::Stored(Delta { body: DeltaBody::Fragment(whole), .. }) = &record
+            && !HybridClock::is_skewed(whole.newest(), now)
+        {
+            self.clock.observe(&whole.version);
+        }
+        self.store.load(record)
+    }
+
+    /// Answers the requests whose deadline has passed, or whose end is synced. The others wait for
+    /// the restored shard.
     // Rule requests-outlast-removal (V15).
     pub fn expire_requests(&mut self, now: Time) -> Vec<Event> {
         let mut answers = self.forwarded_commits.give_up(|outgoing| outgoing.deadline <= now);
@@ -71,14 +95,18 @@ impl Snapshot {
                 Some(Purpose::Commit(Requester::Peer(..), _)) | None => {}
             }
         }
-        answers
+        let Some(journal) = self.store.log_journal() else { return answers };
+        journal.handle_tick(now);
+        let mut answers = VecDeque::from(answers);
+        std::iter::from_fn(|| self.unsynced.poll_event(&mut answers, journal, self.rules)).collect()
     }
 }
 
 impl Node {
     /// Returns what [`restore`](Self::restore) needs after this process was removed.
     #[must_use]
-    pub fn into_snapshot(self) -> Snapshot {
+    pub fn into_snapshot(mut self) -> Snapshot {
+        self.unsynced.handle_removal();
         Snapshot {
             store: self.store,
             clock: self.clock,
@@ -88,6 +116,8 @@ impl Node {
             forwarded_commits: self.forwarded_commits,
             absent: self.absent,
             other_cluster_until: self.other_cluster_until,
+            unsynced: self.unsynced,
+            rules: self.options.rules,
             view: self.view,
         }
     }

@@ -134,6 +134,24 @@ pub enum Rule {
     LargerOutbids,
     /// G6: a process does not take up an incarnation again.
     IncarnationGivenUp,
+    /// J2: an end is confirmed only when it is on the disk.
+    EndsSyncedFirst,
+    /// J3: a view is on the disk before it is adopted.
+    ViewsSyncedFirst,
+    /// J4: a node that joins a running cluster brings only the ends of its log.
+    OnlyEndsJoin,
+    /// J5: a log that the cluster has left behind is not restored.
+    LeftBehind,
+    /// J6: sessions are restored only if the logs of all last members are there.
+    AllLogs,
+    /// J6: an old log is not restored.
+    LogsExpire,
+    /// J7: nobody serves until all have handed over their logs.
+    RestoreBarrier,
+    /// J7: a restore that loses a member begins again.
+    RestoreFails,
+    /// J8: what a node has taken over is on its disk before the former owners drop it.
+    HandoverSyncedFirst,
 }
 
 #[cfg(feature = "mutants")]

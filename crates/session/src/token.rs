@@ -89,9 +89,20 @@ impl TokenKeys {
     /// Derives a key for another purpose from the signing key.
     #[must_use]
     pub fn derive(&self, purpose: &str) -> [u8; 32] {
-        let no_session = SessionKey([u8::MAX; SessionKey::BYTES]);
-        mac(&self.macs[0], no_session, purpose.as_bytes()).finalize().into_bytes().into()
+        derive(&self.macs[0], purpose)
     }
+
+    /// The same from each key, the signing key first: for data that outlives a rotation.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn derive_from_each(&self, purpose: &str) -> Vec<[u8; 32]> {
+        self.macs.iter().map(|keyed| derive(keyed, purpose)).collect()
+    }
+}
+
+fn derive(keyed: &Hmac<Sha256>, purpose: &str) -> [u8; 32] {
+    let no_session = SessionKey([u8::MAX; SessionKey::BYTES]);
+    mac(keyed, no_session, purpose.as_bytes()).finalize().into_bytes().into()
 }
 
 fn mac(keyed: &Hmac<Sha256>, key: SessionKey, body: &[u8]) -> Hmac<Sha256> {

@@ -64,6 +64,7 @@ pub use operators::exchange::RequestRejection;
 pub use operators::{OperatorRequest, Operators};
 pub use probe::{Obstacle, probe};
 pub use system::exposed_permissions;
+pub use tls::cipher::Cipher;
 #[cfg(feature = "issue")]
 pub use tls::cluster_secret::{ClusterSecret, SecretAuthority};
 pub use tls::identity::{

@@ -244,6 +244,20 @@ impl View {
         new.filter_map(|member| member.incarnation).collect()
     }
 
+    /// True while the first members exchange what their logs hold. Nobody serves meanwhile.
+    // Rule restore-is-a-barrier (J7).
+    #[must_use]
+    pub fn is_restoring(&self) -> bool {
+        matches!(self.layouts.as_slice(), [oldest, _, ..] if oldest.members.is_empty())
+    }
+
+    /// True if a restore has lost a member. It never ends; its members wait for all logs again.
+    #[must_use]
+    pub fn is_failed_restore(&self) -> bool {
+        let is_gone = |member: &Member| member.incarnation.is_none_or(|it| !self.contains(it));
+        self.is_restoring() && self.layouts[1].members.iter().any(is_gone)
+    }
+
     /// The next layout, if a transition is under way.
     #[must_use]
     pub fn next_layout(&self) -> Option<&Layout> {

@@ -2,6 +2,7 @@
 
 mod digest;
 mod entry;
+mod journal;
 mod slots;
 mod sorted_list;
 mod state_ref;
@@ -11,13 +12,15 @@ mod tombstones;
 use std::collections::BTreeMap;
 
 use session::{
-    Delta, DeltaBody, HybridClock, HybridTime, Incarnation, Session, SessionFragment, SessionKey,
-    Slot, Time, Tombstone, VersionVector,
+    Delta, DeltaBody, EndReason, HybridClock, HybridTime, Incarnation, Session, SessionFragment,
+    SessionKey, Slot, Time, Tombstone, VersionVector,
 };
 
 use crate::rules::{Rule, Rules};
+use crate::users::{MADE_FROM, REFRESH_TOKEN};
 pub use digest::Digest;
 use entry::{Due, Entry, memory_of};
+pub(crate) use journal::Journal;
 use sorted_list::SortedList;
 pub use state_ref::StateRef;
 use tombstones::{TOMBSTONE_BYTES, Tombstones};
@@ -106,7 +109,8 @@ impl SlotState {
 
 /// The sessions of one shard.
 ///
-/// Only [`apply`](Self::apply) adds or changes data, and only `sweep` and `drop_slots` remove it.
+/// Only [`apply`](Self::apply) adds or changes data, and only `sweep` and `drop_slots` remove it,
+/// except while a log is loaded.
 /// Invariants: the digest of a slot combines the hashes of its sessions and tombstones, and `root`
 /// combines those of the slots; every live session is in `due` once, no later than it expires; no
 /// tombstone has a deadline before `tombstones_due`.
@@ -123,7 +127,7 @@ pub struct Store {
     signed_in: usize,
     tombstones: usize,
     /// Keys that changed, if a journal was requested.
-    journal: Option<Vec<SessionKey>>,
+    journal: Option<Journal>,
 }
 
 impl Store {
@@ -144,16 +148,6 @@ impl Store {
             tombstones: 0,
             journal: None,
         }
-    }
-
-    /// Keeps a journal of changed keys from now on. The caller must drain it.
-    pub fn keep_journal(&mut self) {
-        self.journal = Some(Vec::new());
-    }
-
-    /// Keys that changed since the last call, in order, with repetitions.
-    pub fn drain_journal(&mut self) -> Vec<SessionKey> {
-        self.journal.as_mut().map(std::mem::take).unwrap_or_default()
     }
 
     /// True if `slot` belongs to this shard.
@@ -277,6 +271,12 @@ impl Store {
             return ApplyOutcome::Merged(Effect::None);
         }
         self.update(index, key, &change);
+        // The exchange of a refresh token ends its old secret. Rule ends-synced-first (J2).
+        if let Some(journal) = self.log_journal()
+            && change.attributes.register(REFRESH_TOKEN).is_some()
+        {
+            journal.await_all();
+        }
         ApplyOutcome::Merged(Effect::Updated)
     }
 
@@ -299,7 +299,13 @@ impl Store {
         if is_over && !self.rules.off(Rule::DeadOnArrival) {
             return ApplyOutcome::Expired;
         }
+        let is_successor =
+            self.journal.is_some() && session.attributes.register(MADE_FROM).is_some();
         self.put_session(index, key, Box::new(session));
+        // The end of its predecessor is about to be synced, and a crash must not take both.
+        if let Some(journal) = self.log_journal().filter(|_| is_successor) {
+            journal.await_all();
+        }
         ApplyOutcome::Merged(Effect::Created)
     }
 
@@ -336,7 +342,7 @@ impl Store {
         slot.digest = slot.digest.toggle(change);
         self.root = self.root.toggle(change);
         self.bytes = self.bytes + memory_of(&entry.session) - bytes;
-        self.journal.iter_mut().for_each(|journal| journal.push(key));
+        self.journal.iter_mut().for_each(|journal| journal.note(key));
     }
 
     /// Stores a session under a free key, and updates everything derived.
@@ -370,6 +376,11 @@ impl Store {
         self.tombstones_due = self.tombstones_due.min(tombstone.deadline);
         self.slots[index].tombstones.insert(key, tombstone);
         self.toggle(index, key, hash);
+        // An evicted session may return. Rule ends-synced-first (J2).
+        if let Some(journal) = self.log_journal().filter(|_| tombstone.reason != EndReason::Evicted)
+        {
+            journal.await_all();
+        }
     }
 
     /// Removes what is under `key`, and updates everything derived. Returns a removed session with
@@ -405,7 +416,7 @@ impl Store {
         let slot = &mut self.slots[index];
         slot.digest = slot.digest.toggle(hash);
         self.root = self.root.toggle(hash);
-        self.journal.iter_mut().for_each(|journal| journal.push(key));
+        self.journal.iter_mut().for_each(|journal| journal.note(key));
     }
 
     /// Live sessions after `after` in the order in which they are due, roughly the order of their

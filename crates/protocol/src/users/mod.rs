@@ -32,6 +32,10 @@ pub const NAMESPACE: &str = "replica.namespace";
 /// events read it.
 pub const RENEWED: &str = "replica.renewed";
 
+/// Name of the register with the keys of the session and the refresh token that the client had when
+/// this signed-in session was created.
+pub const MADE_FROM: &str = "replica.made-from";
+
 /// Limit for the sessions of one user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct UserLimit {

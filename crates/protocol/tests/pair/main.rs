@@ -13,6 +13,7 @@ mod floods;
 mod hostile;
 mod hostile_views;
 mod late;
+mod logs;
 mod losses;
 mod memory_pressure;
 mod opening;

@@ -1,6 +1,7 @@
 //! TLS and QUIC settings: TLS 1.3 with certificates on both sides, without resumption and early
 //! data.
 
+pub(crate) mod cipher;
 #[cfg(feature = "issue")]
 pub(crate) mod cluster_secret;
 pub(crate) mod credentials;

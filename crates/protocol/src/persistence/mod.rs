@@ -1,0 +1,47 @@
+//! Sessions on disk, without the disk: what a log stores, which output waits for it, and which logs
+//! are restored after a full stop.
+//!
+//! ```text
+//!  Store ── take_changes ──► the driver appends and syncs ── handle_synced ──► Store
+//!    │                                                                           │
+//!    └── an end is not synced yet: its confirmation waits ◄──────────────────────┘
+//! ```
+//!
+//! A log cannot know of ends after its last write. So sessions are restored only from the nodes
+//! that ran last, and only if all their logs are there ([`Logs`]). Ends are taken from every log.
+
+mod history;
+mod restore;
+mod unsynced;
+
+use serde::{Deserialize, Serialize};
+use session::{Delta, SessionKey};
+
+pub use history::{LogHistory, LoggedView};
+pub use restore::{
+    DiscardReason, Founding, LogState, LogStatus, Logs, OwnLog, RestorePolicy, may_follow,
+};
+pub(crate) use unsynced::Unsynced;
+
+/// The state of one key. The last record of a key in a log is the one that counts.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LogRecord {
+    /// A whole session, or a tombstone.
+    Stored(Delta),
+    /// Nothing is stored any more: it has expired, or other nodes own it.
+    Dropped(SessionKey),
+}
+
+/// What has changed in a store since the last changes were taken. A log must store all of the
+/// records or none: the end of a user's sessions, for example, is several of them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Changes {
+    /// For [`Store::handle_synced`](crate::Store::handle_synced).
+    pub number: u64,
+    /// The changed keys, each once.
+    pub records: Vec<LogRecord>,
+    /// True if a confirmation depends on them.
+    pub is_awaited: bool,
+    /// False if there were too many to remember. The log must then be written anew.
+    pub is_complete: bool,
+}

@@ -1,0 +1,114 @@
+//! A node with a log confirms an end only when the end is on its disk.
+
+use protocol::limits::{SYNC_WAIT_MS, TICK_MS};
+use protocol::{Ack, Commit, CommitOutcome, REFRESH_TOKEN, Ticket};
+use session::Edit;
+
+use crate::support::{Net, key, name, set};
+
+fn keep_log(net: &mut Net, host: usize) {
+    net.node_mut(host).store_mut().keep_log();
+}
+
+fn sync(net: &mut Net, host: usize) {
+    net.drive(host, |node| {
+        let changes = node.store_mut().take_changes();
+        node.store_mut().handle_synced(changes.number);
+    });
+}
+
+fn is_answered(net: &Net, host: usize, ticket: Ticket) -> bool {
+    net.hosts[host].committed.contains_key(&ticket)
+}
+
+/// The only node has a log, and the sessions 1 and 2.
+fn alone() -> Net {
+    let mut net = Net::synced(1);
+    keep_log(&mut net, 0);
+    net.create(0, key(1));
+    net.create(0, key(2));
+    net
+}
+
+/// Tests rule ends-synced-first (J2).
+#[test]
+fn a_logout_waits_for_the_disk_and_a_write_does_not() {
+    let mut net = alone();
+    let earlier = net.node_mut(0).store_mut().take_changes();
+    let logout = net.ask(0, net.end(0, key(1), Ack::All));
+    net.write(0, key(2), "blue");
+    net.drive(0, |node| node.store_mut().handle_synced(earlier.number));
+    net.run_ms(500);
+    assert!(!is_answered(&net, 0, logout), "that sync began before the logout");
+    sync(&mut net, 0);
+    net.done(0, logout);
+}
+
+/// Tests rule ends-synced-first (J2).
+#[test]
+fn a_peer_acknowledges_an_end_when_it_is_on_its_disk() {
+    let mut net = Net::synced(2);
+    keep_log(&mut net, 1);
+    net.create_everywhere(0, key(1));
+    let logout = net.ask(0, net.end(0, key(1), Ack::All));
+    net.run_ms(500);
+    assert!(net.has_ended(1, key(1)) && !is_answered(&net, 0, logout));
+    sync(&mut net, 1);
+    assert!(net.done(0, logout).report.is_reached());
+}
+
+/// Tests rule ends-synced-first (J2).
+#[test]
+fn a_forwarded_logout_waits_for_the_disk_of_the_owner_and_fails_with_it() {
+    for fails in [false, true] {
+        let (mut net, key) = Net::owned_by(3, 1, &[0]);
+        keep_log(&mut net, 0);
+        let logout = net.ask(2, net.end(0, key, Ack::All));
+        net.run_ms(1_500);
+        assert!(net.has_ended(0, key) && !is_answered(&net, 2, logout));
+        match fails {
+            true => net.drive(0, |node| node.store_mut().handle_log_stuck()),
+            false => sync(&mut net, 0),
+        }
+        assert_eq!(net.outcome(2, logout) == CommitOutcome::Unknown, fails);
+    }
+}
+
+/// Tests rule ends-synced-first (J2): otherwise the old secret would work again.
+#[test]
+fn the_exchange_of_a_refresh_token_waits_for_the_disk() {
+    let mut net = alone();
+    let edit = Edit::CompareAndSet { name: name(REFRESH_TOKEN), value: "b".into(), expected: None };
+    let exchange = net.ask(0, net.edits(0, key(1), vec![edit]));
+    net.run_ms(500);
+    assert!(!is_answered(&net, 0, exchange));
+    sync(&mut net, 0);
+    net.done(0, exchange);
+}
+
+#[test]
+fn bound_sync_wait_ms() {
+    let mut net = alone();
+    let logout = net.ask(0, net.end(0, key(1), Ack::All));
+    net.run_ms(SYNC_WAIT_MS - TICK_MS);
+    assert!(!is_answered(&net, 0, logout));
+    net.run_ms(3 * TICK_MS);
+    assert_eq!(net.hosts[0].committed[&logout], CommitOutcome::Unknown);
+    let write: Commit = net.edits(0, key(2), vec![set("theme", "blue")]);
+    net.commit(0, write);
+}
+
+/// Tests rule ends-synced-first (J2).
+#[test]
+fn the_answer_to_a_logout_outlasts_the_removal_of_its_node() {
+    let (mut net, key) = Net::owned_by(3, 1, &[0]);
+    keep_log(&mut net, 0);
+    let logout = net.ask(0, net.end(0, key, Ack::All));
+    net.remove(net.incarnation(0));
+    net.run_ms(200);
+    net.rejoin(0);
+    net.run_ms(200);
+    assert!(!is_answered(&net, 0, logout));
+    sync(&mut net, 0);
+    net.done(0, logout);
+}
