@@ -14,6 +14,7 @@ use std::num::NonZeroU16;
 
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
 use openraft::{CommittedLeaderId, EntryPayload, Membership, StoredMembership};
+use protocol::persistence::{LogHistory, LogState, LogStatus, LoggedView};
 use protocol::wire::WIRE_VERSION_MIN;
 use protocol::{CommandError, Copies, MembershipCommand, MembershipState, Rules};
 use serde::Serialize;
@@ -239,7 +240,7 @@ fn responses() -> Vec<GoldenSample> {
     responses.map(|answer| message_sample("answer", &answer)).collect()
 }
 
-/// The message that wire version 5 adds. Nodes that support it send it in any version.
+/// The messages that wire version 5 adds. Nodes that support it send them in any version.
 fn details() -> Vec<GoldenSample> {
     let details = NodeDetails {
         configured: Copies::Count(NonZeroU16::MIN),
@@ -254,7 +255,23 @@ fn details() -> Vec<GoldenSample> {
         has_leader: true,
     };
     let message = MembershipMessage::DetailedStatus(NodeStatus::default(), details);
-    vec![message_sample("message: detailed status", &message)]
+    let view = LoggedView { generation: 5, epoch: 9, members: [(7, "a".into())].into(), writer: 7 };
+    let with_log = |state| {
+        let history = LogHistory { starts: vec![7, 8], view: Some(view.clone()) };
+        let log = LogStatus { history, state };
+        let offer = Box::new(crate::LogOffer { log, address: "a:1".into(), zone: "z".into() });
+        let message = MembershipMessage::StatusWithLog(NodeStatus::default(), details, offer);
+        message_sample("message: status with log", &message)
+    };
+    let states = [
+        LogState::Waiting,
+        LogState::AheadOfClock,
+        LogState::Settled,
+        LogState::TooOld,
+        LogState::LeftBehind,
+    ];
+    let detailed = message_sample("message: detailed status", &message);
+    [detailed].into_iter().chain(states.map(with_log)).collect()
 }
 
 /// All samples, with numbered labels.

@@ -43,8 +43,8 @@ mod wire;
 
 pub use link::{RaftTransport, RaftTransportError, ResponseFuture};
 pub use message::{
-    BootstrapState, ClusterSnapshot, FoundingCandidate, MembershipMessage, NodeDetails, NodeStatus,
-    SnapshotVersion,
+    BootstrapState, ClusterSnapshot, FoundingCandidate, LogOffer, MembershipMessage, NodeDetails,
+    NodeStatus, SnapshotVersion,
 };
 pub use proposal_client::ProposalClient;
 pub use raft_types::{CommandResult, RaftGroup, RaftId, RaftNode};

@@ -5,9 +5,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::limits::{ABSENT_MAX, LAYOUTS_MAX};
-use protocol::{Copies, Layout, Member, MemberName, View};
+use protocol::persistence::LogStatus;
+use protocol::{Copies, Layout, Member, MemberName, View, Zone};
 use serde::{Deserialize, Serialize};
 use session::Incarnation;
+use smol_str::SmolStr;
 
 use crate::raft_types::{RaftGroup, RaftId, RaftNode};
 use crate::wire;
@@ -38,6 +40,19 @@ pub enum MembershipMessage {
     /// Replaces `NodeStatus` if the receiver supports wire version 5, whatever version the cluster
     /// uses: it concerns only these two nodes.
     DetailedStatus(NodeStatus, NodeDetails),
+    /// Replaces `DetailedStatus` while the sender has a log of sessions and no cluster.
+    StatusWithLog(NodeStatus, NodeDetails, Box<LogOffer>),
+}
+
+/// What a founder needs to make a node with a log one of its first members.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogOffer {
+    /// The state of its log. The last start number is that of its process.
+    pub log: LogStatus,
+    /// Where the others reach it.
+    pub address: SmolStr,
+    /// Its zone.
+    pub zone: Zone,
 }
 
 /// Status of a node. Sent to every connected node when it changes, and periodically: often to the

@@ -21,6 +21,7 @@ pub mod limits;
 mod local;
 #[doc(hidden)]
 pub mod operate;
+mod persistence;
 mod read_mostly;
 mod replica;
 mod secrets;
@@ -47,6 +48,7 @@ pub use error::{
 };
 #[expect(deprecated, reason = "exported for the programs that still use them")]
 pub use former_names::{Kind, Name, Report, User};
+pub use persistence::PersistenceStatus;
 pub use protocol::wire::WIRE_VERSION;
 pub use protocol::{Ack, AckReport};
 pub use replica::Replica;

@@ -25,16 +25,18 @@ impl Replica {
     /// Like [`local`](Self::local), with some settings of the configuration file, for example
     /// `session.max_per_user = 5`. `cluster`, `tls` and `session.token_keys` do not apply here.
     ///
+    /// With `persistence.dir = "sessions"`, sessions survive a restart of the program. The node
+    /// keeps its key in that folder, beside the log.
+    ///
     /// # Errors
     /// A setting is invalid; otherwise the same as [`local`](Self::local).
     ///
     /// # Panics
     /// Outside of a tokio runtime with time and I/O enabled.
-    #[expect(clippy::unused_async, reason = "like `start`")]
     pub async fn local_with(settings: &str) -> Result<Self, StartError> {
         let member = ("local".to_owned(), SocketAddr::from(([127, 0, 0, 1], 7001)));
         let config = Config::local(&[member].into(), settings)?;
         let secrets = Secrets::generate(&config)?.remove(0);
-        Self::start_with(config, secrets)
+        Self::start_with(config, secrets).await
     }
 }

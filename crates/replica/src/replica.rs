@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use parking_lot::Mutex;
-use protocol::{OpenOutcome, Options, Rules};
+use protocol::{OpenOutcome, Options, Rules, Snapshot};
 use session::{EndReason, Incarnation, SKEW_MS_MAX, SessionId, TokenKeys, Tombstone};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -23,6 +23,7 @@ use crate::limits::{
     READERS, SHARDS, STRANGERS_MAX,
 };
 use crate::operate;
+use crate::persistence::{Folder, LogSettings, LogThread, OpenLog};
 use crate::read_mostly::ReadMostly;
 use crate::secrets::Secrets;
 use crate::session::Session;
@@ -55,6 +56,8 @@ pub(crate) struct Shared {
     #[cfg(feature = "axum")]
     pub(crate) plain_http_warning: std::sync::Once,
     tasks: Mutex<JoinSet<()>>,
+    /// `None` without `persistence.dir`.
+    log: Option<LogThread>,
 }
 
 impl Replica {
@@ -67,19 +70,37 @@ impl Replica {
     ///
     /// # Panics
     /// Outside of a tokio runtime with time and I/O enabled.
-    pub async fn start(config: Config) -> Result<Self, StartError> {
-        let secrets = Secrets::load(&config)?;
+    pub async fn start(mut config: Config) -> Result<Self, StartError> {
+        let mut secrets = Secrets::load(&config)?;
+        let folder = config.claim_folder(secrets.identity.name()).await?;
+        if folder.as_ref().is_some_and(|folder| folder.name() != secrets.identity.name()) {
+            secrets.identity = config.identity()?;
+        }
         let host = config.find_own_host().await;
-        Self::start_at(host.as_deref(), config, secrets)
+        Self::start_at(host.as_deref(), config, secrets, folder).await
     }
 
     #[cfg(feature = "local")]
-    pub(crate) fn start_with(config: Config, secrets: Secrets) -> Result<Self, StartError> {
-        Self::start_at(None, config, secrets)
+    pub(crate) async fn start_with(
+        mut config: Config,
+        mut secrets: Secrets,
+    ) -> Result<Self, StartError> {
+        let folder = config.claim_folder(secrets.identity.name()).await?;
+        if let Some(folder) = &folder {
+            let key = folder.lasting_key(secrets.keys.derive("lasting")).to_vec();
+            let keys = TokenKeys::new(vec![key], config.cluster().name.as_str().as_bytes());
+            secrets.keys = keys.expect("there is a key");
+        }
+        Self::start_at(None, config, secrets, folder).await
     }
 
     /// `host` is advertised instead of the address of the socket.
-    fn start_at(host: Option<&str>, config: Config, secrets: Secrets) -> Result<Self, StartError> {
+    async fn start_at(
+        host: Option<&str>,
+        config: Config,
+        secrets: Secrets,
+        folder: Option<Folder>,
+    ) -> Result<Self, StartError> {
         let cluster = config.cluster();
         let Secrets { identity, revocation, key_file, keys } = secrets;
         config.create_data_dir()?;
@@ -87,6 +108,8 @@ impl Replica {
         let name = identity.name().clone();
         let peers = peers(&config, &name, &clock)?;
         let options = options(&config, &name, peers.hello().incarnation)?;
+        let keys = Arc::new(ReadMostly::new(keys));
+        let (log, snapshots) = open_log(folder, &config, &keys, &options, &clock).await.unzip();
         let started = Endpoint::start_parallel(
             endpoint_config(&config, identity, revocation, &peers),
             READERS,
@@ -95,10 +118,18 @@ impl Replica {
         let (membership_events, received) =
             (!cluster.is_fixed()).then(|| mpsc::channel(EVENTS_MAX)).unzip();
         let start = peers.hello().incarnation.0;
-        let driver =
-            Arc::new(Driver::new(options, peers, clock, endpoint, membership_events, cluster));
-        let keys = Arc::new(ReadMostly::new(keys));
+        let loaded = log.as_ref().map(|log| log.control.clone()).zip(snapshots);
+        let driver = Arc::new(Driver::new(
+            options,
+            peers,
+            clock,
+            endpoint,
+            membership_events,
+            cluster,
+            loaded,
+        ));
         let fatal = Fatal::new();
+        let log = log.map(|log| log.follow(driver.clone(), fatal.clone()));
         let every = config.node().reload_interval;
         let mut tasks = tasks::start(&driver, events, keys.clone(), key_file, every, &fatal);
         let membership = received.map(|received| {
@@ -124,6 +155,7 @@ impl Replica {
             #[cfg(feature = "axum")]
             plain_http_warning: std::sync::Once::new(),
             tasks: Mutex::new(tasks),
+            log,
         };
         let shared = Arc::new(shared);
         if let Some(operators) = shared.driver.endpoint.operators() {
@@ -309,6 +341,9 @@ impl Replica {
         }
         self.shared.driver.endpoint.shutdown(CLOSE_TIMEOUT).await;
         self.shared.tasks.lock().abort_all();
+        if let Some(log) = &self.shared.log {
+            log.close().await;
+        }
         left.and(flushed)
     }
 
@@ -422,6 +457,26 @@ fn peers(config: &Config, name: &NodeName, clock: &Clock) -> Result<PeerDirector
     let incarnation = Incarnation::of_start(clock.now(), index);
     let ReplicationSection { copies, .. } = *config.replication();
     Ok(PeerDirectory::fixed(name, incarnation, &cluster.name, &members, copies))
+}
+
+/// Loads the log in `folder`, if there is to be one.
+async fn open_log(
+    folder: Option<Folder>,
+    config: &Config,
+    keys: &Arc<ReadMostly<TokenKeys>>,
+    options: &Options,
+    clock: &Clock,
+) -> Option<(OpenLog, Vec<Snapshot>)> {
+    let settings = LogSettings {
+        folder: folder?,
+        keys: keys.clone(),
+        options: options.clone(),
+        max_age_ms: millis(config.persistence().max_age),
+        is_alone: config.cluster().is_fixed(),
+        now: clock.now(),
+    };
+    let opened = tokio::task::spawn_blocking(move || OpenLog::open(settings));
+    Some(opened.await.expect("opening a log does not panic"))
 }
 
 /// This process as it introduces itself to the cluster.

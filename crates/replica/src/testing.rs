@@ -183,7 +183,7 @@ pub async fn cluster<const N: usize>() -> Result<[Replica; N], StartError> {
     let mut nodes = Vec::new();
     for secrets in Secrets::generate(&Config::local(&members, "")?)? {
         let name = secrets.identity.name().to_string();
-        let node = Replica::start_with(Config::local(&members, "")?, secrets)?;
+        let node = Replica::start_with(Config::local(&members, "")?, secrets).await?;
         members.insert(name, node.local_addr());
         nodes.push(node);
     }

@@ -83,7 +83,8 @@ impl Receiver {
     pub fn handle(&mut self, message: &MembershipMessage) {
         match message {
             MembershipMessage::NodeStatus(status)
-            | MembershipMessage::DetailedStatus(status, _) => self.handle_status(status),
+            | MembershipMessage::DetailedStatus(status, _)
+            | MembershipMessage::StatusWithLog(status, ..) => self.handle_status(status),
             MembershipMessage::ClusterSnapshot(snapshot) => {
                 let is_later = self.known.as_ref().is_none_or(|k| k.version() < snapshot.version());
                 if is_later && snapshot.is_well_formed() {

@@ -296,6 +296,9 @@ pub enum Fault {
     /// The embedding program refuses its section.
     #[error("cannot be used: {0}")]
     App(String),
+    /// Another process has the folder of this node in `persistence.dir`.
+    #[error("is used by another process with this node's name; stop it, or use another folder")]
+    FolderInUse,
 }
 
 impl Fault {

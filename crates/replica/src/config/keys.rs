@@ -15,8 +15,18 @@ pub(super) const APP: &str = "app";
 pub(super) const MEMBERS: &str = "cluster.members";
 
 /// Keys that are tables and cannot be set as a whole.
-pub(super) const TABLES: [&str; 9] =
-    ["node", "cluster", MEMBERS, "replication", "session", "session.cookie", "tls", "limits", APP];
+pub(super) const TABLES: [&str; 10] = [
+    "node",
+    "cluster",
+    MEMBERS,
+    "replication",
+    "session",
+    "session.cookie",
+    "tls",
+    "limits",
+    "persistence",
+    APP,
+];
 
 /// A problem for each key that is not `known`, and for each section that is not a table.
 pub(super) fn unknown(layers: &Layers, known: &BTreeSet<&str>) -> Vec<Problem> {

@@ -28,6 +28,7 @@ mod limits;
 mod memory;
 mod nearest;
 mod node;
+mod persistence;
 mod replication;
 mod secret;
 mod section;
@@ -55,6 +56,7 @@ pub use ::protocol::Copies;
 pub use ::session::{SessionLimits, TokenKeys};
 pub use data_dir_error::{Corruption, OpenStoreError};
 pub use memory::Memory;
+pub use persistence::PersistenceSection;
 #[doc(hidden)]
 pub use replication::copies;
 pub use secret::generate_secret;
@@ -95,6 +97,7 @@ pub struct Config {
     tls: TlsPaths,
     revoked: PathBuf,
     limits: LimitsSection,
+    persistence: PersistenceSection,
     layers: Layers,
 }
 
@@ -209,6 +212,7 @@ impl Config {
         };
         let revoked = checker.path("tls.revoked", "revoked.pem");
         let limits = limits::read(checker);
+        let persistence = persistence::read(checker, cluster.as_ref());
         let (cluster, layers) = (cluster?, layers.clone());
         if let Some(name) = &node.name {
             cluster::check_own_member(checker, "node.name", name, &node, &cluster);
@@ -216,7 +220,18 @@ impl Config {
             checker
                 .require("node.name", "name = \"…\" to [node]: this node's key in cluster.members");
         }
-        Some(Self { node, cluster, replication, session, secrets, tls, revoked, limits, layers })
+        Some(Self {
+            node,
+            cluster,
+            replication,
+            session,
+            secrets,
+            tls,
+            revoked,
+            limits,
+            persistence,
+            layers,
+        })
     }
 
     /// The section `[app]` of the embedding program. Give `T` the attribute
@@ -299,6 +314,7 @@ impl fmt::Debug for Config {
             .field("tls", &self.tls)
             .field("revoked", &self.revoked)
             .field("limits", &self.limits)
+            .field("persistence", &self.persistence)
             .field("app", &app_keys)
             .finish()
     }

@@ -1,6 +1,7 @@
 //! The session that has replaced the one that a client still names, because a response is late or
 //! lost. The client never learns its id: a sign-in replaces it, and a sign-out may end it.
 
+pub(crate) use protocol::MADE_FROM;
 use protocol::{Ack, Commit, CommitOutcome, LABEL, Lifecycle, OpenOutcome, RENEWED};
 use session::{
     AttributeName, Edit, EndReason, Session as Data, SessionId, SessionKey, Timestamp,
@@ -13,10 +14,6 @@ use crate::replica::Replica;
 use crate::session::Session;
 use crate::session::remember::linked_token;
 use crate::session::working_copy::{Changes, State};
-
-/// Name of the register with the keys of the session and the refresh token that the client had when
-/// this signed-in session was created.
-pub(crate) const MADE_FROM: &str = "replica.made-from";
 
 /// A live session that was made from a replaced one.
 pub(super) struct Successor {

@@ -83,6 +83,9 @@ impl Replica {
         }
         let progress =
             self.shared.membership.as_ref().map(MembershipHandle::progress).unwrap_or_default();
+        if driver.peers.cluster().view.is_restoring() {
+            return Health::Starting { reason: "restoring the sessions from the logs".to_owned() };
+        }
         if !driver.is_member() {
             let reason = progress.waits_for.unwrap_or_else(|| "joining the cluster".to_owned());
             return Health::Starting { reason };
@@ -114,7 +117,8 @@ impl Replica {
             return Health::Starting { reason: format!("catching up with {behind} {members}") };
         }
         let full = driver.is_full().then(|| FULL.to_owned());
-        let worst = lockout.or(progress.stuck).or(progress.isolation).or(full);
+        let log = driver.log.as_ref().and_then(|log| log.status().problem);
+        let worst = lockout.or(log).or(progress.stuck).or(progress.isolation).or(full);
         match worst.or_else(|| certificate.map(|problem| problem.to_string())) {
             Some(reason) => Health::Degraded { reason },
             None => Health::Ready,

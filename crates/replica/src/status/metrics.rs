@@ -87,6 +87,16 @@ const METRICS: &[Metric] = &[
          503.",
         One(|status| status.bytes_max as f64),
     ),
+    gauge(
+        "replica_log_bytes",
+        "Size of the log in `persistence.dir`; 0 if there is none.",
+        One(|status| status.persistence.as_ref().map_or(0, |log| log.bytes) as f64),
+    ),
+    counter(
+        "replica_log_failures_total",
+        "How often that log could not be written. `GET /health` has the reason.",
+        One(|status| status.persistence.as_ref().map_or(0, |log| log.failures) as f64),
+    ),
     counter(
         "replica_evictions_total",
         "Sessions that this node evicted because memory was low.",

@@ -16,6 +16,7 @@ use crate::cluster::membership_task::MembershipHandle;
 use crate::cluster::meters::MeterStatus;
 use crate::cluster::peers::{ClusterState, member_name};
 use crate::config::Backups;
+use crate::persistence::PersistenceStatus;
 use crate::replica::Replica;
 use crate::status::network::NetworkStatus;
 
@@ -89,6 +90,8 @@ pub struct Status {
     pub meters: MeterStatus,
     /// Network counters.
     pub network: NetworkStatus,
+    /// The log on disk; `None` without `persistence.dir`.
+    pub persistence: Option<PersistenceStatus>,
 }
 
 /// A member of the view.
@@ -193,6 +196,7 @@ impl Replica {
             counters,
             meters: driver.meters.snapshot(),
             network: NetworkStatus::of(&driver.endpoint.counters()),
+            persistence: driver.log.as_ref().map(|log| log.status()),
         }
     }
 

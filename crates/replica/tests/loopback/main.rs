@@ -18,6 +18,7 @@ mod metrics;
 mod model;
 mod namespaces;
 mod nodes;
+mod persistence;
 mod remember;
 mod replaced_ids;
 mod support;

@@ -67,6 +67,7 @@ impl Driver {
                 (self.peers.own_incarnation(&cluster.view), self.peers.own_incarnation(view));
             let is_leaving = |member: &Member| member.incarnation == before && member.leaving;
             let has_left = cluster.view.members.iter().any(is_leaving);
+            let ends_restore = cluster.view.is_restoring() && !view.is_restoring();
             cluster.adopt(view);
             if self.peers.protocol() != view.protocol {
                 tracing::info!("members use wire version {} from now on", view.protocol);
@@ -84,7 +85,12 @@ impl Driver {
                     cluster.start_as(incarnation, now);
                     self.start_shards(incarnation, view, cluster.liveness.clock());
                 }
-                Some(_) => self.call_all(|node, now| node.handle_view(view.clone(), now)),
+                Some(_) => {
+                    self.call_all(|node, now| node.handle_view(view.clone(), now));
+                    if ends_restore {
+                        self.starts.send_modify(|starts| *starts += 1);
+                    }
+                }
                 None => {
                     if before.is_some() && has_left {
                         tracing::info!("this node has left the cluster");
@@ -97,6 +103,18 @@ impl Driver {
                     self.stop_shards(view);
                 }
             }
+            self.match_connections(cluster, now);
+        });
+        self.update_synced();
+    }
+
+    /// Ends the shards of a restore that has failed. Any view may follow.
+    pub(crate) fn forget_view(&self) {
+        self.with_cluster(|cluster, now| {
+            let (members, layouts) = (Vec::new(), Vec::new());
+            let last = View { epoch: u64::MAX, members, layouts, ..cluster.view.clone() };
+            self.stop_shards(&last);
+            cluster.adopt(&View { generation: 0, epoch: 0, ..last });
             self.match_connections(cluster, now);
         });
         self.update_synced();
@@ -232,7 +250,7 @@ impl Driver {
         self.pause_recovery.lock().note_resumed(now);
     }
 
-    /// True if this process is or was a member.
+    /// True if this process serves or has served as a member.
     pub(crate) fn has_joined(&self) -> bool {
         *self.starts.borrow() > 0
     }
@@ -240,8 +258,11 @@ impl Driver {
     /// Waits until this process is a member again. Returns false on a timeout or if it is closed.
     pub(super) async fn wait_for_rejoin(&self) -> bool {
         let mut starts = self.starts.subscribe();
-        let rejoined =
-            tokio::time::timeout(REJOIN_TIMEOUT, starts.wait_for(|_| self.is_member())).await;
+        let rejoined = tokio::time::timeout(
+            REJOIN_TIMEOUT,
+            starts.wait_for(|starts| *starts > 0 && self.is_member()),
+        )
+        .await;
         matches!(rejoined, Ok(Ok(_))) && !self.is_closed()
     }
 

@@ -5,6 +5,7 @@
 //! answering happen after the lock is released, and nothing is awaited under a lock.
 
 mod create;
+mod log;
 mod members;
 mod pause_recovery;
 mod rejoin;
@@ -21,7 +22,7 @@ use parking_lot::Mutex;
 use protocol::wire::Frame;
 use protocol::{
     ClockState, Commit, CommitOutcome, Event, Lane, LivenessEvent, Node, OpenOutcome, Options,
-    StateRef, Ticket, Transmit, View,
+    Snapshot, StateRef, Ticket, Transmit, View,
 };
 use session::{EndReason, Incarnation, SessionKey, Slot, Time, VersionToken};
 use tokio::sync::{OwnedSemaphorePermit, broadcast, mpsc, watch};
@@ -40,13 +41,15 @@ use crate::cluster::peer_quota::PeerQuota;
 use crate::cluster::peers::{ClusterState, PeerDirectory, member_name};
 use crate::config::ClusterSection;
 use crate::limits::{COMMIT_TIMEOUT, OPEN_TIMEOUT, SHARDS};
+use crate::persistence::LogControl;
 use crate::read_mostly::ReadMostly;
 
 /// All shards of this process and their shared state.
 pub(crate) struct Driver {
     /// Empty while this process is not a member. Written only under the lock of [`ClusterState`].
     shards: ReadMostly<Vec<Mutex<Shard>>>,
-    /// Contents of the shards while this process is not a member, after it was removed.
+    /// Contents of the shards while this process is not a member: after it was removed, or from
+    /// its log.
     snapshots: Mutex<Vec<SuspendedShard>>,
     /// Until when another cluster may hold sessions that this one lacks.
     other_cluster_until: Mutex<Time>,
@@ -59,7 +62,9 @@ pub(crate) struct Driver {
     pub(crate) peers: PeerDirectory,
     pub(crate) majority: Majority,
     pub(crate) meters: Meters,
-    /// Counts how often this process became a member. Requests wait here while it is not a member.
+    /// `None` without `persistence.dir`.
+    pub(crate) log: Option<Arc<LogControl>>,
+    /// Counts how often this process began to serve as a member. Requests wait here until then.
     starts: watch::Sender<u64>,
     /// True once all shards have caught up with the other members.
     synced: watch::Sender<bool>,
@@ -99,10 +104,13 @@ impl Driver {
         endpoint: Endpoint,
         membership_events: Option<mpsc::Sender<MembershipEvent>>,
         cluster: &ClusterSection,
+        loaded: Option<(Arc<LogControl>, Vec<Snapshot>)>,
     ) -> Self {
+        let (log, snapshots) = loaded.unzip();
+        let snapshots = snapshots.into_iter().flatten().map(SuspendedShard::new).collect();
         let driver = Self {
             shards: ReadMostly::default(),
-            snapshots: Mutex::default(),
+            snapshots: Mutex::new(snapshots),
             other_cluster_until: Mutex::default(),
             options,
             started: clock.now(),
@@ -111,6 +119,7 @@ impl Driver {
             peers,
             majority: Majority::new(cluster.without_majority),
             meters: Meters::default(),
+            log,
             starts: watch::Sender::new(0),
             synced: watch::Sender::new(false),
             synced_in: Mutex::default(),
@@ -153,7 +162,9 @@ impl Driver {
         let shards = (0..SHARDS).map(shard).collect();
         *self.shards.write() = shards;
         self.report_sessions();
-        self.starts.send_modify(|starts| *starts += 1);
+        if !view.is_restoring() {
+            self.starts.send_modify(|starts| *starts += 1);
+        }
     }
 
     // --- commands of the application ---
@@ -264,6 +275,9 @@ impl Driver {
             // `close` relies on this check under the lock.
             if self.is_closed() {
                 return Pending::Closed;
+            }
+            if shard.node.view().is_restoring() {
+                return Pending::NotAMember;
             }
             let now = self.clock.now();
             shard.tickets += 1;
@@ -412,6 +426,9 @@ impl Driver {
     }
 
     fn dispatch(&self, output: Output) {
+        if let (true, Some(log)) = (output.wants_sync, &self.log) {
+            log.request_sync();
+        }
         for (requester, answer) in output.resolved {
             // The request may have been cancelled meanwhile.
             let _ = requester.send(answer);

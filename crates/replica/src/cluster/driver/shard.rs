@@ -31,6 +31,8 @@ pub(super) struct Output {
     pub(super) own: Option<Event>,
     /// Events that answer no request.
     pub(super) events: Vec<Event>,
+    /// True if further output waits for the log.
+    pub(super) wants_sync: bool,
 }
 
 impl Shard {
@@ -52,6 +54,7 @@ impl Shard {
             }
         }
         output.transmits.extend(std::iter::from_fn(|| self.node.poll_transmit(now)));
+        output.wants_sync = self.node.store_mut().poll_sync_request();
         output
     }
 
@@ -68,6 +71,15 @@ impl Shard {
 }
 
 impl SuspendedShard {
+    /// A shard that was loaded from the log.
+    pub(super) fn new(snapshot: Snapshot) -> Self {
+        Self { snapshot, waiting: HashMap::new(), tickets: 0 }
+    }
+
+    pub(super) const fn store_mut(&mut self) -> &mut Store {
+        self.snapshot.store_mut()
+    }
+
     pub(super) const fn store(&self) -> &Store {
         self.snapshot.store()
     }

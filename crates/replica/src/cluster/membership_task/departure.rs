@@ -93,7 +93,9 @@ impl MembershipTask {
         // Without a leader, a cluster that needs a majority admits nobody.
         let may_grow = self.has_leader() || !self.needs_majority();
         let stays = |name| self.peers.details(name).is_some_and(|details| !details.is_stopping);
-        may_grow && self.reached_nodes().iter().any(|(name, node)| !node.is_member && stays(name))
+        let may_join = |name| stays(name) && !self.awaits_full_stop(name);
+        may_grow
+            && self.reached_nodes().iter().any(|(name, node)| !node.is_member && may_join(name))
     }
 
     /// True while this node votes and another member could vote instead. Uses the known snapshot,

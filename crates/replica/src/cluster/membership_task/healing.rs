@@ -7,8 +7,9 @@ use std::time::Duration;
 use membership::{RaftSettings, RaftStore};
 use protocol::clusters::{
     ClusterPolicy, ClusterStep, RECOVER_AFTER_MS, ReachedNode, SeedAnswers, Surroundings,
-    next_generation,
+    index_max, next_generation,
 };
+use protocol::persistence::Founding;
 use protocol::wire::{WIRE_VERSION, WIRE_VERSION_MIN};
 use protocol::{MemberName, MembershipCommand, MembershipState, Rules};
 use session::Incarnation;
@@ -143,7 +144,7 @@ impl MembershipTask {
             is_member: self.can_continue_view(),
             leads,
             stuck_ms: self.healing.stuck_ms.max(blocked_ms),
-            other_views: self.known.other_views().collect(),
+            other_views: self.known.other_views().filter(|view| self.may_follow(view)).collect(),
             outranked_ms: self.healing.outranked_ms,
             seeds: self.discovery.answers(&reached.keys().cloned().collect()),
             has_founding_majority: self.needs_majority()
@@ -177,6 +178,7 @@ impl MembershipTask {
             // The others refuse this process, so it would only serve beside them.
             _ if name_in_use(&self.driver.endpoint.status()).is_some() => {}
             ClusterStep::Found if self.departure.is_requested() && !self.joining.was_member() => {}
+            ClusterStep::Found if self.founding() == Founding::Wait => {}
             ClusterStep::Found => {
                 self.require_majority_of(self.record.size().unwrap_or(self.config.expect));
                 self.found().await;
@@ -227,6 +229,9 @@ impl MembershipTask {
         let begin = self.local.replication.begin(generation, protocol.max(WIRE_VERSION_MIN));
         let mut state = MembershipState::new(RaftSettings::default().slots, Rules::default());
         state.apply(generation, &begin).expect("the state is new and the generation is not 0");
+        if self.founding() == Founding::Restore {
+            state.begin_restore(self.restoring_members());
+        }
         // All of `expect` may be there before each address has been asked for its name.
         let has_timed_out = self.healing.stuck_ms >= RECOVER_AFTER_MS;
         let answers = self.discovery.answers(&reached);
@@ -276,6 +281,10 @@ impl MembershipTask {
         let reported = self.peers.reported_versions(Instant::now()).into_iter().map(|(_, it)| it);
         let versions = reported.filter(|it| self.is_plausible(*it)).chain(self.known.version());
         let highest = versions.map(|it| it.epoch.max(it.group.generation)).max().unwrap_or(0);
+        // The restored processes must be new writers.
+        let epoch_max = index_max(self.driver.clock.now());
+        let logged = self.with_logs(|logs| logs.epochs().filter(|it| *it <= epoch_max).max());
+        let highest = highest.max(logged.unwrap_or(0));
         // The start number is random too, and differs between nodes.
         let random = getrandom::u64().unwrap_or(self.local.start);
         next_generation(highest, random, self.driver.clock.now())

@@ -125,7 +125,10 @@ impl MembershipTask {
                 self.driver.has_sessions_to_return() && !self.reached_nodes().is_empty();
             if self.departure.is_requested() && !can_return {
                 self.departure.complete();
-            } else if self.joining.may_join(&self.local, view) {
+            } else if self.listed_incarnation().is_none()
+                && self.joining.may_join(&self.local, view)
+                && self.driver.log.as_ref().is_none_or(|log| log.prepare_to_join())
+            {
                 self.propose(ProposalKind::Join, join(&self.local));
             }
             return;

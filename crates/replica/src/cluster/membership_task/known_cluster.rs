@@ -19,6 +19,8 @@ const REQUEST_INTERVAL: Duration = Duration::from_millis(200);
 #[derive(Default)]
 pub(super) struct KnownCluster {
     snapshot: Option<ClusterSnapshot>,
+    /// True if the shards have its view.
+    is_passed_on: bool,
     /// The latest snapshot of each other generation that a reachable peer is in.
     others: BTreeMap<u64, ClusterSnapshot>,
     /// When snapshots were last requested.
@@ -162,17 +164,41 @@ impl MembershipTask {
             return;
         }
         if self.known.group() != Some(snapshot.group) {
-            // What was proposed to the previous group says nothing about this one.
-            self.proposals = Default::default();
-            self.joining.forget_reports();
-            self.healing.handle_new_generation();
+            self.forget_group();
         }
         let now_ms = self.now_ms();
         self.suspected.handle_view(&snapshot.view, now_ms);
         self.discovery.handle_view(&snapshot.view, &snapshot.voters);
         self.known.requested = None;
         self.known.snapshot = Some(snapshot);
+        self.known.is_passed_on = false;
+        self.pass_view_on();
+    }
+
+    /// What was proposed to the previous group says nothing about the next one.
+    fn forget_group(&mut self) {
+        self.proposals = Default::default();
+        self.joining.forget_reports();
+        self.healing.handle_new_generation();
+    }
+
+    /// This process is without a cluster again, as at its start.
+    pub(super) fn forget_cluster(&mut self) {
+        self.forget_group();
+        self.known.retired.extend(self.listed_incarnation());
+        self.known.snapshot = None;
+        self.known.others.clear();
+        self.driver.forget_view();
+    }
+
+    /// Passes the known view to the shards, once it is in the log.
+    // Rule views-synced-first (J3).
+    pub(super) fn pass_view_on(&mut self) {
         let (Some(view), None) = (self.known.view(), self.retired_incarnation()) else { return };
+        let is_logged = || self.driver.log.as_ref().is_none_or(|log| log.prepare_for(view));
+        if self.known.is_passed_on || view.is_failed_restore() || !is_logged() {
+            return;
+        }
         let before = self.driver.own_incarnation();
         self.driver.handle_view(view);
         if self.driver.is_member() {
@@ -183,6 +209,7 @@ impl MembershipTask {
         }
         let after = self.driver.own_incarnation();
         self.known.retired.extend(before.filter(|_| before != after));
+        self.known.is_passed_on = true;
     }
 
     /// The incarnation under which the view lists this process, if the process must not use it. A

@@ -28,6 +28,7 @@ mod peer_statuses;
 mod progress;
 mod proposals;
 mod raft_rpc;
+mod restoring;
 mod search;
 mod status_broadcast;
 mod suspected_members;
@@ -57,6 +58,7 @@ use peer_statuses::PeerStatuses;
 pub(crate) use progress::Progress;
 use progress::ProgressLog;
 use proposals::Proposals;
+use restoring::Restoring;
 use status_broadcast::StatusBroadcast;
 use suspected_members::SuspectedMembers;
 
@@ -144,6 +146,7 @@ impl MembershipHandle {
             joining: Joining::default(),
             departure: Departure::default(),
             healing: Healing::default(),
+            restoring: Restoring::default(),
             record,
             last_unanimous: None,
         };
@@ -211,6 +214,7 @@ struct MembershipTask {
     joining: Joining,
     departure: Departure,
     healing: Healing,
+    restoring: Restoring,
     record: MemberRecord,
     /// The number of copies that all members last had in their configurations.
     last_unanimous: Option<Copies>,
@@ -264,7 +268,9 @@ impl MembershipTask {
     /// Carries out every step that is possible now.
     async fn advance(&mut self) {
         self.adopt_logged_snapshot().await;
+        self.advance_restore().await;
         self.heal().await;
+        self.pass_view_on();
         if let (Some(voter), Some(snapshot)) = (self.raft.voter(), self.known.snapshot()) {
             // A voter that was replaced while it was away learns of it in no other way.
             voter.observe(snapshot);
@@ -282,6 +288,7 @@ impl MembershipTask {
         self.disconnect_silent_peers();
         self.lead();
         self.tick_healing();
+        self.tick_restore();
         self.peers.forget_silent(self.known.view());
     }
 
@@ -316,6 +323,10 @@ impl MembershipTask {
             MembershipMessage::NodeStatus(status) => self.handle_status(peer, status, None),
             MembershipMessage::DetailedStatus(status, details) => {
                 self.handle_status(peer, status, Some(details));
+            }
+            MembershipMessage::StatusWithLog(status, details, offer) => {
+                self.handle_status(peer, status, Some(details));
+                self.peers.handle_offer(peer, *offer);
             }
             MembershipMessage::ClusterSnapshot(snapshot) => self.handle_snapshot(peer, *snapshot),
             MembershipMessage::SnapshotRequest => {

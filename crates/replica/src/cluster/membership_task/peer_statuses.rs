@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use membership::{BootstrapState, NodeDetails, NodeStatus, RaftGroup, SnapshotVersion};
+use membership::{BootstrapState, LogOffer, NodeDetails, NodeStatus, RaftGroup, SnapshotVersion};
 use protocol::{MemberName, View};
 use tokio::time::Instant;
 use transport::NodeName;
@@ -27,6 +27,8 @@ pub(super) struct PeerStatus {
     pub(super) status: NodeStatus,
     /// `None` if it supports only wire version 4.
     pub(super) details: Option<NodeDetails>,
+    /// Only while it has a log and no cluster.
+    pub(super) offer: Option<LogOffer>,
 }
 
 impl PeerStatus {
@@ -92,7 +94,15 @@ impl PeerStatuses {
         let name = member_name(peer);
         let before = self.peers.get(&name).filter(|before| !before.is_silent(now));
         let alive_since = before.map_or(now, |before| before.alive_since);
-        self.peers.insert(name, PeerStatus { received: now, alive_since, status, details });
+        self.peers
+            .insert(name, PeerStatus { received: now, alive_since, status, details, offer: None });
+    }
+
+    /// Completes the status that has just arrived.
+    pub(super) fn handle_offer(&mut self, peer: &NodeName, offer: LogOffer) {
+        if let Some(peer) = self.peers.get_mut(&member_name(peer)) {
+            peer.offer = Some(offer);
+        }
     }
 
     pub(super) fn handle_disconnected(&mut self, peer: &NodeName) {

@@ -135,6 +135,8 @@ impl MembershipTask {
         Some(if reached.values().any(|node| node.generation.is_some()) {
             let remedy = if self.needs_majority() { RECOVER_BY_HAND } else { "" };
             format!("waiting for the cluster to elect a leader{missing}{remedy}")
+        } else if let Some(logs) = self.missing_logs() {
+            format!("{logs}{missing}")
         } else if self.needs_majority() && !self.has_founding_majority() {
             format!(
                 "waiting for nodes: {answered} are up, which is not known to be a \

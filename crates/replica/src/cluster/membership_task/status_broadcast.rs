@@ -91,10 +91,12 @@ impl MembershipTask {
     }
 
     pub(super) fn send_status(&self, peer: &NodeName, status: NodeStatus, details: NodeDetails) {
-        let message = if self.driver.peers.common_version(peer) >= DETAILS_VERSION {
-            MembershipMessage::DetailedStatus(status, details)
-        } else {
+        let message = if self.driver.peers.common_version(peer) < DETAILS_VERSION {
             MembershipMessage::NodeStatus(status)
+        } else if let Some(offer) = self.own_offer() {
+            MembershipMessage::StatusWithLog(status, details, Box::new(offer))
+        } else {
+            MembershipMessage::DetailedStatus(status, details)
         };
         self.driver.send_message(peer, &message);
     }

@@ -1,0 +1,73 @@
+//! Reads `[persistence]`, and takes this node's folder in it.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use transport::NodeName;
+
+use super::Config;
+use super::check::Checker;
+use super::error::{ConfigError, Fault};
+use super::section::ClusterSection;
+use super::units::{HOUR, SECOND};
+use crate::persistence::{Folder, InUse};
+
+const DIR: &str = "persistence.dir";
+
+/// `[persistence]`: sessions that survive a stop of all nodes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PersistenceSection {
+    /// Each node keeps a log of its sessions in a folder in this one. `None`: nothing is written.
+    pub dir: Option<PathBuf>,
+    /// Sessions are not restored after a longer stop.
+    pub max_age: Duration,
+}
+
+pub(super) fn read(
+    checker: &mut Checker<'_>,
+    cluster: Option<&ClusterSection>,
+) -> PersistenceSection {
+    let dir = checker.optional_path(DIR);
+    if dir.is_some() && cluster.is_some_and(|cluster| cluster.members.len() > 1) {
+        let fault = Fault::Contradiction {
+            relation: "cannot be combined with",
+            other: "several cluster.members".to_owned(),
+            remedy: "use cluster.seeds: fixed members do not agree on who ran last",
+        };
+        checker.refuse(DIR, fault);
+    }
+    // No session lives longer.
+    let max_age = checker.duration("persistence.max_age", HOUR, SECOND..=30 * 24 * HOUR);
+    PersistenceSection { dir, max_age }
+}
+
+impl Config {
+    /// `[persistence]`
+    #[must_use]
+    pub fn persistence(&self) -> &PersistenceSection {
+        &self.persistence
+    }
+
+    /// Locks the folder of the node `name`, if there is to be one. A node whose name is arbitrary
+    /// prefers a folder that exists, and takes its name: so it gets its slots back.
+    pub(crate) async fn claim_folder(
+        &mut self,
+        name: &NodeName,
+    ) -> Result<Option<Folder>, ConfigError> {
+        let Some(dir) = self.persistence.dir.clone() else { return Ok(None) };
+        let (name, is_arbitrary) = (name.clone(), self.has_secret() && self.node.name.is_none());
+        let claim = move || match is_arbitrary.then(|| Folder::latest_free(&dir)).flatten() {
+            Some(folder) => Ok(folder),
+            None => Folder::of(&dir, name),
+        };
+        let claimed = tokio::task::spawn_blocking(claim).await.expect("it does not panic");
+        let folder = claimed.map_err(|InUse| {
+            ConfigError::from(self.layers.problem(DIR, self.layers.shown(DIR), Fault::FolderInUse))
+        })?;
+        if is_arbitrary {
+            self.node.name = Some(folder.name().clone());
+        }
+        Ok(Some(folder))
+    }
+}

@@ -1,0 +1,208 @@
+//! The folder of one node in `persistence.dir`. It has the node's name, and one process locks it.
+//!
+//! ```text
+//! lock                       empty
+//! sessions.log               the log
+//! sessions.new               its successor, during a compaction
+//! sessions.unreadable-TIME   a log that was set aside
+//! ```
+
+use std::cmp::Reverse;
+use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant, SystemTime};
+
+use transport::NodeName;
+
+const LOCK: &str = "lock";
+const LOG: &str = "sessions.log";
+const NEW_LOG: &str = "sessions.new";
+
+/// How long a process waits for its predecessor to end, for example after a rebuild.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(3);
+
+const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+#[derive(Debug)]
+pub(crate) struct Folder {
+    path: PathBuf,
+    name: NodeName,
+    /// `None` while the folder cannot be created or locked. Its files are then left alone.
+    lock: Option<File>,
+}
+
+/// Another process has the folder.
+#[derive(Debug)]
+pub(crate) struct InUse;
+
+impl Folder {
+    /// The folder of the node `name`. Blocks. If the disk fails, the log reports it and tries again.
+    pub(crate) fn of(dir: &Path, name: NodeName) -> Result<Self, InUse> {
+        let mut folder = Self::unlocked(dir, name);
+        let until = Instant::now() + LOCK_TIMEOUT;
+        while folder.lock().is_err_and(|error| error.kind() == ErrorKind::WouldBlock) {
+            if Instant::now() >= until {
+                return Err(InUse);
+            }
+            std::thread::sleep(LOCK_POLL_INTERVAL);
+        }
+        Ok(folder)
+    }
+
+    /// For a node that may have any name: the free folder that was written last. Blocks.
+    pub(crate) fn latest_free(dir: &Path) -> Option<Self> {
+        let candidate = |entry: fs::DirEntry| {
+            let folder = Self::unlocked(dir, entry.file_name().to_str()?.parse().ok()?);
+            let written = fs::metadata(folder.log_path()).and_then(|log| log.modified());
+            folder.path.join(LOCK).exists().then_some((written.ok(), folder))
+        };
+        let mut folders: Vec<_> = fs::read_dir(dir).ok()?.flatten().filter_map(candidate).collect();
+        folders.sort_by_key(|(written, _)| Reverse(*written));
+        folders.into_iter().find_map(|(_, mut folder)| folder.lock().is_ok().then_some(folder))
+    }
+
+    fn unlocked(dir: &Path, name: NodeName) -> Self {
+        Self { path: dir.join(name.as_str()), name, lock: None }
+    }
+
+    pub(crate) const fn name(&self) -> &NodeName {
+        &self.name
+    }
+
+    pub(super) fn log_path(&self) -> PathBuf {
+        self.path.join(LOG)
+    }
+
+    pub(super) const fn is_locked(&self) -> bool {
+        self.lock.is_some()
+    }
+
+    /// Creates and locks the folder, unless that is done.
+    pub(super) fn lock(&mut self) -> io::Result<()> {
+        if self.is_locked() {
+            return Ok(());
+        }
+        create_private_dir(&self.path)?;
+        let path = self.path.join(LOCK);
+        // On a read-only disk, the log can still be read.
+        let file = create(&path).or_else(|error| File::open(&path).map_err(|_| error))?;
+        file.try_lock().map_err(|error| match error {
+            TryLockError::Error(error) => error,
+            TryLockError::WouldBlock => ErrorKind::WouldBlock.into(),
+        })?;
+        self.lock = Some(file);
+        self.delete_new();
+        Ok(())
+    }
+
+    /// `None` if there is no log.
+    pub(super) fn open_to_read(&self) -> io::Result<Option<File>> {
+        if self.is_locked() { unless_missing(File::open(self.log_path())) } else { Ok(None) }
+    }
+
+    pub(super) fn open_to_write(&self) -> io::Result<File> {
+        OpenOptions::new().write(true).open(self.log_path())
+    }
+
+    pub(super) fn create_new(&self) -> io::Result<File> {
+        create(&self.path.join(NEW_LOG))
+    }
+
+    /// The new log replaces the present one.
+    pub(super) fn switch_to_new(&self) -> io::Result<()> {
+        fs::rename(self.path.join(NEW_LOG), self.log_path())?;
+        sync_dir(&self.path)
+    }
+
+    pub(super) fn delete_new(&self) {
+        if self.is_locked() {
+            // It is never read, and the next compaction overwrites it.
+            let _ = fs::remove_file(self.path.join(NEW_LOG));
+        }
+    }
+
+    /// Afterwards no process finds the log, also after a power loss.
+    pub(super) fn delete_log(&self) -> io::Result<()> {
+        self.retire_log(|log| fs::remove_file(log))
+    }
+
+    /// The same, but an operator still finds it.
+    pub(super) fn set_log_aside(&self) -> io::Result<()> {
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
+        self.retire_log(|log| fs::rename(log, self.path.join(format!("sessions.unreadable-{now}"))))
+    }
+
+    fn retire_log(&self, retire: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<()> {
+        let log = self.log_path();
+        // A read-only disk refuses even to delete what does not exist.
+        if !self.is_locked() || unless_missing(fs::symlink_metadata(&log))?.is_none() {
+            return Ok(());
+        }
+        retire(&log)?;
+        sync_dir(&self.path)
+    }
+
+    /// A key that lasts, for a node without a secret. Without a disk it is `fresh`.
+    #[cfg(feature = "local")]
+    pub(crate) fn lasting_key(&self, fresh: [u8; 32]) -> [u8; 32] {
+        use std::io::Write as _;
+        let path = self.path.join("key");
+        if !self.is_locked() {
+            return fresh;
+        }
+        let kept = match unless_missing(fs::read(&path)) {
+            Ok(bytes) => bytes.and_then(|bytes| bytes.try_into().ok()),
+            Err(error) => {
+                tracing::error!("cannot read {path:?}; check its owner: {error}");
+                return fresh;
+            }
+        };
+        kept.unwrap_or_else(|| {
+            let write = |mut file: File| file.write_all(&fresh).and_then(|()| file.sync_all());
+            if let Err(error) = create(&path).and_then(write) {
+                tracing::error!(
+                    "cannot write {path:?}, so sessions end with this process: {error}"
+                );
+            }
+            fresh
+        })
+    }
+}
+
+fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// An empty file that only its owner can read.
+fn create(path: &Path) -> io::Result<File> {
+    let mut options = OpenOptions::new();
+    #[cfg(unix)]
+    {
+        use std::os::unix::fs::OpenOptionsExt as _;
+        options.mode(0o600);
+    }
+    options.write(true).create(true).truncate(true).open(path)
+}
+
+fn create_private_dir(path: &Path) -> io::Result<()> {
+    if path.is_dir() {
+        return Ok(());
+    }
+    let mut builder = DirBuilder::new();
+    #[cfg(unix)]
+    {
+        use std::os::unix::fs::DirBuilderExt as _;
+        builder.mode(0o700);
+    }
+    builder.recursive(true).create(path)?;
+    path.parent().map_or(Ok(()), sync_dir)
+}
+
+/// Makes a change of names last. Windows cannot open a directory for that.
+fn sync_dir(path: &Path) -> io::Result<()> {
+    if cfg!(unix) { File::open(path)?.sync_all() } else { Ok(()) }
+}

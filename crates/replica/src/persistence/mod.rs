@@ -1,0 +1,224 @@
+//! Keeps the sessions of this node in a log on disk, so that they survive a stop of all nodes.
+//!
+//! ```text
+//!  membership task ─ views ─► LogControl ◄─ "an end waits" ─ driver
+//!                                 │ one thread                 ▲
+//!                               Writer ◄────── changes ──── Stores
+//!                                 │
+//!                    content ─► LogFile in a Folder
+//! ```
+//!
+//! The decisions are in [`protocol::persistence`].
+
+mod content;
+mod control;
+mod file;
+mod folder;
+#[cfg(test)]
+mod tests;
+mod writer;
+
+use std::cell::RefCell;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::Instant;
+
+use parking_lot::Mutex;
+use protocol::persistence::{OwnLog, RestorePolicy};
+use protocol::{Copies, Options, Snapshot, Store, View};
+use serde::Serialize;
+use session::{Time, TokenKeys};
+
+use crate::cluster::tasks::Fatal;
+use crate::read_mostly::ReadMostly;
+use content::Content;
+pub(crate) use control::LogControl;
+use file::{Reader, Unreadable};
+pub(crate) use folder::{Folder, InUse};
+use writer::{Disk, Scope, Writer};
+
+/// The log of this node in `persistence.dir`.
+#[derive(Clone, Debug, Default, Serialize)]
+#[non_exhaustive]
+pub struct PersistenceStatus {
+    /// Its size in bytes; during a compaction, with its successor.
+    pub bytes: u64,
+    /// Syncs of the disk since the start.
+    pub syncs: u64,
+    /// How often it was written anew.
+    pub compactions: u64,
+    /// How often it could not be written.
+    pub failures: u64,
+    /// What is wrong, or was wrong when the node started a few minutes ago, and what to do.
+    pub problem: Option<String>,
+}
+
+/// The stores of all shards, wherever they are.
+pub(crate) trait Stores {
+    fn with_store<T>(&self, shard: usize, call: impl FnOnce(&mut Store) -> T) -> T;
+
+    /// The cluster time.
+    fn now(&self) -> Time;
+
+    /// A view is logged, or the sessions are discarded.
+    fn handle_log_progress(&self);
+}
+
+/// The stores before the node has started.
+struct Loading {
+    shards: RefCell<Vec<Snapshot>>,
+    now: Time,
+}
+
+impl Stores for Loading {
+    fn with_store<T>(&self, shard: usize, call: impl FnOnce(&mut Store) -> T) -> T {
+        call(self.shards.borrow_mut()[shard].store_mut())
+    }
+
+    fn now(&self) -> Time {
+        self.now
+    }
+
+    fn handle_log_progress(&self) {}
+}
+
+/// What is needed to open a log.
+pub(crate) struct LogSettings {
+    pub(crate) folder: Folder,
+    pub(crate) keys: Arc<ReadMostly<TokenKeys>>,
+    /// Those of shard 0. The incarnation is the start number of this process.
+    pub(crate) options: Options,
+    pub(crate) max_age_ms: u64,
+    /// True if the configuration makes this node the only member.
+    pub(crate) is_alone: bool,
+    pub(crate) now: Time,
+}
+
+/// A log that is loaded, and names this process as its writer.
+pub(crate) struct OpenLog {
+    pub(crate) control: Arc<LogControl>,
+    writer: Writer,
+}
+
+impl OpenLog {
+    /// Returns the log and its shards. Blocks. Whatever is wrong with the disk, the node can start.
+    pub(crate) fn open(settings: LogSettings) -> (Self, Vec<Snapshot>) {
+        let LogSettings { folder, keys, options, max_age_ms, is_alone, now } = settings;
+        let token_keys = keys.read().clone();
+        let Found { content, disk, notice } = find(&folder, &token_keys, &options, now);
+        let Content { history, served, mut shards } = content;
+        shards.iter_mut().for_each(|shard| shard.store_mut().keep_log());
+        let (disk, failure) = match disk {
+            Ok(disk) => (disk, None),
+            Err(error) => (Disk::Stale, Some(error)),
+        };
+        let is_new = !matches!(disk, Disk::Open(_));
+        let mut writer = Writer::new(folder, keys, disk, served);
+        failure.inspect(|error| writer.fail(error));
+        let start = options.incarnation.0;
+        let Options { return_within_ms, rules, .. } = options;
+        let policy = RestorePolicy { max_age_ms, return_within_ms, rules };
+        let control = LogControl::new(OwnLog::new(history, served, start), policy, notice);
+        let stores = Loading { shards: RefCell::new(shards), now };
+        if is_alone {
+            // No other log can arrive.
+            control.review(&[], u64::MAX, now);
+            control.write(&mut writer, &stores, Scope::All);
+            let mut view = View::fixed([options.name], Copies::All);
+            view.members.iter_mut().for_each(|member| member.start = start);
+            control.prepare_for(&view);
+        }
+        control.write(&mut writer, &stores, Scope::All);
+        if is_new {
+            control.complete(&mut writer, &stores);
+        }
+        (Self { control: Arc::new(control), writer }, stores.shards.into_inner())
+    }
+
+    /// Starts the thread that writes the changes of these stores.
+    pub(crate) fn follow<S>(self, stores: Arc<S>, fatal: Fatal) -> LogThread
+    where
+        S: Stores + Send + Sync + 'static,
+    {
+        let Self { control, writer } = self;
+        let (shared, runtime) = (control.clone(), tokio::runtime::Handle::current());
+        let run = move || {
+            // A sync releases messages, which this thread sends.
+            let _context = runtime.enter();
+            if catch_unwind(AssertUnwindSafe(|| shared.run(writer, &*stores))).is_err() {
+                fatal.note("the log of sessions has failed; restart this node".to_owned());
+            }
+        };
+        let thread = std::thread::Builder::new().name("replica-log".to_owned()).spawn(run);
+        LogThread { control, thread: Mutex::new(Some(thread.expect("a thread can be started"))) }
+    }
+}
+
+/// The thread that writes the log. Dropping this writes the last changes and frees the folder.
+pub(crate) struct LogThread {
+    control: Arc<LogControl>,
+    thread: Mutex<Option<JoinHandle<()>>>,
+}
+
+impl LogThread {
+    /// The same as dropping it, without blocking.
+    pub(crate) async fn close(&self) {
+        self.control.close();
+        let Some(thread) = self.thread.lock().take() else { return };
+        // The thread reports its own failure.
+        let _ = tokio::task::spawn_blocking(move || thread.join()).await;
+    }
+}
+
+impl Drop for LogThread {
+    fn drop(&mut self) {
+        self.control.close();
+        if let Some(thread) = self.thread.get_mut().take() {
+            // The thread reports its own failure.
+            let _ = thread.join();
+        }
+    }
+}
+
+/// What a starting process finds in its folder.
+struct Found {
+    content: Content,
+    /// An error if the log can be read, but not written.
+    disk: std::io::Result<Disk>,
+    /// What was wrong with the log.
+    notice: Option<String>,
+}
+
+fn find(folder: &Folder, keys: &TokenKeys, options: &Options, now: Time) -> Found {
+    let (path, began) = (folder.log_path(), Instant::now());
+    let read = || -> Result<_, Unreadable> {
+        let Some(file) = folder.open_to_read()? else { return Ok(None) };
+        let mut reader = Reader::open(file, keys)?;
+        Ok(Some((Content::read(&mut reader, options, now)?, reader)))
+    };
+    let (content, reader) = match read() {
+        Ok(Some(found)) => found,
+        Ok(None) => {
+            return Found { content: Content::empty(options), disk: Ok(Disk::Empty), notice: None };
+        }
+        Err(why) => {
+            let notice =
+                format!("a log is set aside, and its sessions are not restored: {path:?} {why}");
+            tracing::error!("{notice}");
+            let content = Content::empty(options);
+            return Found { content, disk: Ok(Disk::Unread), notice: Some(notice) };
+        }
+    };
+    let sessions: usize = content.shards.iter().map(|shard| shard.store().sessions()).sum();
+    tracing::info!("read {sessions} sessions from {path:?} in {:.1?}", began.elapsed());
+    let notice = Some(reader.torn_bytes()).filter(|bytes| *bytes > 0).map(|bytes| {
+        format!(
+            "{path:?} had a torn end of {bytes} bytes, as after a crash: the last second of writes \
+             may be lost, but no logout"
+        )
+    });
+    notice.iter().for_each(|notice| tracing::warn!("{notice}"));
+    let disk = folder.open_to_write().and_then(|file| reader.into_log(file)).map(Disk::Open);
+    Found { content, disk, notice }
+}

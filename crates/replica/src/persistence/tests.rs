@@ -1,0 +1,399 @@
+//! Logs of a node without peers, on the real disk.
+
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use protocol::persistence::LogState;
+use protocol::{Digest, StateRef};
+use session::{
+    AttributeName, Delta, DeltaBody, Edit, EndReason, HybridTime, Incarnation, Session,
+    SessionHeader, SessionKey, SessionLimits, Timestamp, UserName, VersionVector,
+};
+use tempfile::TempDir;
+
+use super::*;
+use crate::limits::SHARDS;
+
+const NOW: Time = Time(1_800_000_000_000);
+const HOUR_MS: u64 = 3_600_000;
+const USER: &str = "ada.lovelace";
+const VALUE: &str = "a-secret-value";
+
+/// A log of format 1, written by [`story`] with token key 1. Never change it: add another file.
+const GOLDEN: &[u8] = include_bytes!("golden/format-1.bin");
+
+fn keys(bytes: &[u8]) -> TokenKeys {
+    TokenKeys::new(bytes.iter().map(|byte| vec![*byte; 32]).collect(), b"shop").unwrap()
+}
+
+/// Keys with consecutive numbers are in different shards.
+fn key(number: u16) -> SessionKey {
+    let mut key = *b"..a-session-key.";
+    key[..2].copy_from_slice(&number.wrapping_mul(0x1130).to_be_bytes());
+    key[14..].copy_from_slice(&number.to_be_bytes());
+    SessionKey(key)
+}
+
+/// A session with every kind of attribute. Each `version` includes the earlier ones.
+fn session(version: u64, value: &str) -> Session {
+    let stamp = |ms| Timestamp { hlc: HybridTime::at(NOW.minus(ms)), incarnation: Incarnation(7) };
+    let mut session = Session::new(SessionHeader {
+        created: stamp(1_000_000),
+        hard_deadline: NOW.plus(24 * HOUR_MS),
+        idle_ms: HOUR_MS,
+        user: UserName::new(USER).ok(),
+    });
+    let name = AttributeName::from_static;
+    let edits = [
+        Edit::SetRegister(name("theme"), value.into()),
+        Edit::Add(name("visits"), version as i64),
+        Edit::Insert(name("cart"), "tea".into()),
+    ];
+    let (seen, limits) = (session.version.clone(), SessionLimits::default());
+    let delta = session.make_delta(key(0), &edits, &seen, stamp(900_000 - version), &limits);
+    let Some(Delta { body: DeltaBody::Fragment(change), .. }) = delta.unwrap() else { panic!() };
+    session.merge(&change).unwrap();
+    session
+}
+
+/// A process that is the only member. Dropping it is a crash.
+struct Process {
+    log: OpenLog,
+    stores: Loading,
+}
+
+impl Process {
+    fn start(dir: &Path) -> Self {
+        Self::start_with(dir, &[1], NOW)
+    }
+
+    fn start_with(dir: &Path, token_keys: &[u8], now: Time) -> Self {
+        let (log, shards) = OpenLog::open(LogSettings {
+            folder: Folder::of(dir, "n1".parse().unwrap()).unwrap(),
+            keys: Arc::new(ReadMostly::new(keys(token_keys))),
+            options: Options {
+                shards: SHARDS,
+                ..Options::new(Incarnation(getrandom::u64().unwrap() | 1 << 63), "n1".into())
+            },
+            max_age_ms: HOUR_MS,
+            is_alone: true,
+            now,
+        });
+        Self { log, stores: Loading { shards: RefCell::new(shards), now } }
+    }
+
+    fn with_store_of<T>(&self, key: SessionKey, call: impl FnOnce(&mut Store) -> T) -> T {
+        self.stores.with_store(usize::from(key.0[0] >> 4), call)
+    }
+
+    fn write(&self, number: u16, version: u64, value: &str) {
+        let delta = session(version, value).extract(key(number), &VersionVector::new());
+        self.with_store_of(delta.key, |store| store.apply(delta, NOW));
+    }
+
+    /// Returns true if the logout may be confirmed.
+    fn log_out(&mut self, number: u16) -> bool {
+        let (key, body) = (key(number), DeltaBody::End(session(1, VALUE).end(EndReason::Logout)));
+        self.with_store_of(key, |store| store.apply(Delta { key, body }, NOW));
+        self.flush(Scope::Awaited);
+        !self.with_store_of(key, |store| store.has_awaited_changes())
+    }
+
+    fn flush(&mut self, scope: Scope) {
+        self.log.control.write(&mut self.log.writer, &self.stores, scope);
+    }
+
+    fn stop(mut self) {
+        self.flush(Scope::All);
+        self.log.control.complete(&mut self.log.writer, &self.stores);
+    }
+
+    fn is_alive(&self, number: u16) -> bool {
+        self.with_store_of(key(number), |store| store.session(key(number)).is_some())
+    }
+
+    fn has_ended(&self, number: u16) -> bool {
+        let key = key(number);
+        self.with_store_of(key, |store| matches!(store.get(key), Some(StateRef::Ended(_))))
+    }
+
+    fn digests(&self) -> Vec<Digest> {
+        self.stores.shards.borrow().iter().map(|shard| shard.store().root()).collect()
+    }
+
+    fn problem(&self) -> String {
+        let status = self.log.writer.status();
+        status.problem.or_else(|| self.log.control.status().problem).unwrap_or_default()
+    }
+}
+
+fn log_path(dir: &TempDir) -> PathBuf {
+    dir.path().join("n1/sessions.log")
+}
+
+/// Sessions 1 and 2 begin, 1 is logged out, 3 begins, and 4 begins and is dropped. In a last write,
+/// 2 changes.
+fn story(dir: &Path) -> Process {
+    let mut process = Process::start(dir);
+    [1, 2, 4].into_iter().for_each(|number| process.write(number, 1, VALUE));
+    process.flush(Scope::All);
+    process.write(3, 1, VALUE);
+    process.with_store_of(key(4), |store| store.discard_sessions(key(4).slot(), NOW));
+    process.flush(Scope::All);
+    assert!(process.log_out(1));
+    process.write(2, 2, VALUE);
+    process.flush(Scope::All);
+    process
+}
+
+fn with_log(bytes: &[u8]) -> TempDir {
+    let dir = TempDir::new().unwrap();
+    fs::create_dir(dir.path().join("n1")).unwrap();
+    fs::write(log_path(&dir), bytes).unwrap();
+    dir
+}
+
+/// The contents of the logs that were set aside.
+fn set_aside(dir: &TempDir) -> Vec<Vec<u8>> {
+    let paths = fs::read_dir(dir.path().join("n1")).unwrap().map(|entry| entry.unwrap().path());
+    let aside = paths.filter(|path| path.to_string_lossy().contains("sessions.unreadable-"));
+    aside.map(|path| fs::read(path).unwrap()).collect()
+}
+
+/// Tests rule log-whole-states (J1).
+#[test]
+fn each_process_continues_where_the_last_one_crashed() {
+    let dir = TempDir::new().unwrap();
+    let mut digests = story(dir.path()).digests();
+    for number in 10..13 {
+        let mut process = Process::start(dir.path());
+        assert_eq!((process.digests(), process.problem()), (digests, String::new()));
+        process.write(number, 1, VALUE);
+        process.flush(Scope::All);
+        digests = process.digests();
+        process.write(99, 1, "not synced");
+    }
+}
+
+#[test]
+fn the_golden_log_is_read_whole() {
+    let written = TempDir::new().unwrap();
+    drop(story(written.path()));
+    if let Some(path) = std::env::var_os("REPLICA_NEW_GOLDEN_LOG") {
+        fs::copy(log_path(&written), path).unwrap();
+    }
+    assert_eq!(file::FORMAT, 1, "add a golden log for the new format, and keep this one");
+    let dir = with_log(GOLDEN);
+    let process = Process::start(dir.path());
+    assert_eq!(process.problem(), "");
+    assert!(process.has_ended(1) && !process.is_alive(4));
+    for (number, version) in [(2, 2), (3, 1)] {
+        let found = process.with_store_of(key(number), |store| store.session(key(number)).cloned());
+        assert_eq!(found, Some(session(version, VALUE)));
+    }
+    assert_eq!(fs::read(log_path(&written)).unwrap().len(), GOLDEN.len(), "new format?");
+}
+
+/// What a process finds in this log: `None` if it cannot be used, else whether its end is torn.
+fn read_damaged(dir: &TempDir, bytes: &[u8]) -> Option<bool> {
+    // Some file systems sync a file that is overwritten.
+    fs::remove_file(log_path(dir)).unwrap();
+    fs::write(log_path(dir), bytes).unwrap();
+    let options = Options { shards: SHARDS, ..Options::new(Incarnation(1), "n1".into()) };
+    let mut reader = Reader::open(fs::File::open(log_path(dir)).unwrap(), &keys(&[1])).ok()?;
+    let content = Content::read(&mut reader, &options, NOW).ok()?;
+    let get = |number| content.shards.iter().find_map(|shard| shard.store().get(key(number)));
+    assert!(matches!(get(1), Some(StateRef::Ended(_))), "the logout is undone");
+    assert!(get(2).is_some() && get(3).is_some(), "more than the last write is lost");
+    Some(reader.torn_bytes() > 0)
+}
+
+#[test]
+fn a_log_that_is_cut_at_any_byte_loses_its_last_write_or_is_refused() {
+    let dir = with_log(&[]);
+    let found: Vec<_> = (0..=GOLDEN.len()).map(|end| read_damaged(&dir, &GOLDEN[..end])).collect();
+    assert_eq!(found.last(), Some(&Some(false)));
+    assert_eq!(BTreeSet::from_iter(found), [None, Some(false), Some(true)].into());
+}
+
+#[test]
+fn a_change_of_any_byte_is_noticed_and_undoes_no_logout() {
+    let dir = with_log(&[]);
+    let changed = |at: usize| {
+        let mut bytes = GOLDEN.to_vec();
+        bytes[at] ^= 1 << (at % 8);
+        read_damaged(&dir, &bytes)
+    };
+    let found: BTreeSet<_> = (0..GOLDEN.len()).map(changed).collect();
+    assert_eq!(found, [None, Some(true)].into());
+}
+
+/// A power loss may keep any of the pages that were not synced.
+#[test]
+fn a_torn_end_is_cut_off_and_the_log_continues() {
+    for tail in [&[0; 5_000][..], &[0xff; 3], &GOLDEN[file::HEADER_BYTES..]] {
+        let dir = with_log(&[GOLDEN, tail].concat());
+        let mut process = Process::start(dir.path());
+        let expected = format!("had a torn end of {} bytes", tail.len());
+        assert!(process.problem().contains(&expected), "{}", process.problem());
+        assert!(process.log_out(2));
+        drop(process);
+        let process = Process::start(dir.path());
+        assert!(process.has_ended(2) && process.is_alive(3) && process.problem().is_empty());
+    }
+}
+
+#[test]
+fn a_log_that_cannot_be_read_is_set_aside_with_its_reason() {
+    let changed = |at: usize, byte| [&GOLDEN[..at], &[byte], &GOLDEN[at + 1..]].concat();
+    for (bytes, token_key, reason) in [
+        (changed(15, 2), 1, "has format 2, and this release reads format 1"),
+        (changed(100, !GOLDEN[100]), 1, "is damaged at byte 72"),
+        (GOLDEN.to_vec(), 2, "was written with another cluster's name or secret"),
+        (Vec::new(), 1, "is damaged at byte 0"),
+    ] {
+        let dir = with_log(&bytes);
+        let mut process = Process::start_with(dir.path(), &[token_key], NOW);
+        assert!(process.problem().contains(reason), "{}", process.problem());
+        assert_eq!(set_aside(&dir), [bytes]);
+        assert!(!process.is_alive(2) && process.log_out(2));
+        drop(process);
+        assert!(Process::start_with(dir.path(), &[token_key], NOW).has_ended(2));
+    }
+}
+
+#[test]
+fn files_are_private_and_show_no_user_value_or_key() {
+    let dir = TempDir::new().unwrap();
+    story(dir.path()).stop();
+    let log = fs::read(log_path(&dir)).unwrap();
+    for secret in [USER, VALUE, "theme", "a-session-ke"] {
+        assert!(!log.windows(secret.len()).any(|part| part == secret.as_bytes()), "{secret}");
+    }
+    #[cfg(unix)]
+    for path in [log_path(&dir), dir.path().join("n1")] {
+        assert_eq!(transport::exposed_permissions(&path.metadata().unwrap()), None, "{path:?}");
+    }
+}
+
+#[test]
+fn a_log_survives_the_rotation_of_the_secret() {
+    let dir = with_log(GOLDEN);
+    for token_keys in [&[1, 2][..], &[2, 1], &[2]] {
+        let process = Process::start_with(dir.path(), token_keys, NOW);
+        assert!(process.has_ended(1) && process.is_alive(2), "{token_keys:?}");
+        process.stop();
+    }
+}
+
+/// Tests rules only-ends-join (J4), all-logs-or-none (J6).
+#[test]
+fn of_a_log_that_is_too_old_or_ahead_of_the_clock_only_the_ends_count() {
+    for now in [NOW.plus(HOUR_MS + 1), NOW.minus(60_000)] {
+        let dir = with_log(GOLDEN);
+        for now in [now, NOW] {
+            let process = Process::start_with(dir.path(), &[1], now);
+            assert!(process.has_ended(1) && !process.is_alive(2));
+            assert_eq!(process.log.control.log_status().state, LogState::Settled);
+        }
+    }
+}
+
+#[test]
+fn a_crash_at_any_step_of_a_compaction_loses_nothing() {
+    let large = "x".repeat(20_000);
+    for steps in 0.. {
+        let dir = TempDir::new().unwrap();
+        let mut process = Process::start(dir.path());
+        (0..70).for_each(|number| process.write(number, 1, &large));
+        process.flush(Scope::All);
+        process.log.writer.plan_compaction();
+        for step in 0..steps {
+            process.log.writer.compact(&process.stores);
+            // One is copied already, the other not yet.
+            assert!(process.log_out(15 * step) && process.log_out(14 + 15 * step));
+        }
+        let (digests, is_compacting) = (process.digests(), process.log.writer.is_compacting());
+        let crashed = with_log(&fs::read(log_path(&dir)).unwrap());
+        assert_eq!(Process::start(crashed.path()).digests(), digests, "after {steps} steps");
+        if !is_compacting {
+            return assert!(steps > 2, "it has several steps");
+        }
+    }
+}
+
+#[test]
+fn the_folder_stays_below_three_times_the_live_data() {
+    let (dir, value) = (TempDir::new().unwrap(), "x".repeat(3_000));
+    let mut process = Process::start(dir.path());
+    (0..100).for_each(|number| process.write(number, 1, &value));
+    process.flush(Scope::All);
+    let live = fs::metadata(log_path(&dir)).unwrap().len();
+    assert!(live > writer::COMPACT_BYTES_MIN);
+    for version in 2..30 {
+        (0..20).for_each(|number| process.write(number, version, &value));
+        process.flush(Scope::All);
+        let before = process.log.writer.status().bytes;
+        process.log.writer.plan_compaction();
+        process.log.writer.compact(&process.stores);
+        assert!(before + live < 3 * live, "{before} bytes and a new log for {live}");
+    }
+    assert!((5..15).contains(&process.log.writer.status().compactions));
+}
+
+#[test]
+fn after_a_failed_write_there_is_no_log_until_a_new_one_is_complete() {
+    let dir = with_log(GOLDEN);
+    let mut process = Process::start(dir.path());
+    process.log.writer.fail(&std::io::ErrorKind::StorageFull.into());
+    assert!(process.log_out(2) && !log_path(&dir).exists());
+    assert!(process.problem().contains("(no storage space), so sessions do not survive"));
+    process.stop();
+    let process = Process::start(dir.path());
+    assert!(process.has_ended(2) && process.is_alive(3));
+}
+
+#[test]
+fn no_logout_is_confirmed_while_the_log_can_be_neither_written_nor_deleted() {
+    let dir = with_log(GOLDEN);
+    let mut process = Process::start(dir.path());
+    // Not even root deletes a folder as a file.
+    fs::remove_file(log_path(&dir)).unwrap();
+    fs::create_dir(log_path(&dir)).unwrap();
+    process.log.writer.fail(&std::io::ErrorKind::ReadOnlyFilesystem.into());
+    assert!(!process.log_out(2));
+    assert!(process.problem().contains("so logouts fail"), "{}", process.problem());
+    fs::remove_dir(log_path(&dir)).unwrap();
+    assert!(process.log_out(2));
+}
+
+#[test]
+fn without_a_folder_the_node_runs_and_writes_once_it_can() {
+    let dir = TempDir::new().unwrap();
+    let blocked = dir.path().join("blocked");
+    fs::write(&blocked, "").unwrap();
+    let mut process = Process::start(&blocked);
+    assert!(process.problem().contains("give persistence.dir a writable disk"));
+    process.write(2, 1, VALUE);
+    assert!(process.log_out(1));
+    fs::remove_file(&blocked).unwrap();
+    process.stop();
+    assert!(Process::start(&blocked).is_alive(2));
+}
+
+#[test]
+fn nodes_that_share_a_volume_take_the_latest_free_folder() {
+    let dir = TempDir::new().unwrap();
+    assert!(Folder::latest_free(dir.path()).is_none());
+    for (name, age) in [("old", 60), ("new", 1)] {
+        let folder = Folder::of(dir.path(), name.parse().unwrap()).unwrap();
+        let written = std::time::SystemTime::now() - std::time::Duration::from_secs(age);
+        fs::File::create(folder.log_path()).unwrap().set_modified(written).unwrap();
+    }
+    fs::create_dir(dir.path().join("other")).unwrap();
+    let taken: Vec<Folder> = std::iter::from_fn(|| Folder::latest_free(dir.path())).collect();
+    assert_eq!(taken.iter().map(|it| it.name().as_str()).collect::<Vec<_>>(), ["new", "old"]);
+}

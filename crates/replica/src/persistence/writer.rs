@@ -1,0 +1,353 @@
+//! Appends the changes of the stores to the log, compacts it, and copes with a failing disk.
+//!
+//! A compaction copies one slot after another into a new log. Meanwhile changes go to both logs,
+//! and only the old one counts. A node whose log has failed begins a new one in the same way.
+
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use protocol::Store;
+use protocol::persistence::LogHistory;
+use session::{Slot, Time, TokenKeys};
+
+use super::file::{LogFile, Loss};
+use super::folder::Folder;
+use super::{PersistenceStatus, Stores, content};
+use crate::limits::SHARDS;
+use crate::read_mostly::ReadMostly;
+
+/// A log is compacted when it has this many times the live data. Together with the new log, and the
+/// writes meanwhile, that is less than three times.
+const COMPACT_ABOVE: f64 = 1.5;
+
+/// A smaller log is not worth a compaction, in bytes.
+pub(super) const COMPACT_BYTES_MIN: u64 = 256 << 10;
+
+/// One step of a compaction writes and syncs about this many bytes. A logout may wait for one step.
+const STEP_BYTES: u64 = 512 << 10;
+
+/// Bytes in the log per byte in memory, until a compaction has measured it. A low guess costs one
+/// early compaction.
+const DENSITY_GUESS: f64 = 0.25;
+
+/// The pause after a failure doubles from the first to the second: each attempt may fill the disk.
+const RETRY_MIN: Duration = Duration::from_secs(1);
+const RETRY_MAX: Duration = Duration::from_secs(60);
+
+const SLOTS_PER_SHARD: u16 = Slot::COUNT / SHARDS;
+
+/// What is on the disk under the name of the log.
+pub(super) enum Disk {
+    /// The log, up to date at each sync.
+    Open(LogFile),
+    /// Nothing, so nothing can come back.
+    Empty,
+    /// A log that misses changes, and must be deleted before an end is confirmed.
+    Stale,
+    /// Perhaps a log that this process has not loaded. The same, but it is set aside.
+    Unread,
+}
+
+/// Which changes to write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Scope {
+    /// Those of the shards in which a confirmation waits.
+    Awaited,
+    All,
+    /// All, and something other than a confirmation depends on them.
+    AllAwaited,
+}
+
+struct Compaction {
+    log: LogFile,
+    next_slot: u16,
+    /// Bytes of the slots that were copied.
+    copied: u64,
+}
+
+pub(super) struct Writer {
+    folder: Folder,
+    keys: Arc<ReadMostly<TokenKeys>>,
+    disk: Disk,
+    compaction: Option<Compaction>,
+    /// What the log says, or would say.
+    history: LogHistory,
+    served: Time,
+    /// Memory of each store at its last flush.
+    memory_bytes: [usize; SHARDS as usize],
+    density: f64,
+    /// The last failure, until a new log is complete.
+    failure: Option<String>,
+    retry_at: Instant,
+    retry_after: Duration,
+    counts: PersistenceStatus,
+}
+
+impl Writer {
+    pub(super) fn new(
+        folder: Folder,
+        keys: Arc<ReadMostly<TokenKeys>>,
+        disk: Disk,
+        served: Time,
+    ) -> Self {
+        Self {
+            folder,
+            keys,
+            disk,
+            compaction: None,
+            history: LogHistory::default(),
+            served,
+            memory_bytes: [0; SHARDS as usize],
+            density: DENSITY_GUESS,
+            failure: None,
+            retry_at: Instant::now(),
+            retry_after: RETRY_MIN,
+            counts: PersistenceStatus::default(),
+        }
+    }
+
+    pub(super) const fn served(&self) -> Time {
+        self.served
+    }
+
+    pub(super) const fn is_compacting(&self) -> bool {
+        self.compaction.is_some()
+    }
+
+    pub(super) fn status(&self) -> PersistenceStatus {
+        let (bytes, effect) = match &self.disk {
+            Disk::Open(log) => (log.bytes(), "the log grows"),
+            Disk::Empty => (0, "sessions do not survive a stop of all nodes"),
+            Disk::Stale | Disk::Unread => {
+                (0, "logouts fail, because the old log cannot be removed")
+            }
+        };
+        let problem = self.failure.as_ref().map(|failure| {
+            let path = self.folder.log_path();
+            format!(
+                "cannot write {path:?} ({failure}), so {effect}; give persistence.dir a writable \
+                 disk with free space"
+            )
+        });
+        let bytes = bytes + self.compaction.as_ref().map_or(0, |it| it.log.bytes());
+        PersistenceStatus { bytes, problem, ..self.counts.clone() }
+    }
+
+    /// Writes and syncs changes, then tells the stores. `served` gives the time to record, and
+    /// learns whether there were changes.
+    // Rules log-whole-states (J1), ends-synced-first (J2), views-synced-first (J3).
+    pub(super) fn flush(
+        &mut self,
+        stores: &impl Stores,
+        scope: Scope,
+        history: &LogHistory,
+        served: impl FnOnce(bool) -> Time,
+    ) {
+        let mut is_awaited = scope == Scope::AllAwaited;
+        let mut has_written = false;
+        let mut taken = Vec::new();
+        for shard in 0..usize::from(SHARDS) {
+            let take = |store: &mut Store| {
+                let is_due = scope != Scope::Awaited || store.has_awaited_changes();
+                is_due.then(|| (store.take_changes(), store.bytes()))
+            };
+            let Some((changes, memory_bytes)) = stores.with_store(shard, take) else { continue };
+            self.memory_bytes[shard] = memory_bytes;
+            taken.push((shard, changes.number));
+            is_awaited |= changes.is_awaited;
+            if !changes.is_complete {
+                self.fail(&io::Error::other("the disk is slower than the changes"));
+            } else if !changes.records.is_empty() {
+                self.append(|| content::of_states(shard, &changes.records));
+                has_written = true;
+            }
+        }
+        let served = served(has_written);
+        if std::mem::replace(&mut self.served, served) != served {
+            self.append(|| content::of_served(served));
+            has_written = true;
+        }
+        // After the changes: a log with this view has what the members before it handed over.
+        if self.history != *history {
+            self.history.clone_from(history);
+            self.append(|| content::of_history(history));
+            has_written = true;
+            is_awaited = true;
+        }
+        if has_written {
+            self.sync(if is_awaited { Loss::Harmful } else { Loss::Harmless });
+        }
+        let is_safe = self.retire_log();
+        for (shard, number) in taken {
+            stores.with_store(shard, |store| match is_safe {
+                true => store.handle_synced(number),
+                false => store.handle_log_stuck(),
+            });
+        }
+    }
+
+    fn append(&mut self, content: impl FnOnce() -> Vec<u8>) {
+        if !matches!(self.disk, Disk::Open(_)) && !self.is_compacting() {
+            return;
+        }
+        let content = content();
+        if let Disk::Open(log) = &mut self.disk
+            && let Err(error) = log.append(&content)
+        {
+            return self.fail(&error);
+        }
+        if let Some(Err(error)) = self.compaction.as_mut().map(|it| it.log.append(&content)) {
+            self.abandon_compaction(&error);
+        }
+    }
+
+    fn sync(&mut self, loss: Loss) {
+        let Disk::Open(log) = &mut self.disk else { return };
+        match log.sync(loss) {
+            Ok(()) => self.counts.syncs += 1,
+            Err(error) => self.fail(&error),
+        }
+    }
+
+    /// The log misses a change. A sync is not repeated: the system may have dropped the data.
+    pub(super) fn fail(&mut self, error: &io::Error) {
+        if matches!(self.disk, Disk::Open(_)) {
+            self.disk = Disk::Stale;
+        }
+        self.abandon_compaction(error);
+    }
+
+    fn abandon_compaction(&mut self, error: &io::Error) {
+        self.compaction = None;
+        self.folder.delete_new();
+        self.counts.failures += 1;
+        self.failure = Some(error.to_string());
+        self.retry_at = Instant::now() + self.retry_after;
+        self.retry_after = RETRY_MAX.min(2 * self.retry_after);
+    }
+
+    /// Removes a log that misses changes. False if such a log is still there.
+    fn retire_log(&mut self) -> bool {
+        let retired = match self.disk {
+            Disk::Open(_) | Disk::Empty => return true,
+            Disk::Stale => self.folder.delete_log(),
+            Disk::Unread => self.folder.set_log_aside(),
+        };
+        match &retired {
+            Ok(()) => self.disk = Disk::Empty,
+            Err(error) => _ = self.failure.get_or_insert_with(|| error.to_string()),
+        }
+        retired.is_ok()
+    }
+
+    /// True unless the present log can be read with the first token key alone.
+    fn needs_new_log(&self) -> bool {
+        !matches!(&self.disk, Disk::Open(log) if log.has_current_key(&self.keys.read()))
+    }
+
+    /// Begins a compaction if one is due.
+    pub(super) fn plan_compaction(&mut self) {
+        let live = self.memory_bytes.iter().sum::<usize>() as f64 * self.density;
+        let bytes_max = COMPACT_BYTES_MIN.max((COMPACT_ABOVE * live) as u64);
+        let is_large = matches!(&self.disk, Disk::Open(log) if log.bytes() > bytes_max);
+        let is_due = is_large || self.failure.is_some() || self.needs_new_log();
+        if is_due && Instant::now() >= self.retry_at {
+            self.begin_compaction();
+        }
+    }
+
+    /// Before the process serves, and before it ends: writes a new log if the next process could
+    /// not use the present one.
+    pub(super) fn complete_log(&mut self, stores: &impl Stores) {
+        if self.needs_new_log() {
+            self.begin_compaction();
+            while self.is_compacting() {
+                self.compact(stores);
+            }
+        }
+    }
+
+    fn begin_compaction(&mut self) {
+        if self.is_compacting() {
+            return;
+        }
+        if !self.folder.is_locked() {
+            self.disk = Disk::Unread;
+        }
+        let begun = self.folder.lock().and_then(|()| self.folder.create_new());
+        let begun = begun.and_then(|file| LogFile::create(file, &self.keys.read()));
+        let is_safe = self.retire_log();
+        match begun {
+            Ok(log) if is_safe => {
+                self.compaction = Some(Compaction { log, next_slot: 0, copied: 0 });
+            }
+            Ok(_) => self.abandon_compaction(&io::Error::other("it cannot be replaced")),
+            Err(error) => self.abandon_compaction(&error),
+        }
+    }
+
+    /// Does one step of the compaction, if there is one.
+    pub(super) fn compact(&mut self, stores: &impl Stores) {
+        let Some(mut compaction) = self.compaction.take() else { return };
+        match compaction.copy_slots(stores) {
+            Ok(()) if compaction.next_slot < Slot::COUNT => self.compaction = Some(compaction),
+            Ok(()) => self.switch_to(compaction),
+            Err(error) => self.abandon_compaction(&error),
+        }
+    }
+
+    fn switch_to(&mut self, Compaction { mut log, copied, .. }: Compaction) {
+        let complete = log
+            .append(&content::of_served(self.served))
+            .and_then(|()| log.append(&content::of_history(&self.history)))
+            .and_then(|()| log.sync(Loss::Harmful));
+        if let Err(error) = complete {
+            return self.abandon_compaction(&error);
+        }
+        // After a failure it is unknown which of the two has the name.
+        let old = std::mem::replace(&mut self.disk, Disk::Stale);
+        if let Err(error) = self.folder.switch_to_new() {
+            self.abandon_compaction(&error);
+            self.retire_log();
+            return;
+        }
+        self.disk = Disk::Open(log);
+        // The system frees the blocks of the old log when it is closed, and that takes time.
+        let _ = std::thread::Builder::new().spawn(move || drop(old));
+        let memory_bytes: usize = self.memory_bytes.iter().sum();
+        if memory_bytes > 0 && copied > 0 {
+            self.density = copied as f64 / memory_bytes as f64;
+        }
+        self.counts.compactions += 1;
+        self.failure = None;
+        self.retry_after = RETRY_MIN;
+    }
+}
+
+impl Drop for Writer {
+    fn drop(&mut self) {
+        self.compaction = None;
+        self.folder.delete_new();
+    }
+}
+
+impl Compaction {
+    /// A shard is locked for one slot at a time.
+    fn copy_slots(&mut self, stores: &impl Stores) -> io::Result<()> {
+        let before = self.log.bytes();
+        while let Some(slot) = Slot::new(self.next_slot)
+            && self.log.bytes() - before < STEP_BYTES
+        {
+            let shard = usize::from(slot.number() / SLOTS_PER_SHARD);
+            let records = stores.with_store(shard, |store| store.records_of(slot));
+            if !records.is_empty() {
+                self.log.append(&content::of_states(shard, &records))?;
+            }
+            self.next_slot += 1;
+        }
+        self.copied += self.log.bytes() - before;
+        // One large sync at the end would delay the syncs of the present log.
+        self.log.sync(Loss::Harmless)
+    }
+}
