@@ -38,6 +38,12 @@ pub(crate) const LONG_STEPS: &[(&str, Step)] = &[
     ("package", |workspace| cargo(workspace, "package --workspace --allow-dirty")),
     ("sim-fixed", |workspace| cargo(workspace, "x sim --seeds 10000")),
     ("sim-all", |workspace| cargo(workspace, "x sim --seeds 10000 --mode all-to-all")),
+    ("sim-stops-all", |workspace| {
+        cargo(workspace, "x sim --seeds 20000 --full-stops --mode all-to-all")
+    }),
+    ("sim-stops-backup", |workspace| {
+        cargo(workspace, "x sim --seeds 20000 --full-stops --mode primary-backup")
+    }),
     ("sim-backup", |workspace| cargo(workspace, "x sim --seeds 10000 --mode primary-backup")),
     ("explore", |workspace| cargo(workspace, "x explore")),
     ("mutants", |workspace| cargo(workspace, "x mutants")),

@@ -58,7 +58,7 @@ impl World {
         Err(Violation::new("G4", format!("{majority:?} became {}", self.describe_clusters())))
     }
 
-    fn nodes(&self) -> impl Iterator<Item = &Node> {
+    pub(super) fn nodes(&self) -> impl Iterator<Item = &Node> {
         self.processes.iter().filter_map(|process| process.node.as_ref())
     }
 
@@ -110,7 +110,7 @@ impl World {
     }
 
     /// The state on which all owners agree.
-    fn state(&self, key: SessionKey) -> Option<StateRef<'_>> {
+    pub(super) fn state(&self, key: SessionKey) -> Option<StateRef<'_>> {
         self.owners(key).next()?.store().get(key)
     }
 

@@ -48,10 +48,12 @@ pub(super) struct KnownSession {
     pub(super) additions_max: i64,
     /// True if a client was told that it has ended.
     pub(super) has_ended: bool,
+    /// True if that was before a stop of all processes.
+    ended_before_stop: bool,
 }
 
 pub(super) struct Request {
-    process: usize,
+    pub(super) process: usize,
     began: Time,
     /// True if a process has crashed since it began.
     saw_crash: bool,
@@ -80,9 +82,8 @@ impl Clients {
         }
     }
 
-    /// The process may have had the only copy of any write. What the others hold is checked apart.
-    pub(super) fn note_crash(&mut self, process: usize) {
-        self.requests.retain(|_, request| request.process != process);
+    /// A process may have had the only copy of any write. What the others hold is checked apart.
+    pub(super) fn note_crash(&mut self) {
         self.requests.values_mut().for_each(|request| request.saw_crash = true);
         for session in &mut self.sessions {
             session.is_promised = false;
@@ -90,12 +91,21 @@ impl Clients {
             session.has_ended = false;
         }
     }
+
+    /// No logout may be undone. What else is kept depends on the disks that return.
+    pub(super) fn note_full_stop(&mut self) {
+        for session in &mut self.sessions {
+            session.is_promised = false;
+            session.additions_min = 0;
+            session.ended_before_stop = session.has_ended;
+        }
+    }
 }
 
 impl World {
     pub(super) fn make_request(&mut self) -> Result<(), Violation> {
         let index = self.rng.usize(..self.processes.len());
-        if self.processes[index].node.is_none() {
+        if self.processes[index].node.is_none() || self.processes[index].is_stopping {
             return Ok(());
         }
         let count = self.clients.sessions.len();
@@ -114,6 +124,7 @@ impl World {
         let purpose = match self.rng.u8(0..100) {
             0..10 => return self.sign_in(index, None),
             10..14 if session.token.is_none() => return self.sign_in(index, Some(chosen)),
+            14..=22 if !self.disks.is_empty() && !session.is_promised => Purpose::Open(chosen),
             14..22 => {
                 let has_token = self.rng.bool();
                 if !has_token {
@@ -166,6 +177,7 @@ impl World {
             additions_min: 0,
             additions_max: 0,
             has_ended: false,
+            ended_before_stop: false,
         };
         let commit = Commit {
             key,
@@ -210,7 +222,12 @@ impl World {
         if let (Purpose::Open(chosen), OpenOutcome::Session { session, .. }) =
             (request.purpose, outcome)
         {
-            self.clients.sessions[chosen].seen.join(&session.version);
+            let known = &mut self.clients.sessions[chosen];
+            // Tests rules ends-synced-first (J2), restore-is-a-barrier (J7).
+            if known.ended_before_stop {
+                return Err(Violation::new("I-END", format!("{known:?} is served")));
+            }
+            known.seen.join(&session.version);
         }
         Ok(())
     }
@@ -256,7 +273,8 @@ impl World {
             }
             (Purpose::LogoutAll(user), CommitOutcome::Done(_)) => {
                 for session in sessions.iter_mut().filter(|session| session.user == user) {
-                    session.has_ended |= !saw_crash && session.created < began;
+                    let is_here = session.is_promised || self.disks.is_empty();
+                    session.has_ended |= !saw_crash && session.created < began && is_here;
                 }
             }
             _ => {}

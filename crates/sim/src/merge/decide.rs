@@ -1,6 +1,7 @@
 //! Gives each process its surroundings, and carries out what [`protocol::clusters`] decides.
 
 use protocol::clusters::{ClusterPolicy, ClusterStep, ReachedNode, Surroundings, next_generation};
+use protocol::persistence::Founding;
 use protocol::wire::WIRE_VERSION;
 use protocol::{MembershipCommand, MembershipState, Rule};
 
@@ -31,6 +32,7 @@ impl World {
         self.look_around(index);
         match self.surroundings(index).decide_with(&POLICY, self.scenario.rules) {
             ClusterStep::Stay => Ok(()),
+            ClusterStep::Found if self.founding(index) == Founding::Wait => Ok(()),
             ClusterStep::Found => self.found(index),
             ClusterStep::Recover => self.recover(index),
             ClusterStep::Follow(generation) => {
@@ -63,6 +65,7 @@ impl World {
             (self.processes[other].name.clone(), node)
         };
         let views = others().filter_map(|other| self.processes[other].view());
+        let views = views.filter(|view| self.may_follow(index, view));
         Surroundings {
             name: &process.name,
             view: process.view(),
@@ -138,6 +141,9 @@ impl World {
     ) -> Result<(), Violation> {
         let refused = |error| Violation::new("I-MERGE", format!("{command:?} is refused: {error}"));
         state.apply(generation, command).map_err(refused)?;
+        if self.founding(index) == Founding::Restore {
+            state.begin_restore(self.restoring_members(index));
+        }
         let log = self.logs.len();
         self.trace(|world| {
             format!("{} begins log {log}: {command:?}", world.processes[index].name)

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use protocol::{MembershipCommand, MembershipState, View, Zone};
+use protocol::{MembershipCommand, MembershipState, Node, View, Zone};
 use session::{Incarnation, Time};
 
 use super::World;
@@ -42,6 +42,13 @@ impl Log {
     pub(super) const fn view(&self) -> &View {
         self.state.view()
     }
+
+    /// True during a restore that cannot end without one of these processes.
+    pub(super) fn awaits_any_of(&self, indexes: &[usize]) -> bool {
+        let is_one =
+            |incarnation| indexes.iter().any(|it| listed(self.view(), *it) == Some(incarnation));
+        self.view().is_restoring() && self.state.unsynced().any(is_one)
+    }
 }
 
 impl World {
@@ -80,6 +87,14 @@ impl World {
         }
     }
 
+    /// A process that stops cleanly makes the other members the voters.
+    pub(super) fn hand_over_vote(&mut self, index: usize) {
+        let Some(log) = self.processes[index].log() else { return };
+        let members = self.logs[log].view().members.iter().map(index_of);
+        self.logs[log].voters =
+            members.filter(|it| *it != index && self.reaches(*it, index)).collect();
+    }
+
     /// True if the process follows the log and reaches `leader`.
     pub(super) fn follows(&self, index: usize, leader: usize, log: usize) -> bool {
         self.processes[index].log() == Some(log) && self.reaches(index, leader)
@@ -87,12 +102,14 @@ impl World {
 
     /// The process proposes what it needs, if it reaches its leader.
     pub(super) fn propose(&mut self, index: usize) {
+        self.prepare_to_join(index);
         let process = &self.processes[index];
         let Some((log, view)) = &process.cluster else { return };
         if !self.logs[*log].leader.is_some_and(|leader| self.reaches(index, leader)) {
             return;
         }
         let commands = match listed(view, index) {
+            None if process.is_stopping => Vec::new(),
             None => vec![join(process.name.clone(), Zone::default(), index as u64)],
             Some(incarnation) if process.given_up.contains(&incarnation) => {
                 vec![MembershipCommand::Remove { incarnation, accept_loss: true }]
@@ -100,7 +117,16 @@ impl World {
             Some(incarnation) => {
                 let epochs = view.layouts.iter().skip(1).map(|layout| layout.epoch);
                 let synced = epochs.filter(|epoch| process.synced.contains(epoch));
-                synced.map(|epoch| MembershipCommand::Synced { incarnation, epoch }).collect()
+                let synced = synced.map(|epoch| MembershipCommand::Synced { incarnation, epoch });
+                let has_handed_over = |node: &Node| node.handoff_progress().is_complete();
+                let departure = if !view.is_leaving(incarnation) {
+                    Some(MembershipCommand::Drain { incarnation })
+                } else if process.node.as_ref().is_some_and(has_handed_over) {
+                    Some(MembershipCommand::Leave { incarnation })
+                } else {
+                    None
+                };
+                synced.chain(departure.filter(|_| process.is_stopping)).collect()
             }
         };
         let log = *log;

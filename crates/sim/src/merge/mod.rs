@@ -11,11 +11,15 @@
 //! decide    when a process founds, recovers or follows a cluster
 //! client    requests, and what their answers promise
 //! check     what must hold once all processes have met
+//! disk      the log of a process, and its part in a restore
+//! full_stop another kind of run: all processes stop, and return with their disks
 //! ```
 
 mod check;
 mod client;
 mod decide;
+mod disk;
+mod full_stop;
 mod log;
 mod process;
 
@@ -29,6 +33,7 @@ use crate::host::BEGIN_MS;
 use crate::queue::EventQueue;
 use crate::{Scenario, Views, Violation};
 use client::Clients;
+use disk::Disk;
 use log::Log;
 use process::Process;
 
@@ -56,6 +61,14 @@ pub struct Report {
     pub moves: u64,
     /// Logouts that were acknowledged by a cluster without the session.
     pub remote_logouts: u64,
+    /// How often all processes stopped.
+    pub full_stops: u64,
+    /// Full stops after which every session had to be back, and was.
+    pub kept_promises: u64,
+    /// How often a process gave up the sessions in its log.
+    pub discards: u64,
+    /// How often a process saw a restore fail.
+    pub failed_restores: u64,
     /// The trace, if the scenario asked for one.
     pub trace: Vec<String>,
 }
@@ -65,8 +78,22 @@ pub struct Report {
 /// # Errors
 /// Returns the first promise that was violated.
 pub fn run(scenario: &Scenario, seed: u64) -> Result<Report, Violation> {
-    let mut world = World::new(scenario, seed);
-    if let Err(Violation { rule, detail }) = world.run() {
+    run_world(World::new(scenario, seed), World::run)
+}
+
+/// The same with disks, and with stops of all processes instead of partitions.
+///
+/// # Errors
+/// Returns the first promise that was violated.
+pub fn run_full_stops(scenario: &Scenario, seed: u64) -> Result<Report, Violation> {
+    run_world(World::new(scenario, seed), World::run_full_stops)
+}
+
+fn run_world(
+    mut world: World,
+    run: fn(&mut World) -> Result<(), Violation>,
+) -> Result<Report, Violation> {
+    if let Err(Violation { rule, detail }) = run(&mut world) {
         let mut lines = vec![format!("at {} ms: {detail}", world.elapsed_ms())];
         lines.extend(world.report.trace);
         return Err(Violation::new(rule, lines.join("\n")));
@@ -87,9 +114,13 @@ struct World {
     rng: Rng,
     scenario: Scenario,
     now: Time,
-    /// Every process that has ever started. Each has another name.
+    /// Every process that has ever started. Each has another name, or that of its disk.
     processes: Vec<Process>,
     logs: Vec<Log>,
+    /// Empty in runs without persistence.
+    disks: Vec<Disk>,
+    /// The number of copies, if all clusters have the same.
+    copies: Option<Copies>,
     packets: EventQueue<Packet>,
     loss_percent: u8,
     /// What every process finds in its seeds.
@@ -111,6 +142,8 @@ impl World {
             now: Time(BEGIN_MS),
             processes: Vec::new(),
             logs: Vec::new(),
+            disks: Vec::new(),
+            copies: None,
             packets: EventQueue::new(),
             clients: Clients::new(),
             healed: None,
@@ -205,10 +238,12 @@ impl World {
         for index in self.running() {
             // Each process learns of changes at its own pace.
             if self.rng.u8(0..4) == 0 {
+                self.review_log(index);
                 self.decide(index)?;
                 self.propose(index);
                 self.detect(index);
             }
+            self.tick_disk(index);
             self.tick(index)?;
         }
         Ok(())
@@ -231,6 +266,9 @@ impl World {
 
     /// The number of copies for a new cluster. Clusters of one run may differ in it.
     fn draw_copies(&mut self) -> Copies {
+        if let Some(copies) = self.copies {
+            return copies;
+        }
         let is_usual = self.rng.u8(0..4) > 0;
         let has_backups = (self.scenario.views == Views::AgreedBackups) == is_usual;
         if has_backups { crate::copies(self.rng.u16(1..=3)) } else { Copies::All }

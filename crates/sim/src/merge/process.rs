@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use protocol::{Event, Member, MemberName, Node, Options, Rule, Snapshot, Store, Transmit, View};
 use session::{Incarnation, Time};
 
+use super::disk::OpenLog;
 use super::{Packet, SHARDS, World};
 use crate::Violation;
 
@@ -22,7 +23,11 @@ pub(super) struct Process {
     /// Its shard while it is a member.
     pub(super) node: Option<Node>,
     /// Its shard between two memberships.
-    snapshot: Option<Snapshot>,
+    pub(super) snapshot: Option<Snapshot>,
+    /// Its log on disk, in runs with persistence.
+    pub(super) open_log: Option<OpenLog>,
+    /// True once it hands over its data in order to stop.
+    pub(super) is_stopping: bool,
     /// Incarnations that it has given up.
     pub(super) given_up: BTreeSet<Incarnation>,
     /// Epochs of the layouts in which it is synced.
@@ -42,6 +47,11 @@ pub(super) struct Process {
 impl Process {
     pub(super) fn store(&self) -> Option<&Store> {
         self.node.as_ref().map(Node::store).or_else(|| self.snapshot.as_ref().map(Snapshot::store))
+    }
+
+    pub(super) fn store_mut(&mut self) -> Option<&mut Store> {
+        let kept = self.snapshot.as_mut().map(Snapshot::store_mut);
+        self.node.as_mut().map(Node::store_mut).or(kept)
     }
 
     /// Another cluster may hold sessions for at least `ms` milliseconds.
@@ -89,6 +99,8 @@ impl World {
             cluster: None,
             node: None,
             snapshot: None,
+            open_log: None,
+            is_stopping: false,
             given_up: BTreeSet::new(),
             synced: BTreeSet::new(),
             reachable: BTreeSet::new(),
@@ -101,12 +113,18 @@ impl World {
     }
 
     pub(super) fn crash(&mut self, index: usize) {
+        self.kill(index);
+        self.clients.note_crash();
+    }
+
+    /// Ends a process without a change to what clients were promised.
+    pub(super) fn kill(&mut self, index: usize) {
         self.trace(|world| format!("{} crashes", world.processes[index].name));
         let process = &mut self.processes[index];
         process.is_running = false;
         process.node = None;
         process.snapshot = None;
-        self.clients.note_crash(index);
+        self.clients.requests.retain(|_, request| request.process != index);
     }
 
     /// The process adopts the latest view of a log, as the driver does: it continues under its
@@ -114,11 +132,15 @@ impl World {
     // Rule return-with-data (V11).
     pub(super) fn adopt(&mut self, index: usize, log: usize) -> Result<(), Violation> {
         let (view, now) = (self.logs[log].view(), self.now);
-        let process = &mut self.processes[index];
-        if process.view().is_some_and(|known| !view.supersedes(known)) {
+        if self.processes[index].view().is_some_and(|known| !view.supersedes(known)) {
             return Ok(());
         }
+        if view.is_failed_restore() && !self.scenario.rules.off(Rule::RestoreFails) {
+            return self.wait_again(index);
+        }
         let view = view.clone();
+        self.log_view(index, &view);
+        let process = &mut self.processes[index];
         if process.log() != Some(log) {
             process.led_at = now;
             process.outranked_since = None;

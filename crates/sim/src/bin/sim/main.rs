@@ -42,6 +42,10 @@ struct Arguments {
     /// Runs several clusters until they merge. Needs a mode with a membership log.
     #[arg(long, requires = "mode", conflicts_with_all = ["coverage", "faults"])]
     merge: bool,
+    /// Gives the nodes disks, and stops all of them again and again. Needs a mode with a membership
+    /// log.
+    #[arg(long, requires = "mode", conflicts_with_all = ["coverage", "faults", "merge"])]
+    full_stops: bool,
     /// Kinds of faults, separated by commas. Default: all.
     #[arg(long, value_delimiter = ',')]
     faults: Option<Vec<FaultKind>>,
@@ -49,8 +53,10 @@ struct Arguments {
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    if arguments.merge && arguments.mode == Views::Fixed {
-        eprintln!("fixed members never merge: use --mode all-to-all or --mode primary-backup");
+    if (arguments.merge || arguments.full_stops) && arguments.mode == Views::Fixed {
+        eprintln!(
+            "fixed members neither merge nor restore: use --mode all-to-all or --mode primary-backup"
+        );
         return ExitCode::FAILURE;
     }
     let mut scenario = Scenario { trace: arguments.trace, ..Scenario::of(arguments.mode) };
@@ -69,9 +75,13 @@ fn main() -> ExitCode {
     let stdout = std::io::stdout();
     for seed in from..from + seeds {
         let mut out = stdout.lock();
-        let result = match arguments.merge {
-            true => sim::merge::run(&scenario, seed).map(|report| (report.ticks, report.trace)),
-            false => sim::run(&scenario, seed).map(|report| (report.ticks, report.trace)),
+        let parts = |report: sim::merge::Report| (report.ticks, report.trace);
+        let (flag, result) = if arguments.merge {
+            (" --merge", sim::merge::run(&scenario, seed).map(parts))
+        } else if arguments.full_stops {
+            (" --full-stops", sim::merge::run_full_stops(&scenario, seed).map(parts))
+        } else {
+            ("", sim::run(&scenario, seed).map(|report| (report.ticks, report.trace)))
         };
         match result {
             Ok((run_ticks, trace)) => {
@@ -83,8 +93,7 @@ fn main() -> ExitCode {
             Err(violation) => {
                 violations += 1;
                 let _ = writeln!(out, "seed {seed}: {violation}");
-                let merge = if arguments.merge { " --merge" } else { "" };
-                let _ = writeln!(out, "reproduce: {}{merge}", scenario.command(seed));
+                let _ = writeln!(out, "reproduce: {}{flag}", scenario.command(seed));
             }
         }
     }
