@@ -29,6 +29,7 @@ x-node: &node
 
 x-variables: &variables
   RUST_LOG: "${REPLICA_LOG:-info,openraft=off}"
+  REPLICA__PERSISTENCE__DIR: "/data/sessions"
 
 services:
   n1:

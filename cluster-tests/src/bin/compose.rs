@@ -122,7 +122,7 @@ fn run_scenarios(engine: &Engine, folders: &BuildFolders, args: &TestArgs) -> Re
     let (program, status) = (&NodeProgram::this()?, &StatusLine::default());
     let scenarios = match args.scenarios.as_slice() {
         [] if args.full => ContainerScenario::value_variants(),
-        [] => &[ContainerScenario::Login, ContainerScenario::Scale],
+        [] => &[ContainerScenario::Login, ContainerScenario::Scale, ContainerScenario::DownUp],
         chosen => chosen,
     };
     if scenarios != [ContainerScenario::Recipe] {

@@ -106,6 +106,12 @@ impl<'e> Containers<'e> {
         self.wait_for_full_copies().with_context(|| self.logs())
     }
 
+    /// Stops and removes all containers. Their volumes stay.
+    pub(super) fn remove_containers(&mut self) -> Result<()> {
+        self.is_running = [false; NODES_MAX];
+        self.compose(&["down"]).map(drop)
+    }
+
     fn wait_until_serving(&mut self, node: usize) -> Result<()> {
         let http = self.engine.wait_until_serving(&self.container(&node_name(node))?);
         self.http.set(node, http.with_context(|| self.logs())?);

@@ -8,6 +8,7 @@
 //! ```
 
 mod containers;
+mod down_up;
 mod engine;
 mod image;
 mod login;
@@ -40,6 +41,9 @@ pub enum ContainerScenario {
     /// One service with a secret and no volume is scaled from 3 to 5, 1 and 3 containers; nobody is
     /// signed out
     Scale,
+    /// All containers are removed and created again with their volumes; nobody is signed out, and no
+    /// logout is undone
+    DownUp,
     /// The leader is killed, then another node; each is removed, and returns
     Kill,
     /// The leader is disconnected from the other nodes until it is removed, and returns
@@ -75,6 +79,7 @@ impl ContainerScenario {
             Self::Login => login::login(run, &mut start(FOUNDERS)?),
             Self::Scale => scale::scale(run, engine, folders),
             Self::Recipe => recipe::scale_under_load(run, engine, folders),
+            Self::DownUp => down_up::down_up(run, &mut start(FOUNDERS)?),
             Self::Kill => run.under_load(&mut start(NODES_MAX)?, None, kill),
             Self::Cut => run.under_load(&mut start(NODES_MAX)?, None, cut),
             Self::Drain => run

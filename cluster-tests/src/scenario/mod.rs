@@ -11,6 +11,7 @@ mod disks;
 mod double_crash;
 mod duplicate_name;
 mod flood;
+mod full_stop;
 mod hostile;
 mod hot_session;
 mod idle;
@@ -88,6 +89,9 @@ pub enum Scenario {
     Bootstrap,
     /// All nodes are stopped and started, then killed and started
     AllDown,
+    /// Nodes with persistence.dir get full and slow disks; then all are killed at once, again and
+    /// again, with logouts in flight
+    FullStop,
     /// The leader is killed, then another voter: the cluster recovers by itself
     VoterLoss,
     /// In a large cluster three nodes crash one after another, then as many at once as there are
@@ -222,6 +226,7 @@ impl Scenario {
             Self::Drain => process_faults::drain(run),
             Self::Bootstrap => bootstrap::bootstrap(run),
             Self::AllDown => bootstrap::all_down(run),
+            Self::FullStop => full_stop::full_stops(run),
             Self::VoterLoss => process_faults::voter_loss(run),
             Self::Scale => scale::crashes(run),
             Self::Idle => idle::traffic(run),
@@ -332,6 +337,9 @@ pub struct Options {
     /// Number of stops in the row `rolling-stops` of `operations`
     #[arg(long, value_name = "N", default_value_t = 12)]
     stops: usize,
+    /// Number of stops in `full-stop`
+    #[arg(long, value_name = "N", default_value_t = 50)]
+    full_stops: usize,
     #[command(flatten)]
     selection: operations::Selection,
 }
