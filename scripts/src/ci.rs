@@ -49,6 +49,7 @@ pub(crate) const LONG_STEPS: &[(&str, Step)] = &[
     ("mutants", |workspace| cargo(workspace, "x mutants")),
     ("cluster", |workspace| cargo(workspace, "x cluster")),
     ("chaos", |workspace| cargo(workspace, "x chaos --minutes 30")),
+    ("networks", |workspace| cargo(workspace, "test --workspace --test program -- --ignored")),
     ("recipes", |workspace| cargo(workspace, "x recipes")),
     ("systems", |workspace| cargo(workspace, "x systems")),
     ("compose", |workspace| cargo(workspace, "x compose test --full")),
