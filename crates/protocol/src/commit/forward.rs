@@ -49,7 +49,9 @@ impl Node {
             }
             return;
         }
-        if self.is_creation_refused_everywhere(&outgoing.commit, now) {
+        if outgoing.is_refused_too_late(now)
+            || self.is_creation_refused_everywhere(&outgoing.commit, now)
+        {
             return self.finish_forward(number, CommitOutcome::Unavailable);
         }
         // Conditional edits wait for the first owner until it is suspected; sign-ins that may end
@@ -184,6 +186,15 @@ impl Node {
         let deadline = now.plus(self.options.ack_timeout_ms);
         let Requester::Peer(peer, request) = requester else { return deadline };
         self.forwarded_commits.answer_by(peer, request).map_or(deadline, |by| by.min(deadline))
+    }
+
+    /// When a commit stops waiting for a newer copy. A forwarded one is refused before its sender
+    /// gives up, which then knows that nothing was written.
+    // Rule requests-outlast-removal (V15).
+    pub(crate) fn read_deadline(&self, requester: Requester, deadline: Time, now: Time) -> Time {
+        let Requester::Peer(peer, request) = requester else { return deadline };
+        let halfway = now.plus(deadline.since(now) / 2);
+        self.forwarded_commits.answer_by(peer, request).map_or(deadline, |by| by.max(halfway))
     }
 
     fn finish_forward(&mut self, number: u64, outcome: CommitOutcome) {

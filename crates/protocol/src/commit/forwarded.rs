@@ -40,6 +40,11 @@ impl OutgoingCommit {
         self.refused.get(&peer).is_none_or(|until| *until <= now)
     }
 
+    /// True if an owner has refused, and the answer of another one might miss the deadline.
+    pub(crate) fn is_refused_too_late(&self, now: Time) -> bool {
+        self.deadline <= now.plus(FORWARD_RETRY_MS) && !self.refused.is_empty()
+    }
+
     /// The outcome if this node gives up now.
     pub(crate) const fn failure(&self) -> CommitOutcome {
         if self.target.is_some() { CommitOutcome::Unknown } else { CommitOutcome::Unavailable }

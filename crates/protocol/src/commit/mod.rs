@@ -147,6 +147,7 @@ impl Node {
         if covered {
             return self.execute_locally(requester, &commit, now);
         }
+        let deadline = self.read_deadline(requester, deadline, now);
         self.start_read(read_for_commit(requester, commit, now, deadline), now);
     }
 
