@@ -45,6 +45,10 @@ pub(crate) const LONG_STEPS: &[(&str, Step)] = &[
         cargo(workspace, "x sim --seeds 20000 --full-stops --mode primary-backup")
     }),
     ("sim-backup", |workspace| cargo(workspace, "x sim --seeds 10000 --mode primary-backup")),
+    ("merge-all", |workspace| cargo(workspace, "x sim --seeds 20000 --merge --mode all-to-all")),
+    ("merge-backup", |workspace| {
+        cargo(workspace, "x sim --seeds 20000 --merge --mode primary-backup")
+    }),
     ("explore", |workspace| cargo(workspace, "x explore")),
     ("mutants", |workspace| cargo(workspace, "x mutants")),
     ("cluster", |workspace| cargo(workspace, "x cluster")),

@@ -25,7 +25,7 @@ impl World {
             && let Some(leader) = self.logs[log].leader.filter(|it| self.reaches(index, *it))
         {
             self.adopt(index, log)?;
-            if leader != index || !self.logs[log].is_blocked {
+            if leader != index || !(self.logs[log].is_blocked || self.is_overtaken(index)) {
                 self.processes[index].led_at = self.now;
             }
         }
@@ -44,6 +44,13 @@ impl World {
 
     fn leads(&self, index: usize) -> bool {
         self.processes[index].log().is_some_and(|log| self.logs[log].leader == Some(index))
+    }
+
+    /// True if a process in reach follows a higher generation that has lost its leader.
+    fn is_overtaken(&self, index: usize) -> bool {
+        let own = self.processes[index].generation();
+        let is_ahead = |other: &usize| self.processes[*other].generation() > own;
+        self.in_reach(index).filter(is_ahead).any(|other| !self.has_leader(other))
     }
 
     fn has_leader(&self, index: usize) -> bool {
