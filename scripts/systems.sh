@@ -30,6 +30,7 @@ done
 
 export PATH="$folder/bin:$PATH" RUSTC="$folder/bin/rustc" CARGO_TARGET_DIR="$folder/target"
 export CARGO_BUILD_RUSTFLAGS="-D warnings"
-cargo check --locked "${arguments[@]}" --no-default-features -p replica-node -p replica-stores \
-    --features replica-node/ring,replica-sessions/testing,replica-stores/tower-sessions
+cargo check --locked --keep-going "${arguments[@]}" --no-default-features \
+    -p replica-sessions -p replica-node -p replica-stores \
+    --features replica-node/ring,replica-sessions/testing,tower-sessions
 echo "systems: ok"

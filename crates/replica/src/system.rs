@@ -1,6 +1,8 @@
 //! Everything in this crate that differs between Linux, macOS and Windows.
 
+use std::fs::{DirBuilder, File, OpenOptions};
 use std::io;
+use std::path::Path;
 use std::time::Duration;
 
 /// The time since a fixed point in the past. It never goes back, and includes the sleep of the
@@ -52,6 +54,39 @@ pub(crate) fn memory_bytes() -> Option<u64> {
     let mut system = sysinfo::System::new();
     system.refresh_memory();
     Some(system.total_memory()).filter(|bytes| *bytes > 0)
+}
+
+/// Creates files that only their owner can read.
+#[cfg(unix)]
+pub(crate) fn private_file() -> OpenOptions {
+    let mut options = OpenOptions::new();
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    options
+}
+
+/// Creates files with the access rights of their folder.
+#[cfg(windows)]
+pub(crate) fn private_file() -> OpenOptions {
+    OpenOptions::new()
+}
+
+/// Creates folders that only their owner can read.
+#[cfg(unix)]
+pub(crate) fn private_dir() -> DirBuilder {
+    let mut builder = DirBuilder::new();
+    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
+    builder
+}
+
+/// Creates folders with the access rights of their parent.
+#[cfg(windows)]
+pub(crate) fn private_dir() -> DirBuilder {
+    DirBuilder::new()
+}
+
+/// Makes a change of names last. Windows cannot open a directory for that.
+pub(crate) fn sync_dir(path: &Path) -> io::Result<()> {
+    if cfg!(unix) { File::open(path)?.sync_all() } else { Ok(()) }
 }
 
 /// A request to stop this process.

@@ -8,12 +8,14 @@
 //! ```
 
 use std::cmp::Reverse;
-use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
+use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
 use transport::NodeName;
+
+use crate::system::{private_dir, private_file, sync_dir};
 
 const LOCK: &str = "lock";
 const LOG: &str = "sessions.log";
@@ -179,30 +181,13 @@ fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 
 /// An empty file that only its owner can read.
 fn create(path: &Path) -> io::Result<File> {
-    let mut options = OpenOptions::new();
-    #[cfg(unix)]
-    {
-        use std::os::unix::fs::OpenOptionsExt as _;
-        options.mode(0o600);
-    }
-    options.write(true).create(true).truncate(true).open(path)
+    private_file().write(true).create(true).truncate(true).open(path)
 }
 
 fn create_private_dir(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());
     }
-    let mut builder = DirBuilder::new();
-    #[cfg(unix)]
-    {
-        use std::os::unix::fs::DirBuilderExt as _;
-        builder.mode(0o700);
-    }
-    builder.recursive(true).create(path)?;
+    private_dir().recursive(true).create(path)?;
     path.parent().map_or(Ok(()), sync_dir)
-}
-
-/// Makes a change of names last. Windows cannot open a directory for that.
-fn sync_dir(path: &Path) -> io::Result<()> {
-    if cfg!(unix) { File::open(path)?.sync_all() } else { Ok(()) }
 }
