@@ -10,6 +10,7 @@ mod hostile;
 mod load;
 mod operators;
 mod session_libraries;
+mod systemd;
 
 use cluster_tests::node_program::NodeProgram;
 use tokio::runtime::Runtime;

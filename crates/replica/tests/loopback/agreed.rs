@@ -86,8 +86,10 @@ async fn a_node_that_stops_before_it_has_joined_refuses_the_requests_that_wait()
     cluster.start_node(1).await;
     let mut browser = Browser::default();
     let request = browser.get(cluster.app(1), "/incr");
+    // Less than the time after which any starting node refuses it.
+    let request = tokio::time::timeout(std::time::Duration::from_secs(10), request);
     let (answer, ()) = tokio::join!(biased; request, cluster.node(1).drain_on(async {}));
-    assert_eq!(answer.status(), 503);
+    assert_eq!(answer.unwrap().status(), 503);
 }
 
 /// All machines got a copy of the files of n1.
