@@ -151,6 +151,21 @@ async fn a_revoked_intermediate_takes_its_certificates_with_it() {
     assert_revoked(&start(&cluster, &root, 1), &team.node(2, BOTH)).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_revoked_intermediate_among_the_trusted_ones_need_not_be_sent() {
+    let (cluster, root) = company(Validity::days(9));
+    let mut team = Authority::new("team", Some(&root), Validity::days(9));
+    team.chain.clear();
+    replace(
+        &cluster.path("ca.pem"),
+        &(root.pem.clone() + &team.pem + &cluster.ca.files().cert_pem),
+    );
+    replace(&cluster.path("n1.revoked"), &root.list(&[1], &[INTERMEDIATE]).pem().unwrap());
+    let (mut a, mut b) = (start(&cluster, &root, 1), start(&cluster, &root, 3));
+    link(&mut a, &mut b).await;
+    assert_revoked(&a, &team.node(2, BOTH)).await;
+}
+
 #[test]
 fn a_missing_usage_is_named() {
     let (cluster, root) = company(Validity::days(9));

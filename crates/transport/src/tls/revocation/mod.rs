@@ -197,7 +197,7 @@ impl RevocationList {
     }
 }
 
-/// The outer structure of a revocation list (RFC 5280 section 5.1).
+/// The outer structure of a certificate or a revocation list (RFC 5280 sections 4.1 and 5.1).
 struct Signed<'a> {
     /// The signed bytes.
     content: Vec<u8>,
@@ -227,7 +227,7 @@ impl<'a> Signed<'a> {
     }
 }
 
-/// Returns the public key of the authority if it signed the list.
+/// Returns the public key of the authority if it has made the signature.
 fn signer(signed: &Signed<'_>, authority: &CertificateDer<'_>) -> Option<Vec<u8>> {
     let authority = EndEntityCert::try_from(authority).ok()?;
     let algorithms = provider().signature_verification_algorithms.all;
@@ -243,12 +243,25 @@ fn signer(signed: &Signed<'_>, authority: &CertificateDer<'_>) -> Option<Vec<u8>
 pub(crate) struct NewestLists(Vec<Arc<RevocationList>>);
 
 impl NewestLists {
-    /// True if a certificate or one of its intermediates is revoked.
-    fn revokes(&self, chain: &[CertificateDer<'_>]) -> bool {
-        self.0.iter().any(|list| {
-            let mut parsed = chain.iter().filter_map(|it| EndEntityCert::try_from(it).ok());
-            parsed.any(|it| list.issuer == it.issuer() && list.revokes(&Serial::new(it.serial())))
-        })
+    /// True if a certificate or one of its intermediates is revoked. Its holder need not send an
+    /// intermediate that is among the trusted `authorities`, so the signature decides there.
+    fn revokes(&self, chain: &[CertificateDer<'_>], authorities: &[CertificateDer<'_>]) -> bool {
+        let has_issued = |authority: &CertificateDer<'_>| {
+            let mut signed = chain.iter().filter_map(|it| Signed::read(it));
+            signed.any(|it| signer(&it, authority).is_some())
+        };
+        let is_root = |authority: &CertificateDer<'_>| {
+            EndEntityCert::try_from(authority).is_ok_and(|it| it.issuer() == it.subject())
+        };
+        chain.iter().any(|it| self.lists(it))
+            || authorities.iter().any(|it| self.lists(it) && !is_root(it) && has_issued(it))
+    }
+
+    /// True if a list of its issuer has this certificate.
+    fn lists(&self, certificate: &CertificateDer<'_>) -> bool {
+        let Ok(parsed) = EndEntityCert::try_from(certificate) else { return false };
+        let serial = Serial::new(parsed.serial());
+        self.0.iter().any(|list| list.issuer == parsed.issuer() && list.revokes(&serial))
     }
 }
 
@@ -318,7 +331,7 @@ impl Revocations {
 
     /// True if a certificate or one of its intermediates is revoked.
     pub(crate) fn revokes(&self, chain: &[CertificateDer<'_>]) -> bool {
-        self.newest.borrow().revokes(chain)
+        self.newest.borrow().revokes(chain, &self.authorities.read())
     }
 
     /// Returns an error if the certificate at the other end of a connection is revoked.
@@ -330,8 +343,9 @@ impl Revocations {
     /// reason for closing the connection.
     pub(crate) async fn revoked(&self, connection: &Connection) -> &'static str {
         let chain = tls::chain_of(connection);
+        let is_revoked = |newest: &NewestLists| newest.revokes(&chain, &self.authorities.read());
         // The channel cannot be closed, because `self` holds its sender.
-        let _ = self.newest.subscribe().wait_for(|newest| newest.revokes(&chain)).await;
+        let _ = self.newest.subscribe().wait_for(is_revoked).await;
         REVOKED
     }
 
