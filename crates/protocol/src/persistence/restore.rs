@@ -100,8 +100,8 @@ impl fmt::Display for DiscardReason {
 #[derive(Clone, Debug)]
 pub struct OwnLog {
     status: LogStatus,
-    /// When an earlier process last served with it.
-    served: Time,
+    /// When an earlier process last served with it; `None` if its sessions are from other logs.
+    served: Option<Time>,
 }
 
 impl OwnLog {
@@ -111,7 +111,7 @@ impl OwnLog {
     pub fn new(mut history: LogHistory, served: Time, start: u64) -> Self {
         history.note_start(start);
         let state = if history.view.is_some() { LogState::Waiting } else { LogState::Settled };
-        Self { status: LogStatus { history, state }, served }
+        Self { status: LogStatus { history, state }, served: Some(served) }
     }
 
     /// For the other nodes, and for the disk.
@@ -133,10 +133,11 @@ impl OwnLog {
         if !self.status.waits() {
             return None;
         }
-        let is_ahead = HybridClock::is_skewed(self.served, now);
+        let served = self.served.unwrap_or(now);
+        let is_ahead = HybridClock::is_skewed(served, now);
         self.status.state = if is_ahead { LogState::AheadOfClock } else { LogState::Waiting };
         let logs = Logs::new(others.iter().copied().chain([&self.status]), policy);
-        if now.since(self.served) > policy.max_age_ms && !policy.rules.off(Rule::LogsExpire) {
+        if now.since(served) > policy.max_age_ms && !policy.rules.off(Rule::LogsExpire) {
             Some(DiscardReason::TooOld)
         } else if logs.is_left_behind(&self.status) {
             Some(DiscardReason::LeftBehind)
@@ -164,9 +165,16 @@ impl OwnLog {
     pub fn handle_view(&mut self, view: &View) {
         self.status.history.note_view(view);
         let start = self.status.history.starts.last();
-        // A process that waits does not ask to join. So this view continues its restore.
-        if !view.is_restoring() && view.members.iter().any(|it| Some(&it.start) == start) {
+        if view.members.iter().all(|member| Some(&member.start) != start) {
+            return;
+        }
+        if !view.is_restoring() {
+            // A process that waits does not ask to join. So this view continues its restore.
             self.status.state = LogState::Settled;
+        } else if !self.status.waits() {
+            // It is about to receive sessions, which count only if the restore ends.
+            self.status.state = LogState::Waiting;
+            self.served = None;
         }
     }
 }
@@ -361,6 +369,17 @@ mod tests {
         (0..2).for_each(|member| report_synced(&mut state, member));
         assert!(state.view().is_failed_restore());
         assert!(!may_follow(state.view(), None, 101, None));
+    }
+
+    /// Tests rule restore-is-a-barrier (J7): it may have received sessions without their ends.
+    #[test]
+    fn after_a_failed_restore_a_member_with_a_new_log_waits_and_discards_too() {
+        let mut log = OwnLog::new(LogHistory::default(), Time(0), 101);
+        log.handle_view(restoring().view());
+        assert_eq!(log.review(&[], 0, &policy(), NOW), None);
+        assert_eq!(founding(&[&log], 0), Founding::Wait);
+        let reason = log.review(&[], 120_000, &policy(), NOW);
+        assert!(matches!(reason, Some(DiscardReason::Missing(_))), "{reason:?}");
     }
 
     /// Tests rule restore-is-a-barrier (J7).

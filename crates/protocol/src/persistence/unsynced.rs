@@ -68,11 +68,13 @@ impl Unsynced {
                 None => return Some(event),
             }
         }
-        let (mut event, is_synced) = release(&mut self.events, journal)?;
-        if let (Event::Committed(_, outcome), false) = (&mut event, is_synced) {
-            *outcome = CommitOutcome::Unknown;
-        }
-        Some(event)
+        Some(match release(&mut self.events, journal)? {
+            (Event::Committed(ticket, _), false) => {
+                Event::Committed(ticket, CommitOutcome::Unknown)
+            }
+            (Event::Opened(ticket, _), false) => Event::Opened(ticket, OpenOutcome::Unavailable),
+            (event, _) => event,
+        })
     }
 
     /// The same for messages.
@@ -115,7 +117,12 @@ impl Unsynced {
                 None => return Some(transmit),
             }
         }
-        let (mut transmit, is_synced) = release(&mut self.transmits, journal)?;
+        // Without an answer, the peer reports the session as unavailable, not as ended.
+        let may_leave = |(transmit, is_synced): &(Transmit, bool)| {
+            *is_synced || !matches!(transmit.envelope.message, Message::Fetched { .. })
+        };
+        let mut released = std::iter::from_fn(|| release(&mut self.transmits, journal));
+        let (mut transmit, is_synced) = released.find(may_leave)?;
         if let Message::Forwarded { outcome: Some(outcome), .. } = &mut transmit.envelope.message
             && !is_synced
             && confirms_end(outcome)

@@ -1,7 +1,7 @@
 //! A node with a log confirms an end only when the end is on its disk.
 
 use protocol::limits::{SYNC_WAIT_MS, TICK_MS};
-use protocol::{Ack, Commit, CommitOutcome, REFRESH_TOKEN, Ticket};
+use protocol::{Ack, Commit, CommitOutcome, OpenOutcome, REFRESH_TOKEN, Ticket};
 use session::Edit;
 
 use crate::support::{Net, key, name, set};
@@ -94,6 +94,11 @@ fn bound_sync_wait_ms() {
     assert!(!is_answered(&net, 0, logout));
     net.run_ms(3 * TICK_MS);
     assert_eq!(net.hosts[0].committed[&logout], CommitOutcome::Unknown);
+    assert_eq!(
+        net.open(0, key(1), None),
+        OpenOutcome::Unavailable,
+        "a second logout must fail too"
+    );
     let write: Commit = net.edits(0, key(2), vec![set("theme", "blue")]);
     net.commit(0, write);
 }

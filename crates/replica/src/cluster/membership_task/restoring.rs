@@ -2,6 +2,7 @@
 //! [`protocol::persistence`]; this part measures what they need and carries them out.
 
 use membership::LogOffer;
+use protocol::clusters::RECOVER_AFTER_MS;
 use protocol::persistence::{Founding, LogStatus, Logs, RestorePolicy, may_follow};
 use protocol::wire::WIRE_VERSION;
 use protocol::{Member, MemberName, Rules, View};
@@ -59,8 +60,8 @@ impl MembershipTask {
     /// Gives up a restore that has failed, or sessions that do not count.
     // Rule restore-is-a-barrier (J7).
     pub(super) async fn advance_restore(&mut self) {
-        if self.known.view().is_some_and(View::is_failed_restore) {
-            tracing::warn!("a node has failed during the restore; waiting for all logs again");
+        if self.must_wait_again() {
+            tracing::warn!("a node has failed during the start; waiting for all logs again");
             self.raft.stop().await;
             self.forget_cluster();
         }
@@ -68,6 +69,19 @@ impl MembershipTask {
             let others: Vec<&LogStatus> = self.offers().map(|(_, offer)| &offer.log).collect();
             log.review(&others, self.restoring.waited_ms, self.driver.clock.now());
         }
+    }
+
+    /// True if this node knows a view in which it will never serve, and logs can be restored.
+    fn must_wait_again(&self) -> bool {
+        let Some(view) = self.known.view() else { return false };
+        let stuck_ms = self.healing.stuck_ms();
+        // The leader may have given up without telling, and a minority cannot recover.
+        let is_abandoned = view.is_restoring() && stuck_ms >= 2 * RECOVER_AFTER_MS;
+        // The cluster died before this node had joined, and its members are back with their logs.
+        let has_died = !self.joining.was_member()
+            && stuck_ms >= RECOVER_AFTER_MS
+            && self.offers().any(|(_, offer)| offer.log.waits());
+        view.is_failed_restore() || is_abandoned || has_died
     }
 
     /// How this node would found a cluster now.
