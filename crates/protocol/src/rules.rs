@@ -161,7 +161,7 @@ mod switched {
     impl Rule {
         /// Rules whose absence storms notice within 2,000 seeds, in the order of their declaration.
         /// Tests of this crate cover the others.
-        pub const ALL: [Self; 60] = [
+        pub const ALL: [Self; 69] = [
             Self::BaseCheck,
             Self::VectorToken,
             Self::DeadOnArrival,
@@ -222,6 +222,15 @@ mod switched {
             Self::LargerStays,
             Self::LargerOutbids,
             Self::IncarnationGivenUp,
+            Self::EndsSyncedFirst,
+            Self::ViewsSyncedFirst,
+            Self::OnlyEndsJoin,
+            Self::LeftBehind,
+            Self::AllLogs,
+            Self::LogsExpire,
+            Self::RestoreBarrier,
+            Self::RestoreFails,
+            Self::HandoverSyncedFirst,
         ];
     }
 

@@ -1,5 +1,5 @@
 //! `cargo x mutants`: disables every rule in turn and counts the seeds until a check fails, with
-//! fixed and with agreed views, and with clusters that merge.
+//! fixed and with agreed views, with clusters that merge, and with full stops.
 
 use std::process::ExitCode;
 
@@ -12,16 +12,18 @@ use sim::{Scenario, Views, Violation, name_of};
 enum Storm {
     OneCluster(Views),
     Merge,
+    FullStops,
 }
 
 /// Runs of merging clusters that count as one seed. Together they take as long as one other storm.
 const MERGES_PER_SEED: u64 = 5;
 
-const STORMS: [Storm; 4] = [
+const STORMS: [Storm; 5] = [
     Storm::OneCluster(Views::Fixed),
     Storm::OneCluster(Views::AgreedAll),
     Storm::OneCluster(Views::AgreedBackups),
     Storm::Merge,
+    Storm::FullStops,
 ];
 
 impl Storm {
@@ -29,6 +31,7 @@ impl Storm {
         match self {
             Self::OneCluster(views) => name_of(&views),
             Self::Merge => "merge".to_owned(),
+            Self::FullStops => "full stops".to_owned(),
         }
     }
 
@@ -40,6 +43,9 @@ impl Storm {
             Self::Merge => {
                 let mut seeds = seed * MERGES_PER_SEED..(seed + 1) * MERGES_PER_SEED;
                 seeds.find_map(|seed| sim::merge::run(&scenario(Views::AgreedBackups), seed).err())
+            }
+            Self::FullStops => {
+                sim::merge::run_full_stops(&scenario(Views::AgreedBackups), seed).err()
             }
         }
     }
@@ -92,8 +98,8 @@ fn main() -> ExitCode {
 
 /// Runs the same seeds in each kind of storm until one detects the rule, and at least `each` seeds.
 /// Also returns the number of seeds tried.
-fn try_rule(rule: Rule, arguments: &Arguments) -> ([Detection; 4], u64) {
-    let mut caught: [Detection; 4] = [None; 4];
+fn try_rule(rule: Rule, arguments: &Arguments) -> ([Detection; STORMS.len()], u64) {
+    let mut caught: [Detection; STORMS.len()] = [None; STORMS.len()];
     for seed in 0..arguments.seeds {
         for (caught, storm) in caught.iter_mut().zip(STORMS) {
             if caught.is_none() {
