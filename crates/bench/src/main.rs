@@ -53,6 +53,9 @@ enum Command {
     /// Measures how the write throughput of a single node scales with threads
     #[command(disable_help_flag = true)]
     Scale(processes::Arguments),
+    /// Measures the cost of persistence.dir: requests, disk space, and the time to restore
+    #[command(disable_help_flag = true)]
+    Persistence(processes::Arguments),
     /// Makes the calls that the other commands measure.
     #[command(hide = true)]
     Calls,
@@ -71,6 +74,7 @@ fn main() -> Result<ExitCode> {
         Command::Service(arguments) => processes::run("service", &arguments),
         Command::Cluster(arguments) => processes::run("cluster", &arguments),
         Command::Scale(arguments) => processes::run("scale", &arguments),
+        Command::Persistence(arguments) => processes::run("persistence", &arguments),
         Command::Calls => {
             calls::run_all();
             Ok(ExitCode::SUCCESS)

@@ -3,6 +3,7 @@
 mod axum_service;
 mod cluster;
 mod load;
+mod persistence;
 mod quic;
 mod scale;
 mod servers;
@@ -27,6 +28,7 @@ enum Command {
     Service(service::Settings),
     Cluster(cluster::Settings),
     Scale(scale::Settings),
+    Persistence(persistence::Settings),
     /// Runs one node of the services that do not use `replica`.
     #[command(hide = true)]
     AxumService {
@@ -45,6 +47,7 @@ fn run(command: Command) -> Result<ExitCode> {
         Command::Service(settings) => service::run(&settings)?,
         Command::Cluster(settings) => cluster::run(&settings)?,
         Command::Scale(settings) => scale::run(&settings)?,
+        Command::Persistence(settings) => persistence::run(&settings)?,
         Command::AxumService { redis } => axum_service::run(redis)?,
     }
     Ok(ExitCode::SUCCESS)

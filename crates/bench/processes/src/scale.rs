@@ -60,7 +60,7 @@ pub(crate) fn run(settings: &Settings) -> Result<()> {
     settings.output.write("scale", &Results { markdown: text, json: json.collect(), svg })
 }
 
-fn median(rates: &mut [f64]) -> f64 {
+pub(crate) fn median(rates: &mut [f64]) -> f64 {
     rates.sort_by(f64::total_cmp);
     rates.get(rates.len() / 2).copied().unwrap_or_default()
 }

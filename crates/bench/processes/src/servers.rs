@@ -112,7 +112,14 @@ impl Servers {
 
     /// Starts `replica-node`. More nodes can join later.
     pub(crate) fn replica(program: &NodeProgram, mode: Mode, joining_later: usize) -> Result<Self> {
-        let variables = &[("REPLICA__REPLICATION__MODE", mode.name())];
+        Self::replica_with(program, &[("REPLICA__REPLICATION__MODE", mode.name())], joining_later)
+    }
+
+    pub(crate) fn replica_with(
+        program: &NodeProgram,
+        variables: &[(&str, &str)],
+        joining_later: usize,
+    ) -> Result<Self> {
         let setup = Setup { variables, joining_later, ..Setup::default() };
         let mut cluster = Cluster::prepare(program, NODES, setup)?;
         cluster.start_nodes(0..NODES)?;
