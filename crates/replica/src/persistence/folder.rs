@@ -131,15 +131,22 @@ impl Folder {
 
     /// The same, but an operator still finds it.
     pub(super) fn set_log_aside(&self) -> io::Result<()> {
+        self.retire_log(|log| fs::rename(log, self.unreadable_path("sessions")))
+    }
+
+    fn unreadable_path(&self, name: &str) -> PathBuf {
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
-        self.retire_log(|log| fs::rename(log, self.path.join(format!("sessions.unreadable-{now}"))))
+        self.path.join(format!("{name}.unreadable-{now}"))
     }
 
     fn retire_log(&self, retire: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<()> {
         let log = self.log_path();
         // A read-only disk refuses even to delete what does not exist.
-        if !self.is_locked() || unless_missing(fs::symlink_metadata(&log))?.is_none() {
+        if unless_missing(fs::symlink_metadata(&log))?.is_none() {
             return Ok(());
+        }
+        if !self.is_locked() {
+            return Err(io::Error::other("its folder cannot be locked"));
         }
         retire(&log)?;
         sync_dir(&self.path)
@@ -162,7 +169,9 @@ impl Folder {
         };
         kept.unwrap_or_else(|| {
             let write = |mut file: File| file.write_all(&fresh).and_then(|()| file.sync_all());
-            if let Err(error) = create(&path).and_then(write) {
+            // A key of the wrong length may still be repaired, and its log with it.
+            let set_aside = unless_missing(fs::rename(&path, self.unreadable_path("key")));
+            if let Err(error) = set_aside.and_then(|_| create(&path)).and_then(write) {
                 tracing::error!(
                     "cannot write {path:?}, so sessions end with this process: {error}"
                 );
@@ -174,7 +183,9 @@ impl Folder {
 
 fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
+            Ok(None)
+        }
         result => result.map(Some),
     }
 }
@@ -190,4 +201,33 @@ fn create_private_dir(path: &Path) -> io::Result<()> {
     }
     private_dir().recursive(true).create(path)?;
     path.parent().map_or(Ok(()), sync_dir)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Tests rule ends-synced-first (J2).
+    #[test]
+    fn a_log_in_a_folder_that_cannot_be_locked_is_not_gone() {
+        let dir = tempfile::tempdir().unwrap();
+        let folder = Folder::unlocked(dir.path(), "n1".parse().unwrap());
+        assert!(folder.set_log_aside().is_ok(), "there is no log");
+        fs::create_dir(&folder.path).unwrap();
+        fs::write(folder.log_path(), "sessions").unwrap();
+        assert!(folder.set_log_aside().is_err() && folder.delete_log().is_err());
+        assert!(folder.log_path().exists());
+    }
+
+    #[cfg(feature = "local")]
+    #[test]
+    fn a_key_of_the_wrong_length_is_set_aside() {
+        let dir = tempfile::tempdir().unwrap();
+        let folder = Folder::of(dir.path(), "n1".parse().unwrap()).unwrap();
+        fs::write(folder.path.join("key"), [1; 33]).unwrap();
+        assert_eq!(folder.lasting_key([2; 32]), [2; 32]);
+        assert_eq!(folder.lasting_key([3; 32]), [2; 32]);
+        let mut files = fs::read_dir(&folder.path).unwrap().flatten();
+        assert!(files.any(|file| fs::read(file.path()).unwrap() == [1; 33]));
+    }
 }
