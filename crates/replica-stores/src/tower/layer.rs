@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use http::header::{COOKIE, HeaderValue, SET_COOKIE};
-use http::{Request as HttpRequest, Response};
+use http::{Method, Request as HttpRequest, Response};
 use tower::{Layer, Service};
 
 use super::{LibrarySession, session_of};
@@ -43,6 +43,7 @@ impl ReplicaStore {
     ///   cookie of a parallel login. If it starts a session, that gets a second cookie,
     ///   `id.fallback`, until the next login.
     /// - A logout also ends the session to which a parallel `cycle_id` has just moved the user.
+    ///   If that was before the request arrived, its method must not be `GET` or `HEAD`.
     /// - A login gets a fresh id, also without `cycle_id`, and also after `clear` with the cookie
     ///   of an expired session.
     /// - A logout by `clear`, or by removing the user's entry, holds although the request fails.
@@ -148,7 +149,8 @@ where
             };
             // Otherwise `clear` would keep the id of a session that has expired.
             session.load().await;
-            let handled = Handled { store, session, request: Request::current() };
+            let is_page_view = matches!(*request.method(), Method::GET | Method::HEAD);
+            let handled = Handled { store, session, request: Request::current(), is_page_view };
             let mut guard = SignOutOnDrop(Some(handled.clone()));
             let response = inner.call(request).await;
             if response.as_ref().is_ok_and(|response| !response.status().is_server_error()) {
@@ -169,6 +171,8 @@ struct Handled {
     store: ReplicaStore,
     session: Arc<dyn LibrarySession>,
     request: Request,
+    /// True for GET and HEAD.
+    is_page_view: bool,
 }
 
 impl Handled {
@@ -194,6 +198,11 @@ impl Handled {
 
     /// With a replaced id, the library deletes nothing at a logout.
     async fn finish_flush(&self) {
+        // Without a loaded session, `remove("flash")` looks the same as `flush`.
+        let is_guess = self.request.observed().loaded.is_none();
+        if is_guess && self.is_page_view {
+            return;
+        }
         if self.session.is_flushed().await {
             observe(|request| request.changes_id = true);
             self.store.finish_logout().await;

@@ -99,7 +99,8 @@ async fn a_late_response_with_a_new_id_does_not_undo_a_logout() {
     for (site, logout) in [(&tower, "/end"), (&tower, "/clear/fail"), (&actix, "/end/fail")] {
         let mut jar = Jar::after(site, LOGIN).await;
         let late = jar.request(site, "GET", "/renew").await;
-        jar.get(site, logout).await;
+        let answer = jar.request(site, "POST", logout).await;
+        jar.receive(answer);
         assert!(is_signed_out(jar, site, late).await, "{logout}");
     }
     // The renewal overtakes the logout.
@@ -117,8 +118,23 @@ async fn a_late_response_with_a_new_id_does_not_undo_a_logout() {
     // The logout arrives when the old session has ended and the new one does not exist yet.
     let mut jar = Jar::after(&tower, LOGIN).await;
     let slow = jar.request(&tower, "GET", "/renew/wait");
-    let late = during(&tower, slow, jar.ok(&tower, "/end")).await;
+    let logout =
+        async { assert_eq!(jar.receive(jar.request(&tower, "POST", "/end").await).0, 200) };
+    let late = during(&tower, slow, logout).await;
     assert!(is_signed_out(jar, &tower, late).await);
+}
+
+#[tokio::test]
+async fn a_page_that_removes_a_message_with_the_cookie_from_before_a_new_id_ends_nothing() {
+    let [tower, _] = layered_sites().await;
+    for before in [LOGIN, "/set:cart=book"] {
+        let mut jar = Jar::after(&tower, before).await;
+        let old = jar.clone();
+        jar.ok(&tower, LOGIN).await;
+        let answer = old.request(&tower, "GET", "/remove:flash").await;
+        assert_eq!(jar.receive(answer).0, 200);
+        assert_eq!(jar.ok(&tower, "/get:user").await, "ada", "{before}");
+    }
 }
 
 #[tokio::test]
@@ -172,7 +188,7 @@ async fn a_logout_with_the_cookie_from_before_a_new_id_signs_the_browser_out() {
         let mut jar = Jar::after(&tower, "/set:cart=book").await;
         let old = jar.clone();
         jar.ok(&tower, LOGIN).await;
-        let answer = old.request(&tower, "GET", logout).await;
+        let answer = old.request(&tower, "POST", logout).await;
         assert_eq!(jar.receive(answer).0, 200);
         assert_eq!(jar.ok(&tower, "/get:user").await, "-", "{logout}");
     }
