@@ -170,8 +170,8 @@ fn nodes(answers: BTreeMap<String, Answer>) -> Result<Value> {
 fn explanation(session: &Value) -> Vec<String> {
     let field = |key: &str| text(&session[key]);
     let kind = if session["is_refresh_token"] == true { "refresh token" } else { "session" };
-    let mut lines =
-        vec![format!("{kind} {}: {}: {}", field("handle"), field("state"), field("why"))];
+    let handle = session["handle"].as_str().map_or_else(String::new, |it| format!(" {it}"));
+    let mut lines = vec![format!("{kind}{handle}: {}: {}", field("state"), field("why"))];
     for key in ["user", "namespace", "label"] {
         if let Some(value) = session[key].as_str() {
             lines.push(format!("  {key:<10} {}", quoted(value)));

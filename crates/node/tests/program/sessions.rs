@@ -217,3 +217,29 @@ fn an_application_with_a_secret_and_a_namespace_needs_no_code() {
     }
     assert_eq!(operator.json(&["end", "--user", NAME, "--namespace", "admin"], "")["ended"], 1);
 }
+
+#[test]
+fn sessions_of_a_store_time_out_and_their_cookies_are_not_printed() {
+    let (secret, address) = (replica::config::generate_secret(), free_udp_ports(1).unwrap()[0]);
+    let text = format!("node.listen = \"{address}\"\n[cluster]\nseeds = []\nsecret = \"{secret}\"");
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let config = Config::from_toml(&text, "").unwrap();
+    let replica = runtime.block_on(Replica::start(config)).unwrap();
+    runtime.block_on(replica.ready());
+    let operator = Operator { node: address.to_string(), proof: Ok(secret) };
+    for (expiry, state) in [(i64::MAX, "alive"), (1_000, "expired"), (-1, "expired")] {
+        let id = runtime.block_on(async {
+            let session = replica.new_session();
+            session.set(replica::Register::<i64>::new("replica.expiry"), expiry).unwrap();
+            session.save().await.unwrap();
+            session.id().unwrap().to_cookie()
+        });
+        assert_eq!(operator.json(&["explain"], &id)[0]["state"], state);
+        assert_eq!(operator.json(&["count"], "")["sessions"], 1);
+    }
+    let cookie = "MDEyMzQ1Njc4OWFiY2RlZg";
+    for args in [&["explain"][..], &["explain", "--json"]] {
+        let shown = operator.text(args, &format!("Cookie: id={cookie}"));
+        assert!(shown.contains("unknown") && !shown.contains(cookie), "{shown}");
+    }
+}

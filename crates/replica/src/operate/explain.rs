@@ -9,7 +9,7 @@ use serde_json::json;
 use session::{EndReason, SKEW_MS_MAX, Session, SessionId, SessionKey, Time, VersionVector};
 
 use super::Answer;
-use super::sessions::date;
+use super::sessions::{date, store_expiry};
 use crate::replica::Replica;
 use crate::session::key::{Codec as _, Json};
 use crate::session::namespace::{Namespace, without_namespace};
@@ -53,7 +53,8 @@ pub fn describe_holdings(holdings: &[Holding]) -> Vec<&'static str> {
 /// What the cluster knows of one session.
 #[derive(Default, Serialize)]
 struct Explanation {
-    handle: String,
+    /// `None` if it would repeat input that may be a secret.
+    handle: Option<String>,
     /// `alive`, `ended`, `expired`, `lost`, `unavailable` or `unknown`.
     state: &'static str,
     /// How it ended.
@@ -113,6 +114,9 @@ impl Replica {
         for lookup in lookups.collect::<Vec<_>>() {
             found.push(lookup.await.map_err(|error| error.to_string())?);
         }
+        if found.iter().any(|it| it.state == "alive" || it.reason.is_some()) {
+            found.retain(|it| it.handle.is_some());
+        }
         if found.iter().all(|it| it.state == "unknown") {
             found.truncate(1);
         } else {
@@ -136,7 +140,7 @@ impl Replica {
         let has_token = pasted.iter().any(|it| it.name.starts_with(&self.cookie().token_name));
         let may_expire = token.as_ref().map(|token| token.may_expire);
         let known = Explanation {
-            handle: SessionHandle(key).to_string(),
+            handle: Some(SessionHandle(key).to_string()),
             token: match token {
                 Some(_) => "valid",
                 None if has_token => "invalid",
@@ -148,10 +152,21 @@ impl Replica {
         let (state, why) = match driver.open(key, token).await {
             OpenOutcome::Session { session, lost } => {
                 let idle = session.last_access.plus(session.header.idle_ms);
+                let expires = idle.min(session.header.hard_deadline);
+                let in_store = store_expiry(&session);
+                if let Some(time) = in_store.filter(|time| *time <= driver.clock.cluster_time()) {
+                    return Explanation {
+                        state: "expired",
+                        reason: Some("expired"),
+                        why: "it has reached the expiry that its session library set",
+                        expires: Some(date_of(time)),
+                        ..known
+                    };
+                }
                 return Explanation {
                     state: "alive",
                     why: "it has neither ended nor timed out",
-                    expires: Some(date_of(idle.min(session.header.hard_deadline))),
+                    expires: Some(date_of(in_store.map_or(expires, |time| time.min(expires)))),
                     details: Some(details(&session, &lost)),
                     ..known
                 };
@@ -167,7 +182,12 @@ impl Replica {
             }
             OpenOutcome::NotFound => describe_absence(may_expire, driver.clock.cluster_time()),
         };
-        Explanation { state, why, expires: may_expire.map(date_of), ..known }
+        let absent = Explanation { state, why, expires: may_expire.map(date_of), ..known };
+        // A cookie of tower-sessions has the form of a handle, and nothing shows that this is one.
+        if pasted.iter().any(|it| it.value.parse().is_ok_and(|SessionHandle(read)| read == key)) {
+            return Explanation { handle: None, owners: Vec::new(), ..absent };
+        }
+        absent
     }
 
     fn owner_names(&self, key: SessionKey) -> Vec<String> {

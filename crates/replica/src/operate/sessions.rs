@@ -8,16 +8,20 @@ use humantime_serde::re::humantime::format_rfc3339_seconds;
 use protocol::{AckReport, Node, REFRESH_TOKEN, StateRef};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use session::{SessionKey, Slot, Time};
+use session::{Session, SessionKey, Slot, Time};
 
 use super::Answer;
 use crate::error::Result;
 use crate::replica::Replica;
+use crate::session::key::{Codec as _, Json};
 use crate::session::namespace::Namespace;
 use crate::session::users::{EndedAll, SessionHandle, SessionSummary};
 
 /// Number of slots in every cluster.
 pub const SLOTS: usize = Slot::COUNT as usize;
+
+/// The attribute in which `replica-stores` keeps the expiry, in milliseconds since 1970.
+const STORE_EXPIRY: &str = "replica.expiry";
 
 /// An operator request about sessions. `Debug` hides users and cookies.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -154,6 +158,12 @@ pub(super) fn date(time: SystemTime) -> String {
     format_rfc3339_seconds(time).to_string()
 }
 
+/// When a session of `replica-stores` times out. Nodes keep it for longer, but no store loads it.
+pub(super) fn store_expiry(session: &Session) -> Option<Time> {
+    let milliseconds: i64 = Json::decode(session.attributes.register(STORE_EXPIRY)?).ok()?;
+    Some(Time(milliseconds.try_into().unwrap_or(0)))
+}
+
 /// Counts the slots for which this shard is authoritative.
 fn count(node: &Node, now: Time) -> BTreeMap<u16, SessionCount> {
     let key_in = |slot: u16| SessionKey((u128::from(slot) << 116).to_be_bytes());
@@ -164,7 +174,8 @@ fn count(node: &Node, now: Time) -> BTreeMap<u16, SessionCount> {
     for (key, state) in node.store().iter() {
         let StateRef::Alive(session) = state else { continue };
         let Some(count) = counts.get_mut(&key.slot().number()) else { continue };
-        if session.is_idle(now) || session.is_past_deadline(now) {
+        let has_left_store = store_expiry(session).is_some_and(|expiry| expiry <= now);
+        if session.is_idle(now) || session.is_past_deadline(now) || has_left_store {
             continue;
         }
         if session.attributes.register(REFRESH_TOKEN).is_some() {
