@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::{Address, Config, host};
+use super::{Address, Config, host, node};
 
 /// A name server that does not answer delays the start by at most twice this time.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -22,6 +22,9 @@ impl Config {
     /// The host to advertise for a node that listens on all addresses: the source of the route to a
     /// seed, else the address of the host name. `None` if the configuration decides the address.
     pub(crate) async fn find_own_host(&self) -> Option<String> {
+        if let Err(error) = node::check_advertise(&self.layers) {
+            tracing::warn!("ignoring a setting: {error}");
+        }
         let listen = self.node.listen.ip();
         if self.node.advertise.is_some() || self.cluster.is_fixed() || !listen.is_unspecified() {
             return None;

@@ -4,9 +4,12 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use super::check::Checker;
-use super::error::Fault;
+use super::error::{ConfigError, Fault};
 use super::section::NodeSection;
+use super::source::Layers;
 use super::units::{Address, HOUR, MILLISECOND, MINUTE, PORT, SECOND, local_address};
+
+const ADVERTISE: &str = "node.advertise";
 
 /// Longest name of a zone, in bytes.
 const ZONE_BYTES_MAX: usize = 63;
@@ -19,7 +22,7 @@ pub(super) fn read(checker: &mut Checker<'_>) -> NodeSection {
     let listen = checker.parse("node.listen", listen);
     NodeSection {
         listen: listen.unwrap_or_else(|| (Ipv6Addr::UNSPECIFIED, PORT).into()),
-        advertise: checker.parse("node.advertise", advertise),
+        advertise: checker.parse(ADVERTISE, str::parse).filter(|address| !is_wildcard(address)),
         name: checker.parse("node.name", str::parse),
         zone: checker.parse("node.zone", zone),
         data_dir: checker.optional_path("node.data_dir"),
@@ -38,9 +41,20 @@ fn listen(text: &str) -> Result<SocketAddr, Fault> {
     local_address(text).ok_or_else(|| Fault::must_be(expected))
 }
 
+/// Refuses a wildcard in `node.advertise`. [`read`] only drops it, because 0.1.0 started with one.
+pub(super) fn check_advertise(layers: &Layers) -> Result<(), ConfigError> {
+    let mut checker = Checker::new(layers);
+    checker.parse(ADVERTISE, advertise);
+    ConfigError::check(checker.into_problems())
+}
+
+fn is_wildcard(address: &Address) -> bool {
+    address.host().parse().is_ok_and(|ip: IpAddr| ip.is_unspecified())
+}
+
 fn advertise(text: &str) -> Result<Address, Fault> {
     let address: Address = text.parse()?;
-    if address.host().parse().is_ok_and(|ip: IpAddr| ip.is_unspecified()) {
+    if is_wildcard(&address) {
         return Err(Fault::must_be(
             "an address that other nodes can dial, not a wildcard; remove it, and the node finds \
              its address itself",

@@ -17,7 +17,7 @@ use super::error::{ConfigError, Fault};
 use super::secret::{self, Secrets};
 use super::source::Layers;
 use super::token_keys::{self, TokenKeyFile};
-use super::{Config, OpenStoreError, WithoutMajority, host};
+use super::{Config, OpenStoreError, WithoutMajority, host, node};
 use crate::error::StartError;
 
 const TLS_CERT: &str = "tls.cert";
@@ -69,18 +69,22 @@ impl Config {
     /// warning if the port is in use: the node itself may have it.
     ///
     /// # Errors
-    /// The errors of a start, and an expired authority, with which a node would still start.
+    /// The errors of a start, and what a node would start with but suffer from: an expired
+    /// authority, a wildcard in `node.advertise`, or a `persistence.dir` that it cannot create.
     #[doc(hidden)]
     pub fn try_start(&self, identity: &Identity) -> Result<Option<String>, StartError> {
         identity.check_authority().map_err(|error| self.refused_identity(error))?;
-        let folders = self.node.data_dir.iter().flat_map(|folder| folder.ancestors());
-        let missing: Vec<&Path> = folders.take_while(|it| it.symlink_metadata().is_err()).collect();
-        let created = self.create_data_dir();
-        for folder in missing {
-            // Fails if it was not created, or if a node has written into it meanwhile.
-            let _ = std::fs::remove_dir(folder);
+        node::check_advertise(&self.layers)?;
+        if let Some(folder) = &self.node.data_dir {
+            try_folder(folder, || self.create_data_dir())?;
         }
-        created?;
+        if let Some(dir) = &self.persistence.dir {
+            let folder = dir.join(identity.name().as_str());
+            try_folder(&folder, || std::fs::create_dir_all(&folder)).map_err(|error| {
+                let expected = format!("a folder that this node can write to: {error}");
+                self.refused("persistence.dir", format!("{dir:?}"), Fault::Type { expected })
+            })?;
+        }
         let address = self.node.listen;
         let bound = UdpSocket::bind(address).or_else(|error| {
             // Like the endpoint on a system without IPv6.
@@ -190,6 +194,18 @@ impl Config {
     fn refused(&self, key: &str, default: impl Display, fault: Fault) -> ConfigError {
         self.layers.problem(key, Some(self.layers.shown_or(key, default)), fault).into()
     }
+}
+
+/// Runs `create`, and removes the folders that it has added on the way to `folder`.
+fn try_folder<E>(folder: &Path, create: impl FnOnce() -> Result<(), E>) -> Result<(), E> {
+    let missing: Vec<&Path> =
+        folder.ancestors().take_while(|it| it.symlink_metadata().is_err()).collect();
+    let created = create();
+    for folder in missing {
+        // Fails if it was not created, or if a node has written into it meanwhile.
+        let _ = std::fs::remove_dir(folder);
+    }
+    created
 }
 
 /// Issues the identity of an operator with the secret in the environment; `None` if there is none.

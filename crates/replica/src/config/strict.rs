@@ -1,6 +1,6 @@
 //! Strict deserialization: a fraction is not an integer, and a number is not a string. The text
-//! of an environment variable is parsed as the expected type. The name of a choice may have any
-//! letter case, and any separator between its words.
+//! of an environment variable is parsed as the expected type. Outside of `[app]`, the name of a
+//! choice may have any letter case, and any separator between its words.
 //!
 //! The conversion of the `config` crate rounds 1.5 to 2, reads `"yes"` as 1 and an empty list in
 //! the environment as a list with one empty string, and its errors do not name the key.
@@ -26,7 +26,7 @@ pub(super) fn read<T: DeserializeOwned>(
     key: &str,
     value: &Value,
 ) -> Result<T, Box<Problem>> {
-    T::deserialize(Strict(value)).map_err(|StrictError { path, fault }| {
+    T::deserialize(Strict { value, is_nested: false }).map_err(|StrictError { path, fault }| {
         let key = format!("{key}{path}");
         // The value of an unknown key may be a secret.
         let shown = layers.shown(&key).filter(|_| !matches!(*fault, Fault::UnknownKey { .. }));
@@ -108,13 +108,22 @@ fn choice<'a>(typed: &'a str, variants: &[&'a str]) -> &'a str {
     }
 }
 
-struct Strict<'a>(&'a Value);
+struct Strict<'a> {
+    value: &'a Value,
+    /// True inside of a table, as in `[app]`. There a choice must be spelled exactly: another
+    /// spelling may already mean something, such as the variant with `#[serde(other)]`.
+    is_nested: bool,
+}
 
-impl Strict<'_> {
+impl<'a> Strict<'a> {
+    const fn nested(value: &'a Value) -> Self {
+        Self { value, is_nested: true }
+    }
+
     /// The text of a variable, which has no type of its own.
     fn variable(&self) -> Option<&str> {
-        let ValueKind::String(text) = &self.0.kind else { return None };
-        is_variable(self.0).then(|| text.trim())
+        let ValueKind::String(text) = &self.value.kind else { return None };
+        is_variable(self.value).then(|| text.trim())
     }
 
     /// The text of a variable parsed as `T`, if possible.
@@ -124,11 +133,11 @@ impl Strict<'_> {
 
     /// True for a string that would be a `T` without its quotes.
     fn is_quoted<T: FromStr>(&self) -> bool {
-        matches!(&self.0.kind, ValueKind::String(text) if text.parse::<T>().is_ok())
+        matches!(&self.value.kind, ValueKind::String(text) if text.parse::<T>().is_ok())
     }
 
     fn table<'de, V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, StrictError> {
-        match table_of(self.0) {
+        match table_of(self.value) {
             Some(table) => visitor.visit_map(Entries::new(table)),
             None => Err(de::Error::invalid_type(Unexpected::Other("a single value"), &visitor)),
         }
@@ -148,9 +157,10 @@ macro_rules! parse_variable {
         $(fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, StrictError> {
             match self.parsed::<$number>() {
                 Some(number) => visitor.$visit(number),
-                None if self.is_quoted::<$number>() => {
-                    Err(StrictError::new(Fault::must_be("a number, without quotes")))
-                }
+                // A type of the application may accept both.
+                None if self.is_quoted::<$number>() => self
+                    .deserialize_any(visitor)
+                    .map_err(|_| StrictError::new(Fault::must_be("a number, without quotes"))),
                 None => self.deserialize_any(visitor),
             }
         })*
@@ -161,7 +171,7 @@ impl<'de> Deserializer<'de> for Strict<'_> {
     type Error = StrictError;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, StrictError> {
-        match &self.0.kind {
+        match &self.value.kind {
             ValueKind::Nil => visitor.visit_unit(),
             ValueKind::Boolean(value) => visitor.visit_bool(*value),
             ValueKind::I64(number) => visitor.visit_i64(*number),
@@ -171,14 +181,16 @@ impl<'de> Deserializer<'de> for Strict<'_> {
             ValueKind::Float(number) => visitor.visit_f64(*number),
             ValueKind::String(text) => visitor.visit_str(text),
             ValueKind::Array(items) => {
-                visitor.visit_seq(SeqDeserializer::new(items.iter().map(Strict)))
+                visitor.visit_seq(SeqDeserializer::new(items.iter().map(Strict::nested)))
             }
             ValueKind::Table(_) => self.table(visitor),
         }
     }
 
     fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, StrictError> {
-        let ValueKind::String(text) = &self.0.kind else { return self.deserialize_any(visitor) };
+        let ValueKind::String(text) = &self.value.kind else {
+            return self.deserialize_any(visitor);
+        };
         match text.trim().to_ascii_lowercase().parse() {
             Ok(value) => visitor.visit_bool(value),
             Err(_) => self.deserialize_any(visitor),
@@ -215,10 +227,10 @@ impl<'de> Deserializer<'de> for Strict<'_> {
     /// A list in a variable is separated by commas. An empty string is an empty list.
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, StrictError> {
         let Some(text) = self.variable() else { return self.deserialize_any(visitor) };
-        let origin = self.0.origin().map(str::to_owned);
+        let origin = self.value.origin().map(str::to_owned);
         let parts = text.split(',').map(str::trim).filter(|_| !text.is_empty());
         let items: Vec<Value> = parts.map(|part| Value::new(origin.as_ref(), part)).collect();
-        visitor.visit_seq(SeqDeserializer::new(items.iter().map(Strict)))
+        visitor.visit_seq(SeqDeserializer::new(items.iter().map(Strict::nested)))
     }
 
     fn deserialize_tuple<V: Visitor<'de>>(
@@ -248,9 +260,10 @@ impl<'de> Deserializer<'de> for Strict<'_> {
         variants: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, StrictError> {
-        if let ValueKind::String(name) = &self.0.kind {
-            visitor.visit_enum(StrDeserializer::new(choice(name, variants)))
-        } else if let Some(table) = table_of(self.0) {
+        if let ValueKind::String(name) = &self.value.kind {
+            let name = if self.is_nested { name.as_str() } else { choice(name, variants) };
+            visitor.visit_enum(StrDeserializer::new(name))
+        } else if let Some(table) = table_of(self.value) {
             visitor.visit_enum(MapAccessDeserializer::new(Entries::new(table)))
         } else {
             Err(de::Error::unknown_variant("", variants))
@@ -288,6 +301,6 @@ impl<'de> MapAccess<'de> for Entries<'_> {
         let Some((name, value)) = self.0.pop() else {
             return Err(de::Error::custom("a value was asked for after the last key"));
         };
-        seed.deserialize(Strict(value)).map_err(|error| error.within(name))
+        seed.deserialize(Strict::nested(value)).map_err(|error| error.within(name))
     }
 }

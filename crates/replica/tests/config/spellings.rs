@@ -94,13 +94,38 @@ fn characters_from_a_word_processor_are_named() {
 }
 
 #[test]
-fn a_wildcard_cannot_be_advertised() {
-    for wildcard in ["0.0.0.0:7001", "[::]:7001"] {
-        let text = format!("node.advertise = \"{wildcard}\"\n[cluster]\nname = \"a\"\nseeds = []");
-        let message = meaning(read(&text));
-        assert!(message.starts_with("configuration: node.advertise = "), "{message}");
-        assert!(message.contains("not a wildcard"), "{message}");
+fn the_types_of_an_application_decide_what_its_values_mean() {
+    use serde::de::{Deserializer, Error, Visitor};
+
+    struct Digits;
+    impl Visitor<'_> for Digits {
+        type Value = u64;
+
+        fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+            f.write_str("digits")
+        }
+
+        fn visit_str<E: Error>(self, text: &str) -> Result<u64, E> {
+            text.parse().map_err(E::custom)
+        }
     }
+    fn digits<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
+        from.deserialize_u64(Digits)
+    }
+    #[derive(serde::Deserialize)]
+    enum Level {
+        Debug,
+        #[serde(other)]
+        Other,
+    }
+    #[derive(serde::Deserialize)]
+    struct App {
+        #[serde(deserialize_with = "digits")]
+        n: u64,
+        level: Level,
+    }
+    let config = read(&format!("{CLUSTER}[app]\nn = \"5\"\nlevel = \"debug\"")).unwrap();
+    assert!(matches!(config.app().unwrap(), App { n: 5, level: Level::Other }));
 }
 
 #[test]

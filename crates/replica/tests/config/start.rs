@@ -83,3 +83,40 @@ fn only_a_node_that_refuses_without_a_majority_must_know_the_size_of_its_cluster
     assert_eq!(start(&format!("{refuse}expect = 3")), Ok(()));
     assert_eq!(start(&format!("{refuse}[node]\ndata_dir = \"data\"")), Ok(()));
 }
+
+/// A single node on loopback, with these further lines.
+fn alone(lines: &str, folder: &TempDir) -> Config {
+    let secret = replica::config::generate_secret();
+    let text = format!(
+        "node.listen = \"127.0.0.1:0\"\n{lines}\n[cluster]\nseeds = []\nsecret = \"{secret}\""
+    );
+    Config::from_toml(&text, folder).unwrap()
+}
+
+fn check(config: &Config) -> Result<Option<String>, String> {
+    config.try_start(&config.identity().unwrap()).map_err(|error| error.to_string())
+}
+
+#[tokio::test]
+async fn a_wildcard_to_advertise_fails_the_check_but_not_the_start() {
+    let folder = TempDir::new().unwrap();
+    for wildcard in ["0.0.0.0:7001", "[::]:7001"] {
+        let config = alone(&format!("node.advertise = \"{wildcard}\""), &folder);
+        let message = check(&config).unwrap_err();
+        assert!(message.starts_with("configuration: node.advertise = "), "{message}");
+        assert!(message.contains("not a wildcard"), "{message}");
+        assert_eq!(config.node().advertise, None);
+        replica::Replica::start(config).await.unwrap().ready().await;
+    }
+}
+
+#[test]
+fn the_check_tries_the_folder_for_sessions_and_leaves_nothing() {
+    let folder = TempDir::new().unwrap();
+    let config = alone("persistence.dir = \"a/sessions\"", &folder);
+    assert_eq!(check(&config), Ok(None));
+    assert!(!folder.path().join("a").exists());
+    std::fs::write(folder.path().join("a"), "").unwrap();
+    let message = check(&config).unwrap_err();
+    assert!(message.contains("persistence.dir = \"a/sessions\" must be a folder"), "{message}");
+}
