@@ -103,7 +103,8 @@ impl MembershipTask {
     }
 
     fn isolation(&self) -> Option<String> {
-        if self.log.has_met_peer || !self.driver.is_member() {
+        // It is published before this node is a member, or `/health` would be `ok` for a moment.
+        if self.log.has_met_peer || self.known.view().is_none() {
             return None;
         }
         let missing = self.discovery.missing()?;
