@@ -26,7 +26,28 @@ const STORMS: [Storm; 5] = [
     Storm::FullStops,
 ];
 
+/// The rules that matter only with logs on disk.
+const RULES_OF_LOGS: [Rule; 9] = [
+    Rule::EndsSyncedFirst,
+    Rule::ViewsSyncedFirst,
+    Rule::OnlyEndsJoin,
+    Rule::LeftBehind,
+    Rule::AllLogs,
+    Rule::LogsExpire,
+    Rule::RestoreBarrier,
+    Rule::RestoreFails,
+    Rule::HandoverSyncedFirst,
+];
+
 impl Storm {
+    /// False if another kind is better at noticing the rule, and this one would only take time.
+    fn suits(self, rule: Rule) -> bool {
+        if rule == Rule::IncarnationGivenUp {
+            return matches!(self, Self::Merge);
+        }
+        matches!(self, Self::FullStops) == RULES_OF_LOGS.contains(&rule)
+    }
+
     fn name(self) -> String {
         match self {
             Self::OneCluster(views) => name_of(&views),
@@ -83,7 +104,9 @@ fn main() -> ExitCode {
         let (caught, tried) = try_rule(rule, &arguments);
         let cells: Vec<String> = caught
             .iter()
-            .map(|caught| match caught {
+            .zip(STORMS)
+            .map(|(caught, storm)| match caught {
+                None if !storm.suits(rule) => format!("{:26}", ""),
                 Some((seed, check)) => format!("{:>5} {check:<20}", seed + 1),
                 None => format!("{:>5} {:<20}", format!(">{tried}"), "-"),
             })
@@ -102,12 +125,13 @@ fn try_rule(rule: Rule, arguments: &Arguments) -> ([Detection; STORMS.len()], u6
     let mut caught: [Detection; STORMS.len()] = [None; STORMS.len()];
     for seed in 0..arguments.seeds {
         for (caught, storm) in caught.iter_mut().zip(STORMS) {
-            if caught.is_none() {
+            if caught.is_none() && storm.suits(rule) {
                 *caught = storm.run(rule, seed).map(|violation| (seed, violation.rule));
             }
         }
         let any = caught.iter().any(Option::is_some);
-        if caught.iter().all(Option::is_some) || (any && seed + 1 >= arguments.each) {
+        let all = caught.iter().zip(STORMS).all(|(it, storm)| it.is_some() || !storm.suits(rule));
+        if all || (any && seed + 1 >= arguments.each) {
             return (caught, seed + 1);
         }
     }
