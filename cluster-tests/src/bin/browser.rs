@@ -209,7 +209,7 @@ impl Visitor {
         Ok(())
     }
 
-    /// First with the button that starts them again, then one by one.
+    /// Sessions are in memory only: they end with the last node.
     fn kill_all_nodes(&self) -> Result<()> {
         self.browser.type_into("#user", "ada")?;
         self.browser.click("#login button")?;
@@ -217,27 +217,17 @@ impl Visitor {
         self.browser.type_into("#item", "apples")?;
         self.browser.click("#add button")?;
         wait_until("it is in the cart", || self.cart().is_ok_and(|cart| cart.contains("apples")))?;
-        self.browser.click("#full-stop")?;
-        self.expect_session_back()?;
-        self.save_screenshot("wide-restored")?;
-        for node in NODES {
-            self.wait_for_state(node, "up")?;
-        }
         for node in NODES {
             self.browser.click(&format!("#node-{node} .kill"))?;
             self.wait_for_state(node, "dead")?;
         }
         self.wait_for_text("#banner strong", "No node is available: restart one.")?;
         self.browser.click("#start")?;
-        self.expect_session_back()?;
-        println!("  all nodes were killed, twice: nothing was lost");
-        Ok(())
-    }
-
-    fn expect_session_back(&self) -> Result<()> {
-        wait_until("a node answers", || self.banner().is_ok_and(|text| text.contains("ow on n")))?;
+        wait_until("a node answers", || self.banner().is_ok_and(|text| text.contains("Now on")))?;
         let banner = self.banner()?;
-        ensure!(banner.starts_with("Still signed in, cart intact"), "{banner}");
+        ensure!(banner.starts_with("Lost: your sign-in and apples. Now on n"), "{banner}");
+        self.save_screenshot("wide-lost")?;
+        println!("  all nodes were killed, and the page says what was lost");
         Ok(())
     }
 

@@ -3,7 +3,6 @@
 
 const TOKEN = document.documentElement.dataset.token;
 const POLL_MS = 250;
-const LOG_DELAY_MS = 1000;  // A write is on the disks after this time.
 const OWN_SESSION_MS = 1000;
 const JOURNAL_LINES_MAX = 300;
 const AT_ONCE = 20;
@@ -200,18 +199,17 @@ function lossesOf(before, after) {
   return lost;
 }
 
-// The banner for the first response after a kill. `killed` is null if all nodes were.
+// The banner for the first response after a kill.
 function killResult(killed, before, { data, node }, tookMs) {
   const lost = lossesOf(before, data);
   if (lost.length) {
     return ['bad', `Lost: ${list(lost)}. Now on ${node}.`,
-      'A crash of all nodes loses the last second of writes, and everything if one of the last nodes stays dead.'];
+      'Nodes keep sessions in memory. A session is gone when all nodes with a copy are dead.'];
   }
   if (node === killed) return ['bad', `${killed} still answers.`, 'It was not killed.'];
   const kept = [before.user !== null && 'still signed in', before.cart.length > 0 && 'cart intact'].filter(Boolean);
-  const what = killed === null ? 'All nodes were killed, and have read their disks' : `${killed} was killed`;
   return ['good', `${sentence(kept.join(', ') || 'nothing lost')}, now on ${node}.`,
-    `${what}. ${node} answered ${Math.round(tookMs)} ms later.`];
+    `${killed} was killed. ${node} answered ${Math.round(tookMs)} ms later.`];
 }
 
 // Kills a node and continues. The next request tries the same node first, so the answer shows
@@ -231,25 +229,6 @@ async function kill(name) {
   state.isKilling = false;
 }
 
-// Kills all nodes at once. They start again, and restore the sessions from their logs.
-async function fullStop() {
-  if (state.isKilling || !state.session) return;
-  state.isKilling = true;
-  announce('', 'Killing all nodes …', '');
-  const before = state.session;
-  await pause(LOG_DELAY_MS);
-  const started = performance.now();
-  await press('all', '/demo/full-stop');
-  let result;
-  do {
-    await pause(POLL_MS);
-    result = await request('/shop/state');
-  } while (!result.data);
-  show(result);
-  announce(...killResult(null, before, result, performance.now() - started));
-  state.isKilling = false;
-}
-
 async function startDead() {
   byId('kill').focus();
   const dead = state.names.filter((name) => state.views.get(name).look === 'dead');
@@ -258,14 +237,10 @@ async function startDead() {
 
 // ---- the nodes ----------------------------------------------------------------------------
 
-function act(name, action) {
-  return press(name, `/demo/nodes/${name}/${action}`);
-}
-
-async function press(name, path) {
+async function act(name, action) {
   const options = { method: 'POST', headers: { 'demo-token': TOKEN } };
   try {
-    const answer = await fetch(path, options);
+    const answer = await fetch(`/demo/nodes/${name}/${action}`, options);
     if (!answer.ok) note(name, (await answer.text()).trim(), { failed: true });
   } catch {
     note(name, 'the demo has ended', { failed: true });
@@ -419,7 +394,6 @@ listen('visit');
 listen('add', (form) => { form.reset(); byId('item').focus(); });
 byId('kill').addEventListener('click', ({ target }) => target.getAttribute('aria-disabled') === 'true' || kill(state.servedBy));
 byId('start').addEventListener('click', startDead);
-byId('full-stop').addEventListener('click', fullStop);
 byId('twenty').addEventListener('click', () => many(false));
 byId('guests').addEventListener('click', () => many(true));
 setInterval(poll, POLL_MS);
