@@ -2,6 +2,7 @@
 # Follows README.md like a new user: creates a project outside of this workspace with its commands,
 # copies the program, runs it as two nodes with a secret, and uses both with the cookies of one
 # browser. If a step fails, prints the logs of both nodes and exits with an error.
+# With --only-build, it ends after the build.
 set -euo pipefail
 
 repo=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
@@ -85,6 +86,7 @@ grep -q 'fn main' src/main.rs || fail "README.md has no program"
 # A separate target folder, because the profiles of the workspace do not apply to this project. It is
 # inside the workspace's folder, so that the next run can reuse it.
 CARGO_PROFILE_DEV_DEBUG=0 CARGO_TARGET_DIR="$repo/target/embed" cargo build --quiet
+[[ ${1:-} != --only-build ]] || exit 0
 
 echo "== two nodes"
 free_port udp && quic1=$chosen
