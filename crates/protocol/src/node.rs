@@ -285,6 +285,7 @@ impl Node {
         self.held_events.are_due = true;
         if reachable {
             self.reachable.insert(peer);
+            self.forwarded_commits.ask_again(peer);
         } else {
             self.reachable.remove(&peer);
         }

@@ -5,7 +5,8 @@ use session::{Incarnation, SessionKey, Time};
 use crate::commit::{ForwardState, Requester, ends_without_copy, may_begin};
 use crate::event::CommitOutcome;
 use crate::limits::{
-    EDITS_MAX, FORWARD_RETRY_MS, FORWARD_WITHOUT_PROBE_MS, RECONNECT_GRACE_MS, REQUEST_MS_MAX,
+    EDITS_MAX, FORWARD_RESERVE_MS, FORWARD_RETRY_MS, FORWARD_WITHOUT_PROBE_MS, RECONNECT_GRACE_MS,
+    REQUEST_MS_MAX,
 };
 use crate::liveness::ClockState;
 use crate::message::{Commit, Lane, Message};
@@ -192,9 +193,11 @@ impl Node {
     /// gives up, which then knows that nothing was written.
     // Rule requests-outlast-removal (V15).
     pub(crate) fn read_deadline(&self, requester: Requester, deadline: Time, now: Time) -> Time {
-        let Requester::Peer(peer, request) = requester else { return deadline };
-        let halfway = now.plus(deadline.since(now) / 2);
-        self.forwarded_commits.answer_by(peer, request).map_or(deadline, |by| by.max(halfway))
+        if matches!(requester, Requester::Local(_)) {
+            return deadline;
+        }
+        let shortest = FORWARD_RETRY_MS.min(deadline.since(now) / 2);
+        deadline.minus(FORWARD_RESERVE_MS).max(now.plus(shortest))
     }
 
     fn finish_forward(&mut self, number: u64, outcome: CommitOutcome) {

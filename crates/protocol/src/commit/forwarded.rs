@@ -6,7 +6,9 @@ use session::{Incarnation, SKEW_MS_MAX, Time};
 
 use super::former::FormerMembers;
 use crate::event::{CommitOutcome, Event, Ticket};
-use crate::limits::{FORWARD_RETRY_MS, FORWARDED_COMMITS_MAX, FORWARDED_COMMITS_PER_PEER_MAX};
+use crate::limits::{
+    FORWARD_RESERVE_MS, FORWARD_RETRY_MS, FORWARDED_COMMITS_MAX, FORWARDED_COMMITS_PER_PEER_MAX,
+};
 use crate::membership::View;
 use crate::message::Commit;
 use crate::retry_budget::backoff_ms;
@@ -42,7 +44,8 @@ impl OutgoingCommit {
 
     /// True if an owner has refused, and the answer of another one might miss the deadline.
     pub(crate) fn is_refused_too_late(&self, now: Time) -> bool {
-        self.deadline <= now.plus(FORWARD_RETRY_MS) && !self.refused.is_empty()
+        let reserve = (self.deadline.since(self.began) / 3).min(FORWARD_RESERVE_MS);
+        self.deadline <= now.plus(reserve.max(FORWARD_RETRY_MS)) && !self.refused.is_empty()
     }
 
     /// The outcome if this node gives up now.
@@ -211,6 +214,16 @@ impl ForwardedCommits {
         Some(
             self.incoming.get(&(self.former.first(from), number))?.deadline.minus(FORWARD_RETRY_MS),
         )
+    }
+
+    /// `peer` is reachable again. What it was asked or has answered may be lost, so the commits that
+    /// it has are repeated without a pause.
+    // Rule requests-outlast-removal (V15).
+    pub(crate) fn ask_again(&mut self, peer: Incarnation) {
+        for outgoing in self.outgoing.values_mut().filter(|it| it.target == Some(peer)) {
+            outgoing.sent = Time(0);
+            outgoing.tries = 0;
+        }
     }
 
     /// Keeps the answer for repetitions.

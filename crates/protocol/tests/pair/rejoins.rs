@@ -1,12 +1,12 @@
 //! A process that is removed, or moves to another cluster, fails none of its requests.
 
-use protocol::limits::{COMPANIONS_MS, TICK_MS};
+use protocol::limits::{COMPANIONS_MS, FORWARD_RESERVE_MS, TICK_MS};
 use protocol::{
-    Commit, CommitOutcome, Event, MembershipCommand, Message, OpenOutcome, Ticket, View,
+    Ack, Commit, CommitOutcome, Event, MembershipCommand, Message, OpenOutcome, Ticket, View,
 };
 use session::{Edit, SessionKey, VersionVector};
 
-use crate::support::{Net, REQUEST_MS, envelope, is_forward, name};
+use crate::support::{Net, REQUEST_MS, envelope, is_forward, name, set};
 
 /// Host 2 forwards an addition to host 0, the only owner. `is_lost` selects the lost messages.
 fn with_forwarded_addition(is_lost: fn(&Message) -> bool) -> (Net, SessionKey, Ticket) {
@@ -69,6 +69,37 @@ fn a_forwarded_write_outlasts_a_merge() {
             assert_eq!(visits(&net, key), 1, "{order:?}");
         }
     }
+}
+
+/// Tests rule requests-outlast-removal (V15): the next regular repetition would be too late.
+#[test]
+fn a_forwarded_write_is_repeated_as_soon_as_its_owner_is_back() {
+    for is_lost in [is_request, is_answer] {
+        let (mut net, key, ticket) = with_forwarded_addition(is_lost);
+        net.run_ms(REQUEST_MS - 400);
+        net.set_link(0, 2, false);
+        net.lose_nothing();
+        net.set_link(0, 2, true);
+        net.done(2, ticket);
+        assert_eq!(visits(&net, key), 1);
+    }
+}
+
+/// Tests rule requests-outlast-removal (V15): the owner waits in vain for a write that the client has
+/// seen.
+#[test]
+fn bound_forward_reserve_ms() {
+    let (mut net, key) = Net::owned_by(3, 2, &[0, 1]);
+    net.lose_replication_from(1);
+    let ticket = net.ask(1, Commit { level: Ack::Local, ..net.edits(1, key, vec![set("a", "b")]) });
+    net.done(1, ticket);
+    let silent = net.incarnation(1);
+    net.lose(move |envelope| envelope.from == silent);
+    let began = net.now;
+    let ticket = net.ask(2, net.edits(1, key, vec![Edit::Add(name("visits"), 1)]));
+    assert_eq!(net.outcome(2, ticket), CommitOutcome::Unavailable);
+    assert!(net.now.since(began).abs_diff(REQUEST_MS - FORWARD_RESERVE_MS) <= 2 * TICK_MS);
+    assert_eq!(visits(&net, key), 0);
 }
 
 /// Tests rule execute-once (F1): a released owner forgets a sender that is removed.
