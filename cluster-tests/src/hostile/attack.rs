@@ -361,6 +361,9 @@ impl AttackContext {
             Message::Fetch { request, .. } => {
                 Message::Fetched { request, synced: false, delta: None }
             }
+            Message::FetchRange { request, .. } => {
+                Message::FetchedRange { request, synced: false, deltas: Vec::new(), next: None }
+            }
             Message::Forward { deadline, .. } if deadline < now().plus(REFUSE_BEFORE_MS) => {
                 return None;
             }
@@ -376,6 +379,7 @@ impl AttackContext {
             }
             Message::Ack { .. }
             | Message::Fetched { .. }
+            | Message::FetchedRange { .. }
             | Message::Forwarded { .. }
             | Message::Same { .. }
             | Message::Digests { .. }

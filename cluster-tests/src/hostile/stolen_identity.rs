@@ -335,7 +335,7 @@ fn respond(context: &mut AttackContext, lane: &LaneWriter, frame: &[u8]) {
             }
             return;
         }
-        Ok(Frame::Heartbeat(_)) | Err(_) => return,
+        Ok(Frame::Heartbeat(_) | Frame::Publication(_)) | Err(_) => return,
     };
     (context.generation, context.epoch) = (envelope.generation, envelope.epoch);
     if let Message::Deltas(batch) = &envelope.message {

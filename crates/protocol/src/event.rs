@@ -6,6 +6,7 @@ use session::{
     VersionVector,
 };
 
+use crate::read::RangePage;
 use crate::session_events::SessionEvent;
 use crate::violation::Violation;
 
@@ -129,6 +130,8 @@ pub enum Event {
     Opened(Ticket, OpenOutcome),
     /// The answer to `commit`.
     Committed(Ticket, CommitOutcome),
+    /// The answer to `read_range`; `None` if an owner that must answer did not.
+    RangeRead(Ticket, Option<RangePage>),
     /// A session began or ended, if [`report_sessions`](crate::Node::report_sessions) was called.
     /// Normally one node reports it (rule D11).
     Session(SessionEvent),
@@ -145,6 +148,24 @@ pub enum Event {
     Removed,
     /// A peer broke the protocol: close its connection.
     Violation(Incarnation, Violation),
+}
+
+impl Event {
+    /// The request that it answers.
+    #[must_use]
+    pub const fn ticket(&self) -> Option<Ticket> {
+        match self {
+            Self::Opened(ticket, _) | Self::Committed(ticket, _) | Self::RangeRead(ticket, _) => {
+                Some(*ticket)
+            }
+            Self::Session(_)
+            | Self::Synced(_)
+            | Self::Behind(..)
+            | Self::LossAccepted(_)
+            | Self::Removed
+            | Self::Violation(..) => None,
+        }
+    }
 }
 
 #[cfg(test)]

@@ -62,9 +62,12 @@ pub use message::{
 };
 pub use node::{Lag, Node, Transmit};
 pub use options::Options;
+pub use read::{KeyRange, RangePage};
 pub use rejoin::Snapshot;
 pub use rules::{Rule, Rules};
 pub use session_events::{SessionChange, SessionDetails, SessionEvent};
 pub use store::{ApplyOutcome, Digest, StateRef, Store};
-pub use users::{LABEL, MADE_FROM, NAMESPACE, REFRESH_TOKEN, RENEWED, STARTED_BY, UserLimit};
+pub use users::{
+    EXPIRES_AT, LABEL, MADE_FROM, NAMESPACE, REFRESH_TOKEN, RENEWED, SOLE, STARTED_BY, UserLimit,
+};
 pub use violation::Violation;

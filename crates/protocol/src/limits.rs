@@ -171,6 +171,16 @@ pub const LABEL_BYTES_MAX: usize = 1_024;
 /// Sessions in the list of a user, the latest first. Only shared accounts have more.
 pub const USER_SESSIONS_LISTED_MAX: usize = 1_000;
 
+/// A page of a range is full at this many bytes of sessions. The last one may exceed it.
+pub const RANGE_PAGE_BYTES_MAX: usize = BATCH_BYTES_MAX;
+
+/// Sessions in one page of a range.
+pub const RANGE_PAGE_SESSIONS_MAX: usize = BATCH_DELTAS_MAX;
+
+/// The creation of a sole session waits this many milliseconds for the first owner to answer a
+/// probe (rule D14). After the same time, writes stop waiting for that owner.
+pub const SOLE_WAIT_MS: u64 = STALLED_MS;
+
 /// How long a user may have more sessions than allowed, beyond the time that a commit waits for
 /// acknowledgements, in milliseconds. The end of a replaced session may arrive that much later.
 pub const USER_LIMIT_GRACE_MS: u64 = 5_000;
@@ -193,6 +203,10 @@ pub const MEMORY_PRESSURE_VALID_MS: u64 = 60_000;
 /// How long the tombstone of an evicted session is kept, in milliseconds: six comparisons, so that
 /// every owner that answers drops its copy. A copy that returns later does no harm (rule T3).
 pub const EVICTED_KEPT_MS: u64 = 60_000;
+
+/// How long the tombstone of a session with an expiry outlasts that expiry and the end, in
+/// milliseconds: as after an eviction, every owner that answers has it by then (rule T6).
+pub const EXPIRED_KEPT_MS: u64 = EVICTED_KEPT_MS;
 
 /// Percentage of the memory limit that tombstones may use. Above it, new tombstones are kept only
 /// for the idle timeout (rule T3), so that most of the memory remains for sessions.

@@ -4,12 +4,13 @@
 use session::{EndReason, Incarnation, Session, SessionKey, Slot, Time, Tombstone, purge_after};
 
 use crate::limits::{
-    EVICT_ABOVE_PERCENT, EVICT_PER_TICK_MAX, EVICT_SAMPLE_MAX, EVICTED_KEPT_MS,
+    EVICT_ABOVE_PERCENT, EVICT_PER_TICK_MAX, EVICT_SAMPLE_MAX, EVICTED_KEPT_MS, EXPIRED_KEPT_MS,
     MEMORY_PRESSURE_VALID_MS, RESERVED_ABOVE_PERCENT, TOMBSTONES_PERCENT,
 };
 use crate::message::MemoryPressure;
 use crate::node::Node;
 use crate::rules::Rule;
+use crate::users::expires_at;
 
 /// A peer that is short of memory.
 #[derive(Clone, Hash)]
@@ -65,7 +66,7 @@ impl Node {
     }
 
     /// The tombstone of a session that ends now. It is kept until no copy can be alive, which is
-    /// the hard deadline. Two exceptions keep tombstones from filling the memory.
+    /// the hard deadline. Three exceptions keep tombstones from filling the memory.
     // Rule keep-tombstones (T3).
     pub(crate) fn tombstone_of(
         &self,
@@ -76,6 +77,10 @@ impl Node {
         let tombstone = session.end(reason);
         let kept_until = if reason == EndReason::Evicted {
             now.plus(EVICTED_KEPT_MS)
+        } else if let Some(expiry) = expires_at(session) {
+            // Rule tombstone-until-expiry (T6).
+            let is_off = self.options.rules.off(Rule::TombstoneOutlastsExpiry);
+            if is_off { now } else { expiry.max(now) }.plus(EXPIRED_KEPT_MS)
         } else if self.has_many_tombstones() {
             // By then, every copy that was not used since has been dropped.
             purge_after(&session.header, now)

@@ -6,6 +6,8 @@
 //!
 //! node ──── Fetch ────► owner          a copy is missing or too old for a token
 //! node ◄── Fetched ──── owner
+//! node ─ FetchRange ──► owner          the sessions of a user or of a slot
+//! node ◄ FetchedRange ─ owner
 //! node ─── Forward ───► owner          edits of a node that may not stamp them
 //! node ◄─ Forwarded ─── owner
 //!
@@ -26,7 +28,9 @@ use session::{
 };
 
 use crate::event::{Ack, CommitOutcome};
+use crate::read::KeyRange;
 use crate::store::Digest;
+use crate::wire::{KEYS_VERSION, WIRE_VERSION_MIN};
 
 /// The queue of a connection that a message takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -183,9 +187,38 @@ pub enum Message {
     },
     /// The sender has changes that did not fit into its outbox: compare with it soon.
     Pull,
+    /// Requests the first page of a range. Answered by `FetchedRange`. Needs wire version 5.
+    FetchRange {
+        /// Echoed in the answer.
+        request: u64,
+        /// The sessions.
+        range: KeyRange,
+    },
+    /// The first live sessions of a range.
+    FetchedRange {
+        /// Number of the request.
+        request: u64,
+        /// True if the sender is synced. Only then does a missing copy prove anything.
+        synced: bool,
+        /// Whole sessions, in key order.
+        deltas: Vec<Delta>,
+        /// The first session that did not fit.
+        next: Option<SessionKey>,
+    },
 }
 
 impl Message {
+    /// The oldest wire version that has this message.
+    // Rule version-overlap (W2).
+    #[must_use]
+    pub const fn version_min(&self) -> u8 {
+        if matches!(self, Self::FetchRange { .. } | Self::FetchedRange { .. }) {
+            KEYS_VERSION
+        } else {
+            WIRE_VERSION_MIN
+        }
+    }
+
     /// True if a running receiver answers this message.
     // Rule suspect-silent-peers (D1).
     #[must_use]
@@ -193,12 +226,14 @@ impl Message {
         match self {
             Self::Deltas(_)
             | Self::Fetch { .. }
+            | Self::FetchRange { .. }
             | Self::Forward { .. }
             | Self::Root { .. }
             | Self::Compare { .. }
             | Self::Need { .. } => true,
             Self::Ack { .. }
             | Self::Fetched { .. }
+            | Self::FetchedRange { .. }
             | Self::Forwarded { .. }
             | Self::Same { .. }
             | Self::Digests { .. }

@@ -355,6 +355,12 @@ impl Node {
             Message::Fetched { request, synced, delta } => {
                 self.handle_fetched((from, epoch), request, synced, delta, now);
             }
+            Message::FetchRange { request, range } => {
+                self.handle_fetch_range(from, request, &range);
+            }
+            Message::FetchedRange { request, synced, deltas, next } => {
+                self.handle_fetched_range((from, epoch), request, synced, (deltas, next), now);
+            }
             Message::Forward { request, deadline, commit } => {
                 self.handle_forward(from, request, deadline, commit, now);
             }
@@ -456,7 +462,7 @@ impl Node {
 
     /// True while another member may hold the end of a session that is alive here.
     // Rule restore-is-a-barrier (J7).
-    fn awaits_restore(&self) -> bool {
+    pub(crate) fn awaits_restore(&self) -> bool {
         self.view.is_restoring() && !self.options.rules.off(Rule::RestoreBarrier)
     }
 

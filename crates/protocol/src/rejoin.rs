@@ -89,6 +89,7 @@ impl Snapshot {
                 Some(Purpose::Open(ticket)) => {
                     answers.push(Event::Opened(ticket, OpenOutcome::Unavailable));
                 }
+                Some(Purpose::Range(ticket, _)) => answers.push(Event::RangeRead(ticket, None)),
                 Some(Purpose::Commit(Requester::Local(ticket), _)) => {
                     answers.push(Event::Committed(ticket, CommitOutcome::Unavailable));
                 }

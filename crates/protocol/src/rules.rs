@@ -152,6 +152,14 @@ pub enum Rule {
     RestoreFails,
     /// J8: what a node has taken over is on its disk before the former owners drop it.
     HandoverSyncedFirst,
+    /// T6: the tombstone of a session with an expiry is kept beyond that time.
+    TombstoneOutlastsExpiry,
+    /// D14: the first owner creates sole sessions.
+    FirstOwnerCreatesSole,
+    /// N4: an owner that may have lost a slot confirms a list with the next owner.
+    ListConfirmed,
+    /// C1: a commit is answered as soon as the last owner that can answer has.
+    LastAckAnswers,
 }
 
 #[cfg(feature = "mutants")]

@@ -2,7 +2,7 @@
 //! `tests/wire_golden.rs`.
 
 use serde::{Deserialize, Serialize};
-use session::Incarnation;
+use session::{EncodedValue, Incarnation};
 
 use crate::codec;
 use crate::limits::FRAME_BYTES_MAX;
@@ -18,6 +18,9 @@ pub const WIRE_VERSION: u8 = 5;
 /// ([`MembershipCommand::SetProtocol`](crate::MembershipCommand::SetProtocol)).
 pub const WIRE_VERSION_MIN: u8 = 4;
 
+/// The first wire version with publications, range reads and sole sessions.
+pub const KEYS_VERSION: u8 = 5;
+
 /// From this version on, a [`Hello`] names the versions that its sender supports. Its format is the
 /// same in all later versions.
 const HELLO_VERSION: u8 = 3;
@@ -26,6 +29,7 @@ const ENVELOPE: u8 = 1;
 const HEARTBEAT: u8 = 2;
 const HELLO: u8 = 3;
 const MEMBERSHIP_MESSAGE: u8 = 4;
+const PUBLICATION: u8 = 5;
 
 /// Introduction that two processes exchange when they connect.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,6 +60,17 @@ pub enum Frame {
     Heartbeat(Heartbeat),
     /// A membership message, encoded by the crate `membership`.
     MembershipMessage(Vec<u8>),
+    /// A message for the applications of all members. Needs [`KEYS_VERSION`].
+    Publication(Publication),
+}
+
+/// A message that one member sends to all others, at most once. No state machine reads it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Publication {
+    /// Tells receivers what it concerns.
+    pub channel: EncodedValue,
+    /// The content.
+    pub payload: EncodedValue,
 }
 
 /// Why a frame was refused.
@@ -107,6 +122,7 @@ impl Frame {
             Self::Envelope(envelope) => encode(version, ENVELOPE, envelope),
             Self::Heartbeat(heartbeat) => encode(version, HEARTBEAT, heartbeat),
             Self::MembershipMessage(bytes) => encode(version, MEMBERSHIP_MESSAGE, bytes),
+            Self::Publication(publication) => encode(version, PUBLICATION, publication),
         }
     }
 
@@ -124,6 +140,7 @@ impl Frame {
             ENVELOPE => Ok(Self::Envelope(decode(body)?)),
             HEARTBEAT => Ok(Self::Heartbeat(decode(body)?)),
             MEMBERSHIP_MESSAGE => Ok(Self::MembershipMessage(decode(body)?)),
+            PUBLICATION if version >= KEYS_VERSION => Ok(Self::Publication(decode(body)?)),
             kind => Err(WireError::Kind(kind)),
         }
     }

@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 
 use protocol::wire::{Frame, Hello, WIRE_VERSION_MIN};
 
-use values::{frames, hellos, kind};
+use values::{frames, frames_since_5, hellos, kind};
 
 const GOLDEN: &str = include_str!("wire_golden.txt");
 const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/wire_golden.txt");
@@ -42,14 +42,27 @@ fn the_recorded_bytes_are_read_as_the_values_that_were_written() {
     }
 }
 
+/// Tests rules frame-format (W1) and publish-at-most-once (W3).
+#[test]
+fn the_frames_of_version_5_keep_their_bytes() {
+    const GOLDEN: &str = include_str!("wire_golden_5.txt");
+    const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/wire_golden_5.txt");
+    let frames = frames_since_5().into_iter().map(|(label, frame)| (label, frame.encode(5)));
+    golden::check(FILE, GOLDEN, &golden::text_of(5, frames));
+    for (label, frame) in frames_since_5() {
+        assert_eq!(Frame::decode(&frame.encode(5)), Ok(frame), "{label}");
+    }
+}
+
 #[test]
 fn every_kind_of_message_is_recorded() {
     let kinds: BTreeSet<usize> = frames()
         .iter()
+        .chain(&frames_since_5())
         .filter_map(|(_, frame)| match frame {
             Frame::Envelope(envelope) => Some(kind(&envelope.message)),
-            Frame::Heartbeat(_) | Frame::MembershipMessage(_) => None,
+            Frame::Heartbeat(_) | Frame::MembershipMessage(_) | Frame::Publication(_) => None,
         })
         .collect();
-    assert!(kinds.into_iter().eq(0..15));
+    assert!(kinds.into_iter().eq(0..17));
 }

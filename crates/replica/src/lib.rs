@@ -16,6 +16,9 @@ mod cluster;
 pub mod config;
 mod error;
 mod former_names;
+#[cfg(feature = "keyspace")]
+#[doc(hidden)]
+pub mod keyspace;
 pub mod limits;
 #[cfg(feature = "local")]
 mod local;

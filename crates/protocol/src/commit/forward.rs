@@ -6,12 +6,13 @@ use crate::commit::{ForwardState, Requester, ends_without_copy, may_begin};
 use crate::event::CommitOutcome;
 use crate::limits::{
     EDITS_MAX, FORWARD_RESERVE_MS, FORWARD_RETRY_MS, FORWARD_WITHOUT_PROBE_MS, RECONNECT_GRACE_MS,
-    REQUEST_MS_MAX,
+    REQUEST_MS_MAX, SOLE_WAIT_MS,
 };
 use crate::liveness::ClockState;
 use crate::message::{Commit, Lane, Message};
 use crate::node::Node;
 use crate::rules::Rule;
+use crate::users::creates_sole_session;
 use crate::violation::Violation;
 
 /// Request number of a probe. The answer shows only that an owner is reachable.
@@ -59,7 +60,13 @@ impl Node {
         // another session, only until it had time to answer a probe.
         let waits_for_first = self.waits_for_first_owner(&outgoing.commit);
         let probes_first = self.is_conditional(&outgoing.commit)
-            && outgoing.probed_at.is_none_or(|at| now.since(at) < FORWARD_WITHOUT_PROBE_MS);
+            && match creates_sole_session(&outgoing.commit) {
+                // Rule sole-session (D14).
+                true => now.since(outgoing.began) < SOLE_WAIT_MS,
+                false => {
+                    outgoing.probed_at.is_none_or(|at| now.since(at) < FORWARD_WITHOUT_PROBE_MS)
+                }
+            };
         let answers = |owner: Incarnation| {
             let since = outgoing
                 .probed_at

@@ -56,8 +56,13 @@ impl OutgoingCommit {
     /// The target did nothing. It is not asked again for a while.
     pub(crate) fn note_refused(&mut self, now: Time) {
         if let Some(peer) = self.target.take() {
-            self.refused.insert(peer, now.plus(FORWARD_RETRY_MS));
+            self.avoid(peer, now);
         }
+    }
+
+    /// The process is not asked for a while.
+    pub(crate) fn avoid(&mut self, process: Incarnation, now: Time) {
+        self.refused.insert(process, now.plus(FORWARD_RETRY_MS));
     }
 
     /// Notes that the commit is sent to `peer` now.

@@ -76,10 +76,19 @@ impl Node {
         if fails_if_ended && matches!(self.store.get(commit.key), Some(StateRef::Ended(_))) {
             return self.answer(Requester::Local(ticket), CommitOutcome::Gone);
         }
+        self.forward(ticket, commit, deadline, now);
+    }
+
+    /// Has another owner execute the commit.
+    pub(crate) fn forward(&mut self, ticket: Ticket, commit: Commit, deadline: Time, now: Time) {
+        let is_list = commit.lifecycle == Lifecycle::List;
         match self.forwarded_commits.add(ticket, commit, deadline, now) {
             Some(number) => {
                 self.counters.forwarded += 1;
                 self.retry_budget.earn();
+                if let Some(outgoing) = self.forwarded_commits.get_mut(number).filter(|_| is_list) {
+                    outgoing.avoid(self.options.incarnation, now);
+                }
                 self.advance_forward(number, now);
             }
             None => self.answer(Requester::Local(ticket), CommitOutcome::Unavailable),
@@ -97,11 +106,14 @@ impl Node {
         may_ask: impl Fn(Incarnation) -> bool,
     ) -> Option<Incarnation> {
         let conditional = self.is_conditional(commit);
-        if self.can_coordinate(commit.key) && !conditional {
+        // An owner that has passed a list on must not take it back at once (rule N4).
+        let is_able = self.can_coordinate(commit.key)
+            && (commit.lifecycle != Lifecycle::List || may_ask(self.options.incarnation));
+        if is_able && !conditional {
             return Some(self.options.incarnation);
         }
         let able = |owner: &Incarnation| match *owner == self.options.incarnation {
-            true => self.can_coordinate(commit.key),
+            true => is_able,
             false => self.is_reachable(*owner) && may_ask(*owner),
         };
         let owners = || self.placement.owners(commit.key.slot());
@@ -123,7 +135,7 @@ impl Node {
     ) {
         match commit.lifecycle {
             Lifecycle::EndAll(time) => return self.end_all_sessions(requester, &commit, time, now),
-            Lifecycle::List => return self.list_sessions(requester, commit.key, now),
+            Lifecycle::List => return self.start_list(requester, commit, deadline, now),
             Lifecycle::Keep | Lifecycle::Create(_) | Lifecycle::Replace(..) | Lifecycle::End(_) => {
             }
         }
@@ -342,7 +354,14 @@ impl Node {
         if let Some((requester, outcome)) = self.pending_commits.add(key, pending_commit, quorum) {
             return self.answer(requester, outcome);
         }
-        // If no other owner answers, as in a partitioned pair, the commit does not wait for a tick.
+        self.answer_hopeless(key, now);
+    }
+
+    /// Answers the commits of a session that cannot get another acknowledgement, so that they do
+    /// not wait for a tick.
+    // Rule ack-level (C1).
+    pub(crate) fn answer_hopeless(&mut self, key: SessionKey, now: Time) {
+        let quorum = quorum(&self.placement, &self.view, &self.options);
         let done = {
             let able = may_still_acknowledge(quorum, &self.outbox, &self.last_received, now);
             self.pending_commits.give_up(key, quorum, |pending_commit| !able(key, pending_commit))

@@ -57,7 +57,8 @@ impl Unsynced {
                     await_handover(journal, rules);
                     true
                 }
-                Event::Session(_)
+                Event::RangeRead(..)
+                | Event::Session(_)
                 | Event::Behind(..)
                 | Event::LossAccepted(_)
                 | Event::Removed
@@ -101,6 +102,8 @@ impl Unsynced {
                 }
                 Message::Deltas(_)
                 | Message::Fetch { .. }
+                | Message::FetchRange { .. }
+                | Message::FetchedRange { .. }
                 | Message::Forward { .. }
                 | Message::Root { .. }
                 | Message::Same { .. }

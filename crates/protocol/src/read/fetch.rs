@@ -7,6 +7,7 @@ use session::{
 use crate::commit::PROBE;
 use crate::message::{Lane, Message};
 use crate::node::Node;
+use crate::read::Purpose;
 use crate::rules::Rule;
 use crate::store::ApplyOutcome;
 
@@ -43,7 +44,9 @@ impl Node {
         if request == PROBE {
             return self.handle_probe_answer(now);
         }
-        let asked_for = self.pending_reads.get(request).map(|read| read.key);
+        let read = self.pending_reads.get(request);
+        let asked_for =
+            read.filter(|read| !matches!(read.purpose, Purpose::Range(..))).map(|read| read.key);
         if asked_for.is_none() || delta.as_ref().is_some_and(|d| Some(d.key) != asked_for) {
             return;
         }
@@ -65,6 +68,18 @@ impl Node {
                 }
             }
         }
+        self.note_answer((from, epoch), request, synced, now);
+    }
+
+    /// Counts the answer of a peer for a pending read, as far as its epoch allows.
+    pub(crate) fn note_answer(
+        &mut self,
+        (from, epoch): (Incarnation, u64),
+        request: u64,
+        synced: bool,
+        now: Time,
+    ) {
+        let asked_for = self.pending_reads.get(request).map(|read| read.key);
         // Rule confirm-absence (N1): a peer that still uses a layout which is over for this node
         // may have been an owner long ago, and may lack later writes. It is asked again.
         if self.view.layouts.first().is_some_and(|oldest| epoch < oldest.epoch) {

@@ -2,6 +2,7 @@
 
 mod fetch;
 mod pending;
+mod range;
 mod sources;
 
 use session::{
@@ -12,11 +13,12 @@ use session::{
 use crate::event::{Event, OpenOutcome, Ticket};
 use crate::limits::RECONNECT_GRACE_MS;
 use crate::liveness::ClockState;
-use crate::message::{Lane, Message};
+use crate::message::{Lane, Lifecycle, Message};
 use crate::node::Node;
 use crate::rules::Rule;
 use crate::store::StateRef;
 pub(crate) use pending::{PendingRead, PendingReads, Purpose};
+pub use range::{KeyRange, RangePage};
 
 /// Result of a pending read.
 enum ReadResult {
@@ -157,9 +159,16 @@ impl Node {
             .into_iter()
             .filter(|peer| read.ask(*peer, now, &mut may_repeat))
             .collect();
+        let range = match &read.purpose {
+            Purpose::Range(_, range) => Some(range.clone()),
+            Purpose::Open(_) | Purpose::Commit(..) => None,
+        };
         for peer in asked {
-            let have = have.clone();
-            self.send(peer, Lane::Live, Message::Fetch { request: number, key, have });
+            let message = match &range {
+                Some(range) => Message::FetchRange { request: number, range: (**range).clone() },
+                None => Message::Fetch { request: number, key, have: have.clone() },
+            };
+            self.send(peer, Lane::Live, message);
         }
     }
 
@@ -249,7 +258,9 @@ impl Node {
             Some(StateRef::Alive(session)) if confirmed => {
                 self.evaluate_copy(session, read, all_answered, now)
             }
-            None if confirmed && self.may_deny_unconfirmed(read, now) => {
+            None if confirmed
+                && (self.may_deny_unconfirmed(read, now) || Self::has_found_user(read)) =>
+            {
                 Some(ReadResult::Final(OpenOutcome::NotFound))
             }
             None if confirmed && all_answered && read.may_expire.is_some() => self
@@ -351,8 +362,20 @@ impl Node {
             ReadResult::Final(opened) => opened,
         };
         let opened = self.unless_clock_unsure(opened, read.may_expire);
+        // Ranges and lists ask for a key without a session.
+        let is_confirmed = opened != OpenOutcome::Unavailable;
         match read.purpose {
             Purpose::Open(ticket) => self.opened(ticket, opened),
+            Purpose::Range(ticket, ref range) => {
+                let page = is_confirmed.then(|| self.combine_pages(&read, range, now));
+                self.counters.unavailable += u64::from(!is_confirmed);
+                self.events.push_back(Event::RangeRead(ticket, page));
+            }
+            Purpose::Commit(requester, ref commit)
+                if is_confirmed && commit.lifecycle == Lifecycle::List =>
+            {
+                self.resume_list(requester, (**commit).clone(), &read, now);
+            }
             Purpose::Commit(requester, commit) => {
                 self.resume_commit(requester, *commit, &opened, read.deadline, now);
             }

@@ -14,6 +14,7 @@ use crate::limits::{
     PENDING_READS_PER_PEER_MAX,
 };
 use crate::message::Commit;
+use crate::read::{KeyRange, RangePage};
 use crate::retry_budget::backoff_ms;
 
 /// What to do once the copy is good enough.
@@ -23,6 +24,8 @@ pub(crate) enum Purpose {
     Open(Ticket),
     /// Apply edits to it.
     Commit(Requester, Box<Commit>),
+    /// Return the first page of this range instead.
+    Range(Ticket, Box<KeyRange>),
 }
 
 /// One pending read.
@@ -44,6 +47,8 @@ pub(crate) struct PendingRead {
     /// What other nodes have sent, on a node that does not own the session. It is dropped after the
     /// request (promise P11).
     pub(crate) request_copy: Option<SessionState>,
+    /// What each node has sent of a range.
+    pub(crate) pages: BTreeMap<Incarnation, RangePage>,
     asked: BTreeMap<Incarnation, SentFetch>,
 }
 
@@ -75,6 +80,7 @@ impl PendingRead {
             asks_all_owners: false,
             wants_full_copy: false,
             request_copy: None,
+            pages: BTreeMap::new(),
             asked,
         }
     }
@@ -83,7 +89,7 @@ impl PendingRead {
     pub(crate) fn peer(&self) -> Option<Incarnation> {
         match &self.purpose {
             Purpose::Commit(Requester::Peer(peer, _), _) => Some(*peer),
-            Purpose::Commit(Requester::Local(_), _) | Purpose::Open(_) => None,
+            Purpose::Commit(Requester::Local(_), _) | Purpose::Open(_) | Purpose::Range(..) => None,
         }
     }
 
@@ -131,6 +137,16 @@ impl PendingRead {
 
     pub(crate) fn has_answered(&self, peer: Incarnation) -> bool {
         self.asked.get(&peer).is_some_and(|asked| asked.answered.is_some())
+    }
+
+    /// True if `peer` was asked and has not answered yet.
+    pub(crate) fn awaits(&self, peer: Incarnation) -> bool {
+        self.asked.get(&peer).is_some_and(|asked| asked.answered.is_none())
+    }
+
+    /// True if `peer` has answered as a synced owner.
+    pub(crate) fn is_confirmed_by(&self, peer: Incarnation) -> bool {
+        self.asked.get(&peer).is_some_and(|asked| asked.answered == Some(true))
     }
 
     /// True if a synced owner has answered.
@@ -226,7 +242,7 @@ impl PendingReads {
                 requests.push(request);
                 false
             }
-            Purpose::Commit(..) | Purpose::Open(_) => true,
+            Purpose::Commit(..) | Purpose::Open(_) | Purpose::Range(..) => true,
         });
         let counted = self.for_peers.remove(&peer).unwrap_or(0);
         debug_assert_eq!(counted, requests.len(), "for_peers counts the reads of each peer");

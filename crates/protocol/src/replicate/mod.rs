@@ -95,6 +95,9 @@ impl Node {
         }
         for (key, version) in self.outbox.acknowledge(from, batch, &keys) {
             self.count_ack((from, epoch), key, version.as_ref());
+            if !self.options.rules.off(Rule::LastAckAnswers) {
+                self.answer_hopeless(key, now);
+            }
         }
         for (key, refusal) in refused {
             let has_ended = refusal.end_delta(key).is_some();

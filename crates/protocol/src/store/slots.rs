@@ -1,6 +1,7 @@
 //! Operations on whole slots: digests, lists, and dropping them.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 
 use session::{HybridTime, SKEW_MS_MAX, Session, SessionKey, Slot, Time};
 
@@ -22,8 +23,16 @@ impl Store {
         &self,
         key: SessionKey,
     ) -> impl Iterator<Item = (SessionKey, &Session)> {
-        let slot = self.index(key.slot()).map(|index| &self.slots[index]);
-        let entries = slot.into_iter().flat_map(move |s| s.sessions.range(key.prefix_range()));
+        self.sessions_in(key.prefix_range())
+    }
+
+    /// The live sessions with these keys, as far as they are in the slot of the first.
+    pub fn sessions_in(
+        &self,
+        keys: RangeInclusive<SessionKey>,
+    ) -> impl Iterator<Item = (SessionKey, &Session)> {
+        let slot = self.index(keys.start().slot()).map(|index| &self.slots[index]);
+        let entries = slot.map(|slot| slot.sessions.range(keys)).into_iter().flatten();
         entries.map(|entry| (entry.key, &*entry.session))
     }
 

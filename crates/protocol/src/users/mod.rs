@@ -1,6 +1,7 @@
 //! Listing, limiting and ending the sessions of one user. Their keys share a prefix, so
 //! one slot has all of them, and every owner of that slot can answer.
 
+mod keys;
 mod refresh_token;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,9 +16,12 @@ use crate::event::{CommitOutcome, UserSession};
 use crate::limits::{LABEL_BYTES_MAX, USER_LIMIT_GRACE_MS, USER_SESSIONS_LISTED_MAX};
 use crate::message::{Commit, Lifecycle};
 use crate::node::Node;
+use crate::read::{PendingRead, Purpose};
 use crate::rules::Rule;
 use crate::store::{ApplyOutcome, StateRef};
 
+pub use keys::{EXPIRES_AT, SOLE};
+pub(crate) use keys::{creates_sole_session, expires_at};
 pub use refresh_token::{REFRESH_TOKEN, STARTED_BY};
 pub(crate) use refresh_token::{ends_refresh_token, is_refresh_token};
 use refresh_token::{latest_token_deadline, started_by};
@@ -66,6 +70,51 @@ impl Node {
         });
         let listed = listed.collect();
         self.answer(requester, CommitOutcome::Sessions(listed));
+    }
+
+    /// Lists the sessions of a user, after asking the next owner if this node may have missed some.
+    // Rule confirm-with-next-owner (N4).
+    pub(crate) fn start_list(
+        &mut self,
+        requester: Requester,
+        commit: Commit,
+        deadline: Time,
+        now: Time,
+    ) {
+        if !self.may_have_lost_ownership(commit.key.slot())
+            || self.options.rules.off(Rule::ListConfirmed)
+        {
+            return self.list_sessions(requester, commit.key, now);
+        }
+        // Nothing is ever stored under this key: the answer only tells who is synced.
+        let (key, deadline) = (commit.key.any_user(), self.read_deadline(requester, deadline, now));
+        let purpose = Purpose::Commit(requester, Box::new(commit));
+        self.start_read(
+            PendingRead::new(key, purpose, VersionVector::new(), None, now, deadline),
+            now,
+        );
+    }
+
+    /// Continues with a list after the next owner has answered. Unless that owner is synced, the
+    /// older layouts are still in force, and this node knows all sessions.
+    pub(crate) fn resume_list(
+        &mut self,
+        requester: Requester,
+        commit: Commit,
+        read: &PendingRead,
+        now: Time,
+    ) {
+        let is_superseded = self
+            .placement
+            .newest_owners(commit.key.slot())
+            .any(|owner| read.is_confirmed_by(owner));
+        match requester {
+            _ if !is_superseded && self.is_authoritative_for(commit.key) => {
+                self.list_sessions(requester, commit.key, now);
+            }
+            Requester::Local(ticket) => self.forward(ticket, commit, read.deadline, now),
+            Requester::Peer(..) => self.answer(requester, CommitOutcome::Unavailable),
+        }
     }
 
     /// The sessions of a user that are neither idle nor over, the oldest first.
@@ -183,9 +232,11 @@ impl Node {
 
     /// True if the first owner executes this commit, because two owners at once could each accept
     /// an edit that depends on the other, or the last session that is allowed.
-    // Rule session-limit (D9).
+    // Rules session-limit (D9), sole-session (D14).
     pub(crate) fn is_conditional(&self, commit: &Commit) -> bool {
         commit.edits.iter().any(session::Edit::is_conditional)
+            || (creates_sole_session(commit)
+                && !self.options.rules.off(Rule::FirstOwnerCreatesSole))
             || (self.options.user_limit.is_some()
                 && commit.lifecycle.header().is_some_and(|header| header.user.is_some())
                 && !self.options.rules.off(Rule::OneOwnerCounts))
@@ -227,6 +278,11 @@ impl Node {
         session: &Session,
         now: Time,
     ) -> Result<Option<SessionKey>, CommitOutcome> {
+        // Rule sole-session (D14).
+        let has_another = |user| !self.live_sessions_of(user, now).is_empty();
+        if creates_sole_session(commit) && session.user_key().is_some_and(has_another) {
+            return Err(CommitOutcome::TooManySessions);
+        }
         let (Some(limit), Some(user)) = (self.options.user_limit, session.user_key()) else {
             return Ok(None);
         };

@@ -7,11 +7,13 @@ mod support;
 
 mod clocks;
 mod commits;
+mod crashes;
 mod deltas;
 mod endings;
 mod floods;
 mod hostile;
 mod hostile_views;
+mod keys;
 mod late;
 mod logs;
 mod losses;

@@ -101,6 +101,8 @@ pub(crate) fn is_repair(envelope: &Envelope) -> bool {
             | Message::Ack { .. }
             | Message::Fetch { .. }
             | Message::Fetched { .. }
+            | Message::FetchRange { .. }
+            | Message::FetchedRange { .. }
             | Message::Forward { .. }
             | Message::Forwarded { .. }
     )

@@ -16,8 +16,8 @@ use protocol::limits::{HEARTBEAT_MS, TICK_MS};
 use protocol::wire::{Frame, WIRE_VERSION};
 use protocol::{
     CommitOutcome, Copies, Envelope, Event, Heartbeat, Liveness, LivenessEvent, MemberName,
-    MemoryPressure, Message, Node, OpenOutcome, Options, SessionEvent, Snapshot, Ticket, View,
-    Violation,
+    MemoryPressure, Message, Node, OpenOutcome, Options, RangePage, SessionEvent, Snapshot, Ticket,
+    View, Violation,
 };
 use session::{
     AttributeName, Edit, EncodedValue, Incarnation, SessionId, SessionKey, Slot, Time, UserName,
@@ -65,6 +65,7 @@ pub(crate) struct Host {
     ahead_ms: u64,
     pub(crate) opened: BTreeMap<Ticket, OpenOutcome>,
     pub(crate) committed: BTreeMap<Ticket, CommitOutcome>,
+    pub(crate) ranges: BTreeMap<Ticket, Option<RangePage>>,
     pub(crate) violations: Vec<(Incarnation, Violation)>,
     /// Epochs of the layouts in which its process has reported to be synced.
     pub(crate) synced: Vec<u64>,
@@ -151,6 +152,7 @@ impl Net {
             ahead_ms: 0,
             opened: BTreeMap::new(),
             committed: BTreeMap::new(),
+            ranges: BTreeMap::new(),
             violations: Vec::new(),
             synced: Vec::new(),
             behind: Vec::new(),
@@ -383,6 +385,10 @@ impl Net {
                 }
                 Event::Committed(ticket, outcome) => {
                     let earlier = target.committed.insert(ticket, outcome);
+                    assert_eq!(earlier, None, "{ticket:?} is answered once");
+                }
+                Event::RangeRead(ticket, page) => {
+                    let earlier = target.ranges.insert(ticket, page);
                     assert_eq!(earlier, None, "{ticket:?} is answered once");
                 }
                 Event::Session(event) => target.session_events.push(event),

@@ -1,6 +1,8 @@
 //! Requests by the applications of the nodes, and waiting for their answers.
 
-use protocol::{Ack, Commit, CommitOutcome, CommitReceipt, Lifecycle, OpenOutcome, Ticket};
+use protocol::{
+    Ack, Commit, CommitOutcome, CommitReceipt, KeyRange, Lifecycle, OpenOutcome, RangePage, Ticket,
+};
 use session::{Edit, EndReason, SessionHeader, SessionKey, VersionToken, VersionVector};
 
 use super::{IDLE_MS, LIFE_MS, Net, REQUEST_MS, key, set};
@@ -187,6 +189,14 @@ impl Net {
     ) -> OpenOutcome {
         let ticket = self.ask_open(host, key, seen);
         self.opened(host, ticket)
+    }
+
+    /// Reads the first page of a range.
+    pub(crate) fn read_range(&mut self, host: usize, range: KeyRange) -> Option<RangePage> {
+        let (ticket, now) = (self.ticket(), self.time(host));
+        self.drive(host, |node| node.read_range(ticket, range, now.plus(REQUEST_MS), now));
+        self.run_until("the range is read", |net| net.hosts[host].ranges.contains_key(&ticket));
+        self.hosts[host].ranges[&ticket].clone()
     }
 
     /// Waits for the answer to an open.

@@ -2,10 +2,10 @@
 
 use std::num::NonZeroU16;
 
-use protocol::wire::{Frame, Hello, WIRE_VERSION_MIN};
+use protocol::wire::{Frame, Hello, Publication, WIRE_VERSION_MIN};
 use protocol::{
     Ack, AckReport, Batch, Commit, CommitOutcome, CommitReceipt, Copies, DeltaRefusal, Digest,
-    Envelope, Heartbeat, Lifecycle, MemoryPressure, Message, Supply, UserSession,
+    Envelope, Heartbeat, KeyRange, Lifecycle, MemoryPressure, Message, Supply, UserSession,
 };
 use session::{
     AttributeKind, AttributeName, Delta, DeltaBody, Edit, EditError, EncodedValue, EndReason,
@@ -222,21 +222,35 @@ fn repair_messages() -> Vec<(String, Message)> {
     .into()
 }
 
-/// One frame per message, and heartbeats.
-pub(crate) fn frames() -> Vec<(String, Frame)> {
+fn frame_of(message: Message) -> Frame {
     let (from, to) = (Incarnation::of_start(NOW, 0), Incarnation::of_start(NOW.plus(9), 1));
     let (generation, epoch, shard, memory_pressure) = (1, 70, 15, MemoryPressure::High);
-    let envelope =
-        |message| Envelope { generation, epoch, from, to, shard, memory_pressure, message };
+    Frame::Envelope(Envelope { generation, epoch, from, to, shard, memory_pressure, message })
+}
+
+/// One frame per message of the oldest wire version, and heartbeats.
+pub(crate) fn frames() -> Vec<(String, Frame)> {
     let messages = live_messages().into_iter().chain(repair_messages());
-    let mut frames: Vec<_> =
-        messages.map(|(label, message)| (label, Frame::Envelope(envelope(message)))).collect();
+    let mut frames: Vec<_> = messages.map(|(label, message)| (label, frame_of(message))).collect();
     for (label, echo) in [("first", None), ("answering", Some((NOW, 12)))] {
         let beat = Heartbeat { sent: NOW.plus(500), echo };
         frames.push((format!("heartbeat-{label}"), Frame::Heartbeat(beat)));
     }
     frames.push(("membership-message".to_owned(), Frame::MembershipMessage(b"any bytes".to_vec())));
     frames
+}
+
+/// The frames that wire version 5 has added.
+pub(crate) fn frames_since_5() -> Vec<(String, Frame)> {
+    let range = KeyRange { first: KEY, last: SessionKey([0xac; 16]), namespace: "shop".into() };
+    let deltas = vec![session().extract(KEY, &VersionVector::new())];
+    let page = Message::FetchedRange { request: 300, synced: true, deltas, next: Some(KEY) };
+    let publication = Publication { channel: "news".into(), payload: "any bytes".into() };
+    vec![
+        ("fetch-range".into(), frame_of(Message::FetchRange { request: 300, range })),
+        ("fetched-range".into(), frame_of(page)),
+        ("publication".into(), Frame::Publication(publication)),
+    ]
 }
 
 /// One introduction per kind.
@@ -270,5 +284,7 @@ pub(crate) const fn kind(message: &Message) -> usize {
         Message::Supplied { .. } => 12,
         Message::Compared { .. } => 13,
         Message::Pull => 14,
+        Message::FetchRange { .. } => 15,
+        Message::FetchedRange { .. } => 16,
     }
 }

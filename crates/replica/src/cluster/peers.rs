@@ -105,6 +105,21 @@ impl PeerDirectory {
         self.protocol.load(Ordering::Relaxed)
     }
 
+    /// True unless a member may be too old for keys. Fixed members that are down do not count: they
+    /// would keep a restarted node from serving.
+    #[cfg(feature = "keyspace")]
+    pub(crate) fn serves_keys(&self) -> bool {
+        let is_enough = |version: &u8| *version >= protocol::wire::KEYS_VERSION;
+        is_enough(&self.protocol())
+            || (self.is_fixed && self.names.read().versions.values().all(is_enough))
+    }
+
+    /// The other members that are or were connected.
+    #[cfg(feature = "keyspace")]
+    pub(crate) fn members(&self) -> Vec<NodeName> {
+        self.names.read().by_name.keys().cloned().collect()
+    }
+
     /// The wire version for messages to `peer`.
     // Rule version-overlap (W2).
     pub(crate) fn version_for(&self, peer: &NodeName) -> u8 {

@@ -9,7 +9,7 @@ pub(crate) mod finish_on_drop;
 pub(crate) mod form_key;
 pub(crate) mod key;
 pub(crate) mod namespace;
-mod new_id;
+pub(crate) mod new_id;
 pub(crate) mod refresh_token;
 pub(crate) mod remember;
 pub(crate) mod rotated_ids;

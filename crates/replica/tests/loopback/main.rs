@@ -11,6 +11,7 @@ mod failed_requests;
 mod full;
 mod handles;
 mod invalid_input;
+mod keyspace;
 mod log;
 mod login;
 mod logout;

@@ -87,6 +87,8 @@ impl Exchanges {
             Message::Ack { .. }
             | Message::Fetch { .. }
             | Message::Fetched { .. }
+            | Message::FetchRange { .. }
+            | Message::FetchedRange { .. }
             | Message::Forward { .. }
             | Message::Forwarded { .. }
             | Message::Same { .. }

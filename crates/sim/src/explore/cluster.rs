@@ -319,9 +319,11 @@ impl Cluster {
                 "V10",
                 format!("reports a violation by {peer:?}: {violation}"),
             )),
-            Event::Session(_) | Event::Behind(..) | Event::LossAccepted(_) | Event::Removed => {
-                Ok(())
-            }
+            Event::RangeRead(..)
+            | Event::Session(_)
+            | Event::Behind(..)
+            | Event::LossAccepted(_)
+            | Event::Removed => Ok(()),
         }
     }
 }

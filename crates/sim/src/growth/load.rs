@@ -184,7 +184,11 @@ impl Cluster {
             }
             Event::Committed(ticket, _) => self.visitors.answered(ticket, None),
             Event::Synced(_) | Event::Session(_) => {}
-            Event::Behind(..) | Event::LossAccepted(_) | Event::Removed | Event::Violation(..) => {
+            Event::RangeRead(..)
+            | Event::Behind(..)
+            | Event::LossAccepted(_)
+            | Event::Removed
+            | Event::Violation(..) => {
                 unreachable!("unexpected without faults: {event:?}")
             }
         }

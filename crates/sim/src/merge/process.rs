@@ -257,7 +257,11 @@ impl World {
                 let detail = format!("{peer:?} is accused: {violation}");
                 return Err(Violation::new("false report of a violation", detail));
             }
-            Event::Session(_) | Event::Behind(..) | Event::LossAccepted(_) | Event::Removed => {}
+            Event::RangeRead(..)
+            | Event::Session(_)
+            | Event::Behind(..)
+            | Event::LossAccepted(_)
+            | Event::Removed => {}
         }
         Ok(())
     }

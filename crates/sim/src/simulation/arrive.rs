@@ -147,6 +147,7 @@ impl Simulation {
                 Event::LossAccepted(slots) => {
                     self.trace(|_| format!("n{} reports {} lost slots", host + 1, slots.len()));
                 }
+                Event::RangeRead(..) => {}
                 Event::Removed => removed = true,
                 Event::Violation(peer, violation) => {
                     let detail = format!("reports a violation by {peer:?}: {violation}");
@@ -225,11 +226,13 @@ fn bytes_of(arrival: &Arrival) -> usize {
             Message::Deltas(batch) => sum(&batch.deltas),
             Message::Supplied { supply, .. } => sum(&supply.deltas),
             Message::Fetched { delta, .. } => sum(delta.as_slice()),
+            Message::FetchedRange { deltas, .. } => sum(deltas),
             Message::Forward { commit, .. } => commit.edits.iter().map(Edit::size_bytes).sum(),
             Message::List { entries, .. } => entries.len() * 24,
             Message::Digests { slots, .. } => slots.len() * 18,
             Message::Ack { .. }
             | Message::Fetch { .. }
+            | Message::FetchRange { .. }
             | Message::Forwarded { .. }
             | Message::Root { .. }
             | Message::Same { .. }

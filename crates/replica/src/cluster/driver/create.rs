@@ -31,9 +31,30 @@ impl Driver {
         level: Ack,
     ) -> (Option<SessionHeader>, CommitOutcome) {
         let until = Instant::now() + Duration::from_millis(2 * SKEW_MS_MAX);
-        let mut deadline = self.clock.now().plus(millis(COMMIT_TIMEOUT));
         loop {
-            let (mut new_header, edits) = (None, edits.clone());
+            let (header, outcome) =
+                self.create_once(key, creation, &edits, level, COMMIT_TIMEOUT).await;
+            // The user was signed out everywhere a moment ago, by a node whose clock is ahead of
+            // this one. The next session begins later. Rule sign-out-everywhere (D8).
+            if outcome != CommitOutcome::Gone || Instant::now() >= until {
+                return (header, outcome);
+            }
+            tokio::time::sleep(SIGN_IN_RETRY_INTERVAL).await;
+        }
+    }
+
+    /// The same without a second attempt, and with a time limit for finding a node that executes it.
+    pub(crate) async fn create_once(
+        &self,
+        key: SessionKey,
+        creation: &Creation,
+        edits: &[Edit],
+        level: Ack,
+        timeout: Duration,
+    ) -> (Option<SessionHeader>, CommitOutcome) {
+        let mut deadline = self.clock.now().plus(millis(timeout));
+        loop {
+            let (mut new_header, edits) = (None, edits.to_vec());
             let pending = self.ask_to_write(key, |node, ticket, now| {
                 let created = node.next_timestamp(now);
                 let latest = created.hlc.time().plus(creation.absolute_ms);
@@ -47,19 +68,13 @@ impl Driver {
                     None => Lifecycle::Create(header),
                 };
                 let commit = Commit { key, lifecycle, context, edits, level };
-                node.commit(ticket, commit, now.plus(millis(COMMIT_TIMEOUT)), now);
+                node.commit(ticket, commit, now.plus(millis(timeout)), now);
             });
             if matches!(pending, Pending::NotAMember) && self.wait_until_member(&mut deadline).await
             {
                 continue;
             }
-            let outcome = pending.commit_outcome().await;
-            // The user was signed out everywhere a moment ago, by a node whose clock is ahead of
-            // this one. The next session begins later. Rule sign-out-everywhere (D8).
-            if outcome != CommitOutcome::Gone || Instant::now() >= until {
-                return (new_header, outcome);
-            }
-            tokio::time::sleep(SIGN_IN_RETRY_INTERVAL).await;
+            return (new_header, pending.commit_outcome().await);
         }
     }
 }

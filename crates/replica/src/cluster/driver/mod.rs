@@ -5,6 +5,8 @@
 //! answering happen after the lock is released, and nothing is awaited under a lock.
 
 mod create;
+#[cfg(feature = "keyspace")]
+mod keys;
 mod log;
 mod members;
 mod pause_recovery;
@@ -16,6 +18,7 @@ mod tick;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -29,6 +32,8 @@ use tokio::sync::{OwnedSemaphorePermit, broadcast, mpsc, watch};
 use transport::{Endpoint, NodeName, SendError};
 
 pub(crate) use self::create::Creation;
+#[cfg(feature = "keyspace")]
+pub use self::keys::Message;
 pub(crate) use self::pause_recovery::PAUSE_MIN;
 use self::pause_recovery::PauseRecovery;
 pub(crate) use self::session_events::Report;
@@ -80,6 +85,9 @@ pub(crate) struct Driver {
     refuses_wall_clock: AtomicBool,
     /// Empty until the application asks for events.
     session_events: OnceLock<broadcast::Sender<Report>>,
+    /// Empty until the keyspace asks for messages.
+    #[cfg(feature = "keyspace")]
+    messages: OnceLock<broadcast::Sender<Message>>,
     /// True from when memory for sessions runs out until enough is free again.
     is_full: AtomicBool,
 }
@@ -130,6 +138,8 @@ impl Driver {
             refuses_wall_clock: AtomicBool::new(false),
             is_full: AtomicBool::new(false),
             session_events: OnceLock::new(),
+            #[cfg(feature = "keyspace")]
+            messages: OnceLock::new(),
         };
         if driver.peers.is_fixed() {
             let (view, clock) = {
@@ -214,30 +224,39 @@ impl Driver {
         self: &Arc<Self>,
         commit: Commit,
     ) -> impl Future<Output = CommitOutcome> + use<> {
+        self.commit_within(commit, COMMIT_TIMEOUT)
+    }
+
+    /// The same with another time limit for finding a node that executes the commit.
+    pub(crate) fn commit_within(
+        self: &Arc<Self>,
+        commit: Commit,
+        timeout: Duration,
+    ) -> impl Future<Output = CommitOutcome> + use<> {
         let driver = self.clone();
-        let mut pending = self.start_commit(commit.clone());
+        let mut pending = self.start_commit(commit.clone(), timeout);
         async move {
             if matches!(pending, Pending::NotAMember) {
-                let mut deadline = driver.clock.now().plus(millis(COMMIT_TIMEOUT));
+                let mut deadline = driver.clock.now().plus(millis(timeout));
                 while matches!(pending, Pending::NotAMember)
                     && driver.wait_until_member(&mut deadline).await
                 {
-                    pending = driver.start_commit(commit.clone());
+                    pending = driver.start_commit(commit.clone(), timeout);
                 }
             }
             pending.commit_outcome().await
         }
     }
 
-    fn start_commit(&self, commit: Commit) -> Pending {
+    fn start_commit(&self, commit: Commit, timeout: Duration) -> Pending {
         self.ask_to_write(commit.key, |node, ticket, now| {
-            node.commit(ticket, commit, now.plus(millis(COMMIT_TIMEOUT)), now);
+            node.commit(ticket, commit, now.plus(millis(timeout)), now);
         })
     }
 
     /// Commits without waiting; true if the commit has already taken effect.
     pub(crate) fn commit_detached(&self, commit: Commit) -> bool {
-        let pending = self.start_commit(commit);
+        let pending = self.start_commit(commit, COMMIT_TIMEOUT);
         matches!(pending, Pending::Answered(Event::Committed(_, CommitOutcome::Done(_))))
     }
 
@@ -339,7 +358,25 @@ impl Driver {
                 let _ = self.peers.sender(peer);
                 self.queue_membership_message(peer, message);
             }
-            (Ok(Frame::Heartbeat(_) | Frame::Envelope(_) | Frame::MembershipMessage(_)), _) => {
+            #[cfg_attr(
+                not(feature = "keyspace"),
+                expect(unused_variables, reason = "no subscribers")
+            )]
+            (Ok(Frame::Publication(publication)), transport::Lane::Bulk) => {
+                #[cfg(feature = "keyspace")]
+                if self.peers.sender(peer).is_some() {
+                    self.deliver(&publication);
+                }
+            }
+            (
+                Ok(
+                    Frame::Heartbeat(_)
+                    | Frame::Envelope(_)
+                    | Frame::MembershipMessage(_)
+                    | Frame::Publication(_),
+                ),
+                _,
+            ) => {
                 self.meters.frames_undecodable.count();
                 self.endpoint
                     .disconnect(peer, "it sent a frame on the wrong lane or for an unknown shard");
@@ -434,7 +471,10 @@ impl Driver {
             let _ = requester.send(answer);
         }
         for Transmit { to, lane, envelope } in output.transmits {
-            let Some((peer, version)) = self.peers.route(to, &envelope.message) else {
+            let route = self.peers.route(to, &envelope.message);
+            let is_understood =
+                |(_, version): &(NodeName, u8)| *version >= envelope.message.version_min();
+            let Some((peer, version)) = route.filter(is_understood) else {
                 self.meters.sends_unlinked.count();
                 continue;
             };
@@ -469,7 +509,7 @@ impl Driver {
                 }
             }
             // `drain` passes answers to their requests. `handle_view` already knows of a removal.
-            Event::Opened(..) | Event::Committed(..) | Event::Removed => {}
+            Event::Opened(..) | Event::Committed(..) | Event::RangeRead(..) | Event::Removed => {}
         }
     }
 
@@ -505,6 +545,6 @@ fn shard_of(key: SessionKey) -> usize {
     usize::from(key.slot().number() / (Slot::COUNT / SHARDS))
 }
 
-pub(crate) fn millis(duration: std::time::Duration) -> u64 {
+pub(crate) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

@@ -44,11 +44,11 @@ impl Shard {
     pub(super) fn drain(&mut self, now: Time) -> Output {
         let mut output = Output::default();
         while let Some(event) = self.node.poll_event() {
-            let (Event::Opened(ticket, _) | Event::Committed(ticket, _)) = &event else {
+            let Some(ticket) = event.ticket() else {
                 output.events.push(event);
                 continue;
             };
-            match self.waiting.remove(ticket) {
+            match self.waiting.remove(&ticket) {
                 Some(requester) => output.resolved.push((requester, event)),
                 None => output.own = Some(event),
             }
@@ -87,8 +87,8 @@ impl SuspendedShard {
     /// Fails the requests whose deadline has passed.
     pub(super) fn expire_requests(&mut self, now: Time) {
         for event in self.snapshot.expire_requests(now) {
-            if let Event::Opened(ticket, _) | Event::Committed(ticket, _) = &event
-                && let Some(requester) = self.waiting.remove(ticket)
+            if let Some(ticket) = event.ticket()
+                && let Some(requester) = self.waiting.remove(&ticket)
             {
                 // The request may have been cancelled meanwhile.
                 let _ = requester.send(event);

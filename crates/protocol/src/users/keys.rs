@@ -1,0 +1,26 @@
+//! Two registers with which sessions serve as the records of named keys.
+
+use session::{Edit, Session, Time};
+
+use crate::message::Commit;
+
+/// Name of the register whose first eight bytes, big-endian, are a time from which the application
+/// ignores the session and all its earlier states.
+pub const EXPIRES_AT: &str = "replica.expires-at";
+
+/// Name of the register that makes a creation fail if the user has a live session. It needs wire
+/// version 5: older nodes ignore it.
+pub const SOLE: &str = "replica.sole";
+
+/// The time in the register [`EXPIRES_AT`].
+pub(crate) fn expires_at(session: &Session) -> Option<Time> {
+    let time = session.attributes.register(EXPIRES_AT)?.first_chunk()?;
+    Some(Time(u64::from_be_bytes(*time)))
+}
+
+/// True if the commit creates a session that must be the only one of its user.
+// Rule sole-session (D14).
+pub(crate) fn creates_sole_session(commit: &Commit) -> bool {
+    let is_mark = |edit: &Edit| matches!(edit, Edit::SetRegister(name, _) if name.as_str() == SOLE);
+    commit.lifecycle.header().is_some() && commit.edits.iter().any(is_mark)
+}

@@ -1,0 +1,91 @@
+//! What the keyspace needs beyond single sessions: ranges, and messages to all members.
+
+use bytes::Bytes;
+use protocol::wire::{Frame, KEYS_VERSION, Publication};
+use protocol::{Event, KeyRange, Node, RangePage};
+use session::SessionKey;
+use tokio::sync::broadcast;
+
+use super::shard::Pending;
+use super::{Driver, millis, shard_of};
+use crate::limits::OPEN_TIMEOUT;
+
+/// Messages that wait until the subscribers take them. Most are names of about 100 bytes.
+const MESSAGES_WAITING_MAX: usize = 4_096;
+
+/// A published message, or an event of a key.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Message {
+    /// Its channel.
+    pub channel: Bytes,
+    /// Its content.
+    pub payload: Bytes,
+}
+
+impl Driver {
+    /// Calls `read` under the lock of a shard, if this node may serve the slot of `key` alone.
+    pub(crate) fn read_own_copies<R>(
+        &self,
+        key: SessionKey,
+        read: impl FnOnce(&Node) -> R,
+    ) -> Option<R> {
+        if self.is_closed() || !self.peers.serves_keys() {
+            return None;
+        }
+        let shards = self.shards.read();
+        let node = &shards.get(shard_of(key))?.lock().node;
+        node.serves_alone(key).then(|| read(node))
+    }
+
+    /// Waits while this process starts; false if it has not become a member in time.
+    pub(crate) async fn await_first_membership(&self) -> bool {
+        self.has_joined() || self.wait_until_member(&mut self.clock.now()).await
+    }
+
+    /// The first page of a range; `None` if it is unavailable.
+    pub(crate) async fn read_range(&self, range: &KeyRange) -> Option<RangePage> {
+        let mut deadline = self.clock.now().plus(millis(OPEN_TIMEOUT));
+        loop {
+            let pending = self.ask(range.first, |node, ticket, now| {
+                node.read_range(ticket, range.clone(), deadline, now);
+            });
+            let is_closed = matches!(pending, Pending::Closed);
+            if let Some(Event::RangeRead(_, page)) = pending.answer().await {
+                return page;
+            }
+            if is_closed || !self.wait_until_member(&mut deadline).await {
+                return None;
+            }
+        }
+    }
+
+    /// Subscribes to the messages of all members.
+    pub(crate) fn messages(&self) -> broadcast::Receiver<Message> {
+        self.messages.get_or_init(|| broadcast::Sender::new(MESSAGES_WAITING_MAX)).subscribe()
+    }
+
+    /// Sends a message to all members, and returns how many of them miss it for sure.
+    // Rule publish-at-most-once (W3).
+    pub(crate) fn publish(&self, channel: &[u8], payload: &[u8]) -> u64 {
+        let publication = Publication { channel: channel.into(), payload: payload.into() };
+        self.deliver(&publication);
+        let (frame, mut dropped) = (Frame::Publication(publication), 0);
+        for peer in self.peers.members() {
+            // A flood of messages must not delay writes.
+            let is_sent = self.peers.version_for(&peer) >= KEYS_VERSION
+                && self.send(&peer, transport::Lane::Bulk, &frame);
+            dropped += u64::from(!is_sent);
+        }
+        dropped
+    }
+
+    /// Passes a message to the subscribers on this node.
+    pub(super) fn deliver(&self, Publication { channel, payload }: &Publication) {
+        if let Some(messages) = self.messages.get() {
+            let channel = Bytes::copy_from_slice(channel.bytes());
+            // There may be no subscriber.
+            let _ = messages
+                .send(Message { channel, payload: Bytes::copy_from_slice(payload.bytes()) });
+        }
+    }
+}

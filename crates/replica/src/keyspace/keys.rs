@@ -1,0 +1,166 @@
+//! Commands for keys of any kind: expiry, deletion and renaming.
+
+use session::{Edit, EndReason};
+
+use super::entry::Entry;
+use super::limits::FINAL_MS;
+use super::record::{self, MEMBERS, NEVER, Role, VALUE};
+use super::writing::{NewRecord, Restarts};
+use super::{Condition, ExpireIf, Expiry, Key, Keyspace, KeyspaceError, Kind, Result, Ttl};
+use crate::limits::COMMIT_TIMEOUT;
+
+impl Keyspace {
+    /// What a key holds; `None` if it does not exist.
+    pub async fn kind(&self, key: Key<'_>) -> Result<Option<Kind>> {
+        Ok(self.entry(key).await?.kind())
+    }
+
+    /// When a key expires.
+    pub async fn ttl(&self, key: Key<'_>) -> Result<Ttl> {
+        let entry = self.entry(key).await?;
+        Ok(match entry.leading() {
+            None => Ttl::Absent,
+            Some(record) if record.expiry() == NEVER => Ttl::Never,
+            Some(record) => {
+                Ttl::Expires { in_ms: record.end().since(entry.now), at_ms: record.end().0 }
+            }
+        })
+    }
+
+    /// Deletes a key; false if it does not exist.
+    pub async fn delete(&self, key: Key<'_>) -> Result<bool> {
+        let entry = self.entry_to_change(key).await?;
+        self.remove(key, &entry).await?;
+        Ok(entry.exists())
+    }
+
+    /// Changes the expiry of a key; false if it does not exist, a condition does not hold, or it is
+    /// to lose an expiry that it does not have.
+    pub async fn expire(&self, key: Key<'_>, expiry: Expiry, only: ExpireIf) -> Result<bool> {
+        let mut restarts = Restarts::new();
+        loop {
+            let entry = self.entry_to_change(key).await?;
+            let before = entry.expiry();
+            let after = expiry.resolve(before, entry.now);
+            let is_refused = (only.nx && before != NEVER)
+                || ((only.xx || after == NEVER) && before == NEVER)
+                || (only.gt && after <= before)
+                || (only.lt && after >= before);
+            if !entry.exists() || is_refused {
+                return Ok(false);
+            }
+            if self.write_expiry(key, &entry, expiry).await? {
+                return Ok(true);
+            }
+            restarts.pause().await?;
+        }
+    }
+
+    /// Moves a value and its expiry to another name; false if the condition for that name does not
+    /// hold.
+    // Rule login-rotates-id (D2).
+    pub async fn rename(&self, key: Key<'_>, target: &[u8], condition: Condition) -> Result<bool> {
+        let (target, mut restarts) = (Key { name: target, ..key }, Restarts::new());
+        loop {
+            let source = self.entry_to_change(key).await?;
+            let Some(kind) = source.kind() else { return Err(KeyspaceError::NoSuchKey) };
+            if target.name == key.name {
+                return Ok(condition != Condition::IfAbsent);
+            }
+            let replaced = self.entry_to_write(target).await?;
+            if !condition.holds(&replaced) {
+                return Ok(false);
+            }
+            let (role, expiry, content) = (Role::Data(kind), source.expiry(), copy(&source, kind)?);
+            let new = NewRecord { key: target, role, expiry, content };
+            let created = match condition {
+                Condition::IfAbsent if !replaced.is_sealed => {
+                    self.create_sole(new, &replaced).await?
+                }
+                Condition::Always | Condition::IfAbsent | Condition::IfPresent => {
+                    self.create_within(&new, COMMIT_TIMEOUT).await?
+                }
+            };
+            let Some((created, version)) = created else { return Ok(false) };
+            let newest = &source.live[0];
+            if self.end(newest.key, newest.session.version.clone(), EndReason::Rotated).await? {
+                self.seal(key, &source).await?;
+                self.end_all(&source.live[1..], EndReason::Forced).await?;
+                self.end_all(&replaced.live, EndReason::Forced).await?;
+                return Ok(true);
+            }
+            // The copy must not outlive a logout.
+            self.end(created, version, EndReason::Forced).await?;
+            restarts.pause().await?;
+        }
+    }
+
+    /// Gives all records of a key an expiry, or deletes the key if that has passed. False if one
+    /// has ended.
+    pub(super) async fn write_expiry(
+        &self,
+        key: Key<'_>,
+        entry: &Entry,
+        expiry: Expiry,
+    ) -> Result<bool> {
+        let expiry = expiry.resolve(entry.expiry(), entry.now);
+        if expiry <= entry.now {
+            return self.remove(key, entry).await.map(|()| true);
+        }
+        for record in &entry.live {
+            if let Some(edit) = record.write_expiry(expiry, entry.now)
+                && !self.edit(record, vec![edit]).await?
+            {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Ends the records of a key, and announces its deletion.
+    pub(super) async fn remove(&self, key: Key<'_>, entry: &Entry) -> Result<()> {
+        // A write that finds the records gone must find the marker.
+        self.seal(key, entry).await?;
+        self.end_all(&entry.live, EndReason::Logout).await?;
+        if entry.exists() {
+            self.announce("del", key);
+        }
+        Ok(())
+    }
+
+    /// Creates the marker of a final name.
+    async fn seal(&self, key: Key<'_>, entry: &Entry) -> Result<()> {
+        if entry.is_sealed || !(self.0.is_final)(key.name) {
+            return Ok(());
+        }
+        let (role, expiry) = (Role::Marker, entry.now.plus(FINAL_MS));
+        match self.create(NewRecord { key, role, expiry, content: Vec::new() }).await {
+            // A logout works even if memory is full. No key can have a name that is too long.
+            Err(KeyspaceError::Full | KeyspaceError::TooLarge(_)) => Ok(()),
+            created => created,
+        }
+    }
+}
+
+impl Condition {
+    pub(super) const fn holds(self, entry: &Entry) -> bool {
+        match self {
+            Self::Always => true,
+            Self::IfAbsent => !entry.exists(),
+            Self::IfPresent => entry.exists(),
+        }
+    }
+}
+
+/// The edits that put the value of a key into a new record.
+fn copy(entry: &Entry, kind: Kind) -> Result<Vec<Edit>> {
+    Ok(match kind {
+        Kind::String => vec![Edit::SetRegister(VALUE, entry.string()?.unwrap_or_default().into())],
+        Kind::Set => entry.members()?.into_iter().map(|it| Edit::Insert(MEMBERS, it)).collect(),
+        Kind::Hash => {
+            let registers = entry.registers()?;
+            let fields = registers.iter().filter_map(|(name, it)| record::read_field(name, it));
+            fields.map(|(field, value)| record::write_field(field, value)).collect()
+        }
+    })
+}

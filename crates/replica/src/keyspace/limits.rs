@@ -1,0 +1,84 @@
+//! The limits of keys, with units and reasons.
+
+use std::time::Duration;
+
+use protocol::limits::{FORWARD_RETRY_MS, FRAME_BYTES_MAX, STALLED_MS};
+use session::{ABSOLUTE_TIMEOUT_MS_MAX, SESSION_BYTES_MAX};
+
+use crate::limits::COMMIT_TIMEOUT;
+
+const MINUTE_MS: u64 = 60_000;
+const DAY_MS: u64 = 24 * 60 * MINUTE_MS;
+
+/// Number of databases, as in Redis.
+pub const DATABASES: u8 = 16;
+
+/// Length of a name in bytes. Session stores use about a hundred.
+pub const NAME_BYTES_MAX: usize = 1_024;
+
+/// Life of a record of a set, in milliseconds. The sweep ends it before its hard deadline.
+pub(super) const SET_LIFE_MS: u64 = ABSOLUTE_TIMEOUT_MS_MAX - MINUTE_MS;
+
+/// Life of any other record, in milliseconds. An index outlives the keys that it names.
+pub(super) const LIFE_MS: u64 = ABSOLUTE_TIMEOUT_MS_MAX - DAY_MS;
+
+/// At this age in milliseconds, a record takes no new string and no new member: they go to a new
+/// record, which has its whole life ahead.
+pub(super) const FRESH_MS: u64 = SET_LIFE_MS - LIFE_MS;
+
+/// How long writes to a final name are dropped after its deletion, in milliseconds. No request
+/// runs longer.
+pub(super) const FINAL_MS: u64 = 10 * MINUTE_MS;
+
+/// A record without content is used again for this many milliseconds after its last write, and
+/// ended after twice as long. So its end meets no addition that is still on its way.
+pub(super) const EMPTY_REUSED_MS: u64 = 30_000;
+
+/// A record without an expiry is taken to be waiting for one for this many milliseconds after its
+/// creation. Stores write a hash first, and its expiry next.
+pub(super) const EXPIRY_FOLLOWS_MS: u64 = MINUTE_MS;
+
+/// Bytes of the edits of one write. More cannot fit into a record, and might not fit into a frame.
+pub(super) const EDIT_BYTES_MAX: usize = 2 * SESSION_BYTES_MAX;
+
+/// Bytes of a published message with its channel. Spring publishes the attributes of a new session.
+pub(super) const MESSAGE_BYTES_MAX: usize = 64 * 1024;
+
+/// Time for the first attempt of a write that can be repeated. The owner to which it was forwarded
+/// may have crashed, and drops it after this time if it was only slow (rule B5).
+pub(super) const FIRST_ATTEMPT: Duration = Duration::from_millis(600);
+
+/// First pause before a command starts again because its record has ended. Each further one is
+/// twice as long.
+pub(super) const PAUSE_MIN: Duration = Duration::from_millis(1);
+
+/// A command gives up when its pause reaches this length, after about a second in total.
+pub(super) const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// How long a command waits for a key that a process outside of the cluster may hold. Clusters that
+/// meet need a few seconds to merge.
+pub(super) const DOUBT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How often it looks for the key meanwhile.
+pub(super) const DOUBT_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Slots that a scan reads at once.
+pub(super) const SCAN_SLOTS_MAX: u16 = 64;
+
+/// The sweep visits every slot once in this time.
+pub(super) const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Steps of one sweep. Short steps keep it from delaying requests.
+pub(super) const SWEEP_STEPS: u16 = 64;
+
+/// One in this many sweeps is thorough: it also looks for empty records, and into slots whose first
+/// owner is another node, which may have failed or may serve no keys.
+pub(super) const THOROUGH_SWEEP_EVERY: u64 = 6;
+
+/// Keys that the sweep removes at once.
+pub(super) const SWEEP_KEYS_MAX: usize = 64;
+
+const _: () = assert!(FIRST_ATTEMPT.as_millis() > (FORWARD_RETRY_MS + STALLED_MS) as u128);
+const _: () = assert!(EMPTY_REUSED_MS as u128 > 2 * COMMIT_TIMEOUT.as_millis());
+const _: () = assert!(2 * EDIT_BYTES_MAX < FRAME_BYTES_MAX);
+const _: () = assert!(session::Slot::COUNT.is_multiple_of(SWEEP_STEPS));

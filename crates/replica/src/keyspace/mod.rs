@@ -1,0 +1,260 @@
+//! Named keys with strings, hashes and sets, for the Redis port of `replica-node`. Not a stable API.
+//!
+//! The hash of a name is a *user*, and the data is in *records*: sessions of that user with random
+//! keys. So one slot has all records of a name, and a deleted name can be used again at once.
+//! Clients have no tokens, so every write waits for all owners.
+//!
+//! A read is ready at its first poll on an owner. Poll a write to its end: some have several steps.
+
+mod entry;
+mod events;
+mod hashes;
+mod keys;
+mod limits;
+mod reading;
+mod record;
+mod sets;
+mod strings;
+mod sweep;
+mod writing;
+
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use session::Time;
+
+pub use self::events::Message;
+pub use self::limits::{DATABASES, NAME_BYTES_MAX};
+use crate::cluster::driver::Driver;
+use crate::replica::Replica;
+
+/// The keys of all databases. Clones share them, and keep the node running.
+#[derive(Clone)]
+pub struct Keyspace(Arc<Inner>);
+
+struct Inner {
+    replica: Replica,
+    is_final: Box<NameFilter>,
+    writes_missing_an_owner: AtomicU64,
+    writes_dropped_as_final: AtomicU64,
+    expired: AtomicU64,
+    messages_dropped: AtomicU64,
+}
+
+type NameFilter = dyn Fn(&[u8]) -> bool + Send + Sync;
+
+/// A name in a database. `Debug` hides the name, which may contain a session id.
+#[derive(Clone, Copy)]
+pub struct Key<'a> {
+    /// Below [`DATABASES`].
+    pub database: u8,
+    /// At most [`NAME_BYTES_MAX`] bytes.
+    pub name: &'a [u8],
+}
+
+/// What a key holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// Bytes.
+    String,
+    /// Fields with values.
+    Hash,
+    /// Members.
+    Set,
+}
+
+/// When a key is to expire. A time in the past deletes it, and one beyond its life is shortened.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Expiry {
+    /// At the end of its life.
+    Never,
+    /// As before.
+    Keep,
+    /// After this many milliseconds.
+    InMs(i64),
+    /// At this Unix time in milliseconds.
+    AtMs(i64),
+}
+
+/// When a write takes effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Condition {
+    /// In any case.
+    Always,
+    /// If the key does not exist.
+    IfAbsent,
+    /// If the key exists.
+    IfPresent,
+}
+
+/// Conditions for a new expiry. All that are set must hold.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ExpireIf {
+    /// The key has no expiry.
+    pub nx: bool,
+    /// The key has an expiry.
+    pub xx: bool,
+    /// The new one is later.
+    pub gt: bool,
+    /// The new one is earlier.
+    pub lt: bool,
+}
+
+/// When a key expires.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ttl {
+    /// There is no such key.
+    Absent,
+    /// It has no expiry.
+    Never,
+    /// It has one.
+    Expires {
+        /// Milliseconds from now.
+        in_ms: u64,
+        /// Unix time in milliseconds.
+        at_ms: u64,
+    },
+}
+
+/// Result of [`Keyspace::get_and_set`].
+#[derive(Clone, PartialEq, Eq)]
+pub struct SetOutcome {
+    /// False if the condition did not hold.
+    pub is_written: bool,
+    /// The value before.
+    pub previous: Option<Vec<u8>>,
+}
+
+/// Result of [`Keyspace::scan`].
+#[derive(Clone, PartialEq, Eq)]
+pub struct ScanPage {
+    /// Where the scan continues; 0 at its end.
+    pub cursor: u64,
+    /// Names, and what they hold.
+    pub keys: Vec<(Vec<u8>, Kind)>,
+}
+
+/// Counts since the start of this process.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct KeyspaceCounts {
+    /// Writes that succeeded without an owner, which may have served old data afterwards.
+    pub writes_missing_an_owner: u64,
+    /// Writes to a final name after its deletion.
+    pub writes_dropped_as_final: u64,
+    /// Expired keys that this node has removed.
+    pub expired: u64,
+    /// Messages that could not be sent to a member.
+    pub messages_dropped: u64,
+}
+
+/// Why a command failed. No message contains a name or a value.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum KeyspaceError {
+    /// A node that may have the key does not answer. A write may have taken effect.
+    #[error("a node that may have this key does not answer; try again")]
+    Unavailable,
+    /// An owner has no memory left.
+    #[error(
+        "memory for sessions is full; raise limits.memory, or let the application expire its \
+         sessions earlier"
+    )]
+    Full,
+    /// The key holds another kind of value.
+    #[error("Operation against a key holding the wrong kind of value")]
+    WrongType,
+    /// The source of a renaming does not exist.
+    #[error("no such key")]
+    NoSuchKey,
+    /// A limit would be exceeded. Nothing was written.
+    #[error("{0}")]
+    TooLarge(String),
+    /// Members may run a release that cannot serve keys.
+    #[error(
+        "the cluster still uses wire version 4; upgrade all nodes, then run `replica-node upgrade`"
+    )]
+    OldWireVersion,
+}
+
+/// The result of a command.
+pub type Result<T> = std::result::Result<T, KeyspaceError>;
+
+/// The configuration limits the sessions of a user, which would also limit the records of a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the Redis port cannot be used with session.max_per_user; remove one of them")]
+pub struct KeyspaceStartError;
+
+impl Keyspace {
+    /// Starts to remove expired keys, until the last clone is dropped. Call it once for a node.
+    /// After the deletion of a name for which `is_final` is true, writes to it are dropped for ten
+    /// minutes.
+    ///
+    /// # Errors
+    /// `session.max_per_user` is set.
+    pub fn start(
+        replica: &Replica,
+        is_final: impl Fn(&[u8]) -> bool + Send + Sync + 'static,
+    ) -> std::result::Result<Self, KeyspaceStartError> {
+        if replica.config().session().user_limit().is_some() {
+            return Err(KeyspaceStartError);
+        }
+        let inner = Arc::new(Inner {
+            replica: replica.clone(),
+            is_final: Box::new(is_final),
+            writes_missing_an_owner: AtomicU64::new(0),
+            writes_dropped_as_final: AtomicU64::new(0),
+            expired: AtomicU64::new(0),
+            messages_dropped: AtomicU64::new(0),
+        });
+        tokio::spawn(sweep::run(Arc::downgrade(&inner)));
+        Ok(Self(inner))
+    }
+
+    /// The counts of this node.
+    #[must_use]
+    pub fn counts(&self) -> KeyspaceCounts {
+        let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        KeyspaceCounts {
+            writes_missing_an_owner: read(&self.0.writes_missing_an_owner),
+            writes_dropped_as_final: read(&self.0.writes_dropped_as_final),
+            expired: read(&self.0.expired),
+            messages_dropped: read(&self.0.messages_dropped),
+        }
+    }
+
+    fn driver(&self) -> &Arc<Driver> {
+        &self.0.replica.shared.driver
+    }
+
+    fn now(&self) -> Time {
+        self.driver().clock.cluster_time()
+    }
+}
+
+impl Expiry {
+    /// The time that it names for a key that would expire at `before`.
+    fn resolve(self, before: Time, now: Time) -> Time {
+        match self {
+            Self::Never => record::NEVER,
+            Self::Keep => before,
+            Self::InMs(ms) => Time(now.0.saturating_add_signed(ms)),
+            Self::AtMs(ms) => Time(ms.try_into().unwrap_or(0)),
+        }
+    }
+}
+
+impl fmt::Debug for Keyspace {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Keyspace").field(&self.0.replica).finish()
+    }
+}
+
+impl fmt::Debug for Key<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Key").field("database", &self.database).finish_non_exhaustive()
+    }
+}
+
+fn count(counter: &AtomicU64) {
+    counter.fetch_add(1, Ordering::Relaxed);
+}

@@ -1,0 +1,141 @@
+//! Finding the records of a name or of a slot, here or at an owner.
+
+use std::collections::BTreeMap;
+
+use futures_util::future::try_join_all;
+use protocol::{KeyRange, NAMESPACE, OpenOutcome, RangePage};
+use session::{Session, SessionKey, Slot};
+use tokio::time::{Instant, sleep};
+
+use super::entry::Entry;
+use super::limits::{DOUBT_POLL_INTERVAL, DOUBT_TIMEOUT, SCAN_SLOTS_MAX};
+use super::record::{self, Record};
+use super::{Key, Keyspace, KeyspaceError, Kind, Result, ScanPage};
+
+/// Records, and whether a process outside of the cluster may hold more.
+struct Found {
+    records: Vec<Record>,
+    may_lack: bool,
+}
+
+impl Keyspace {
+    /// The keys of whole slots from the slot `cursor` on, until there are at least `count`.
+    pub async fn scan(&self, database: u8, cursor: u64, count: usize) -> Result<ScanPage> {
+        let mut next = u16::try_from(cursor).unwrap_or(u16::MAX).min(Slot::COUNT);
+        let (mut keys, mut width) = (Vec::new(), 1);
+        while next < Slot::COUNT && keys.len() < count.max(1) {
+            let slots = next..Slot::COUNT.min(next + width);
+            (next, width) = (slots.end, SCAN_SLOTS_MAX.min(2 * width));
+            let found = try_join_all(slots.map(|slot| self.keys_in(database, slot))).await?;
+            keys.extend(found.into_iter().flatten());
+            // On an owner, nothing else in this loop waits.
+            tokio::task::yield_now().await;
+        }
+        Ok(ScanPage { cursor: u64::from(next % Slot::COUNT), keys })
+    }
+
+    async fn keys_in(&self, database: u8, slot: u16) -> Result<Vec<(Vec<u8>, Kind)>> {
+        let (first, last) = slot_keys(slot).into_inner();
+        let range = KeyRange { first, last, namespace: record::namespace(database) };
+        let is_wanted =
+            |it: &Session| it.attributes.register(NAMESPACE) == Some(range.namespace.bytes());
+        let found = match self.find_locally(first, last, &is_wanted) {
+            Some(found) if !found.may_lack => found,
+            Some(_) | None => self.fetch(range.clone()).await?,
+        };
+        if found.may_lack {
+            return Err(KeyspaceError::Unavailable);
+        }
+        let mut by_name: BTreeMap<Vec<u8>, Vec<Record>> = BTreeMap::new();
+        for record in found.records {
+            by_name.entry(record.name().to_vec()).or_default().push(record);
+        }
+        let now = self.now();
+        let with_kind = |(name, records)| Some((name, Entry::new(records, now).kind()?));
+        Ok(by_name.into_iter().filter_map(with_kind).collect())
+    }
+
+    /// The state of a key. Fails rather than call a key absent that may exist.
+    // Rule unknown-is-not-absent (V16).
+    pub(super) async fn entry(&self, key: Key<'_>) -> Result<Entry> {
+        let mut until = None;
+        loop {
+            let (entry, is_certain) = self.look_up(key).await?;
+            if is_certain {
+                return Ok(entry);
+            }
+            if Instant::now() >= *until.get_or_insert_with(|| Instant::now() + DOUBT_TIMEOUT) {
+                return Err(KeyspaceError::Unavailable);
+            }
+            sleep(DOUBT_POLL_INTERVAL).await;
+        }
+    }
+
+    /// The state of a key in this cluster, and false if it is absent here but may exist outside.
+    pub(super) async fn look_up(&self, key: Key<'_>) -> Result<(Entry, bool)> {
+        let user = key.user();
+        let (first, last) = user.key().prefix_range().into_inner();
+        let is_wanted = |it: &Session| it.header.user.as_ref() == Some(&user);
+        let mut found = match self.find_locally(first, last, &is_wanted) {
+            Some(found) if !found.may_lack || !found.records.is_empty() => found,
+            Some(_) | None => {
+                let namespace = record::namespace(key.database);
+                self.fetch(KeyRange { first, last, namespace }).await?
+            }
+        };
+        found.records.retain(|it| it.name() == key.name);
+        let is_certain = !found.may_lack || !found.records.is_empty();
+        Ok((Entry::new(found.records, self.now()), is_certain))
+    }
+
+    /// The records in a range, if this node may serve them alone.
+    fn find_locally(
+        &self,
+        first: SessionKey,
+        last: SessionKey,
+        is_wanted: &dyn Fn(&Session) -> bool,
+    ) -> Option<Found> {
+        let driver = self.driver();
+        driver.read_own_copies(first, |node| {
+            let sessions = node.store().sessions_in(first..=last).filter(|(_, it)| is_wanted(it));
+            let records = sessions.filter_map(|(key, it)| Record::new(key, it.clone())).collect();
+            Found { records, may_lack: node.expects_sessions(first, driver.clock.now()) }
+        })
+    }
+
+    /// The records in a range, from the nodes that may have some.
+    // Rule range-reads (N5).
+    async fn fetch(&self, mut range: KeyRange) -> Result<Found> {
+        let driver = self.driver();
+        if !driver.await_first_membership().await {
+            return Err(KeyspaceError::Unavailable);
+        }
+        if !driver.peers.serves_keys() {
+            return Err(KeyspaceError::OldWireVersion);
+        }
+        let mut found = Found { records: Vec::new(), may_lack: false };
+        loop {
+            let page = driver.read_range(&range).await.ok_or(KeyspaceError::Unavailable)?;
+            let RangePage { mut sessions, unconfirmed, next, may_lack } = page;
+            for key in unconfirmed {
+                match driver.open(key, None).await {
+                    OpenOutcome::Session { session, .. } => sessions.push((key, *session)),
+                    OpenOutcome::Ended(_) | OpenOutcome::NotFound => {}
+                    OpenOutcome::Unavailable => return Err(KeyspaceError::Unavailable),
+                }
+            }
+            found.records.extend(sessions.into_iter().filter_map(|(key, it)| Record::new(key, it)));
+            found.may_lack |= may_lack;
+            let Some(next) = next else { return Ok(found) };
+            range.first = next;
+        }
+    }
+}
+
+/// All keys of a slot.
+pub(super) const fn slot_keys(slot: u16) -> std::ops::RangeInclusive<SessionKey> {
+    const SLOT_BITS: u32 = Slot::COUNT.ilog2();
+    let first = (slot as u128) << (u128::BITS - SLOT_BITS);
+    let last = first | u128::MAX >> SLOT_BITS;
+    SessionKey(first.to_be_bytes())..=SessionKey(last.to_be_bytes())
+}

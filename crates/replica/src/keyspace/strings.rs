@@ -1,0 +1,177 @@
+//! Commands for strings.
+
+use session::{Edit, EndReason, Time};
+
+use super::entry::Entry;
+use super::record::{self, Role, VALUE};
+use super::writing::{NewRecord, Restarts};
+use super::{Condition, Expiry, Key, Keyspace, Kind, Result, SetOutcome};
+
+const STRING: Role = Role::Data(Kind::String);
+
+impl Keyspace {
+    /// Passes a string to `reply` if this node can tell it at once. Otherwise returns `None`: call
+    /// [`get`](Self::get) then. `reply` runs under the lock of a shard, and should only copy.
+    pub fn get_local<R>(&self, key: Key<'_>, reply: impl FnOnce(Option<&[u8]>) -> R) -> Option<R> {
+        let (mut reply, mut replied) = (Some(reply), None);
+        self.visit_string(key, &mut |value| replied = reply.take().map(|reply| reply(value)));
+        replied
+    }
+
+    /// Calls `visit` for a name with one string, or certainly without a record. Allocates nothing.
+    fn visit_string(&self, key: Key<'_>, visit: &mut dyn FnMut(Option<&[u8]>)) {
+        let (driver, user, now) = (self.driver(), key.user(), self.now());
+        let user_key = user.key();
+        driver.read_own_copies(user_key, |node| {
+            let sessions = node.store().sessions_in(user_key.prefix_range());
+            let mut records = sessions.filter(|(_, it)| it.header.user.as_ref() == Some(&user));
+            match (records.next(), records.next()) {
+                (Some((_, only)), None) if record::identity(only) == Some((STRING, key.name)) => {
+                    visit((now < record::end_of(only, STRING)).then(|| record::string(only)));
+                }
+                (None, _) if !node.expects_sessions(user_key, driver.clock.now()) => visit(None),
+                (Some(_) | None, _) => {}
+            }
+        });
+    }
+
+    /// The string of a key.
+    pub async fn get(&self, key: Key<'_>) -> Result<Option<Vec<u8>>> {
+        Ok(self.entry(key).await?.string()?.map(<[u8]>::to_vec))
+    }
+
+    /// Replaces whatever a key holds by a string; false if the condition does not hold.
+    pub async fn set(
+        &self,
+        key: Key<'_>,
+        value: &[u8],
+        expiry: Expiry,
+        condition: Condition,
+    ) -> Result<bool> {
+        let mut restarts = Restarts::new();
+        loop {
+            let entry = self.entry_for(key, condition).await?;
+            if !condition.holds(&entry) {
+                return Ok(false);
+            }
+            let is_written = self.replace(key, &entry, value, expiry, condition).await?;
+            if is_written || condition == Condition::IfAbsent {
+                return Ok(is_written);
+            }
+            restarts.pause().await?;
+        }
+    }
+
+    /// Like [`set`](Self::set), but returns the string before, and fails for another kind.
+    pub async fn get_and_set(
+        &self,
+        key: Key<'_>,
+        value: &[u8],
+        expiry: Expiry,
+        condition: Condition,
+    ) -> Result<SetOutcome> {
+        let mut restarts = Restarts::new();
+        loop {
+            let entry = self.entry_to_change(key).await?;
+            let previous = entry.string()?.map(<[u8]>::to_vec);
+            let is_written = condition.holds(&entry);
+            if !is_written || self.replace(key, &entry, value, expiry, condition).await? {
+                return Ok(SetOutcome { is_written, previous });
+            }
+            restarts.pause().await?;
+        }
+    }
+
+    /// Returns a string, and changes its expiry.
+    pub async fn get_and_expire(&self, key: Key<'_>, expiry: Expiry) -> Result<Option<Vec<u8>>> {
+        let mut restarts = Restarts::new();
+        loop {
+            let entry = self.entry_to_change(key).await?;
+            let Some(value) = entry.string()? else { return Ok(None) };
+            if expiry == Expiry::Keep || self.write_expiry(key, &entry, expiry).await? {
+                return Ok(Some(value.to_vec()));
+            }
+            restarts.pause().await?;
+        }
+    }
+
+    /// Returns a string, and deletes it.
+    pub async fn get_and_delete(&self, key: Key<'_>) -> Result<Option<Vec<u8>>> {
+        let entry = self.entry_to_change(key).await?;
+        let value = entry.string()?.map(<[u8]>::to_vec);
+        self.remove(key, &entry).await?;
+        Ok(value)
+    }
+
+    /// Deletes a key if it holds this string.
+    pub async fn delete_if_equal(&self, key: Key<'_>, value: &[u8]) -> Result<bool> {
+        let entry = self.entry_to_change(key).await?;
+        let is_equal = entry.string()? == Some(value);
+        if is_equal {
+            self.remove(key, &entry).await?;
+        }
+        Ok(is_equal)
+    }
+
+    /// Appends to a string and returns its new length. Of concurrent appends, one may be lost.
+    pub async fn append(&self, key: Key<'_>, value: &[u8]) -> Result<usize> {
+        let mut restarts = Restarts::new();
+        loop {
+            let entry = self.entry_to_write(key).await?;
+            let whole = [entry.string()?.unwrap_or_default(), value].concat();
+            let condition = if entry.exists() { Condition::IfPresent } else { Condition::Always };
+            let is_unchanged = value.is_empty() && entry.exists();
+            if is_unchanged || self.replace(key, &entry, &whole, Expiry::Keep, condition).await? {
+                return Ok(whole.len());
+            }
+            restarts.pause().await?;
+        }
+    }
+
+    async fn entry_for(&self, key: Key<'_>, condition: Condition) -> Result<Entry> {
+        match condition {
+            Condition::Always | Condition::IfAbsent => self.entry_to_write(key).await,
+            Condition::IfPresent => self.entry_to_change(key).await,
+        }
+    }
+
+    /// Writes a string in place of `entry`; false if another command has come between.
+    async fn replace(
+        &self,
+        key: Key<'_>,
+        entry: &Entry,
+        value: &[u8],
+        expiry: Expiry,
+        condition: Condition,
+    ) -> Result<bool> {
+        let expiry: Time = expiry.resolve(entry.expiry(), entry.now);
+        if entry.is_sealed {
+            return Ok(true);
+        }
+        if expiry <= entry.now {
+            return self.remove(key, entry).await.map(|()| true);
+        }
+        let mut content = vec![Edit::SetRegister(VALUE, value.into())];
+        // All writers keep the newest record, so that two of them never end each other's. Only an
+        // edit fails if the key was just deleted (rule D4).
+        let newest = entry.live.first().filter(|it| it.role == STRING);
+        match newest.filter(|it| it.is_fresh(entry.now) || condition == Condition::IfPresent) {
+            Some(record) => {
+                content.extend(record.write_expiry(expiry, entry.now));
+                if !self.edit(record, content).await? {
+                    return Ok(false);
+                }
+                self.end_all(&entry.live[1..], EndReason::Forced).await?;
+            }
+            None => {
+                let new = NewRecord { key, role: STRING, expiry, content };
+                if condition == Condition::IfAbsent {
+                    return Ok(self.create_sole(new, entry).await?.is_some());
+                }
+                self.create(new).await?;
+                self.end_all(&entry.live, EndReason::Forced).await?;
+            }
+        }
+        Ok(true)
+    }
+}

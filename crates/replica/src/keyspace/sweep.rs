@@ -1,0 +1,78 @@
+//! Removes expired keys and empty records. Reads ignore them already; this frees their memory and
+//! announces their expiry.
+
+use std::collections::BTreeSet;
+use std::sync::Weak;
+
+use futures_util::StreamExt as _;
+use protocol::ClockState;
+use session::{EndReason, SKEW_MS_MAX, Session, Slot, Time};
+use tokio::time::MissedTickBehavior;
+
+use super::limits::{
+    EMPTY_REUSED_MS, SWEEP_INTERVAL, SWEEP_KEYS_MAX, SWEEP_STEPS, THOROUGH_SWEEP_EVERY,
+};
+use super::reading::slot_keys;
+use super::{Inner, Key, Keyspace, Result, record};
+use crate::cluster::driver::millis;
+
+/// Sweeps until the keyspace is dropped or the node stops.
+pub(super) async fn run(inner: Weak<Inner>) {
+    const STEP_SLOTS: u16 = Slot::COUNT / SWEEP_STEPS;
+    let mut steps = tokio::time::interval(SWEEP_INTERVAL / u32::from(SWEEP_STEPS));
+    steps.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    for round in 1_u64.. {
+        for step in 0..SWEEP_STEPS {
+            steps.tick().await;
+            let keyspace = inner.upgrade().map(Keyspace);
+            let Some(keyspace) = keyspace.filter(|it| !it.driver().is_closed()) else { return };
+            let is_thorough = round.is_multiple_of(THOROUGH_SWEEP_EVERY);
+            let slots = step * STEP_SLOTS..(step + 1) * STEP_SLOTS;
+            let due: Vec<_> = slots.flat_map(|slot| keyspace.due_in(slot, is_thorough)).collect();
+            let keyspace = &keyspace;
+            let clean = |(database, name): (u8, Vec<u8>)| async move {
+                // After a failure, the next round tries again.
+                let _ = keyspace.clean(Key { database, name: &name }).await;
+            };
+            futures_util::stream::iter(due).for_each_concurrent(SWEEP_KEYS_MAX, clean).await;
+        }
+    }
+}
+
+impl Keyspace {
+    /// The databases and names in a slot with records that this node should end.
+    fn due_in(&self, slot: u16, is_thorough: bool) -> BTreeSet<(u8, Vec<u8>)> {
+        let (keys, now) = (slot_keys(slot), self.now());
+        let due = self.driver().read_own_copies(*keys.start(), |node| {
+            let is_first = node.owners(*keys.start()).first() == Some(&node.incarnation());
+            // Rule wrong-clock (H3): a key that has expired by a wrong clock may be alive.
+            if node.clock() != ClockState::Right || !(is_first || is_thorough) {
+                return BTreeSet::new();
+            }
+            // A node whose clock is behind may just have extended the key.
+            let grace_ms = if is_first { SKEW_MS_MAX } else { 2 * millis(SWEEP_INTERVAL) };
+            let sessions = node.store().sessions_in(keys.clone()).map(|(_, session)| session);
+            let due = sessions.filter(|it| is_due(it, now.minus(grace_ms), is_thorough));
+            due.filter_map(Key::of).map(|key| (key.database, key.name.to_vec())).collect()
+        });
+        due.unwrap_or_default()
+    }
+
+    async fn clean(&self, key: Key<'_>) -> Result<()> {
+        let mut entry = self.bury(key, self.look_up(key).await?.0).await?;
+        entry.empty.retain(|it| is_abandoned(&it.session, entry.now));
+        self.end_all(&entry.empty, EndReason::Expired).await
+    }
+}
+
+/// True for a record that has expired, or that is empty for good.
+fn is_due(session: &Session, now: Time, is_thorough: bool) -> bool {
+    let Some((role, _)) = record::identity(session) else { return false };
+    record::end_of(session, role) <= now
+        || (is_thorough && is_abandoned(session, now) && record::is_empty(session, role))
+}
+
+/// True if no addition can be on its way to the record, should it be empty.
+fn is_abandoned(session: &Session, now: Time) -> bool {
+    now.since(session.version.newest().time()) >= 2 * EMPTY_REUSED_MS
+}

@@ -1,0 +1,225 @@
+//! Creating, editing and ending records. Each write waits for all owners.
+
+use std::time::Duration;
+
+use protocol::limits::EDITS_MAX;
+use protocol::{Ack, Commit, CommitOutcome, Lifecycle, SOLE};
+use session::{
+    ABSOLUTE_TIMEOUT_MS_MAX, AttributeName, Edit, EditError, EndReason, SessionId, SessionKey,
+    Time, VersionVector,
+};
+
+use super::entry::Entry;
+use super::limits::{EDIT_BYTES_MAX, FIRST_ATTEMPT, NAME_BYTES_MAX, PAUSE_MAX, PAUSE_MIN};
+use super::record::{Record, Role};
+use super::{Key, Keyspace, KeyspaceError, Kind, Result, count};
+use crate::cluster::driver::Creation;
+use crate::limits::COMMIT_TIMEOUT;
+use crate::session::new_id::random;
+
+/// The pauses of a command that starts again because one of its records has ended.
+pub(super) struct Restarts(Duration);
+
+impl Restarts {
+    pub(super) const fn new() -> Self {
+        Self(PAUSE_MIN)
+    }
+
+    pub(super) async fn pause(&mut self) -> Result<()> {
+        if self.0 >= PAUSE_MAX {
+            return Err(KeyspaceError::Unavailable);
+        }
+        tokio::time::sleep(self.0).await;
+        self.0 *= 2;
+        Ok(())
+    }
+}
+
+/// A record that is about to begin.
+pub(super) struct NewRecord<'a> {
+    pub(super) key: Key<'a>,
+    pub(super) role: Role,
+    pub(super) expiry: Time,
+    pub(super) content: Vec<Edit>,
+}
+
+impl Keyspace {
+    /// The state of a key for a write that needs to know whether it exists.
+    pub(super) async fn entry_to_change(&self, key: Key<'_>) -> Result<Entry> {
+        self.bury(key, self.entry(key).await?).await
+    }
+
+    /// The state of a key for a write that creates it if necessary. If the key exists outside of
+    /// this cluster, the records merge later.
+    pub(super) async fn entry_to_write(&self, key: Key<'_>) -> Result<Entry> {
+        let (entry, _) = self.look_up(key).await?;
+        if entry.is_sealed {
+            count(&self.0.writes_dropped_as_final);
+        }
+        self.bury(key, entry).await
+    }
+
+    /// Ends the dead records of an entry, and announces its expiry.
+    pub(super) async fn bury(&self, key: Key<'_>, mut entry: Entry) -> Result<Entry> {
+        self.end_all(&std::mem::take(&mut entry.dead), EndReason::Expired).await?;
+        if std::mem::take(&mut entry.has_expired) {
+            count(&self.0.expired);
+            self.announce("expired", key);
+        }
+        Ok(entry)
+    }
+
+    /// Creates a record. If an attempt seems to fail, there may be two.
+    pub(super) async fn create(&self, new: NewRecord<'_>) -> Result<()> {
+        match self.create_within(&new, FIRST_ATTEMPT).await {
+            Err(KeyspaceError::Unavailable) => self.create_within(&new, COMMIT_TIMEOUT).await,
+            created => created,
+        }?;
+        Ok(())
+    }
+
+    /// Creates a record unless the name has one, and returns its key and version.
+    // Rule sole-session (D14).
+    pub(super) async fn create_sole(
+        &self,
+        mut new: NewRecord<'_>,
+        entry: &Entry,
+    ) -> Result<Option<(SessionKey, VersionVector)>> {
+        self.end_all(&entry.empty, EndReason::Expired).await?;
+        new.content.push(Edit::SetRegister(AttributeName::from_static(SOLE), "".into()));
+        self.create_within(&new, COMMIT_TIMEOUT).await
+    }
+
+    /// The key and the version of the new record; `None` if it was to be sole and is not.
+    pub(super) async fn create_within(
+        &self,
+        new: &NewRecord<'_>,
+        timeout: Duration,
+    ) -> Result<Option<(SessionKey, VersionVector)>> {
+        if new.key.name.len() > NAME_BYTES_MAX {
+            return Err(KeyspaceError::TooLarge(format!("a name may have {NAME_BYTES_MAX} bytes")));
+        }
+        let mut edits = new.key.first_edits(new.role, new.expiry);
+        edits.extend_from_slice(&new.content);
+        check_size(&edits)?;
+        let user = new.key.user();
+        let key = SessionId::from_random(random()).with_prefix(user.key().prefix()).key();
+        let creation = Creation {
+            user: Some(user),
+            absolute_ms: ABSOLUTE_TIMEOUT_MS_MAX,
+            deadline: None,
+            idle_ms: ABSOLUTE_TIMEOUT_MS_MAX,
+            replaces: None,
+        };
+        let (_, outcome) =
+            self.driver().create_once(key, &creation, &edits, Ack::All, timeout).await;
+        if outcome == CommitOutcome::TooManySessions {
+            return Ok(None);
+        }
+        // If it is gone, another command has seen and ended it already.
+        Ok(Some((key, self.written(outcome)?.unwrap_or_default())))
+    }
+
+    /// Edits a record; false if it has ended. The edits must be safe to repeat.
+    pub(super) async fn edit(&self, record: &Record, edits: Vec<Edit>) -> Result<bool> {
+        check_size(&edits)?;
+        let (key, context) = (record.key, record.session.version.clone());
+        let commit = Commit { key, lifecycle: Lifecycle::Keep, context, edits, level: Ack::All };
+        let outcome = self.driver().commit_within(commit.clone(), FIRST_ATTEMPT).await;
+        let version = match self.written(outcome) {
+            Err(KeyspaceError::Unavailable) => self.written(self.driver().commit(commit).await),
+            written => written,
+        };
+        Ok(version?.is_some())
+    }
+
+    /// Adds fields or members to `record`, else to an empty record or a new one, which gets the
+    /// expiry of the key. False if the record has ended.
+    pub(super) async fn add(
+        &self,
+        (key, kind): (Key<'_>, Kind),
+        entry: &Entry,
+        record: Option<&Record>,
+        mut content: Vec<Edit>,
+    ) -> Result<bool> {
+        let Some(record) = record.or_else(|| entry.reusable(kind)) else {
+            let (role, expiry) = (Role::Data(kind), entry.expiry());
+            return self.create(NewRecord { key, role, expiry, content }).await.map(|()| true);
+        };
+        if record.expiry() != entry.expiry() {
+            content.extend(record.write_expiry(entry.expiry(), entry.now));
+        }
+        // Removed fields must not use up the names. Rule overflow-registers (A6).
+        if let Some(edit) = record.session.begin_overflow(&self.0.replica.config().session().limits)
+        {
+            content.insert(0, edit);
+        }
+        self.edit(record, content).await
+    }
+
+    /// Ends a record; false if the reason is `Rotated` and it has ended before.
+    pub(super) async fn end(
+        &self,
+        key: SessionKey,
+        context: VersionVector,
+        reason: EndReason,
+    ) -> Result<bool> {
+        let (lifecycle, edits) = (Lifecycle::End(reason), Vec::new());
+        let commit = Commit { key, lifecycle, context, edits, level: Ack::All };
+        Ok(self.written(self.driver().commit(commit).await)?.is_some())
+    }
+
+    /// Ends records, in this order.
+    pub(super) async fn end_all(&self, records: &[Record], reason: EndReason) -> Result<()> {
+        for record in records {
+            self.end(record.key, record.session.version.clone(), reason).await?;
+        }
+        Ok(())
+    }
+
+    /// The version after a commit; `None` if the record has ended.
+    fn written(&self, outcome: CommitOutcome) -> Result<Option<VersionVector>> {
+        match outcome {
+            CommitOutcome::Done(receipt) => {
+                if !receipt.report.is_reached() {
+                    count(&self.0.writes_missing_an_owner);
+                }
+                Ok(Some(receipt.version))
+            }
+            CommitOutcome::Gone => Ok(None),
+            CommitOutcome::Full => Err(KeyspaceError::Full),
+            CommitOutcome::Refused(error) => Err(refusal(&error)),
+            CommitOutcome::Unavailable
+            | CommitOutcome::Unknown
+            | CommitOutcome::TooManySessions
+            | CommitOutcome::Sessions(_) => Err(KeyspaceError::Unavailable),
+        }
+    }
+}
+
+/// An owner would take larger edits for a violation of the protocol.
+fn check_size(edits: &[Edit]) -> Result<()> {
+    if edits.len() <= EDITS_MAX
+        && edits.iter().map(Edit::size_bytes).sum::<usize>() <= EDIT_BYTES_MAX
+    {
+        return Ok(());
+    }
+    Err(KeyspaceError::TooLarge(format!(
+        "the value is too large for a session: a key holds at most {} bytes",
+        session::SESSION_BYTES_MAX
+    )))
+}
+
+fn refusal(error: &EditError) -> KeyspaceError {
+    match error {
+        EditError::TooLarge { bytes, max } => KeyspaceError::TooLarge(format!(
+            "the value is too large for a session: the key would take {bytes} bytes, and the limit is {max}"
+        )),
+        EditError::TooManyAttributes { max } => KeyspaceError::TooLarge(format!(
+            "the hash has too many fields for a session: the limit is about {max}"
+        )),
+        EditError::Kind { .. } | EditError::Changed(_) | EditError::Overflow(_) => {
+            KeyspaceError::WrongType
+        }
+    }
+}

@@ -1,0 +1,190 @@
+//! The keys of the Redis port: through changes of members, at their limits, and beside sessions.
+
+use std::collections::BTreeSet;
+
+use replica::keyspace::{Condition, Expiry, Key, Keyspace, KeyspaceError, Kind, Ttl};
+use replica::{Replica, SessionEventKind};
+
+use crate::cluster::{Cluster, Members};
+use crate::support::{signed_in, until};
+
+const BACKUPS: &str = "replication = { mode = 'primary-backup', backups = 1 }\n";
+
+fn key(name: &str) -> Key<'_> {
+    Key { database: 0, name: name.as_bytes() }
+}
+
+fn keyspace(node: &Replica) -> Keyspace {
+    Keyspace::start(node, |name| name.starts_with(b"final:")).unwrap()
+}
+
+async fn set(keys: &Keyspace, name: &str, value: &[u8]) -> Result<bool, KeyspaceError> {
+    keys.set(key(name), value, Expiry::Never, Condition::Always).await
+}
+
+async fn scan(keys: &Keyspace) -> BTreeSet<String> {
+    let (mut cursor, mut names) = (0, BTreeSet::new());
+    loop {
+        let page = keys.scan(0, cursor, 10).await.unwrap();
+        for (name, _) in page.keys {
+            assert!(names.insert(String::from_utf8(name).unwrap()), "each name comes once");
+        }
+        cursor = page.cursor;
+        if cursor == 0 {
+            return names;
+        }
+    }
+}
+
+/// Each name holds itself.
+async fn find_all(keys: &Keyspace, names: &BTreeSet<String>) {
+    for name in names {
+        assert_eq!(keys.get(key(name)).await, Ok(Some(name.clone().into_bytes())));
+        let local = keys.get_local(key(name), |value| value == Some(name.as_bytes()));
+        assert_ne!(local, Some(false));
+    }
+}
+
+/// Nodes that serve no keys themselves hold them all the same.
+#[tokio::test(flavor = "multi_thread")]
+async fn keys_stay_while_nodes_leave_join_and_crash() {
+    let mut cluster = Cluster::agreed(4, BACKUPS).await;
+    let keys = keyspace(cluster.node(1));
+    let names: BTreeSet<String> = (0..40).map(|number| format!("k{number}")).collect();
+    for name in &names {
+        set(&keys, name, name.as_bytes()).await.unwrap();
+    }
+    let read_all_the_time = async {
+        loop {
+            find_all(&keys, &names).await;
+            tokio::task::yield_now().await;
+        }
+    };
+    let change_members = async {
+        cluster.stop(2).await;
+        cluster.start_node(2).await;
+        find_all(&keyspace(cluster.node(2)), &names).await;
+        cluster.ready().await;
+    };
+    tokio::select! { () = read_all_the_time => {}, () = change_members => {} }
+    cluster.crash(3);
+    for name in &names {
+        assert_eq!(set(&keys, name, name.as_bytes()).await, Ok(true));
+    }
+    find_all(&keys, &names).await;
+    assert_eq!(scan(&keys).await, names);
+}
+
+/// Both nodes found a cluster, and take the same names.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_keys_of_two_clusters_merge() {
+    let mut cluster = Cluster::new(Members::Agreed, 3, "");
+    let addresses = cluster.addresses.clone();
+    let mut sides = Vec::new();
+    for number in 1..=2 {
+        cluster.addresses = vec![addresses[number - 1]];
+        let config =
+            cluster.config(number, &addresses[number - 1].to_string(), &format!("d{number}"));
+        cluster.insert(number, Replica::start(config).await.unwrap());
+        let (keys, own) = (keyspace(cluster.node(number)), format!("n{number}"));
+        set(&keys, &own, own.as_bytes()).await.unwrap();
+        set(&keys, "both", own.as_bytes()).await.unwrap();
+        keys.add_members(key("set"), &[own.as_bytes()]).await.unwrap();
+        sides.push(keys);
+    }
+    cluster.addresses = addresses;
+    cluster.start_node(3).await;
+    cluster.ready().await;
+    for keys in &sides {
+        find_all(keys, &["n1".to_owned(), "n2".to_owned()].into()).await;
+        assert_eq!(keys.get(key("both")).await, Ok(Some(b"n2".to_vec())));
+        assert_eq!(keys.members(key("set")).await.unwrap(), [b"n1", b"n2"]);
+    }
+    assert_eq!(sides[0].remove_members(key("set"), &[b"n2"]).await, Ok(1));
+    assert_eq!(sides[1].members(key("set")).await.unwrap(), [b"n1"]);
+    assert_eq!(sides[0].delete(key("both")).await, Ok(true));
+    assert_eq!(sides[1].kind(key("both")).await, Ok(None));
+}
+
+/// Tests rule publish-at-most-once (W3).
+#[tokio::test(flavor = "multi_thread")]
+async fn expired_keys_are_removed_and_announced_on_every_node() {
+    let cluster = Cluster::start().await;
+    let all: Vec<Keyspace> = cluster.nodes().map(keyspace).collect();
+    let mut subscribers: Vec<_> = all.iter().map(Keyspace::messages).collect();
+    all[0].set(key("a"), b"", Expiry::InMs(50), Condition::Always).await.unwrap();
+    set(&all[0], "b", b"").await.unwrap();
+    all[0].rename(key("b"), b"c", Condition::Always).await.unwrap();
+    all[0].delete(key("c")).await.unwrap();
+    all[0].publish(b"news", b"d").unwrap();
+    until("all records are gone", || cluster.nodes().all(|it| it.status().sessions == 0)).await;
+    for subscriber in &mut subscribers {
+        let mut heard = BTreeSet::new();
+        while heard.len() < 3 {
+            let message = subscriber.recv().await.unwrap();
+            heard.insert([message.channel, message.payload].join(&b' ').escape_ascii().to_string());
+        }
+        assert_eq!(
+            Vec::from_iter(heard),
+            ["__keyevent@0__:del c", "__keyevent@0__:expired a", "news d"]
+        );
+    }
+}
+
+#[tokio::test]
+async fn values_beyond_the_limits_are_refused_and_change_nothing() {
+    let node = Replica::local_with("limits.memory = '16MiB'").await.unwrap();
+    let keys = keyspace(&node);
+    let is_too_large = |error| matches!(error, Some(KeyspaceError::TooLarge(_)));
+    set(&keys, "a", &[1; 250_000]).await.unwrap();
+    for size in [270_000, 8 << 20] {
+        assert!(is_too_large(set(&keys, "a", &vec![2; size]).await.err()));
+    }
+    assert_eq!(keys.get(key("a")).await, Ok(Some(vec![1; 250_000])));
+    assert!(is_too_large(set(&keys, &"n".repeat(1_025), b"").await.err()));
+    assert!(is_too_large(keys.publish(b"", &[0; 65_537]).err()));
+    let texts: Vec<String> = (0..5_000).map(|number| number.to_string()).collect();
+    let many: Vec<&[u8]> = texts.iter().map(String::as_bytes).collect();
+    assert!(is_too_large(keys.add_members(key("set"), &many).await.err()));
+    let pairs: Vec<(&[u8], &[u8])> = many.iter().map(|field| (*field, *field)).collect();
+    assert!(is_too_large(keys.hash_set(key("hash"), &pairs[..400]).await.err()));
+    assert_eq!(keys.hash_set(key("hash"), &pairs[..1]).await, Ok(1));
+    // Removed fields do not count.
+    for pair in &pairs[1..400] {
+        assert_eq!(keys.hash_set(key("hash"), &[*pair]).await, Ok(1));
+        assert_eq!(keys.hash_remove(key("hash"), &[pair.0]).await, Ok(1));
+    }
+    assert_eq!(keys.hash(key("hash")).await.unwrap(), [(b"0".to_vec(), b"0".to_vec())]);
+
+    let day_ms = 86_400_000;
+    keys.set(key("long"), b"", Expiry::InMs(31 * day_ms), Condition::Always).await.unwrap();
+    let Ok(Ttl::Expires { in_ms, .. }) = keys.ttl(key("long")).await else { panic!("no expiry") };
+    assert_eq!(in_ms.div_ceil(day_ms.unsigned_abs()), 29);
+
+    set(&keys, "final:1", b"").await.unwrap();
+    let mut refused = 0;
+    for text in &texts[..400] {
+        let outcome = set(&keys, text, &[0; 100_000]).await;
+        refused += usize::from(outcome == Err(KeyspaceError::Full));
+    }
+    assert!(refused > 200, "{refused}");
+    assert_eq!(keys.kind(key("long")).await, Ok(Some(Kind::String)), "nothing is evicted");
+    assert_eq!(keys.delete(key("final:1")).await, Ok(true));
+}
+
+#[tokio::test]
+async fn applications_do_not_see_keys() {
+    let node = Replica::local().await.unwrap();
+    let (keys, mut events) = (keyspace(&node), node.events());
+    set(&keys, "ada", b"secret").await.unwrap();
+    assert_eq!(node.sessions_of("ada").await.unwrap(), []);
+    let session = signed_in(&node, "bob").await;
+    let first = events.next().await.unwrap();
+    assert_eq!((first.kind, Some(first.session)), (SessionEventKind::SignedIn, session.handle()));
+    assert_eq!(node.end_all("ada").await.unwrap().ended, 0);
+    assert_eq!(scan(&keys).await, ["ada".to_owned()].into());
+
+    let limited = Replica::local_with("session.max_per_user = 3").await.unwrap();
+    let refused = Keyspace::start(&limited, |_| false).unwrap_err();
+    assert!(refused.to_string().contains("session.max_per_user"));
+}
