@@ -154,9 +154,9 @@ pub const RETRIES_SAVED_MAX: u64 = 100;
 /// milliseconds. It recognises them by their number (rule F1).
 pub const FORWARD_RETRY_MS: u64 = 300;
 
-/// Forwarded edits that cannot be executed are refused this many milliseconds before their
-/// deadline. That leaves time to learn of it while sender or owner moves to another generation.
-pub const FORWARD_RESERVE_MS: u64 = 1_500;
+/// An owner holds forwarded edits for at most this many milliseconds while it waits for a newer
+/// copy. If it loses their sender meanwhile, the sender cannot know their outcome.
+pub const FORWARD_HOLD_MS: u64 = 1_000;
 
 /// The deadline of forwarded edits is at most this many milliseconds ahead.
 pub const REQUEST_MS_MAX: u64 = 60_000;

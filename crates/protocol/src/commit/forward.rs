@@ -2,10 +2,10 @@
 
 use session::{Incarnation, SessionKey, Time};
 
-use crate::commit::{ForwardState, Requester, ends_without_copy, may_begin};
+use crate::commit::{ForwardState, Requester, ends_without_copy, may_begin, read_for_commit};
 use crate::event::CommitOutcome;
 use crate::limits::{
-    EDITS_MAX, FORWARD_RESERVE_MS, FORWARD_RETRY_MS, FORWARD_WITHOUT_PROBE_MS, RECONNECT_GRACE_MS,
+    EDITS_MAX, FORWARD_HOLD_MS, FORWARD_RETRY_MS, FORWARD_WITHOUT_PROBE_MS, RECONNECT_GRACE_MS,
     REQUEST_MS_MAX, SOLE_WAIT_MS,
 };
 use crate::liveness::ClockState;
@@ -196,15 +196,14 @@ impl Node {
         self.forwarded_commits.answer_by(peer, request).map_or(deadline, |by| by.min(deadline))
     }
 
-    /// When a commit stops waiting for a newer copy. A forwarded one is refused before its sender
-    /// gives up, which then knows that nothing was written.
+    /// When a commit stops waiting for a newer copy. A forwarded one is refused early, so that its
+    /// sender learns that nothing was written.
     // Rule requests-outlast-removal (V15).
     pub(crate) fn read_deadline(&self, requester: Requester, deadline: Time, now: Time) -> Time {
-        if matches!(requester, Requester::Local(_)) {
-            return deadline;
+        match requester {
+            Requester::Local(_) => deadline,
+            Requester::Peer(..) => now.plus(FORWARD_HOLD_MS.min(deadline.since(now) / 2)),
         }
-        let shortest = FORWARD_RETRY_MS.min(deadline.since(now) / 2);
-        deadline.minus(FORWARD_RESERVE_MS).max(now.plus(shortest))
     }
 
     fn finish_forward(&mut self, number: u64, outcome: CommitOutcome) {
@@ -228,6 +227,16 @@ impl Node {
         }
         match outcome {
             Some(outcome) => self.finish_forward(request, outcome),
+            // Rule requests-outlast-removal (V15): this node waits for the copy itself. Unlike edits
+            // that another node holds, a read can fail without leaving a doubt.
+            None if outgoing.was_held(now) => {
+                self.counters.forwards_refused += 1;
+                if let Some(held) = self.forwarded_commits.remove(request) {
+                    let requester = Requester::Local(held.ticket);
+                    let read = read_for_commit(requester, held.commit, now, held.deadline);
+                    self.start_read(read, now);
+                }
+            }
             None => {
                 self.counters.forwards_refused += 1;
                 outgoing.note_refused(now);

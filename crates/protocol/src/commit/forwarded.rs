@@ -7,10 +7,10 @@ use session::{Incarnation, SKEW_MS_MAX, Time};
 use super::former::FormerMembers;
 use crate::event::{CommitOutcome, Event, Ticket};
 use crate::limits::{
-    FORWARD_RESERVE_MS, FORWARD_RETRY_MS, FORWARDED_COMMITS_MAX, FORWARDED_COMMITS_PER_PEER_MAX,
+    FORWARD_HOLD_MS, FORWARD_RETRY_MS, FORWARDED_COMMITS_MAX, FORWARDED_COMMITS_PER_PEER_MAX,
 };
 use crate::membership::View;
-use crate::message::Commit;
+use crate::message::{Commit, Lifecycle};
 use crate::retry_budget::backoff_ms;
 use crate::rules::{Rule, Rules};
 
@@ -29,6 +29,8 @@ pub(crate) struct OutgoingCommit {
     pub(crate) target: Option<Incarnation>,
     /// When the owners were last probed.
     pub(crate) probed_at: Option<Time>,
+    /// When it was first sent to the target, and when last.
+    first_sent: Time,
     sent: Time,
     /// How often it was sent to the target.
     tries: u32,
@@ -44,8 +46,12 @@ impl OutgoingCommit {
 
     /// True if an owner has refused, and the answer of another one might miss the deadline.
     pub(crate) fn is_refused_too_late(&self, now: Time) -> bool {
-        let reserve = (self.deadline.since(self.began) / 3).min(FORWARD_RESERVE_MS);
-        self.deadline <= now.plus(reserve.max(FORWARD_RETRY_MS)) && !self.refused.is_empty()
+        self.deadline <= now.plus(FORWARD_RETRY_MS) && !self.refused.is_empty()
+    }
+
+    /// True if the target has had these edits for so long that it probably lacked a newer copy.
+    pub(crate) fn was_held(&self, now: Time) -> bool {
+        self.commit.lifecycle == Lifecycle::Keep && now.since(self.first_sent) >= FORWARD_HOLD_MS
     }
 
     /// The outcome if this node gives up now.
@@ -68,7 +74,11 @@ impl OutgoingCommit {
     /// Notes that the commit is sent to `peer` now.
     pub(crate) fn note_sent(&mut self, peer: Incarnation, now: Time) {
         debug_assert!(self.target.is_none_or(|target| target == peer), "one process has the edits");
-        self.tries = if self.target == Some(peer) { self.tries + 1 } else { 1 };
+        if self.target.is_none() {
+            self.first_sent = now;
+            self.tries = 0;
+        }
+        self.tries += 1;
         self.target = Some(peer);
         self.sent = now;
     }
@@ -152,6 +162,7 @@ impl ForwardedCommits {
             began,
             target: None,
             probed_at: None,
+            first_sent: Time(0),
             sent: Time(0),
             tries: 0,
             refused: BTreeMap::new(),

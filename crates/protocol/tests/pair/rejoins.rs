@@ -1,6 +1,6 @@
 //! A process that is removed, or moves to another cluster, fails none of its requests.
 
-use protocol::limits::{COMPANIONS_MS, FORWARD_RESERVE_MS, TICK_MS};
+use protocol::limits::{COMPANIONS_MS, FORWARD_HOLD_MS, TICK_MS};
 use protocol::{
     Ack, Commit, CommitOutcome, Event, MembershipCommand, Message, OpenOutcome, Ticket, View,
 };
@@ -85,21 +85,35 @@ fn a_forwarded_write_is_repeated_as_soon_as_its_owner_is_back() {
     }
 }
 
-/// Tests rule requests-outlast-removal (V15): the owner waits in vain for a write that the client has
-/// seen.
-#[test]
-fn bound_forward_reserve_ms() {
+/// Host 2 forwards an addition to host 0, which lacks a write of the silent host 1.
+fn with_held_addition() -> (Net, SessionKey, Ticket) {
     let (mut net, key) = Net::owned_by(3, 2, &[0, 1]);
-    net.lose_replication_from(1);
-    let ticket = net.ask(1, Commit { level: Ack::Local, ..net.edits(1, key, vec![set("a", "b")]) });
-    net.done(1, ticket);
     let silent = net.incarnation(1);
     net.lose(move |envelope| envelope.from == silent);
-    let began = net.now;
+    net.commit(1, Commit { level: Ack::Local, ..net.edits(1, key, vec![set("a", "b")]) });
     let ticket = net.ask(2, net.edits(1, key, vec![Edit::Add(name("visits"), 1)]));
+    net.run_ms(FORWARD_HOLD_MS + 4 * TICK_MS);
+    (net, key, ticket)
+}
+
+/// Tests rule requests-outlast-removal (V15): the sender loses the owner afterwards.
+#[test]
+fn bound_forward_hold_ms() {
+    let (mut net, key, ticket) = with_held_addition();
+    net.lose(|_| true);
     assert_eq!(net.outcome(2, ticket), CommitOutcome::Unavailable);
-    assert!(net.now.since(began).abs_diff(REQUEST_MS - FORWARD_RESERVE_MS) <= 2 * TICK_MS);
-    assert_eq!(visits(&net, key), 0);
+    assert_eq!(net.counter(0, key, "visits"), 0);
+}
+
+/// Tests rule requests-outlast-removal (V15).
+#[test]
+fn a_write_that_was_held_succeeds_when_the_copy_arrives() {
+    let (mut net, key, ticket) = with_held_addition();
+    net.run_ms(500);
+    net.lose_nothing();
+    net.done(2, ticket);
+    net.settle();
+    assert_eq!(visits(&net, key), 1);
 }
 
 /// Tests rule execute-once (F1): a released owner forgets a sender that is removed.
