@@ -105,9 +105,9 @@ impl Node {
     }
 
     /// Keys whose content differs from the peer's list. If a session is alive there and has ended
-    /// here, an owner gets the tombstone instead (rule T5). A former owner will drop its copy. That
-    /// copy is requested only if it may be the last to name a refresh token which must end too
-    /// (rule D10).
+    /// here, an owner gets the tombstone instead (rule T5). A node that is no owner in the newest
+    /// layout will drop its copy. That copy is requested only if it may be the last to name a refresh
+    /// token which must end too (rule D10).
     // Rule pull-repair (R1): at once, however recent the last write on either side is.
     fn differing_keys(
         &mut self,
@@ -128,7 +128,8 @@ impl Node {
                     self.counters.tombstones_sent_back += 1;
                     self.outbox.mark(from, key, &VersionVector::new(), &mut self.counters);
                 }
-                if is_owner || !ends_refresh_token(tombstone.reason) {
+                let stays = self.placement.is_newest_owner(key.slot(), from);
+                if stays || !ends_refresh_token(tombstone.reason) {
                     continue;
                 }
             }

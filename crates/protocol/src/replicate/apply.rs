@@ -33,9 +33,19 @@ impl Node {
             for delta in linked_ends {
                 // Other owners may lack the session, so its event counts as one of this node.
                 self.apply_one(delta.clone(), true, now);
+                if self.is_handing_over(delta.key) {
+                    self.mark_owners(delta.key, &VersionVector::new());
+                }
             }
         }
         outcome
+    }
+
+    /// True if this node is going to drop the session. The next owner may have compared it already,
+    /// and would never learn of an end that only this node can derive.
+    // Rule refresh-token-ends (D10).
+    pub(crate) fn is_handing_over(&self, key: SessionKey) -> bool {
+        !self.placement.is_newest_owner(key.slot(), self.options.incarnation)
     }
 
     /// Updates the counters, and answers the commits whose session the delta ends.

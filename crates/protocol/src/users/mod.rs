@@ -173,7 +173,7 @@ impl Node {
             // Rule one-owner-reports (D11): each owner ends the session locally.
             self.apply_one(Delta { key, body }, true, now);
             // Other owners may lack the session that makes this one end.
-            if is_own && !is_over {
+            if (is_own || self.is_handing_over(key)) && !is_over {
                 self.mark_owners(key, &VersionVector::new());
             }
         }

@@ -1,7 +1,9 @@
 //! Refresh tokens end together with the sessions that they started.
 
-use protocol::{Ack, Commit, CommitOutcome, Lifecycle, REFRESH_TOKEN, STARTED_BY, SessionChange};
-use session::{Edit, EndReason, SessionKey, Time, UserName};
+use protocol::{
+    Ack, Commit, CommitOutcome, Lifecycle, Message, REFRESH_TOKEN, STARTED_BY, SessionChange,
+};
+use session::{Delta, DeltaBody, Edit, EndReason, SessionKey, Time, Tombstone, UserName};
 
 use crate::support::{Net, bare_commit, is_deltas, is_repair, key_of, name, user};
 
@@ -172,6 +174,37 @@ fn a_token_ends_after_a_logout_without_a_copy() {
         let owner = net.owners(0, key_of(user, 0))[0];
         assert_eq!([0, 1].map(|number| net.has_ended(owner, key_of(user, number))), [true; 2]);
     }
+}
+
+/// Tests rules end-without-copy (D7), refresh-token-ends (D10): the next owner has only the logout,
+/// and the owner that has the session drops it before it learns of that.
+#[test]
+fn a_token_ends_if_its_session_is_logged_out_during_a_transition() {
+    let mut net = Net::agreed_with(1, 1, 1, |_| {});
+    let users: Vec<_> = (0..20).map(|number| user(&format!("user {number}"))).collect();
+    for (user, number) in users.iter().flat_map(|user| [(user, 0), (user, 1)]) {
+        let creation = creation_of(&mut net, 0, user, number);
+        net.commit(0, creation);
+    }
+    net.isolate(1);
+    net.join(1);
+    for user in &users {
+        let (key, now) = (key_of(user, 1), net.now);
+        let end = Tombstone { deadline: now.plus(3_600_000), reason: EndReason::Logout };
+        net.node_mut(1).store_mut().apply(Delta { key, body: DeltaBody::End(end) }, now);
+    }
+    let next = net.incarnation(1);
+    net.lose(move |envelope| {
+        let has_ends = is_deltas(envelope) || matches!(envelope.message, Message::Supplied { .. });
+        envelope.from == next && has_ends
+    });
+    net.reconnect();
+    net.run_until("the transition is over", |net| net.view().layouts.len() == 1);
+    net.calm();
+    let tokens = users.iter().map(|user| key_of(user, 0));
+    let moved: Vec<_> = tokens.filter(|token| net.owners(0, *token) == [1]).collect();
+    assert!(!moved.is_empty());
+    assert!(moved.iter().all(|token| net.has_ended(1, *token)));
 }
 
 /// Tests rule one-owner-reports (D11): only one owner has the session, and the end of its token
