@@ -436,12 +436,15 @@ impl PeerOutbox {
         self.dirty.contains_key(&key) || self.waits_for_comparison(key.slot())
     }
 
-    /// True if the peer has stopped answering: it was sent a batch a while ago, and nothing has
-    /// arrived since. `last_received` is when its last message arrived.
+    /// True if the peer has stopped answering: a batch is unanswered, and nothing has arrived for
+    /// a while. `last_received` is when its last message arrived.
     // Rule ack-level (C1).
     pub(crate) fn is_stalled(&self, last_received: Time, now: Time) -> bool {
-        let unanswered = self.in_flight.values().map(|batch| batch.sent).min();
-        unanswered.is_some_and(|sent| last_received < sent && now.since(sent) >= STALLED_MS)
+        // The last message of a crashed peer may have crossed the batch. But one that was sent
+        // again before that message may just have been lost.
+        let is_awaited = |batch: &&InFlight| !batch.overdue || last_received <= batch.sent;
+        let first = self.in_flight.values().filter(is_awaited).map(|batch| batch.sent).min();
+        first.is_some_and(|sent| now.since(sent.max(last_received)) >= STALLED_MS)
     }
 
     /// The version of the session that is on its way to the peer.

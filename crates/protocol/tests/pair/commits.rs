@@ -101,7 +101,8 @@ fn a_forwarded_edit_is_executed_once_however_often_it_is_sent() {
 #[test]
 fn a_retry_of_a_pending_commit_is_answered_once() {
     let mut net = unsynced_c();
-    let commit = protocol::Commit { level: Ack::One, ..net.edits(0, key(1), add()) };
+    // A write would stop waiting before the repetition.
+    let commit = net.end(0, key(1), Ack::One);
     net.lose(|e| is_repair(e) || matches!(e.message, Message::Ack { .. }));
     assert_eq!(net.commit(2, commit).report, AckReport { asked: 1, got: 0 });
     assert!(net.count(is_forward) >= 2, "the pending commit was resent");

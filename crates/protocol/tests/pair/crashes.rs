@@ -54,3 +54,16 @@ fn requests_wait_little_before_a_suspicion_and_not_at_all_after_it() {
         assert!(net.now.since(crash) > 2 * SUSPECT_MS);
     }
 }
+
+/// Tests rule ack-level (C1): the last message of the node arrives after a batch has left for it.
+#[test]
+fn a_crash_is_noticed_although_a_message_has_crossed_the_batch() {
+    let mut net = Net::with_session(2);
+    net.ask_save(1, key(1), Ack::Local, vec![set("a", "last words")]);
+    net.crash(1);
+    for limit_ms in [STALLED_MS + TICK_MS + AT_ONCE_MS, 0] {
+        let began = net.now;
+        assert_eq!(net.save(0, key(1), Ack::One, vec![set("b", "c")]).report.got, 0);
+        assert!(net.now.since(began) <= limit_ms, "{} ms", net.now.since(began));
+    }
+}

@@ -257,6 +257,8 @@ fn bound_expired_kept_ms() {
         };
         assert_eq!(tombstone.deadline, kept_until.unwrap_or_else(|| start.plus(EXPIRED_KEPT_MS)));
     }
-    net.run_ms(32_000 + EXPIRED_KEPT_MS);
+    net.run_until_converged();
+    net.now = net.now.plus(32_000 + EXPIRED_KEPT_MS);
+    net.run_ms(5_000);
     assert!(net.nodes().all(|node| (node.store().sessions(), node.store().tombstones()) == (0, 1)));
 }
