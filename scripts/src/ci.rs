@@ -44,6 +44,10 @@ pub(crate) const LONG_STEPS: &[(&str, Step)] = &[
     ("sim-stops-backup", |workspace| {
         cargo(workspace, "x sim --seeds 20000 --full-stops --mode primary-backup")
     }),
+    ("sim-keys-all", |workspace| cargo(workspace, "x sim --seeds 5000 --keys --mode all-to-all")),
+    ("sim-keys-backup", |workspace| {
+        cargo(workspace, "x sim --seeds 5000 --keys --mode primary-backup")
+    }),
     ("sim-backup", |workspace| cargo(workspace, "x sim --seeds 10000 --mode primary-backup")),
     ("merge-all", |workspace| cargo(workspace, "x sim --seeds 20000 --merge --mode all-to-all")),
     ("merge-backup", |workspace| {

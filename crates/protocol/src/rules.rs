@@ -169,7 +169,7 @@ mod switched {
     impl Rule {
         /// Rules whose absence storms notice within 2,000 seeds, in the order of their declaration.
         /// Tests of this crate cover the others.
-        pub const ALL: [Self; 69] = [
+        pub const ALL: [Self; 73] = [
             Self::BaseCheck,
             Self::VectorToken,
             Self::DeadOnArrival,
@@ -239,6 +239,10 @@ mod switched {
             Self::RestoreBarrier,
             Self::RestoreFails,
             Self::HandoverSyncedFirst,
+            Self::TombstoneOutlastsExpiry,
+            Self::FirstOwnerCreatesSole,
+            Self::ListConfirmed,
+            Self::LastAckAnswers,
         ];
     }
 

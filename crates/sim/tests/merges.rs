@@ -29,3 +29,17 @@ fn rare_merges_end_well() {
         run(&Scenario::of(Views::AgreedBackups), seed);
     }
 }
+
+#[test]
+fn clients_without_tokens_read_what_all_owners_have_acknowledged() {
+    for views in [Views::AgreedAll, Views::AgreedBackups] {
+        let scenario = Scenario::of(views);
+        let run = |seed| {
+            merge::run_keys(&scenario, seed).unwrap_or_else(|violation| {
+                panic!("{violation}\nreproduce: {} --keys", scenario.command(seed))
+            })
+        };
+        let reads: u64 = (0..12).map(|seed| run(seed).reads_in_transitions).sum();
+        assert!(reads > 200, "only {reads} reads met a transition");
+    }
+}

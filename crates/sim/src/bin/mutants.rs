@@ -1,5 +1,5 @@
 //! `cargo x mutants`: disables every rule in turn and counts the seeds until a check fails, with
-//! fixed and with agreed views, with clusters that merge, and with full stops.
+//! fixed and with agreed views, with clusters that merge, with full stops, and with named keys.
 
 use std::process::ExitCode;
 
@@ -13,17 +13,27 @@ enum Storm {
     OneCluster(Views),
     Merge,
     FullStops,
+    Keys,
 }
 
 /// Runs of merging clusters that count as one seed. Together they take as long as one other storm.
 const MERGES_PER_SEED: u64 = 5;
 
-const STORMS: [Storm; 5] = [
+const STORMS: [Storm; 6] = [
     Storm::OneCluster(Views::Fixed),
     Storm::OneCluster(Views::AgreedAll),
     Storm::OneCluster(Views::AgreedBackups),
     Storm::Merge,
     Storm::FullStops,
+    Storm::Keys,
+];
+
+/// The rules that the clients of named keys depend on.
+const RULES_OF_KEYS: [Rule; 4] = [
+    Rule::TombstoneOutlastsExpiry,
+    Rule::FirstOwnerCreatesSole,
+    Rule::ListConfirmed,
+    Rule::LastAckAnswers,
 ];
 
 /// The rules that matter only with logs on disk.
@@ -46,6 +56,7 @@ impl Storm {
             return matches!(self, Self::Merge);
         }
         matches!(self, Self::FullStops) == RULES_OF_LOGS.contains(&rule)
+            && matches!(self, Self::Keys) == RULES_OF_KEYS.contains(&rule)
     }
 
     fn name(self) -> String {
@@ -53,6 +64,7 @@ impl Storm {
             Self::OneCluster(views) => name_of(&views),
             Self::Merge => "merge".to_owned(),
             Self::FullStops => "full stops".to_owned(),
+            Self::Keys => "keys".to_owned(),
         }
     }
 
@@ -65,6 +77,7 @@ impl Storm {
                 let mut seeds = seed * MERGES_PER_SEED..(seed + 1) * MERGES_PER_SEED;
                 seeds.find_map(|seed| sim::merge::run(&scenario(Views::AgreedBackups), seed).err())
             }
+            Self::Keys => sim::merge::run_keys(&scenario(Views::AgreedBackups), seed).err(),
             Self::FullStops => {
                 sim::merge::run_full_stops(&scenario(Views::AgreedBackups), seed).err()
             }

@@ -13,6 +13,7 @@
 //! check     what must hold once all processes have met
 //! disk      the log of a process, and its part in a restore
 //! full_stop another kind of run: all processes stop, and return with their disks
+//! keys      a third kind: records of named keys, read without tokens while members change
 //! ```
 
 mod check;
@@ -20,6 +21,7 @@ mod client;
 mod decide;
 mod disk;
 mod full_stop;
+mod keys;
 mod log;
 mod process;
 
@@ -34,6 +36,7 @@ use crate::queue::EventQueue;
 use crate::{Scenario, Views, Violation};
 use client::Clients;
 use disk::Disk;
+use keys::KeyClients;
 use log::Log;
 use process::Process;
 
@@ -69,6 +72,8 @@ pub struct Report {
     pub discards: u64,
     /// How often a process saw a restore fail.
     pub failed_restores: u64,
+    /// Lists and ranges that were read while owners changed.
+    pub reads_in_transitions: u64,
     /// The trace, if the scenario asked for one.
     pub trace: Vec<String>,
 }
@@ -87,6 +92,14 @@ pub fn run(scenario: &Scenario, seed: u64) -> Result<Report, Violation> {
 /// Returns the first promise that was violated.
 pub fn run_full_stops(scenario: &Scenario, seed: u64) -> Result<Report, Violation> {
     run_world(World::new(scenario, seed), World::run_full_stops)
+}
+
+/// A run with clients of named keys, while members join, leave and crash.
+///
+/// # Errors
+/// Returns the first promise that was violated.
+pub fn run_keys(scenario: &Scenario, seed: u64) -> Result<Report, Violation> {
+    run_world(World::new(scenario, seed), World::run_keys)
 }
 
 fn run_world(
@@ -126,6 +139,7 @@ struct World {
     /// What every process finds in its seeds.
     seeds: SeedAnswers,
     clients: Clients,
+    keys: KeyClients,
     /// When the last fault ended.
     healed: Option<Time>,
     report: Report,
@@ -146,6 +160,7 @@ impl World {
             copies: None,
             packets: EventQueue::new(),
             clients: Clients::new(),
+            keys: KeyClients::default(),
             healed: None,
             report: Report::default(),
         }

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use protocol::{Event, Member, MemberName, Node, Options, Rule, Snapshot, Store, Transmit, View};
+use protocol::{
+    Event, Member, MemberName, Message, Node, Options, Rule, Snapshot, Store, Transmit, View,
+};
 use session::{Incarnation, Time};
 
 use super::disk::OpenLog;
@@ -222,12 +224,16 @@ impl World {
 
     pub(super) fn deliver(&mut self, packet: Packet) -> Result<(), Violation> {
         let Packet { from, to, envelope } = packet;
+        let is_ack = matches!(envelope.message, Message::Ack { .. });
         // As in the driver, the receiver's view says who is at the other end of a connection.
         if self.reaches(from, to)
             && let Some(node) = &mut self.processes[to].node
             && let Some(sender) = listed(node.view(), from)
         {
             node.handle_message(sender, envelope, self.now);
+            if is_ack {
+                self.check_no_commit_waits(to)?;
+            }
         }
         self.drain(to)
     }
@@ -249,6 +255,7 @@ impl World {
     }
 
     fn handle_event(&mut self, index: usize, event: Event) -> Result<(), Violation> {
+        let Some(event) = self.handle_key_event(event)? else { return Ok(()) };
         match event {
             Event::Opened(ticket, outcome) => self.opened(index, ticket, &outcome)?,
             Event::Committed(ticket, outcome) => self.committed(ticket, &outcome)?,

@@ -46,6 +46,10 @@ struct Arguments {
     /// log.
     #[arg(long, requires = "mode", conflicts_with_all = ["coverage", "faults", "merge"])]
     full_stops: bool,
+    /// Uses sessions as the records of named keys while members change. Needs a mode with a
+    /// membership log.
+    #[arg(long, requires = "mode", conflicts_with_all = ["coverage", "faults", "merge", "full_stops"])]
+    keys: bool,
     /// Kinds of faults, separated by commas. Default: all.
     #[arg(long, value_delimiter = ',')]
     faults: Option<Vec<FaultKind>>,
@@ -53,9 +57,10 @@ struct Arguments {
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    if (arguments.merge || arguments.full_stops) && arguments.mode == Views::Fixed {
+    if (arguments.merge || arguments.full_stops || arguments.keys) && arguments.mode == Views::Fixed
+    {
         eprintln!(
-            "fixed members neither merge nor restore: use --mode all-to-all or --mode primary-backup"
+            "these runs need members that can change: use --mode all-to-all or --mode primary-backup"
         );
         return ExitCode::FAILURE;
     }
@@ -80,6 +85,8 @@ fn main() -> ExitCode {
             (" --merge", sim::merge::run(&scenario, seed).map(parts))
         } else if arguments.full_stops {
             (" --full-stops", sim::merge::run_full_stops(&scenario, seed).map(parts))
+        } else if arguments.keys {
+            (" --keys", sim::merge::run_keys(&scenario, seed).map(parts))
         } else {
             ("", sim::run(&scenario, seed).map(|report| (report.ticks, report.trace)))
         };
