@@ -104,10 +104,7 @@ impl Visitor {
         self.wait_for_text("#signed-in", "ada")?;
         wait_until("a full cart", || self.has_full_cart())?;
         self.visit(1)?;
-        wait_until("every node has the session", || {
-            let copies = self.browser.run("return document.querySelectorAll('.holds-own').length");
-            copies.is_ok_and(|copies| copies == NODES.len())
-        })?;
+        self.wait_for_copies()?;
         self.save_screenshot("wide-start")?;
         let killed = self.serving_node()?;
         self.browser.click("#kill")?;
@@ -209,7 +206,7 @@ impl Visitor {
         Ok(())
     }
 
-    /// Sessions are in memory only: they end with the last node.
+    /// First with the button that starts them again, then one by one.
     fn kill_all_nodes(&self) -> Result<()> {
         self.browser.type_into("#user", "ada")?;
         self.browser.click("#login button")?;
@@ -217,18 +214,36 @@ impl Visitor {
         self.browser.type_into("#item", "apples")?;
         self.browser.click("#add button")?;
         wait_until("it is in the cart", || self.cart().is_ok_and(|cart| cart.contains("apples")))?;
+        self.browser.click("#full-stop")?;
+        self.expect_session_back()?;
+        self.save_screenshot("wide-restored")?;
         for node in NODES {
             self.browser.click(&format!("#node-{node} .kill"))?;
             self.wait_for_state(node, "dead")?;
         }
         self.wait_for_text("#banner strong", "No node is available: restart one.")?;
         self.browser.click("#start")?;
-        wait_until("a node answers", || self.banner().is_ok_and(|text| text.contains("Now on")))?;
-        let banner = self.banner()?;
-        ensure!(banner.starts_with("Lost: your sign-in and apples. Now on n"), "{banner}");
-        self.save_screenshot("wide-lost")?;
-        println!("  all nodes were killed, and the page says what was lost");
+        self.expect_session_back()?;
+        println!("  all nodes were killed, twice: nothing was lost");
         Ok(())
+    }
+
+    fn expect_session_back(&self) -> Result<()> {
+        wait_until("a node answers", || self.banner().is_ok_and(|text| text.contains("ow on n")))
+            .with_context(|| format!("the page says {:?}", self.banner()))?;
+        let banner = self.banner()?;
+        ensure!(banner.starts_with("Still signed in, cart intact"), "{banner}");
+        let detail = self.browser.text("#banner span")?;
+        ensure!(detail.starts_with("All nodes were killed"), "{detail}");
+        NODES.iter().try_for_each(|node| self.wait_for_state(node, "up"))?;
+        self.wait_for_copies()
+    }
+
+    fn wait_for_copies(&self) -> Result<()> {
+        wait_until("every node has the session", || {
+            let copies = self.browser.run("return document.querySelectorAll('.holds-own').length");
+            copies.is_ok_and(|copies| copies == NODES.len())
+        })
     }
 
     /// Clicks the button for a visit, and waits until the counter has this value.

@@ -206,6 +206,12 @@ impl Node {
         Ok(message)
     }
 
+    /// Kills the process, if there is one, and starts another.
+    pub(super) fn kill_and_start(self: &Arc<Self>) -> Result<&'static str, &'static str> {
+        self.state.lock().start_again = true;
+        self.act(Action::Kill).or_else(|_| self.act(Action::Restart))
+    }
+
     /// Asks the process to end, without a restart.
     pub(super) fn end(&self) {
         let mut state = self.state.lock();

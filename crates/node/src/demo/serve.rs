@@ -55,6 +55,7 @@ pub(super) async fn serve(
         .route("/", get(show_page))
         .route("/demo/state", get(show_state))
         .route("/demo/nodes/{name}/{action}", post(act))
+        .route("/demo/full-stop", post(full_stop))
         .route("/shop/{*path}", any(forward))
         .layer(DefaultBodyLimit::max(FORM_BYTES_MAX))
         .layer(from_fn_with_state(Arc::clone(&state), only_this_host))
@@ -100,15 +101,8 @@ async fn act(
     Path((name, action)): Path<(String, String)>,
     headers: HeaderMap,
 ) -> Response {
-    let token = headers.get(TOKEN).map_or(&[][..], |token| token.as_bytes());
-    if !is_same_origin(&headers) {
-        let page = &state.hosts[0];
-        let refusal = format!("requests from another origin are not allowed: use http://{page}/\n");
+    if let Some(refusal) = refusal(&state, &headers) {
         return (StatusCode::FORBIDDEN, refusal).into_response();
-    }
-    if !state.token.is(token) {
-        return (StatusCode::FORBIDDEN, "the demo was restarted: reload the page\n")
-            .into_response();
     }
     let node = state.fleet.nodes.iter().find(|node| node.name() == name);
     let (Some(node), Some(action)) = (node, Action::parse(&action)) else {
@@ -118,6 +112,27 @@ async fn act(
         Ok(done) => (StatusCode::OK, format!("{name} {done}\n")).into_response(),
         Err(reason) => (StatusCode::CONFLICT, format!("{name}: {reason}\n")).into_response(),
     }
+}
+
+/// Kills all nodes, and starts them again.
+async fn full_stop(State(state): State<Arc<DemoState>>, headers: HeaderMap) -> Response {
+    if let Some(refusal) = refusal(&state, &headers) {
+        return (StatusCode::FORBIDDEN, refusal).into_response();
+    }
+    match state.fleet.nodes.iter().try_for_each(|node| node.kill_and_start().map(drop)) {
+        Ok(()) => (StatusCode::OK, "all nodes were killed, and start again\n").into_response(),
+        Err(reason) => (StatusCode::CONFLICT, format!("{reason}\n")).into_response(),
+    }
+}
+
+/// Why a request may not press a button, unless it comes from the page.
+fn refusal(state: &DemoState, headers: &HeaderMap) -> Option<String> {
+    if !is_same_origin(headers) {
+        let page = &state.hosts[0];
+        return Some(format!("requests from another origin are not allowed: use http://{page}/\n"));
+    }
+    let token = headers.get(TOKEN).map_or(&[][..], |token| token.as_bytes());
+    (!state.token.is(token)).then(|| "the demo was restarted: reload the page\n".to_owned())
 }
 
 /// Browsers send `Origin` with requests that change something; other clients may omit it.

@@ -99,6 +99,7 @@ fn make_node(
     http: SocketAddr,
 ) -> Result<NodeSetup> {
     let config = issue.out.join(cert::NODE_CONFIG);
+    let sessions = issue.out.join("sessions").display().to_string();
     let name = member.name.clone();
     let args = NodeArgs {
         name: Some(name.clone()),
@@ -115,6 +116,9 @@ fn make_node(
         // The load balancer of the demo polls the nodes, so a drain need not wait for it.
         ("REPLICA__NODE__DRAIN_GRACE", "0s".to_owned()),
         ("REPLICA__LIMITS__REPAIR_INTERVAL", "1s".to_owned()),
+        ("REPLICA__PERSISTENCE__DIR", sessions),
+        // A visitor who starts only some of the dead nodes should not wait for two minutes.
+        ("REPLICA__CLUSTER__RETURN_WITHIN", "20s".to_owned()),
     ]);
     Ok(NodeSetup { name, http, config, variables })
 }

@@ -1,13 +1,14 @@
 //! `demo`: a visitor does not notice when nodes fail, and no process or file is left afterwards.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
 use test_support::client::{Client, Response};
 use test_support::process::Process;
-use test_support::wait::wait_until;
+use test_support::wait::{run_for, wait_until};
 
 use super::support::{exit_code, program, refused};
 
@@ -149,6 +150,22 @@ fn a_session_survives_killed_paused_and_restarted_nodes() {
     assert_eq!(visitor.served_by, first);
     assert_eq!((&shop["user"], &shop["visits"]), (&"ada".into(), &2.into()));
     assert_eq!(shop["cart"], serde_json::json!(["apples", "bread"]));
+}
+
+#[test]
+fn a_session_survives_the_kill_of_all_nodes() {
+    let demo = Demo::with(3, "primary-backup");
+    let mut visitor = Visitor::new(&demo);
+    visitor.send("login", "user=ada");
+    // A crash may lose the writes of this time.
+    run_for(Duration::from_secs(1));
+    let before = demo.pids();
+    assert_eq!(Client::new().post(demo.page, "/demo/full-stop", "").unwrap().status, 403);
+    let mut page = Client::new().with_headers(&[("Demo-Token", &demo.token)]);
+    assert_eq!(page.post(demo.page, "/demo/full-stop", "").unwrap().status, 200);
+    wait_until("all nodes up", || demo.nodes().iter().all(is_up)).unwrap();
+    assert!(demo.pids().iter().all(|pid| !before.contains(pid)));
+    assert_eq!(visitor.get_state()["user"], "ada");
 }
 
 #[test]

@@ -3,6 +3,7 @@
 
 const TOKEN = document.documentElement.dataset.token;
 const POLL_MS = 250;
+const LOG_DELAY_MS = 1000;  // A write is on the disks after this time.
 const OWN_SESSION_MS = 1000;
 const JOURNAL_LINES_MAX = 300;
 const AT_ONCE = 20;
@@ -15,7 +16,7 @@ const state = {
   session: null,           // the latest content of the visitor's session
   servedBy: null,          // the node that answered last
   holders: new Set(),      // the nodes that hold the session
-  isKilling: false,
+  kill: null,              // the latest kill that no node has answered since: { before }
 };
 
 // ---- helpers ------------------------------------------------------------------------------
@@ -105,7 +106,9 @@ function describe(result) {
 // Shows an answer, unless a newer one is shown already.
 function show(result) {
   if (result.order < state.answered) return;
-  announce(...(result.ok ? [] : ['bad', `${sentence(result.text)}.`, '']));
+  const isStarting = result.node === null && result.passed?.includes('is starting');
+  if (isStarting) announce('', 'Starting …', 'A node reads its disk, and waits for the nodes that ran last.');
+  else announce(...(result.ok ? [] : ['bad', `${sentence(result.text)}.`, '']));
   if (!result.ok) return;
   state.answered = result.order;
   state.servedBy = result.node;
@@ -199,34 +202,62 @@ function lossesOf(before, after) {
   return lost;
 }
 
-// The banner for the first response after a kill.
+// The banner for the first response after a kill. `killed` is null if all nodes were dead.
 function killResult(killed, before, { data, node }, tookMs) {
   const lost = lossesOf(before, data);
   if (lost.length) {
     return ['bad', `Lost: ${list(lost)}. Now on ${node}.`,
-      'Nodes keep sessions in memory. A session is gone when all nodes with a copy are dead.'];
+      'A crash of all nodes loses the last second of writes, and everything if one of the last nodes stays dead.'];
   }
-  if (node === killed) return ['bad', `${killed} still answers.`, 'It was not killed.'];
   const kept = [before.user !== null && 'still signed in', before.cart.length > 0 && 'cart intact'].filter(Boolean);
+  const what = killed === null ? 'All nodes were killed, and have read their disks' : `${killed} was killed`;
   return ['good', `${sentence(kept.join(', ') || 'nothing lost')}, now on ${node}.`,
-    `${killed} was killed. ${node} answered ${Math.round(tookMs)} ms later.`];
+    `${what}. ${node} answered ${Math.round(tookMs)} ms later.`];
 }
 
-// Kills a node and continues. The next request tries the same node first, so the answer shows
-// whether it is dead.
-async function kill(name) {
-  if (state.isKilling || !state.session) return act(name, 'kill');
-  state.isKilling = true;
-  const before = state.session, started = performance.now();
-  await act(name, 'kill');
-  let result = await ask('/shop/state', null, { node: name });
-  while (!result.data) {
+// The visitor's session before a kill. A later kill takes over the watch of an earlier one.
+function beginKill() {
+  state.kill = { before: state.kill?.before ?? state.session };
+  return state.kill;
+}
+
+// Repeats a request until a node answers, and says what was lost. The request tries the killed node
+// first, so the answer shows whether it is dead.
+async function watchKill(own, killed, started) {
+  const options = killed === null ? {} : { node: killed };
+  let result = await ask('/shop/state', null, options);
+  // Only this answer counts: later, the node may have been started again.
+  const hasSurvived = result.ok && result.node === killed;
+  while (!result.data && state.kill === own) {
+    if ([...state.views.values()].every(({ look }) => look === 'dead' || look === 'starting')) killed = null;
     await pause(POLL_MS);
-    result = await request('/shop/state', null, { node: name });
+    result = await request('/shop/state', null, options);
     show(result);
   }
-  announce(...killResult(name, before, result, performance.now() - started));
-  state.isKilling = false;
+  if (state.kill !== own) return;
+  state.kill = null;
+  if (hasSurvived) announce('bad', `${killed} still answers.`, 'It was not killed.');
+  else announce(...killResult(killed, own.before, result, performance.now() - started));
+}
+
+async function kill(name) {
+  if (!state.session) return act(name, 'kill');
+  const own = beginKill(), started = performance.now();
+  await act(name, 'kill');
+  await watchKill(own, name, started);
+}
+
+// Kills all nodes at once. They start again, and restore the sessions from their logs.
+async function fullStop() {
+  if (!state.session) return;
+  const own = beginKill();
+  announce('', 'Killing all nodes …', '');
+  await pause(LOG_DELAY_MS);
+  if (state.kill !== own) return;
+  const started = performance.now();
+  await press('all', '/demo/full-stop');
+  await pause(POLL_MS);
+  await watchKill(own, null, started);
 }
 
 async function startDead() {
@@ -237,10 +268,14 @@ async function startDead() {
 
 // ---- the nodes ----------------------------------------------------------------------------
 
-async function act(name, action) {
+function act(name, action) {
+  return press(name, `/demo/nodes/${name}/${action}`);
+}
+
+async function press(name, path) {
   const options = { method: 'POST', headers: { 'demo-token': TOKEN } };
   try {
-    const answer = await fetch(`/demo/nodes/${name}/${action}`, options);
+    const answer = await fetch(path, options);
     if (!answer.ok) note(name, (await answer.text()).trim(), { failed: true });
   } catch {
     note(name, 'the demo has ended', { failed: true });
@@ -394,6 +429,7 @@ listen('visit');
 listen('add', (form) => { form.reset(); byId('item').focus(); });
 byId('kill').addEventListener('click', ({ target }) => target.getAttribute('aria-disabled') === 'true' || kill(state.servedBy));
 byId('start').addEventListener('click', startDead);
+byId('full-stop').addEventListener('click', fullStop);
 byId('twenty').addEventListener('click', () => many(false));
 byId('guests').addEventListener('click', () => many(true));
 setInterval(poll, POLL_MS);
