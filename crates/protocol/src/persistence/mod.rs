@@ -19,7 +19,8 @@ use session::{Delta, SessionKey};
 
 pub use history::{LogHistory, LoggedView};
 pub use restore::{
-    DiscardReason, Founding, LogState, LogStatus, Logs, OwnLog, RestorePolicy, may_follow,
+    DiscardReason, Founding, Leaderless, LogState, LogStatus, Logs, OwnLog, RestorePolicy,
+    may_follow,
 };
 pub(crate) use unsynced::Unsynced;
 

@@ -121,7 +121,7 @@ impl OwnLog {
     }
 
     /// For a node without a cluster: why it must give up its sessions now, if it must. `waited_ms`
-    /// is the time since it began to wait.
+    /// is for how long [`Logs::are_incomplete`] has held.
     // Rules left-behind (J5), all-logs-or-none (J6).
     pub fn review(
         &mut self,
@@ -212,17 +212,26 @@ impl<'a> Logs<'a> {
         self.logs.iter().any(|log| log.waits() || misses_later(log))
     }
 
-    /// `waited_ms` is for how long [`any_waits`](Self::any_waits) has held.
-    // Rule all-logs-or-none (J6).
+    /// True if a node waits, and the logs do not allow a restore yet. Only this time counts as
+    /// waited: complete logs may wait much longer for `cluster.expect`, and the node that ends that
+    /// wait needs a moment to review its own log.
     #[must_use]
-    pub fn founding(&self, waited_ms: u64) -> Founding {
+    pub fn are_incomplete(&self) -> bool {
         let is_undecided = |log: &&LogStatus| {
             log.state == LogState::AheadOfClock || log.waits() && self.is_left_behind(log)
         };
         let has_sessions = self.logs.iter().any(|log| log.waits());
+        self.any_waits()
+            && (!has_sessions || !self.missing().is_empty() || self.logs.iter().any(is_undecided))
+    }
+
+    /// `waited_ms` is for how long [`are_incomplete`](Self::are_incomplete) has held.
+    // Rule all-logs-or-none (J6).
+    #[must_use]
+    pub fn founding(&self, waited_ms: u64) -> Founding {
         if !self.any_waits() {
             Founding::Empty
-        } else if has_sessions && self.missing().is_empty() && !self.logs.iter().any(is_undecided) {
+        } else if !self.are_incomplete() {
             Founding::Restore
         } else if waited_ms < self.policy.wait_ms().saturating_add(RECOVER_AFTER_MS) {
             Founding::Wait
@@ -243,7 +252,10 @@ impl<'a> Logs<'a> {
             !matches!(log.state, LogState::TooOld | LogState::LeftBehind)
                 && !self.is_left_behind(log)
         };
-        let views = self.logs.iter().filter(ran_last).filter_map(|log| log.history.view.as_ref());
+        let last: Vec<&LogHistory> =
+            self.logs.iter().filter(ran_last).map(|it| &it.history).collect();
+        let is_current = |log: &&&LogHistory| !last.iter().any(|other| log.is_outdated_by(other));
+        let views = last.iter().filter(is_current).filter_map(|log| log.view.as_ref());
         let missing = views.flat_map(|view| &view.members).filter(|(it, _)| !present.contains(it));
         missing.map(|(_, name)| name.clone()).collect()
     }
@@ -271,6 +283,34 @@ pub fn may_follow(other: &View, own: Option<&View>, start: u64, log: Option<&Log
     // This node has stopped with the others and is back first. They will need its sessions.
     let is_stopping = other.members.iter().all(|member| member.leaving);
     !(is_stopping && log.is_some_and(|log| log.waits() && log.history.is_listed_in(other)))
+}
+
+/// A process that knows a view, and has had no leader for some time.
+#[derive(Clone, Copy, Debug)]
+pub struct Leaderless<'a> {
+    /// Its latest view.
+    pub view: &'a View,
+    /// For how long it has had no leader, in milliseconds.
+    pub stuck_ms: u64,
+    /// True if it has ever been a member.
+    pub was_member: bool,
+    /// True if a node in reach has no cluster, and a log that [waits](LogStatus::waits).
+    pub reaches_waiting_log: bool,
+}
+
+impl Leaderless<'_> {
+    /// True if it will never serve in its view, and must forget it: while it knows a cluster, no
+    /// node in reach founds one, and it would itself found one without the logs.
+    // Rule restore-is-a-barrier (J7).
+    #[must_use]
+    pub fn must_wait_again(&self) -> bool {
+        // The leader may have given up without telling, and a minority cannot recover.
+        let is_abandoned = self.view.is_restoring() && self.stuck_ms >= 2 * RECOVER_AFTER_MS;
+        // The cluster died before this node had joined, and its members are back with their logs.
+        let has_died =
+            !self.was_member && self.stuck_ms >= RECOVER_AFTER_MS && self.reaches_waiting_log;
+        is_abandoned || has_died
+    }
 }
 
 #[cfg(test)]
@@ -321,6 +361,33 @@ mod tests {
         first.handle_discarded(&DiscardReason::LeftBehind);
         assert_eq!(founding(&[&first, &last], 0), Founding::Restore);
         assert_eq!(founding(&[&first], 0), Founding::Wait, "the last one has crashed again");
+    }
+
+    /// Tests rule all-logs-or-none (J6).
+    #[test]
+    fn the_time_does_not_run_while_complete_logs_wait_for_more_nodes() {
+        let (late, last) = (restarted(2, 5, &[1, 2]), restarted(1, 9, &[1]));
+        let are_incomplete = |logs: &[&OwnLog]| {
+            Logs::new(logs.iter().map(|log| log.status()), &policy()).are_incomplete()
+        };
+        assert!(!are_incomplete(&[&last]));
+        assert!(are_incomplete(&[&last, &late]) && are_incomplete(&[&late]));
+    }
+
+    /// Tests rule all-logs-or-none (J6).
+    #[test]
+    fn a_node_that_crashed_while_it_joined_does_not_wait_for_its_earlier_members() {
+        // Process 3 left, then 2 left for good. Process 103 joined, and did not log that.
+        let joiner = OwnLog::new(restarted(3, 5, &[1, 2, 3]).status.history, NOW, 203);
+        let member = restarted(1, 9, &[1, 103]);
+        assert_eq!(founding(&[&member, &joiner], 0), Founding::Restore);
+        assert_eq!(founding(&[&member], 0), Founding::Wait);
+        // The later view counts instead, so its members are needed, and it must not be too old.
+        let with_another = restarted(1, 9, &[1, 4, 103]);
+        assert_eq!(founding(&[&with_another, &joiner], 0), Founding::Wait);
+        let mut too_old = member;
+        too_old.handle_discarded(&DiscardReason::TooOld);
+        assert_eq!(founding(&[&too_old, &joiner], 0), Founding::Wait);
     }
 
     /// Tests rule all-logs-or-none (J6).
@@ -380,6 +447,30 @@ mod tests {
         assert_eq!(founding(&[&log], 0), Founding::Wait);
         let reason = log.review(&[], 120_000, &policy(), NOW);
         assert!(matches!(reason, Some(DiscardReason::Missing(_))), "{reason:?}");
+    }
+
+    /// Tests rule restore-is-a-barrier (J7).
+    #[test]
+    fn a_restore_without_a_leader_is_given_up_after_a_recovery_has_had_its_time() {
+        let (state, running) = (restoring(), agreed(5, &[&[101]]));
+        let gives_up = |view, stuck_ms| {
+            Leaderless { view, stuck_ms, was_member: true, reaches_waiting_log: true }
+                .must_wait_again()
+        };
+        assert!(!gives_up(state.view(), 2 * RECOVER_AFTER_MS - 1));
+        assert!(gives_up(state.view(), 2 * RECOVER_AFTER_MS));
+        assert!(!gives_up(&running, u64::MAX), "a member has the current sessions");
+    }
+
+    /// Tests rule restore-is-a-barrier (J7): at that time it would found an empty cluster.
+    #[test]
+    fn a_node_whose_cluster_died_before_it_joined_makes_way_for_the_logs() {
+        let view = &agreed(5, &[&[1, 2]]);
+        let gives_up = |stuck_ms, reaches_waiting_log| {
+            Leaderless { view, stuck_ms, was_member: false, reaches_waiting_log }.must_wait_again()
+        };
+        assert!(gives_up(RECOVER_AFTER_MS, true));
+        assert!(!gives_up(RECOVER_AFTER_MS - 1, true) && !gives_up(u64::MAX, false));
     }
 
     /// Tests rule restore-is-a-barrier (J7).

@@ -51,7 +51,7 @@ pub(super) struct OpenLog {
     /// Changes that are written, but not synced yet.
     unsynced: Option<Changes>,
     flush_at: Time,
-    /// Since when it sees a log that waits.
+    /// Since when it sees incomplete logs.
     waits_since: Option<Time>,
 }
 
@@ -166,7 +166,7 @@ impl World {
             return;
         }
         let logs = self.logs_in_reach(index);
-        let (waits, highest) = (logs.any_waits(), logs.epochs().max().unwrap_or(0));
+        let (waits, highest) = (logs.are_incomplete(), logs.epochs().max().unwrap_or(0));
         let others = self.offering(index).filter(|other| *other != index);
         let others: Vec<LogStatus> = others.filter_map(|it| self.log_status(it).cloned()).collect();
         let (waited_ms, policy, now) = (self.waited_ms(index), self.policy(), self.now);

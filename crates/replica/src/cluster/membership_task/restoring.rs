@@ -2,8 +2,7 @@
 //! [`protocol::persistence`]; this part measures what they need and carries them out.
 
 use membership::LogOffer;
-use protocol::clusters::RECOVER_AFTER_MS;
-use protocol::persistence::{Founding, LogStatus, Logs, RestorePolicy, may_follow};
+use protocol::persistence::{Founding, Leaderless, LogStatus, Logs, RestorePolicy, may_follow};
 use protocol::wire::WIRE_VERSION;
 use protocol::{Member, MemberName, Rules, View};
 use smol_str::SmolStr;
@@ -14,7 +13,7 @@ use crate::cluster::driver::millis;
 
 #[derive(Default)]
 pub(super) struct Restoring {
-    /// For how long this node, without a cluster, has seen a log that waits. A sum of ticks.
+    /// For how long this node, without a cluster, has seen incomplete logs. A sum of ticks.
     waited_ms: u64,
 }
 
@@ -53,7 +52,7 @@ impl MembershipTask {
     }
 
     pub(super) fn tick_restore(&mut self) {
-        let waits = self.known.view().is_none() && self.with_logs(|logs| logs.any_waits());
+        let waits = self.known.view().is_none() && self.with_logs(|logs| logs.are_incomplete());
         self.restoring.waited_ms = if waits { self.restoring.waited_ms + millis(TICK) } else { 0 };
     }
 
@@ -75,13 +74,13 @@ impl MembershipTask {
     fn must_wait_again(&self) -> bool {
         let Some(view) = self.known.view() else { return false };
         let stuck_ms = self.healing.stuck_ms();
-        // The leader may have given up without telling, and a minority cannot recover.
-        let is_abandoned = view.is_restoring() && stuck_ms >= 2 * RECOVER_AFTER_MS;
-        // The cluster died before this node had joined, and its members are back with their logs.
-        let has_died = !self.joining.was_member()
-            && stuck_ms >= RECOVER_AFTER_MS
-            && self.offers().any(|(_, offer)| offer.log.waits());
-        view.is_failed_restore() || is_abandoned || has_died
+        let leaderless = Leaderless {
+            view,
+            stuck_ms,
+            was_member: self.joining.was_member(),
+            reaches_waiting_log: stuck_ms > 0 && self.offers().any(|(_, offer)| offer.log.waits()),
+        };
+        view.is_failed_restore() || leaderless.must_wait_again()
     }
 
     /// How this node would found a cluster now.
