@@ -224,7 +224,7 @@ fn check_full_disks(cluster: &Cluster) -> Result<()> {
     cluster.wait_until("there are new logs", || cluster.all(|status| status["health"] == "ok"))
 }
 
-/// While the disks hang, a logout fails and a write does not.
+/// While the disks hang, a logout fails, and a write or a login does not.
 fn check_slow_disks(cluster: &Cluster, faults: &[SystemFaults]) -> Result<()> {
     let node = cluster.http(0);
     let (mut ada, mut bob) = (Client::logged_in(node, "ada")?, Client::logged_in(node, "bob")?);
@@ -232,6 +232,7 @@ fn check_slow_disks(cluster: &Cluster, faults: &[SystemFaults]) -> Result<()> {
     let logout = ada.get(node, "/logout")?;
     ensure!(logout.status == 503, "a logout that is on no disk: {logout:?}");
     bob.get_ok(node, "/incr")?;
+    bob.get_ok(node, "/login?user=bob")?;
     faults.iter().try_for_each(|faults| faults.set_sync_delay(Duration::ZERO))?;
     run_for(SYNC_DELAY);
     bob.get_ok(node, "/logout").map(drop)

@@ -268,7 +268,15 @@ pub const ANSWERS_MAX: usize = 8_192;
 /// minutes under any load, counts as failed.
 pub const JOURNAL_KEYS_MAX: usize = 1 << 19;
 
-/// An end that waits this many milliseconds for the disk fails. A request has five seconds.
+/// A log takes this many changes of one shard without waiting for its next sync. The shard is locked
+/// meanwhile, for about a microsecond each.
+pub const JOURNAL_BATCH_KEYS: usize = 2_048;
+
+/// Forwarded logins that one shard with a log remembers until it has answered them. If its disk
+/// fails, the answer to an earlier one counts as that to a logout, and the login fails.
+pub const REPLACEMENTS_MAX: usize = 256;
+
+/// A logout that waits this many milliseconds for the disk fails. A request has five seconds.
 pub const SYNC_WAIT_MS: u64 = 3_000;
 
 /// Start numbers that a log remembers. Other logs name only processes that ran last.

@@ -362,6 +362,9 @@ impl Node {
                 self.handle_fetched_range((from, epoch), request, synced, (deltas, next), now);
             }
             Message::Forward { request, deadline, commit } => {
+                if self.store.log_journal().is_some() {
+                    self.unsynced.note_forward(from, request, &commit);
+                }
                 self.handle_forward(from, request, deadline, commit, now);
             }
             Message::Forwarded { request, outcome } => {

@@ -85,8 +85,8 @@ impl Replica {
         mut config: Config,
         mut secrets: Secrets,
     ) -> Result<Self, StartError> {
-        let folder = config.claim_folder(secrets.identity.name()).await?;
-        if let Some(folder) = &folder {
+        let mut folder = config.claim_folder(secrets.identity.name()).await?;
+        if let Some(folder) = &mut folder {
             let key = folder.lasting_key(secrets.keys.derive("lasting")).to_vec();
             let keys = TokenKeys::new(vec![key], config.cluster().name.as_str().as_bytes());
             secrets.keys = keys.expect("there is a key");
@@ -330,7 +330,8 @@ impl Replica {
     /// nodes have its writes (at most [`FLUSH_TIMEOUT`]), and closes.
     ///
     /// # Errors
-    /// [`StopError`] if other nodes still lack writes of this node. It is stopped nevertheless.
+    /// [`StopError`] if other nodes or its log still lack writes of this node. It is stopped
+    /// nevertheless.
     pub async fn stop(&self) -> Result<(), StopError> {
         self.shared.is_draining.store(true, Ordering::Relaxed);
         self.shared.driver.close();
@@ -341,10 +342,11 @@ impl Replica {
         }
         self.shared.driver.endpoint.shutdown(CLOSE_TIMEOUT).await;
         self.shared.tasks.lock().abort_all();
-        if let Some(log) = &self.shared.log {
-            log.close().await;
-        }
-        left.and(flushed)
+        let logged = match &self.shared.log {
+            Some(log) => log.close().await,
+            None => Ok(()),
+        };
+        left.and(flushed).and(logged)
     }
 
     /// Hands over the sessions and leaves the cluster, unless the configuration fixes the members.

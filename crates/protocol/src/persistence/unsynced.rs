@@ -1,40 +1,84 @@
 //! Holds back output that confirms an end, until the end is on this node's disk.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
-use session::{DeltaBody, Edit};
+use session::{DeltaBody, Edit, EndReason, Incarnation};
 
 use crate::event::{CommitOutcome, Event, OpenOutcome, Ticket};
-use crate::limits::ANSWERS_MAX;
+use crate::limits::{ANSWERS_MAX, REPLACEMENTS_MAX};
 use crate::message::{Commit, Lifecycle, Message};
 use crate::node::{Node, Transmit};
 use crate::rules::{Rule, Rules};
 use crate::store::Journal;
 use crate::users::REFRESH_TOKEN;
 
-/// Output that waits for the log, each with the part of the journal that it depends on.
+/// Output that waits for the log.
 // Rule ends-synced-first (J2).
 #[derive(Clone, Default, Hash)]
 pub(crate) struct Unsynced {
     /// Commits under way that end a session, or the secret of a refresh token.
-    tickets: BTreeSet<Ticket>,
-    events: VecDeque<(u64, Event)>,
-    transmits: VecDeque<(u64, Transmit)>,
+    tickets: BTreeMap<Ticket, WithoutDisk>,
+    /// The latest requests of peers that end a session because a login replaces it.
+    replacements: VecDeque<(Incarnation, u64)>,
+    events: VecDeque<Held<Event>>,
+    transmits: VecDeque<Held<Transmit>>,
+}
+
+#[derive(Clone, Hash)]
+struct Held<T> {
+    output: T,
+    /// The part of the journal that it depends on.
+    part: u64,
+    without_disk: WithoutDisk,
+}
+
+/// What becomes of output when the disk fails or hangs.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+enum WithoutDisk {
+    /// It would confirm a logout.
+    Fails,
+    /// Users must still be able to sign in, and peers to go on.
+    Leaves,
+}
+
+impl WithoutDisk {
+    const fn of_end(reason: EndReason) -> Self {
+        match reason {
+            EndReason::Logout | EndReason::Forced | EndReason::MaxSessions => Self::Fails,
+            EndReason::Rotated | EndReason::Evicted | EndReason::Expired | EndReason::Conflict => {
+                Self::Leaves
+            }
+        }
+    }
 }
 
 impl Unsynced {
     pub(crate) fn note_commit(&mut self, ticket: Ticket, commit: &Commit) {
-        if matches!(commit.lifecycle, Lifecycle::End(_) | Lifecycle::EndAll(_))
-            || commit.edits.iter().any(is_exchange)
-        {
-            self.tickets.insert(ticket);
+        let without_disk = match commit.lifecycle {
+            Lifecycle::End(reason) => WithoutDisk::of_end(reason),
+            Lifecycle::EndAll(_) => WithoutDisk::Fails,
+            _ if commit.edits.iter().any(is_exchange) => WithoutDisk::Leaves,
+            Lifecycle::Create(_) | Lifecycle::Replace(..) | Lifecycle::Keep | Lifecycle::List => {
+                return;
+            }
+        };
+        self.tickets.insert(ticket, without_disk);
+    }
+
+    /// A peer asks this node to execute a commit. The answer does not say what it ends.
+    pub(crate) fn note_forward(&mut self, from: Incarnation, request: u64, commit: &Commit) {
+        if matches!(commit.lifecycle, Lifecycle::End(EndReason::Rotated)) {
+            if self.replacements.len() >= REPLACEMENTS_MAX {
+                self.replacements.pop_front();
+            }
+            self.replacements.push_back((from, request));
         }
     }
 
     /// Keeps only the answers to requests: the rest concerns an incarnation that is over.
     pub(crate) fn handle_removal(&mut self) {
         self.transmits.clear();
-        self.events.retain(|(_, event)| !matches!(event, Event::Synced(_)));
+        self.events.retain(|held| !matches!(held.output, Event::Synced(_)));
     }
 
     /// The next event that need not wait, or no longer. `fresh` are those of the last call.
@@ -45,29 +89,30 @@ impl Unsynced {
         rules: Rules,
     ) -> Option<Event> {
         while let Some(event) = fresh.pop_front() {
-            let confirms = match &event {
+            let waits = match &event {
                 Event::Committed(ticket, _) => {
-                    self.tickets.remove(ticket) && !rules.off(Rule::EndsSyncedFirst)
+                    self.tickets.remove(ticket).filter(|_| !rules.off(Rule::EndsSyncedFirst))
                 }
                 // A repeated logout finds the session ended, and succeeds without a commit.
-                Event::Opened(_, outcome) => {
-                    matches!(outcome, OpenOutcome::Ended(_)) && !rules.off(Rule::EndsSyncedFirst)
+                Event::Opened(_, OpenOutcome::Ended(end)) => {
+                    (!rules.off(Rule::EndsSyncedFirst)).then(|| WithoutDisk::of_end(end.reason))
                 }
                 Event::Synced(_) => {
                     await_handover(journal, rules);
-                    true
+                    Some(WithoutDisk::Leaves)
                 }
                 Event::RangeRead(..)
+                | Event::Opened(..)
                 | Event::Session(_)
                 | Event::Behind(..)
                 | Event::LossAccepted(_)
                 | Event::Removed
-                | Event::Violation(..) => false,
+                | Event::Violation(..) => None,
             };
-            match journal.awaited().filter(|_| confirms) {
-                Some(part) => self.events.push_back((part, event)),
-                None => return Some(event),
-            }
+            let Some((part, without_disk)) = journal.awaited().zip(waits) else {
+                return Some(event);
+            };
+            self.events.push_back(Held { output: event, part, without_disk });
         }
         Some(match release(&mut self.events, journal)? {
             (Event::Committed(ticket, _), false) => {
@@ -87,18 +132,28 @@ impl Unsynced {
         rules: Rules,
     ) -> Option<Transmit> {
         while let Some(transmit) = fresh.pop_front() {
-            let confirms = match &transmit.envelope.message {
-                Message::Ack { .. } | Message::Forwarded { .. } => {
-                    !rules.off(Rule::EndsSyncedFirst)
+            let waits = match &transmit.envelope.message {
+                Message::Ack { .. } | Message::Forwarded { .. }
+                    if rules.off(Rule::EndsSyncedFirst) =>
+                {
+                    None
                 }
-                Message::Fetched { delta, .. } => {
-                    delta.as_ref().is_some_and(|delta| matches!(delta.body, DeltaBody::End(_)))
+                Message::Forwarded { request, outcome: Some(outcome) }
+                    if confirms_end(outcome)
+                        && !self.replacements.contains(&(transmit.to, *request)) =>
+                {
+                    Some(WithoutDisk::Fails)
                 }
+                Message::Ack { .. } | Message::Forwarded { .. } => Some(WithoutDisk::Leaves),
+                Message::Fetched { delta, .. } => match delta.as_ref().map(|delta| &delta.body) {
+                    Some(DeltaBody::End(end)) => Some(WithoutDisk::of_end(end.reason)),
+                    Some(DeltaBody::Fragment(_)) | None => None,
+                },
                 Message::Compared { .. } => {
                     if is_in_transition {
                         await_handover(journal, rules);
                     }
-                    true
+                    Some(WithoutDisk::Leaves)
                 }
                 Message::Deltas(_)
                 | Message::Fetch { .. }
@@ -112,27 +167,26 @@ impl Unsynced {
                 | Message::List { .. }
                 | Message::Need { .. }
                 | Message::Supplied { .. }
-                | Message::Pull => false,
+                | Message::Pull => None,
             };
-            match journal.awaited().filter(|_| confirms) {
-                Some(_) if self.transmits.len() >= ANSWERS_MAX => {}
-                Some(part) => self.transmits.push_back((part, transmit)),
-                None => return Some(transmit),
+            let Some((part, without_disk)) = journal.awaited().zip(waits) else {
+                return Some(transmit);
+            };
+            if self.transmits.len() < ANSWERS_MAX {
+                self.transmits.push_back(Held { output: transmit, part, without_disk });
             }
         }
-        // Without an answer, the peer reports the session as unavailable, not as ended.
-        let may_leave = |(transmit, is_synced): &(Transmit, bool)| {
-            *is_synced || !matches!(transmit.envelope.message, Message::Fetched { .. })
-        };
-        let mut released = std::iter::from_fn(|| release(&mut self.transmits, journal));
-        let (mut transmit, is_synced) = released.find(may_leave)?;
-        if let Message::Forwarded { outcome: Some(outcome), .. } = &mut transmit.envelope.message
-            && !is_synced
-            && confirms_end(outcome)
-        {
-            *outcome = CommitOutcome::Unknown;
+        loop {
+            let (mut transmit, holds) = release(&mut self.transmits, journal)?;
+            if holds {
+                return Some(transmit);
+            }
+            if let Message::Forwarded { outcome, .. } = &mut transmit.envelope.message {
+                *outcome = Some(CommitOutcome::Unknown);
+                return Some(transmit);
+            }
+            // Without an answer to its fetch, the peer reports the session as unavailable.
         }
-        Some(transmit)
     }
 }
 
@@ -154,13 +208,13 @@ fn await_handover(journal: &mut Journal, rules: Rules) {
     }
 }
 
-/// The first output, and whether its part is synced. A failing disk does not stop the node.
-fn release<T>(held: &mut VecDeque<(u64, T)>, journal: &Journal) -> Option<(T, bool)> {
-    let is_synced = journal.has_synced(held.front()?.0);
+/// The first output, and whether it may leave as it is. A failing disk does not stop the node.
+fn release<T>(held: &mut VecDeque<Held<T>>, journal: &Journal) -> Option<(T, bool)> {
+    let is_synced = journal.has_synced(held.front()?.part);
     if !is_synced && !journal.is_failing() {
         return None;
     }
-    held.pop_front().map(|(_, output)| (output, is_synced))
+    held.pop_front().map(|it| (it.output, is_synced || it.without_disk == WithoutDisk::Leaves))
 }
 
 fn is_exchange(edit: &Edit) -> bool {
@@ -170,4 +224,30 @@ fn is_exchange(edit: &Edit) -> bool {
 fn confirms_end(outcome: &CommitOutcome) -> bool {
     *outcome == CommitOutcome::Gone
         || matches!(outcome, CommitOutcome::Done(receipt) if receipt.version.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use session::VersionVector;
+
+    use super::*;
+    use crate::event::Ack;
+    use crate::fixtures::key;
+
+    #[test]
+    fn bound_replacements_max() {
+        let commit = Commit {
+            key: key(0, 0),
+            lifecycle: Lifecycle::End(EndReason::Rotated),
+            context: VersionVector::new(),
+            edits: Vec::new(),
+            level: Ack::All,
+        };
+        let mut unsynced = Unsynced::default();
+        for request in 0..=REPLACEMENTS_MAX as u64 {
+            unsynced.note_forward(Incarnation(1), request, &commit);
+        }
+        assert_eq!(unsynced.replacements.len(), REPLACEMENTS_MAX);
+        assert_eq!(unsynced.replacements.front(), Some(&(Incarnation(1), 1)));
+    }
 }

@@ -6,7 +6,7 @@ use session::{
 };
 
 use super::{StateRef, Store};
-use crate::limits::{JOURNAL_KEYS_MAX, SYNC_WAIT_MS};
+use crate::limits::{JOURNAL_BATCH_KEYS, JOURNAL_KEYS_MAX, SYNC_WAIT_MS};
 use crate::persistence::{Changes, LogRecord};
 
 /// Changes are taken in numbered parts. Invariant: `synced <= taken`, `awaited <= taken + 1`.
@@ -37,6 +37,10 @@ impl Journal {
         } else {
             self.has_overflowed = true;
         }
+    }
+
+    const fn is_long(&self) -> bool {
+        self.keys.len() >= JOURNAL_BATCH_KEYS
     }
 
     /// Confirmations wait for all changes so far.
@@ -88,9 +92,16 @@ impl Store {
     /// True once for each part of the changes that must be synced without delay.
     pub fn poll_sync_request(&mut self) -> bool {
         let Some(journal) = self.log_journal() else { return false };
-        let is_new = journal.awaited > journal.taken.max(journal.requested);
-        journal.requested = journal.awaited;
+        let due = if journal.is_long() { journal.taken + 1 } else { journal.awaited };
+        let is_new = due > journal.taken.max(journal.requested);
+        journal.requested = due;
         is_new
+    }
+
+    /// True if the changes must be taken without delay: they are awaited, or many.
+    #[must_use]
+    pub fn has_due_changes(&self) -> bool {
+        self.has_awaited_changes() || self.journal.as_ref().is_some_and(Journal::is_long)
     }
 
     /// True if a confirmation waits for changes that are not synced.
@@ -126,7 +137,7 @@ impl Store {
         }
     }
 
-    /// The log can be neither written nor deleted. Ends fail until the next sync.
+    /// The log can be neither written nor deleted. Logouts fail until the next sync.
     pub fn handle_log_stuck(&mut self) {
         if let Some(journal) = self.log_journal() {
             journal.is_failing = true;
@@ -238,6 +249,19 @@ mod tests {
         assert!(store.take_changes().is_awaited);
         store.apply(end(key(0, 4), EndReason::Rotated), NOW);
         assert!(store.poll_sync_request());
+    }
+
+    #[test]
+    fn bound_journal_batch_keys() {
+        let mut store = logged();
+        let mut requests = Vec::new();
+        for count in 1..=2 * JOURNAL_BATCH_KEYS {
+            store.log_journal().expect("a journal").note(key(0, 0));
+            requests.extend(store.poll_sync_request().then_some(count));
+        }
+        assert_eq!(requests, [JOURNAL_BATCH_KEYS]);
+        assert!(store.has_due_changes() && !store.take_changes().is_awaited);
+        assert!(!store.has_due_changes());
     }
 
     #[test]

@@ -1,8 +1,8 @@
 //! A node with a log confirms an end only when the end is on its disk.
 
 use protocol::limits::{SYNC_WAIT_MS, TICK_MS};
-use protocol::{Ack, Commit, CommitOutcome, OpenOutcome, REFRESH_TOKEN, Ticket};
-use session::Edit;
+use protocol::{Ack, Commit, CommitOutcome, Lifecycle, OpenOutcome, REFRESH_TOKEN, Ticket};
+use session::{Edit, EndReason};
 
 use crate::support::{Net, key, name, set};
 
@@ -83,6 +83,32 @@ fn the_exchange_of_a_refresh_token_waits_for_the_disk() {
     net.run_ms(500);
     assert!(!is_answered(&net, 0, exchange));
     sync(&mut net, 0);
+    net.done(0, exchange);
+}
+
+/// Tests rule ends-synced-first (J2).
+#[test]
+fn a_login_waits_for_the_disk_but_does_not_fail_with_it() {
+    for host in [0, 2] {
+        let (mut net, key) = Net::owned_by(3, 1, &[0]);
+        keep_log(&mut net, 0);
+        let lifecycle = Lifecycle::End(EndReason::Rotated);
+        let login = net.ask(host, Commit { lifecycle, ..net.end(0, key, Ack::All) });
+        net.run_ms(1_500);
+        assert!(net.has_ended(0, key) && !is_answered(&net, host, login));
+        net.drive(0, |node| node.store_mut().handle_log_stuck());
+        net.done(host, login);
+        assert!(matches!(net.open(1, key, None), OpenOutcome::Ended(_)), "a parallel request");
+    }
+}
+
+/// Tests rule ends-synced-first (J2).
+#[test]
+fn the_exchange_of_a_refresh_token_does_not_fail_with_the_disk() {
+    let mut net = alone();
+    let edit = Edit::CompareAndSet { name: name(REFRESH_TOKEN), value: "b".into(), expected: None };
+    let exchange = net.ask(0, net.edits(0, key(1), vec![edit]));
+    net.run_ms(SYNC_WAIT_MS + 2 * TICK_MS);
     net.done(0, exchange);
 }
 

@@ -20,7 +20,8 @@ const SERVED_INTERVAL_MS: u64 = 60_000;
 /// How long `/health` reports what was wrong with the log at the start.
 const NOTICE_TIME: Duration = Duration::from_secs(600);
 
-/// A write that takes longer is reported. Logouts have begun to fail by then.
+/// A write that takes longer is reported, and views no longer wait for it. Logouts have begun to
+/// fail by then.
 const HANGS_AFTER: Duration = Duration::from_millis(protocol::limits::SYNC_WAIT_MS);
 
 /// The log of this process. No method waits for the disk.
@@ -39,6 +40,7 @@ struct State {
     is_serving: bool,
     wants_sync: bool,
     is_closing: bool,
+    /// When the writing thread began its present step; `None` while it waits for work.
     busy_since: Option<Instant>,
     status: PersistenceStatus,
     notice: Option<(String, Instant)>,
@@ -66,7 +68,7 @@ impl LogControl {
 
     pub(crate) fn status(&self) -> PersistenceStatus {
         let state = self.state.lock();
-        let hangs = state.busy_since.filter(|since| since.elapsed() >= HANGS_AFTER).map(|_| {
+        let hangs = state.is_busy_for(HANGS_AFTER).then(|| {
             "the disk of persistence.dir does not answer, so logouts fail; check it".to_owned()
         });
         let notice = state.notice.as_ref().filter(|(_, since)| since.elapsed() < NOTICE_TIME);
@@ -101,7 +103,7 @@ impl LogControl {
         state.discard.is_none()
     }
 
-    /// Logs a view. True once that is done, and the shards may adopt it.
+    /// Logs a view. True once that is done or the disk hangs, and the shards may adopt it.
     // Rule views-synced-first (J3).
     pub(crate) fn prepare_for(&self, view: &View) -> bool {
         let mut state = self.state.lock();
@@ -118,7 +120,12 @@ impl LogControl {
         }
         state.is_serving = is_member && !view.is_restoring();
         self.changed.notify_one();
-        is_synced
+        is_synced || state.is_busy_for(HANGS_AFTER)
+    }
+
+    /// True if one step of the writing thread has taken this long.
+    pub(super) fn is_busy_for(&self, time: Duration) -> bool {
+        self.state.lock().is_busy_for(time)
     }
 
     pub(super) fn close(&self) {
@@ -132,8 +139,10 @@ impl LogControl {
         loop {
             let mut state = self.state.lock();
             if !writer.is_compacting() {
+                state.busy_since = None;
                 self.changed.wait_while_until(&mut state, |state| !state.has_work(), next_flush);
             }
+            state.busy_since = Some(Instant::now());
             let is_closing = state.is_closing;
             drop(state);
             let is_due = Instant::now() >= next_flush;
@@ -160,7 +169,6 @@ impl LogControl {
     pub(super) fn write(&self, writer: &mut Writer, stores: &impl Stores, scope: Scope) {
         let mut state = self.state.lock();
         state.wants_sync = false;
-        state.busy_since = Some(Instant::now());
         let history = state.own.status().history.clone();
         let discard = state.discard.clone();
         let is_asked = discard.is_some() || history != state.synced;
@@ -187,14 +195,19 @@ impl LogControl {
 
     /// Leaves a log that the next process can use.
     pub(super) fn complete(&self, writer: &mut Writer, stores: &impl Stores) {
-        writer.complete_log(stores);
+        if writer.begin_needed_log() {
+            while writer.is_compacting() {
+                writer.compact(stores);
+                self.publish(writer);
+            }
+        }
         self.publish(writer);
     }
 
     fn publish(&self, writer: &Writer) {
         let status = writer.status();
         let mut state = self.state.lock();
-        state.busy_since = None;
+        state.busy_since = state.busy_since.map(|_| Instant::now());
         match &status.problem {
             problem if *problem == state.status.problem => {}
             Some(problem) => tracing::error!("{problem}"),
@@ -205,6 +218,10 @@ impl LogControl {
 }
 
 impl State {
+    fn is_busy_for(&self, time: Duration) -> bool {
+        self.busy_since.is_some_and(|since| since.elapsed() >= time)
+    }
+
     fn has_work(&self) -> bool {
         self.wants_sync
             || self.is_closing

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! lock                       empty
+//! key                        the key of a node without a secret
 //! sessions.log               the log
 //! sessions.new               its successor, during a compaction
 //! sessions.unreadable-TIME   a log that was set aside
@@ -9,7 +10,7 @@
 
 use std::cmp::Reverse;
 use std::fs::{self, File, OpenOptions, TryLockError};
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -18,6 +19,8 @@ use transport::NodeName;
 use crate::system::{private_dir, private_file, sync_dir};
 
 const LOCK: &str = "lock";
+const KEY: &str = "key";
+const NEW_KEY: &str = "key.new";
 const LOG: &str = "sessions.log";
 const NEW_LOG: &str = "sessions.new";
 
@@ -26,12 +29,13 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(3);
 
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-#[derive(Debug)]
 pub(crate) struct Folder {
     path: PathBuf,
     name: NodeName,
     /// `None` while the folder cannot be created or locked. Its files are then left alone.
     lock: Option<File>,
+    /// No log is written until this is in its file: the next process could not read it.
+    unsaved_key: Option<[u8; 32]>,
 }
 
 /// Another process has the folder.
@@ -65,7 +69,7 @@ impl Folder {
     }
 
     fn unlocked(dir: &Path, name: NodeName) -> Self {
-        Self { path: dir.join(name.as_str()), name, lock: None }
+        Self { path: dir.join(name.as_str()), name, lock: None, unsaved_key: None }
     }
 
     pub(crate) const fn name(&self) -> &NodeName {
@@ -107,7 +111,8 @@ impl Folder {
         OpenOptions::new().write(true).open(self.log_path())
     }
 
-    pub(super) fn create_new(&self) -> io::Result<File> {
+    pub(super) fn create_new(&mut self) -> io::Result<File> {
+        self.save_key()?;
         create(&self.path.join(NEW_LOG))
     }
 
@@ -152,32 +157,33 @@ impl Folder {
         sync_dir(&self.path)
     }
 
-    /// A key that lasts, for a node without a secret. Without a disk it is `fresh`.
-    #[cfg(feature = "local")]
-    pub(crate) fn lasting_key(&self, fresh: [u8; 32]) -> [u8; 32] {
-        use std::io::Write as _;
-        let path = self.path.join("key");
-        if !self.is_locked() {
-            return fresh;
-        }
-        let kept = match unless_missing(fs::read(&path)) {
-            Ok(bytes) => bytes.and_then(|bytes| bytes.try_into().ok()),
-            Err(error) => {
-                tracing::error!("cannot read {path:?}; check its owner: {error}");
-                return fresh;
-            }
-        };
-        kept.unwrap_or_else(|| {
-            let write = |mut file: File| file.write_all(&fresh).and_then(|()| file.sync_all());
-            // A key of the wrong length may still be repaired, and its log with it.
-            let set_aside = unless_missing(fs::rename(&path, self.unreadable_path("key")));
-            if let Err(error) = set_aside.and_then(|_| create(&path)).and_then(write) {
-                tracing::error!(
-                    "cannot write {path:?}, so sessions end with this process: {error}"
-                );
-            }
-            fresh
-        })
+    /// A key that lasts, for a node without a secret. If the folder has none, it is `fresh`, and
+    /// is saved before the first log.
+    #[cfg(any(feature = "local", test))]
+    pub(crate) fn lasting_key(&mut self, fresh: [u8; 32]) -> [u8; 32] {
+        let path = self.path.join(KEY);
+        let read = if self.is_locked() { unless_missing(fs::read(&path)) } else { Ok(None) };
+        let bytes = read.unwrap_or_else(|error| {
+            tracing::error!("cannot read {path:?}; check its owner: {error}");
+            None
+        });
+        let kept = bytes.and_then(|bytes| bytes.try_into().ok());
+        self.unsaved_key = kept.is_none().then_some(fresh);
+        kept.unwrap_or(fresh)
+    }
+
+    fn save_key(&mut self) -> io::Result<()> {
+        let Some(key) = &self.unsaved_key else { return Ok(()) };
+        let (new, path) = (self.path.join(NEW_KEY), self.path.join(KEY));
+        let mut file = create(&new)?;
+        file.write_all(key)?;
+        file.sync_all()?;
+        // A key that could not be read may still be repaired, and its log with it.
+        unless_missing(fs::rename(&path, self.unreadable_path(KEY)))?;
+        fs::rename(new, path)?;
+        sync_dir(&self.path)?;
+        self.unsaved_key = None;
+        Ok(())
     }
 }
 
@@ -219,15 +225,32 @@ mod tests {
         assert!(folder.log_path().exists());
     }
 
-    #[cfg(feature = "local")]
+    fn folder(dir: &Path) -> Folder {
+        Folder::of(dir, "n1".parse().unwrap()).unwrap()
+    }
+
     #[test]
     fn a_key_of_the_wrong_length_is_set_aside() {
         let dir = tempfile::tempdir().unwrap();
-        let folder = Folder::of(dir.path(), "n1".parse().unwrap()).unwrap();
-        fs::write(folder.path.join("key"), [1; 33]).unwrap();
+        let mut folder = folder(dir.path());
+        fs::write(folder.path.join(KEY), [1; 33]).unwrap();
         assert_eq!(folder.lasting_key([2; 32]), [2; 32]);
+        folder.create_new().unwrap();
         assert_eq!(folder.lasting_key([3; 32]), [2; 32]);
         let mut files = fs::read_dir(&folder.path).unwrap().flatten();
         assert!(files.any(|file| fs::read(file.path()).unwrap() == [1; 33]));
+    }
+
+    #[test]
+    fn no_log_is_begun_until_its_key_is_saved() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut folder = folder(dir.path());
+        // Not even root writes to a folder.
+        fs::create_dir(folder.path.join(NEW_KEY)).unwrap();
+        assert_eq!(folder.lasting_key([2; 32]), [2; 32]);
+        assert!(folder.create_new().is_err());
+        fs::remove_dir(folder.path.join(NEW_KEY)).unwrap();
+        folder.create_new().unwrap();
+        assert_eq!(folder.lasting_key([3; 32]), [2; 32]);
     }
 }

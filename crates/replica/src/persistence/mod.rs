@@ -22,7 +22,7 @@ use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::thread::JoinHandle;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use protocol::persistence::{OwnLog, RestorePolicy};
@@ -31,12 +31,18 @@ use serde::Serialize;
 use session::{Time, TokenKeys};
 
 use crate::cluster::tasks::Fatal;
+use crate::error::StopError;
 use crate::read_mostly::ReadMostly;
 use content::Content;
 pub(crate) use control::LogControl;
 use file::{Reader, Unreadable};
 pub(crate) use folder::{Folder, InUse};
 use writer::{Disk, Scope, Writer};
+
+/// A stop gives up on a write that has taken this long. Supervisors commonly kill after 30 s.
+const CLOSE_WAIT: Duration = Duration::from_secs(10);
+
+const CLOSE_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The log of this node in `persistence.dir`.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -163,22 +169,36 @@ pub(crate) struct LogThread {
 
 impl LogThread {
     /// The same as dropping it, without blocking.
-    pub(crate) async fn close(&self) {
-        self.control.close();
-        let Some(thread) = self.thread.lock().take() else { return };
-        // The thread reports its own failure.
-        let _ = tokio::task::spawn_blocking(move || thread.join()).await;
+    pub(crate) async fn close(&self) -> Result<(), StopError> {
+        let Some(thread) = self.thread.lock().take() else { return Ok(()) };
+        let control = self.control.clone();
+        let closed = tokio::task::spawn_blocking(move || close(&control, thread)).await;
+        closed.unwrap_or(Err(StopError::NotLogged))
     }
 }
 
 impl Drop for LogThread {
     fn drop(&mut self) {
-        self.control.close();
-        if let Some(thread) = self.thread.get_mut().take() {
-            // The thread reports its own failure.
-            let _ = thread.join();
+        if let Some(thread) = self.thread.get_mut().take()
+            && let Err(error) = close(&self.control, thread)
+        {
+            tracing::error!("{error}");
         }
     }
+}
+
+/// Waits until the thread has written the last changes, or leaves it behind if the disk hangs.
+fn close(control: &LogControl, thread: JoinHandle<()>) -> Result<(), StopError> {
+    control.close();
+    while !thread.is_finished() {
+        if control.is_busy_for(CLOSE_WAIT) {
+            return Err(StopError::NotLogged);
+        }
+        std::thread::sleep(CLOSE_POLL_INTERVAL);
+    }
+    // The thread reports its own failure.
+    let _ = thread.join();
+    Ok(())
 }
 
 /// What a starting process finds in its folder.

@@ -10,7 +10,7 @@ use protocol::persistence::LogState;
 use protocol::{Digest, StateRef};
 use session::{
     AttributeName, Delta, DeltaBody, Edit, EndReason, HybridTime, Incarnation, Session,
-    SessionHeader, SessionKey, SessionLimits, Timestamp, UserName, VersionVector,
+    SessionHeader, SessionKey, SessionLimits, Slot, Timestamp, UserName, VersionVector,
 };
 use tempfile::TempDir;
 
@@ -300,6 +300,23 @@ fn of_a_log_that_is_too_old_or_ahead_of_the_clock_only_the_ends_count() {
             assert_eq!(process.log.control.log_status().state, LogState::Settled);
         }
     }
+}
+
+/// Tests rule keep-tombstones (T3). If the log kept the deadline of the forgotten tombstone, the
+/// node would refuse the new session, which has the same one.
+#[test]
+fn a_tombstone_that_a_wrong_clock_dropped_neither_revives_nor_blocks_a_session() {
+    let dir = TempDir::new().unwrap();
+    let process = story(dir.path());
+    process.with_store_of(key(1), |store| store.sweep(NOW.plus(48 * HOUR_MS), 100));
+    assert!(!process.has_ended(1));
+    process.stop();
+    let process = Process::start(dir.path());
+    assert!(!process.is_alive(1) && process.is_alive(2));
+    let same_slot = 1 + Slot::COUNT;
+    assert_eq!(key(same_slot).slot(), key(1).slot());
+    process.write(same_slot, 1, VALUE);
+    assert!(process.is_alive(same_slot));
 }
 
 #[test]

@@ -52,7 +52,7 @@ pub(super) enum Disk {
 /// Which changes to write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Scope {
-    /// Those of the shards in which a confirmation waits.
+    /// Those of the shards in which a confirmation waits, or many changes.
     Awaited,
     All,
     /// All, and something other than a confirmation depends on them.
@@ -149,7 +149,7 @@ impl Writer {
         let mut taken = Vec::new();
         for shard in 0..usize::from(SHARDS) {
             let take = |store: &mut Store| {
-                let is_due = scope != Scope::Awaited || store.has_awaited_changes();
+                let is_due = scope != Scope::Awaited || store.has_due_changes();
                 is_due.then(|| (store.take_changes(), store.bytes()))
             };
             let Some((changes, memory_bytes)) = stores.with_store(shard, take) else { continue };
@@ -159,19 +159,19 @@ impl Writer {
             if !changes.is_complete {
                 self.fail(&io::Error::other("the disk is slower than the changes"));
             } else if !changes.records.is_empty() {
-                self.append(|| content::of_states(shard, &changes.records));
+                self.append(Some(shard), || content::of_states(shard, &changes.records));
                 has_written = true;
             }
         }
         let served = served(has_written);
         if std::mem::replace(&mut self.served, served) != served {
-            self.append(|| content::of_served(served));
+            self.append(None, || content::of_served(served));
             has_written = true;
         }
         // After the changes: a log with this view has what the members before it handed over.
         if self.history != *history {
             self.history.clone_from(history);
-            self.append(|| content::of_history(history));
+            self.append(None, || content::of_history(history));
             has_written = true;
             is_awaited = true;
         }
@@ -187,7 +187,8 @@ impl Writer {
         }
     }
 
-    fn append(&mut self, content: impl FnOnce() -> Vec<u8>) {
+    /// A new log gets only the changes of a `shard` that it has begun to copy.
+    fn append(&mut self, shard: Option<usize>, content: impl FnOnce() -> Vec<u8>) {
         if !matches!(self.disk, Disk::Open(_)) && !self.is_compacting() {
             return;
         }
@@ -197,7 +198,9 @@ impl Writer {
         {
             return self.fail(&error);
         }
-        if let Some(Err(error)) = self.compaction.as_mut().map(|it| it.log.append(&content)) {
+        let successor =
+            self.compaction.as_mut().filter(|it| shard.is_some_and(|s| it.has_begun(s)));
+        if let Some(Err(error)) = successor.map(|it| it.log.append(&content)) {
             self.abandon_compaction(&error);
         }
     }
@@ -257,15 +260,14 @@ impl Writer {
         }
     }
 
-    /// Before the process serves, and before it ends: writes a new log if the next process could
-    /// not use the present one.
-    pub(super) fn complete_log(&mut self, stores: &impl Stores) {
-        if self.needs_new_log() {
+    /// Before the process serves, and before it ends: begins a new log if the next process could
+    /// not use the present one. False if it could.
+    pub(super) fn begin_needed_log(&mut self) -> bool {
+        let is_needed = self.needs_new_log();
+        if is_needed {
             self.begin_compaction();
-            while self.is_compacting() {
-                self.compact(stores);
-            }
         }
+        is_needed
     }
 
     fn begin_compaction(&mut self) {
@@ -333,6 +335,10 @@ impl Drop for Writer {
 }
 
 impl Compaction {
+    fn has_begun(&self, shard: usize) -> bool {
+        shard * usize::from(SLOTS_PER_SHARD) < usize::from(self.next_slot)
+    }
+
     /// A shard is locked for one slot at a time.
     fn copy_slots(&mut self, stores: &impl Stores) -> io::Result<()> {
         let before = self.log.bytes();

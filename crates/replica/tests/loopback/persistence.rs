@@ -6,11 +6,13 @@ use std::time::{Duration, SystemTime};
 
 use axum::Router;
 use replica::testing::Browser;
-use replica::{Config, Health, RefreshError, Replica};
+use replica::{Config, Health, RefreshError, Replica, StopError};
 use tempfile::TempDir;
 
 use crate::cluster::Cluster;
-use crate::support::{BrowserExt as _, ID, MONTH, app, until, until_health_says, visited};
+use crate::support::{
+    BrowserExt as _, ID, MONTH, app, signed_in, until, until_health_says, visited,
+};
 
 const LOGS: &str = "persistence.dir = 'logs'\n";
 const BACKUPS: &str = "replication = { mode = 'primary-backup', backups = 1 }\n";
@@ -151,6 +153,46 @@ async fn a_node_with_a_damaged_log_says_so_and_serves() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_starts_without_a_disk_saves_its_key_with_its_first_log() {
+    let parent = TempDir::new().unwrap();
+    let dir = parent.path().join("sessions");
+    fs::write(&dir, "no folder").unwrap();
+    let node = local(&dir).await;
+    let mut visitors = Visitors::arrive(&app(&node)).await;
+    fs::remove_file(&dir).unwrap();
+    node.stop().await.unwrap();
+    visitors.find_all([&app(&local(&dir).await)]).await;
+}
+
+/// Tests rules ends-synced-first (J2), views-synced-first (J3).
+#[cfg(unix)]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_whose_disk_hangs_signs_users_in_hands_over_and_stops() {
+    let mut cluster = Cluster::agreed(2, LOGS).await;
+    cluster.stop(2).await;
+    // The next compaction opens this pipe, and waits for a reader.
+    let pipe = cluster.folder.path().join("logs/n1/sessions.new");
+    assert!(std::process::Command::new("mkfifo").arg(&pipe).status().unwrap().success());
+    for _ in 0..20 {
+        visited(cluster.app(1), &format!("/set?k=k&v={}", "x".repeat(15_000))).await;
+    }
+    until_health_says(cluster.node(1), "the disk of persistence.dir does not answer").await;
+
+    let mut ada = visited(cluster.app(1), "/incr").await;
+    ada.ok(cluster.app(1), "/login?user=ada").await;
+    let bob = signed_in(cluster.node(1), "bob").await;
+    bob.sign_out();
+    assert!(bob.save().await.is_err(), "this logout is on no disk");
+
+    cluster.start_node(2).await;
+    until("n2 has caught up", || cluster.node(2).health().is_ready()).await;
+    assert_eq!(cluster.node(1).stop().await, Err(StopError::NotLogged));
+    assert_eq!(ada.ok(cluster.app(2), "/whoami").await, "ada");
+    // Lets the thread of n1 end.
+    fs::File::open(pipe).unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_folder_belongs_to_one_process() {
     let dir = TempDir::new().unwrap();
     let _first = local(dir.path()).await;
@@ -194,6 +236,22 @@ async fn after_stops_one_after_another_the_last_log_counts() {
     for number in 1..=3 {
         cluster.start_node(number).await;
     }
+    cluster.ready().await;
+    visitors.find_all(cluster.apps()).await;
+}
+
+/// Tests rule all-logs-or-none (J6).
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_last_log_is_restored_however_long_it_has_waited_for_the_expected_nodes() {
+    let mut cluster = Cluster::agreed(2, &format!("{LOGS}cluster.return_within = '2s'")).await;
+    let mut visitors = Visitors::arrive(cluster.app(1)).await;
+    cluster.stop(2).await;
+    cluster.ready().await;
+    cluster.stop(1).await;
+    cluster.start_node(1).await;
+    // Longer than a founder waits for incomplete logs.
+    tokio::time::sleep(Duration::from_millis(2_500 + protocol::clusters::RECOVER_AFTER_MS)).await;
+    cluster.start_node(2).await;
     cluster.ready().await;
     visitors.find_all(cluster.apps()).await;
 }
