@@ -1,5 +1,6 @@
 //! Clients that send one request after another, each to a random node, and check the responses.
 
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Barrier;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -145,6 +146,42 @@ pub(crate) fn log_in(servers: &Servers, load: Load) -> Result<Measurement> {
     measured.requests = latencies.len() as u64;
     measured.set_percentiles(latencies);
     Ok(measured)
+}
+
+/// Visitors who each have a session, in equal groups: one for each client.
+pub(crate) struct Crowd(Vec<Mutex<VecDeque<CookieJar>>>);
+
+impl Crowd {
+    pub(crate) fn sign_in(servers: &Servers, load: Load, visitors: usize) -> Result<Self> {
+        let sign_in = |number: usize, _| {
+            let mut http = Client::new();
+            let jar = |visitor| {
+                let path = login_path(&format!("visitor{visitor}"));
+                http.get_ok(random_node(&servers.addresses), &path)?;
+                Ok(std::mem::take(&mut http.jar))
+            };
+            (number..visitors).step_by(load.clients).map(jar).collect::<Result<_>>().map(Mutex::new)
+        };
+        Ok(Self(run_clients(servers, load, sign_in, || Ok(()))?.0))
+    }
+
+    /// The visitors send one request each, in turns. Half of the requests write.
+    pub(crate) fn visit(&self, servers: &Servers, load: Load) -> Result<Measurement> {
+        let run_client = |number: usize, until: Instant| {
+            let (mut http, mut requests) = (Client::new(), 0);
+            let mut jars = self.0[number].lock();
+            while Instant::now() < until {
+                http.jar = jars.pop_front().context("there are fewer visitors than clients")?;
+                let path = if fastrand::bool() { "/incr" } else { "/count" };
+                http.get_ok(random_node(&servers.addresses), path)?;
+                jars.push_back(std::mem::take(&mut http.jar));
+                requests += 1;
+            }
+            Ok(requests)
+        };
+        let (requests, measured) = run_clients::<u64>(servers, load, run_client, || Ok(()))?;
+        Ok(Measurement { requests: requests.iter().sum(), ..measured })
+    }
 }
 
 /// Creates this many sessions.

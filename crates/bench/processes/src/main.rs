@@ -36,6 +36,11 @@ enum Command {
         #[arg(long)]
         redis: Option<SocketAddr>,
     },
+    /// Starts a node with these settings, and says when its sessions are back.
+    #[command(hide = true)]
+    Restore {
+        settings: String,
+    },
 }
 
 fn main() -> ExitCode {
@@ -49,6 +54,7 @@ fn run(command: Command) -> Result<ExitCode> {
         Command::Scale(settings) => scale::run(&settings)?,
         Command::Persistence(settings) => persistence::run(&settings)?,
         Command::AxumService { redis } => axum_service::run(redis)?,
+        Command::Restore { settings } => persistence::restore(&settings)?,
     }
     Ok(ExitCode::SUCCESS)
 }
