@@ -7,7 +7,7 @@ use toml::Table;
 use super::Finding;
 use super::tree::Tree;
 
-const PURE: [&str; 3] = ["session", "protocol", "sim"];
+const PURE: [&str; 4] = ["session", "protocol", "sim", "resp"];
 const LINTS: [&str; 2] = ["disallowed_methods", "disallowed_types"];
 
 /// The programs of the simulator measure time and read files; the simulator itself does not.

@@ -8,7 +8,7 @@ use super::tree::{File, Tree};
 
 /// Each crate of the workspace with the workspace crates that it may use, including tests and
 /// builds. Add a new edge in a separate commit that explains it.
-const EDGES: [(&str, &[&str]); 16] = [
+const EDGES: [(&str, &[&str]); 17] = [
     ("session", &[]),
     ("protocol", &["session"]),
     ("transport", &[]),
@@ -18,6 +18,7 @@ const EDGES: [(&str, &[&str]); 16] = [
     ("replica-stores", &["replica", "session-conformance"]),
     ("session-conformance", &[]),
     ("races", &["replica", "replica-stores", "session-conformance"]),
+    ("resp", &[]),
     ("service", &["replica"]),
     ("node", &["replica", "service", "transport", "test-support"]),
     (
@@ -32,13 +33,14 @@ const EDGES: [(&str, &[&str]); 16] = [
 
 /// Folders of crates whose names were taken on crates.io, or are too general for it, and the names of
 /// their packages. The libraries are named as the folders.
-const PACKAGES: [(&str, &str); 9] = [
+const PACKAGES: [(&str, &str); 10] = [
     ("session", "replica-session"),
     ("protocol", "replica-protocol"),
     ("transport", "replica-transport"),
     ("membership", "replica-membership"),
     ("replica", "replica-sessions"),
     ("sim", "replica-sim"),
+    ("resp", "replica-resp"),
     ("service", "replica-service"),
     ("node", "replica-node"),
     ("test-support", "replica-test-support"),
