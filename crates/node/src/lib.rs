@@ -5,7 +5,7 @@
 //! cli       commands and their arguments
 //! dispatch  runs a command
 //! cert      certificates, token keys and configuration files
-//! run       starts and drains a node; its HTTP routes are in the crate `service`
+//! run       starts and drains a node; its ports are in the crates `service` and `resp-server`
 //! demo      a local cluster: processes, a web page, a load balancer
 //! operate   operator commands over the QUIC port
 //! client    HTTP requests to a node

@@ -35,7 +35,15 @@ impl Replica {
     /// Outside of a tokio runtime with time and I/O enabled.
     pub async fn local_with(settings: &str) -> Result<Self, StartError> {
         let member = ("local".to_owned(), SocketAddr::from(([127, 0, 0, 1], 7001)));
-        let config = Config::local(&[member].into(), settings)?;
+        Self::start_alone(Config::local(&[member].into(), settings)?).await
+    }
+
+    /// Starts the only member of `config`, with keys that no other process has.
+    ///
+    /// # Errors
+    /// Same as [`local`](Self::local).
+    #[doc(hidden)]
+    pub async fn start_alone(config: Config) -> Result<Self, StartError> {
         let secrets = Secrets::generate(&config)?.remove(0);
         Self::start_with(config, secrets).await
     }

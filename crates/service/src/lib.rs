@@ -17,8 +17,10 @@ mod shop;
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use axum::extract::State;
+use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use axum::http::{HeaderName, HeaderValue};
 use axum::response::Response;
 use axum::routing::get;
@@ -48,22 +50,55 @@ pub fn serve(
         if !http.ip().is_loopback() {
             warn_beyond_loopback(http, is_open);
         }
-        let router = router(&replica, http, is_open);
+        let mut router = probes(&replica);
+        if is_open {
+            let routes = router.merge(example(&replica)).merge(replica.metrics_routes());
+            router = with_layers(routes, &replica, http);
+        }
         replica.serve_requests(signal, listener, router).await.map_err(io::Error::other)
     })
 }
 
-fn router(replica: &Replica, http: SocketAddr, is_open: bool) -> Router {
-    let probes = replica.health_routes().merge(replica.live_routes_at("/live"));
-    if !is_open {
-        return probes;
-    }
+/// Like [`serve`], for a node that runs beside an application: it serves `/health`, `/live` and
+/// `/metrics`, to which `more_metrics` adds. The example has no password and takes memory from the
+/// application's sessions, so it is served only if `is_open`.
+#[doc(hidden)]
+pub fn serve_sidecar(
+    replica: Replica,
+    listener: TcpListener,
+    is_open: bool,
+    more_metrics: Arc<dyn Fn() -> String + Send + Sync>,
+    signal: BoxFuture<'static, ()>,
+) -> BoxFuture<'static, io::Result<()>> {
+    const HEADERS: [(HeaderName, &str); 2] =
+        [(CONTENT_TYPE, "text/plain; version=0.0.4"), (CACHE_CONTROL, "no-store")];
+    Box::pin(async move {
+        let http = listener.local_addr()?;
+        let node = replica.clone();
+        let metrics = get(async move || (HEADERS, node.metrics() + &more_metrics()));
+        let mut routes = probes(&replica).route("/metrics", metrics);
+        if is_open {
+            if !http.ip().is_loopback() {
+                warn_beyond_loopback(http, is_open);
+            }
+            routes = routes.merge(example(&replica));
+        }
+        let router = with_layers(routes, &replica, http);
+        replica.serve_requests(signal, listener, router).await.map_err(io::Error::other)
+    })
+}
+
+fn probes(replica: &Replica) -> Router {
+    replica.health_routes().merge(replica.live_routes_at("/live"))
+}
+
+/// The routes without a password.
+fn example(replica: &Replica) -> Router {
     let status = Router::new().route("/status.json", get(status)).with_state(replica.clone());
-    let router = contract::routes(replica)
-        .merge(shop::routes(replica))
-        .merge(probes)
-        .merge(replica.metrics_routes())
-        .merge(status);
+    contract::routes(replica).merge(shop::routes(replica)).merge(status)
+}
+
+fn with_layers(router: Router, replica: &Replica, http: SocketAddr) -> Router {
     let name = HeaderValue::try_from(replica.name()).expect("the name of a node is a DNS label");
     let add_name = MapResponseLayer::new(move |mut response: Response| {
         response.headers_mut().insert(NODE, name);

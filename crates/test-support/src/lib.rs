@@ -5,4 +5,5 @@ pub mod client;
 pub mod ports;
 pub mod process;
 pub mod program;
+pub mod resp;
 pub mod wait;

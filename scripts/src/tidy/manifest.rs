@@ -8,7 +8,7 @@ use super::tree::{File, Tree};
 
 /// Each crate of the workspace with the workspace crates that it may use, including tests and
 /// builds. Add a new edge in a separate commit that explains it.
-const EDGES: [(&str, &[&str]); 17] = [
+const EDGES: [(&str, &[&str]); 19] = [
     ("session", &[]),
     ("protocol", &["session"]),
     ("transport", &[]),
@@ -19,12 +19,14 @@ const EDGES: [(&str, &[&str]); 17] = [
     ("session-conformance", &[]),
     ("races", &["replica", "replica-stores", "session-conformance"]),
     ("resp", &[]),
+    ("resp-server", &["replica", "resp"]),
     ("service", &["replica"]),
-    ("node", &["replica", "service", "transport", "test-support"]),
+    ("node", &["replica", "resp-server", "service", "transport", "test-support"]),
     (
         "cluster-tests",
         &["session", "protocol", "membership", "replica", "node", "transport", "test-support"],
     ),
+    ("rust-apps", &[]),
     ("test-support", &[]),
     ("bench", &["session", "protocol", "sim"]),
     ("processes", &["bench", "cluster-tests", "replica", "service"]),
@@ -33,7 +35,7 @@ const EDGES: [(&str, &[&str]); 17] = [
 
 /// Folders of crates whose names were taken on crates.io, or are too general for it, and the names of
 /// their packages. The libraries are named as the folders.
-const PACKAGES: [(&str, &str); 10] = [
+const PACKAGES: [(&str, &str); 11] = [
     ("session", "replica-session"),
     ("protocol", "replica-protocol"),
     ("transport", "replica-transport"),
@@ -41,6 +43,7 @@ const PACKAGES: [(&str, &str); 10] = [
     ("replica", "replica-sessions"),
     ("sim", "replica-sim"),
     ("resp", "replica-resp"),
+    ("resp-server", "replica-resp-server"),
     ("service", "replica-service"),
     ("node", "replica-node"),
     ("test-support", "replica-test-support"),

@@ -1,33 +1,61 @@
 //! The settings of this program in the `[app]` section.
 
+use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddr};
 
+use replica::Config;
+use replica::config::ConfigError;
 use serde::Deserialize;
 use serde::de::{Deserializer, Error as _, Unexpected};
+use tokio::net::TcpListener;
 
 use super::source::Source;
 
 /// Default port of `app.http`.
 pub(crate) const HTTP_PORT: u16 = 8080;
 
-/// The keys of `replica-node` in `[app]`.
-#[derive(Debug, Clone, Deserialize)]
+/// The same for a node with a Redis port. Its application often has 8080.
+const SIDECAR_HTTP_PORT: u16 = 7001;
+
+/// The keys of `replica-node` in `[app]`, as written.
+#[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(super) struct App {
-    /// HTTP address; port 0 means any free port.
+struct Keys {
     #[serde(deserialize_with = "address")]
-    pub(super) http: SocketAddr,
-    /// Serve the plain endpoints, which have no password, beyond loopback as well.
-    pub(super) contract: bool,
+    http: Option<SocketAddr>,
+    contract: bool,
 }
 
-impl Default for App {
-    fn default() -> Self {
-        Self { http: (Ipv4Addr::LOCALHOST, HTTP_PORT).into(), contract: false }
-    }
+/// The settings of the HTTP port.
+pub(super) struct App {
+    /// Port 0 means any free port.
+    pub(super) http: SocketAddr,
+    /// Serve the plain endpoints, which have no password, beyond loopback and beside a Redis port.
+    pub(super) contract: bool,
+    /// Nobody has chosen the address, and no visitor needs it.
+    pub(super) may_move: bool,
 }
 
 impl App {
+    pub(super) fn read(config: &Config) -> Result<Self, ConfigError> {
+        let Keys { http, contract } = config.app()?;
+        let is_sidecar = config.resp().listen.is_some();
+        let port = if is_sidecar { SIDECAR_HTTP_PORT } else { HTTP_PORT };
+        let default = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+        Ok(Self { http: http.unwrap_or(default), contract, may_move: is_sidecar && http.is_none() })
+    }
+
+    pub(super) async fn listen(&self) -> std::io::Result<TcpListener> {
+        match TcpListener::bind(self.http).await {
+            Err(error) if self.may_move && error.kind() == ErrorKind::AddrInUse => {
+                let http = self.http;
+                tracing::warn!("TCP {http} is in use, so /health gets a free port; set app.http");
+                TcpListener::bind((http.ip(), 0)).await
+            }
+            bound => bound,
+        }
+    }
+
     /// The message for an address on which this machine cannot listen.
     pub(super) fn cannot_listen(&self, source: Source<'_>, error: &std::io::Error) -> String {
         format!(
@@ -43,9 +71,10 @@ impl App {
     }
 }
 
-fn address<'de, D: Deserializer<'de>>(deserializer: D) -> Result<SocketAddr, D::Error> {
+fn address<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<SocketAddr>, D::Error> {
     let expected = "an IP address and a port, such as \"127.0.0.1:8080\" or \"[::1]:8080\"";
     let text = String::deserialize(deserializer).ok();
     let address = text.as_deref().and_then(replica::config::local_address);
-    address.ok_or_else(|| D::Error::invalid_value(Unexpected::Other("another value"), &expected))
+    let invalid = || D::Error::invalid_value(Unexpected::Other("another value"), &expected);
+    address.map(Some).ok_or_else(invalid)
 }

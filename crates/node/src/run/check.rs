@@ -6,28 +6,34 @@ use std::net::TcpListener;
 use replica::config::ClusterSection;
 
 use super::app::App;
-use super::source::Source;
+use super::resp;
+use super::source::{Loaded, Source};
 use crate::Result;
 use crate::cli::ConfigArgs;
 
 /// Returns the summary for the user.
 pub(crate) fn check(args: &ConfigArgs) -> Result<String> {
     let source = Source::of(args.path.as_deref());
-    let config = source.load()?;
-    let app: App = config.app()?;
-    let identity = config.identity()?;
-    config.token_keys()?;
-    let udp = config.try_start(&identity)?;
+    let Loaded { config, is_alone } = source.load()?;
+    let app = App::read(&config)?;
     let tcp = match TcpListener::bind(app.http) {
         Ok(_) => None,
+        Err(error) if error.kind() == ErrorKind::AddrInUse && app.may_move => None,
         Err(error) if error.kind() == ErrorKind::AddrInUse => {
             Some(format!("TCP {} is in use", app.http))
         }
         Err(error) => return Err(app.cannot_listen(source, &error).into()),
     };
-    for in_use in udp.iter().chain(&tcp) {
-        eprintln!("warning: {in_use}; the node cannot start until that process has stopped");
+    let resp_in_use = resp::check(source, &config)?;
+    let resp = config.resp().listen.as_ref().map(|address| format!(", {address} (Redis)"));
+    let ports = format!("{} (HTTP){}", app.http, resp.unwrap_or_default());
+    if is_alone {
+        warn_in_use([tcp, resp_in_use]);
+        return Ok(format!("{source} is valid: a node without a cluster\n  listens  {ports}"));
     }
+    let identity = config.identity()?;
+    config.token_keys()?;
+    warn_in_use([config.try_start(&identity)?, tcp, resp_in_use]);
     let revocation = config.revocation();
     if let Some(list) = &revocation.given {
         let failed = |error| format!("{source}: tls.revoked: {error}");
@@ -46,14 +52,19 @@ pub(crate) fn check(args: &ConfigArgs) -> Result<String> {
     };
     Ok(format!(
         "{source} is valid: {node} of the cluster {}\n  uses     {}\n  mode     {}\n  {}\n  \
-         listens  {} (QUIC, UDP), {} (HTTP)",
+         listens  {} (QUIC, UDP), {ports}",
         config.cluster().name,
         if config.has_secret() { "the cluster's secret" } else { "certificate files" },
         config.replication().describe_mode(),
         others(config.cluster()),
         config.node().listen,
-        app.http,
     ))
+}
+
+fn warn_in_use(ports: impl IntoIterator<Item = Option<String>>) {
+    for in_use in ports.into_iter().flatten() {
+        eprintln!("warning: {in_use}; the node cannot start until that process has stopped");
+    }
 }
 
 /// The line about the other nodes.

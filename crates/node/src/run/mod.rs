@@ -4,6 +4,7 @@
 mod app;
 mod check;
 mod log;
+mod resp;
 mod source;
 mod stop;
 
@@ -12,8 +13,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use axum::http::StatusCode;
-use replica::{Config, Replica, shutdown_signal};
-use tokio::net::TcpListener;
+use replica::config::RespAddress;
+use replica::{Replica, shutdown_signal};
 use tokio::runtime::Builder;
 
 use crate::cli::{HealthArgs, RunArgs};
@@ -21,7 +22,8 @@ use crate::{Result, client, print_line, runtime};
 use app::App;
 pub(crate) use app::HTTP_PORT;
 pub(crate) use check::check;
-use source::Source;
+use resp::RespPort;
+use source::{Loaded, Source};
 
 /// Timeout of `health`. Container runtimes wait longer by default.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -32,43 +34,57 @@ pub(crate) fn run(args: &RunArgs) -> Result<ExitCode> {
         stop::end_with_stdin();
     }
     let source = Source::of(args.config.path.as_deref());
-    let config = source.load()?;
-    let app: App = config.app()?;
+    let loaded = source.load()?;
+    let app = App::read(&loaded.config)?;
     log::start(args.log);
     let runtime = runtime(Builder::new_multi_thread())?;
-    let ended = runtime.block_on(run_node(source, config, &app));
+    let ended = runtime.block_on(run_node(source, loaded, &app));
     // Dropping it would wait for a name server that does not answer.
     runtime.shutdown_background();
     ended
 }
 
-async fn run_node(source: Source<'_>, config: Config, app: &App) -> Result<ExitCode> {
-    let signalled = shutdown_signal();
-    // First, so that nothing must be undone if the port is in use.
-    let listener = TcpListener::bind(app.http).await;
-    let listener = listener.map_err(|error| app.cannot_listen(source, &error))?;
+async fn run_node(source: Source<'_>, loaded: Loaded, app: &App) -> Result<ExitCode> {
+    let signalled = Box::pin(shutdown_signal());
+    let Loaded { config, is_alone } = loaded;
+    // First, so that nothing must be undone if a port is in use.
+    let port = RespPort::bind(source, &config)?;
+    let listener = app.listen().await.map_err(|error| app.cannot_listen(source, &error))?;
     let http = listener.local_addr()?;
-    let replica = Replica::start(config).await?;
+    let replica = if is_alone {
+        tracing::warn!(
+            "this node runs alone; to share its sessions, set REPLICA__CLUSTER__SECRET and \
+             REPLICA__CLUSTER__SEEDS"
+        );
+        Replica::start_alone(config).await?
+    } else {
+        Replica::start(config).await?
+    };
     tracing::info!("{} serves http://{http}/", replica.name());
-    let ready = tokio::spawn(print_when_ready(replica.clone(), http));
-    service::serve(replica.clone(), listener, app.is_open(), Box::pin(signalled)).await?;
+    let resp = port.as_ref().map(|port| port.address().clone());
+    let ready = tokio::spawn(print_when_ready(replica.clone(), http, resp));
+    match port {
+        Some(port) => port.serve(&replica, listener, app, signalled).await?,
+        None => service::serve(replica.clone(), listener, app.is_open(), signalled).await?,
+    }
     ready.abort();
     stop::flushed(&replica).await;
     replica.stop().await?;
     Ok(ExitCode::SUCCESS)
 }
 
-async fn print_when_ready(replica: Replica, http: SocketAddr) {
+async fn print_when_ready(replica: Replica, http: SocketAddr, resp: Option<RespAddress>) {
     replica.ready().await;
     let (quic, name) = (replica.local_addr(), replica.name());
-    print_line(&format!("ready http={http} quic={quic} name={name}"));
+    let resp = resp.map(|address| format!(" resp={address}")).unwrap_or_default();
+    print_line(&format!("ready http={http} quic={quic} name={name}{resp}"));
 }
 
 /// `health`
 pub(crate) fn health(args: &HealthArgs) -> Result<ExitCode> {
     let http = match args.http {
         Some(http) => http,
-        None => Source::of(args.config.as_deref()).load()?.app::<App>()?.http,
+        None => App::read(&Source::of(args.config.as_deref()).load()?.config)?.http,
     };
     let http = client::reachable(http);
     let asked = client::get(http, "/health", HEALTH_TIMEOUT);

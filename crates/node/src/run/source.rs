@@ -25,12 +25,22 @@ impl<'a> Source<'a> {
         given.or_else(found).map_or(Self::Environment, Self::File)
     }
 
-    pub(super) fn load(self) -> Result<Config, ConfigError> {
-        match self {
-            Self::File(path) => Config::load(path),
-            Self::Environment => Config::from_env(),
+    pub(super) fn load(self) -> Result<Loaded, ConfigError> {
+        let path = match self {
+            Self::File(path) => Some(path),
+            Self::Environment => None,
+        };
+        if let Some(config) = Config::load_if_alone(path)? {
+            return Ok(Loaded { config, is_alone: true });
         }
+        Ok(Loaded { config: path.map_or_else(Config::from_env, Config::load)?, is_alone: false })
     }
+}
+
+pub(super) struct Loaded {
+    pub(super) config: Config,
+    /// The node has a Redis port and no cluster, so it needs no secret or certificate.
+    pub(super) is_alone: bool,
 }
 
 impl fmt::Display for Source<'_> {

@@ -10,6 +10,7 @@ mod contract;
 mod demo;
 mod lifecycle;
 mod operator;
+mod resp;
 mod secrecy;
 mod secret;
 mod sessions;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::ops::RangeInclusive;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use ::config::Value;
@@ -141,6 +141,11 @@ impl<'a> Checker<'a> {
 
     pub(super) fn path(&mut self, key: &'static str, default: &str) -> PathBuf {
         self.optional_path(key).unwrap_or_else(|| self.layers.resolve(key, default))
+    }
+
+    /// Makes a path that is a part of the value of `key` relative to the place of that key.
+    pub(super) fn resolve(&self, key: &str, path: &Path) -> PathBuf {
+        self.layers.resolve(key, &path.to_string_lossy())
     }
 
     fn within<T: PartialOrd + Copy, S: Display>(

@@ -15,7 +15,7 @@ pub(super) const APP: &str = "app";
 pub(super) const MEMBERS: &str = "cluster.members";
 
 /// Keys that are tables and cannot be set as a whole.
-pub(super) const TABLES: [&str; 10] = [
+pub(super) const TABLES: [&str; 11] = [
     "node",
     "cluster",
     MEMBERS,
@@ -25,6 +25,7 @@ pub(super) const TABLES: [&str; 10] = [
     "tls",
     "limits",
     "persistence",
+    "resp",
     APP,
 ];
 

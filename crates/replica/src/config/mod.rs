@@ -30,6 +30,7 @@ mod nearest;
 mod node;
 mod persistence;
 mod replication;
+mod resp;
 mod secret;
 mod section;
 mod session;
@@ -59,6 +60,8 @@ pub use memory::Memory;
 pub use persistence::PersistenceSection;
 #[doc(hidden)]
 pub use replication::copies;
+#[doc(hidden)]
+pub use resp::{RespAddress, RespSection};
 pub use secret::generate_secret;
 pub use section::{
     AtMax, ClusterSection, CookieSection, LimitsSection, NodeSection, ReplicationSection, SameSite,
@@ -98,6 +101,7 @@ pub struct Config {
     revoked: PathBuf,
     limits: LimitsSection,
     persistence: PersistenceSection,
+    resp: RespSection,
     layers: Layers,
 }
 
@@ -161,6 +165,12 @@ impl Config {
         members: &BTreeMap<String, SocketAddr>,
         settings: &str,
     ) -> Result<Self, ConfigError> {
+        let settings = Text::new("settings", Path::new("."), settings);
+        Self::read(&[Self::local_defaults(members), settings], [])
+    }
+
+    #[cfg(feature = "local")]
+    fn local_defaults(members: &BTreeMap<String, SocketAddr>) -> Text {
         let ack = if members.len() == 1 { "local" } else { "one" };
         let members: Vec<String> =
             members.iter().map(|(name, address)| format!("{name} = \"{address}\"")).collect();
@@ -171,9 +181,28 @@ impl Config {
              session = {{ cookie = {{ secure = false }} }}",
             members.join(", ")
         );
-        let folder = Path::new(".");
-        let texts = [Text::new("defaults", folder, &text), Text::new("settings", folder, settings)];
-        Self::read(&texts, [])
+        Text::new("defaults", Path::new("."), &text)
+    }
+
+    /// The configuration of a node alone, if the file or the environment asks for a Redis port and
+    /// says nothing of a cluster. Start it with `Replica::start_alone`.
+    ///
+    /// # Errors
+    /// Same as [`load`](Self::load).
+    #[cfg(feature = "local")]
+    #[doc(hidden)]
+    pub fn load_if_alone(path: Option<&Path>) -> Result<Option<Self>, ConfigError> {
+        let mut texts = Vec::from_iter(path.map(Text::read).transpose()?);
+        let layers = Layers::new(&texts, std::env::vars_os())?;
+        let is_set = |key| layers.find(key).is_some();
+        if !is_set(resp::LISTEN) || is_set("cluster") || is_set("tls") {
+            return Ok(None);
+        }
+        let name = layers.find("node.name").and_then(|name| name.to_string().parse().ok());
+        let name = name.map_or_else(|| "local".to_owned(), |name: NodeName| name.to_string());
+        let member = (name, SocketAddr::from(([127, 0, 0, 1], units::PORT)));
+        texts.insert(0, Self::local_defaults(&[member].into()));
+        Self::read(&texts, std::env::vars_os()).map(Some)
     }
 
     /// All keys that can be set, with their section, sorted. `cluster.members` and `app` accept
@@ -213,6 +242,7 @@ impl Config {
         let revoked = checker.path("tls.revoked", "revoked.pem");
         let limits = limits::read(checker);
         let persistence = persistence::read(checker, cluster.as_ref());
+        let resp = resp::read(checker);
         let (cluster, layers) = (cluster?, layers.clone());
         if let Some(name) = &node.name {
             cluster::check_own_member(checker, "node.name", name, &node, &cluster);
@@ -230,6 +260,7 @@ impl Config {
             revoked,
             limits,
             persistence,
+            resp,
             layers,
         })
     }
@@ -315,6 +346,7 @@ impl fmt::Debug for Config {
             .field("revoked", &self.revoked)
             .field("limits", &self.limits)
             .field("persistence", &self.persistence)
+            .field("resp", &self.resp)
             .field("app", &app_keys)
             .finish()
     }

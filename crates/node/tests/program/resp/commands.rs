@@ -1,0 +1,152 @@
+//! Handshakes, pipelines, transactions and subscriptions.
+
+use std::io::Write as _;
+use std::net::Shutdown;
+
+use test_support::resp::{Reply, encode};
+
+use super::support::{Node, cluster_commands, expect, start_all};
+
+#[test]
+fn clients_get_what_their_handshakes_need() {
+    let node = Node::alone(&[]);
+    let mut client = node.client();
+    let hello = client.run("hello 3 SETNAME app").unwrap().to_string();
+    for field in ["{server=redis version=7.", " proto=3 id=1 mode=standalone role=master "] {
+        assert!(hello.contains(field), "{hello}");
+    }
+    assert!(client.run("INFO").unwrap().to_string().contains("\r\nloading:0\r\n"));
+    expect(
+        &mut client,
+        &[
+            ("CLIENT SETINFO LIB-NAME redis-py", "OK"),
+            ("CLIENT MAINT_NOTIFICATIONS ON", "-ERR"),
+            ("CLIENT GETNAME", "app"),
+            ("CONFIG GET notify-*", "{notify-keyspace-events=gxE}"),
+            ("CONFIG SET notify-keyspace-events Egx", "OK"),
+            ("SET name zero", "OK"),
+            ("SELECT 15", "OK"),
+            ("GET name", "nil"),
+            ("RESET", "RESET"),
+            ("GET name", "zero"),
+            ("CONFIG GET databases", "[databases 16]"),
+            ("QUIT", "OK"),
+        ],
+    );
+    assert!(client.is_closed());
+    assert_eq!(node.metric("replica_resp_unknown_commands_total{command=\"other\"}"), 0);
+}
+
+#[test]
+fn an_unknown_command_is_named_and_counted() {
+    let node = Node::alone(&[]);
+    let mut client = node.client();
+    for number in 0..100 {
+        let invented = format!("invented{number}");
+        let refusal = format!("-ERR unknown command '{invented}'");
+        expect(
+            &mut client,
+            &[("LPUSH jobs 1", "-ERR unknown command 'lpush'"), (&invented, &refusal)],
+        );
+    }
+    expect(&mut client, &[("EVAL return 0", "-ERR unknown script"), ("PING", "PONG")]);
+    for (label, count) in [("lpush", 100), ("other", 100), ("eval", 1)] {
+        let name = format!("replica_resp_unknown_commands_total{{command=\"{label}\"}}");
+        assert_eq!(node.metric(&name), count);
+    }
+    node.process.wait_for_error("(eval)").unwrap();
+    assert_eq!(node.process.errors().matches("(lpush)").count(), 1);
+}
+
+/// Writes wait for the other node, so they overlap. The pipeline is longer than the limit of
+/// commands in flight.
+#[test]
+fn a_pipeline_keeps_the_order_of_each_name_and_of_all_replies() {
+    let nodes = start_all(&mut cluster_commands(2, "all-to-all", &[]));
+    let mut script = Vec::new();
+    for round in 0..3 {
+        for name in 0..200 {
+            script.push((format!("SET k{name} {round}"), "OK".to_owned()));
+            script.push((format!("APPEND k{name} x"), "2".to_owned()));
+            script.push((format!("GET k{name}"), format!("{round}x")));
+        }
+        script.push(("MGET k0 k199".to_owned(), format!("[{round}x {round}x]")));
+        script.push(("DEL k0 k199".to_owned(), "2".to_owned()));
+        script.push(("GET k0".to_owned(), "nil".to_owned()));
+    }
+    let mut client = nodes[0].client();
+    let pipeline: Vec<u8> = script.iter().flat_map(|(line, _)| encode(line.split(' '))).collect();
+    client.stream().write_all(&pipeline).unwrap();
+    // A client that has sent its last command still gets all replies.
+    client.stream().shutdown(Shutdown::Write).unwrap();
+    for (command, expected) in script {
+        assert_eq!(client.read().unwrap().to_string(), expected, "{command}");
+    }
+    assert!(client.is_closed());
+}
+
+#[test]
+fn a_transaction_runs_its_commands_at_exec_or_not_at_all() {
+    let node = Node::alone(&[]);
+    expect(
+        &mut node.client(),
+        &[
+            ("EXEC", "-ERR EXEC without MULTI"),
+            ("MULTI", "OK"),
+            ("MULTI", "-ERR MULTI calls can not be nested"),
+            ("SET a 1", "QUEUED"),
+            ("SET a 2 EX", "QUEUED"),
+            ("PING", "QUEUED"),
+            ("MGET a b", "QUEUED"),
+            ("GET a", "QUEUED"),
+            ("EXEC", "[OK -ERR syntax error PONG [1 nil] 1]"),
+            ("MULTI", "OK"),
+            ("DEL a", "QUEUED"),
+            ("INCR a", "-ERR unknown command 'incr'"),
+            ("EXEC", "-EXECABORT"),
+            ("MULTI", "OK"),
+            ("DEL a", "QUEUED"),
+            ("DISCARD", "OK"),
+            ("MULTI", "OK"),
+            ("EXEC", "[]"),
+            ("GET a", "1"),
+        ],
+    );
+}
+
+#[test]
+fn subscribers_get_messages_in_both_versions() {
+    let node = Node::alone(&[]);
+    let [mut old, mut new, mut publisher] = [(); 3].map(|()| node.client());
+    new.run("HELLO 3").unwrap();
+    expect(
+        &mut old,
+        &[
+            ("SUBSCRIBE news", "[subscribe news 1]"),
+            ("GET a", "-ERR Can't execute"),
+            ("PING", "[pong ]"),
+        ],
+    );
+    expect(&mut new, &[("PSUBSCRIBE n*", ">[psubscribe n* 1]"), ("GET a", "nil")]);
+    expect(&mut publisher, &[("PUBLISH other 1", "0"), ("PUBLISH news 2", "2")]);
+    assert_eq!(old.read().unwrap().to_string(), "[message news 2]");
+    assert_eq!(new.read().unwrap().to_string(), ">[pmessage n* news 2]");
+    expect(&mut old, &[("UNSUBSCRIBE", "[unsubscribe news 0]"), ("GET a", "nil")]);
+    expect(&mut new, &[("RESET", "RESET")]);
+    expect(&mut publisher, &[("PUBLISH news 3", "0")]);
+}
+
+#[test]
+fn discarded_sets_store_nothing_and_final_names_stay_deleted() {
+    let node = Node::alone(&[("REPLICA__RESP__FINAL", "sess:*, session:*")]);
+    let mut client = node.client();
+    expect(&mut client, &[("SADD spring:session:expirations:17 a", "0"), ("DBSIZE", "0")]);
+    for (name, after) in
+        [("sess:1", Reply::Null), ("session:1", Reply::Null), ("x", Reply::bulk("late"))]
+    {
+        assert_eq!(client.call(["SET", name, "ada"]).unwrap(), Reply::ok());
+        assert_eq!(client.call(["DEL", name]).unwrap(), Reply::Integer(1));
+        assert_eq!(client.call(["SET", name, "late"]).unwrap(), Reply::ok());
+        assert_eq!(client.call(["GET", name]).unwrap(), after, "{name}");
+    }
+}

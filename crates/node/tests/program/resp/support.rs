@@ -1,0 +1,119 @@
+//! Nodes with a Redis port.
+
+use std::io::{Read, Write};
+use std::net::SocketAddr;
+use std::process::Command;
+
+use test_support::client::Client;
+use test_support::ports::free_udp_ports;
+use test_support::process::Process;
+use test_support::program::ready_field;
+use test_support::resp::RespClient;
+use test_support::wait::wait_until;
+
+use crate::support::{program, run_ok};
+
+/// A node that is ready. Dropping it kills it.
+pub struct Node {
+    pub process: Process,
+    pub http: SocketAddr,
+    pub resp: SocketAddr,
+}
+
+impl Node {
+    /// A node without a cluster.
+    pub fn alone(variables: &[(&str, &str)]) -> Self {
+        Self::start(&mut command(variables))
+    }
+
+    pub fn start(command: &mut Command) -> Self {
+        Self::when_ready(Process::start(command).unwrap())
+    }
+
+    pub fn when_ready(process: Process) -> Self {
+        let line = process.wait_for_line("ready ").unwrap();
+        let address = |name| ready_field(&line, name).unwrap().parse().unwrap();
+        Self { http: address("http"), resp: address("resp"), process }
+    }
+
+    pub fn client(&self) -> RespClient {
+        RespClient::connect(self.resp).unwrap()
+    }
+
+    /// The value of a metric, such as `replica_members`; the name includes its labels.
+    pub fn metric(&self, name: &str) -> u64 {
+        let text = Client::new().get_ok(self.http, "/metrics").unwrap().body;
+        let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+        value.unwrap_or_else(|| panic!("no {name} in {text}")).parse().unwrap()
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("the log of {}:\n{}", self.resp, self.process.errors());
+        }
+    }
+}
+
+/// `run` with free ports. Without variables for a cluster, the node is alone.
+pub fn command(variables: &[(&str, &str)]) -> Command {
+    let mut command = program(["run"]);
+    command.env("REPLICA__RESP__LISTEN", "127.0.0.1:0").env("REPLICA__APP__HTTP", "127.0.0.1:0");
+    command.envs(variables.iter().copied());
+    command
+}
+
+/// The commands of the nodes of one cluster. Start one again to restart its node.
+pub fn cluster_commands(nodes: usize, mode: &str, variables: &[(&str, &str)]) -> Vec<Command> {
+    let secret = run_ok(["secret"]);
+    let addresses = free_udp_ports(nodes).unwrap();
+    let addresses: Vec<String> = addresses.iter().map(ToString::to_string).collect();
+    let (seeds, expect) = (addresses.join(","), nodes.to_string());
+    let node = |listen: &String| {
+        let cluster = [
+            ("REPLICA__CLUSTER__SECRET", secret.trim()),
+            ("REPLICA__CLUSTER__SEEDS", &seeds),
+            ("REPLICA__CLUSTER__EXPECT", &expect),
+            ("REPLICA__REPLICATION__MODE", mode),
+            ("REPLICA__NODE__LISTEN", listen),
+            ("REPLICA__NODE__DRAIN_GRACE", "0s"),
+            // For `/status.json`.
+            ("REPLICA__APP__CONTRACT", "true"),
+        ];
+        command(&[&cluster, variables].concat())
+    };
+    addresses.iter().map(node).collect()
+}
+
+/// Starts the nodes, and waits until all are connected members.
+pub fn start_all(commands: &mut [Command]) -> Vec<Node> {
+    let processes: Vec<_> = commands.iter_mut().map(|it| Process::start(it).unwrap()).collect();
+    let nodes: Vec<Node> = processes.into_iter().map(Node::when_ready).collect();
+    wait_until_connected(&nodes);
+    nodes
+}
+
+pub fn wait_until_connected(nodes: &[Node]) {
+    let is_connected = |node: &Node| {
+        let status = Client::new().get_ok(node.http, "/status.json").unwrap().json().unwrap();
+        let peers = status["peers"].as_array().unwrap().iter();
+        let peers = peers.filter(|peer| peer["reachable"] == true && peer["lag_slots"] == 0);
+        status["members"].as_array().unwrap().len() == nodes.len()
+            && peers.count() == nodes.len() - 1
+            && status["is_in_transition"] == false
+            && status["health"] == "ok"
+    };
+    wait_until("the nodes are one cluster", || nodes.iter().all(is_connected)).unwrap();
+}
+
+/// Runs each command, and compares its reply as `Display` shows it. An expected error need only be
+/// the beginning of the real one.
+#[track_caller]
+pub fn expect<S: Read + Write>(client: &mut RespClient<S>, script: &[(&str, &str)]) {
+    for (command, expected) in script {
+        let reply = client.run(command).unwrap().to_string();
+        let is_that_error = expected.starts_with('-') && reply.starts_with(expected);
+        assert!(reply == *expected || is_that_error, "{command}: {reply:?}, not {expected:?}");
+    }
+}

@@ -1,0 +1,124 @@
+//! Reads `[resp]`, the Redis port of `replica-node`. The library itself opens no such port.
+
+use std::fmt;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use super::check::Checker;
+use super::error::{ConfigError, Fault};
+use super::units::local_address;
+use super::{Config, token_keys};
+
+pub(super) const LISTEN: &str = "resp.listen";
+const PASSWORD_FILE: &str = "resp.password_file";
+
+/// What precedes the path of a Unix socket.
+const UNIX: &str = "unix:";
+
+/// The sets by minute of Spring Session. They would grow with the number of sessions, and Spring
+/// reads them only to make Redis notice expiry.
+const DISCARD_DEFAULT: &str = "*:expirations:[0-9]*";
+
+/// `AUTH` must fit into what a client may send before it.
+const PASSWORD_BYTES_MAX: usize = 1 << 10;
+
+/// `[resp]`: the Redis port of `replica-node`.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RespSection {
+    /// `None`: there is no port.
+    pub listen: Option<RespAddress>,
+    /// `None`: clients need no `AUTH`.
+    pub password_file: Option<PathBuf>,
+    /// `resp.final`: patterns of names that stay deleted.
+    pub final_names: Vec<String>,
+    /// Patterns of sets that store nothing.
+    pub discard: Vec<String>,
+    /// Most open connections.
+    pub connections_max: usize,
+    /// Memory for the buffers of all connections together.
+    pub buffers_bytes_max: usize,
+}
+
+/// Where the Redis port listens. Only this machine can reach it.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RespAddress {
+    /// A loopback address.
+    Tcp(SocketAddr),
+    /// The path of a Unix socket.
+    Unix(PathBuf),
+}
+
+impl fmt::Display for RespAddress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Tcp(address) => address.fmt(f),
+            Self::Unix(path) => write!(f, "{UNIX}{}", path.display()),
+        }
+    }
+}
+
+pub(super) fn read(checker: &mut Checker<'_>) -> RespSection {
+    let listen = checker.parse(LISTEN, address).map(|address| match address {
+        RespAddress::Unix(path) => RespAddress::Unix(checker.resolve(LISTEN, &path)),
+        RespAddress::Tcp(_) => address,
+    });
+    RespSection {
+        listen,
+        password_file: checker.optional_path(PASSWORD_FILE),
+        final_names: checker.texts("resp.final").unwrap_or_default(),
+        discard: checker.texts("resp.discard").unwrap_or_else(|| vec![DISCARD_DEFAULT.to_owned()]),
+        connections_max: checker.count("resp.connections_max", 1..=100_000).unwrap_or(10_000),
+        // The minimum has room for the largest command.
+        buffers_bytes_max: checker
+            .size("resp.buffers_bytes_max", 32 << 20..=2 << 30)
+            .unwrap_or(256 << 20),
+    }
+}
+
+fn address(text: &str) -> Result<RespAddress, Fault> {
+    let path = text.strip_prefix(UNIX).or_else(|| text.starts_with('/').then_some(text));
+    if let Some(path) = path.filter(|path| !path.is_empty()) {
+        return Ok(RespAddress::Unix(path.into()));
+    }
+    match local_address(text) {
+        Some(address) if address.ip().is_loopback() => Ok(RespAddress::Tcp(address)),
+        Some(_) => Err(Fault::Refused(
+            "the port has no TLS, so it listens only on loopback; use \"127.0.0.1:6379\", and run \
+             the node in the network namespace of its application",
+        )),
+        None => Err(Fault::must_be(
+            "a loopback address such as \"127.0.0.1:6379\", or a socket such as \
+             \"unix:/run/replica/resp.sock\"",
+        )),
+    }
+}
+
+impl Config {
+    /// `[resp]`
+    #[doc(hidden)]
+    #[must_use]
+    pub fn resp(&self) -> &RespSection {
+        &self.resp
+    }
+
+    /// Reads the password of the Redis port: its file, without the last line break.
+    ///
+    /// # Errors
+    /// The file is missing or open to others, or has no usable password.
+    #[doc(hidden)]
+    pub fn resp_password(&self) -> Result<Option<String>, ConfigError> {
+        let Some(path) = &self.resp.password_file else { return Ok(None) };
+        let refused =
+            |fault| self.layers.problem(PASSWORD_FILE, self.layers.shown(PASSWORD_FILE), fault);
+        let text = token_keys::read(path).map_err(refused)?;
+        let password = text.trim_end_matches(['\r', '\n']);
+        if !(1..=PASSWORD_BYTES_MAX).contains(&password.len()) || password.contains('\n') {
+            let expected = format!("a file with one line of 1 to {PASSWORD_BYTES_MAX} bytes");
+            return Err(refused(Fault::Type { expected }).into());
+        }
+        Ok(Some(password.to_owned()))
+    }
+}

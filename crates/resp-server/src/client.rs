@@ -1,0 +1,351 @@
+//! The state of one client, and what each of its commands does.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use replica::keyspace::Key;
+use resp::{
+    Command, CommandError, ConnectionCommand, Credentials, KeyCommand, Protocol, Reply, Request,
+};
+
+use crate::limits::{COMMAND_BYTES_MAX, STRANGER_COMMAND_BYTES_MAX};
+use crate::pipeline::{Job, Pipeline};
+use crate::server::Shared;
+use crate::subscriptions::Subscriptions;
+use crate::{execute, info};
+
+/// A request that was read, and has not begun.
+struct Waiting {
+    command: Result<Command, CommandError>,
+    /// The memory that it takes.
+    size: usize,
+}
+
+/// The commands after `MULTI`.
+#[derive(Default)]
+struct Transaction {
+    commands: VecDeque<Waiting>,
+    size: usize,
+    /// A command was refused, so `EXEC` runs none.
+    is_aborted: bool,
+}
+
+pub(crate) struct Client {
+    pub(crate) pipeline: Pipeline,
+    pub(crate) subscriptions: Subscriptions,
+    shared: Arc<Shared>,
+    id: i64,
+    name: Option<Bytes>,
+    protocol: Protocol,
+    database: u8,
+    is_authenticated: bool,
+    has_quit: bool,
+    transaction: Option<Transaction>,
+    /// A command that waits for all earlier ones, or the rest of a transaction after `EXEC`.
+    waiting: VecDeque<Waiting>,
+    waiting_size: usize,
+}
+
+impl Client {
+    pub(crate) fn new(shared: Arc<Shared>, id: i64) -> Self {
+        Self {
+            pipeline: Pipeline::default(),
+            subscriptions: Subscriptions::new(shared.clone()),
+            id,
+            name: None,
+            protocol: Protocol::default(),
+            database: 0,
+            is_authenticated: shared.password.is_none(),
+            has_quit: false,
+            transaction: None,
+            waiting: VecDeque::new(),
+            waiting_size: 0,
+            shared,
+        }
+    }
+
+    pub(crate) fn has_quit(&self) -> bool {
+        self.has_quit
+    }
+
+    /// True if the client can take another request.
+    pub(crate) fn has_room(&self) -> bool {
+        !self.has_quit && self.waiting.is_empty() && self.pipeline.has_room()
+    }
+
+    /// False while a message could land inside the reply of `EXEC`.
+    pub(crate) fn accepts_messages(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
+    /// True if every request has its reply, and the client has taken all replies.
+    pub(crate) fn is_done(&self) -> bool {
+        self.waiting.is_empty() && self.pipeline.is_idle() && self.pipeline.unsent_bytes() == 0
+    }
+
+    pub(crate) fn command_bytes_max(&self) -> usize {
+        if self.is_authenticated { COMMAND_BYTES_MAX } else { STRANGER_COMMAND_BYTES_MAX }
+    }
+
+    /// The memory that the client's commands, replies and subscriptions take, in bytes.
+    pub(crate) fn size(&self) -> usize {
+        let queued = self.transaction.as_ref().map_or(0, |transaction| transaction.size);
+        self.pipeline.size() + self.subscriptions.size() + self.waiting_size + queued
+    }
+
+    pub(crate) fn reply(&mut self, reply: &Reply) {
+        self.pipeline.reply(reply, self.protocol);
+    }
+
+    /// Takes a request. Call it only while the client [has room](Self::has_room).
+    pub(crate) fn handle_request(&mut self, request: Request) {
+        let size = request.size() + size_of::<Waiting>();
+        let command = Command::parse(request);
+        if let Some(refusal) = self.refusal(&command) {
+            return self.reply(&Reply::Error(refusal.into()));
+        }
+        if let Some(name) = command.as_ref().err().and_then(CommandError::missing_command) {
+            self.shared.metrics.count_unknown_command(name);
+        }
+        let waiting = Waiting { command, size };
+        if let Some(transaction) = &mut self.transaction
+            && !controls_transaction(&waiting.command)
+        {
+            let reply = transaction.queue(waiting);
+            self.reply(&reply);
+        } else if self.may_begin(&waiting) {
+            self.begin(waiting);
+        } else {
+            self.waiting_size += size;
+            self.waiting.push_back(waiting);
+        }
+    }
+
+    /// Begins the commands that have waited, as far as they may.
+    pub(crate) fn resume(&mut self) {
+        while self.waiting.front().is_some_and(|next| self.may_begin(next))
+            && self.pipeline.has_room()
+            && let Some(next) = self.waiting.pop_front()
+        {
+            self.waiting_size -= next.size;
+            self.begin(next);
+        }
+    }
+
+    /// Gives up on the client, but lets the commands end that have begun.
+    pub(crate) fn abandon(self) -> impl Future<Output = ()> {
+        self.pipeline.abandon()
+    }
+
+    /// The error for a command that the state of the connection forbids.
+    fn refusal(&self, command: &Result<Command, CommandError>) -> Option<&'static str> {
+        use ConnectionCommand::{Auth, Hello, Ping, Quit, Reset, Subscribe, Unsubscribe};
+        if !self.is_authenticated {
+            let is_allowed = matches!(
+                command,
+                Ok(Command::Connection(Auth(_) | Hello { .. } | Quit | Reset))
+                    | Err(CommandError::ProtocolVersion)
+            );
+            return (!is_allowed).then_some("NOAUTH Authentication required.");
+        }
+        if !self.is_only_subscriber() {
+            return None;
+        }
+        let is_allowed = matches!(
+            command,
+            Ok(Command::Connection(Subscribe(..) | Unsubscribe(..) | Ping(_) | Quit | Reset))
+                | Err(_)
+        );
+        (!is_allowed).then_some(
+            "ERR Can't execute this command: only (P)SUBSCRIBE / (P)UNSUBSCRIBE / PING / QUIT / \
+             RESET are allowed in this context",
+        )
+    }
+
+    /// In RESP2, a client could not tell messages from replies.
+    fn is_only_subscriber(&self) -> bool {
+        self.protocol == Protocol::Resp2 && !self.subscriptions.is_empty()
+    }
+
+    /// A command with several names or none waits for those before it.
+    fn may_begin(&self, waiting: &Waiting) -> bool {
+        matches!(waiting.command, Ok(Command::Key(..)) | Err(_)) || self.pipeline.is_idle()
+    }
+
+    fn begin(&mut self, Waiting { command, size }: Waiting) {
+        let Self { database, protocol, .. } = *self;
+        let (name, work) = match command {
+            Ok(Command::Key(name, KeyCommand::Get)) if self.answer_locally(&name) => return,
+            Ok(Command::Key(name, command)) => {
+                let work = execute::for_key(self.shared.clone(), database, name.clone(), command);
+                (Some((database, name)), work)
+            }
+            Ok(Command::Keyspace(command)) => {
+                (None, execute::for_keyspace(self.shared.clone(), database, command))
+            }
+            Ok(Command::Connection(command)) => {
+                let replies = self.run(command);
+                return replies.iter().for_each(|reply| self.reply(reply));
+            }
+            Err(error) => return self.reply(&Reply::error(&error)),
+        };
+        self.pipeline.submit(Job { name, size, protocol, work });
+    }
+
+    /// Answers `GET` straight from this node's store, if it can.
+    fn answer_locally(&mut self, name: &Bytes) -> bool {
+        let Self { pipeline, shared, database, protocol, .. } = self;
+        let key = Key { database: *database, name };
+        let answer = |output: &mut Vec<u8>| {
+            shared.keyspace.get_local(key, |value| Reply::encode_string(value, *protocol, output))
+        };
+        !pipeline.is_busy(key.database, name) && pipeline.reply_with(answer).is_some()
+    }
+
+    fn run(&mut self, command: ConnectionCommand) -> Vec<Reply> {
+        let reply = match command {
+            ConnectionCommand::Ping(text) if self.is_only_subscriber() => {
+                Reply::Array(vec![Reply::word("pong"), Reply::Bulk(text.unwrap_or_default())])
+            }
+            ConnectionCommand::Ping(None) => Reply::Status("PONG"),
+            ConnectionCommand::Ping(Some(text)) | ConnectionCommand::Echo(text) => {
+                Reply::Bulk(text)
+            }
+            ConnectionCommand::Hello { protocol, credentials, name } => {
+                self.hello(protocol, credentials.as_ref(), name)
+            }
+            ConnectionCommand::Auth(credentials) => self.authenticate(&credentials),
+            ConnectionCommand::Select(database) => {
+                self.database = database;
+                Reply::OK
+            }
+            ConnectionCommand::Quit => {
+                self.has_quit = true;
+                Reply::OK
+            }
+            ConnectionCommand::Reset => {
+                let pipeline = std::mem::take(&mut self.pipeline);
+                *self = Self { pipeline, ..Self::new(self.shared.clone(), self.id) };
+                Reply::Status("RESET")
+            }
+            ConnectionCommand::ClientId => Reply::Integer(self.id),
+            ConnectionCommand::ClientName => self.name.clone().filter(|it| !it.is_empty()).into(),
+            ConnectionCommand::SetClientName(name) => {
+                self.name = Some(name);
+                Reply::OK
+            }
+            // Nothing lists the clients, and the events are always on.
+            ConnectionCommand::SetClientInfo | ConnectionCommand::SetKeyspaceEvents => Reply::OK,
+            ConnectionCommand::Commands => Reply::Array(Vec::new()),
+            ConnectionCommand::Info(sections) => info::info(&self.shared, &sections),
+            ConnectionCommand::ConfigGet(patterns) => info::settings(&patterns),
+            ConnectionCommand::Multi if self.transaction.is_some() => {
+                Reply::error(&"ERR MULTI calls can not be nested")
+            }
+            ConnectionCommand::Multi => {
+                self.transaction = Some(Transaction::default());
+                Reply::OK
+            }
+            ConnectionCommand::Discard => match self.transaction.take() {
+                Some(_) => Reply::OK,
+                None => Reply::error(&"ERR DISCARD without MULTI"),
+            },
+            ConnectionCommand::Exec => return self.exec().into_iter().collect(),
+            ConnectionCommand::Subscribe(topic, names) => {
+                return self.subscriptions.subscribe(topic, names);
+            }
+            ConnectionCommand::Unsubscribe(topic, names) => {
+                return self.subscriptions.unsubscribe(topic, names);
+            }
+        };
+        vec![reply]
+    }
+
+    fn hello(
+        &mut self,
+        protocol: Option<Protocol>,
+        credentials: Option<&Credentials>,
+        name: Option<Bytes>,
+    ) -> Reply {
+        if let Some(error @ Reply::Error(_)) = credentials.map(|it| self.authenticate(it)) {
+            return error;
+        }
+        if !self.is_authenticated {
+            return Reply::error(
+                &"NOAUTH HELLO must be called with the client already authenticated, otherwise \
+                  the HELLO <proto> AUTH <user> <pass> option can be used",
+            );
+        }
+        self.protocol = protocol.unwrap_or(self.protocol);
+        self.name = name.or_else(|| self.name.take());
+        info::hello(self.protocol, self.id)
+    }
+
+    fn authenticate(&mut self, Credentials { user, password }: &Credentials) -> Reply {
+        let is_correct = match &self.shared.password {
+            Some(expected) => expected.is(password),
+            None if user.is_some() => true,
+            None => {
+                return Reply::error(
+                    &"ERR AUTH <password> called without any password configured for the default \
+                      user. Set resp.password_file, or remove the password from the client",
+                );
+            }
+        };
+        if is_correct && user.as_ref().is_none_or(|user| user == "default") {
+            self.is_authenticated = true;
+            return Reply::OK;
+        }
+        self.shared.metrics.wrong_passwords.fetch_add(1, Ordering::Relaxed);
+        Reply::error(&"WRONGPASS invalid username-password pair or user is disabled.")
+    }
+
+    /// The queued commands run like a pipeline, and their replies are the elements of an array.
+    /// Returns the reply only if it is an error.
+    fn exec(&mut self) -> Option<Reply> {
+        let error = match self.transaction.take() {
+            None => "ERR EXEC without MULTI",
+            Some(Transaction { is_aborted: true, .. }) => {
+                "EXECABORT Transaction discarded because of previous errors."
+            }
+            Some(Transaction { commands, size, is_aborted: false }) => {
+                self.pipeline.reply_with(|out| Reply::encode_array_length(commands.len(), out));
+                debug_assert!(self.waiting.is_empty());
+                self.waiting = commands;
+                self.waiting_size = size;
+                return None;
+            }
+        };
+        Some(Reply::error(&error))
+    }
+}
+
+impl Transaction {
+    fn queue(&mut self, waiting: Waiting) -> Reply {
+        use ConnectionCommand::{Subscribe, Unsubscribe};
+        let error = match &waiting.command {
+            Err(error) if error.aborts_transaction() => Reply::error(error),
+            // They have several replies, which would not fit the array.
+            Ok(Command::Connection(Subscribe(..) | Unsubscribe(..))) => {
+                Reply::error(&"ERR Command not allowed inside a transaction")
+            }
+            Ok(_) | Err(_) if self.size + waiting.size > COMMAND_BYTES_MAX => {
+                Reply::error(&format!("ERR a transaction has at most {COMMAND_BYTES_MAX} bytes"))
+            }
+            Ok(_) | Err(_) => {
+                self.size += waiting.size;
+                self.commands.push_back(waiting);
+                return Reply::Status("QUEUED");
+            }
+        };
+        self.is_aborted = true;
+        error
+    }
+}
+
+fn controls_transaction(command: &Result<Command, CommandError>) -> bool {
+    use ConnectionCommand::{Discard, Exec, Multi, Quit, Reset};
+    matches!(command, Ok(Command::Connection(Multi | Exec | Discard | Quit | Reset)))
+}

@@ -1,0 +1,359 @@
+//! Runs the commands for keys on the keyspace, and words the results as Redis does.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::{FutureExt as _, StreamExt as _, stream};
+use replica::keyspace::{self, Condition, Expiry, Key, Keyspace, KeyspaceError, Kind, Ttl};
+use resp::{KeyCommand, KeyspaceCommand, Pattern, Reply, Scan, SetExpiry, TimeUnit};
+
+use crate::budget::{EXHAUSTED, Share};
+use crate::limits::BUFFERED_BYTES_MAX;
+use crate::server::Shared;
+
+/// How many keys of one command are deleted at the same time. Each waits for the other nodes.
+const DELETES_AT_ONCE: usize = 64;
+
+/// Most keys that one step of a scan asks for. Other connections run between the steps.
+const PAGE_KEYS_MAX: usize = 1_000;
+
+/// What an element of a reply takes in memory, besides its content.
+const ELEMENT_BYTES: usize = size_of::<Reply>();
+
+type Work = BoxFuture<'static, Reply>;
+type Outcome = Result<Reply, Failure>;
+
+enum Failure {
+    Keyspace(KeyspaceError),
+    ReplyTooLarge,
+    BuffersFull,
+}
+
+impl From<KeyspaceError> for Failure {
+    fn from(error: KeyspaceError) -> Self {
+        Self::Keyspace(error)
+    }
+}
+
+pub(crate) fn for_key(shared: Arc<Shared>, database: u8, name: Bytes, command: KeyCommand) -> Work {
+    async move {
+        let outcome = run_for_key(&shared, Key { database, name: &name }, command).await;
+        reply(&shared, outcome)
+    }
+    .boxed()
+}
+
+pub(crate) fn for_keyspace(shared: Arc<Shared>, database: u8, command: KeyspaceCommand) -> Work {
+    async move { reply(&shared, run_for_keyspace(&shared, database, command).await) }.boxed()
+}
+
+fn reply(shared: &Shared, outcome: Outcome) -> Reply {
+    let text = match outcome {
+        Ok(reply) => return reply,
+        // Never an empty reply, which would sign the user out.
+        Err(Failure::Keyspace(error @ KeyspaceError::Unavailable)) => {
+            shared.metrics.unavailable.fetch_add(1, Ordering::Relaxed);
+            format!("TRYAGAIN {error}")
+        }
+        Err(Failure::Keyspace(error @ KeyspaceError::Full)) => format!("OOM {error}"),
+        Err(Failure::Keyspace(KeyspaceError::WrongType)) => {
+            "WRONGTYPE Operation against a key holding the wrong kind of value".to_owned()
+        }
+        // Spring Session matches this text.
+        Err(Failure::Keyspace(KeyspaceError::NoSuchKey)) => "ERR no such key".to_owned(),
+        Err(Failure::Keyspace(
+            error @ (KeyspaceError::TooLarge(_) | KeyspaceError::OldWireVersion),
+        )) => format!("ERR {error}"),
+        Err(Failure::ReplyTooLarge) => format!(
+            "ERR the reply would exceed {BUFFERED_BYTES_MAX} bytes; use SCAN, or fewer names"
+        ),
+        Err(Failure::BuffersFull) => EXHAUSTED.to_owned(),
+    };
+    Reply::Error(text.into())
+}
+
+async fn run_for_key(shared: &Shared, key: Key<'_>, command: KeyCommand) -> Outcome {
+    let keys = &shared.keyspace;
+    Ok(match command {
+        KeyCommand::Get => keys.get(key).await?.into(),
+        KeyCommand::Length => Reply::count(keys.get(key).await?.map_or(0, |value| value.len())),
+        KeyCommand::Set(value, only, expiry) => {
+            let is_written = keys.set(key, &value, set_expiry(expiry), condition(only)).await?;
+            if is_written { Reply::OK } else { Reply::Null }
+        }
+        KeyCommand::SetIfAbsent(value) => {
+            keys.set(key, &value, Expiry::Never, Condition::IfAbsent).await?.into()
+        }
+        KeyCommand::GetAndSet(value, only, expiry) => {
+            let set = keys.get_and_set(key, &value, set_expiry(expiry), condition(only));
+            set.await?.previous.into()
+        }
+        KeyCommand::GetAndExpire(to) => keys.get_and_expire(key, set_expiry(to)).await?.into(),
+        KeyCommand::GetAndDelete => keys.get_and_delete(key).await?.into(),
+        KeyCommand::Append(value) => Reply::count(keys.append(key, &value).await?),
+        KeyCommand::DeleteIfEqual(value) => keys.delete_if_equal(key, &value).await?.into(),
+
+        KeyCommand::Delete => keys.delete(key).await?.into(),
+        KeyCommand::Exists => keys.kind(key).await?.is_some().into(),
+        KeyCommand::Type => Reply::Status(keys.kind(key).await?.map_or("none", kind_name)),
+        KeyCommand::Expire(to, resp::ExpireIf { nx, xx, gt, lt }) => {
+            keys.expire(key, expiry(to), keyspace::ExpireIf { nx, xx, gt, lt }).await?.into()
+        }
+        KeyCommand::Persist => keys.expire(key, Expiry::Never, Default::default()).await?.into(),
+        KeyCommand::TimeToLive(unit) => time(keys.ttl(key).await?, unit, |in_ms, _| in_ms),
+        KeyCommand::ExpireTime(unit) => time(keys.ttl(key).await?, unit, |_, at_ms| at_ms),
+
+        KeyCommand::HashSet(pairs) => Reply::count(keys.hash_set(key, &pairs_of(&pairs)).await?),
+        KeyCommand::HashSetMany(pairs) => {
+            keys.hash_set(key, &pairs_of(&pairs)).await?;
+            Reply::OK
+        }
+        KeyCommand::HashGet(field) => field_value(keys, key, &field).await?.into(),
+        KeyCommand::HashContains(field) => field_value(keys, key, &field).await?.is_some().into(),
+        KeyCommand::HashGetMany(fields) => {
+            // A field may be named many times, so the reply can be far larger than the hash.
+            let hash = keys.hash(key).await?;
+            let mut values = Elements::new(shared);
+            for field in fields {
+                let value = hash.iter().find(|(name, _)| field == *name);
+                values.push(value.map(|(_, value)| value.clone()))?;
+            }
+            values.into_array()
+        }
+        KeyCommand::HashGetAll => {
+            let pairs = keys.hash(key).await?.into_iter();
+            Reply::Map(pairs.map(|(field, value)| (field.into(), value.into())).collect())
+        }
+        KeyCommand::HashFields => {
+            Reply::Array(keys.hash(key).await?.into_iter().map(|pair| pair.0.into()).collect())
+        }
+        KeyCommand::HashValues => {
+            Reply::Array(keys.hash(key).await?.into_iter().map(|pair| pair.1.into()).collect())
+        }
+        KeyCommand::HashLength => Reply::count(keys.hash(key).await?.len()),
+        KeyCommand::HashRemove(names) => {
+            Reply::count(keys.hash_remove(key, &slices(&names)).await?)
+        }
+
+        KeyCommand::SetAdd(_) if shared.discarded.matches(key.name) => Reply::Integer(0),
+        KeyCommand::SetAdd(members) => {
+            Reply::count(keys.add_members(key, &slices(&members)).await?)
+        }
+        KeyCommand::SetRemove(members) => {
+            Reply::count(keys.remove_members(key, &slices(&members)).await?)
+        }
+        KeyCommand::SetMembers => {
+            Reply::Set(keys.members(key).await?.into_iter().map(Reply::from).collect())
+        }
+        KeyCommand::SetContains(member) => {
+            keys.members(key).await?.iter().any(|other| member == *other).into()
+        }
+        KeyCommand::SetLength => Reply::count(keys.members(key).await?.len()),
+    })
+}
+
+async fn run_for_keyspace(shared: &Shared, database: u8, command: KeyspaceCommand) -> Outcome {
+    let keys = &shared.keyspace;
+    Ok(match command {
+        KeyspaceCommand::Get(names) => {
+            let mut values = Elements::new(shared);
+            for name in &names {
+                match keys.get(Key { database, name }).await {
+                    Err(KeyspaceError::WrongType) => values.push(None)?,
+                    value => values.push(value?)?,
+                }
+            }
+            values.into_array()
+        }
+        KeyspaceCommand::Exists(names) => {
+            let mut count = 0;
+            for name in &names {
+                count += usize::from(keys.kind(Key { database, name }).await?.is_some());
+            }
+            Reply::count(count)
+        }
+        KeyspaceCommand::Delete(names) => {
+            Reply::count(delete_all(keys, database, names.into_iter().collect()).await?)
+        }
+        KeyspaceCommand::Rename(name, target) => {
+            keys.rename(Key { database, name: &name }, &target, Condition::Always).await?;
+            Reply::OK
+        }
+        KeyspaceCommand::RenameIfAbsent(name, target) => {
+            keys.rename(Key { database, name: &name }, &target, Condition::IfAbsent).await?.into()
+        }
+        KeyspaceCommand::Keys(pattern) => list_keys(shared, database, &pattern).await?,
+        KeyspaceCommand::Scan(arguments) => scan(shared, database, &arguments).await?,
+        KeyspaceCommand::Size => {
+            let mut pages = Pages::new(keys, database);
+            let mut count = 0;
+            while let Some(names) = pages.next().await? {
+                count += names.len();
+            }
+            Reply::count(count)
+        }
+        KeyspaceCommand::Clear => {
+            let mut pages = Pages::new(keys, database);
+            while let Some(names) = pages.next().await? {
+                delete_all(keys, database, names.into_iter().map(Bytes::from).collect()).await?;
+            }
+            Reply::OK
+        }
+        KeyspaceCommand::Publish(channel, payload) => {
+            keys.publish(&channel, &payload)?;
+            Reply::count(shared.subscribers.count(&channel))
+        }
+    })
+}
+
+/// Tries every name even after a failure, because each may be a logout.
+async fn delete_all(
+    keys: &Keyspace,
+    database: u8,
+    names: BTreeSet<Bytes>,
+) -> Result<usize, Failure> {
+    let delete = |name: Bytes| async move { keys.delete(Key { database, name: &name }).await };
+    let deleted = stream::iter(names).map(delete).buffer_unordered(DELETES_AT_ONCE);
+    let add = |count: keyspace::Result<usize>, deleted: keyspace::Result<bool>| async move {
+        Ok(count? + usize::from(deleted?))
+    };
+    Ok(deleted.fold(Ok(0), add).await?)
+}
+
+async fn list_keys(shared: &Shared, database: u8, pattern: &Pattern) -> Outcome {
+    let mut pages = Pages::new(&shared.keyspace, database);
+    let mut found = Elements::new(shared);
+    while let Some(names) = pages.next().await? {
+        for name in names.into_iter().filter(|name| pattern.matches(name)) {
+            found.push(Some(name))?;
+        }
+    }
+    Ok(found.into_array())
+}
+
+async fn scan(shared: &Shared, database: u8, scan: &Scan) -> Outcome {
+    let page = shared.keyspace.scan(database, scan.cursor, scan.count.min(PAGE_KEYS_MAX)).await?;
+    let mut found = Elements::new(shared);
+    for (name, kind) in page.keys {
+        let is_wanted = |wanted: &Bytes| wanted.eq_ignore_ascii_case(kind_name(kind).as_bytes());
+        let matches = scan.pattern.as_ref().is_none_or(|pattern| pattern.matches(&name));
+        if matches && scan.kind.as_ref().is_none_or(is_wanted) {
+            found.push(Some(name))?;
+        }
+    }
+    Ok(Reply::Array(vec![page.cursor.to_string().into_bytes().into(), found.into_array()]))
+}
+
+/// Walks all names of a database.
+struct Pages<'a> {
+    keys: &'a Keyspace,
+    database: u8,
+    /// `None` after the last page.
+    cursor: Option<u64>,
+}
+
+impl<'a> Pages<'a> {
+    fn new(keys: &'a Keyspace, database: u8) -> Self {
+        Self { keys, database, cursor: Some(0) }
+    }
+
+    async fn next(&mut self) -> keyspace::Result<Option<Vec<Vec<u8>>>> {
+        let Some(cursor) = self.cursor else { return Ok(None) };
+        tokio::task::yield_now().await;
+        let page = self.keys.scan(self.database, cursor, PAGE_KEYS_MAX).await?;
+        self.cursor = (page.cursor != 0).then_some(page.cursor);
+        Ok(Some(page.keys.into_iter().map(|(name, _)| name).collect()))
+    }
+}
+
+/// The strings of a reply whose size no limit of a key bounds.
+struct Elements {
+    elements: Vec<Reply>,
+    /// The sum of their lengths.
+    bytes: usize,
+    share: Share,
+}
+
+impl Elements {
+    fn new(shared: &Shared) -> Self {
+        Self { elements: Vec::new(), bytes: 0, share: shared.budget.share() }
+    }
+
+    fn push(&mut self, string: Option<Vec<u8>>) -> Result<(), Failure> {
+        self.bytes += string.as_ref().map_or(0, Vec::len);
+        self.elements.push(string.into());
+        if self.bytes > BUFFERED_BYTES_MAX {
+            return Err(Failure::ReplyTooLarge);
+        }
+        let has_room = self.share.resize(self.bytes + self.elements.len() * ELEMENT_BYTES);
+        if has_room { Ok(()) } else { Err(Failure::BuffersFull) }
+    }
+
+    fn into_array(self) -> Reply {
+        Reply::Array(self.elements)
+    }
+}
+
+async fn field_value(
+    keys: &Keyspace,
+    key: Key<'_>,
+    field: &[u8],
+) -> keyspace::Result<Option<Vec<u8>>> {
+    Ok(keys.hash_values(key, &[field]).await?.pop().flatten())
+}
+
+fn slices(strings: &[Bytes]) -> Vec<&[u8]> {
+    strings.iter().map(AsRef::as_ref).collect()
+}
+
+fn pairs_of(pairs: &[(Bytes, Bytes)]) -> Vec<(&[u8], &[u8])> {
+    pairs.iter().map(|(field, value)| (&field[..], &value[..])).collect()
+}
+
+/// `pick` chooses between the remaining time and the Unix time.
+fn time(ttl: Ttl, unit: TimeUnit, pick: fn(u64, u64) -> u64) -> Reply {
+    let time_ms = match ttl {
+        Ttl::Absent => return Reply::Integer(-2),
+        Ttl::Never => return Reply::Integer(-1),
+        Ttl::Expires { in_ms, at_ms } => pick(in_ms, at_ms),
+    };
+    let time = match unit {
+        TimeUnit::Seconds => time_ms.saturating_add(500) / 1_000,
+        TimeUnit::Milliseconds => time_ms,
+    };
+    Reply::Integer(i64::try_from(time).unwrap_or(i64::MAX))
+}
+
+const fn kind_name(kind: Kind) -> &'static str {
+    match kind {
+        Kind::String => "string",
+        Kind::Hash => "hash",
+        Kind::Set => "set",
+    }
+}
+
+const fn condition(condition: resp::Condition) -> Condition {
+    match condition {
+        resp::Condition::Always => Condition::Always,
+        resp::Condition::IfAbsent => Condition::IfAbsent,
+        resp::Condition::IfPresent => Condition::IfPresent,
+    }
+}
+
+const fn set_expiry(option: SetExpiry) -> Expiry {
+    match option {
+        SetExpiry::Remove => Expiry::Never,
+        SetExpiry::Keep => Expiry::Keep,
+        SetExpiry::Replace(time) => expiry(time),
+    }
+}
+
+const fn expiry(time: resp::Expiry) -> Expiry {
+    match time {
+        resp::Expiry::After(time_ms) => Expiry::InMs(time_ms),
+        resp::Expiry::At(time_ms) => Expiry::AtMs(time_ms),
+    }
+}

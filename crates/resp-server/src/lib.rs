@@ -1,0 +1,37 @@
+//! The Redis port of `replica-node`. The crate `resp` reads and writes the protocol, and
+//! `replica::keyspace` keeps the keys.
+//!
+//! It is a separate crate so that release builds need not optimise the commands of `replica-node`.
+//!
+//! ```text
+//! listener       the TCP or Unix socket
+//! server         accepts connections until the node stops
+//! connection     reads and writes one socket, within the limits
+//! client         one client's state: AUTH, SELECT, MULTI; decides what a command does
+//! pipeline       runs commands for different names at once, and keeps the replies in order
+//! execute        commands for keys → calls of the keyspace → replies
+//! subscriptions  channels and patterns
+//! info           the replies of HELLO, INFO and CONFIG GET
+//! budget         the limit for all buffers together
+//! metrics        counters for Prometheus
+//! system         what differs between operating systems
+//! ```
+//!
+//! Key names contain session ids. No log line, metric or error of this crate contains an argument
+//! of a command.
+
+mod budget;
+mod client;
+mod connection;
+mod execute;
+mod info;
+mod limits;
+mod listener;
+mod metrics;
+mod pipeline;
+mod server;
+mod subscriptions;
+mod system;
+
+pub use listener::Listener;
+pub use server::Server;

@@ -1,0 +1,78 @@
+//! The socket of the port: TCP on loopback, or a Unix socket.
+
+use std::io;
+use std::net::SocketAddr;
+
+use replica::config::RespAddress;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpListener, TcpSocket};
+
+use crate::system::UnixListener;
+
+/// Connections that wait for `accept`. Pools open all of theirs at once.
+const BACKLOG: u32 = 1_024;
+
+/// A connection of either kind.
+pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
+
+/// A bound socket. Clients can connect, and wait until a [`Server`](crate::Server) serves it.
+pub struct Listener {
+    socket: Socket,
+    address: RespAddress,
+}
+
+enum Socket {
+    Tcp(TcpListener),
+    Unix(UnixListener),
+}
+
+impl Listener {
+    /// Binds the socket. It replaces a Unix socket on which no process listens.
+    ///
+    /// # Errors
+    /// The address is in use, or this process may not use it.
+    ///
+    /// # Panics
+    /// Outside of a tokio runtime with I/O enabled.
+    pub fn bind(address: &RespAddress) -> io::Result<Self> {
+        match address {
+            RespAddress::Tcp(address) => {
+                let listener = bind_tcp(*address)?;
+                let address = RespAddress::Tcp(listener.local_addr()?);
+                Ok(Self { socket: Socket::Tcp(listener), address })
+            }
+            RespAddress::Unix(path) => {
+                let socket = Socket::Unix(UnixListener::bind(path, BACKLOG)?);
+                Ok(Self { socket, address: address.clone() })
+            }
+        }
+    }
+
+    /// The address, with the port that the system has chosen.
+    #[must_use]
+    pub fn address(&self) -> &RespAddress {
+        &self.address
+    }
+
+    pub(crate) async fn accept(&self) -> io::Result<Box<dyn Stream>> {
+        match &self.socket {
+            Socket::Tcp(listener) => {
+                let (stream, _) = listener.accept().await?;
+                // It fails if the client is gone already, which the first read reports.
+                let _ = stream.set_nodelay(true);
+                Ok(Box::new(stream))
+            }
+            Socket::Unix(listener) => Ok(Box::new(listener.accept().await?)),
+        }
+    }
+}
+
+fn bind_tcp(address: SocketAddr) -> io::Result<TcpListener> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    // For a quick restart. On Windows it would let another process take the port.
+    socket.set_reuseaddr(cfg!(unix))?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG)
+}

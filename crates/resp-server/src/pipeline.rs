@@ -1,0 +1,326 @@
+//! The commands of one connection that have no reply yet, and the replies that are not sent yet.
+//!
+//! Some clients send the commands of all their requests through one connection. So commands for
+//! different names run at the same time. Commands for one name run in order, and replies keep the
+//! order of their commands.
+
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeMap, HashMap, VecDeque};
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt as _, StreamExt as _};
+use resp::{Protocol, Reply};
+
+use crate::limits::{BUFFERED_BYTES_MAX, IN_FLIGHT_MAX, READ_BYTES};
+
+/// What a command takes in memory besides its arguments and its future: entries in the queues.
+const COMMAND_OVERHEAD_BYTES: usize = 256;
+
+/// A key: its database and its name.
+pub(crate) type Name = (u8, Bytes);
+
+/// A command that has not begun.
+pub(crate) struct Job {
+    /// `None` if the command must run alone.
+    pub(crate) name: Option<Name>,
+    /// The memory that its arguments take.
+    pub(crate) size: usize,
+    pub(crate) protocol: Protocol,
+    pub(crate) work: BoxFuture<'static, Reply>,
+}
+
+/// What the pipeline remembers about a running command.
+struct Ticket {
+    /// Position among the replies of the connection.
+    number: u64,
+    name: Option<Name>,
+    size: usize,
+    protocol: Protocol,
+}
+
+#[derive(Default)]
+pub(crate) struct Pipeline {
+    /// Replies that are next in order.
+    output: Vec<u8>,
+    /// How much of `output` is sent.
+    sent: usize,
+    /// One entry for each command from the first without a reply on.
+    replies: VecDeque<Option<Vec<u8>>>,
+    /// The number of the first entry of `replies`.
+    first: u64,
+    running: FuturesUnordered<BoxFuture<'static, (Ticket, Reply)>>,
+    /// Each name with an unfinished command, and the commands that wait for that one.
+    busy: HashMap<Option<Name>, VecDeque<(u64, Job)>>,
+    /// Commands that wait only for room for their reply.
+    runnable: BTreeMap<u64, Job>,
+    /// The memory of unfinished commands.
+    commands_bytes: usize,
+    /// The memory of the entries of `replies`.
+    replies_bytes: usize,
+}
+
+impl Pipeline {
+    /// True if every command has its reply.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.replies.is_empty()
+    }
+
+    /// True if another command may begin.
+    pub(crate) fn has_room(&self) -> bool {
+        let is_exclusive = !self.is_idle() && self.busy.contains_key(&None);
+        self.replies.len() < IN_FLIGHT_MAX
+            && self.commands_bytes + self.unsent_bytes() < BUFFERED_BYTES_MAX
+            && !is_exclusive
+    }
+
+    /// The size of all replies that the client has yet to take.
+    pub(crate) fn unsent_bytes(&self) -> usize {
+        self.output.len() - self.sent + self.replies_bytes
+    }
+
+    /// The memory that the pipeline takes, in bytes.
+    pub(crate) fn size(&self) -> usize {
+        // Both keep their capacity after a long pipeline.
+        let tables = self.busy.capacity() * size_of::<(Name, VecDeque<Job>)>()
+            + self.replies.capacity() * size_of::<Vec<u8>>();
+        self.commands_bytes + self.replies_bytes + self.output.capacity() + tables
+    }
+
+    /// Adds a reply that needs no work.
+    pub(crate) fn reply(&mut self, reply: &Reply, protocol: Protocol) {
+        self.reply_with(|output| reply.encode(protocol, output));
+    }
+
+    /// Adds what `encode` writes, after the replies of all earlier commands.
+    pub(crate) fn reply_with<R>(&mut self, encode: impl FnOnce(&mut Vec<u8>) -> R) -> R {
+        if self.is_idle() {
+            return encode(&mut self.output);
+        }
+        let mut encoded = Vec::new();
+        let result = encode(&mut encoded);
+        if !encoded.is_empty() {
+            self.replies_bytes += encoded.capacity();
+            self.replies.push_back(Some(encoded));
+        }
+        result
+    }
+
+    /// True if a command for this name is unfinished.
+    pub(crate) fn is_busy(&self, database: u8, name: &Bytes) -> bool {
+        !self.is_idle() && self.busy.contains_key(&Some((database, name.clone())))
+    }
+
+    /// Adds a command. One without a name needs an [idle](Self::is_idle) pipeline.
+    pub(crate) fn submit(&mut self, mut job: Job) {
+        debug_assert!(job.name.is_some() || self.is_idle());
+        job.size += size_of_val(&*job.work) + COMMAND_OVERHEAD_BYTES;
+        self.commands_bytes += job.size;
+        let number = self.first + self.replies.len() as u64;
+        self.replies.push_back(None);
+        match self.busy.entry(job.name.clone()) {
+            Entry::Occupied(mut waiting) => waiting.get_mut().push_back((number, job)),
+            Entry::Vacant(free) => {
+                free.insert(VecDeque::new());
+                self.start(number, job);
+            }
+        }
+    }
+
+    /// Waits until a command has finished, and returns what the client can be sent meanwhile.
+    /// The future is pending while no command runs.
+    pub(crate) fn split(&mut self) -> (impl Future<Output = Finished> + '_, &[u8]) {
+        let running = &mut self.running;
+        let finished = async move {
+            match running.next().await {
+                Some((ticket, reply)) => Finished(ticket, reply),
+                None => std::future::pending().await,
+            }
+        };
+        (finished, &self.output[self.sent..])
+    }
+
+    /// Takes the reply of a command, and starts the commands that have waited for it.
+    pub(crate) fn handle_finished(&mut self, Finished(ticket, reply): Finished) {
+        self.finish(ticket, &reply);
+        self.start_runnable();
+    }
+
+    /// The client has taken this many bytes.
+    pub(crate) fn handle_sent(&mut self, bytes: usize) {
+        self.sent += bytes;
+        // Moving the rest only now and then keeps the cost for each byte constant.
+        if self.sent >= self.output.len() / 2 {
+            self.output.drain(..self.sent);
+            self.output.shrink_to(READ_BYTES.max(self.output.len()));
+            self.sent = 0;
+        }
+        self.start_runnable();
+    }
+
+    /// Waits for the commands that have begun, because some have several steps. Drops the others,
+    /// and all replies.
+    pub(crate) fn abandon(self) -> impl Future<Output = ()> {
+        self.running.for_each(|_| std::future::ready(()))
+    }
+
+    /// A read is ready at once on a node that has the key. Its reply then counts before the next
+    /// command begins.
+    fn start(&mut self, number: u64, Job { name, size, protocol, mut work }: Job) {
+        let ticket = Ticket { number, name, size, protocol };
+        match (&mut work).now_or_never() {
+            Some(reply) => self.finish(ticket, &reply),
+            None => self.running.push(work.map(|reply| (ticket, reply)).boxed()),
+        }
+    }
+
+    fn start_runnable(&mut self) {
+        loop {
+            let unsent = self.unsent_bytes();
+            let Some(next) = self.runnable.first_entry() else { return };
+            // Later replies cannot be sent before that of the first command.
+            let is_blocking = *next.key() == self.first && self.output.is_empty();
+            if unsent >= BUFFERED_BYTES_MAX && !is_blocking {
+                return;
+            }
+            let (number, job) = next.remove_entry();
+            self.start(number, job);
+        }
+    }
+
+    fn finish(&mut self, Ticket { number, name, size, protocol }: Ticket, reply: &Reply) {
+        self.commands_bytes -= size;
+        if let Entry::Occupied(mut waiting) = self.busy.entry(name) {
+            match waiting.get_mut().pop_front() {
+                Some((number, job)) => drop(self.runnable.insert(number, job)),
+                None => drop(waiting.remove()),
+            }
+        }
+        if number > self.first {
+            let mut encoded = Vec::new();
+            reply.encode(protocol, &mut encoded);
+            self.replies_bytes += encoded.capacity();
+            self.replies[(number - self.first) as usize] = Some(encoded);
+            return;
+        }
+        reply.encode(protocol, &mut self.output);
+        self.replies.pop_front();
+        self.first += 1;
+        while let Some(encoded) = self.replies.front_mut().and_then(Option::take) {
+            self.replies_bytes -= encoded.capacity();
+            self.output.extend_from_slice(&encoded);
+            self.replies.pop_front();
+            self.first += 1;
+        }
+    }
+}
+
+/// A command with its reply.
+pub(crate) struct Finished(Ticket, Reply);
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use parking_lot::Mutex;
+    use tokio::sync::oneshot;
+
+    use super::*;
+
+    /// A pipeline whose commands end when the test says so.
+    #[derive(Default)]
+    struct Scripted {
+        pipeline: Pipeline,
+        begun: Arc<Mutex<Vec<i64>>>,
+    }
+
+    impl Scripted {
+        fn submit(&mut self, name: Option<&'static str>, id: i64) -> oneshot::Sender<()> {
+            let (release, released) = oneshot::channel();
+            let begun = self.begun.clone();
+            self.submit_work(name, async move {
+                begun.lock().push(id);
+                let _ = released.await;
+                Reply::Integer(id)
+            });
+            release
+        }
+
+        fn submit_work(
+            &mut self,
+            name: Option<&'static str>,
+            work: impl Future<Output = Reply> + Send + 'static,
+        ) {
+            let name = name.map(|name| (0, name.into()));
+            let protocol = Protocol::Resp2;
+            self.pipeline.submit(Job { name, size: 0, protocol, work: work.boxed() });
+        }
+
+        /// Handles all that has finished, and takes the output.
+        fn output(&mut self) -> String {
+            while let Some(Some((ticket, reply))) = self.pipeline.running.next().now_or_never() {
+                self.pipeline.handle_finished(Finished(ticket, reply));
+            }
+            let output = String::from_utf8(self.pipeline.split().1.to_vec()).unwrap();
+            self.pipeline.handle_sent(output.len());
+            output.replace("\r\n", "")
+        }
+    }
+
+    #[test]
+    fn names_run_at_once_but_one_name_and_the_replies_stay_in_order() {
+        let mut script = Scripted::default();
+        let slow = script.submit(Some("a"), 1);
+        drop(script.submit(Some("a"), 2));
+        drop(script.submit(Some("b"), 3));
+        script.pipeline.reply(&Reply::Integer(4), Protocol::Resp2);
+        assert_eq!(script.output(), "");
+        assert_eq!(*script.begun.lock(), [1, 3]);
+        drop(slow);
+        assert_eq!(script.output(), ":1:2:3:4");
+        assert!(script.pipeline.is_idle() && script.pipeline.busy.is_empty());
+        assert!(script.pipeline.size() <= READ_BYTES);
+    }
+
+    #[test]
+    fn a_command_without_a_name_runs_alone() {
+        let mut script = Scripted::default();
+        let slow = script.submit(None, 1);
+        assert!(!script.pipeline.has_room());
+        drop(slow);
+        assert_eq!(script.output(), ":1");
+        assert!(script.pipeline.has_room());
+    }
+
+    #[test]
+    fn commands_in_flight_have_a_limit() {
+        let mut script = Scripted::default();
+        let mut held = Vec::new();
+        while script.pipeline.has_room() {
+            held.push(script.submit(Some("a"), 0));
+        }
+        assert_eq!(held.len(), IN_FLIGHT_MAX);
+    }
+
+    #[test]
+    fn reads_behind_a_write_wait_for_room_for_their_replies() {
+        const VALUE_BYTES: usize = 1 << 20;
+        let large = || async { Reply::from(vec![b'x'; VALUE_BYTES]) };
+        let mut script = Scripted::default();
+        let slow = [script.submit(Some("a"), 1), script.submit(Some("b"), 2)];
+        for name in ["a", "b"] {
+            (0..20).for_each(|_| script.submit_work(Some(name), large()));
+        }
+        let mut values = 0;
+        for write in slow.into_iter().rev() {
+            drop(write);
+            values += script.output().len() / VALUE_BYTES;
+        }
+        for _ in 0..40 {
+            assert!(script.pipeline.unsent_bytes() < BUFFERED_BYTES_MAX + 3 * VALUE_BYTES);
+            values += script.output().len() / VALUE_BYTES;
+        }
+        assert_eq!(values, 40);
+    }
+}

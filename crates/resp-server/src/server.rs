@@ -1,0 +1,165 @@
+//! The port as a whole: what its connections share, and the loop that accepts them.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use replica::Replica;
+use replica::keyspace::{Keyspace, KeyspaceStartError};
+use resp::Pattern;
+use sha2::{Digest as _, Sha256};
+use subtle::ConstantTimeEq as _;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use crate::budget::Budget;
+use crate::limits::CLOSE_TIMEOUT;
+use crate::listener::Listener;
+use crate::metrics::{Disconnect, Metrics};
+use crate::subscriptions::Subscribers;
+use crate::{connection, system};
+
+/// Open files that connections leave to the node: its log, its sockets, HTTP clients.
+const RESERVED_FILES: u64 = 128;
+
+/// Most refused connections that wait until their client has read the reason.
+const REFUSALS_MAX: usize = 32;
+
+/// The pause after `accept` has failed, which it would do again at once.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// The Redis port of a node. Clones share the same port.
+#[derive(Clone)]
+pub struct Server(Arc<Shared>);
+
+/// What all connections share.
+pub(crate) struct Shared {
+    pub(crate) keyspace: Keyspace,
+    /// `resp.discard`
+    pub(crate) discarded: Patterns,
+    pub(crate) password: Option<Password>,
+    pub(crate) budget: Arc<Budget>,
+    pub(crate) subscribers: Subscribers,
+    pub(crate) metrics: Metrics,
+    pub(crate) started: Instant,
+    connections_max: usize,
+}
+
+impl Server {
+    /// Prepares the port by the `[resp]` section of the node.
+    ///
+    /// # Errors
+    /// The configuration of the node does not allow a port.
+    pub fn start(replica: &Replica, password: Option<&str>) -> Result<Self, KeyspaceStartError> {
+        let section = replica.config().resp();
+        let final_names = Patterns::new(&section.final_names);
+        Ok(Self(Arc::new(Shared {
+            keyspace: Keyspace::start(replica, move |name| final_names.matches(name))?,
+            discarded: Patterns::new(&section.discard),
+            password: password.map(Password::new),
+            budget: Budget::new(section.buffers_bytes_max),
+            subscribers: Subscribers::default(),
+            metrics: Metrics::default(),
+            started: Instant::now(),
+            connections_max: possible_connections(section.connections_max),
+        })))
+    }
+
+    /// Serves until `stop` completes. Then it answers the commands that it has read, and closes all
+    /// connections. The futures are boxed so that the server is compiled in this crate.
+    #[must_use]
+    pub fn serve(self, listener: Listener, stop: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
+        self.accept_until(listener, stop).boxed()
+    }
+
+    /// The metrics of the port in the text format of Prometheus.
+    #[must_use]
+    pub fn metrics(&self) -> String {
+        let Shared { metrics, budget, keyspace, .. } = &*self.0;
+        metrics.exposition(budget.used(), keyspace.counts())
+    }
+
+    async fn accept_until(self, listener: Listener, mut stop: BoxFuture<'static, ()>) {
+        let shared = self.0;
+        let (closing, closed) = watch::channel(false);
+        let mut connections = JoinSet::new();
+        let mut refusals = JoinSet::new();
+        let mut last_id = 0;
+        loop {
+            shared.metrics.connections.store(connections.len() as u64, Ordering::Relaxed);
+            let accepted = tokio::select! {
+                biased;
+                () = &mut stop => break,
+                Some(_) = connections.join_next() => continue,
+                Some(_) = refusals.join_next() => continue,
+                accepted = listener.accept() => accepted,
+            };
+            match accepted {
+                Ok(stream) if connections.len() < shared.connections_max => {
+                    last_id += 1;
+                    let serve = connection::serve(stream, last_id, shared.clone(), closed.clone());
+                    connections.spawn(serve);
+                }
+                Ok(stream) => {
+                    shared.metrics.count_disconnect(Disconnect::Connections);
+                    if refusals.len() < REFUSALS_MAX {
+                        refusals.spawn(connection::refuse(stream));
+                    }
+                }
+                Err(error) => {
+                    shared.metrics.report_accept_error(&error);
+                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                }
+            }
+        }
+        drop(listener);
+        closing.send_replace(true);
+        let all_closed = async { while connections.join_next().await.is_some() {} };
+        if tokio::time::timeout(CLOSE_TIMEOUT, all_closed).await.is_err() {
+            tracing::warn!("closing Redis connections that are still busy after {CLOSE_TIMEOUT:?}");
+        }
+    }
+}
+
+/// Clients must not take the files that the node needs for its log.
+fn possible_connections(configured: usize) -> usize {
+    let wanted = configured as u64 + RESERVED_FILES;
+    let files = system::allow_open_files(wanted);
+    if files >= wanted {
+        return configured;
+    }
+    let possible = files.saturating_sub(RESERVED_FILES).max(1);
+    tracing::warn!(
+        "this process may open only {files} files, so the Redis port accepts {possible} \
+         connections; raise `ulimit -n` to {wanted}, or lower resp.connections_max"
+    );
+    usize::try_from(possible).unwrap_or(configured)
+}
+
+/// Patterns from the configuration.
+pub(crate) struct Patterns(Vec<Pattern>);
+
+impl Patterns {
+    fn new(texts: &[String]) -> Self {
+        Self(texts.iter().cloned().map(Pattern::new).collect())
+    }
+
+    pub(crate) fn matches(&self, name: &[u8]) -> bool {
+        self.0.iter().any(|pattern| pattern.matches(name))
+    }
+}
+
+/// The hash of the password, so that the time of a comparison does not even depend on its length.
+pub(crate) struct Password([u8; 32]);
+
+impl Password {
+    fn new(password: &str) -> Self {
+        Self(Sha256::digest(password).into())
+    }
+
+    pub(crate) fn is(&self, candidate: &[u8]) -> bool {
+        self.0.ct_eq(&Sha256::digest(candidate)[..]).into()
+    }
+}

@@ -1,0 +1,166 @@
+//! The channels and patterns of one connection, and their count over all connections.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::pending;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use replica::keyspace::Message;
+use resp::{Pattern, Reply, Topic};
+use tokio::sync::broadcast::Receiver;
+use tokio::sync::broadcast::error::RecvError;
+
+use crate::limits::SUBSCRIPTIONS_MAX;
+use crate::server::Shared;
+
+/// What a subscription takes in memory besides its name: an entry in two trees.
+const SUBSCRIPTION_BYTES: usize = 128;
+
+/// How many connections of this node have each subscription.
+#[derive(Default)]
+pub(crate) struct Subscribers(Mutex<BTreeMap<(Topic, Bytes), usize>>);
+
+impl Subscribers {
+    /// The number of subscriptions that a message on `channel` reaches.
+    pub(crate) fn count(&self, channel: &Bytes) -> usize {
+        let counts = self.0.lock();
+        let patterns = counts.range((Topic::Pattern, Bytes::new())..);
+        let matching = patterns.filter(|((_, pattern), _)| matches(pattern, channel));
+        let exact = counts.get(&(Topic::Channel, channel.clone()));
+        matching.map(|(_, count)| count).chain(exact).sum()
+    }
+
+    fn add(&self, subscription: (Topic, Bytes)) {
+        *self.0.lock().entry(subscription).or_default() += 1;
+    }
+
+    fn remove(&self, subscription: &(Topic, Bytes)) {
+        let mut counts = self.0.lock();
+        match counts.get_mut(subscription) {
+            Some(count @ 2..) => *count -= 1,
+            Some(_) | None => drop(counts.remove(subscription)),
+        }
+    }
+}
+
+/// The subscriptions of one connection.
+pub(crate) struct Subscriptions {
+    shared: Arc<Shared>,
+    all: BTreeSet<(Topic, Bytes)>,
+    size: usize,
+    /// All messages of the cluster; `None` while there is no subscription.
+    messages: Option<Receiver<Message>>,
+}
+
+impl Subscriptions {
+    pub(crate) fn new(shared: Arc<Shared>) -> Self {
+        Self { shared, all: BTreeSet::new(), size: 0, messages: None }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    /// The memory that they take, in bytes.
+    pub(crate) fn size(&self) -> usize {
+        self.size
+    }
+
+    /// Returns one reply for each name, or one error.
+    pub(crate) fn subscribe(&mut self, topic: Topic, names: Vec<Bytes>) -> Vec<Reply> {
+        let new = names.iter().filter(|name| !self.all.contains(&(topic, (*name).clone())));
+        if self.all.len() + new.count() > SUBSCRIPTIONS_MAX {
+            let error = format!("ERR a connection has at most {SUBSCRIPTIONS_MAX} subscriptions");
+            return vec![Reply::error(&error)];
+        }
+        self.messages.get_or_insert_with(|| self.shared.keyspace.messages());
+        let kind = if topic == Topic::Channel { "subscribe" } else { "psubscribe" };
+        let mut replies = Vec::new();
+        for name in names {
+            if self.all.insert((topic, name.clone())) {
+                self.size += name.len() + SUBSCRIPTION_BYTES;
+                self.shared.subscribers.add((topic, name.clone()));
+            }
+            replies.push(self.confirmation(kind, Some(name)));
+        }
+        replies
+    }
+
+    /// Without names, it ends all subscriptions of this kind. Returns at least one reply.
+    pub(crate) fn unsubscribe(&mut self, topic: Topic, mut names: Vec<Bytes>) -> Vec<Reply> {
+        if names.is_empty() {
+            let own = self.all.iter().filter(|(of, _)| *of == topic);
+            names.extend(own.map(|(_, name)| name.clone()));
+        }
+        let kind = if topic == Topic::Channel { "unsubscribe" } else { "punsubscribe" };
+        let mut replies = Vec::new();
+        for name in names {
+            if let Some(subscription) = self.all.take(&(topic, name.clone())) {
+                self.size -= name.len() + SUBSCRIPTION_BYTES;
+                self.shared.subscribers.remove(&subscription);
+            }
+            replies.push(self.confirmation(kind, Some(name)));
+        }
+        if replies.is_empty() {
+            replies.push(self.confirmation(kind, None));
+        }
+        if self.all.is_empty() {
+            self.messages = None;
+        }
+        replies
+    }
+
+    /// Waits for a message that is subscribed, and returns it once for each subscription.
+    pub(crate) async fn next(&mut self) -> Vec<Reply> {
+        loop {
+            let Some(messages) = &mut self.messages else { return pending().await };
+            match messages.recv().await {
+                Ok(message) => {
+                    let pushes = self.pushes(&message);
+                    if !pushes.is_empty() {
+                        return pushes;
+                    }
+                }
+                Err(RecvError::Lagged(missed)) => {
+                    self.shared.metrics.messages_missed.fetch_add(missed, Ordering::Relaxed);
+                }
+                Err(RecvError::Closed) => self.messages = None,
+            }
+        }
+    }
+
+    fn pushes(&self, Message { channel, payload, .. }: &Message) -> Vec<Reply> {
+        let push = |head: &[Reply]| {
+            let tail = [Reply::Bulk(channel.clone()), Reply::Bulk(payload.clone())];
+            Reply::Push([head, &tail].concat())
+        };
+        let mut pushes = Vec::new();
+        if self.all.contains(&(Topic::Channel, channel.clone())) {
+            pushes.push(push(&[Reply::word("message")]));
+        }
+        for (_, pattern) in self.all.range((Topic::Pattern, Bytes::new())..) {
+            if matches(pattern, channel) {
+                pushes.push(push(&[Reply::word("pmessage"), Reply::Bulk(pattern.clone())]));
+            }
+        }
+        pushes
+    }
+
+    fn confirmation(&self, kind: &'static str, name: Option<Bytes>) -> Reply {
+        Reply::Push(vec![Reply::word(kind), name.into(), Reply::count(self.all.len())])
+    }
+}
+
+impl Drop for Subscriptions {
+    fn drop(&mut self) {
+        for subscription in &self.all {
+            self.shared.subscribers.remove(subscription);
+        }
+    }
+}
+
+fn matches(pattern: &Bytes, channel: &[u8]) -> bool {
+    Pattern::new(pattern.clone()).matches(channel)
+}
