@@ -11,6 +11,7 @@
 #![allow(missing_docs, reason = "no other crate uses this one; most names need no explanation")]
 
 pub mod addresses;
+pub mod applications;
 pub mod balancer;
 pub mod chaos;
 pub mod check;
@@ -28,4 +29,4 @@ pub mod scenario;
 mod system_faults;
 pub mod webdriver;
 
-pub use test_support::{client, ports, process, wait};
+pub use test_support::{client, ports, process, resp, wait};

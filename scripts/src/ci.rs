@@ -59,6 +59,7 @@ pub(crate) const LONG_STEPS: &[(&str, Step)] = &[
     ("chaos", |workspace| cargo(workspace, "x chaos --minutes 30")),
     ("networks", |workspace| cargo(workspace, "test --workspace --test program -- --ignored")),
     ("recipes", |workspace| cargo(workspace, "x recipes")),
+    ("applications", |workspace| cargo(workspace, "x applications")),
     ("systems", |workspace| cargo(workspace, "x systems")),
     ("compose", |workspace| cargo(workspace, "x compose test --full")),
 ];

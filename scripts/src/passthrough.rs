@@ -21,7 +21,7 @@ enum Program {
     Script(&'static str),
 }
 
-const TABLE: [Passthrough; 13] = [
+const TABLE: [Passthrough; 14] = [
     (
         "sim",
         "Simulator: [--mode M] --seeds N | --seed S [--trace] | --coverage",
@@ -39,7 +39,7 @@ const TABLE: [Passthrough; 13] = [
     ),
     (
         "bench",
-        "Speed and memory: gate | record | micro | memory | service | cluster | scale | growth",
+        "Speed and memory: gate | record | micro | memory | service | cluster | scale | growth | resp",
         Program::Bench,
     ),
     ("browser", "Tests the demo in the system's browser", Program::ClusterTests("browser")),
@@ -74,6 +74,11 @@ const TABLE: [Passthrough; 13] = [
         Program::Script("scripts/recipes.sh"),
     ),
     (
+        "applications",
+        "Flask, Django, PHP, Rails and others on the Redis port: [--application NAME] [--mode M]",
+        Program::Script("scripts/applications.sh"),
+    ),
+    (
         "systems",
         "Type-checks the published crates for macOS and Windows",
         Program::Script("scripts/systems.sh"),
@@ -87,7 +92,7 @@ const TABLE: [Passthrough; 13] = [
 
 /// The part of the help that clap does not generate.
 pub(crate) fn help() -> String {
-    let lines = TABLE.iter().map(|(name, about, _)| format!("  {name:<9}{about}"));
+    let lines = TABLE.iter().map(|(name, about, _)| format!("  {name:<14}{about}"));
     format!("Programs of the workspace (add --help):\n{}", lines.collect::<Vec<_>>().join("\n"))
 }
 

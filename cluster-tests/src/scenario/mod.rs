@@ -3,6 +3,7 @@
 //! Settings decide how long a fault lasts. Everything after it is awaited as a condition. Each
 //! scenario runs in both replication modes, unless it concerns only one of them.
 
+mod applications;
 mod bad_network;
 mod bootstrap;
 mod clock_skew;
@@ -171,13 +172,17 @@ pub enum Scenario {
     Haproxy,
     /// A real control plane runs configs/kubernetes: rollouts, evictions, and a stop of all pods
     Kubernetes,
+    /// Applications in other languages keep their sessions in the Redis port, through a stop of all
+    /// nodes and a crash
+    Applications,
 }
 
 impl Scenario {
     /// All scenarios except the flood, which takes as long as all others together, and those of
-    /// `cargo x recipes`, which need other programs.
+    /// `cargo x recipes` and `cargo x applications`, which need other programs.
     pub fn all() -> Vec<Self> {
-        let by_name = [Self::Flood, Self::Nginx, Self::Haproxy, Self::Kubernetes];
+        let by_name =
+            [Self::Flood, Self::Nginx, Self::Haproxy, Self::Kubernetes, Self::Applications];
         let all = Self::value_variants().iter().copied();
         all.filter(|scenario| !by_name.contains(scenario)).collect()
     }
@@ -265,6 +270,7 @@ impl Scenario {
             Self::Nginx => recipes::rolling_restarts(run, &recipes::NGINX),
             Self::Haproxy => recipes::rolling_restarts(run, &recipes::HAPROXY),
             Self::Kubernetes => recipes::kubernetes(run),
+            Self::Applications => applications::applications(run),
         }
     }
 }
@@ -340,6 +346,9 @@ pub struct Options {
     /// Number of stops in `full-stop`
     #[arg(long, value_name = "N", default_value_t = 50)]
     full_stops: usize,
+    /// Run only this one in `applications`; can be given more than once
+    #[arg(long = "application", value_name = "NAME")]
+    applications: Vec<crate::applications::Application>,
     #[command(flatten)]
     selection: operations::Selection,
 }

@@ -1,0 +1,55 @@
+"""Flask with Flask-Session."""
+
+import os
+import socket
+
+from flask import Flask, request, session
+from flask_session import Session
+from redis import Redis
+from waitress import serve
+
+app = Flask(__name__)
+app.config["SESSION_TYPE"] = "redis"
+app.config["SESSION_REDIS"] = Redis(os.environ["REDIS_HOST"], int(os.environ["REDIS_PORT"]))
+Session(app)
+
+
+@app.get("/browse")
+def browse():
+    session["cart"] = "book"
+    return "ok"
+
+
+@app.get("/login")
+def login():
+    session.update(user=request.args["user"], visits=0)
+    app.session_interface.regenerate(session)
+    return me()
+
+
+@app.get("/me")
+def me():
+    return f"{session['user']} {session['visits']}" if "user" in session else "nobody"
+
+
+@app.get("/visit")
+def visit():
+    if "user" in session:
+        session["visits"] += 1
+    return me()
+
+
+@app.get("/slow")
+def slow():
+    with socket.create_connection(("127.0.0.1", int(request.args["gate"]))) as gate:
+        gate.recv(1)
+    return visit()
+
+
+@app.get("/logout")
+def logout():
+    session.clear()
+    return "ok"
+
+
+serve(app, host=os.environ["HTTP_HOST"], port=os.environ["HTTP_PORT"], threads=8)

@@ -1,0 +1,102 @@
+//! Starts the programs in `applications/`, which keep their sessions in Redis.
+
+use std::net::{SocketAddr, TcpStream};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context as _, Result};
+use clap::ValueEnum;
+
+use crate::ports::free_tcp_ports;
+use crate::process::Process;
+use crate::wait::wait_until;
+
+const ROOT: &str = env!("CARGO_MANIFEST_DIR");
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Application {
+    Flask,
+    Django,
+    DjangoRedis,
+    Php,
+    PhpLocks,
+    Rails,
+    Express,
+    TowerSessions,
+    ActixSession,
+}
+
+/// Running instances of an application. Dropping this kills them.
+pub struct Instances {
+    pub addresses: Vec<SocketAddr>,
+    processes: Vec<Process>,
+    /// Their working directory.
+    _folder: tempfile::TempDir,
+}
+
+impl Application {
+    pub fn name(self) -> String {
+        self.to_possible_value().map_or_else(String::new, |value| value.get_name().to_owned())
+    }
+
+    /// Starts one instance for each address of a Redis, and waits until they listen.
+    pub fn start(self, stores: &[SocketAddr]) -> Result<Instances> {
+        let folder = tempfile::tempdir()?;
+        let addresses = free_tcp_ports(stores.len())?;
+        let mut processes = Vec::new();
+        for (http, store) in addresses.iter().zip(stores) {
+            let mut command = self.command(*http);
+            for (name, address) in [("HTTP", http), ("REDIS", store)] {
+                command.env(format!("{name}_HOST"), address.ip().to_string());
+                command.env(format!("{name}_PORT"), address.port().to_string());
+            }
+            let started = Process::start(command.current_dir(&folder));
+            processes.push(started.context("`cargo x applications` installs what is needed")?);
+        }
+        for (http, process) in addresses.iter().zip(&processes) {
+            wait_until("the application listens", || TcpStream::connect(http).is_ok())
+                .with_context(|| process.errors())?;
+        }
+        Ok(Instances { addresses, processes, _folder: folder })
+    }
+
+    fn command(self, http: SocketAddr) -> Command {
+        let http = http.to_string();
+        let python = tools().join("python/bin/python");
+        let rust = tools().join("rust-apps/debug/rust-apps");
+        let file = |name: &str| format!("{ROOT}/applications/{name}");
+        let with = |program: &Path, arguments: &[&str]| {
+            let mut command = Command::new(program);
+            // Where Debian installs the modules of Node.js.
+            command.args(arguments).env("NODE_PATH", "/usr/share/nodejs");
+            command
+        };
+        let php = |locks: &str| {
+            with("php".as_ref(), &["-d", locks, "-q", "-S", &http, &file("php_app.php")])
+        };
+        let django = |backend| with(&python, &[&file("django_app.py"), backend]);
+        match self {
+            Self::Flask => with(&python, &[&file("flask_app.py")]),
+            Self::Django => django("django.core.cache.backends.redis.RedisCache"),
+            Self::DjangoRedis => django("django_redis.cache.RedisCache"),
+            Self::Php => php("redis.session.locking_enabled=0"),
+            Self::PhpLocks => php("redis.session.locking_enabled=1"),
+            Self::Rails => with("ruby".as_ref(), &[&file("rails_app.rb")]),
+            Self::Express => with("node".as_ref(), &[&file("express_app.js")]),
+            Self::TowerSessions | Self::ActixSession => with(&rust, &[&self.name()]),
+        }
+    }
+}
+
+impl Instances {
+    /// The last lines that they have logged.
+    pub fn errors(&self) -> String {
+        self.processes.iter().map(Process::errors).collect()
+    }
+}
+
+/// Where `scripts/applications.sh` installs.
+fn tools() -> PathBuf {
+    let target = std::env::var_os("CARGO_TARGET_DIR");
+    target.map_or_else(|| Path::new(ROOT).join("../target"), PathBuf::from).join("tools")
+}
