@@ -56,6 +56,9 @@ enum Command {
     /// Measures the cost of persistence.dir: requests, disk space, and the time to restore
     #[command(disable_help_flag = true)]
     Persistence(processes::Arguments),
+    /// Compares the Redis port with Redis: GET, replicated SET, and a Flask application
+    #[command(disable_help_flag = true)]
+    Resp(processes::Arguments),
     /// Makes the calls that the other commands measure.
     #[command(hide = true)]
     Calls,
@@ -75,6 +78,7 @@ fn main() -> Result<ExitCode> {
         Command::Cluster(arguments) => processes::run("cluster", &arguments),
         Command::Scale(arguments) => processes::run("scale", &arguments),
         Command::Persistence(arguments) => processes::run("persistence", &arguments),
+        Command::Resp(arguments) => processes::run("resp", &arguments),
         Command::Calls => {
             calls::run_all();
             Ok(ExitCode::SUCCESS)

@@ -5,6 +5,7 @@ mod cluster;
 mod load;
 mod persistence;
 mod quic;
+mod resp;
 mod scale;
 mod servers;
 mod service;
@@ -29,6 +30,7 @@ enum Command {
     Cluster(cluster::Settings),
     Scale(scale::Settings),
     Persistence(persistence::Settings),
+    Resp(resp::Settings),
     /// Runs one node of the services that do not use `replica`.
     #[command(hide = true)]
     AxumService {
@@ -53,6 +55,7 @@ fn run(command: Command) -> Result<ExitCode> {
         Command::Cluster(settings) => cluster::run(&settings)?,
         Command::Scale(settings) => scale::run(&settings)?,
         Command::Persistence(settings) => persistence::run(&settings)?,
+        Command::Resp(settings) => resp::run(&settings)?,
         Command::AxumService { redis } => axum_service::run(redis)?,
         Command::Restore { settings } => persistence::restore(&settings)?,
     }

@@ -1,0 +1,245 @@
+//! The Redis port beside Redis: reads, replicated writes, and a Flask application.
+
+use std::io::Write as _;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, ensure};
+use bench::bars::{self, Bar};
+use bench::{Output, Progress, Results};
+use clap::Args;
+use cluster_tests::applications::Application;
+use cluster_tests::client::Client;
+use cluster_tests::cluster::{Cluster, Nodes as _, Setup};
+use cluster_tests::node_program::NodeProgram;
+use cluster_tests::ports::free_tcp_ports;
+use cluster_tests::process::{self, Process};
+use cluster_tests::resp::{Reply, RespClient, encode};
+use cluster_tests::wait::{IsOver, in_background, run_for, wait_until};
+use serde::Serialize;
+
+use crate::scale::median;
+use crate::servers::{Kind, NODES};
+
+const INSTALL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../scripts/applications.sh");
+
+const KEYS: usize = 10_000;
+const VALUE_BYTES: usize = 200;
+
+/// Connections that read or write; the default of redis-benchmark.
+const CLIENTS: usize = 50;
+
+/// Commands that a pipelining client sends at once.
+const PIPELINE: usize = 16;
+
+/// Browsers of the Flask application: enough to keep its instances busy.
+const BROWSERS: usize = 12;
+
+/// Compares the Redis port with Redis. Needs the Debian package redis-server, and Python
+#[derive(Debug, Args)]
+pub(crate) struct Settings {
+    /// Interleaved rounds. The results are medians
+    #[arg(long, default_value_t = 5)]
+    rounds: usize,
+    /// Length of each load, in seconds; about that for GET
+    #[arg(long, default_value_t = 2.0)]
+    seconds: f64,
+    #[command(flatten)]
+    output: Output,
+}
+
+/// Rates per second.
+#[derive(Debug, Serialize)]
+struct Row {
+    title: &'static str,
+    port: f64,
+    redis: f64,
+}
+
+/// Measures one rate, given the index of the contestant: the port, then Redis.
+type Measure<'a> = &'a dyn Fn(usize) -> Result<f64>;
+
+pub(crate) fn run(settings: &Settings) -> Result<()> {
+    Kind::Redis.check_requirements()?;
+    process::run(Command::new("bash").args([INSTALL, "--install-python"]))?;
+    let length = Duration::try_from_secs_f64(settings.seconds).context("--seconds")?;
+    let folder = tempfile::tempdir()?;
+    let (_cluster, ports) = start_cluster()?;
+    let (_alone, alone) = start_redis(&folder.path().join("alone"), 0)?;
+    let (_replicated, primary) = start_redis(&folder.path().join("replicated"), NODES - 1)?;
+    for address in [ports[0], alone, primary] {
+        fill(address)?;
+    }
+    let flask = [Application::Flask.start(&ports)?, Application::Flask.start(&[alone; NODES])?];
+
+    let readers = [ports[0], alone];
+    let write = |side| match side {
+        0 => writes(&ports, None, length),
+        _ => writes(&[primary], Some(NODES - 1), length),
+    };
+    let browse = |side: usize| visits(&flask[side].addresses, length);
+    let rows: [(&str, Measure<'_>); 4] = [
+        ("`GET`", &|side| reads(readers[side], 1, length)),
+        ("`GET`, 16 in a pipeline", &|side| reads(readers[side], PIPELINE, length)),
+        ("`SET`; Redis with two replicas and `WAIT 2`", &write),
+        ("Flask; one Redis without replicas", &browse),
+    ];
+    let progress = Progress::new(rows.len());
+    let mut results = Vec::new();
+    for (title, measure) in rows {
+        progress.step(title);
+        let mut rates = [Vec::new(), Vec::new()];
+        for _ in 0..settings.rounds.max(1) {
+            for (side, rates) in rates.iter_mut().enumerate() {
+                rates.push(measure(side)?);
+            }
+        }
+        let [port, redis] = rates.map(|mut rates| median(&mut rates));
+        results.push(Row { title, port, redis });
+    }
+    progress.finish();
+    report(settings, &results)
+}
+
+/// Three nodes, all-to-all, and the addresses of their ports.
+fn start_cluster() -> Result<(Cluster, Vec<SocketAddr>)> {
+    // The harness reads `/status.json`.
+    let variables =
+        &[("REPLICA__REPLICATION__MODE", "all-to-all"), ("REPLICA__APP__CONTRACT", "true")];
+    let setup = Setup { variables, ..Setup::default() };
+    let mut cluster = Cluster::prepare(&NodeProgram::this()?, NODES, setup)?;
+    let ports = free_tcp_ports(NODES)?;
+    for (node, port) in ports.iter().enumerate() {
+        cluster.set_variables(node, [("REPLICA__RESP__LISTEN", port.to_string())]);
+    }
+    cluster.start_nodes(0..NODES)?;
+    cluster.wait_until_connected()?;
+    Ok((cluster, ports))
+}
+
+/// Returns the processes, and the address of the primary.
+fn start_redis(folder: &Path, replicas: usize) -> Result<(Vec<Process>, SocketAddr)> {
+    let addresses = free_tcp_ports(1 + replicas)?;
+    let words = |address: &SocketAddr| [address.ip().to_string(), address.port().to_string()];
+    let mut processes = Vec::new();
+    for address in &addresses {
+        let [ip, port] = words(address);
+        let dir = folder.join(&port);
+        std::fs::create_dir_all(&dir)?;
+        let mut redis = Command::new("redis-server");
+        redis.args(["--save", "", "--protected-mode", "no", "--repl-diskless-sync-delay", "0"]);
+        redis.args(["--bind", &ip, "--port", &port, "--dir"]).arg(dir);
+        if *address != addresses[0] {
+            redis.arg("--replicaof").args(words(&addresses[0]));
+        }
+        let redis = Process::start(&mut redis)?;
+        redis.wait_for_line("Ready to accept connections")?;
+        processes.push(redis);
+    }
+    let mut primary = RespClient::connect(addresses[0])?;
+    let is_online = |info: Reply| info.to_string().matches("state=online").count() == replicas;
+    wait_until("the replicas follow", || primary.run("INFO replication").is_ok_and(is_online))?;
+    Ok((processes, addresses[0]))
+}
+
+/// As redis-benchmark names its random keys.
+fn key(number: usize) -> String {
+    format!("session:{number:012}")
+}
+
+fn set(number: usize, value: &[u8]) -> Vec<u8> {
+    encode([&b"SET"[..], key(number).as_bytes(), value, b"EX", b"1800"])
+}
+
+fn fill(address: SocketAddr) -> Result<()> {
+    let mut client = RespClient::connect(address)?;
+    for number in 0..KEYS {
+        client.stream().write_all(&set(number, &[b'x'; VALUE_BYTES]))?;
+        ensure!(client.read()? == Reply::ok(), "cannot fill {address}");
+    }
+    Ok(())
+}
+
+/// redis-benchmark ends with an error at the first error reply.
+fn reads(address: SocketAddr, pipeline: usize, length: Duration) -> Result<f64> {
+    // It takes a number of commands, and no time.
+    let commands = (50_000.0 * (pipeline as f64).sqrt() * length.as_secs_f64()) as usize;
+    let mut benchmark = Command::new("redis-benchmark");
+    benchmark.args(["-h", &address.ip().to_string(), "-p", &address.port().to_string()]);
+    for (flag, number) in [("-c", CLIENTS), ("-P", pipeline), ("-r", KEYS), ("-n", commands)] {
+        benchmark.args([flag, &number.to_string()]);
+    }
+    let printed = process::run(benchmark.args(["--csv", "GET", "session:__rand_int__"]))?;
+    let value = RespClient::connect(address)?.call(["GET", &key(KEYS - 1)])?;
+    ensure!(value.to_string().len() == VALUE_BYTES, "the reads have found nothing");
+    let rate = printed.lines().last().and_then(|line| line.split(',').nth(1));
+    Ok(rate.with_context(|| format!("no rate in {printed}"))?.trim_matches('"').parse()?)
+}
+
+/// `SET` and `WAIT` travel together, so that Redis too needs one round trip.
+fn writes(addresses: &[SocketAddr], replicas: Option<usize>, length: Duration) -> Result<f64> {
+    let wait = replicas.map(|count| encode(["WAIT", &count.to_string(), "0"])).unwrap_or_default();
+    rate(CLIENTS, length, |client, is_over| {
+        let mut connection = RespClient::connect(addresses[client % addresses.len()])?;
+        let mut random = fastrand::Rng::with_seed(client as u64);
+        let mut value = [0; VALUE_BYTES];
+        let mut count = 0;
+        while !is_over() {
+            value.fill(random.alphanumeric() as u8);
+            let commands = [&set(random.usize(..KEYS), &value)[..], &wait].concat();
+            connection.stream().write_all(&commands)?;
+            let reply = connection.read()?;
+            ensure!(reply == Reply::ok(), "SET: {reply}");
+            if let Some(replicas) = replicas {
+                ensure!(connection.read()? == Reply::Integer(replicas as i64), "WAIT has failed");
+            }
+            count += 1;
+        }
+        Ok(count)
+    })
+}
+
+/// Each request reads and writes the session, on the next instance.
+fn visits(sites: &[SocketAddr], length: Duration) -> Result<f64> {
+    rate(BROWSERS, length, |browser, is_over| {
+        let mut client = Client::logged_in(sites[browser % sites.len()], "ada")?;
+        let mut count = 0;
+        while !is_over() {
+            count += 1;
+            let answer = client.get_ok(sites[(browser + count) % sites.len()], "/visit")?.body;
+            ensure!(answer == format!("ada {count}"), "visit {count} is answered with {answer}");
+        }
+        Ok(count)
+    })
+}
+
+/// Runs clients for a while. Each returns how much it has done.
+fn rate(
+    clients: usize,
+    length: Duration,
+    client: impl Fn(usize, IsOver<'_>) -> Result<usize> + Sync,
+) -> Result<f64> {
+    let since = Instant::now();
+    let (counts, ()) = in_background(clients, client, || run_for(length));
+    Ok(counts.into_iter().sum::<Result<usize>>()? as f64 / since.elapsed().as_secs_f64())
+}
+
+fn report(settings: &Settings, rows: &[Row]) -> Result<()> {
+    let mut markdown = format!(
+        "Three nodes, all-to-all; {KEYS} keys of {VALUE_BYTES} bytes; {CLIENTS} connections. `GET`: \
+         redis-benchmark on one node. `SET`: on all nodes. Flask: three instances, and each request \
+         reads and writes its session. Medians of {} rounds.\n\n\
+         | per second | the port | Redis | ratio |\n|---|---|---|---|\n",
+        settings.rounds
+    );
+    let mut panels = Vec::new();
+    for Row { title, port, redis } in rows {
+        markdown += &format!("| {title} | {port:.0} | {redis:.0} | {:.2} |\n", port / redis);
+        let redis = Bar { is_ours: false, ..Bar::new("Redis", *redis) };
+        panels.push((*title, vec![Bar::new("the port", *port), redis]));
+    }
+    let (json, svg) = (serde_json::to_value(rows)?, bars::svg(&panels)?);
+    settings.output.write("resp", &Results { markdown, json, svg })
+}
