@@ -87,6 +87,7 @@ fn an_ack_stops_counting_when_its_sender_drops_the_slot() {
     assert!(!net.holds(1, key) && net.node(1).owns(key));
     assert!(!net.hosts[0].committed.contains_key(&ticket), "only a has the write");
     net.lose_nothing();
+    net.run_while_heard(1, 0, 1_200);
     assert_eq!(net.done(0, ticket).report, AckReport { asked: 1, got: 1 });
     assert_eq!(net.register(1, key, "register"), "x");
     net.calm();

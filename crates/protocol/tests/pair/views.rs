@@ -76,12 +76,13 @@ fn copies_on_leaving_owners_are_not_reported() {
         net.drain_member(0);
         deliver_view_to_all(&mut net);
         let ticket = net.ask_save(1, key, Ack::One, vec![set("register", "x")]);
-        net.run_ms(500);
+        net.run_while_heard(2, 1, 500);
         assert_eq!(net.register(0, key, "register"), "x", "the leaving owner has the write");
         assert!(!net.hosts[1].committed.contains_key(&ticket), "a's ack is not enough");
         if is_reached {
             net.lose_nothing();
         }
+        net.run_while_heard(2, 1, 700);
         let report = AckReport { asked: 1, got: u16::from(is_reached) };
         assert_eq!(net.done(1, ticket).report, report);
         assert_eq!(net.register(2, key, "register") == "x", is_reached);

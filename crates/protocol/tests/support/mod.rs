@@ -317,6 +317,14 @@ impl Net {
         }
     }
 
+    /// Meanwhile `to` keeps hearing from `from`, so that a lost batch does not look like a crash.
+    pub(crate) fn run_while_heard(&mut self, from: usize, to: usize, ms: u64) {
+        for _ in 0..ms / 100 {
+            self.inject(from, to, Message::Pull);
+            self.run_ms(100);
+        }
+    }
+
     pub(crate) fn run_until(&mut self, what: &str, mut holds: impl FnMut(&Self) -> bool) {
         let end = self.now.plus(TIME_LIMIT_MS);
         while !holds(self) {
