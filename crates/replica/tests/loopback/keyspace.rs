@@ -75,6 +75,26 @@ async fn keys_stay_while_nodes_leave_join_and_crash() {
     assert_eq!(scan(&keys).await, names);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_whose_owners_are_gone_is_not_absent() {
+    let mut cluster = Cluster::agreed(3, BACKUPS).await;
+    let keys = keyspace(cluster.node(1));
+    let mut names = (0..1_000).map(|number| format!("k{number}"));
+    // n1 has no copy of it.
+    let name = names.find(|name| keys.get_local(key(name), |_| ()).is_none()).unwrap();
+    set(&keys, &name, b"value").await.unwrap();
+    cluster.crash(2);
+    cluster.crash(3);
+    while cluster.node(1).status().members.len() > 1 {
+        assert_eq!(keys.get(key(&name)).await, Err(KeyspaceError::Unavailable));
+    }
+    let (read, scanned) = tokio::join!(keys.get(key(&name)), keys.scan(0, 0, usize::MAX));
+    assert_eq!(read, Err(KeyspaceError::Unavailable));
+    assert_eq!(scanned.err(), Some(KeyspaceError::Unavailable));
+    assert_eq!(set(&keys, &name, b"new").await, Ok(true));
+    assert_eq!(keys.get(key(&name)).await, Ok(Some(b"new".to_vec())));
+}
+
 /// Both nodes found a cluster, and take the same names.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_keys_of_two_clusters_merge() {
