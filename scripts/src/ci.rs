@@ -58,6 +58,11 @@ pub(crate) const LONG_STEPS: &[(&str, Step)] = &[
     ("cluster", |workspace| cargo(workspace, "x cluster")),
     ("chaos", |workspace| cargo(workspace, "x chaos --minutes 30")),
     ("networks", |workspace| cargo(workspace, "test --workspace --test program -- --ignored")),
+    ("redis", |workspace| {
+        let mut test = workspace.command("cargo", &[]);
+        test.args("test --workspace --test program like_redis".split(' '));
+        Ok(passed_if(status(test.env("RESP_COMMANDS", "100000"))?.success()))
+    }),
     ("recipes", |workspace| cargo(workspace, "x recipes")),
     ("applications", |workspace| cargo(workspace, "x applications")),
     ("systems", |workspace| cargo(workspace, "x systems")),

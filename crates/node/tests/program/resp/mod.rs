@@ -2,6 +2,10 @@
 
 mod access;
 mod commands;
+mod differential;
 mod lifecycle;
 mod limits;
+mod races;
+mod spring;
+mod stores;
 mod support;

@@ -13,6 +13,8 @@ use test_support::wait::wait_until;
 
 use crate::support::{program, run_ok};
 
+pub const MODES: [&str; 2] = ["all-to-all", "primary-backup"];
+
 /// A node that is ready. Dropping it kills it.
 pub struct Node {
     pub process: Process,
@@ -105,6 +107,11 @@ pub fn wait_until_connected(nodes: &[Node]) {
             && status["health"] == "ok"
     };
     wait_until("the nodes are one cluster", || nodes.iter().all(is_connected)).unwrap();
+}
+
+/// Writes after which a node may have served old data.
+pub fn writes_missing_an_owner(nodes: &[Node]) -> u64 {
+    nodes.iter().map(|node| node.metric("replica_resp_writes_missing_an_owner_total")).sum()
 }
 
 /// Runs each command, and compares its reply as `Display` shows it. An expected error need only be

@@ -1,0 +1,227 @@
+//! Random commands go to Redis and to a random node of three, and must get the same replies.
+//!
+//! `RESP_COMMANDS` sets their number for each mode, and `RESP_SEED` repeats a run.
+
+use std::net::SocketAddr;
+use std::process::Command;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use fastrand::Rng;
+use test_support::ports::free_tcp_ports;
+use test_support::process::Process;
+use test_support::resp::{Reply, RespClient, Text};
+use test_support::wait::wait_for;
+
+use super::support::{
+    MODES, cluster_commands, start_all, wait_until_connected, writes_missing_an_owner,
+};
+
+const COMMANDS: u64 = 800;
+
+const UNLOCK: &str = r#"if redis.call("get",KEYS[1]) == ARGV[1] then return redis.call("del",KEYS[1]) else return 0 end"#;
+
+/// Each kind of value is mostly under two of these names.
+const NAMES: [&[u8]; 8] =
+    [b"sess:1", b"sess:2", b"hash:1", b"hash\xff\0\r\n", b"set:1", b"set:*", b"", &[b'n'; 1_024]];
+
+/// Values, fields and members.
+const WORDS: [&[u8]; 7] = [b"", b"a", b"b", b"7", "é".as_bytes(), b"\xff\0\r\n", &[b'w'; 200]];
+
+/// Commands with their weight. `$k` is a name of the command's kind, `$w` a word, `$s` and `$ms`
+/// are durations, `$at` and `$msat` times. `a|b` is one of both, and nothing is left out.
+const STRINGS: &[(u32, &str)] = &[
+    (6, "GET $k"),
+    (4, "SET $k $w |NX|XX |GET |KEEPTTL"),
+    (3, "set $k $w |nx|xx ex $s |get"),
+    (2, "SET $k $w PX $ms |NX|XX"),
+    (1, "SET $k $w EXAT $at"),
+    (1, "SET $k $w |GET PXAT $msat"),
+    (1, "SETEX $k $s $w"),
+    (1, "PSETEX $k $ms $w"),
+    (2, "SETNX|GETSET|APPEND $k $w"),
+    (2, "STRLEN|GETDEL|GETEX $k"),
+    (1, "GETEX $k PERSIST"),
+    // Redis looks at the key before it refuses a time.
+    (1, "GETEX $k EX 720000"),
+    (1, "GETEX $k PXAT $msat"),
+    (1, "MGET $k $k $k"),
+    (2, "EVAL $unlock 1 $k $w"),
+];
+
+const HASHES: &[(u32, &str)] = &[
+    (4, "HSET|HMSET $k $w $w"),
+    (2, "HSET $k $w $w $w $w $w $w"),
+    (4, "HGETALL|HGETALL|HKEYS|HVALS|HLEN $k"),
+    (2, "HGET|HEXISTS $k $w"),
+    (1, "HMGET $k $w $w $w"),
+    (4, "HDEL $k $w |$w |$w"),
+];
+
+const SETS: &[(u32, &str)] = &[
+    (5, "SADD $k $w |$w |$w"),
+    (5, "SREM $k $w |$w |$w"),
+    (4, "SMEMBERS|SMEMBERS|SCARD $k"),
+    (1, "SISMEMBER $k $w"),
+];
+
+const ANY: &[(u32, &str)] = &[
+    (20, "DEL|UNLINK $k |$k"),
+    (20, "EXISTS $k |$k"),
+    (20, "TYPE|PERSIST $k"),
+    (60, "TTL|PTTL|EXPIRETIME|PEXPIRETIME $k"),
+    (30, "EXPIRE $k $s ||NX|XX"),
+    (10, "PEXPIRE $k $ms ||NX|XX"),
+    (20, "EXPIREAT $k $at |NX|XX |GT|LT"),
+    (10, "PEXPIREAT $k $msat |GT|LT"),
+    (40, "RENAME|RENAMENX $k $k"),
+    (1, "DBSIZE"),
+    (2, "KEYS *|s*|se?s:[12]|set:\\*|[^s]*"),
+];
+
+struct Commands {
+    rng: Rng,
+    /// Unix time in seconds when the run began.
+    began: i64,
+}
+
+impl Commands {
+    fn draw(&mut self) -> Vec<Vec<u8>> {
+        let kind = self.rng.usize(..4);
+        let table = [STRINGS, HASHES, SETS, ANY][kind];
+        let weighted = table.iter().flat_map(|(weight, text)| (0..*weight).map(move |_| *text));
+        let template = self.rng.choice(weighted.collect::<Vec<_>>()).unwrap();
+        let mut command = Vec::new();
+        for choices in template.split(' ') {
+            let word = self.rng.choice(choices.split('|').collect::<Vec<_>>()).unwrap();
+            command.extend((!word.is_empty()).then(|| self.argument(word, kind)));
+        }
+        // Mistakes of clients. Redis runs a script with any arguments.
+        match self.rng.u8(..60) {
+            _ if command[0] == b"EVAL" => {}
+            0 if command.len() > 1 => drop(command.pop()),
+            1 => command.push(b"nonsense".to_vec()),
+            _ => {}
+        }
+        command
+    }
+
+    fn argument(&mut self, word: &str, kind: usize) -> Vec<u8> {
+        // No key expires during a run, unless at once. Absolute times are far from relative ones,
+        // so that `GT` and `LT` do not depend on the clock.
+        let hours = self.rng.i64(100..110);
+        let is_past = self.rng.u8(..8) == 0;
+        let relative = if is_past { self.rng.i64(-1..=0) } else { (hours + 100) * 3_600 };
+        let absolute =
+            self.began + 3_600 * if is_past { -1 } else { hours + 200 * self.rng.i64(0..=1) };
+        match word {
+            "$k" if kind < 3 && self.rng.u8(..6) > 0 => {
+                NAMES[2 * kind + self.rng.usize(..2)].into()
+            }
+            "$k" => self.rng.choice(NAMES).unwrap().into(),
+            "$w" => self.rng.choice(WORDS).unwrap().into(),
+            "$s" => relative.to_string().into(),
+            "$ms" => (relative * 1_000).to_string().into(),
+            "$at" => absolute.to_string().into(),
+            "$msat" => (absolute * 1_000).to_string().into(),
+            "$unlock" => UNLOCK.into(),
+            _ => word.into(),
+        }
+    }
+}
+
+/// The reply without what may differ: the order of sets and maps, and the text of errors.
+fn normal(command: &[u8], reply: Reply) -> Reply {
+    fn sorted<T: Ord>(mut items: Vec<T>) -> Vec<T> {
+        items.sort();
+        items
+    }
+    match (command, reply) {
+        (_, Reply::Error(text)) => Reply::Error(text.split(' ').next().unwrap().to_owned()),
+        (_, Reply::Map(pairs)) => Reply::Map(sorted(pairs)),
+        (_, Reply::Set(items)) => Reply::Set(sorted(items)),
+        (b"HGETALL", Reply::Array(items)) => {
+            Reply::Array(sorted(items.chunks(2).map(<[_]>::to_vec).collect()).concat())
+        }
+        (b"HKEYS" | b"HVALS" | b"SMEMBERS" | b"KEYS", Reply::Array(items)) => {
+            Reply::Array(sorted(items))
+        }
+        (_, reply) => reply,
+    }
+}
+
+/// A command reaches the two servers at different times. Their times may differ by that much.
+fn is_same_time(command: &[u8], expected: &Reply, got: &Reply) -> bool {
+    let tolerance = match command {
+        b"TTL" | b"EXPIRETIME" => 30,
+        b"PTTL" | b"PEXPIRETIME" => 30_000,
+        _ => return false,
+    };
+    matches!((expected, got), (Reply::Integer(a @ 1..), Reply::Integer(b @ 1..)) if a.abs_diff(*b) <= tolerance)
+}
+
+/// `None` if Redis is not installed.
+fn start_redis() -> Option<(Process, SocketAddr)> {
+    let address = free_tcp_ports(1).unwrap()[0];
+    let mut command = Command::new("redis-server");
+    command.args(["--bind", &address.ip().to_string(), "--port", &address.port().to_string()]);
+    command.args(["--save", "", "--protected-mode", "no"]);
+    let Ok(redis) = Process::start(&mut command) else {
+        assert!(std::env::var("CI").as_deref() != Ok("true"), "install redis-server");
+        return None;
+    };
+    wait_for("Redis listens", || RespClient::connect(address).ok()).unwrap();
+    Some((redis, address))
+}
+
+/// A connection in RESP2 to database 0, one in RESP3 to the same, and one to another.
+fn connect(address: SocketAddr) -> [RespClient; 3] {
+    ["HELLO 2", "HELLO 3", "SELECT 15"].map(|command| {
+        let mut client = RespClient::connect(address).unwrap();
+        assert!(!client.run(command).unwrap().is_error(""));
+        client
+    })
+}
+
+#[test]
+fn three_nodes_answer_like_redis() {
+    let Some((_redis, address)) = start_redis() else {
+        // Unlike `eprintln!`, this is shown for a test that passes.
+        let skipped = b"skipped three_nodes_answer_like_redis: redis-server is not installed\n";
+        return std::io::Write::write_all(&mut std::io::stderr(), skipped).unwrap();
+    };
+    let variable = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
+    let began = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
+    let seed = variable("RESP_SEED").unwrap_or_else(|| began.subsec_nanos().into());
+    println!("RESP_SEED={seed}");
+    let mut commands = Commands { rng: Rng::with_seed(seed), began: began.as_secs().cast_signed() };
+    let mut redis = connect(address);
+    for mode in MODES {
+        let nodes = start_all(&mut cluster_commands(3, mode, &[]));
+        let mut clients: Vec<_> = nodes.iter().map(|node| connect(node.resp)).collect();
+        redis[0].run("FLUSHALL").unwrap();
+        let (mut history, mut missed) = (Vec::new(), 0);
+        for _ in 0..variable("RESP_COMMANDS").unwrap_or(COMMANDS) {
+            let (node, connection) = (commands.rng.usize(..3), commands.rng.usize(..7) / 3);
+            let command = commands.draw();
+            let expected = normal(&command[0], redis[connection].call(&command).unwrap());
+            let got = normal(&command[0], clients[node][connection].call(&command).unwrap());
+            let shown: Vec<Text> =
+                command.iter().map(|it| Text(it[..it.len().min(20)].into())).collect();
+            history.push(format!("node {node}, connection {connection}: {shown:?} {expected:?}"));
+            if got == expected || is_same_time(&command[0], &expected, &got) {
+                continue;
+            }
+            // A node that was starved for 250 ms may serve old data, as documented.
+            let before = std::mem::replace(&mut missed, writes_missing_an_owner(&nodes));
+            let recent = history[history.len().saturating_sub(40)..].join("\n");
+            assert!(missed > before, "{mode}, RESP_SEED={seed}:\n{recent}\nbut the node: {got:?}");
+            println!("starting again after a write that an owner has missed");
+            wait_until_connected(&nodes);
+            for connection in [0, 2] {
+                for client in [&mut redis[connection], &mut clients[0][connection]] {
+                    assert_eq!(client.run("FLUSHDB").unwrap(), Reply::ok());
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,215 @@
+//! The commands of Spring Session 4.1, in the order of its two repositories for Redis. Values are
+//! text here; Spring serializes them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use test_support::resp::{Reply, RespClient};
+
+use super::support::{Node, expect};
+
+const USER: &str = "sessionAttr:SPRING_SECURITY_CONTEXT";
+const CART: &str = "sessionAttr:cart";
+const IDLE: &str = "maxInactiveInterval";
+const INDEX: &str = "spring:session:index:org.springframework.session.\
+                     FindByIndexNameSessionRepository.PRINCIPAL_NAME_INDEX_NAME:";
+const SHADOW: &str = "spring:session:sessions:expires:";
+
+type Fields = BTreeMap<String, String>;
+
+fn now_ms() -> u128 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis()
+}
+
+fn key(id: &str) -> String {
+    format!("spring:session:sessions:{id}")
+}
+
+/// The connection of one instance, and the steps that both repositories have.
+struct Instance(RespClient);
+
+impl Instance {
+    fn connect(node: &Node) -> Self {
+        let mut instance = Self(node.client());
+        instance.run("HELLO 3");
+        instance.run("CLIENT SETINFO lib-name Lettuce");
+        instance
+    }
+
+    fn run(&mut self, command: &str) -> Reply {
+        let reply = self.0.run(command).unwrap();
+        assert!(!reply.is_error(""), "{command}: {reply}");
+        reply
+    }
+
+    fn load(&mut self, id: &str) -> Fields {
+        let Reply::Map(pairs) = self.run(&format!("HGETALL {}", key(id))) else { panic!("no map") };
+        pairs.iter().map(|(field, value)| (field.to_string(), value.to_string())).collect()
+    }
+
+    fn write(&mut self, id: &str, changes: &[(&str, &str)]) {
+        let pairs: String =
+            changes.iter().map(|(field, value)| format!(" {field} {value}")).collect();
+        self.run(&format!("HMSET {} lastAccessedTime {}{pairs}", key(id), now_ms()));
+    }
+
+    // --- RedisSessionRepository ---
+
+    fn save(&mut self, id: &str, changes: &[(&str, &str)]) {
+        self.write(id, changes);
+        let expiry = format!("PEXPIREAT {} {}", key(id), now_ms() + 1_800_000);
+        assert_eq!(self.run(&expiry), Reply::Integer(1));
+    }
+
+    /// Spring asks this before it saves a session that is not new.
+    fn is_valid(&mut self, id: &str) -> bool {
+        self.run(&format!("EXISTS {}", key(id))) == Reply::Integer(1)
+    }
+
+    // --- RedisIndexedSessionRepository ---
+
+    fn save_indexed(&mut self, id: &str, changes: &[(&str, &str)], idle_s: u64) {
+        self.write(id, changes);
+        if let Some((_, user)) = changes.iter().find(|(field, _)| *field == USER) {
+            self.run(&format!("SADD {INDEX}{user} {id}"));
+        }
+        if changes.iter().any(|(field, _)| *field == "creationTime") {
+            self.run(&format!("PUBLISH spring:session:event:0:created:{id} attributes"));
+        }
+        if idle_s == 0 {
+            self.run(&format!("DEL {SHADOW}{id}"));
+        } else {
+            // The last argument is empty.
+            assert_eq!(self.run(&format!("APPEND {SHADOW}{id} ")), Reply::Integer(0));
+            self.run(&format!("PEXPIRE {SHADOW}{id} {}", idle_s * 1_000));
+        }
+        let kept_ms = (idle_s + 300) * 1_000;
+        self.run(&format!("PEXPIRE {} {kept_ms}", key(id)));
+        self.run(&format!("PEXPIRE {} {kept_ms}", minute()));
+        self.run(&format!("SADD {} expires:{id}", minute()));
+    }
+
+    fn begin_indexed(&mut self, id: &str, user: Option<&str>, idle_s: u64) {
+        let idle = idle_s.to_string();
+        let mut fields = vec![("creationTime", "1"), (IDLE, idle.as_str()), (CART, "book")];
+        fields.extend(user.map(|user| (USER, user)));
+        self.save_indexed(id, &fields, idle_s);
+    }
+
+    fn change_id_indexed(&mut self, old: &str, new: &str) -> [Reply; 2] {
+        let renamed = [(key(old), key(new)), (format!("{SHADOW}{old}"), format!("{SHADOW}{new}"))];
+        let replies = renamed.map(|(old, new)| self.0.call(["RENAME", &old, &new]).unwrap());
+        assert_eq!(self.load(old), Fields::new());
+        replies
+    }
+
+    /// Takes a session out of the index and out of the set of its minute. Returns its user.
+    fn forget(&mut self, id: &str) -> String {
+        let user = self.load(id).remove(USER).expect("the hash outlives the session");
+        self.run(&format!("SREM {INDEX}{user} {id}"));
+        self.run(&format!("SREM {} expires:{id}", minute()));
+        user
+    }
+
+    fn delete_indexed(&mut self, id: &str) {
+        self.forget(id);
+        self.run(&format!("DEL {SHADOW}{id}"));
+        self.save_indexed(id, &[(IDLE, "0")], 0);
+    }
+
+    fn find_by_principal_name(&mut self, user: &str) -> Vec<String> {
+        let Reply::Set(ids) = self.run(&format!("SMEMBERS {INDEX}{user}")) else {
+            panic!("no set")
+        };
+        let ids: BTreeSet<String> = ids.iter().map(Reply::to_string).collect();
+        ids.into_iter().inspect(|id| assert_eq!(self.load(id)[USER], user)).collect()
+    }
+
+    /// Reads events as the listener does, until these have come. Each may come twice.
+    fn hear(&mut self, listener: &mut RespClient, expected: &[&str]) {
+        let mut missing: BTreeSet<&str> = expected.iter().copied().collect();
+        while !missing.is_empty() {
+            let Reply::Push(parts) = listener.read().unwrap() else { panic!("no message") };
+            let [.., channel, payload] = &parts[..] else { panic!("{parts:?}") };
+            let (channel, payload) = (channel.to_string(), payload.to_string());
+            let last_part = channel.rsplit(':').next().unwrap();
+            let event = match payload.strip_prefix(SHADOW) {
+                Some(id) => format!("{last_part} {id} of {}", self.forget(id)),
+                None if channel.starts_with("__keyevent") => continue,
+                None => format!("created {last_part}"),
+            };
+            assert!(expected.contains(&event.as_str()), "unexpected: {event}");
+            missing.remove(event.as_str());
+        }
+    }
+}
+
+fn minute() -> String {
+    format!("spring:session:expirations:{}", now_ms().next_multiple_of(60_000))
+}
+
+fn listen(node: &Node) -> RespClient {
+    let mut listener = Instance::connect(node).0;
+    expect(
+        &mut listener,
+        &[
+            ("CONFIG GET notify-keyspace-events", "{notify-keyspace-events=gxE}"),
+            ("SUBSCRIBE __keyevent@0__:del", ">[subscribe __keyevent@0__:del 1]"),
+            ("SUBSCRIBE __keyevent@0__:expired", ">[subscribe __keyevent@0__:expired 2]"),
+            (
+                "PSUBSCRIBE spring:session:event:0:created:*",
+                ">[psubscribe spring:session:event:0:created:* 3]",
+            ),
+        ],
+    );
+    listener
+}
+
+pub fn replay_plain(nodes: &[Node]) {
+    let [mut a, mut b, mut c] = [0, 1, 2].map(|index| Instance::connect(&nodes[index]));
+    a.save("guest", &[("creationTime", "1"), (IDLE, "1800"), (CART, "book")]);
+    // A login changes the id.
+    assert!(b.load("guest").len() == 4 && b.is_valid("guest"));
+    b.run(&format!("RENAME {} {}", key("guest"), key("ada")));
+    b.save("ada", &[(USER, "ada")]);
+    let session = c.load("ada");
+    assert_eq!((session[USER].as_str(), session[CART].as_str(), session.len()), ("ada", "book", 5));
+    assert!(a.load("guest").is_empty() && !a.is_valid("guest"));
+    // A removed attribute is an empty value.
+    c.save("ada", &[(CART, "")]);
+    assert_eq!(a.load("ada")[CART], "");
+    assert_eq!(c.run(&format!("DEL {}", key("ada"))), Reply::Integer(1));
+    assert!(!a.is_valid("ada") && b.load("ada").is_empty());
+}
+
+pub fn replay_indexed(nodes: &[Node]) {
+    let mut listeners: Vec<RespClient> = nodes.iter().map(listen).collect();
+    let [mut a, mut b, mut c] = [0, 1, 2].map(|index| Instance::connect(&nodes[index]));
+    a.begin_indexed("visitor", None, 1_800);
+    assert_eq!(b.change_id_indexed("visitor", "laptop"), [Reply::ok(), Reply::ok()]);
+    b.save_indexed("laptop", &[(USER, "bob")], 1_800);
+    // Spring ignores exactly this error, for a second login with the old id.
+    let late = c.change_id_indexed("visitor", "other");
+    assert!(late.iter().all(|reply| reply.is_error("ERR no such key")), "{late:?}");
+    c.begin_indexed("phone", Some("bob"), 1_800);
+    a.begin_indexed("kiosk", Some("bob"), 1_800);
+    assert_eq!(b.find_by_principal_name("bob"), ["kiosk", "laptop", "phone"]);
+    assert_eq!(c.load("laptop")[CART], "book");
+
+    c.delete_indexed("laptop");
+    b.save_indexed("kiosk", &[(IDLE, "1")], 1);
+    let events = [
+        "created visitor",
+        "created phone",
+        "created kiosk",
+        "del laptop of bob",
+        "expired kiosk of bob",
+    ];
+    for (instance, listener) in [&mut a, &mut b, &mut c].into_iter().zip(&mut listeners) {
+        instance.hear(listener, &events);
+    }
+    assert_eq!(a.find_by_principal_name("bob"), ["phone"]);
+    // The job that runs every minute.
+    assert_eq!(b.run(&format!("SMEMBERS {}", minute())), Reply::Set(Vec::new()));
+    b.run(&format!("DEL {}", minute()));
+}
