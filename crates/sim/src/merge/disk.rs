@@ -38,6 +38,11 @@ impl Disk {
         self.history.view.as_ref().is_none_or(|view| view.generation == generation)
     }
 
+    /// True if its node has never been in a cluster.
+    pub(super) const fn is_blank(&self) -> bool {
+        self.history.view.is_none()
+    }
+
     /// True if its node was a member in the last seconds before that time.
     pub(super) fn has_just_served(&self, time: Time) -> bool {
         time.since(self.served) < 5_000

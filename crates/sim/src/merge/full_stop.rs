@@ -211,18 +211,19 @@ impl World {
             self.start_with(disk);
             self.run_for_up_to(if is_promised { 1_500 } else { WAIT_MS / 2 })?;
         }
-        self.interrupt_restore()?;
+        let was_founded_empty = self.interrupt_restore()?;
         self.settle()?;
         if is_too_late {
             self.check_all_gone(&sessions)?;
         }
-        if is_promised { self.check_restored(&sessions) } else { Ok(()) }
+        if is_promised && !was_founded_empty { self.check_restored(&sessions) } else { Ok(()) }
     }
 
-    /// Some of the processes crash during the restore, if there is one, and return.
-    fn interrupt_restore(&mut self) -> Result<(), Violation> {
+    /// Some of the processes crash during the restore, if there is one, and return. True if that left
+    /// only processes that had never had a log, and they founded a cluster first: P15 excepts that.
+    fn interrupt_restore(&mut self) -> Result<bool, Violation> {
         if self.rng.bool() || !self.has_spare_copies() {
-            return Ok(());
+            return Ok(false);
         }
         self.run_until(|world| world.nodes().next().is_some())?;
         self.run_for_up_to(400)?;
@@ -231,13 +232,15 @@ impl World {
         self.rng.shuffle(&mut victims);
         victims.truncate(if all { victims.len() } else { 1 });
         if !self.logs.last().is_some_and(|log| log.awaits_any_of(&victims)) {
-            return Ok(());
+            return Ok(false);
         }
         let disks: Vec<usize> = victims.iter().filter_map(|index| self.disk_of(*index)).collect();
         victims.into_iter().for_each(|index| self.kill(index));
+        let are_blank = self.used_disks().iter().all(|disk| self.disks[*disk].is_blank());
+        let foundings = self.report.foundings;
         self.run_for_up_to(15_000)?;
         disks.into_iter().for_each(|disk| self.start_with(disk));
-        Ok(())
+        Ok(are_blank && self.report.foundings > foundings)
     }
 
     // Tests rules log-whole-states (J1), left-behind (J5), handover-synced-first (J8).
