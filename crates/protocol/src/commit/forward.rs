@@ -51,9 +51,7 @@ impl Node {
             }
             return;
         }
-        if outgoing.is_refused_too_late(now)
-            || self.is_creation_refused_everywhere(&outgoing.commit, now)
-        {
+        if outgoing.is_too_late(now) || self.is_creation_refused_everywhere(&outgoing.commit, now) {
             return self.finish_forward(number, CommitOutcome::Unavailable);
         }
         // Conditional edits wait for the first owner until it is suspected; sign-ins that may end

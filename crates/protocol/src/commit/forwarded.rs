@@ -23,6 +23,8 @@ pub(crate) struct OutgoingCommit {
     /// `deadline` in cluster time, as it was first sent. The receiver recognises repetitions until
     /// then.
     pub(crate) cluster_deadline: Option<Time>,
+    added: Time,
+    /// The same, or when this process became a member again.
     pub(crate) began: Time,
     /// The only process that has the edits. Changes only after this process said that it did
     /// nothing.
@@ -44,9 +46,10 @@ impl OutgoingCommit {
         self.refused.get(&peer).is_none_or(|until| *until <= now)
     }
 
-    /// True if an owner has refused, and the answer of another one might miss the deadline.
-    pub(crate) fn is_refused_too_late(&self, now: Time) -> bool {
-        self.deadline <= now.plus(FORWARD_RETRY_MS) && !self.refused.is_empty()
+    /// True if it was refused or has waited for an owner, and an answer might now miss the deadline.
+    pub(crate) fn is_too_late(&self, now: Time) -> bool {
+        let has_waited = !self.refused.is_empty() || now.since(self.added) >= FORWARD_HOLD_MS;
+        has_waited && self.deadline <= now.plus(FORWARD_RETRY_MS)
     }
 
     /// True if the target has had these edits for so long that it probably lacked a newer copy.
@@ -81,6 +84,12 @@ impl OutgoingCommit {
         self.tries += 1;
         self.target = Some(peer);
         self.sent = now;
+    }
+
+    /// The next repetition is due, and those after it come as quickly as the first ones.
+    const fn end_backoff(&mut self) {
+        self.sent = Time(0);
+        self.tries = 0;
     }
 
     /// True if the answer is late enough to repeat the request.
@@ -159,6 +168,7 @@ impl ForwardedCommits {
             commit,
             deadline,
             cluster_deadline: None,
+            added: began,
             began,
             target: None,
             probed_at: None,
@@ -236,10 +246,8 @@ impl ForwardedCommits {
     /// it has are repeated without a pause.
     // Rule requests-outlast-removal (V15).
     pub(crate) fn ask_again(&mut self, peer: Incarnation) {
-        for outgoing in self.outgoing.values_mut().filter(|it| it.target == Some(peer)) {
-            outgoing.sent = Time(0);
-            outgoing.tries = 0;
-        }
+        let asked = self.outgoing.values_mut().filter(|it| it.target == Some(peer));
+        asked.for_each(OutgoingCommit::end_backoff);
     }
 
     /// Keeps the answer for repetitions.
@@ -286,6 +294,10 @@ impl ForwardedCommits {
         }
         for target in self.outgoing.values_mut().filter_map(|outgoing| outgoing.target.as_mut()) {
             *target = self.former.successor(*target, view).unwrap_or(*target);
+        }
+        // Targets that moved earlier have ignored the messages of this process.
+        if earlier.generation != view.generation {
+            self.outgoing.values_mut().for_each(OutgoingCommit::end_backoff);
         }
     }
 

@@ -16,6 +16,7 @@ use session::{
 };
 
 use crate::event::{Ack, CommitOutcome, Event, OpenOutcome, Ticket};
+use crate::limits::FORWARD_RETRY_MS;
 use crate::membership::{Placement, View};
 use crate::message::{Commit, Lane, Lifecycle, Message};
 use crate::node::Node;
@@ -176,8 +177,10 @@ impl Node {
             (OpenOutcome::Session { .. }, _) if self.can_coordinate(commit.key) => {
                 self.execute_locally(requester, &commit, now);
             }
-            // Meanwhile this node lost the right to stamp it: another owner has it.
-            (OpenOutcome::Session { .. }, Requester::Local(ticket)) => {
+            // Another owner stamps it, if its answer can arrive in time.
+            (OpenOutcome::Session { .. }, Requester::Local(ticket))
+                if deadline > now.plus(FORWARD_RETRY_MS) =>
+            {
                 self.start_commit(ticket, commit, deadline, now);
             }
             (OpenOutcome::Unavailable, _) if ends_without_copy(&commit) => {
@@ -186,7 +189,7 @@ impl Node {
             (OpenOutcome::NotFound, _) if self.ends_unknown_session(&commit) => {
                 self.execute_locally(requester, &commit, now);
             }
-            (OpenOutcome::Session { .. }, Requester::Peer(..)) | (OpenOutcome::Unavailable, _) => {
+            (OpenOutcome::Session { .. } | OpenOutcome::Unavailable, _) => {
                 self.answer(requester, CommitOutcome::Unavailable);
             }
             (OpenOutcome::Ended(_) | OpenOutcome::NotFound, _) => {

@@ -85,6 +85,18 @@ fn a_forwarded_write_is_repeated_as_soon_as_its_owner_is_back() {
     }
 }
 
+/// Tests rule requests-outlast-removal (V15): both keep their incarnations.
+#[test]
+fn a_forwarded_write_is_repeated_in_the_next_generation() {
+    let (mut net, key, ticket) = with_forwarded_addition(is_request);
+    net.run_ms(REQUEST_MS - 400);
+    net.lose_nothing();
+    let survivors = [0, 1, 2].map(|host| net.incarnation(host)).into();
+    net.decide(MembershipCommand::Recover { generation: 2, survivors }).expect("members");
+    net.done(2, ticket);
+    assert_eq!(visits(&net, key), 1);
+}
+
 /// Host 2 forwards an addition to host 0, which lacks a write of the silent host 1.
 fn with_held_addition() -> (Net, SessionKey, Ticket) {
     let (mut net, key) = Net::owned_by(3, 2, &[0, 1]);
@@ -114,6 +126,18 @@ fn a_write_that_was_held_succeeds_when_the_copy_arrives() {
     net.done(2, ticket);
     net.settle();
     assert_eq!(visits(&net, key), 1);
+}
+
+/// Tests rule requests-outlast-removal (V15): the answer might miss the deadline.
+#[test]
+fn a_write_that_has_waited_is_not_forwarded_at_the_last_moment() {
+    let (mut net, key) = Net::owned_by(3, 1, &[0]);
+    net.remove(net.incarnation(2));
+    let ticket = net.ask(2, net.edits(0, key, vec![Edit::Add(name("visits"), 1)]));
+    net.run_ms(REQUEST_MS - 4 * TICK_MS);
+    net.lose(|envelope| is_answer(&envelope.message));
+    net.rejoin(2);
+    assert_eq!(net.outcome(2, ticket), CommitOutcome::Unavailable);
 }
 
 /// Tests rule execute-once (F1): a released owner forgets a sender that is removed.
