@@ -5,7 +5,7 @@ import sys
 
 from django.conf import settings
 from django.core.wsgi import get_wsgi_application
-from django.http import HttpResponse
+from django.http import HttpRequest, HttpResponse
 from django.urls import path
 from waitress import serve
 
@@ -24,29 +24,29 @@ settings.configure(
 )
 
 
-def browse(request):
+def browse(request: HttpRequest) -> HttpResponse:
     request.session["cart"] = "book"
     return HttpResponse("ok")
 
 
-def login(request):
+def login(request: HttpRequest) -> HttpResponse:
     request.session.cycle_key()
     request.session.update({"user": request.GET["user"], "visits": 0})
     return me(request)
 
 
-def me(request):
+def me(request: HttpRequest) -> HttpResponse:
     session = request.session
     return HttpResponse(f"{session['user']} {session['visits']}" if "user" in session else "nobody")
 
 
-def visit(request):
+def visit(request: HttpRequest) -> HttpResponse:
     if "user" in request.session:
         request.session["visits"] += 1
     return me(request)
 
 
-def logout(request):
+def logout(request: HttpRequest) -> HttpResponse:
     request.session.flush()
     return HttpResponse("ok")
 

@@ -4,7 +4,7 @@ import os
 import socket
 
 from flask import Flask, request, session
-from flask_session import Session
+from flask_session import Session  # type: ignore[import-untyped]
 from redis import Redis
 from waitress import serve
 
@@ -15,39 +15,40 @@ Session(app)
 
 
 @app.get("/browse")
-def browse():
+def browse() -> str:
     session["cart"] = "book"
     return "ok"
 
 
 @app.get("/login")
-def login():
+def login() -> str:
     session.update(user=request.args["user"], visits=0)
-    app.session_interface.regenerate(session)
+    # Flask's types do not know this method of Flask-Session.
+    app.session_interface.regenerate(session)  # type: ignore[attr-defined]
     return me()
 
 
 @app.get("/me")
-def me():
+def me() -> str:
     return f"{session['user']} {session['visits']}" if "user" in session else "nobody"
 
 
 @app.get("/visit")
-def visit():
+def visit() -> str:
     if "user" in session:
         session["visits"] += 1
     return me()
 
 
 @app.get("/slow")
-def slow():
+def slow() -> str:
     with socket.create_connection(("127.0.0.1", int(request.args["gate"]))) as gate:
         gate.recv(1)
     return visit()
 
 
 @app.get("/logout")
-def logout():
+def logout() -> str:
     session.clear()
     return "ok"
 
