@@ -7,6 +7,8 @@ set_error_handler(function (int $level, string $message): bool {
     http_response_code(500);
     return true;
 });
+ini_set('log_errors', '1');
+ini_set('error_log', '/dev/stderr');
 ini_set('session.save_handler', 'redis');
 ini_set('session.save_path', 'tcp://' . getenv('REDIS_HOST') . ':' . getenv('REDIS_PORT'));
 session_start();

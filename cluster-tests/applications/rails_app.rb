@@ -10,7 +10,8 @@ class Shop < Rails::Application
   config.root = Dir.pwd
   config.eager_load = false
   config.hosts.clear
-  config.logger = Logger.new($stderr, level: :warn)
+  config.logger = Logger.new($stderr)
+  config.log_level = :warn
   config.secret_key_base = 'only for this test'
   config.session_store :redis_store,
                        servers: ["redis://#{ENV['REDIS_HOST']}:#{ENV['REDIS_PORT']}/2/session"],

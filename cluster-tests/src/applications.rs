@@ -3,15 +3,21 @@
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use clap::ValueEnum;
 
 use crate::ports::free_tcp_ports;
 use crate::process::Process;
-use crate::wait::wait_until;
+use crate::wait::wait_for_within;
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
+
+/// Rails takes seconds of processor time to start.
+const START_TIMEOUT: Duration = Duration::from_secs(180);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Application {
@@ -54,7 +60,8 @@ impl Application {
             processes.push(started.context("`cargo x applications` installs what is needed")?);
         }
         for (http, process) in addresses.iter().zip(&processes) {
-            wait_until("the application listens", || TcpStream::connect(http).is_ok())
+            let connect = || TcpStream::connect(http).ok();
+            wait_for_within("the application listens", START_TIMEOUT, POLL_INTERVAL, connect)
                 .with_context(|| process.errors())?;
         }
         Ok(Instances { addresses, processes, _folder: folder })

@@ -196,13 +196,14 @@ fn visit_during_crash(
     users: &mut Vec<User>,
 ) -> Result<Duration> {
     let groups: Vec<&[User]> = users.chunks(USERS / survivors.len()).collect();
+    // One thread for each instance: PHP's server would add the waits of two requests.
     let browse = |group: usize, is_over: IsOver<'_>| {
         let mut users = groups[group].to_vec();
         let mut longest = Duration::ZERO;
-        for round in group.. {
+        loop {
             let is_last = is_over();
             for user in &mut users {
-                longest = longest.max(user.visit(survivors[round % survivors.len()])?);
+                longest = longest.max(user.visit(survivors[group])?);
                 run_for(THINK_TIME);
             }
             if is_last {
@@ -220,6 +221,11 @@ fn visit_during_crash(
     let results = results.into_iter().collect::<Result<Vec<_>>>().context("around the crash")?;
     let (groups, longest): (Vec<_>, Vec<_>) = results.into_iter().unzip();
     *users = groups.concat();
+    for site in survivors {
+        for user in users.iter_mut() {
+            user.visit(*site).context("after the crash")?;
+        }
+    }
     Ok(longest.into_iter().max().unwrap_or_default())
 }
 
