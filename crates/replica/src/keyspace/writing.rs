@@ -166,7 +166,15 @@ impl Keyspace {
     ) -> Result<bool> {
         let (lifecycle, edits) = (Lifecycle::End(reason), Vec::new());
         let commit = Commit { key, lifecycle, context, edits, level: Ack::All };
-        Ok(self.written(self.driver().commit(commit).await)?.is_some())
+        let version = match self.written(self.driver().commit(commit.clone()).await) {
+            // It may have been forwarded to an owner that has crashed. A repeated rotation would
+            // take the first one for that of another command.
+            Err(KeyspaceError::Unavailable) if reason != EndReason::Rotated => {
+                self.written(self.driver().commit(commit).await)
+            }
+            written => written,
+        };
+        Ok(version?.is_some())
     }
 
     /// Ends records, in this order.
