@@ -17,7 +17,7 @@ use crate::addresses::NodeAddresses;
 use crate::node_program::NodeProgram;
 use crate::ports::{free_udp_ports, random_loopback_ip};
 use crate::process::Process;
-use crate::proxy::Proxy;
+use crate::proxy::{Conditions, Proxy};
 use crate::wait::TIMEOUT;
 
 mod nodes;
@@ -285,6 +285,13 @@ impl Cluster {
 
     pub(crate) fn proxy(&self) -> Result<&Arc<Proxy>> {
         self.proxy.as_ref().context("this cluster has no proxy")
+    }
+
+    /// Delays all datagrams between the nodes. Needs a proxy.
+    pub fn delay_all_links(&self, delay: Duration) -> Result<()> {
+        let proxy = self.proxy()?;
+        proxy.set_conditions(&proxy.links(), Conditions { delay, ..Conditions::PERFECT });
+        Ok(())
     }
 
     pub fn process(&self, node: usize) -> Result<&Process> {

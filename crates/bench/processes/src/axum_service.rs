@@ -40,13 +40,13 @@ struct KeyValue {
 
 /// Serves until standard input is closed.
 #[tokio::main]
-pub(crate) async fn run(redis: Option<SocketAddr>) -> Result<()> {
+pub(crate) async fn run(redis: Option<SocketAddr>, is_sliding: bool) -> Result<()> {
     std::thread::spawn(|| {
         let _ = std::io::copy(&mut std::io::stdin(), &mut std::io::sink());
         std::process::exit(0);
     });
     let app = match redis {
-        Some(redis) => with_redis(redis).await?,
+        Some(redis) => with_redis(redis, is_sliding).await?,
         None => without_sessions(),
     };
     let listener = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
@@ -55,14 +55,15 @@ pub(crate) async fn run(redis: Option<SocketAddr>) -> Result<()> {
     Ok(())
 }
 
-async fn with_redis(address: SocketAddr) -> Result<Router> {
+async fn with_redis(address: SocketAddr, is_sliding: bool) -> Result<Router> {
     let config = Config::from_url(&format!("redis://{address}"))?;
     let tcp = TcpConfig { nodelay: Some(true), ..TcpConfig::default() };
     let connection = ConnectionConfig { tcp, ..ConnectionConfig::default() };
     let pool = Pool::new(config, None, Some(connection), None, CONNECTIONS)?;
     pool.init().await?;
     let sessions = SessionManagerLayer::new(RedisStore::new(pool))
-        .with_expiry(Expiry::OnInactivity(IDLE_TIMEOUT));
+        .with_expiry(Expiry::OnInactivity(IDLE_TIMEOUT))
+        .with_always_save(is_sliding);
     let routes = Router::new()
         .route("/login", get(login))
         .route("/set", get(set))

@@ -95,7 +95,7 @@ fn measure(settings: &Settings, kind: Kind, mode: Mode, progress: &Progress) -> 
         clients: settings.clients,
         clients_per_session: 1,
         length: Duration::try_from_secs_f64(settings.seconds).context("--seconds")?,
-        only_writes: true,
+        mix: load::Mix::OnlyWrites,
         is_sticky: false,
     };
     let cluster = servers.cluster().context("no cluster")?;

@@ -19,6 +19,9 @@ const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(2);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
+/// Twenty times the usual size of a session.
+const LARGE_BYTES: usize = 4_000;
+
 /// How many clients there are, and for how long.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Load {
@@ -26,10 +29,22 @@ pub(crate) struct Load {
     /// Clients that use the same session at the same time, as the tabs of a browser do.
     pub(crate) clients_per_session: usize,
     pub(crate) length: Duration,
-    /// Each request writes 100 bytes. Otherwise half of the requests read, and values are short.
-    pub(crate) only_writes: bool,
+    pub(crate) mix: Mix,
     /// Each client stays on a node. Otherwise each request goes to a random one.
     pub(crate) is_sticky: bool,
+}
+
+/// What the requests do. Unless it says otherwise, written values are short.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Mix {
+    /// Each request writes 100 bytes.
+    OnlyWrites,
+    HalfWrites,
+    /// One request in ten writes.
+    FewWrites,
+    /// The same in sessions with a further value of [`LARGE_BYTES`].
+    FewWritesLarge,
+    OnlyReads,
 }
 
 /// What happened during a load.
@@ -98,6 +113,9 @@ pub(crate) fn use_sessions(
         let mut client = Client::new();
         let node = servers.addresses[number % servers.addresses.len()];
         client.get_ok(node, &login_path(&format!("user{number}")))?;
+        if load.mix == Mix::FewWritesLarge {
+            client.get_ok(node, &format!("/set?k=large&v={}", "x".repeat(LARGE_BYTES)))?;
+        }
         *session.jar.lock() = client.jar;
     }
     let run_client = |number: usize, until: Instant| {
@@ -108,7 +126,7 @@ pub(crate) fn use_sessions(
             client.nodes = &client.nodes[home..=home];
         }
         while Instant::now() < until {
-            client.send(load.only_writes);
+            client.send(load.mix);
         }
         Ok(client)
     };
@@ -310,13 +328,19 @@ impl<'s> SessionClient<'s> {
         }
     }
 
-    fn send(&mut self, only_writes: bool) {
-        let answered = match fastrand::u8(..4) {
-            _ if only_writes => self.set(100),
-            0 => self.set(1),
-            1 => self.increment(),
-            2 => self.get(),
-            _ => self.count(),
+    fn send(&mut self, mix: Mix) {
+        let writes_in_ten = match mix {
+            Mix::OnlyWrites => 10,
+            Mix::HalfWrites => 5,
+            Mix::FewWrites | Mix::FewWritesLarge => 1,
+            Mix::OnlyReads => 0,
+        };
+        let answered = match (fastrand::u8(..10) < writes_in_ten, fastrand::bool()) {
+            _ if mix == Mix::OnlyWrites => self.set(100),
+            (true, true) => self.set(1),
+            (true, false) => self.increment(),
+            (false, true) => self.get(),
+            (false, false) => self.count(),
         };
         if answered.is_none() {
             self.checked.refused += 1;

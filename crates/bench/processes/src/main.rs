@@ -5,6 +5,7 @@ mod cluster;
 mod load;
 mod persistence;
 mod quic;
+mod relay;
 mod resp;
 mod scale;
 mod servers;
@@ -37,6 +38,9 @@ enum Command {
         /// Stores sessions in this Redis. Without it the service has no sessions.
         #[arg(long)]
         redis: Option<SocketAddr>,
+        /// Saves the session after each request, so that a read also extends its life.
+        #[arg(long)]
+        sliding: bool,
     },
     /// Starts a node with these settings, and says when its sessions are back.
     #[command(hide = true)]
@@ -56,7 +60,7 @@ fn run(command: Command) -> Result<ExitCode> {
         Command::Scale(settings) => scale::run(&settings)?,
         Command::Persistence(settings) => persistence::run(&settings)?,
         Command::Resp(settings) => resp::run(&settings)?,
-        Command::AxumService { redis } => axum_service::run(redis)?,
+        Command::AxumService { redis, sliding } => axum_service::run(redis, sliding)?,
         Command::Restore { settings } => persistence::restore(&settings)?,
     }
     Ok(ExitCode::SUCCESS)

@@ -18,7 +18,7 @@ use cluster_tests::wait::in_background;
 use replica::{Register, Replica, SessionId};
 use serde::Serialize;
 
-use crate::load::{Crowd, Load};
+use crate::load::{Crowd, Load, Mix};
 use crate::scale::median;
 use crate::servers::{Kind, NODES, Servers};
 
@@ -146,7 +146,7 @@ fn requests_per_cpu_second(settings: &Settings, dir: &Path) -> Result<[f64; 2]> 
     let with = Servers::replica_with(&program, &[("REPLICA__PERSISTENCE__DIR", &variable)], 0)?;
     let length = Duration::try_from_secs_f64(settings.seconds).context("--seconds")?;
     let load =
-        Load { clients: 64, clients_per_session: 1, length, only_writes: false, is_sticky: false };
+        Load { clients: 64, clients_per_session: 1, length, mix: Mix::HalfWrites, is_sticky: false };
     let crowds =
         [Crowd::sign_in(&without, load, VISITORS)?, Crowd::sign_in(&with, load, VISITORS)?];
     let mut rates = [Vec::new(), Vec::new()];

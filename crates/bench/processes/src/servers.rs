@@ -8,13 +8,15 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::ValueEnum;
-use cluster_tests::ports::free_tcp_ports;
 use cluster_tests::client::Client;
 use cluster_tests::cluster::{Cluster, Nodes as _, Setup};
 use cluster_tests::node_program::NodeProgram;
+use cluster_tests::ports::free_tcp_ports;
 use cluster_tests::process::Process;
 use cluster_tests::scenario::Mode;
 use serde::Serialize;
+
+use crate::relay;
 
 pub(crate) const NODES: usize = 3;
 
@@ -33,6 +35,8 @@ pub(crate) enum Kind {
     PrimaryBackup,
     /// axum with tower-sessions on one Redis
     Redis,
+    /// The same on a Redis with two replicas, and with a timeout that each request extends
+    RedisReplicas,
     /// Tomcat 10 with `DeltaManager`
     TomcatDelta,
     /// Tomcat 10 with `BackupManager`
@@ -46,7 +50,8 @@ impl Kind {
         match self {
             Self::AllToAll => "replica, all-to-all",
             Self::PrimaryBackup => "replica, primary-backup",
-            Self::Redis => "tower-sessions on Redis",
+            Self::Redis => "one Redis",
+            Self::RedisReplicas => "Redis, 2 replicas, sliding",
             Self::TomcatDelta => "Tomcat, DeltaManager",
             Self::TomcatBackup => "Tomcat, BackupManager",
             Self::NoSessions => "no sessions",
@@ -60,7 +65,7 @@ impl Kind {
     /// Number of copies of each session.
     pub(crate) const fn copies_per_session(self) -> usize {
         match self {
-            Self::AllToAll | Self::TomcatDelta => NODES,
+            Self::AllToAll | Self::RedisReplicas | Self::TomcatDelta => NODES,
             Self::PrimaryBackup | Self::TomcatBackup => 2,
             Self::Redis => 1,
             Self::NoSessions => 0,
@@ -71,7 +76,7 @@ impl Kind {
     pub(crate) fn check_requirements(self) -> Result<()> {
         let (program, packages) = match self {
             Self::AllToAll | Self::PrimaryBackup | Self::NoSessions => return Ok(()),
-            Self::Redis => ("redis-server", "redis-server"),
+            Self::Redis | Self::RedisReplicas => ("redis-server", "redis-server"),
             Self::TomcatDelta | Self::TomcatBackup => {
                 ("javac", "libtomcat10-java default-jdk-headless")
             }
@@ -95,7 +100,7 @@ pub(crate) struct Servers {
 
 enum Backend {
     Replica(Cluster),
-    Others { processes: Vec<Process>, redis: Option<SocketAddr> },
+    Others { processes: Vec<Process>, redis: Vec<SocketAddr> },
 }
 
 impl Servers {
@@ -103,11 +108,31 @@ impl Servers {
         match kind {
             Kind::AllToAll => Self::replica(program, Mode::AllToAll, 0),
             Kind::PrimaryBackup => Self::replica(program, Mode::PrimaryBackup, 0),
-            Kind::Redis => with_redis(),
+            Kind::Redis | Kind::RedisReplicas => with_redis(kind, None),
             Kind::TomcatDelta => tomcat("delta"),
             Kind::TomcatBackup => tomcat("backup"),
-            Kind::NoSessions => axum_nodes(None, Vec::new()),
+            Kind::NoSessions => axum_nodes(&[], Vec::new(), Vec::new()),
         }
+    }
+
+    /// The same with a delay in each direction between the nodes, or between them and Redis. The
+    /// relays run in this program, so their processor time does not count.
+    pub(crate) fn start_distant(
+        kind: Kind,
+        program: &NodeProgram,
+        delay: Duration,
+    ) -> Result<Option<Self>> {
+        let mode = match kind {
+            Kind::AllToAll => Mode::AllToAll,
+            Kind::PrimaryBackup => Mode::PrimaryBackup,
+            Kind::Redis | Kind::RedisReplicas => return with_redis(kind, Some(delay)).map(Some),
+            Kind::TomcatDelta | Kind::TomcatBackup | Kind::NoSessions => return Ok(None),
+        };
+        let variables = &[("REPLICA__REPLICATION__MODE", mode.name())];
+        let setup = Setup { variables, proxy_seed: Some(0), ..Setup::default() };
+        let servers = Self::start_cluster(program, setup)?;
+        servers.cluster().context("no cluster")?.delay_all_links(delay)?;
+        Ok(Some(servers))
     }
 
     /// Starts `replica-node`. More nodes can join later.
@@ -120,7 +145,10 @@ impl Servers {
         variables: &[(&str, &str)],
         joining_later: usize,
     ) -> Result<Self> {
-        let setup = Setup { variables, joining_later, ..Setup::default() };
+        Self::start_cluster(program, Setup { variables, joining_later, ..Setup::default() })
+    }
+
+    fn start_cluster(program: &NodeProgram, setup: Setup<'_>) -> Result<Self> {
         let mut cluster = Cluster::prepare(program, NODES, setup)?;
         cluster.start_nodes(0..NODES)?;
         cluster.wait_until_connected()?;
@@ -171,8 +199,10 @@ impl Servers {
     /// Allocated memory of all processes, including Redis.
     pub(crate) fn memory_bytes(&self) -> Result<u64> {
         let mut bytes = match &self.backend {
-            Backend::Others { redis: Some(redis), .. } => redis_memory_bytes(*redis)?,
-            Backend::Others { redis: None, .. } | Backend::Replica(_) => 0,
+            Backend::Others { redis, .. } => {
+                redis.iter().copied().map(redis_memory_bytes).sum::<Result<u64>>()?
+            }
+            Backend::Replica(_) => 0,
         };
         for address in &self.addresses {
             bytes += Client::new().get_ok(*address, "/mem")?.body.parse::<u64>()?;
@@ -181,22 +211,41 @@ impl Servers {
     }
 }
 
-fn with_redis() -> Result<Servers> {
-    let address = free_tcp_ports(1)?[0];
-    let (ip, port) = (address.ip().to_string(), address.port().to_string());
-    let mut redis = Command::new("redis-server");
-    // No persistence, like the other services.
-    redis.args(["--save", "", "--appendonly", "no", "--protected-mode", "no"]);
-    let redis = Process::start(redis.args(["--bind", &ip, "--port", &port]))?;
-    redis.wait_for_line("Ready to accept connections")?;
-    axum_nodes(Some(address), vec![redis])
+fn with_redis(kind: Kind, delay: Option<Duration>) -> Result<Servers> {
+    let addresses = free_tcp_ports(kind.copies_per_session())?;
+    let (primary, mut processes) = (addresses[0], Vec::new());
+    // A replica writes what it receives to a file.
+    let folder = tempfile::tempdir()?;
+    for address in &addresses {
+        let mut redis = Command::new("redis-server");
+        // No persistence, like the other services.
+        redis.args(["--save", "", "--appendonly", "no", "--protected-mode", "no"]);
+        redis.args(["--bind", &address.ip().to_string(), "--port", &address.port().to_string()]);
+        redis.args(["--repl-diskless-sync-delay", "0", "--dir"]).arg(folder.path());
+        let mut ready = "Ready to accept connections";
+        if *address != primary {
+            redis.args(["--replicaof", &primary.ip().to_string(), &primary.port().to_string()]);
+            ready = "Finished with success";
+        }
+        let redis = Process::start(&mut redis)?;
+        redis.wait_for_line(ready)?;
+        processes.push(redis);
+    }
+    let address = delay.map_or(Ok(primary), |delay| relay::start(primary, delay))?;
+    let mut arguments = vec![format!("--redis={address}")];
+    arguments.extend((kind == Kind::RedisReplicas).then(|| "--sliding".to_owned()));
+    axum_nodes(&arguments, addresses, processes)
 }
 
-fn axum_nodes(redis: Option<SocketAddr>, mut processes: Vec<Process>) -> Result<Servers> {
+fn axum_nodes(
+    arguments: &[String],
+    redis: Vec<SocketAddr>,
+    mut processes: Vec<Process>,
+) -> Result<Servers> {
     let mut addresses = Vec::new();
     for _ in 0..NODES {
         let mut node = Command::new(std::env::current_exe()?);
-        node.arg("axum-service").args(redis.map(|redis| format!("--redis={redis}")));
+        node.arg("axum-service").args(arguments);
         let node = Process::start(&mut node)?;
         addresses.push(ready_address(&node)?);
         processes.push(node);
@@ -216,7 +265,7 @@ fn tomcat(manager: &str) -> Result<Servers> {
         processes.push(java);
     }
     let addresses = processes.iter().map(ready_address).collect::<Result<_>>()?;
-    Ok(Servers { addresses, backend: Backend::Others { processes, redis: None } })
+    Ok(Servers { addresses, backend: Backend::Others { processes, redis: Vec::new() } })
 }
 
 fn ready_address(process: &Process) -> Result<SocketAddr> {

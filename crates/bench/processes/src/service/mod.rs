@@ -1,5 +1,6 @@
 //! The same service with different ways to store sessions, under the same load.
 
+mod loads;
 mod report;
 
 use std::path::PathBuf;
@@ -12,8 +13,9 @@ use cluster_tests::node_program::NodeProgram;
 use cluster_tests::wait::run_for;
 use serde::Serialize;
 
-use crate::load::{self, Load, Measurement, quantile_ms};
+use crate::load::{self, Load, Measurement, Mix, quantile_ms};
 use crate::servers::{Kind, Servers};
+use loads::{OtherLoads, ROUND_TRIP};
 
 /// Length of the short load with several clients in each session. It is only checked.
 const PARALLEL_LENGTH: Duration = Duration::from_secs(1);
@@ -60,7 +62,18 @@ struct Contender {
     title: String,
     kind: Kind,
     servers: Servers,
+    /// The same service with [`ROUND_TRIP`] between its machines.
+    distant: Option<Servers>,
     rounds: Vec<Round>,
+}
+
+impl Contender {
+    /// `None` if no round has the figure.
+    fn median(&self, figure: impl Fn(&Round) -> Option<f64>) -> Option<f64> {
+        let mut values: Vec<f64> = self.rounds.iter().filter_map(figure).collect();
+        values.sort_unstable_by(f64::total_cmp);
+        values.get(values.len() / 2).copied()
+    }
 }
 
 /// The results of one round.
@@ -68,6 +81,8 @@ struct Contender {
 struct Round {
     mixed: Measurement,
     parallel: Measurement,
+    /// Not measured for Tomcat, which refuses too many requests without sticky sessions.
+    others: Option<OtherLoads>,
     logins: Measurement,
     /// Memory of all processes together, for each session that was created.
     bytes_per_session: f64,
@@ -115,7 +130,8 @@ fn start(settings: &Settings, kinds: &[Kind], progress: &Progress) -> Result<Vec
             progress.step(&format!("starting {title}"));
             let servers = Servers::start(*kind, program);
             let servers = servers.with_context(|| format!("cannot start {title}"))?;
-            contenders.push(Contender { title, kind: *kind, servers, rounds: Vec::new() });
+            let distant = Servers::start_distant(*kind, program, ROUND_TRIP / 2)?;
+            contenders.push(Contender { title, kind: *kind, servers, distant, rounds: Vec::new() });
             anyhow::Ok(())
         };
         add(kind.title().to_owned(), &this)?;
@@ -131,12 +147,14 @@ fn measure(contender: &Contender, settings: &Settings) -> Result<Round> {
     let length = Duration::try_from_secs_f64(settings.seconds).context("--seconds")?;
     let clients = settings.clients;
     let is_sticky = settings.sticky;
-    let load = Load { clients, clients_per_session: 1, length, only_writes: false, is_sticky };
+    let load = Load { clients, clients_per_session: 1, length, mix: Mix::HalfWrites, is_sticky };
     let sent = servers.bytes_between_nodes()?;
     let mixed = load::use_sessions(servers, load, || Ok(()))?;
     let bytes_per_write = servers.bytes_per_write(sent, mixed.checked.writes)?;
     let parallel = Load { clients_per_session: 2, length: PARALLEL_LENGTH, ..load };
     let parallel = load::use_sessions(servers, parallel, || Ok(()))?;
+    let is_tomcat = matches!(contender.kind, Kind::TomcatDelta | Kind::TomcatBackup);
+    let others = (!is_tomcat).then(|| OtherLoads::measure(contender, load)).transpose()?;
     let stores_sessions = contender.kind.copies_per_session() > 0;
     let propagation = stores_sessions.then(|| Propagation::measure(servers)).transpose()?;
     let memory = servers.memory_bytes()?;
@@ -144,7 +162,7 @@ fn measure(contender: &Contender, settings: &Settings) -> Result<Round> {
     run_for(REPLICATION_TIME);
     let memory = servers.memory_bytes()?.saturating_sub(memory);
     let bytes_per_session = memory as f64 / logins.requests as f64;
-    Ok(Round { mixed, parallel, logins, bytes_per_session, propagation, bytes_per_write })
+    Ok(Round { mixed, parallel, others, logins, bytes_per_session, propagation, bytes_per_write })
 }
 
 impl Propagation {

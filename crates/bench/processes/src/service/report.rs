@@ -8,6 +8,7 @@ use bench::bars::{self, Bar};
 use serde::Serialize;
 use serde_json::json;
 
+use super::loads::{self, OtherLoads};
 use super::{Contender, Propagation, Round, Settings};
 use crate::load::{CheckCounts, Measurement};
 use crate::servers::{Kind, NODES};
@@ -37,15 +38,16 @@ impl Row {
     fn new(contender: &Contender) -> Self {
         let Contender { title, kind, rounds, .. } = contender;
         let median = |value: &dyn Fn(&Round) -> f64| {
-            let mut values: Vec<f64> = rounds.iter().map(value).collect();
-            values.sort_unstable_by(f64::total_cmp);
-            values.get(values.len() / 2).copied().unwrap_or_default()
+            contender.median(|round| Some(value(round))).unwrap_or_default()
         };
         let sum = |load: fn(&Round) -> &Measurement| {
             let mut sum = CheckCounts::default();
             rounds.iter().for_each(|round| sum.add(load(round).checked));
             sum
         };
+        let mut checked = sum(|round| &round.mixed);
+        let others = rounds.iter().filter_map(|round| round.others.as_ref());
+        others.flat_map(OtherLoads::all).for_each(|load| checked.add(load.checked));
         let copies = kind.copies_per_session();
         let memory = median(&|round| round.bytes_per_session) / copies as f64;
         let alone = |value: fn(&Propagation) -> f64| {
@@ -70,7 +72,7 @@ impl Row {
             bytes_per_copy: (copies > 0).then_some(memory),
             propagation_ms: (copies > 0).then(|| propagation.map(alone)),
             bytes_per_write: kind.is_ours().then(|| traffic.map(|bytes| bytes / others)),
-            checked: sum(|round| &round.mixed),
+            checked,
             checked_parallel: sum(|round| &round.parallel),
         }
     }
@@ -88,45 +90,42 @@ pub(super) fn write(settings: &Settings, contenders: &[Contender]) -> Result<()>
         "results": rows,
         "rounds": rounds,
     });
-    let results = Results { markdown: markdown(settings, &rows), json, svg: svg(&rows)? };
+    let markdown = markdown(settings, contenders, &rows);
+    let results = Results { markdown, json, svg: svg(contenders, &rows)? };
     settings.output.write("service", &results)
 }
 
-fn svg(rows: &[Row]) -> Result<String> {
-    let panel = |value: fn(&Row) -> Option<f64>| {
+fn svg(contenders: &[Contender], rows: &[Row]) -> Result<String> {
+    let panel = |title: &str, value: fn(&Row) -> Option<f64>| {
         let bar = |row: &Row| {
             Some(Bar { is_ours: row.kind.is_ours(), ..Bar::new(&row.title, value(row)?) })
         };
-        rows.iter().filter_map(bar).collect()
+        let with_sessions = rows.iter().filter(|row| row.kind != Kind::NoSessions);
+        let mut bars: Vec<Bar> = with_sessions.filter_map(bar).collect();
+        bars.sort_by(|a, b| a.value.total_cmp(&b.value));
+        (format!("{title} (less is better)"), bars)
     };
-    bars::svg(&[
-        ("requests per processor second", panel(|row| Some(row.requests_per_cpu_second))),
-        ("logins per processor second", panel(|row| Some(row.logins_per_cpu_second))),
-        ("slowest 1 % of requests, in ms (less is better)", panel(|row| Some(row.p99_ms))),
-        ("bytes per copy of a session (less is better)", panel(|row| row.bytes_per_copy)),
-    ])
+    let mut panels = loads::panels(contenders);
+    panels.push(panel("half writes: slowest 1 %, in ms", |row| Some(row.p99_ms)));
+    panels.push(panel("bytes per copy of a session", |row| row.bytes_per_copy));
+    let (titles, panels): (Vec<String>, Vec<Vec<Bar>>) = panels.into_iter().unzip();
+    bars::svg(&titles.iter().map(String::as_str).zip(panels).collect::<Vec<_>>())
 }
 
-fn markdown(settings: &Settings, rows: &[Row]) -> String {
+fn markdown(settings: &Settings, contenders: &[Contender], rows: &[Row]) -> String {
     let Settings { clients, login_clients, rounds, seconds, sticky, .. } = settings;
     let nodes = if *sticky { "each client on one of them" } else { "a random one each time" };
     let mut text = format!(
         "{clients} clients ({login_clients} for logins), {NODES} nodes ({nodes}), \
-         medians of {rounds} rounds of {seconds} s.\n\n\
-         | | requests/s | per processor second | p50 | p99 | logins/s | per processor second |\n\
-         |---|---|---|---|---|---|---|\n"
+         medians of {rounds} rounds of {seconds} s.\n\n{}\n\
+         | | requests/s, half writes | p50 | p99 | logins/s |\n|---|---|---|---|---|\n",
+        loads::markdown(contenders)
     );
-    for row in rows {
+    for Row { title, requests_per_second, p50_ms, p99_ms, logins_per_second, .. } in rows {
         let _ = writeln!(
             text,
-            "| {} | {:.0} | {:.0} | {:.1} ms | {:.1} ms | {:.0} | {:.0} |",
-            row.title,
-            row.requests_per_second,
-            row.requests_per_cpu_second,
-            row.p50_ms,
-            row.p99_ms,
-            row.logins_per_second,
-            row.logins_per_cpu_second,
+            "| {title} | {requests_per_second:.0} | {p50_ms:.1} ms | {p99_ms:.1} ms | \
+             {logins_per_second:.0} |"
         );
     }
     let with_sessions = || rows.iter().filter(|row| row.kind != Kind::NoSessions);
