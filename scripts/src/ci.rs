@@ -29,6 +29,7 @@ pub(crate) const STEPS: &[(&str, Step)] = &[
     ("tidy", |workspace| Ok(passed_if(tidy::run(workspace)? == ExitCode::SUCCESS))),
     ("docs", docs),
     ("shellcheck", shellcheck),
+    ("ruff", ruff),
     ("licences", |workspace| cargo_deny(workspace, "check licenses bans sources")),
     ("advisories", advisories),
 ];
@@ -117,6 +118,15 @@ fn shellcheck(workspace: &Workspace) -> Result<Outcome> {
     ensure!(scripts.status.success(), "cannot list the scripts: this is not a git repository");
     let scripts = String::from_utf8(scripts.stdout)?;
     Ok(passed_if(status(workspace.command("shellcheck", &[]).args(scripts.lines()))?.success()))
+}
+
+/// The only Python files are applications that tests run.
+fn ruff(workspace: &Workspace) -> Result<Outcome> {
+    if !workspace.answers("ruff", &["--version"]) {
+        return Ok(missing("ruff is not installed: `pip install ruff`"));
+    }
+    let mut command = workspace.command("ruff", &["check", "--no-cache", "."]);
+    Ok(passed_if(status(&mut command)?.success()))
 }
 
 /// Does not download the database, so the result depends on the local copy.
