@@ -55,6 +55,9 @@ impl Storm {
         if rule == Rule::IncarnationGivenUp {
             return matches!(self, Self::Merge);
         }
+        if rule == Rule::OneOwnerCounts {
+            return matches!(self, Self::OneCluster(Views::Fixed));
+        }
         matches!(self, Self::FullStops) == RULES_OF_LOGS.contains(&rule)
             && matches!(self, Self::Keys) == RULES_OF_KEYS.contains(&rule)
     }
@@ -71,6 +74,8 @@ impl Storm {
     /// The violation in the run of this seed without the rule, if any.
     fn run(self, rule: Rule, seed: u64) -> Option<Violation> {
         let scenario = |views| Scenario { rules: Rules::without(rule), ..Scenario::of(views) };
+        // Only every fourth seed has a limit that refuses sign-ins.
+        let seed = if rule == Rule::OneOwnerCounts { 4 * seed + 1 } else { seed };
         match self {
             Self::OneCluster(views) => sim::run(&scenario(views), seed).err(),
             Self::Merge => {
