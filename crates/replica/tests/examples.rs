@@ -213,7 +213,8 @@ fn a_second_signal_ends_a_program_with_a_blocked_thread() {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command.args(["blocked_program", "--exact"]).env(BLOCKED_PROGRAM, address.to_string());
     let mut process = Process::start(&mut command).unwrap();
-    wait_until("it serves", || TcpStream::connect(address).is_ok()).unwrap();
+    // The port is open before `serve` listens for signals.
+    wait_until("it serves", || Client::new().get(address, "/health").is_ok()).unwrap();
     process.signal(Signal::TERM).unwrap();
     wait_until("it has stopped serving", || TcpStream::connect(address).is_err()).unwrap();
     assert_eq!(terminate_again(&mut process), Some(3));
