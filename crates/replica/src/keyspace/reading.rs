@@ -18,6 +18,22 @@ struct Found {
     may_lack: bool,
 }
 
+/// The pauses of a read while records may exist outside of the cluster, as just after a start.
+#[derive(Default)]
+struct Doubt {
+    until: Option<Instant>,
+}
+
+impl Doubt {
+    async fn pause(&mut self) -> Result<()> {
+        if Instant::now() >= *self.until.get_or_insert_with(|| Instant::now() + DOUBT_TIMEOUT) {
+            return Err(KeyspaceError::Unavailable);
+        }
+        sleep(DOUBT_POLL_INTERVAL).await;
+        Ok(())
+    }
+}
+
 impl Keyspace {
     /// The keys of whole slots from the slot `cursor` on, until there are at least `count`.
     pub async fn scan(&self, database: u8, cursor: u64, count: usize) -> Result<ScanPage> {
@@ -39,13 +55,17 @@ impl Keyspace {
         let range = KeyRange { first, last, namespace: record::namespace(database) };
         let is_wanted =
             |it: &Session| it.attributes.register(NAMESPACE) == Some(range.namespace.bytes());
-        let found = match self.find_locally(first, last, &is_wanted) {
-            Some(found) if !found.may_lack => found,
-            Some(_) | None => self.fetch(range.clone()).await?,
+        let mut doubt = Doubt::default();
+        let found = loop {
+            let found = match self.find_locally(first, last, &is_wanted) {
+                Some(found) if !found.may_lack => found,
+                Some(_) | None => self.fetch(range.clone()).await?,
+            };
+            if !found.may_lack {
+                break found;
+            }
+            doubt.pause().await?;
         };
-        if found.may_lack {
-            return Err(KeyspaceError::Unavailable);
-        }
         let mut by_name: BTreeMap<Vec<u8>, Vec<Record>> = BTreeMap::new();
         for record in found.records {
             by_name.entry(record.name().to_vec()).or_default().push(record);
@@ -58,16 +78,13 @@ impl Keyspace {
     /// The state of a key. Fails rather than call a key absent that may exist.
     // Rule unknown-is-not-absent (V16).
     pub(super) async fn entry(&self, key: Key<'_>) -> Result<Entry> {
-        let mut until = None;
+        let mut doubt = Doubt::default();
         loop {
             let (entry, is_certain) = self.look_up(key).await?;
             if is_certain {
                 return Ok(entry);
             }
-            if Instant::now() >= *until.get_or_insert_with(|| Instant::now() + DOUBT_TIMEOUT) {
-                return Err(KeyspaceError::Unavailable);
-            }
-            sleep(DOUBT_POLL_INTERVAL).await;
+            doubt.pause().await?;
         }
     }
 
