@@ -227,7 +227,7 @@ impl Node {
             Some(outcome) => self.finish_forward(request, outcome),
             // Rule requests-outlast-removal (V15): this node waits for the copy itself. Unlike edits
             // that another node holds, a read can fail without leaving a doubt.
-            None if outgoing.was_held(now) => {
+            None if outgoing.lacks_copy(now) => {
                 self.counters.forwards_refused += 1;
                 if let Some(held) = self.forwarded_commits.remove(request) {
                     let requester = Requester::Local(held.ticket);

@@ -52,9 +52,12 @@ impl OutgoingCommit {
         has_waited && self.deadline <= now.plus(FORWARD_RETRY_MS)
     }
 
-    /// True if the target has had these edits for so long that it probably lacked a newer copy.
-    pub(crate) fn was_held(&self, now: Time) -> bool {
-        self.commit.lifecycle == Lifecycle::Keep && now.since(self.first_sent) >= FORWARD_HOLD_MS
+    /// True if the target, which refuses now, probably lacks a newer copy: it has held the edits for
+    /// long, or has refused them before.
+    pub(crate) fn lacks_copy(&self, now: Time) -> bool {
+        let was_held = now.since(self.first_sent) >= FORWARD_HOLD_MS;
+        let has_refused = self.target.is_some_and(|target| self.refused.contains_key(&target));
+        self.commit.lifecycle == Lifecycle::Keep && (was_held || has_refused)
     }
 
     /// The outcome if this node gives up now.

@@ -128,6 +128,18 @@ fn a_write_that_was_held_succeeds_when_the_copy_arrives() {
     assert_eq!(visits(&net, key), 1);
 }
 
+/// Tests rule requests-outlast-removal (V15): each further attempt could end in doubt.
+#[test]
+fn a_write_is_not_offered_again_and_again_to_an_owner_without_the_copy() {
+    let (mut net, key) = Net::owned_by(3, 2, &[0, 1]);
+    net.isolate(1);
+    net.commit(1, Commit { level: Ack::Local, ..net.edits(1, key, vec![set("a", "b")]) });
+    [0, 2].into_iter().for_each(|host| net.set_link(host, 1, false));
+    let before = net.count(is_forward);
+    let outcome = net.try_commit(2, net.edits(1, key, vec![Edit::Add(name("visits"), 1)]));
+    assert_eq!((outcome, net.count(is_forward) - before), (CommitOutcome::Unavailable, 2));
+}
+
 /// Tests rule requests-outlast-removal (V15): the answer might miss the deadline.
 #[test]
 fn a_write_that_has_waited_is_not_forwarded_at_the_last_moment() {
