@@ -145,8 +145,13 @@ fn requests_per_cpu_second(settings: &Settings, dir: &Path) -> Result<[f64; 2]> 
     let without = Servers::replica_with(&program, &[], 0)?;
     let with = Servers::replica_with(&program, &[("REPLICA__PERSISTENCE__DIR", &variable)], 0)?;
     let length = Duration::try_from_secs_f64(settings.seconds).context("--seconds")?;
-    let load =
-        Load { clients: 64, clients_per_session: 1, length, mix: Mix::HalfWrites, is_sticky: false };
+    let load = Load {
+        clients: 64,
+        clients_per_session: 1,
+        length,
+        mix: Mix::HalfWrites,
+        is_sticky: false,
+    };
     let crowds =
         [Crowd::sign_in(&without, load, VISITORS)?, Crowd::sign_in(&with, load, VISITORS)?];
     let mut rates = [Vec::new(), Vec::new()];
