@@ -21,10 +21,13 @@ fn clusters_that_meet_become_one_with_all_writes_and_logouts() {
 }
 
 /// In these runs an owner waits for the write of another process until the deadline of a forwarded
-/// edit, or (4289) a process follows a generation whose only member crashes.
+/// edit, or (4289) a process follows a generation whose only member crashes, or (13757) a listed
+/// process has left the cluster.
 #[test]
 fn rare_merges_end_well() {
-    run(&Scenario::of(Views::AgreedAll), 7135);
+    for seed in [7135, 13757] {
+        run(&Scenario::of(Views::AgreedAll), seed);
+    }
     for seed in [4209, 4289, 6684] {
         run(&Scenario::of(Views::AgreedBackups), seed);
     }

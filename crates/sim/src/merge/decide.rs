@@ -62,11 +62,12 @@ impl World {
         let process = &self.processes[index];
         let others = || self.in_reach(index).filter(|other| *other != index);
         let reached = |other: usize| {
+            let is_listed = process.view().is_some_and(|view| listed(view, other).is_some());
             let node = ReachedNode {
                 generation: self.processes[other].generation(),
                 leads: self.leads(other),
                 has_leader: self.has_leader(other),
-                is_member: process.view().is_some_and(|view| listed(view, other).is_some()),
+                is_member: is_listed && self.processes[other].node.is_some(),
                 takes_part: true,
             };
             (self.processes[other].name.clone(), node)
