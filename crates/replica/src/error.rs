@@ -174,10 +174,10 @@ pub enum StopError {
         /// Slots that may have missing writes, summed over all nodes; there are 4,096.
         slots: usize,
     },
-    /// The disk of `persistence.dir` has not answered for ten seconds.
+    /// The disk of `persistence.dir` cannot be written, or has not answered for ten seconds.
     #[error(
-        "stopped before the log had all writes, because the disk of persistence.dir does not \
-         answer: check it, and delete this node's folder there if other nodes go on serving"
+        "stopped before the log had all writes, because the disk of persistence.dir fails or \
+         does not answer: check it, and delete this node's folder there if other nodes go on serving"
     )]
     NotLogged,
 }

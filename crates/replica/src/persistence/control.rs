@@ -133,8 +133,9 @@ impl LogControl {
         self.changed.notify_one();
     }
 
-    /// The work of the writing thread, until [`close`](Self::close).
-    pub(super) fn run(&self, mut writer: Writer, stores: &impl Stores) {
+    /// The work of the writing thread, until [`close`](Self::close). False if the next process
+    /// will not find all changes.
+    pub(super) fn run(&self, mut writer: Writer, stores: &impl Stores) -> bool {
         let mut next_flush = Instant::now();
         loop {
             let mut state = self.state.lock();
@@ -157,9 +158,7 @@ impl LogControl {
             if is_closing {
                 return self.complete(&mut writer, stores);
             }
-            if is_due {
-                writer.plan_compaction();
-            }
+            writer.plan_compaction();
             writer.compact(stores);
             self.publish(&writer);
         }
@@ -193,8 +192,8 @@ impl LogControl {
         }
     }
 
-    /// Leaves a log that the next process can use.
-    pub(super) fn complete(&self, writer: &mut Writer, stores: &impl Stores) {
+    /// Leaves a log that the next process can use. False if the disk prevents that.
+    pub(super) fn complete(&self, writer: &mut Writer, stores: &impl Stores) -> bool {
         if writer.begin_needed_log() {
             while writer.is_compacting() {
                 writer.compact(stores);
@@ -202,6 +201,7 @@ impl LogControl {
             }
         }
         self.publish(writer);
+        !writer.needs_new_log()
     }
 
     fn publish(&self, writer: &Writer) {

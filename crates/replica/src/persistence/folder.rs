@@ -24,6 +24,8 @@ const NEW_KEY: &str = "key.new";
 const LOG: &str = "sessions.log";
 const NEW_LOG: &str = "sessions.new";
 
+const NOT_LOCKED: &str = "its folder cannot be locked";
+
 /// How long a process waits for its predecessor to end, for example after a rebuild.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -36,6 +38,8 @@ pub(crate) struct Folder {
     lock: Option<File>,
     /// No log is written until this is in its file: the next process could not read it.
     unsaved_key: Option<[u8; 32]>,
+    /// True while the log has lost its name, and a power loss could still undo that.
+    is_retiring: bool,
 }
 
 /// Another process has the folder.
@@ -69,7 +73,8 @@ impl Folder {
     }
 
     fn unlocked(dir: &Path, name: NodeName) -> Self {
-        Self { path: dir.join(name.as_str()), name, lock: None, unsaved_key: None }
+        let path = dir.join(name.as_str());
+        Self { path, name, lock: None, unsaved_key: None, is_retiring: false }
     }
 
     pub(crate) const fn name(&self) -> &NodeName {
@@ -104,7 +109,10 @@ impl Folder {
 
     /// `None` if there is no log.
     pub(super) fn open_to_read(&self) -> io::Result<Option<File>> {
-        if self.is_locked() { unless_missing(File::open(self.log_path())) } else { Ok(None) }
+        match unless_missing(File::open(self.log_path()))? {
+            Some(_) if !self.is_locked() => Err(io::Error::other(NOT_LOCKED)),
+            log => Ok(log),
+        }
     }
 
     pub(super) fn open_to_write(&self) -> io::Result<File> {
@@ -130,13 +138,14 @@ impl Folder {
     }
 
     /// Afterwards no process finds the log, also after a power loss.
-    pub(super) fn delete_log(&self) -> io::Result<()> {
-        self.retire_log(|log| fs::remove_file(log))
+    pub(super) fn delete_log(&mut self) -> io::Result<()> {
+        self.retire_log(|log| fs::remove_file(log), sync_dir)
     }
 
     /// The same, but an operator still finds it.
-    pub(super) fn set_log_aside(&self) -> io::Result<()> {
-        self.retire_log(|log| fs::rename(log, self.unreadable_path("sessions")))
+    pub(super) fn set_log_aside(&mut self) -> io::Result<()> {
+        let aside = self.unreadable_path("sessions");
+        self.retire_log(|log| fs::rename(log, aside), sync_dir)
     }
 
     fn unreadable_path(&self, name: &str) -> PathBuf {
@@ -144,17 +153,26 @@ impl Folder {
         self.path.join(format!("{name}.unreadable-{now}"))
     }
 
-    fn retire_log(&self, retire: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<()> {
+    fn retire_log(
+        &mut self,
+        retire: impl FnOnce(&Path) -> io::Result<()>,
+        sync: fn(&Path) -> io::Result<()>,
+    ) -> io::Result<()> {
         let log = self.log_path();
         // A read-only disk refuses even to delete what does not exist.
-        if unless_missing(fs::symlink_metadata(&log))?.is_none() {
-            return Ok(());
+        if unless_missing(fs::symlink_metadata(&log))?.is_some() {
+            if !self.is_locked() {
+                return Err(io::Error::other(NOT_LOCKED));
+            }
+            retire(&log)?;
+            self.is_retiring = true;
         }
-        if !self.is_locked() {
-            return Err(io::Error::other("its folder cannot be locked"));
+        if self.is_retiring {
+            // An operator may have deleted the folder.
+            unless_missing(sync(&self.path))?;
+            self.is_retiring = false;
         }
-        retire(&log)?;
-        sync_dir(&self.path)
+        Ok(())
     }
 
     /// A key that lasts, for a node without a secret. If the folder has none, it is `fresh`, and
@@ -217,12 +235,25 @@ mod tests {
     #[test]
     fn a_log_in_a_folder_that_cannot_be_locked_is_not_gone() {
         let dir = tempfile::tempdir().unwrap();
-        let folder = Folder::unlocked(dir.path(), "n1".parse().unwrap());
+        let mut folder = Folder::unlocked(dir.path(), "n1".parse().unwrap());
+        assert!(folder.open_to_read().unwrap().is_none());
         assert!(folder.set_log_aside().is_ok(), "there is no log");
         fs::create_dir(&folder.path).unwrap();
         fs::write(folder.log_path(), "sessions").unwrap();
         assert!(folder.set_log_aside().is_err() && folder.delete_log().is_err());
         assert!(folder.log_path().exists());
+        assert!(folder.open_to_read().is_err(), "the start says that it is not restored");
+    }
+
+    /// Tests rule ends-synced-first (J2).
+    #[test]
+    fn a_deleted_log_is_not_gone_until_its_folder_is_synced() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut folder = folder(dir.path());
+        fs::write(folder.log_path(), "sessions").unwrap();
+        let mut delete = |sync| folder.retire_log(|log| fs::remove_file(log), sync).is_ok();
+        let fail: fn(&Path) -> io::Result<()> = |_| Err(io::Error::other("the disk fails"));
+        assert_eq!([fail, fail, sync_dir, fail].map(&mut delete), [false, false, true, true]);
     }
 
     fn folder(dir: &Path) -> Folder {

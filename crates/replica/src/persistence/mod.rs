@@ -152,9 +152,10 @@ impl OpenLog {
         let run = move || {
             // A sync releases messages, which this thread sends.
             let _context = runtime.enter();
-            if catch_unwind(AssertUnwindSafe(|| shared.run(writer, &*stores))).is_err() {
+            catch_unwind(AssertUnwindSafe(|| shared.run(writer, &*stores))).unwrap_or_else(|_| {
                 fatal.note("the log of sessions has failed; restart this node".to_owned());
-            }
+                false
+            })
         };
         let thread = std::thread::Builder::new().name("replica-log".to_owned()).spawn(run);
         LogThread { control, thread: Mutex::new(Some(thread.expect("a thread can be started"))) }
@@ -164,7 +165,8 @@ impl OpenLog {
 /// The thread that writes the log. Dropping this writes the last changes and frees the folder.
 pub(crate) struct LogThread {
     control: Arc<LogControl>,
-    thread: Mutex<Option<JoinHandle<()>>>,
+    /// Its result is true if the log is complete.
+    thread: Mutex<Option<JoinHandle<bool>>>,
 }
 
 impl LogThread {
@@ -188,7 +190,7 @@ impl Drop for LogThread {
 }
 
 /// Waits until the thread has written the last changes, or leaves it behind if the disk hangs.
-fn close(control: &LogControl, thread: JoinHandle<()>) -> Result<(), StopError> {
+fn close(control: &LogControl, thread: JoinHandle<bool>) -> Result<(), StopError> {
     control.close();
     while !thread.is_finished() {
         if control.is_busy_for(CLOSE_WAIT) {
@@ -196,9 +198,7 @@ fn close(control: &LogControl, thread: JoinHandle<()>) -> Result<(), StopError> 
         }
         std::thread::sleep(CLOSE_POLL_INTERVAL);
     }
-    // The thread reports its own failure.
-    let _ = thread.join();
-    Ok(())
+    if thread.join().unwrap_or(false) { Ok(()) } else { Err(StopError::NotLogged) }
 }
 
 /// What a starting process finds in its folder.

@@ -106,9 +106,10 @@ impl Process {
         self.log.control.write(&mut self.log.writer, &self.stores, scope);
     }
 
-    fn stop(mut self) {
+    /// Returns true if the log is complete.
+    fn stop(mut self) -> bool {
         self.flush(Scope::All);
-        self.log.control.complete(&mut self.log.writer, &self.stores);
+        self.log.control.complete(&mut self.log.writer, &self.stores)
     }
 
     fn is_alive(&self, number: u16) -> bool {
@@ -361,6 +362,54 @@ fn the_folder_stays_below_three_times_the_live_data() {
     assert!((5..15).contains(&process.log.writer.status().compactions));
 }
 
+/// Writes 400 sessions of 20 kB, which take many steps to copy, and begins a compaction if one is
+/// due. Returns the size of the log.
+fn fill(process: &mut Process) -> u64 {
+    (0..400).for_each(|number| process.write(number, 1, &"x".repeat(20_000)));
+    process.flush(Scope::All);
+    process.log.writer.plan_compaction();
+    process.log.writer.status().bytes
+}
+
+fn finish_compaction(process: &mut Process) {
+    while process.log.writer.is_compacting() {
+        process.log.writer.compact(&process.stores);
+    }
+}
+
+#[test]
+fn a_compaction_keeps_up_with_writes_that_are_as_fast_as_its_usual_steps() {
+    let (dir, value) = (TempDir::new().unwrap(), "x".repeat(20_000));
+    let mut process = Process::start(dir.path());
+    let live = fill(&mut process);
+    finish_compaction(&mut process);
+    for round in 2..40 {
+        (0..25).for_each(|number| process.write(round % 16 * 25 + number, round.into(), &value));
+        process.flush(Scope::All);
+        let before = process.log.writer.status().bytes;
+        assert!(before < 3 * live, "{before} bytes for {live}");
+        process.log.writer.plan_compaction();
+        process.log.writer.compact(&process.stores);
+    }
+    assert!(process.log.writer.status().compactions > 3);
+}
+
+/// A node that joins a running cluster discards its sessions, and then gets them again.
+#[test]
+fn compactions_go_on_after_the_sessions_were_discarded_during_one() {
+    let dir = TempDir::new().unwrap();
+    let mut process = Process::start(dir.path());
+    let live = fill(&mut process);
+    (0..10).for_each(|_| process.log.writer.compact(&process.stores));
+    assert!(process.log.writer.is_compacting() && process.log_out(999));
+    for key in (0..400).map(key) {
+        process.with_store_of(key, |store| store.discard_sessions(key.slot(), NOW));
+    }
+    process.flush(Scope::All);
+    finish_compaction(&mut process);
+    assert!(fill(&mut process) > live * 3 / 2 && process.log.writer.is_compacting());
+}
+
 #[test]
 fn after_a_failed_write_there_is_no_log_until_a_new_one_is_complete() {
     let dir = with_log(GOLDEN);
@@ -368,7 +417,7 @@ fn after_a_failed_write_there_is_no_log_until_a_new_one_is_complete() {
     process.log.writer.fail(&std::io::ErrorKind::StorageFull.into());
     assert!(process.log_out(2) && !log_path(&dir).exists());
     assert!(process.problem().contains("(no storage space), so sessions do not survive"));
-    process.stop();
+    assert!(process.stop());
     let process = Process::start(dir.path());
     assert!(process.has_ended(2) && process.is_alive(3));
 }
@@ -392,6 +441,7 @@ fn without_a_folder_the_node_runs_and_writes_once_it_can() {
     let dir = TempDir::new().unwrap();
     let blocked = dir.path().join("blocked");
     fs::write(&blocked, "").unwrap();
+    assert!(!Process::start(&blocked).stop(), "a stop says that it leaves no log");
     let mut process = Process::start(&blocked);
     assert!(process.problem().contains("give persistence.dir a writable disk"));
     process.write(2, 1, VALUE);

@@ -17,15 +17,21 @@ use super::{PersistenceStatus, Stores, content};
 use crate::limits::SHARDS;
 use crate::read_mostly::ReadMostly;
 
-/// A log is compacted when it has this many times the live data. Together with the new log, and the
-/// writes meanwhile, that is less than three times.
+/// A log is compacted when it has this many times the live data.
 const COMPACT_ABOVE: f64 = 1.5;
+
+/// A compaction copies at least this many bytes for each one that the present log gains. Both logs
+/// then gain at most a sixth of the live data, and together they stay below three times its size.
+const COPIED_PER_APPENDED: u64 = 6;
 
 /// A smaller log is not worth a compaction, in bytes.
 pub(super) const COMPACT_BYTES_MIN: u64 = 256 << 10;
 
 /// One step of a compaction writes and syncs about this many bytes. A logout may wait for one step.
 const STEP_BYTES: u64 = 512 << 10;
+
+/// The same when it has fallen behind the writes: a tenth of a second for a slow disk.
+const STEP_BYTES_MAX: u64 = 8 << 20;
 
 /// Bytes in the log per byte in memory, until a compaction has measured it. A low guess costs one
 /// early compaction.
@@ -64,6 +70,10 @@ struct Compaction {
     next_slot: u16,
     /// Bytes of the slots that were copied.
     copied: u64,
+    /// Bytes of the changes since it began.
+    appended: u64,
+    /// The most memory that the stores had since it began. They may lose what was copied.
+    memory_bytes: usize,
 }
 
 pub(super) struct Writer {
@@ -198,6 +208,7 @@ impl Writer {
         {
             return self.fail(&error);
         }
+        self.compaction.iter_mut().for_each(|it| it.appended += content.len() as u64);
         let successor =
             self.compaction.as_mut().filter(|it| shard.is_some_and(|s| it.has_begun(s)));
         if let Some(Err(error)) = successor.map(|it| it.log.append(&content)) {
@@ -245,13 +256,17 @@ impl Writer {
     }
 
     /// True unless the present log can be read with the first token key alone.
-    fn needs_new_log(&self) -> bool {
+    pub(super) fn needs_new_log(&self) -> bool {
         !matches!(&self.disk, Disk::Open(log) if log.has_current_key(&self.keys.read()))
+    }
+
+    fn all_memory_bytes(&self) -> usize {
+        self.memory_bytes.iter().sum()
     }
 
     /// Begins a compaction if one is due.
     pub(super) fn plan_compaction(&mut self) {
-        let live = self.memory_bytes.iter().sum::<usize>() as f64 * self.density;
+        let live = self.all_memory_bytes() as f64 * self.density;
         let bytes_max = COMPACT_BYTES_MIN.max((COMPACT_ABOVE * live) as u64);
         let is_large = matches!(&self.disk, Disk::Open(log) if log.bytes() > bytes_max);
         let is_due = is_large || self.failure.is_some() || self.needs_new_log();
@@ -282,7 +297,9 @@ impl Writer {
         let is_safe = self.retire_log();
         match begun {
             Ok(log) if is_safe => {
-                self.compaction = Some(Compaction { log, next_slot: 0, copied: 0 });
+                let memory_bytes = self.all_memory_bytes();
+                self.compaction =
+                    Some(Compaction { log, next_slot: 0, copied: 0, appended: 0, memory_bytes });
             }
             Ok(_) => self.abandon_compaction(&io::Error::other("it cannot be replaced")),
             Err(error) => self.abandon_compaction(&error),
@@ -292,6 +309,7 @@ impl Writer {
     /// Does one step of the compaction, if there is one.
     pub(super) fn compact(&mut self, stores: &impl Stores) {
         let Some(mut compaction) = self.compaction.take() else { return };
+        compaction.memory_bytes = compaction.memory_bytes.max(self.all_memory_bytes());
         match compaction.copy_slots(stores) {
             Ok(()) if compaction.next_slot < Slot::COUNT => self.compaction = Some(compaction),
             Ok(()) => self.switch_to(compaction),
@@ -299,7 +317,7 @@ impl Writer {
         }
     }
 
-    fn switch_to(&mut self, Compaction { mut log, copied, .. }: Compaction) {
+    fn switch_to(&mut self, Compaction { mut log, copied, memory_bytes, .. }: Compaction) {
         let complete = log
             .append(&content::of_served(self.served))
             .and_then(|()| log.append(&content::of_history(&self.history)))
@@ -317,7 +335,6 @@ impl Writer {
         self.disk = Disk::Open(log);
         // The system frees the blocks of the old log when it is closed, and that takes time.
         let _ = std::thread::Builder::new().spawn(move || drop(old));
-        let memory_bytes: usize = self.memory_bytes.iter().sum();
         if memory_bytes > 0 && copied > 0 {
             self.density = copied as f64 / memory_bytes as f64;
         }
@@ -342,8 +359,10 @@ impl Compaction {
     /// A shard is locked for one slot at a time.
     fn copy_slots(&mut self, stores: &impl Stores) -> io::Result<()> {
         let before = self.log.bytes();
+        let behind = (COPIED_PER_APPENDED * self.appended).saturating_sub(self.copied);
+        let step_bytes = behind.clamp(STEP_BYTES, STEP_BYTES_MAX);
         while let Some(slot) = Slot::new(self.next_slot)
-            && self.log.bytes() - before < STEP_BYTES
+            && self.log.bytes() - before < step_bytes
         {
             let shard = usize::from(slot.number() / SLOTS_PER_SHARD);
             let records = stores.with_store(shard, |store| store.records_of(slot));
