@@ -132,6 +132,10 @@ impl Client {
             self.waiting_size -= next.size;
             self.begin(next);
         }
+        if self.waiting.is_empty() {
+            // The room of a long transaction counts towards no limit.
+            self.waiting.shrink_to(1);
+        }
     }
 
     /// Gives up on the client, but lets the commands end that have begun.

@@ -72,26 +72,20 @@ struct Connection {
     shared: Arc<Shared>,
 }
 
-/// Why a connection ends before its last reply.
-enum Abort {
-    ClientGone,
-    Limit(Disconnect),
-}
-
 enum Event {
     Finished(Finished),
     Messages(Vec<Reply>),
-    Socket(Result<Transfer, Abort>),
+    Socket(Result<Transfer, Disconnect>),
     NodeStops,
 }
 
 impl Connection {
-    async fn run(&mut self, mut closed: watch::Receiver<bool>) -> Result<(), Abort> {
+    async fn run(&mut self, mut closed: watch::Receiver<bool>) -> Result<(), Disconnect> {
         let mut node_stops = pin!(closed.wait_for(|closed| *closed).map(drop));
         loop {
             self.take_requests();
             if !self.share.resize(READ_BYTES + self.parser.size() + self.client.size()) {
-                return Err(Abort::Limit(Disconnect::Buffers));
+                return Err(Disconnect::Buffers);
             }
             let has_input = !self.socket.unparsed.is_empty();
             if self.client.is_done() && (self.client.has_quit() || !self.is_reading && !has_input) {
@@ -118,14 +112,14 @@ impl Connection {
         }
     }
 
-    fn handle(&mut self, event: Event) -> Result<(), Abort> {
+    fn handle(&mut self, event: Event) -> Result<(), Disconnect> {
         match event {
             Event::Finished(finished) => self.client.pipeline.handle_finished(finished),
             Event::Messages(pushes) => {
                 for push in &pushes {
                     // Messages cannot wait in a socket, as commands do.
                     if self.client.pipeline.unsent_bytes() >= BUFFERED_BYTES_MAX {
-                        return Err(Abort::Limit(Disconnect::NotReading));
+                        return Err(Disconnect::NotReading);
                     }
                     self.client.reply(push);
                 }
@@ -168,14 +162,13 @@ impl Connection {
         }
     }
 
-    async fn close(self, ended: Result<(), Abort>) {
+    async fn close(self, ended: Result<(), Disconnect>) {
         let Self { socket, parser, client, mut share, shared, .. } = self;
-        if let Err(Abort::Limit(reason)) = ended {
+        if let Err(reason) = ended {
             shared.metrics.count_disconnect(reason);
         }
         // Behind an unsent reply, the client would take the error for that reply.
-        let can_explain =
-            matches!(ended, Err(Abort::Limit(Disconnect::Buffers))) && client.is_done();
+        let can_explain = matches!(ended, Err(Disconnect::Buffers)) && client.is_done();
         let stream = (ended.is_ok() || can_explain).then_some(socket.stream);
         let last_reply = if can_explain { format!("-{EXHAUSTED}\r\n") } else { String::new() };
         drop(parser);
@@ -204,21 +197,24 @@ enum Transfer {
 
 impl Socket {
     /// Writes from `output` if the socket has room. Otherwise it reads, if `wants_input`.
+    ///
+    /// A client that has gone counts as one that takes every reply, so its commands still run:
+    /// `EXPIRE` must follow `HSET`.
     fn poll(
         &mut self,
         context: &mut Context<'_>,
         output: &[u8],
         wants_input: bool,
-    ) -> Poll<Result<Transfer, Abort>> {
+    ) -> Poll<Result<Transfer, Disconnect>> {
         if !output.is_empty() {
             if let Poll::Ready(written) = Pin::new(&mut self.stream).poll_write(context, output) {
                 self.stalled = None;
                 let written = written.ok().filter(|bytes| *bytes > 0);
-                return Poll::Ready(written.map(Transfer::Sent).ok_or(Abort::ClientGone));
+                return Poll::Ready(Ok(Transfer::Sent(written.unwrap_or(output.len()))));
             }
             let stalled = self.stalled.get_or_insert_with(|| Box::pin(sleep(WRITE_TIMEOUT)));
             if stalled.poll_unpin(context).is_ready() {
-                return Poll::Ready(Err(Abort::Limit(Disconnect::NotReading)));
+                return Poll::Ready(Err(Disconnect::NotReading));
             }
         }
         if !wants_input {
@@ -226,8 +222,7 @@ impl Socket {
         }
         let mut buffer = ReadBuf::new(&mut self.input);
         Pin::new(&mut self.stream).poll_read(context, &mut buffer).map(|read| {
-            read.map_err(|_| Abort::ClientGone)?;
-            self.unparsed = 0..buffer.filled().len();
+            self.unparsed = 0..read.map_or(0, |()| buffer.filled().len());
             Ok(if self.unparsed.is_empty() { Transfer::EndOfInput } else { Transfer::Received })
         })
     }

@@ -4,6 +4,7 @@ use std::io::Write as _;
 use std::net::Shutdown;
 
 use test_support::resp::{Reply, encode};
+use test_support::wait::wait_until;
 
 use super::support::{Node, cluster_commands, expect, start_all};
 
@@ -83,6 +84,19 @@ fn a_pipeline_keeps_the_order_of_each_name_and_of_all_replies() {
         assert_eq!(client.read().unwrap().to_string(), expected, "{command}");
     }
     assert!(client.is_closed());
+}
+
+#[test]
+fn the_commands_of_a_client_that_has_gone_still_run() {
+    let nodes = start_all(&mut cluster_commands(2, "all-to-all", &[]));
+    let mut script = vec!["MULTI"];
+    script.extend(["HSET k f v"; 100]);
+    script.extend(["EXPIRE k 600", "EXEC"]);
+    let pipeline: Vec<u8> = script.iter().flat_map(|line| encode(line.split(' '))).collect();
+    nodes[0].client().stream().write_all(&pipeline).unwrap();
+    let mut client = nodes[1].client();
+    let has_expiry = || matches!(client.run("TTL k").unwrap(), Reply::Integer(1..=600));
+    wait_until("the last command has run", has_expiry).unwrap();
 }
 
 #[test]
