@@ -120,24 +120,33 @@ impl Keyspace {
     /// Ends the records of a key, and announces its deletion.
     pub(super) async fn remove(&self, key: Key<'_>, entry: &Entry) -> Result<()> {
         // A write that finds the records gone must find the marker.
-        self.seal(key, entry).await?;
+        let lacked_memory = !self.seal(key, entry).await?;
         self.end_all(&entry.live, EndReason::Logout).await?;
+        if lacked_memory {
+            self.seal(key, entry).await?;
+        }
+        // Beyond a partition, a predecessor may have another successor. The sweep ends that.
+        for record in &entry.live {
+            if let Some(predecessor) = record::predecessor(&record.session) {
+                self.end(predecessor, record.session.version.clone(), EndReason::Logout).await?;
+            }
+        }
         if entry.exists() {
             self.announce("del", key);
         }
         Ok(())
     }
 
-    /// Creates the marker of a final name.
-    async fn seal(&self, key: Key<'_>, entry: &Entry) -> Result<()> {
+    /// Creates the marker of a final name; false if there is no room for it.
+    async fn seal(&self, key: Key<'_>, entry: &Entry) -> Result<bool> {
         if entry.is_sealed || !(self.0.is_final)(key.name) {
-            return Ok(());
+            return Ok(true);
         }
         let (role, expiry) = (Role::Marker, entry.now.plus(FINAL_MS));
         match self.create(NewRecord { key, role, expiry, content: Vec::new() }).await {
             // A logout works even if memory is full. No key can have a name that is too long.
-            Err(KeyspaceError::Full | KeyspaceError::TooLarge(_)) => Ok(()),
-            created => created,
+            Err(KeyspaceError::Full | KeyspaceError::TooLarge(_)) => Ok(false),
+            created => created.map(|()| true),
         }
     }
 }

@@ -18,6 +18,20 @@ struct Found {
     may_lack: bool,
 }
 
+/// What a command must find while records may exist outside of the cluster.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Needs {
+    AnyRecord,
+    /// Each may have further members of a set.
+    AllRecords,
+}
+
+impl Found {
+    fn meets(&self, needs: Needs) -> bool {
+        !self.may_lack || (needs == Needs::AnyRecord && !self.records.is_empty())
+    }
+}
+
 /// The pauses of a read while records may exist outside of the cluster, as just after a start.
 #[derive(Default)]
 struct Doubt {
@@ -78,9 +92,13 @@ impl Keyspace {
     /// The state of a key. Fails rather than call a key absent that may exist.
     // Rule unknown-is-not-absent (V16).
     pub(super) async fn entry(&self, key: Key<'_>) -> Result<Entry> {
+        self.entry_with(key, Needs::AnyRecord).await
+    }
+
+    pub(super) async fn entry_with(&self, key: Key<'_>, needs: Needs) -> Result<Entry> {
         let mut doubt = Doubt::default();
         loop {
-            let (entry, is_certain) = self.look_up(key).await?;
+            let (entry, is_certain) = self.look_up(key, needs).await?;
             if is_certain {
                 return Ok(entry);
             }
@@ -88,20 +106,20 @@ impl Keyspace {
         }
     }
 
-    /// The state of a key in this cluster, and false if it is absent here but may exist outside.
-    pub(super) async fn look_up(&self, key: Key<'_>) -> Result<(Entry, bool)> {
+    /// The state of a key in this cluster, and false if a needed record may exist outside.
+    pub(super) async fn look_up(&self, key: Key<'_>, needs: Needs) -> Result<(Entry, bool)> {
         let user = key.user();
         let (first, last) = user.key().prefix_range().into_inner();
         let is_wanted = |it: &Session| it.header.user.as_ref() == Some(&user);
         let mut found = match self.find_locally(first, last, &is_wanted) {
-            Some(found) if !found.may_lack || !found.records.is_empty() => found,
+            Some(found) if found.meets(needs) => found,
             Some(_) | None => {
                 let namespace = record::namespace(key.database);
                 self.fetch(KeyRange { first, last, namespace }).await?
             }
         };
         found.records.retain(|it| it.name() == key.name);
-        let is_certain = !found.may_lack || !found.records.is_empty();
+        let is_certain = found.meets(needs);
         Ok((Entry::new(found.records, self.now()), is_certain))
     }
 

@@ -6,6 +6,7 @@
 //! replica.expires-at  the latest expiry that it ever had · the present one, if that is earlier
 //! k                   its kind · the name
 //! v                   a string
+//! p                   the key of the record whose string it continues
 //! m                   the members of a set
 //! f<field>            the value of a field
 //! h<hash of a field>  length of the field · field · value, if the field is no valid name
@@ -28,6 +29,7 @@ pub(super) const NEVER: Time = Time(u64::MAX);
 
 const IDENTITY: &str = "k";
 pub(super) const VALUE: AttributeName = AttributeName::from_static("v");
+pub(super) const PREDECESSOR: AttributeName = AttributeName::from_static("p");
 pub(super) const MEMBERS: AttributeName = AttributeName::from_static("m");
 
 const NAMESPACE_PREFIX: &str = "resp.";
@@ -123,6 +125,11 @@ pub(super) fn end_of(session: &Session, role: Role) -> Time {
 /// The string in a record.
 pub(super) fn string(session: &Session) -> &[u8] {
     session.attributes.register(VALUE.as_str()).unwrap_or_default()
+}
+
+/// The record that was too old for the string of this one.
+pub(super) fn predecessor(session: &Session) -> Option<SessionKey> {
+    session.attributes.register(PREDECESSOR.as_str())?.try_into().ok().map(SessionKey)
 }
 
 /// True for a hash without fields and a set without members.

@@ -4,14 +4,15 @@ use std::collections::BTreeSet;
 
 use session::{Edit, EncodedValue};
 
+use super::reading::Needs;
 use super::record::{self, MEMBERS};
 use super::writing::Restarts;
 use super::{Key, Keyspace, Kind, Result};
 
 impl Keyspace {
-    /// All members.
+    /// All members. Stores end the sessions of a user by them, so this fails rather than miss one.
     pub async fn members(&self, key: Key<'_>) -> Result<Vec<Vec<u8>>> {
-        let members = self.entry(key).await?.members()?;
+        let members = self.entry_with(key, Needs::AllRecords).await?.members()?;
         Ok(members.iter().map(|member| member.bytes().to_vec()).collect())
     }
 

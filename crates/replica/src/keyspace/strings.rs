@@ -3,7 +3,7 @@
 use session::{Edit, EndReason, Time};
 
 use super::entry::Entry;
-use super::record::{self, Role, VALUE};
+use super::record::{self, PREDECESSOR, Role, VALUE};
 use super::writing::{NewRecord, Restarts};
 use super::{Condition, Expiry, Key, Keyspace, Kind, Result, SetOutcome};
 
@@ -155,23 +155,33 @@ impl Keyspace {
         // All writers keep the newest record, so that two of them never end each other's. Only an
         // edit fails if the key was just deleted (rule D4).
         let newest = entry.live.first().filter(|it| it.role == STRING);
-        match newest.filter(|it| it.is_fresh(entry.now) || condition == Condition::IfPresent) {
+        let kept = newest.filter(|it| it.is_fresh(entry.now) || condition == Condition::IfPresent);
+        match kept {
             Some(record) => {
                 content.extend(record.write_expiry(expiry, entry.now));
                 if !self.edit(record, content).await? {
                     return Ok(false);
                 }
-                self.end_all(&entry.live[1..], EndReason::Forced).await?;
             }
             None => {
+                let predecessor = newest.map(|it| it.key.0.as_slice().into());
+                content.extend(predecessor.map(|key| Edit::SetRegister(PREDECESSOR, key)));
                 let new = NewRecord { key, role: STRING, expiry, content };
                 if condition == Condition::IfAbsent {
                     return Ok(self.create_sole(new, entry).await?.is_some());
                 }
                 self.create(new).await?;
-                self.end_all(&entry.live, EndReason::Forced).await?;
             }
+        }
+        let replaced = &entry.live[usize::from(kept.is_some())..];
+        match newest {
+            // The latest string counts anyway, and an end waits long for a node that has crashed.
+            Some(_) => replaced.iter().for_each(|record| self.start_ending(record)),
+            None => self.end_all(replaced, EndReason::Forced).await?,
         }
         Ok(true)
     }
 }
+
+#[cfg(test)]
+mod tests;

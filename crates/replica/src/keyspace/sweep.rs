@@ -1,18 +1,19 @@
 //! Removes expired keys and empty records. Reads ignore them already; this frees their memory and
-//! announces their expiry.
+//! announces their expiry. It also ends strings whose deletion has arrived late.
 
 use std::collections::BTreeSet;
 use std::sync::Weak;
 
 use futures_util::StreamExt as _;
-use protocol::ClockState;
-use session::{EndReason, SKEW_MS_MAX, Session, Slot, Time};
+use protocol::{ClockState, Node, StateRef, Store};
+use session::{EndReason, SKEW_MS_MAX, Session, SessionKey, Slot, Time};
 use tokio::time::MissedTickBehavior;
 
 use super::limits::{
     EMPTY_REUSED_MS, SWEEP_INTERVAL, SWEEP_KEYS_MAX, SWEEP_STEPS, THOROUGH_SWEEP_EVERY,
 };
-use super::reading::slot_keys;
+use super::reading::{Needs, slot_keys};
+use super::record::Record;
 use super::{Inner, Key, Keyspace, Result, record};
 use crate::cluster::driver::millis;
 
@@ -28,6 +29,8 @@ pub(super) async fn run(inner: Weak<Inner>) {
             let Some(keyspace) = keyspace.filter(|it| !it.driver().is_closed()) else { return };
             let is_thorough = round.is_multiple_of(THOROUGH_SWEEP_EVERY);
             let slots = step * STEP_SLOTS..(step + 1) * STEP_SLOTS;
+            let deleted = slots.clone().flat_map(|slot| keyspace.deleted_in(slot, is_thorough));
+            deleted.for_each(|record| keyspace.start_ending(&record));
             let due: Vec<_> = slots.flat_map(|slot| keyspace.due_in(slot, is_thorough)).collect();
             let keyspace = &keyspace;
             let clean = |(database, name): (u8, Vec<u8>)| async move {
@@ -44,7 +47,7 @@ impl Keyspace {
     fn due_in(&self, slot: u16, is_thorough: bool) -> BTreeSet<(u8, Vec<u8>)> {
         let (keys, now) = (slot_keys(slot), self.now());
         let due = self.driver().read_own_copies(*keys.start(), |node| {
-            let is_first = node.owners(*keys.start()).first() == Some(&node.incarnation());
+            let is_first = is_first_owner(node, *keys.start());
             // Rule wrong-clock (H3): a key that has expired by a wrong clock may be alive.
             if node.clock() != ClockState::Right || !(is_first || is_thorough) {
                 return BTreeSet::new();
@@ -58,11 +61,34 @@ impl Keyspace {
         due.unwrap_or_default()
     }
 
+    /// The records in a slot that continue a string which was deleted, as beyond a partition.
+    fn deleted_in(&self, slot: u16, is_thorough: bool) -> Vec<Record> {
+        let keys = slot_keys(slot);
+        let deleted = self.driver().read_own_copies(*keys.start(), |node| {
+            if !is_thorough && !is_first_owner(node, *keys.start()) {
+                return Vec::new();
+            }
+            let sessions = node.store().sessions_in(keys.clone());
+            let deleted = sessions.filter(|(_, it)| continues_deleted(it, node.store()));
+            deleted.filter_map(|(key, it)| Record::new(key, it.clone())).collect()
+        });
+        deleted.unwrap_or_default()
+    }
+
     async fn clean(&self, key: Key<'_>) -> Result<()> {
-        let mut entry = self.bury(key, self.look_up(key).await?.0).await?;
+        let mut entry = self.bury(key, self.look_up(key, Needs::AnyRecord).await?.0).await?;
         entry.empty.retain(|it| is_abandoned(&it.session, entry.now));
         self.end_all(&entry.empty, EndReason::Expired).await
     }
+}
+
+fn is_first_owner(node: &Node, key: SessionKey) -> bool {
+    node.owners(key).first() == Some(&node.incarnation())
+}
+
+fn continues_deleted(session: &Session, store: &Store) -> bool {
+    let predecessor = record::predecessor(session).and_then(|key| store.get(key));
+    matches!(predecessor, Some(StateRef::Ended(end)) if end.reason == EndReason::Logout)
 }
 
 /// True for a record that has expired, or that is empty for good.

@@ -11,6 +11,7 @@ use session::{
 
 use super::entry::Entry;
 use super::limits::{EDIT_BYTES_MAX, FIRST_ATTEMPT, NAME_BYTES_MAX, PAUSE_MAX, PAUSE_MIN};
+use super::reading::Needs;
 use super::record::{Record, Role};
 use super::{Key, Keyspace, KeyspaceError, Kind, Result, count};
 use crate::cluster::driver::Creation;
@@ -52,7 +53,7 @@ impl Keyspace {
     /// The state of a key for a write that creates it if necessary. If the key exists outside of
     /// this cluster, the records merge later.
     pub(super) async fn entry_to_write(&self, key: Key<'_>) -> Result<Entry> {
-        let (entry, _) = self.look_up(key).await?;
+        let (entry, _) = self.look_up(key, Needs::AnyRecord).await?;
         if entry.is_sealed {
             count(&self.0.writes_dropped_as_final);
         }
@@ -164,8 +165,7 @@ impl Keyspace {
         context: VersionVector,
         reason: EndReason,
     ) -> Result<bool> {
-        let (lifecycle, edits) = (Lifecycle::End(reason), Vec::new());
-        let commit = Commit { key, lifecycle, context, edits, level: Ack::All };
+        let commit = ending(key, context, reason);
         let version = match self.written(self.driver().commit(commit.clone()).await) {
             // It may have been forwarded to an owner that has crashed. A repeated rotation would
             // take the first one for that of another command.
@@ -175,6 +175,12 @@ impl Keyspace {
             written => written,
         };
         Ok(version?.is_some())
+    }
+
+    /// Ends a record that no longer counts, without waiting. If that fails, the next write does it.
+    pub(super) fn start_ending(&self, record: &Record) {
+        let context = record.session.version.clone();
+        self.driver().commit_detached(ending(record.key, context, EndReason::Forced));
     }
 
     /// Ends records, in this order.
@@ -203,6 +209,10 @@ impl Keyspace {
             | CommitOutcome::Sessions(_) => Err(KeyspaceError::Unavailable),
         }
     }
+}
+
+const fn ending(key: SessionKey, context: VersionVector, reason: EndReason) -> Commit {
+    Commit { key, lifecycle: Lifecycle::End(reason), context, edits: Vec::new(), level: Ack::All }
 }
 
 /// An owner would take larger edits for a violation of the protocol.

@@ -80,15 +80,24 @@ async fn a_key_whose_owners_are_gone_is_not_absent() {
     let mut cluster = Cluster::agreed(3, BACKUPS).await;
     let keys = keyspace(cluster.node(1));
     let mut names = (0..1_000).map(|number| format!("k{number}"));
-    // n1 has no copy of it.
-    let name = names.find(|name| keys.get_local(key(name), |_| ()).is_none()).unwrap();
+    // n1 has no copy of these.
+    let mut elsewhere = || names.find(|name| keys.get_local(key(name), |_| ()).is_none()).unwrap();
+    let (name, index) = (elsewhere(), elsewhere());
     set(&keys, &name, b"value").await.unwrap();
+    keys.add_members(key(&index), &[b"old"]).await.unwrap();
     cluster.crash(2);
     cluster.crash(3);
     while cluster.node(1).status().members.len() > 1 {
         assert_eq!(keys.get(key(&name)).await, Err(KeyspaceError::Unavailable));
     }
-    let (read, scanned) = tokio::join!(keys.get(key(&name)), keys.scan(0, 0, usize::MAX));
+    let add_and_list = async {
+        // It waits until the loss of the slot is accepted.
+        while keys.add_members(key(&index), &[b"new"]).await.is_err() {}
+        keys.members(key(&index)).await
+    };
+    let (read, scanned, members) =
+        tokio::join!(keys.get(key(&name)), keys.scan(0, 0, usize::MAX), add_and_list);
+    assert_eq!(members, Err(KeyspaceError::Unavailable), "a part of a set is not the set");
     assert_eq!(read, Err(KeyspaceError::Unavailable));
     assert_eq!(scanned.err(), Some(KeyspaceError::Unavailable));
     assert_eq!(set(&keys, &name, b"new").await, Ok(true));
@@ -190,6 +199,8 @@ async fn values_beyond_the_limits_are_refused_and_change_nothing() {
     assert!(refused > 200, "{refused}");
     assert_eq!(keys.kind(key("long")).await, Ok(Some(Kind::String)), "nothing is evicted");
     assert_eq!(keys.delete(key("final:1")).await, Ok(true));
+    assert_eq!(set(&keys, "final:1", b"").await, Ok(true));
+    assert_eq!(keys.kind(key("final:1")).await, Ok(None));
 }
 
 #[tokio::test]

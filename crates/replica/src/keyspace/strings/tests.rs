@@ -1,0 +1,58 @@
+//! A node beyond a partition acts on an entry that is out of date.
+
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::time::Duration;
+
+use super::*;
+use crate::Replica;
+use crate::keyspace::limits::{FRESH_MS, SWEEP_INTERVAL};
+
+const KEY: Key<'_> = Key { database: 0, name: b"session:1" };
+
+/// A string whose next write begins a new record.
+async fn old_string() -> Keyspace {
+    let node = Replica::local().await.unwrap();
+    let keys = Keyspace::start(&node, |_| false).unwrap();
+    set(&keys).await;
+    node.advance_clock(Duration::from_millis(FRESH_MS));
+    keys
+}
+
+async fn set(keys: &Keyspace) {
+    assert_eq!(keys.set(KEY, b"ada", Expiry::Never, Condition::Always).await, Ok(true));
+}
+
+#[tokio::test]
+async fn a_deletion_wins_over_a_new_record_of_the_same_string() {
+    let check = async |is_renewed_on_both_sides| {
+        let keys = old_string().await;
+        let other_side = keys.entry(KEY).await.unwrap();
+        if is_renewed_on_both_sides {
+            set(&keys).await;
+        }
+        assert_eq!(keys.delete(KEY).await, Ok(true));
+        keys.replace(KEY, &other_side, b"ada", Expiry::Never, Condition::Always).await.unwrap();
+        let deleted = async {
+            while keys.get(KEY).await != Ok(None) {
+                tokio::time::sleep(SWEEP_INTERVAL / 100).await;
+            }
+        };
+        tokio::time::timeout(10 * SWEEP_INTERVAL, deleted).await.unwrap();
+    };
+    tokio::join!(check(false), check(true));
+}
+
+#[tokio::test]
+async fn a_string_that_is_set_after_its_deletion_has_no_predecessor() {
+    let keys = old_string().await;
+    let predecessors = async || {
+        let live = keys.entry(KEY).await.unwrap().live;
+        live.iter().map(|it| record::predecessor(&it.session).is_some()).collect::<Vec<_>>()
+    };
+    set(&keys).await;
+    assert_eq!(predecessors().await, [true]);
+    assert_eq!(keys.delete(KEY).await, Ok(true));
+    set(&keys).await;
+    assert_eq!(predecessors().await, [false]);
+}
