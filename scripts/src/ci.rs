@@ -38,6 +38,7 @@ pub(crate) const STEPS: &[(&str, Step)] = &[
 pub(crate) const LONG_STEPS: &[(&str, Step)] = &[
     ("package", |workspace| cargo(workspace, "package --workspace --allow-dirty")),
     ("sim-fixed", |workspace| cargo(workspace, "x sim --seeds 10000")),
+    ("sim-five", |workspace| cargo(workspace, "x sim --seeds 1000 --nodes 5")),
     ("sim-all", |workspace| cargo(workspace, "x sim --seeds 10000 --mode all-to-all")),
     ("sim-stops-all", |workspace| {
         cargo(workspace, "x sim --seeds 20000 --full-stops --mode all-to-all")
@@ -60,9 +61,10 @@ pub(crate) const LONG_STEPS: &[(&str, Step)] = &[
     ("chaos", |workspace| cargo(workspace, "x chaos --minutes 30")),
     ("networks", |workspace| cargo(workspace, "test --workspace --test program -- --ignored")),
     ("redis", |workspace| {
-        let mut test = workspace.command("cargo", &[]);
-        test.args("test --workspace --test program like_redis".split(' '));
-        Ok(passed_if(status(test.env("RESP_COMMANDS", "100000"))?.success()))
+        longer_test(workspace, "--test program like_redis", ("RESP_COMMANDS", "100000"))
+    }),
+    ("stores", |workspace| {
+        longer_test(workspace, "--test http sequences", ("STORE_OPERATIONS", "4"))
     }),
     ("recipes", |workspace| cargo(workspace, "x recipes")),
     ("applications", |workspace| cargo(workspace, "x applications")),
@@ -172,6 +174,12 @@ fn has_advisory_database() -> bool {
 
 fn cargo(workspace: &Workspace, arguments: &str) -> Result<Outcome> {
     Ok(passed_if(status(workspace.command("cargo", &[]).args(arguments.split(' ')))?.success()))
+}
+
+/// Runs some of the tests with a variable that makes them longer.
+fn longer_test(workspace: &Workspace, tests: &str, (name, value): (&str, &str)) -> Result<Outcome> {
+    let mut test = workspace.command("cargo", &["test", "--workspace"]);
+    Ok(passed_if(status(test.args(tests.split(' ')).env(name, value))?.success()))
 }
 
 fn passed_if(passed: bool) -> Outcome {

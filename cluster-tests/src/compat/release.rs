@@ -57,7 +57,7 @@ impl Release {
             // With an example, the dependencies get the features that the tests have built.
             build.args(["--bin=replica-node", "--example=counter"]);
             // Optimising takes longer than it saves in these short runs.
-            for package in ["replica-protocol", "replica-session"] {
+            for package in ["replica-protocol", "replica-session", "redb"] {
                 build.arg(format!("--config=profile.dev.package.{package}.opt-level=0"));
             }
             process::run(&mut build).context("cannot build the previous release")?;

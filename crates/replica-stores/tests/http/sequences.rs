@@ -1,4 +1,5 @@
-//! Every sequence of up to four operations, against this store and against the library's own.
+//! Every sequence of up to three operations, against this store and against the library's own.
+//! `STORE_OPERATIONS` sets another length; each further operation takes ten times as long.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -33,7 +34,7 @@ enum Cookie {
 fn cases(operations: &[&str]) -> Vec<(String, Cookie)> {
     let mut longest = vec![String::new()];
     let mut paths = vec!["/".to_owned()];
-    for _ in 0..4 {
+    for _ in 0..std::env::var("STORE_OPERATIONS").map_or(3, |text| text.parse().unwrap()) {
         let extend = |path| operations.iter().map(move |operation| format!("{path}/{operation}"));
         longest = longest.into_iter().flat_map(extend).collect();
         paths.extend(longest.clone());
