@@ -18,3 +18,12 @@ fn sessions_survive_full_stops_and_ended_ones_stay_ended() {
         assert!(reports.iter().any(|report| report.failed_restores > 0));
     }
 }
+
+/// A node crashes right after it has joined (7884), and all crash right after one has left (17029).
+#[test]
+fn rare_full_stops_end_well() {
+    for seed in [7884, 17029] {
+        let run = merge::run_full_stops(&Scenario::of(Views::AgreedAll), seed);
+        assert!(run.is_ok(), "seed {seed}: {:?}", run.err());
+    }
+}

@@ -67,13 +67,14 @@ impl LogHistory {
         view.members.iter().any(|member| self.starts.contains(&member.start))
     }
 
-    /// True if the `other` log lists a process of this one that crashed before it logged a view.
-    /// That view would have replaced the one here.
+    /// True if the `other` log has a view that this one had no time to log: a later one of the same
+    /// generation, or one that lists a later process of this log.
     // Rule all-logs-or-none (J6).
     pub(super) fn is_outdated_by(&self, other: &Self) -> bool {
         let (Some(own), Some(theirs)) = (&self.view, &other.view) else { return false };
         let mut later_starts = self.starts.iter().skip_while(|start| **start != own.writer).skip(1);
-        later_starts.any(|start| theirs.members.contains_key(start))
+        (theirs.generation == own.generation && theirs.epoch > own.epoch)
+            || later_starts.any(|start| theirs.members.contains_key(start))
     }
 
     /// True if the `other` log shows that the cluster went on without this one.

@@ -392,6 +392,15 @@ mod tests {
 
     /// Tests rule all-logs-or-none (J6).
     #[test]
+    fn a_member_that_has_left_is_not_awaited_although_one_log_still_lists_it() {
+        let (slow, fast) = (restarted(1, 5, &[1, 2, 3]), restarted(2, 9, &[1, 2]));
+        assert_eq!(founding(&[&slow, &fast], 0), Founding::Restore);
+        let with_another = restarted(2, 9, &[1, 2, 4]);
+        assert_eq!(founding(&[&slow, &with_another], 0), Founding::Wait);
+    }
+
+    /// Tests rule all-logs-or-none (J6).
+    #[test]
     fn a_log_must_be_recent_by_a_clock_that_is_not_behind() {
         let mut log = restarted(1, 5, &[1]);
         let (early, late) = (NOW.minus(1_000), NOW.plus(3_600_000));

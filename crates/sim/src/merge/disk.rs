@@ -136,6 +136,9 @@ impl World {
         log.own.handle_view(view);
         let is_new = log.own.status().history != self.disks[log.disk].history;
         if is_new && !self.scenario.rules.off(Rule::ViewsSyncedFirst) {
+            if listed(view, index).is_some() && !view.is_restoring() {
+                self.disks[log.disk].served = self.now;
+            }
             self.flush(index);
         }
     }
