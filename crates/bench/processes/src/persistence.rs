@@ -36,7 +36,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(5);
 /// every write of the load costs a record.
 const VISITORS: usize = 50_000;
 
-/// How often each session is written again. The log is compacted after half of them.
+/// How often each session is written again. The log is compacted several times meanwhile.
 const REWRITES: usize = 2;
 
 /// A request should not wait longer for the log.

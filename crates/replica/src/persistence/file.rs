@@ -13,6 +13,7 @@
 
 use std::fs::File;
 use std::io::{self, BufReader, Read, Seek as _, SeekFrom, Write as _};
+use std::time::Duration;
 
 use session::TokenKeys;
 use transport::Cipher;
@@ -220,6 +221,18 @@ impl LogFile {
         self.file.seek(SeekFrom::Start(PREAMBLE_BYTES as u64))?;
         self.file.write_all(&self.seal.mark(mark))?;
         self.file.seek(SeekFrom::End(0)).map(drop)
+    }
+
+    /// Gives up a log that no longer has a name. Freeing all of it at once would occupy a core, and
+    /// delay the syncs of its successor.
+    pub(super) fn free_gradually(self) {
+        const STEP_BYTES: u64 = 2 << 20;
+        const PAUSE: Duration = Duration::from_millis(2);
+        let mut bytes = self.bytes;
+        while bytes > STEP_BYTES && self.file.set_len(bytes - STEP_BYTES).is_ok() {
+            bytes -= STEP_BYTES;
+            std::thread::sleep(PAUSE);
+        }
     }
 }
 

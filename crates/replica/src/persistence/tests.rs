@@ -359,7 +359,7 @@ fn the_folder_stays_below_three_times_the_live_data() {
         process.log.writer.compact(&process.stores);
         assert!(before + live < 3 * live, "{before} bytes and a new log for {live}");
     }
-    assert!((5..15).contains(&process.log.writer.status().compactions));
+    assert!((10..20).contains(&process.log.writer.status().compactions), "one in two rounds");
 }
 
 /// Writes 400 sessions of 20 kB, which take many steps to copy, and begins a compaction if one is

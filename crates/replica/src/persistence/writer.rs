@@ -18,7 +18,7 @@ use crate::limits::SHARDS;
 use crate::read_mostly::ReadMostly;
 
 /// A log is compacted when it has this many times the live data.
-const COMPACT_ABOVE: f64 = 1.5;
+const COMPACT_ABOVE: f64 = 1.3;
 
 /// A compaction copies at least this many bytes for each one that the present log gains. Both logs
 /// then gain at most a sixth of the live data, and together they stay below three times its size.
@@ -333,8 +333,10 @@ impl Writer {
             return;
         }
         self.disk = Disk::Open(log);
-        // The system frees the blocks of the old log when it is closed, and that takes time.
-        let _ = std::thread::Builder::new().spawn(move || drop(old));
+        if let Disk::Open(old) = old {
+            // Without the thread, it is freed at once.
+            let _ = std::thread::Builder::new().spawn(move || old.free_gradually());
+        }
         if memory_bytes > 0 && copied > 0 {
             self.density = copied as f64 / memory_bytes as f64;
         }
