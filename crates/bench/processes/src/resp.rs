@@ -2,7 +2,6 @@
 
 use std::io::Write as _;
 use std::net::SocketAddr;
-use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -15,13 +14,13 @@ use cluster_tests::client::Client;
 use cluster_tests::cluster::{Cluster, Nodes as _, Setup};
 use cluster_tests::node_program::NodeProgram;
 use cluster_tests::ports::free_tcp_ports;
-use cluster_tests::process::{self, Process};
+use cluster_tests::process;
 use cluster_tests::resp::{Reply, RespClient, encode};
-use cluster_tests::wait::{IsOver, in_background, run_for, wait_until};
+use cluster_tests::wait::{IsOver, in_background, run_for};
 use serde::Serialize;
 
 use crate::scale::median;
-use crate::servers::{Kind, NODES};
+use crate::servers::{Kind, NODES, start_redis};
 
 const INSTALL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../scripts/applications.sh");
 
@@ -65,10 +64,11 @@ pub(crate) fn run(settings: &Settings) -> Result<()> {
     Kind::Redis.check_requirements()?;
     process::run(Command::new("bash").args([INSTALL, "--install-python"]))?;
     let length = Duration::try_from_secs_f64(settings.seconds).context("--seconds")?;
-    let folder = tempfile::tempdir()?;
     let (_cluster, ports) = start_cluster()?;
-    let (_alone, alone) = start_redis(&folder.path().join("alone"), 0)?;
-    let (_replicated, primary) = start_redis(&folder.path().join("replicated"), NODES - 1)?;
+    let (_alone, addresses) = start_redis(1)?;
+    let alone = addresses[0];
+    let (_replicated, addresses) = start_redis(NODES)?;
+    let primary = addresses[0];
     for address in [ports[0], alone, primary] {
         fill(address)?;
     }
@@ -117,31 +117,6 @@ fn start_cluster() -> Result<(Cluster, Vec<SocketAddr>)> {
     cluster.start_nodes(0..NODES)?;
     cluster.wait_until_connected()?;
     Ok((cluster, ports))
-}
-
-/// Returns the processes, and the address of the primary.
-fn start_redis(folder: &Path, replicas: usize) -> Result<(Vec<Process>, SocketAddr)> {
-    let addresses = free_tcp_ports(1 + replicas)?;
-    let words = |address: &SocketAddr| [address.ip().to_string(), address.port().to_string()];
-    let mut processes = Vec::new();
-    for address in &addresses {
-        let [ip, port] = words(address);
-        let dir = folder.join(&port);
-        std::fs::create_dir_all(&dir)?;
-        let mut redis = Command::new("redis-server");
-        redis.args(["--save", "", "--protected-mode", "no", "--repl-diskless-sync-delay", "0"]);
-        redis.args(["--bind", &ip, "--port", &port, "--dir"]).arg(dir);
-        if *address != addresses[0] {
-            redis.arg("--replicaof").args(words(&addresses[0]));
-        }
-        let redis = Process::start(&mut redis)?;
-        redis.wait_for_line("Ready to accept connections")?;
-        processes.push(redis);
-    }
-    let mut primary = RespClient::connect(addresses[0])?;
-    let is_online = |info: Reply| info.to_string().matches("state=online").count() == replicas;
-    wait_until("the replicas follow", || primary.run("INFO replication").is_ok_and(is_online))?;
-    Ok((processes, addresses[0]))
 }
 
 /// As redis-benchmark names its random keys.

@@ -211,26 +211,37 @@ impl Servers {
     }
 }
 
-fn with_redis(kind: Kind, delay: Option<Duration>) -> Result<Servers> {
-    let addresses = free_tcp_ports(kind.copies_per_session())?;
-    let (primary, mut processes) = (addresses[0], Vec::new());
-    // A replica writes what it receives to a file.
+/// A primary and its replicas, without persistence. Returns them and their addresses, in that order.
+pub(crate) fn start_redis(copies: usize) -> Result<(Vec<Process>, Vec<SocketAddr>)> {
+    let addresses = free_tcp_ports(copies)?;
+    let words = |address: &SocketAddr| [address.ip().to_string(), address.port().to_string()];
+    let mut processes = Vec::new();
+    // A replica writes its first copy to a file, and another one would start from that.
     let folder = tempfile::tempdir()?;
     for address in &addresses {
+        let [ip, port] = words(address);
         let mut redis = Command::new("redis-server");
-        // No persistence, like the other services.
-        redis.args(["--save", "", "--appendonly", "no", "--protected-mode", "no"]);
-        redis.args(["--bind", &address.ip().to_string(), "--port", &address.port().to_string()]);
-        redis.args(["--repl-diskless-sync-delay", "0", "--dir"]).arg(folder.path());
-        let mut ready = "Ready to accept connections";
-        if *address != primary {
-            redis.args(["--replicaof", &primary.ip().to_string(), &primary.port().to_string()]);
-            ready = "Finished with success";
+        redis.args(["--save", "", "--protected-mode", "no", "--repl-diskless-sync-delay", "0"]);
+        redis.args(["--bind", &ip, "--port", &port, "--dbfilename", &port]);
+        redis.arg("--dir").arg(folder.path());
+        if *address != addresses[0] {
+            redis.arg("--replicaof").args(words(&addresses[0]));
         }
         let redis = Process::start(&mut redis)?;
-        redis.wait_for_line(ready)?;
+        let is_primary = processes.is_empty();
+        redis.wait_for_line(if is_primary {
+            "Ready to accept"
+        } else {
+            "Finished with success"
+        })?;
         processes.push(redis);
     }
+    Ok((processes, addresses))
+}
+
+fn with_redis(kind: Kind, delay: Option<Duration>) -> Result<Servers> {
+    let (processes, addresses) = start_redis(kind.copies_per_session())?;
+    let primary = addresses[0];
     let address = delay.map_or(Ok(primary), |delay| relay::start(primary, delay))?;
     let mut arguments = vec![format!("--redis={address}")];
     arguments.extend((kind == Kind::RedisReplicas).then(|| "--sliding".to_owned()));
