@@ -134,7 +134,7 @@ impl Client {
         }
         if self.waiting.is_empty() {
             // The room of a long transaction counts towards no limit.
-            self.waiting.shrink_to(1);
+            self.waiting.shrink_to(4);
         }
     }
 
