@@ -51,7 +51,7 @@ check_haproxy() {
 check_docker() {
     local test=(cargo x compose test --scenario recipe)
     debian docker docker.io && debian haproxy haproxy &&
-        conda compose-1 docker-compose=1 'docker-py<7' 'requests<2.32' &&
+        conda compose-1 docker-compose=1 'docker-py<7' 'requests<2.32' 'urllib3<2' &&
         conda compose-2 docker-compose=2 &&
         CI=true PATH="$TOOLS/compose-1/bin:$PATH" "${test[@]}" --mode all-to-all &&
         CI=true PATH="$TOOLS/compose-2/bin:$PATH" "${test[@]}" --mode primary-backup
