@@ -49,6 +49,10 @@ const RULES_OF_LOGS: [Rule; 9] = [
     Rule::HandoverSyncedFirst,
 ];
 
+/// Rules that only one full stop in thousands needs, and where their search begins. If one survives
+/// after a change, find its next seed with `--only` and more `--seeds`.
+const FIRST_SEEDS: [(Rule, u64); 2] = [(Rule::LeftBehind, 4_700), (Rule::ViewsSyncedFirst, 8_600)];
+
 impl Storm {
     /// False if another kind is better at noticing the rule, and this one would only take time.
     fn suits(self, rule: Rule) -> bool {
@@ -84,7 +88,8 @@ impl Storm {
             }
             Self::Keys => sim::merge::run_keys(&scenario(Views::AgreedBackups), seed).err(),
             Self::FullStops => {
-                sim::merge::run_full_stops(&scenario(Views::AgreedBackups), seed).err()
+                let first = FIRST_SEEDS.iter().find(|(it, _)| *it == rule).map_or(0, |it| it.1);
+                sim::merge::run_full_stops(&scenario(Views::AgreedBackups), first + seed).err()
             }
         }
     }
