@@ -125,14 +125,14 @@ impl Keyspace {
         if lacked_memory {
             self.seal(key, entry).await?;
         }
+        if entry.exists() {
+            self.announce("del", key);
+        }
         // Beyond a partition, a predecessor may have another successor. The sweep ends that.
         for record in &entry.live {
             if let Some(predecessor) = record::predecessor(&record.session) {
                 self.end(predecessor, record.session.version.clone(), EndReason::Logout).await?;
             }
-        }
-        if entry.exists() {
-            self.announce("del", key);
         }
         Ok(())
     }

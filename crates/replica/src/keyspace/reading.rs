@@ -132,7 +132,8 @@ impl Keyspace {
     ) -> Option<Found> {
         let driver = self.driver();
         driver.read_own_copies(first, |node| {
-            let sessions = node.store().sessions_in(first..=last).filter(|(_, it)| is_wanted(it));
+            let counts = |it| is_wanted(it) && !record::continues_deleted(it, node.store());
+            let sessions = node.store().sessions_in(first..=last).filter(|(_, it)| counts(it));
             let records = sessions.filter_map(|(key, it)| Record::new(key, it.clone())).collect();
             Found { records, may_lack: node.expects_sessions(first, driver.clock.now()) }
         })

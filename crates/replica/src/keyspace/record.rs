@@ -14,10 +14,10 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use protocol::{EXPIRES_AT, NAMESPACE};
+use protocol::{EXPIRES_AT, NAMESPACE, StateRef, Store};
 use session::{
-    AttributeKind, AttributeName, AttributeValue, Edit, EncodedValue, OrSet, Session, SessionKey,
-    Time, Timestamp, UserName,
+    AttributeKind, AttributeName, AttributeValue, Edit, EncodedValue, EndReason, OrSet, Session,
+    SessionKey, Time, Timestamp, UserName,
 };
 use sha2::{Digest as _, Sha256};
 
@@ -130,6 +130,12 @@ pub(super) fn string(session: &Session) -> &[u8] {
 /// The record that was too old for the string of this one.
 pub(super) fn predecessor(session: &Session) -> Option<SessionKey> {
     session.attributes.register(PREDECESSOR.as_str())?.try_into().ok().map(SessionKey)
+}
+
+/// True if a record continues a string that was deleted. It does not count, and the sweep ends it.
+pub(super) fn continues_deleted(session: &Session, store: &Store) -> bool {
+    let predecessor = predecessor(session).and_then(|key| store.get(key));
+    matches!(predecessor, Some(StateRef::Ended(end)) if end.reason == EndReason::Logout)
 }
 
 /// True for a hash without fields and a set without members.

@@ -24,7 +24,9 @@ impl Keyspace {
         let user_key = user.key();
         driver.read_own_copies(user_key, |node| {
             let sessions = node.store().sessions_in(user_key.prefix_range());
-            let mut records = sessions.filter(|(_, it)| it.header.user.as_ref() == Some(&user));
+            let records = sessions.filter(|(_, it)| it.header.user.as_ref() == Some(&user));
+            let mut records =
+                records.filter(|(_, it)| !record::continues_deleted(it, node.store()));
             match (records.next(), records.next()) {
                 (Some((_, only)), None) if record::identity(only) == Some((STRING, key.name)) => {
                     visit((now < record::end_of(only, STRING)).then(|| record::string(only)));

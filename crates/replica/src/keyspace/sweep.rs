@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Weak;
 
 use futures_util::StreamExt as _;
-use protocol::{ClockState, Node, StateRef, Store};
+use protocol::{ClockState, Node};
 use session::{EndReason, SKEW_MS_MAX, Session, SessionKey, Slot, Time};
 use tokio::time::MissedTickBehavior;
 
@@ -69,7 +69,7 @@ impl Keyspace {
                 return Vec::new();
             }
             let sessions = node.store().sessions_in(keys.clone());
-            let deleted = sessions.filter(|(_, it)| continues_deleted(it, node.store()));
+            let deleted = sessions.filter(|(_, it)| record::continues_deleted(it, node.store()));
             deleted.filter_map(|(key, it)| Record::new(key, it.clone())).collect()
         });
         deleted.unwrap_or_default()
@@ -84,11 +84,6 @@ impl Keyspace {
 
 fn is_first_owner(node: &Node, key: SessionKey) -> bool {
     node.owners(key).first() == Some(&node.incarnation())
-}
-
-fn continues_deleted(session: &Session, store: &Store) -> bool {
-    let predecessor = record::predecessor(session).and_then(|key| store.get(key));
-    matches!(predecessor, Some(StateRef::Ended(end)) if end.reason == EndReason::Logout)
 }
 
 /// True for a record that has expired, or that is empty for good.

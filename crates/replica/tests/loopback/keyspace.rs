@@ -92,7 +92,12 @@ async fn a_key_whose_owners_are_gone_is_not_absent() {
     }
     let add_and_list = async {
         // It waits until the loss of the slot is accepted.
-        while keys.add_members(key(&index), &[b"new"]).await.is_err() {}
+        let add = async {
+            while keys.add_members(key(&index), &[b"new"]).await.is_err() {
+                tokio::task::yield_now().await;
+            }
+        };
+        tokio::time::timeout(test_support::wait::TIMEOUT, add).await.unwrap();
         keys.members(key(&index)).await
     };
     let (read, scanned, members) =

@@ -33,12 +33,16 @@ async fn a_deletion_wins_over_a_new_record_of_the_same_string() {
         }
         assert_eq!(keys.delete(KEY).await, Ok(true));
         keys.replace(KEY, &other_side, b"ada", Expiry::Never, Condition::Always).await.unwrap();
-        let deleted = async {
-            while keys.get(KEY).await != Ok(None) {
+        assert_eq!(keys.get(KEY).await, Ok(None));
+        assert_eq!(keys.get_local(KEY, |value| value.is_none()), Some(true));
+        set(&keys).await;
+        let swept = async {
+            while keys.0.replica.status().sessions > 1 {
                 tokio::time::sleep(SWEEP_INTERVAL / 100).await;
             }
         };
-        tokio::time::timeout(10 * SWEEP_INTERVAL, deleted).await.unwrap();
+        tokio::time::timeout(10 * SWEEP_INTERVAL, swept).await.unwrap();
+        assert_eq!(keys.get(KEY).await, Ok(Some(b"ada".to_vec())), "a later write stays");
     };
     tokio::join!(check(false), check(true));
 }
