@@ -7,13 +7,14 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 
-use crate::calls::{ROUNDS, names};
+use crate::calls;
+use crate::requests::{self, REQUESTS, median};
 
 /// Valgrind executes each byte of a `rep movsb` as an instruction, so large copies would cost more
 /// than they do. This makes the C library copy with vector instructions.
 const TUNABLES: &str = "glibc.cpu.hwcaps=-ERMS,-FSRM";
 
-/// The name of each measurement, with its instructions per call.
+/// The name of each measurement, with its instructions per call or request.
 pub(crate) fn count() -> Result<Vec<(String, u64)>> {
     let this = std::env::current_exe().context("cannot find this program")?;
     let folder = this.with_file_name("callgrind");
@@ -24,6 +25,7 @@ pub(crate) fn count() -> Result<Vec<(String, u64)>> {
     let output = folder.join("calls");
     let status = Command::new("valgrind")
         .args(["--quiet", "--tool=callgrind", "--toggle-collect=bench::calls::counted"])
+        .arg("--toggle-collect=replica::cluster::driver::Driver::handle_frame")
         .arg("--dump-after=bench::calls::finished")
         .arg(format!("--callgrind-out-file={}", output.display()))
         .arg(this)
@@ -33,14 +35,23 @@ pub(crate) fn count() -> Result<Vec<(String, u64)>> {
         .context("cannot start valgrind; on Debian, install the package valgrind")?;
     ensure!(status.success(), "valgrind failed: {status}");
     println!("details: callgrind_annotate --threshold=100 {}.1, and so on\n", output.display());
-    (1..).zip(names()).map(|(number, name)| Ok((name, instructions(&output, number)?))).collect()
+    let mut dumps = (1..).map(|number| instructions(&output, number));
+    let mut figures = Vec::new();
+    for (name, total) in calls::names().zip(&mut dumps) {
+        figures.push((name, total? / calls::ROUNDS));
+    }
+    for (name, _) in REQUESTS {
+        let rounds = dumps.by_ref().take(requests::ROUNDS).collect::<Result<_>>()?;
+        figures.push((format!("request: {name}"), median(rounds)));
+    }
+    Ok(figures)
 }
 
-/// The instructions per call in the dump of this number.
+/// The instructions in the dump of this number.
 fn instructions(output: &Path, number: usize) -> Result<u64> {
     let path = format!("{}.{number}", output.display());
     let text = fs::read_to_string(&path).with_context(|| format!("cannot read {path}"))?;
     let total = text.lines().find_map(|line| line.strip_prefix("totals: ")?.parse::<u64>().ok());
     let total = total.filter(|total| *total > 0);
-    Ok(total.with_context(|| format!("{path} has no instruction count"))? / ROUNDS)
+    total.with_context(|| format!("{path} has no instruction count"))
 }

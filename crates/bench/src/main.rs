@@ -7,6 +7,7 @@ mod growth;
 mod memory;
 mod processes;
 mod record;
+mod requests;
 
 use std::alloc::System;
 use std::process::ExitCode;
@@ -29,12 +30,12 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Compares instructions per call and bytes per session with the record. Fails if one of them
-    /// has grown by more than 5 %.
+    /// Compares instructions, allocations and bytes per session with the record. Fails if one of
+    /// them has grown by more than 5 %.
     Gate,
-    /// Records both.
+    /// Records these figures.
     Record,
-    /// Measures both, without a comparison.
+    /// Measures them, without a comparison.
     Micro(bench::Output),
     /// Simulates clusters of growing size: cost of a write, sessions of a node, idle traffic.
     Growth(growth::Settings),
@@ -81,6 +82,7 @@ fn main() -> Result<ExitCode> {
         Command::Resp(arguments) => processes::run("resp", &arguments),
         Command::Calls => {
             calls::run_all();
+            requests::run_all()?;
             Ok(ExitCode::SUCCESS)
         }
     }

@@ -9,13 +9,14 @@ use bench::bars::{self, Bar};
 use bench::{Output, Progress, Results};
 use serde_json::{Value, json};
 
+use crate::requests::{self, REQUESTS};
 use crate::{callgrind, memory};
 
 /// A figure may be this many percent higher than recorded.
 const TOLERANCE_PERCENT: u64 = 5;
 
 const COMMENT: &str =
-    "# Instructions per call, and bytes per session. Written by `cargo x bench record`.";
+    "# Instructions, allocations, and bytes per session. Written by `cargo x bench record`.";
 
 /// Figures, and the compiler that they belong to.
 #[derive(Debug, PartialEq, Eq)]
@@ -59,7 +60,7 @@ pub(crate) fn write() -> Result<ExitCode> {
 /// Writes the current figures as a table, JSON and a chart.
 pub(crate) fn report(output: &Output) -> Result<()> {
     let Record { compiler, figures } = Record::measure()?;
-    let mut markdown = "| | instructions or bytes |\n|---|---|\n".to_owned();
+    let mut markdown = "| | instructions, allocations or bytes |\n|---|---|\n".to_owned();
     for (name, value) in &figures {
         writeln!(markdown, "| {name} | {value} |")?;
     }
@@ -70,6 +71,8 @@ pub(crate) fn report(output: &Output) -> Result<()> {
         figures.iter().filter_map(bar).collect()
     };
     let svg = bars::svg(&[
+        ("instructions of a request, on three nodes", panel("request: ")),
+        ("allocations of a request, on three nodes", panel("allocations: ")),
         ("instructions, typical session", panel("typical: ")),
         ("instructions, large session", panel("large: ")),
     ])?;
@@ -86,9 +89,12 @@ fn path() -> Result<PathBuf> {
 
 impl Record {
     fn measure() -> Result<Self> {
-        let progress = Progress::new(2);
+        let progress = Progress::new(3);
         progress.step("instructions");
         let mut figures = callgrind::count()?;
+        progress.step("allocations");
+        let names = REQUESTS.map(|(name, _)| format!("allocations: {name}"));
+        figures.extend(names.into_iter().zip(requests::run_all()?));
         progress.step("memory");
         let memory = memory::measure(memory::SESSIONS).into_iter();
         figures.extend(memory.map(|m| (format!("memory: {}", m.kind), m.bytes as u64)));

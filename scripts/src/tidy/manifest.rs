@@ -28,7 +28,7 @@ const EDGES: [(&str, &[&str]); 19] = [
     ),
     ("rust-apps", &[]),
     ("test-support", &[]),
-    ("bench", &["session", "protocol", "sim"]),
+    ("bench", &["session", "protocol", "sim", "replica"]),
     ("processes", &["bench", "cluster-tests", "replica", "service"]),
     ("scripts", &[]),
 ];

@@ -331,7 +331,8 @@ impl Driver {
 
     // --- incoming frames ---
 
-    /// Dispatches a frame of a peer.
+    /// Dispatches a frame of a peer. `cargo x bench gate` finds this function by its name.
+    #[inline(never)]
     pub(crate) fn handle_frame(&self, peer: &NodeName, lane: transport::Lane, bytes: &[u8]) {
         match (Frame::decode(bytes), lane) {
             (Ok(Frame::Heartbeat(beat)), transport::Lane::Control) => {
