@@ -52,13 +52,19 @@ pub fn encode(value: &impl Serialize, bytes: &mut Vec<u8>) {
 /// [`Undecodable`] if they are not exactly one value, or longer than
 /// [`crate::limits::FRAME_BYTES_MAX`].
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Undecodable> {
+    let (value, rest) = decode_first(bytes)?;
+    if rest.is_empty() { Ok(value) } else { Err(Undecodable) }
+}
+
+/// Decodes the value at the start of `bytes`, and returns the bytes after it.
+pub(crate) fn decode_first<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), Undecodable> {
     if bytes.len() > crate::limits::FRAME_BYTES_MAX {
         return Err(Undecodable);
     }
     let config = bincode::config::standard().with_limit::<READ_BYTES_MAX>();
     let (value, read) =
         bincode::serde::decode_from_slice(bytes, config).map_err(|_| Undecodable)?;
-    if read == bytes.len() { Ok(value) } else { Err(Undecodable) }
+    Ok((value, &bytes[read..]))
 }
 
 #[cfg(test)]

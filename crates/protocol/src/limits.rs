@@ -10,6 +10,10 @@ pub const FRAME_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// of a frame, small enough to delay an urgent delta by less than a millisecond.
 pub const BATCH_BYTES_MAX: usize = 64 * 1024;
 
+/// Bytes of a batch in compact form; a longer one is encoded with bincode. It fits a full batch of
+/// small deltas, and takes less memory when it is decoded than the largest frame does.
+pub const COMPACT_BYTES_MAX: usize = 2 * BATCH_BYTES_MAX;
+
 /// Deltas in one batch.
 pub const BATCH_DELTAS_MAX: usize = 256;
 

@@ -2,13 +2,13 @@
 //! `tests/wire_golden.rs`.
 
 use serde::{Deserialize, Serialize};
-use session::{EncodedValue, Incarnation};
+use session::{Delta, EncodedValue, Incarnation, compact};
 
-use crate::codec;
-use crate::limits::FRAME_BYTES_MAX;
+use crate::codec::{self, Undecodable};
+use crate::limits::{COMPACT_BYTES_MAX, FRAME_BYTES_MAX};
 use crate::liveness::Heartbeat;
 use crate::membership::Copies;
-use crate::message::Envelope;
+use crate::message::{Batch, Envelope, Message};
 
 /// Latest wire version of this release. Any change to the golden bytes needs a new version.
 pub const WIRE_VERSION: u8 = 5;
@@ -20,6 +20,12 @@ pub const WIRE_VERSION_MIN: u8 = 4;
 
 /// The first wire version with publications, range reads and sole sessions.
 pub const KEYS_VERSION: u8 = 5;
+
+/// The first wire version with compact batches.
+const COMPACT_VERSION: u8 = 5;
+
+/// Stands in place of the variant of a [`Message`], before a batch in [`compact`] form.
+const COMPACT_BATCH: u8 = 200;
 
 /// From this version on, a [`Hello`] names the versions that its sender supports. Its format is the
 /// same in all later versions.
@@ -118,11 +124,22 @@ impl Frame {
     /// [`WIRE_VERSION`].
     #[must_use]
     pub fn encode(&self, version: u8) -> Vec<u8> {
+        let mut bytes = Vec::with_capacity(256);
+        self.encode_into(version, &mut bytes);
+        bytes
+    }
+
+    /// The same, appended to `bytes`.
+    pub fn encode_into(&self, version: u8, bytes: &mut Vec<u8>) {
         match self {
-            Self::Envelope(envelope) => encode(version, ENVELOPE, envelope),
-            Self::Heartbeat(heartbeat) => encode(version, HEARTBEAT, heartbeat),
-            Self::MembershipMessage(bytes) => encode(version, MEMBERSHIP_MESSAGE, bytes),
-            Self::Publication(publication) => encode(version, PUBLICATION, publication),
+            Self::Envelope(envelope) => encode_envelope(version, envelope, bytes),
+            Self::Heartbeat(beat) => codec::encode(&(version, HEARTBEAT, beat), bytes),
+            Self::MembershipMessage(message) => {
+                codec::encode(&(version, MEMBERSHIP_MESSAGE, message), bytes);
+            }
+            Self::Publication(publication) => {
+                codec::encode(&(version, PUBLICATION, publication), bytes);
+            }
         }
     }
 
@@ -137,7 +154,9 @@ impl Frame {
             return Err(WireError::Version(version));
         }
         match kind {
-            ENVELOPE => Ok(Self::Envelope(decode(body)?)),
+            ENVELOPE => decode_envelope(version, body)
+                .map(Self::Envelope)
+                .map_err(|_| WireError::Undecodable),
             HEARTBEAT => Ok(Self::Heartbeat(decode(body)?)),
             MEMBERSHIP_MESSAGE => Ok(Self::MembershipMessage(decode(body)?)),
             PUBLICATION if version >= KEYS_VERSION => Ok(Self::Publication(decode(body)?)),
@@ -150,7 +169,9 @@ impl Hello {
     /// Encodes this introduction.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        encode(self.version, HELLO, self)
+        let mut bytes = vec![self.version, HELLO];
+        codec::encode(self, &mut bytes);
+        bytes
     }
 
     /// Decodes an introduction, whichever wire versions its sender supports.
@@ -178,11 +199,40 @@ impl Hello {
     }
 }
 
-fn encode(version: u8, kind: u8, value: &impl Serialize) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(256);
-    bytes.extend_from_slice(&[version, kind]);
-    codec::encode(value, &mut bytes);
-    bytes
+/// The address comes first. It seldom changes, so the transport need not repeat it.
+fn encode_envelope(version: u8, envelope: &Envelope, bytes: &mut Vec<u8>) {
+    let Envelope { generation, epoch, from, to, shard, memory_pressure, message } = envelope;
+    bytes.extend_from_slice(&[version, ENVELOPE]);
+    codec::encode(&(generation, epoch, from, to, shard, memory_pressure), bytes);
+    if let Message::Deltas(batch) = message
+        && version >= COMPACT_VERSION
+        && batch.deltas.iter().map(Delta::size_bytes).sum::<usize>() <= COMPACT_BYTES_MAX
+    {
+        let start = bytes.len();
+        codec::encode(&(COMPACT_BATCH, batch.number), bytes);
+        compact::encode(&batch.deltas, *from, bytes);
+        // Stamps that are far from each other can take more than that estimate.
+        if bytes.len() - start <= COMPACT_BYTES_MAX {
+            return;
+        }
+        bytes.truncate(start);
+    }
+    codec::encode(message, bytes);
+}
+
+fn decode_envelope(version: u8, body: &[u8]) -> Result<Envelope, Undecodable> {
+    let ((generation, epoch, from, to, shard, memory_pressure), rest) = codec::decode_first(body)?;
+    let message = match rest {
+        [COMPACT_BATCH, batch @ ..]
+            if version >= COMPACT_VERSION && rest.len() <= COMPACT_BYTES_MAX =>
+        {
+            let (number, deltas) = codec::decode_first(batch)?;
+            let deltas = compact::decode(deltas, from).ok_or(Undecodable)?;
+            Message::Deltas(Batch { number, deltas })
+        }
+        _ => codec::decode(rest)?,
+    };
+    Ok(Envelope { generation, epoch, from, to, shard, memory_pressure, message })
 }
 
 fn split(bytes: &[u8]) -> Result<(u8, u8, &[u8]), WireError> {

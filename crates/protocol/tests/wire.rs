@@ -5,7 +5,7 @@
 #[path = "support/values.rs"]
 mod values;
 
-use protocol::limits::FRAME_BYTES_MAX;
+use protocol::limits::{COMPACT_BYTES_MAX, FRAME_BYTES_MAX};
 use protocol::wire::{Frame, Hello, WIRE_VERSION, WIRE_VERSION_MIN, WireError, versions};
 use protocol::{Batch, Envelope, MemoryPressure, Message};
 use session::{
@@ -20,6 +20,14 @@ fn envelope(message: &[u8]) -> Vec<u8> {
     [&[WIRE_VERSION, 1, 0, 1, 1, 2, 0, 0][..], message].concat()
 }
 
+/// Every frame in every supported version.
+fn encoded_frames() -> Vec<(String, Vec<u8>)> {
+    let in_all_versions = |(label, frame): (String, Frame)| {
+        (WIRE_VERSION_MIN..=WIRE_VERSION).map(move |it| (label.clone(), frame.encode(it)))
+    };
+    frames().into_iter().flat_map(in_all_versions).collect()
+}
+
 /// `number` as bincode encodes it: one byte if it is small, else a mark and eight bytes.
 fn varint(number: u64) -> Vec<u8> {
     match u8::try_from(number) {
@@ -31,8 +39,7 @@ fn varint(number: u64) -> Vec<u8> {
 /// Tests rule frame-format (W1).
 #[test]
 fn truncated_and_padded_frames_are_refused() {
-    for (label, frame) in frames() {
-        let mut bytes = frame.encode(WIRE_VERSION);
+    for (label, mut bytes) in encoded_frames() {
         for length in 0..bytes.len() {
             let refused = Frame::decode(&bytes[..length]);
             assert_eq!(refused, Err(WireError::Undecodable), "{label} cut to {length} bytes");
@@ -52,8 +59,7 @@ fn truncated_and_padded_frames_are_refused() {
 /// never causes a panic.
 #[test]
 fn a_corrupt_byte_causes_no_panic() {
-    for (_, frame) in frames() {
-        let bytes = frame.encode(WIRE_VERSION);
+    for (_, bytes) in encoded_frames() {
         for at in 0..bytes.len().min(400) {
             for wrong in [0, 1, 0x7f, 0xfa, 0xfb, 0xfc, 0xfd, 0xfe, 0xff] {
                 let mut bytes = bytes.clone();
@@ -73,7 +79,7 @@ fn the_error_names_an_unsupported_wire_version() {
     let (_, frame) = frames().remove(0);
     let (_, hello) = hellos().remove(0);
     for version in 0..=u8::MAX {
-        let mut bytes = frame.encode(WIRE_VERSION);
+        let mut bytes = frame.encode(WIRE_VERSION_MIN);
         bytes[0] = version;
         let is_supported = (WIRE_VERSION_MIN..=WIRE_VERSION).contains(&version);
         let expected =
@@ -138,6 +144,25 @@ fn bound_frame_bytes_max() {
     let longer = vec![WIRE_VERSION; FRAME_BYTES_MAX + 1];
     assert_eq!(Frame::decode(&longer), Err(WireError::TooLong));
     assert_eq!(Hello::decode(&longer), Err(WireError::TooLong));
+}
+
+/// Tests rules frame-format (W1) and version-overlap (W2).
+#[test]
+fn bound_compact_bytes_max() {
+    // A batch of one delta with one register, whose length takes three bytes.
+    let batch = |bytes: usize| {
+        let head = [&[200, 1, 0, 1][..], &[7; 16], &[1, 0, 0, 0, 1, 1, b'a', 3]].concat();
+        let value = bytes - head.len() - 3;
+        let length =
+            [0x80 | value & 0x7f, 0x80 | value >> 7 & 0x7f, value >> 14].map(|it| it as u8);
+        envelope(&[&head[..], &length, &vec![0; value]].concat())
+    };
+    let mut longest = batch(COMPACT_BYTES_MAX);
+    let read = Frame::decode(&longest).unwrap();
+    assert_eq!(Frame::decode(&read.encode(WIRE_VERSION)), Ok(read));
+    assert_eq!(Frame::decode(&batch(COMPACT_BYTES_MAX + 1)), Err(WireError::Undecodable));
+    longest[0] = 4;
+    assert_eq!(Frame::decode(&longest), Err(WireError::Undecodable), "not in version 4");
 }
 
 /// Tests rule frame-format (W1): a length that exceeds the available bytes is refused.

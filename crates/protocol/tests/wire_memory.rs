@@ -1,7 +1,7 @@
 //! Memory that the decoder uses for hostile frames. This is a separate program, because it measures
 //! the peak memory of the whole process.
 
-use protocol::limits::FRAME_BYTES_MAX;
+use protocol::limits::{COMPACT_BYTES_MAX, FRAME_BYTES_MAX};
 use protocol::wire::{Frame, WIRE_VERSION};
 
 /// Most memory that one frame may take: sixteen times its maximum size.
@@ -81,6 +81,15 @@ fn bombs() -> Vec<(&'static str, Vec<u8>)> {
     .collect()
 }
 
+/// A compact batch of the largest size, with the smallest deltas.
+fn compact_bomb() -> Vec<u8> {
+    let delta = [&[7; 16][..], &[0, 0, 0]].concat();
+    let count = (COMPACT_BYTES_MAX - 5) / delta.len();
+    let head =
+        [WIRE_VERSION, 1, 0, 1, 1, 2, 0, 0, 200, 1, 0, 0x80 | count as u8, (count >> 7) as u8];
+    [&head[..], &delta.repeat(count)].concat()
+}
+
 /// Tests rule frame-format (W1): a frame takes a limited amount of memory, whatever it contains.
 #[test]
 fn no_frame_makes_the_decoder_take_much_memory() {
@@ -89,6 +98,7 @@ fn no_frame_makes_the_decoder_take_much_memory() {
         println!("skipped: this system does not report peak memory");
         return;
     };
+    assert!(Frame::decode(&compact_bomb()).is_ok());
     for (label, bytes) in &bombs {
         assert_eq!(bytes.len(), FRAME_BYTES_MAX, "{label}");
         let read = Frame::decode(bytes).is_ok();

@@ -161,7 +161,7 @@ impl AttributeMap {
 
     /// All attributes, borrowed.
     #[inline]
-    fn views(&self) -> impl Iterator<Item = (&[u8], AttributeRef<'_>)> {
+    pub(crate) fn views(&self) -> impl Iterator<Item = (&[u8], AttributeRef<'_>)> {
         self.entries().map(|entry| (entry.name, AttributeRef::unpack(entry.content)))
     }
 

@@ -39,6 +39,11 @@ impl PnCounter {
         Some(self.0[at].1)
     }
 
+    /// The totals of all writers, sorted by writer.
+    pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = (Incarnation, WriterTotals)> + '_ {
+        self.0.iter().copied()
+    }
+
     /// This counter after its writer adds `amount`; `None` if a total would overflow.
     #[must_use]
     pub(crate) fn with(&self, stamp: Timestamp, amount: i64) -> Option<Self> {

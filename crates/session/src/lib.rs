@@ -29,6 +29,8 @@ mod attribute;
 mod attribute_map;
 mod attribute_ref;
 mod clock;
+#[doc(hidden)]
+pub mod compact;
 mod counter;
 mod delta;
 mod edit;

@@ -31,20 +31,29 @@ impl TryFrom<Parts> for OrSet {
     type Error = UnsortedEntries;
 
     fn try_from(parts: Parts) -> Result<Self, UnsortedEntries> {
-        let sorted = |stamps: &[Timestamp]| {
-            !stamps.is_empty() && stamps.windows(2).all(|pair| pair[0] < pair[1])
-        };
-        let ordered = parts.elements.windows(2).all(|pair| pair[0].0 < pair[1].0)
-            && parts.elements.iter().all(|(_, stamps)| sorted(stamps));
-        if ordered {
-            Ok(Self { elements: parts.elements, changed: parts.changed })
-        } else {
-            Err(UnsortedEntries)
-        }
+        Self::from_parts(parts.elements, parts.changed)
     }
 }
 
 impl OrSet {
+    /// A set that a peer has sent.
+    pub(crate) fn from_parts(
+        elements: Vec<(EncodedValue, Vec<Timestamp>)>,
+        changed: VersionVector,
+    ) -> Result<Self, UnsortedEntries> {
+        let sorted = |stamps: &[Timestamp]| {
+            !stamps.is_empty() && stamps.windows(2).all(|pair| pair[0] < pair[1])
+        };
+        let ordered = elements.windows(2).all(|pair| pair[0].0 < pair[1].0)
+            && elements.iter().all(|(_, stamps)| sorted(stamps));
+        if ordered { Ok(Self { elements, changed }) } else { Err(UnsortedEntries) }
+    }
+
+    /// The last change of each writer.
+    pub(crate) const fn changed(&self) -> &VersionVector {
+        &self.changed
+    }
+
     /// The elements, sorted by their bytes.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &EncodedValue> {
         self.elements.iter().map(|(element, _)| element)

@@ -1,18 +1,61 @@
 //! Frames on a stream: four bytes of length (big endian), then the content.
 //!
+//! A frame that begins like the one before it may leave these bytes out. Its header then has three
+//! bytes: [`SHORT`] plus their number, and the length of the rest.
+//!
 //! Pure code. The length is checked before any allocation. Memory grows only as bytes arrive, not
 //! by the announced length.
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::event::FrameViolation;
 
 /// Length of the header before each frame, in bytes.
 pub(crate) const HEADER_BYTES: usize = 4;
 
+/// The first byte of a short header is at least this. No length begins with it.
+const SHORT: u8 = 0x90;
+
+const SHORT_HEADER_BYTES: usize = 3;
+
+/// A frame leaves out at most this many bytes: enough for an address, and too few for the length of
+/// a datagram to tell anything about the content after it.
+const REPEATED_BYTES_MAX: usize = 40;
+
 /// The header of a frame; `None` if the frame is too long for the format.
 pub(crate) fn header(frame: &[u8]) -> Option<[u8; HEADER_BYTES]> {
-    u32::try_from(frame.len()).ok().map(u32::to_be_bytes)
+    u32::try_from(frame.len()).ok().map(u32::to_be_bytes).filter(|header| header[0] < SHORT)
+}
+
+/// The first bytes of the latest frame on a stream.
+#[derive(Debug, Default)]
+pub(crate) struct Beginning(Vec<u8>);
+
+impl Beginning {
+    /// Appends a frame without the bytes that it repeats; false if it has to be sent whole.
+    pub(crate) fn shorten(&self, frame: &[u8], buffer: &mut BytesMut) -> bool {
+        let repeated = self.0.iter().zip(frame).take_while(|(before, now)| before == now).count();
+        let rest = &frame[repeated..];
+        let (Ok(repeated @ 1..), Ok(length)) = (u8::try_from(repeated), u16::try_from(rest.len()))
+        else {
+            return false;
+        };
+        buffer.put_u8(SHORT + repeated);
+        buffer.put_u16(length);
+        buffer.put_slice(rest);
+        true
+    }
+
+    /// Call this for every frame of the stream.
+    pub(crate) fn set(&mut self, frame: &[u8]) {
+        self.0.clear();
+        self.0.extend_from_slice(&frame[..frame.len().min(REPEATED_BYTES_MAX)]);
+    }
+
+    /// The bytes that a header with this first byte leaves out; none if it is not a short one.
+    fn repeated(&self, first: u8) -> &[u8] {
+        self.0.get(..usize::from(first.saturating_sub(SHORT))).unwrap_or_default()
+    }
 }
 
 /// Decodes frames from a stream that arrives in pieces of any size.
@@ -22,43 +65,47 @@ pub(crate) struct Decoder {
     /// The first `header_len` bytes of the header have arrived.
     header: [u8; HEADER_BYTES],
     header_len: usize,
-    /// The part of the frame that has arrived, once the header is complete. Always shorter than
-    /// `frame_len`.
+    /// The part of the content that has arrived, once the header is complete, and never all of it.
     partial: BytesMut,
+    beginning: Beginning,
 }
 
 impl Decoder {
     pub(crate) fn new(frame_bytes_max: usize) -> Self {
-        let header = [0; HEADER_BYTES];
-        Self { frame_bytes_max, header, header_len: 0, partial: BytesMut::new() }
+        let (header, partial, beginning) = Default::default();
+        Self { frame_bytes_max, header, header_len: 0, partial, beginning }
     }
 
     /// Decodes the next frame from `input` and consumes its bytes. Returns `None` if the frame is
     /// incomplete; `input` is then empty.
     pub(crate) fn decode(&mut self, input: &mut Bytes) -> Result<Option<Bytes>, FrameViolation> {
-        let missing = HEADER_BYTES - self.header_len;
-        let taken = missing.min(input.len());
+        let first = if self.header_len > 0 { Some(&self.header[0]) } else { input.first() };
+        let repeated = first.map_or(&[][..], |first| self.beginning.repeated(*first));
+        let header_bytes = if repeated.is_empty() { HEADER_BYTES } else { SHORT_HEADER_BYTES };
+        let taken = (header_bytes - self.header_len).min(input.len());
         self.header[self.header_len..self.header_len + taken].copy_from_slice(&input[..taken]);
         self.header_len += taken;
         input.advance(taken);
-        if self.header_len < HEADER_BYTES {
+        if self.header_len < header_bytes {
             return Ok(None);
         }
-        let frame_len = self.frame_len()?;
-        let missing = frame_len - self.partial.len();
+        let missing = self.content_len(repeated.len())? - self.partial.len();
         if input.len() < missing {
             self.partial.extend_from_slice(input);
             input.clear();
             return Ok(None);
         }
         self.header_len = 0;
-        let rest = input.split_to(missing);
-        if self.partial.is_empty() {
+        let frame = if repeated.is_empty() && !self.partial.is_empty() {
+            self.partial.extend_from_slice(&input[..missing]);
+            std::mem::take(&mut self.partial).freeze()
+        } else {
             // Copy it, so that a small frame does not keep a large receive buffer alive.
-            return Ok(Some(Bytes::copy_from_slice(&rest)));
-        }
-        self.partial.extend_from_slice(&rest);
-        Ok(Some(std::mem::take(&mut self.partial).freeze()))
+            [repeated, &std::mem::take(&mut self.partial), &input[..missing]].concat().into()
+        };
+        input.advance(missing);
+        self.beginning.set(&frame);
+        Ok(Some(frame))
     }
 
     /// Call this at the end of the stream. It must not end inside a frame.
@@ -66,13 +113,18 @@ impl Decoder {
         if self.header_len == 0 { Ok(()) } else { Err(FrameViolation::Truncated) }
     }
 
-    fn frame_len(&self) -> Result<usize, FrameViolation> {
-        let limit = self.frame_bytes_max;
-        let announced = usize::try_from(u32::from_be_bytes(self.header)).unwrap_or(usize::MAX);
+    /// The number of bytes after the header of a frame that leaves out `repeated` bytes.
+    fn content_len(&self, repeated: usize) -> Result<usize, FrameViolation> {
+        let length = match self.header {
+            [_, high, low, _] if repeated > 0 => u32::from_be_bytes([0, 0, high, low]),
+            header => u32::from_be_bytes(header),
+        };
+        let length = usize::try_from(length).unwrap_or(usize::MAX);
+        let (announced, limit) = (repeated + length, self.frame_bytes_max);
         if announced > limit {
             return Err(FrameViolation::TooLong { announced, limit });
         }
-        Ok(announced)
+        Ok(length)
     }
 }
 
@@ -80,20 +132,46 @@ impl Decoder {
 mod tests {
     use super::*;
 
-    fn encode(frames: &[&[u8]]) -> Bytes {
-        let mut stream = Vec::new();
+    fn encode(frames: &[&[u8]], shortens: bool) -> Bytes {
+        let (mut stream, mut beginning) = (BytesMut::new(), Beginning::default());
         for frame in frames {
-            stream.extend_from_slice(&header(frame).unwrap());
-            stream.extend_from_slice(frame);
+            if !(shortens && beginning.shorten(frame, &mut stream)) {
+                stream.extend_from_slice(&header(frame).unwrap());
+                stream.extend_from_slice(frame);
+            }
+            beginning.set(frame);
         }
-        Bytes::from(stream)
+        stream.freeze()
+    }
+
+    #[test]
+    fn bound_repeated_bytes_max() {
+        let second =
+            |frames: [&[u8]; 2]| encode(&frames, true).len() - encode(&frames[..1], true).len();
+        assert_eq!(second([b"abcd", b"abXY"]), SHORT_HEADER_BYTES + 2);
+        assert_eq!(second([b"abcd", b"Xbcd"]), HEADER_BYTES + 4);
+        assert_eq!(second([&[7; 99], &[7; 99]]), SHORT_HEADER_BYTES + 99 - REPEATED_BYTES_MAX);
+        assert_eq!(second([&[7; 99], &vec![7; 70_000]]), HEADER_BYTES + 70_000);
+    }
+
+    #[test]
+    fn a_short_header_can_neither_repeat_what_was_not_sent_nor_exceed_the_limit() {
+        for header in [[SHORT + 4, 0, 0, 0], [SHORT, 0, 0, 0], [SHORT + 3, 0, 98, 0]] {
+            let mut input = Bytes::from([&encode(&[b"abc"], true)[..], &header].concat());
+            let mut decoder = Decoder::new(100);
+            assert_eq!(decoder.decode(&mut input), Ok(Some("abc".into())));
+            assert!(matches!(decoder.decode(&mut input), Err(FrameViolation::TooLong { .. })));
+        }
     }
 
     #[test]
     fn frames_are_reassembled_from_chunks_of_any_size() {
-        let frames: [&[u8]; 5] = [b"one", b"", b"three is longer", &[7; 300], b"x"];
-        let stream = encode(&frames);
-        for piece_bytes in 1..=stream.len() {
+        let frames: [&[u8]; 8] =
+            [b"one", b"", b"three is longer", b"three", b"thrice", &[7; 300], &[7; 290], b"x"];
+        let streams = [false, true].map(|shortens| encode(&frames, shortens));
+        for (stream, piece_bytes) in
+            streams.iter().flat_map(|it| (1..=it.len()).map(move |n| (it, n)))
+        {
             let mut decoder = Decoder::new(300);
             let mut decoded = Vec::new();
             for piece in stream.chunks(piece_bytes) {

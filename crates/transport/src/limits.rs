@@ -118,7 +118,7 @@ pub(crate) const OPERATOR_ADDRESSES_MAX: usize = 8;
 /// Configurable limits. The defaults are those of the protocol.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Limits {
-    /// Longest frame, in bytes, in both directions. The format allows up to 4 GiB - 1.
+    /// Longest frame, in bytes, in both directions. The format allows up to 2 GiB.
     pub frame_bytes_max: usize,
     /// Size of the send queue, in bytes, per peer and lane. An empty queue accepts any frame. The
     /// default has room for all unacknowledged batches of a peer (4 MiB) and for answers. A peer

@@ -246,7 +246,9 @@ pub(crate) fn frames_since_5() -> Vec<(String, Frame)> {
     let deltas = vec![session().extract(KEY, &VersionVector::new())];
     let page = Message::FetchedRange { request: 300, synced: true, deltas, next: Some(KEY) };
     let publication = Publication { channel: "news".into(), payload: "any bytes".into() };
+    let batch = Message::Deltas(Batch { number: 300, deltas: self::deltas() });
     vec![
+        ("compact-batch".into(), frame_of(batch)),
         ("fetch-range".into(), frame_of(Message::FetchRange { request: 300, range })),
         ("fetched-range".into(), frame_of(page)),
         ("publication".into(), Frame::Publication(publication)),

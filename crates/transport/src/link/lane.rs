@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 use crate::counters::{Meters, add, count};
 use crate::error::SendError;
 use crate::event::FrameViolation;
-use crate::frame::{self, Decoder};
+use crate::frame::{self, Beginning, Decoder};
 use crate::limits::{FRAME_OVERHEAD_BYTES, READ_CHUNK_BYTES, WRITE_BATCH_BYTES};
 use crate::link::inbox::LaneInbox;
 
@@ -150,18 +150,21 @@ impl LaneQueue {
 }
 
 /// Writes the frames of a queue to its stream until the queue is closed and empty. Then ends the
-/// stream and waits until the peer has received everything.
+/// stream and waits until the peer has received everything. With `shortens`, frames leave out the
+/// first bytes that they repeat.
 pub(crate) async fn write_lane(
     queue: Arc<LaneQueue>,
     mut stream: SendStream,
     lane: Lane,
+    shortens: bool,
     meters: Arc<Meters>,
 ) -> Result<(), WriteError> {
+    let mut beginning = shortens.then(Beginning::default);
     let mut batch = Vec::new();
     let mut chunks = Vec::new();
     while let Some(cost) = queue.batch(&mut batch).await {
         let (frames, bytes) = (batch.len(), batch.iter().map(Bytes::len).sum());
-        pack(&mut batch, &mut chunks);
+        pack(&mut batch, &mut chunks, beginning.as_mut());
         if let Err(error) = stream.write_all_chunks(&mut chunks).await {
             add(&meters.frames_lost, frames);
             return Err(error);
@@ -183,11 +186,18 @@ pub(crate) async fn write_lane(
 const COPY_BYTES_MAX: usize = 4096;
 
 /// Converts frames to chunks for a stream, each with its header.
-fn pack(batch: &mut Vec<Bytes>, chunks: &mut Vec<Bytes>) {
+fn pack(batch: &mut Vec<Bytes>, chunks: &mut Vec<Bytes>, mut beginning: Option<&mut Beginning>) {
     let small = batch.iter().map(Bytes::len).filter(|bytes| *bytes <= COPY_BYTES_MAX);
     let mut buffer =
         BytesMut::with_capacity(small.sum::<usize>() + batch.len() * frame::HEADER_BYTES);
     for frame in batch.drain(..) {
+        if let Some(beginning) = &mut beginning {
+            let is_packed = frame.len() <= COPY_BYTES_MAX && beginning.shorten(&frame, &mut buffer);
+            beginning.set(&frame);
+            if is_packed {
+                continue;
+            }
+        }
         let Some(header) = frame::header(&frame) else {
             debug_assert!(false, "the length of a frame was checked when it was accepted");
             continue;
@@ -329,14 +339,17 @@ mod tests {
 
     #[test]
     fn packed_frames_decode_to_themselves() {
-        let frames = [1, COPY_BYTES_MAX, COPY_BYTES_MAX + 1, 0, 3].map(|n| Bytes::from(vec![9; n]));
-        let (mut batch, mut chunks) = (frames.to_vec(), Vec::new());
-        pack(&mut batch, &mut chunks);
-        let mut stream = Bytes::from(chunks.concat());
-        let mut decoder = Decoder::new(COPY_BYTES_MAX + 1);
-        for frame in &frames {
-            assert_eq!(decoder.decode(&mut stream).unwrap().as_ref(), Some(frame));
+        let frames =
+            [1, COPY_BYTES_MAX, COPY_BYTES_MAX + 1, 50, 0, 3].map(|n| Bytes::from(vec![9; n]));
+        for mut beginning in [None, Some(Beginning::default())] {
+            let (mut batch, mut chunks) = (frames.to_vec(), Vec::new());
+            pack(&mut batch, &mut chunks, beginning.as_mut());
+            let mut stream = Bytes::from(chunks.concat());
+            let mut decoder = Decoder::new(COPY_BYTES_MAX + 1);
+            for frame in &frames {
+                assert_eq!(decoder.decode(&mut stream).unwrap().as_ref(), Some(frame));
+            }
+            assert!(stream.is_empty());
         }
-        assert!(stream.is_empty());
     }
 }

@@ -27,8 +27,8 @@ use crate::link::attempt::Candidate;
 use crate::link::inbox::{LaneInbox, LinkInbox};
 use crate::link::lane::{Lane, LaneQueue, ReadEnd};
 use crate::link::pair::Peer;
-use crate::random;
 use crate::tls::revocation::Revocations;
+use crate::{random, tls};
 
 /// Time to send the queued frames of a link that has reached its maximum age.
 const AGED_FLUSH: Duration = Duration::from_secs(1);
@@ -190,13 +190,16 @@ fn start_writers(
     let queue = |lane: Lane| link.queues[lane.index()].clone();
     for (lane, stream) in [(Lane::Control, control), (Lane::Live, live)] {
         let (queue, meters) = (queue(lane), meters.clone());
+        // Only here do all frames begin with an address, and there are many of them.
+        let shortens = lane == Lane::Live && tls::has_lanes_2(&link.data);
+        let write = lane::write_lane(queue, stream, lane, shortens, meters);
         // An error means that the connection has ended, which the link detects itself.
-        writers.spawn(async move { drop(lane::write_lane(queue, stream, lane, meters).await) });
+        writers.spawn(async move { drop(write.await) });
     }
     let (queue, meters, data) = (queue(Lane::Bulk), meters.clone(), link.data.clone());
     writers.spawn(async move {
         if let Ok(stream) = lane::open(&data, Lane::Bulk).await {
-            drop(lane::write_lane(queue, stream, Lane::Bulk, meters).await);
+            drop(lane::write_lane(queue, stream, Lane::Bulk, false, meters).await);
         }
     });
     writers

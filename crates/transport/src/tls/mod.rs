@@ -75,11 +75,12 @@ impl Purpose {
     }
 }
 
-/// Like `replica-lanes/1`, and the numbers of revocation lists may exceed 64 bits.
+/// Like `replica-lanes/1`, with short headers of frames, and the numbers of revocation lists may
+/// exceed 64 bits.
 const LANES_2: &[u8] = b"replica-lanes/2";
 
-/// False for release 0.1.0, which ends a link that brings a list with a long number.
-pub(crate) fn takes_long_list_numbers(connection: &Connection) -> bool {
+/// False for release 0.1.0, which ends a link that brings a short header or a long number.
+pub(crate) fn has_lanes_2(connection: &Connection) -> bool {
     protocol_of(connection).is_some_and(|agreed| agreed == LANES_2)
 }
 
