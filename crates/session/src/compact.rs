@@ -239,13 +239,10 @@ impl<'a> Reader<'a> {
     }
 
     fn version(&mut self) -> Option<VersionVector> {
-        // One entry needs no allocation.
-        if let [1, rest @ ..] = self.bytes {
-            self.bytes = rest;
-            return self.timestamp().map(VersionVector::from);
-        }
-        let entry = |reader: &mut Self| reader.timestamp().map(|it| (it.incarnation, it.hlc));
-        self.list(entry)?.try_into().ok()
+        let count = self.count()?;
+        let stamps = (0..count).map_while(|_| self.timestamp());
+        let version = VersionVector::from_sorted(stamps.map(|it| (it.incarnation, it.hlc)));
+        version.ok().filter(|version| version.len() == count)
     }
 
     fn delta(&mut self) -> Option<Delta> {

@@ -188,10 +188,8 @@ impl OrSet {
             (element, (0..dots).map(|_| packed.timestamp()).collect())
         };
         let elements = (0..count).map(element).collect();
-        let mut changed = VersionVector::new();
-        while !packed.bytes.is_empty() {
-            changed.insert(packed.timestamp());
-        }
+        let stamps = std::iter::from_fn(|| (!packed.bytes.is_empty()).then(|| packed.timestamp()));
+        let changed = stamps.map(|stamp| (stamp.incarnation, stamp.hlc)).collect();
         Self { elements, changed }
     }
 }

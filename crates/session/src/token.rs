@@ -127,11 +127,10 @@ fn parse(body: &[u8]) -> Result<VersionToken, TokenError> {
     if entries.len() % ENTRY_BYTES != 0 {
         return Err(TokenError::Malformed);
     }
-    let entries: Vec<(Incarnation, HybridTime)> = entries
+    let entries = entries
         .chunks_exact(ENTRY_BYTES)
-        .map(|entry| (Incarnation(number(&entry[..8])), HybridTime(number(&entry[8..]))))
-        .collect();
-    let version = VersionVector::try_from(entries).map_err(|_| TokenError::Malformed)?;
+        .map(|entry| (Incarnation(number(&entry[..8])), HybridTime(number(&entry[8..]))));
+    let version = VersionVector::from_sorted(entries).map_err(|_| TokenError::Malformed)?;
     Ok(VersionToken { version, may_expire: Time(number(&head[1..])) })
 }
 

@@ -1,8 +1,10 @@
 //! Version vectors: which writes a copy includes.
 
+use std::cmp::Reverse;
 use std::fmt;
 use std::hash::{Hash, Hasher};
-use std::ops::{Deref, DerefMut};
+use std::ops::Deref;
+use std::sync::Arc;
 
 use serde::de::{self, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -19,26 +21,48 @@ type Entry = (Incarnation, HybridTime);
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct VersionVector(Entries);
 
-/// A list that needs no allocation for one entry. Most sessions have one writer, and every request
-/// copies several version vectors.
+/// A list whose clones need no allocation, because every request copies several version vectors.
+/// Most sessions have one writer.
 #[derive(Clone)]
 enum Entries {
+    None,
     One([Entry; 1]),
-    Many(Vec<Entry>),
+    Many(Arc<[Entry]>),
 }
 
 const _: () = assert!(size_of::<Entries>() == size_of::<Vec<Entry>>());
 
+impl FromIterator<Entry> for Entries {
+    fn from_iter<I: IntoIterator<Item = Entry>>(entries: I) -> Self {
+        /// Fewer entries than this need only one allocation.
+        const FEW: usize = 8;
+        let (mut entries, mut len) = (entries.into_iter(), 0);
+        let mut few = [(Incarnation(0), HybridTime(0)); FEW];
+        while len < FEW
+            && let Some(entry) = entries.next()
+        {
+            few[len] = entry;
+            len += 1;
+        }
+        match len {
+            0 => Self::None,
+            1 => Self::One([few[0]]),
+            2..FEW => Self::Many(few[..len].into()),
+            _ => Self::Many(few.into_iter().chain(entries).collect()),
+        }
+    }
+}
+
 impl Entries {
-    fn insert(&mut self, at: usize, entry: Entry) {
+    fn are_sorted(&self) -> bool {
+        self.is_sorted_by(|one, next| one.0 < next.0)
+    }
+
+    fn make_mut(&mut self) -> &mut [Entry] {
         match self {
-            Self::Many(entries) if entries.is_empty() => *self = Self::One([entry]),
-            Self::Many(entries) => entries.insert(at, entry),
-            Self::One([held]) => {
-                let mut entries = vec![*held, entry];
-                entries.rotate_right(1 - at);
-                *self = Self::Many(entries);
-            }
+            Self::None => &mut [],
+            Self::One(entry) => entry,
+            Self::Many(entries) => Arc::make_mut(entries),
         }
     }
 }
@@ -48,15 +72,7 @@ impl Deref for Entries {
 
     fn deref(&self) -> &[Entry] {
         match self {
-            Self::One(entry) => entry,
-            Self::Many(entries) => entries,
-        }
-    }
-}
-
-impl DerefMut for Entries {
-    fn deref_mut(&mut self) -> &mut [Entry] {
-        match self {
+            Self::None => &[],
             Self::One(entry) => entry,
             Self::Many(entries) => entries,
         }
@@ -81,7 +97,7 @@ impl VersionVector {
     /// The empty version vector: no writes.
     #[must_use]
     pub const fn new() -> Self {
-        Self(Entries::Many(Vec::new()))
+        Self(Entries::None)
     }
 
     /// True if no write is included.
@@ -130,28 +146,30 @@ impl VersionVector {
     /// Includes this write, and all earlier writes of its writer.
     pub fn insert(&mut self, stamp: Timestamp) {
         match self.0.binary_search_by_key(&stamp.incarnation, |entry| entry.0) {
-            Ok(at) => self.0[at].1 = self.0[at].1.max(stamp.hlc),
-            Err(at) => self.0.insert(at, (stamp.incarnation, stamp.hlc)),
+            Ok(at) if self.0[at].1 >= stamp.hlc => {}
+            Ok(at) => self.0.make_mut()[at].1 = stamp.hlc,
+            Err(at) => {
+                let (before, after) = self.0.split_at(at);
+                let entry = (stamp.incarnation, stamp.hlc);
+                self.0 = before.iter().chain([&entry]).chain(after).copied().collect();
+            }
         }
     }
 
-    /// Appends an entry whose writer sorts after all others.
-    fn push(&mut self, entry: Entry) -> Result<(), UnsortedEntries> {
-        if self.0.last().is_some_and(|last| last.0 >= entry.0) {
-            return Err(UnsortedEntries);
-        }
-        self.0.insert(self.len(), entry);
-        Ok(())
+    /// A version vector of untrusted entries.
+    pub(crate) fn from_sorted(
+        entries: impl IntoIterator<Item = Entry>,
+    ) -> Result<Self, UnsortedEntries> {
+        let entries = Entries::from_iter(entries);
+        if entries.are_sorted() { Ok(Self(entries)) } else { Err(UnsortedEntries) }
     }
 
     /// Merges: the entry-wise maximum.
     pub fn join(&mut self, other: &Self) {
-        if self.is_empty() {
-            *self = other.clone();
-            return;
-        }
-        for (incarnation, hlc) in other.iter() {
-            self.insert(Timestamp { hlc, incarnation });
+        if other.covers_all(self) {
+            self.clone_from(other);
+        } else if !self.covers_all(other) {
+            *self = self.zip(other, Option::max);
         }
     }
 
@@ -182,17 +200,15 @@ impl VersionVector {
         combine: impl Fn(Option<HybridTime>, Option<HybridTime>) -> Option<HybridTime>,
     ) -> Self {
         let (mut own, mut others) = (self.iter().peekable(), other.iter().peekable());
-        let mut combined = Self::new();
-        while let Some(writer) =
-            own.peek().into_iter().chain(others.peek()).map(|(writer, _)| *writer).min()
-        {
+        let next = || loop {
+            let writer = own.peek().into_iter().chain(others.peek()).map(|entry| entry.0).min()?;
             let own = own.next_if(|entry| entry.0 == writer).map(|entry| entry.1);
             let other = others.next_if(|entry| entry.0 == writer).map(|entry| entry.1);
             if let Some(hlc) = combine(own, other) {
-                combined.0.insert(combined.len(), (writer, hlc));
+                return Some((writer, hlc));
             }
-        }
-        combined
+        };
+        Self(std::iter::from_fn(next).collect())
     }
 
     /// Keeps the writers for which `keep` is true.
@@ -205,13 +221,13 @@ impl VersionVector {
         if self.len() <= count {
             return;
         }
-        self.0.sort_unstable_by_key(|&(incarnation, hlc)| (std::cmp::Reverse(hlc), incarnation));
+        self.0.make_mut().sort_unstable_by_key(|&(incarnation, hlc)| (Reverse(hlc), incarnation));
         *self = self.iter().take(count).collect();
     }
 
-    pub(crate) const fn heap_bytes(&self) -> usize {
+    pub(crate) fn heap_bytes(&self) -> usize {
         match &self.0 {
-            Entries::One(_) => 0,
+            Entries::None | Entries::One(_) => 0,
             Entries::Many(entries) => entries.len() * size_of::<Entry>(),
         }
     }
@@ -241,11 +257,14 @@ impl From<Timestamp> for VersionVector {
 
 impl FromIterator<Entry> for VersionVector {
     fn from_iter<I: IntoIterator<Item = Entry>>(entries: I) -> Self {
-        let mut version = Self::new();
-        for (incarnation, hlc) in entries {
-            version.insert(Timestamp { hlc, incarnation });
+        let entries = Entries::from_iter(entries);
+        if entries.are_sorted() {
+            return Self(entries);
         }
-        version
+        let mut entries = entries.to_vec();
+        entries.sort_unstable_by_key(|&(incarnation, hlc)| (incarnation, Reverse(hlc)));
+        entries.dedup_by_key(|entry| entry.0);
+        Self(entries.into_iter().collect())
     }
 }
 
@@ -253,9 +272,7 @@ impl TryFrom<Vec<Entry>> for VersionVector {
     type Error = UnsortedEntries;
 
     fn try_from(entries: Vec<Entry>) -> Result<Self, UnsortedEntries> {
-        let mut version = Self::new();
-        entries.into_iter().try_for_each(|entry| version.push(entry))?;
-        Ok(version)
+        Self::from_sorted(entries)
     }
 }
 
@@ -277,11 +294,12 @@ impl<'de> Deserialize<'de> for VersionVector {
 
             // The length is untrusted, so do not preallocate.
             fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<VersionVector, A::Error> {
-                let mut version = VersionVector::new();
-                while let Some(entry) = seq.next_element::<Entry>()? {
-                    version.push(entry).map_err(de::Error::custom)?;
+                let entries = std::iter::from_fn(|| seq.next_element::<Entry>().transpose());
+                let entries: Entries = entries.collect::<Result<_, _>>()?;
+                if !entries.are_sorted() {
+                    return Err(de::Error::custom(UnsortedEntries));
                 }
-                Ok(version)
+                Ok(VersionVector(entries))
             }
         }
         deserializer.deserialize_seq(SortedVisitor)
@@ -340,6 +358,24 @@ mod tests {
             for version in [&none, &old, &new] {
                 let changes = version.changes_since(base);
                 assert_eq!(VersionVector::from_changes(base, &changes), *version);
+            }
+        }
+    }
+
+    #[test]
+    fn a_change_leaves_clones_as_they_were() {
+        for writers in 0..12 {
+            let entries: Vec<_> = (0..writers).map(|writer| (2 * writer, 5)).collect();
+            let original = version(&entries);
+            for writer in 0..2 * writers + 1 {
+                let stamp = Timestamp { hlc: HybridTime(6), incarnation: Incarnation(writer) };
+                let (mut inserted, mut joined) = (original.clone(), original.clone());
+                inserted.insert(stamp);
+                joined.join(&stamp.into());
+                assert_eq!(inserted, version(&[&[(writer, 6)], &entries[..]].concat()));
+                assert_eq!(inserted, joined);
+                assert!(joined.covers(stamp) && joined.covers_all(&original));
+                assert!(original.iter().map(|(it, hlc)| (it.0, hlc.0)).eq(entries.clone()));
             }
         }
     }
