@@ -55,8 +55,9 @@ impl PendingCommit {
         &self.acks
     }
 
-    fn outcome(self, report: AckReport) -> (Requester, CommitOutcome) {
-        (self.requester, CommitOutcome::Done(CommitReceipt { version: self.version, report }))
+    fn outcome(&self, report: AckReport) -> (Requester, CommitOutcome) {
+        let version = self.version.clone();
+        (self.requester, CommitOutcome::Done(CommitReceipt { version, report }))
     }
 
     fn is_reached_by(&self, version: Option<&VersionVector>) -> bool {
@@ -187,11 +188,7 @@ impl PendingCommits {
             let progress = quorum.progress(key, pending_commit.level, &pending_commit.acks);
             let answered = given_up || progress.is_complete;
             if answered {
-                done.push((
-                    pending_commit.requester,
-                    pending_commit.version.clone(),
-                    progress.report,
-                ));
+                done.push(pending_commit.outcome(progress.report));
             }
             !answered
         });
@@ -199,10 +196,7 @@ impl PendingCommits {
         if pending_commits.is_empty() {
             self.by_key.remove(&key);
         }
-        let outcome = |(requester, version, report)| {
-            (requester, CommitOutcome::Done(CommitReceipt { version, report }))
-        };
-        done.into_iter().map(outcome).collect()
+        done
     }
 
     /// Drops the acknowledgements that `counts` rejects.

@@ -46,7 +46,7 @@ impl Quorum<'_> {
             (*ack_epoch <= self.epoch || self.rules.off(Rule::AckAfterAdopting))
                 .then_some(*incarnation)
         };
-        let acks: Vec<Incarnation> = acks.iter().filter_map(counts).collect();
+        let acks = acks.iter().filter_map(counts);
         let (placement, slot) = (self.placement, key.slot());
         let layouts = placement.layouts(slot);
         let newest_only = self.rules.off(Rule::EachLayout)
@@ -59,7 +59,7 @@ impl Quorum<'_> {
             let asked = level.asked(placement.owner_count(age, slot), is_owner);
             let others =
                 placement.owners_in(age, slot).filter(|owner| *owner != self.local).count();
-            let has = self.count(age, key, &acks);
+            let has = self.count(age, key, acks.clone());
             newest = (asked, has.min(asked));
             most_asked = most_asked.max(asked);
             if has < asked.min(others) {
@@ -78,12 +78,17 @@ impl Quorum<'_> {
     }
 
     /// How many other owners in the layout `age` are among `acks`.
-    fn count(&self, age: usize, key: SessionKey, acks: &[Incarnation]) -> usize {
+    fn count(
+        &self,
+        age: usize,
+        key: SessionKey,
+        acks: impl Iterator<Item = Incarnation> + Clone,
+    ) -> usize {
         if self.counts_any_process() {
-            return acks.len();
+            return acks.count();
         }
         let owners = self.placement.owners_in(age, key.slot());
-        owners.filter(|owner| *owner != self.local && acks.contains(owner)).count()
+        owners.filter(|owner| *owner != self.local && acks.clone().any(|it| it == *owner)).count()
     }
 }
 

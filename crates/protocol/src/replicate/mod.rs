@@ -84,10 +84,10 @@ impl Node {
             return;
         }
         let mut keys: Vec<SessionKey> = refused.iter().map(|(key, _)| *key).collect();
-        let carried = self.outbox.carried(from, batch);
-        let was_sent = !carried.is_empty();
-        let outdated = carried.into_iter().filter(|key| self.is_outdated(from, epoch, *key));
-        let outdated: Vec<SessionKey> = outdated.collect();
+        let carried = || self.outbox.carried(from, batch);
+        let was_sent = carried().next().is_some();
+        let outdated: Vec<SessionKey> =
+            carried().filter(|key| self.is_outdated(from, epoch, *key)).collect();
         keys.extend(&outdated);
         #[cfg(feature = "mutants")]
         if self.options.rules.off(Rule::AckNamesBatch) {

@@ -200,9 +200,13 @@ impl Outbox {
     }
 
     /// The sessions of the batch, if `peer` has not acknowledged it yet.
-    pub(crate) fn carried(&self, peer: Incarnation, batch: u64) -> Vec<SessionKey> {
+    pub(crate) fn carried(
+        &self,
+        peer: Incarnation,
+        batch: u64,
+    ) -> impl Iterator<Item = SessionKey> {
         let sent = self.peers.get(&peer).and_then(|outbox| outbox.in_flight.get(&batch));
-        sent.into_iter().flat_map(|sent| sent.carried.iter().map(|(key, _)| *key)).collect()
+        sent.into_iter().flat_map(|sent| sent.carried.iter().map(|(key, _)| *key))
     }
 
     /// Handles an acknowledgement and returns what it confirms. `refused` lists the keys that it
@@ -302,8 +306,8 @@ impl PeerOutbox {
         if self.unreachable_since.is_some() || waiting >= BATCHES_IN_FLIGHT_MAX {
             return None;
         }
-        let mut deltas = Vec::new();
-        let mut carried = Vec::new();
+        let mut deltas = Vec::with_capacity(self.queue.len().min(BATCH_DELTAS_MAX));
+        let mut carried = Vec::with_capacity(deltas.capacity());
         let mut bytes = 0;
         while deltas.len() < BATCH_DELTAS_MAX && bytes < BATCH_BYTES_MAX {
             let Some(key) = self.queue.pop_front() else {

@@ -53,10 +53,12 @@ impl<T> SortedList<T> {
 impl<T: Keyed> SortedList<T> {
     /// The chunk that has the key, or would have it.
     fn chunk_of(&self, key: T::Key) -> usize {
-        if self.chunks.len() < 2 {
-            return 0;
+        match &self.chunks[..] {
+            [] | [_] => 0,
+            // New sessions are due last, and each step of a search is a cache miss.
+            [before @ .., last] if last[0].key() <= key => before.len(),
+            all => all.partition_point(|chunk| chunk[0].key() <= key).saturating_sub(1),
         }
-        self.chunks.partition_point(|chunk| chunk[0].key() <= key).saturating_sub(1)
     }
 
     pub(super) fn get(&self, key: T::Key) -> Option<&T> {

@@ -283,9 +283,8 @@ impl Node {
         if creates_sole_session(commit) && session.user_key().is_some_and(has_another) {
             return Err(CommitOutcome::TooManySessions);
         }
-        let (Some(limit), Some(user)) = (self.options.user_limit, session.user_key()) else {
-            return Ok(None);
-        };
+        let Some(limit) = self.options.user_limit else { return Ok(None) };
+        let Some(user) = session.user_key() else { return Ok(None) };
         let own = started_by(&session.attributes).unwrap_or(commit.key);
         let replaced = match commit.lifecycle {
             Lifecycle::Replace(_, replaced) => self.device_of(replaced),

@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use axum::http::header::COOKIE;
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use cookie::{Cookie, SameSite as Same, time::Duration};
+use memchr::memchr;
 
 use crate::config::{CookieSection, SameSite};
 
@@ -35,13 +36,19 @@ impl Cookies {
     /// Values are bytes, because cookies of other programs may contain any bytes. Nothing is
     /// copied, so the server's limit for headers is sufficient.
     pub(super) fn values<'c>(&'c self, name: &'c str) -> impl Iterator<Item = &'c [u8]> {
-        let pairs = self.0.iter().flat_map(|header| header.as_bytes().split(|byte| *byte == b';'));
-        pairs.filter_map(move |pair| {
-            let equals = pair.iter().position(|byte| *byte == b'=')?;
-            let (found, value) = (&pair[..equals], &pair[equals + 1..]);
-            (found.trim_ascii() == name.as_bytes()).then(|| value.trim_ascii())
+        self.0.iter().flat_map(|header| pairs(header.as_bytes())).filter_map(move |pair| {
+            let rest = pair.trim_ascii_start().strip_prefix(name.as_bytes())?;
+            Some(rest.trim_ascii_start().strip_prefix(b"=")?.trim_ascii())
         })
     }
+}
+
+/// Like `split`, but several times as fast. Sites have kilobytes of other cookies.
+fn pairs(mut header: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || {
+        let pair = header.split_off(..memchr(b';', header).unwrap_or(header.len()))?;
+        (header.split_off_first().is_some() || !pair.is_empty()).then_some(pair)
+    })
 }
 
 /// Returns a `Set-Cookie` value for a cookie that lasts for `max_age`, or until the browser is

@@ -130,13 +130,12 @@ impl RequestSession {
         let replica = &settings.replica;
         let name = &replica.cookie().token_name;
         let texts = cookies.values(name).filter_map(|value| std::str::from_utf8(value).ok());
-        let texts: Vec<&str> = texts.take(COOKIES_PER_NAME_MAX).collect();
-        let (first, others) = texts.split_first()?;
-        if others.is_empty() {
-            return Some(first);
-        }
+        let mut texts = texts.take(COOKIES_PER_NAME_MAX);
+        let first = texts.next()?;
+        let Some(second) = texts.next() else { return Some(first) };
         let (key, keys) = (id.key(), replica.shared.keys.read());
-        texts.iter().copied().find(|text| keys.verify(key, text).is_ok()).or(Some(first))
+        let mut all = [first, second].into_iter().chain(texts);
+        all.find(|text| keys.verify(key, text).is_ok()).or(Some(first))
     }
 
     /// Waits for the handler. Until it returns, the request counts as a use of its session.

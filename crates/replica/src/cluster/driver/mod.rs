@@ -15,6 +15,7 @@ mod session_events;
 mod shard;
 mod tick;
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -22,6 +23,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use protocol::limits::COMPACT_BYTES_MAX;
 use protocol::wire::Frame;
 use protocol::{
     ClockState, Commit, CommitOutcome, Event, Lane, LivenessEvent, Node, OpenOutcome, Options,
@@ -233,30 +235,38 @@ impl Driver {
         commit: Commit,
         timeout: Duration,
     ) -> impl Future<Output = CommitOutcome> + use<> {
-        let driver = self.clone();
-        let mut pending = self.start_commit(commit.clone(), timeout);
+        let (key, mut commit) = (commit.key, Some(commit));
+        let mut pending = self.start_commit(key, &mut commit, timeout);
+        let driver = matches!(pending, Pending::NotAMember).then(|| self.clone());
         async move {
-            if matches!(pending, Pending::NotAMember) {
+            if let Some(driver) = driver {
                 let mut deadline = driver.clock.now().plus(millis(timeout));
                 while matches!(pending, Pending::NotAMember)
                     && driver.wait_until_member(&mut deadline).await
                 {
-                    pending = driver.start_commit(commit.clone(), timeout);
+                    pending = driver.start_commit(key, &mut commit, timeout);
                 }
             }
             pending.commit_outcome().await
         }
     }
 
-    fn start_commit(&self, commit: Commit, timeout: Duration) -> Pending {
-        self.ask_to_write(commit.key, |node, ticket, now| {
+    /// Takes the commit only if a shard does, so that another attempt needs no copy.
+    fn start_commit(
+        &self,
+        key: SessionKey,
+        commit: &mut Option<Commit>,
+        timeout: Duration,
+    ) -> Pending {
+        self.ask_to_write(key, |node, ticket, now| {
+            let commit = commit.take().expect("a commit starts once");
             node.commit(ticket, commit, now.plus(millis(timeout)), now);
         })
     }
 
     /// Commits without waiting; true if the commit has already taken effect.
     pub(crate) fn commit_detached(&self, commit: Commit) -> bool {
-        let pending = self.start_commit(commit, COMMIT_TIMEOUT);
+        let pending = self.start_commit(commit.key, &mut Some(commit), COMMIT_TIMEOUT);
         matches!(pending, Pending::Answered(Event::Committed(_, CommitOutcome::Done(_))))
     }
 
@@ -483,7 +493,7 @@ impl Driver {
                 Lane::Live => transport::Lane::Live,
                 Lane::Bulk => transport::Lane::Bulk,
             };
-            self.send_bytes(&peer, lane, Frame::Envelope(envelope).encode(version));
+            self.send_bytes(&peer, lane, encode(&Frame::Envelope(envelope), version));
         }
         output.events.into_iter().for_each(|event| self.handle_event(event));
     }
@@ -517,14 +527,11 @@ impl Driver {
     /// Returns false if the frame was dropped. Callers need no retry: the protocol repeats requests
     /// and extracts deltas again.
     fn send(&self, peer: &NodeName, lane: transport::Lane, frame: &Frame) -> bool {
-        self.send_bytes(peer, lane, frame.encode(self.peers.version_for(peer)))
+        self.send_bytes(peer, lane, encode(frame, self.peers.version_for(peer)))
     }
 
-    fn send_bytes(&self, peer: &NodeName, lane: transport::Lane, frame: Vec<u8>) -> bool {
+    fn send_bytes(&self, peer: &NodeName, lane: transport::Lane, frame: Bytes) -> bool {
         let bytes = frame.len();
-        // Drop the spare capacity. Queues are bounded by length, so a peer that requests much and
-        // reads nothing could otherwise make this node allocate several times as much.
-        let frame = Bytes::from(frame.into_boxed_slice());
         let sent = self.endpoint.try_send(peer, lane, frame);
         match sent {
             Ok(()) => {}
@@ -539,6 +546,22 @@ impl Driver {
         }
         sent.is_ok()
     }
+}
+
+/// Encodes a frame, with one allocation and without spare capacity. Queues are bounded by length, so
+/// a peer that requests much and reads nothing could otherwise make this node take several times as
+/// much.
+fn encode(frame: &Frame, version: u8) -> Bytes {
+    thread_local! {
+        static BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+    }
+    BUFFER.with_borrow_mut(|buffer| {
+        frame.encode_into(version, buffer);
+        let bytes = Bytes::copy_from_slice(buffer);
+        buffer.clear();
+        buffer.shrink_to(COMPACT_BYTES_MAX);
+        bytes
+    })
 }
 
 /// The shard that holds the slot of `key`.
