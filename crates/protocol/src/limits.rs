@@ -120,7 +120,8 @@ pub const HEDGE_AFTER_MS_MIN: u64 = 20;
 
 /// How long a request waits for a disconnected node whose answer it needs, before it reports the
 /// session as unavailable, in milliseconds; never beyond its deadline. Reconnecting takes less.
-/// After a partition heals, nodes do not all reconnect at the same moment.
+/// After a partition heals, nodes do not all reconnect at the same moment. Once links and view have
+/// not changed for this time, no request waits.
 pub const RECONNECT_GRACE_MS: u64 = 1_000;
 
 /// An unanswered fetch is repeated after this many milliseconds. Connections are reliable, so only

@@ -8,7 +8,7 @@ use crate::commit::{ForwardedCommits, PendingCommits, UnprovenEnds};
 use crate::counters::Counters;
 use crate::event::{CommitOutcome, Event, OpenOutcome, Ticket};
 use crate::handoff::CatchUp;
-use crate::limits::ANSWERS_MAX;
+use crate::limits::{ANSWERS_MAX, RECONNECT_GRACE_MS};
 use crate::liveness::ClockState;
 use crate::membership::{Copies, Layout, Member, Placement, View};
 use crate::memory::PeerPressure;
@@ -75,6 +75,8 @@ pub struct Node {
     pub(crate) peers: BTreeSet<Incarnation>,
     /// Processes that answer, members or not. The driver's connections limit their number.
     pub(crate) reachable: BTreeSet<Incarnation>,
+    /// When `reachable` or the view last changed.
+    pub(crate) links_changed: Time,
     /// When the last message from each member arrived.
     pub(crate) last_received: BTreeMap<Incarnation, Time>,
     /// Removed processes that may return, and since when this node knows that (rule V13).
@@ -134,6 +136,7 @@ impl Node {
             placement: Placement::new(&view, first, slots),
             peers: BTreeSet::new(),
             reachable: BTreeSet::new(),
+            links_changed: now,
             last_received: BTreeMap::new(),
             absent: snapshot.absent,
             other_cluster_until: snapshot.other_cluster_until,
@@ -283,6 +286,9 @@ impl Node {
     /// A process became reachable, or is suspected. Messages in flight to it may be lost.
     pub fn handle_reachable(&mut self, peer: Incarnation, reachable: bool, now: Time) {
         self.held_events.are_due = true;
+        if reachable != self.is_connected(peer) {
+            self.links_changed = now;
+        }
         if reachable {
             self.reachable.insert(peer);
             self.forwarded_commits.ask_again(peer);
@@ -475,6 +481,15 @@ impl Node {
 
     pub(crate) fn is_connected(&self, peer: Incarnation) -> bool {
         self.reachable.contains(&peer)
+    }
+
+    /// True if disconnected nodes had time to reconnect, for a request that `began` then. Links
+    /// return together, so after a second without a change the rest count as down.
+    // Rules read-covers-token (K2), owners-write (N2).
+    pub(crate) fn had_time_to_reconnect(&self, began: Time, now: Time) -> bool {
+        // A later view may bring the node that is needed.
+        let since = if self.behind.is_some() { began } else { began.min(self.links_changed) };
+        now.since(since) >= RECONNECT_GRACE_MS
     }
 
     /// True unless this process's clock is known to be right.

@@ -5,8 +5,8 @@ use session::{Incarnation, SessionKey, Time};
 use crate::commit::{ForwardState, Requester, ends_without_copy, may_begin, read_for_commit};
 use crate::event::CommitOutcome;
 use crate::limits::{
-    EDITS_MAX, FORWARD_HOLD_MS, FORWARD_RETRY_MS, FORWARD_WITHOUT_PROBE_MS, RECONNECT_GRACE_MS,
-    REQUEST_MS_MAX, SOLE_WAIT_MS,
+    EDITS_MAX, FORWARD_HOLD_MS, FORWARD_RETRY_MS, FORWARD_WITHOUT_PROBE_MS, REQUEST_MS_MAX,
+    SOLE_WAIT_MS,
 };
 use crate::liveness::ClockState;
 use crate::message::{Commit, Lane, Message};
@@ -149,7 +149,7 @@ impl Node {
         let local = self.options.incarnation;
         let others = || self.placement.owners(key.slot()).filter(|owner| *owner != local);
         if !self.is_catching_up_with(key)
-            && now.since(outgoing.began) >= RECONNECT_GRACE_MS
+            && self.had_time_to_reconnect(outgoing.began, now)
             && !others().any(|owner| self.is_reachable(owner))
         {
             // Only another owner could stamp it, and none became reachable. Rule owners-write (N2).

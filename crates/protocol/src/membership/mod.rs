@@ -36,6 +36,7 @@ impl Node {
         let before = std::mem::replace(&mut self.placement, placement);
         let earlier = std::mem::replace(&mut self.view, view);
         self.held_events.are_due = true;
+        self.links_changed = now;
         self.counters.views += 1;
         self.behind = None;
         self.report_losses(earlier.epoch);

@@ -11,7 +11,6 @@ use session::{
 };
 
 use crate::event::{Event, OpenOutcome, Ticket};
-use crate::limits::RECONNECT_GRACE_MS;
 use crate::liveness::ClockState;
 use crate::message::{Lane, Lifecycle, Message};
 use crate::node::Node;
@@ -399,11 +398,4 @@ impl Node {
         }
         self.events.push_back(Event::Opened(ticket, opened));
     }
-}
-
-/// True if disconnected nodes had time to reconnect. A read on behalf of a peer does not wait for
-/// them: the peer asks another owner, which may have more, and waits itself.
-// Rules read-covers-token (K2), owners-write (N2).
-pub(crate) fn has_waited_for_reconnect(read: &PendingRead, now: Time) -> bool {
-    read.peer().is_some() || now.since(read.started) >= RECONNECT_GRACE_MS
 }

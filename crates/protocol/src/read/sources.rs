@@ -3,9 +3,9 @@
 use session::{HybridTime, Incarnation, Slot, Time, VersionVector};
 
 use crate::event::OpenOutcome;
-use crate::limits::{EPOCHS_AHEAD_MAX, NEWCOMER_MS};
+use crate::limits::{EPOCHS_AHEAD_MAX, NEWCOMER_MS, RECONNECT_GRACE_MS};
 use crate::node::Node;
-use crate::read::{PendingRead, has_waited_for_reconnect};
+use crate::read::PendingRead;
 use crate::rules::Rule;
 
 impl Node {
@@ -79,7 +79,7 @@ impl Node {
         let writers = missing.iter().map(|(incarnation, _)| incarnation.process());
         let writers: Vec<Incarnation> = writers.filter(may_have).collect();
         let silent = !writers.iter().any(|incarnation| self.is_reachable(*incarnation));
-        let cannot_complete = silent && has_waited_for_reconnect(read, now);
+        let cannot_complete = silent && self.has_waited_for_reconnect(read, now);
         (!writers.is_empty()).then_some(cannot_complete.then_some(OpenOutcome::Unavailable))
     }
 
@@ -113,7 +113,8 @@ impl Node {
             return may_expire < self.clock_state.to_cluster(now);
         }
         let have_answered = self.reachable_newcomers().all(|newcomer| read.has_answered(newcomer));
-        !self.awaits_companions(now) && (have_answered || has_waited_for_reconnect(read, now))
+        let has_waited = read.peer().is_some() || now.since(read.started) >= RECONNECT_GRACE_MS;
+        !self.awaits_companions(now) && (have_answered || has_waited)
     }
 
     /// True if this read knows what `incarnation` holds.
@@ -136,6 +137,13 @@ impl Node {
             })
     }
 
+    /// A read on behalf of a peer does not wait for disconnected nodes: the peer asks another owner,
+    /// which may have more, and waits itself.
+    // Rules read-covers-token (K2), owners-write (N2).
+    fn has_waited_for_reconnect(&self, read: &PendingRead, now: Time) -> bool {
+        read.peer().is_some() || self.had_time_to_reconnect(read.started, now)
+    }
+
     /// True if waiting is useless: all reachable nodes have answered, the others had time to
     /// reconnect, and this node is not about to catch up itself. Removed members own nothing and
     /// are not waited for.
@@ -147,7 +155,7 @@ impl Node {
     ) -> bool {
         let silent =
             |owner: Incarnation| self.has_answered(read, owner) || !self.is_reachable(owner);
-        has_waited_for_reconnect(read, now)
+        self.has_waited_for_reconnect(read, now)
             && !self.is_catching_up_with(read.key)
             && !all_answered
             && self.possible_holders(read.key.slot()).all(silent)

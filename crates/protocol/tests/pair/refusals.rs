@@ -45,5 +45,6 @@ fn an_isolated_node_with_a_wrong_clock_is_soon_unavailable() {
     net.run_ms(2_500);
     let (outcome, took) = outcome_of_add(&mut net, 1);
     assert_eq!(outcome, CommitOutcome::Unavailable);
-    assert!(took.abs_diff(RECONNECT_GRACE_MS) < 100, "{took} ms");
+    assert!((1..RECONNECT_GRACE_MS).contains(&took), "the others were just suspected: {took} ms");
+    assert_eq!(outcome_of_add(&mut net, 1), (CommitOutcome::Unavailable, 0));
 }

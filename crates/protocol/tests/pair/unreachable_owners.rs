@@ -37,6 +37,18 @@ fn assert_grace_period(took: u64) {
     assert!((RECONNECT_GRACE_MS..=RECONNECT_GRACE_MS + TICK_MS).contains(&took), "{took} ms");
 }
 
+/// Tests rule read-covers-token (K2): only the first requests wait for an owner that stays down.
+#[test]
+fn no_request_waits_for_an_owner_that_is_known_to_be_down() {
+    let (mut net, seen) = with_unreachable_owner(2);
+    net.run_ms(RECONNECT_GRACE_MS);
+    let before = net.now;
+    let (open, edit) = (net.ask_open(1, key(1), Some(seen.clone())), ask_edit(&mut net, 1, &seen));
+    assert_eq!(net.opened(1, open), OpenOutcome::Unavailable);
+    assert_eq!(net.outcome(1, edit), CommitOutcome::Unavailable);
+    assert_eq!(net.now, before);
+}
+
 /// Tests rule read-covers-token (K2): a request that arrives during a reconnection does not fail.
 #[test]
 fn an_owner_serves_if_a_needed_link_reconnects_within_the_grace_period() {
