@@ -1,5 +1,6 @@
 //! Which members own a slot, and in which order. The only code that reads `copies`.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use session::{Incarnation, Slot};
@@ -30,7 +31,7 @@ impl Layout {
 }
 
 /// An owner of a slot in one layout.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct Owner {
     /// Its process; `None` if it has not been heard of yet, under a fixed view.
     incarnation: Option<Incarnation>,
@@ -60,7 +61,7 @@ pub struct Placement {
     first_slot: u16,
     /// The epochs of the layouts in force, the oldest first.
     epochs: Vec<u64>,
-    slots: Arc<[SlotOwners]>,
+    slots: Arc<[Arc<SlotOwners>]>,
     /// See [`View::newcomers`], which is too slow for each read and tick.
     newcomers: Vec<Incarnation>,
 }
@@ -73,12 +74,10 @@ impl Placement {
         let rankings: Vec<Ranking> = view.layouts.iter().map(Ranking::new).collect();
         let present: Vec<Incarnation> =
             view.members.iter().filter_map(|member| member.incarnation).collect();
-        let slots = (first_slot..first_slot + slot_count)
-            .map(|slot| {
-                let owners = |ranking: &Ranking<'_>| ranking.owners(slot, &present);
-                SlotOwners::new(rankings.iter().map(owners).collect())
-            })
-            .collect();
+        let slots =
+            SlotOwners::of_slots((first_slot..first_slot + slot_count).map(|slot| {
+                rankings.iter().map(|ranking| ranking.owners(slot, &present)).collect()
+            }));
         let epochs = view.layouts.iter().map(|layout| layout.epoch).collect();
         Self { first_slot, epochs, slots, newcomers: view.newcomers() }
     }
@@ -101,14 +100,14 @@ impl Placement {
             present: owner.incarnation.is_some_and(|incarnation| present.contains(&incarnation)),
             ..*owner
         };
-        let owners_of = |(slot, held): (Slot, &SlotOwners)| {
+        let owners_of = |(slot, held): (Slot, &Arc<SlotOwners>)| {
             let owners = |(known, ranking): (&Option<usize>, &Ranking<'_>)| match known {
                 Some(age) => held.layouts[*age].iter().map(refresh).collect(),
                 None => ranking.owners(slot.number(), &present),
             };
-            SlotOwners::new(known.iter().zip(&rankings).map(owners).collect())
+            known.iter().zip(&rankings).map(owners).collect()
         };
-        let slots = self.slots().zip(self.slots.iter()).map(owners_of).collect();
+        let slots = SlotOwners::of_slots(self.slots().zip(self.slots.iter()).map(owners_of));
         let epochs = view.layouts.iter().map(|layout| layout.epoch).collect();
         Self { first_slot: self.first_slot, epochs, slots, newcomers: view.newcomers() }
     }
@@ -217,6 +216,14 @@ impl Placement {
 }
 
 impl SlotOwners {
+    /// Slots with the same owners share them. In a small cluster there are few orders of the
+    /// members, and these stay in the processor's cache.
+    fn of_slots(slots: impl Iterator<Item = Vec<Vec<Owner>>>) -> Arc<[Arc<Self>]> {
+        let mut known = BTreeMap::new();
+        let new = |layouts: &Vec<Vec<Owner>>| Arc::new(Self::new(layouts.clone()));
+        slots.map(|layouts| known.entry(layouts).or_insert_with_key(new).clone()).collect()
+    }
+
     fn new(layouts: Vec<Vec<Owner>>) -> Self {
         let mut writers = Vec::new();
         let mut oldest_count = 0;
