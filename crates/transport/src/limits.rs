@@ -76,6 +76,14 @@ pub(crate) const PROBE_INTERVAL: Duration = Duration::from_millis(5);
 /// Initial estimate of the round trip time. Losing the first packet costs a small multiple of it.
 pub(crate) const INITIAL_RTT: Duration = Duration::from_millis(20);
 
+/// Packets that a peer may receive before it acknowledges them at once, instead of one. Most
+/// acknowledgements then travel with a frame. More would stall a small congestion window.
+pub(crate) const UNACKNOWLEDGED_PACKETS_MAX: u32 = 3;
+
+/// How long a peer may wait for a frame to carry its acknowledgement. After heavy loss, the
+/// congestion window is smaller than [`UNACKNOWLEDGED_PACKETS_MAX`], and each round takes this long.
+pub(crate) const ACK_DELAY_MAX: Duration = Duration::from_millis(5);
+
 /// A node warns this long before its certificate expires. Long enough for a vacation.
 pub(crate) const EXPIRY_WARNING: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 

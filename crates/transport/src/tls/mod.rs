@@ -18,7 +18,10 @@ pub(crate) mod subject;
 use std::sync::Arc;
 
 use quinn::crypto::rustls::{HandshakeData, QuicClientConfig, QuicServerConfig};
-use quinn::{ClientConfig, Connection, IdleTimeout, ServerConfig, TransportConfig, VarInt};
+use quinn::{
+    AckFrequencyConfig, ClientConfig, Connection, IdleTimeout, ServerConfig, TransportConfig,
+    VarInt,
+};
 use rustls::RootCertStore;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::client::{Resumption, WebPkiServerVerifier};
@@ -31,8 +34,9 @@ use crate::counters::Refusal;
 use crate::endpoint::identify::AnyNode;
 use crate::error::TlsErrorKind;
 use crate::limits::{
-    CONNECTION_WINDOW_BYTES, INCOMING_BYTES_MAX, INCOMING_BYTES_TOTAL_MAX, INCOMING_MAX,
-    INITIAL_RTT, Limits, STREAM_WINDOW_BYTES, STREAMS_MAX,
+    ACK_DELAY_MAX, CONNECTION_WINDOW_BYTES, INCOMING_BYTES_MAX, INCOMING_BYTES_TOTAL_MAX,
+    INCOMING_MAX, INITIAL_RTT, Limits, STREAM_WINDOW_BYTES, STREAMS_MAX,
+    UNACKNOWLEDGED_PACKETS_MAX,
 };
 use crate::name::{ClusterName, NodeName};
 use crate::tls::credentials::{Credentials, provider};
@@ -180,6 +184,9 @@ fn client(
 }
 
 fn transport(limits: &Limits) -> Result<Arc<TransportConfig>, TlsErrorKind> {
+    let mut acks = AckFrequencyConfig::default();
+    acks.ack_eliciting_threshold(VarInt::from_u32(UNACKNOWLEDGED_PACKETS_MAX))
+        .max_ack_delay(Some(ACK_DELAY_MAX));
     let mut config = TransportConfig::default();
     config
         .max_concurrent_bidi_streams(VarInt::from_u32(0))
@@ -190,6 +197,7 @@ fn transport(limits: &Limits) -> Result<Arc<TransportConfig>, TlsErrorKind> {
         .datagram_receive_buffer_size(None)
         .max_idle_timeout(Some(IdleTimeout::try_from(limits.idle_timeout)?))
         .keep_alive_interval(Some(limits.keep_alive_interval))
+        .ack_frequency_config(Some(acks))
         .initial_rtt(INITIAL_RTT);
     Ok(Arc::new(config))
 }
