@@ -48,7 +48,7 @@ enum Command {
     /// Compares the service with the same service on Redis and on Tomcat, under load
     #[command(disable_help_flag = true)]
     Service(processes::Arguments),
-    /// Measures clusters of the service: replicated writes, joins, and crashes
+    /// Measures clusters of the service: replicated writes, joins, crashes, and large sessions
     #[command(disable_help_flag = true)]
     Cluster(processes::Arguments),
     /// Measures how the write throughput of a single node scales with threads

@@ -22,9 +22,12 @@ use tower::Service as _;
 
 use crate::calls::{counted, finished};
 
-/// How often each request is counted. The result is the median, because the first rounds let buffers
-/// grow, and some also have a heartbeat.
+/// How often each request is counted. The result is the median, because some rounds also have a
+/// heartbeat, and the first one includes the warm-up.
 pub(crate) const ROUNDS: usize = 61;
+
+/// Rounds before the first one, so that the tables of every shard have grown.
+const WARM_UP_ROUNDS: usize = 300;
 
 /// Turns of the runtime after a request. In these, the last node gets the write and acknowledges it.
 const SETTLE_TURNS: usize = 12;
@@ -52,6 +55,7 @@ pub(crate) fn run_all() -> Result<Vec<u64>> {
     let mut site = Site::start()?;
     let mut medians = Vec::new();
     for (_, path) in REQUESTS {
+        (0..WARM_UP_ROUNDS).try_for_each(|round| site.send(round, path).map(drop))?;
         let mut allocations = Vec::new();
         for round in 0..ROUNDS {
             allocations.push(site.send(round, path)?);

@@ -170,11 +170,17 @@ pub(crate) fn log_in(servers: &Servers, load: Load) -> Result<Measurement> {
 pub(crate) struct Crowd(Vec<Mutex<VecDeque<CookieJar>>>);
 
 impl Crowd {
-    pub(crate) fn sign_in(servers: &Servers, load: Load, visitors: usize) -> Result<Self> {
+    /// Their sessions have `scale` times the usual size.
+    pub(crate) fn sign_in(
+        servers: &Servers,
+        load: Load,
+        visitors: usize,
+        scale: usize,
+    ) -> Result<Self> {
         let sign_in = |number: usize, _| {
             let mut http = Client::new();
             let jar = |visitor| {
-                let path = login_path(&format!("visitor{visitor}"));
+                let path = scaled_login_path(&format!("visitor{visitor}"), scale);
                 http.get_ok(random_node(&servers.addresses), &path)?;
                 Ok(std::mem::take(&mut http.jar))
             };
@@ -437,6 +443,10 @@ fn random_node(nodes: &[SocketAddr]) -> SocketAddr {
 
 /// A login with three attributes and 200 bytes: what most sessions have.
 fn login_path(user: &str) -> String {
-    let [cart, language, last_page] = [120, 10, 70].map(|bytes| "x".repeat(bytes));
+    scaled_login_path(user, 1)
+}
+
+fn scaled_login_path(user: &str, scale: usize) -> String {
+    let [cart, language, last_page] = [120, 10, 70].map(|bytes| "x".repeat(scale * bytes));
     format!("/login?user={user}&cart={cart}&language={language}&last_page={last_page}")
 }

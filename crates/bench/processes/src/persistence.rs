@@ -153,7 +153,7 @@ fn requests_per_cpu_second(settings: &Settings, dir: &Path) -> Result<[f64; 2]> 
         is_sticky: false,
     };
     let crowds =
-        [Crowd::sign_in(&without, load, VISITORS)?, Crowd::sign_in(&with, load, VISITORS)?];
+        [Crowd::sign_in(&without, load, VISITORS, 1)?, Crowd::sign_in(&with, load, VISITORS, 1)?];
     let mut rates = [Vec::new(), Vec::new()];
     for _ in 0..settings.rounds.max(1) {
         for (index, servers) in [&without, &with].into_iter().enumerate() {

@@ -72,7 +72,9 @@ pub(crate) fn run(settings: &Settings) -> Result<()> {
     for address in [ports[0], alone, primary] {
         fill(address)?;
     }
-    let flask = [Application::Flask.start(&ports)?, Application::Flask.start(&[alone; NODES])?];
+    let flask = [&ports[..], &[alone; NODES], &[primary; NODES]];
+    let flask = flask.map(|stores| Application::Flask.start(stores));
+    let flask = flask.into_iter().collect::<Result<Vec<_>>>()?;
 
     let readers = [ports[0], alone];
     let write = |side| match side {
@@ -80,11 +82,12 @@ pub(crate) fn run(settings: &Settings) -> Result<()> {
         _ => writes(&[primary], Some(NODES - 1), length),
     };
     let browse = |side: usize| visits(&flask[side].addresses, length);
-    let rows: [(&str, Measure<'_>); 4] = [
+    let rows: [(&str, Measure<'_>); 5] = [
         ("`GET`", &|side| reads(readers[side], 1, length)),
         ("`GET`, 16 in a pipeline", &|side| reads(readers[side], PIPELINE, length)),
         ("`SET`; Redis with two replicas and `WAIT 2`", &write),
         ("Flask; one Redis without replicas", &browse),
+        ("Flask; Redis with two replicas, without `WAIT`", &|side| browse(2 * side)),
     ];
     let progress = Progress::new(rows.len());
     let mut results = Vec::new();

@@ -148,7 +148,7 @@ impl Servers {
         Self::start_cluster(program, Setup { variables, joining_later, ..Setup::default() })
     }
 
-    fn start_cluster(program: &NodeProgram, setup: Setup<'_>) -> Result<Self> {
+    pub(crate) fn start_cluster(program: &NodeProgram, setup: Setup<'_>) -> Result<Self> {
         let mut cluster = Cluster::prepare(program, NODES, setup)?;
         cluster.start_nodes(0..NODES)?;
         cluster.wait_until_connected()?;

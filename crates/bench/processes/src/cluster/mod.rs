@@ -1,29 +1,26 @@
-//! Benchmarks of `replica-node` alone: replicated writes, memory, a join, and a crash.
+//! Benchmarks of `replica-node` alone: replicated writes, memory, a join, a crash, and more and
+//! larger sessions.
+
+mod crash;
+mod tenfold;
 
 use std::fmt::Write as _;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use bench::bars::{self, Bar};
 use bench::{Output, Progress, Results};
 use clap::Args;
-use cluster_tests::client::Client;
-use cluster_tests::cluster::{Cluster, Nodes as _};
+use cluster_tests::cluster::{Nodes as _, Setup};
 use cluster_tests::node_program::NodeProgram;
 use cluster_tests::scenario::Mode;
-use cluster_tests::wait::run_for;
 use serde::Serialize;
 
 use crate::load::{self, Load};
 use crate::quic;
 use crate::servers::{Kind, NODES, Servers};
-
-/// Clients that watch the crash of a node.
-const WATCHERS: usize = 8;
-
-/// How long they watch before the crash, and after it.
-const WATCH_TIME: Duration = Duration::from_secs(3);
+use crash::{Phases, WATCHERS, Waits};
+use tenfold::Cost;
 
 /// Measures clusters of `replica-node`: replicated writes, join time, and the longest stall after
 /// `kill -9`
@@ -57,18 +54,14 @@ struct Figures {
     /// What the node has received in that time, and how long QUIC alone takes for as many bytes.
     join_bytes: u64,
     quic_seconds: f64,
-    gaps: Gaps,
-}
-
-/// The longest times without a successful response, before and after the crash.
-#[derive(Debug, Serialize)]
-struct Gaps {
-    one_client_ms: [f64; 2],
-    all_clients_ms: [f64; 2],
+    crash: Waits,
+    /// The same among three fixed members, if each write waits for all owners.
+    crash_at_level_all: Waits,
+    tenfold: [Cost; 2],
 }
 
 pub(crate) fn run(settings: &Settings) -> Result<()> {
-    let progress = Progress::new(10);
+    let progress = Progress::new(12);
     let kinds = [(Kind::AllToAll, Mode::AllToAll), (Kind::PrimaryBackup, Mode::PrimaryBackup)];
     let figures = kinds.map(|(kind, mode)| measure(settings, kind, mode, &progress));
     let figures = figures.into_iter().collect::<Result<Vec<_>>>()?;
@@ -80,7 +73,10 @@ pub(crate) fn run(settings: &Settings) -> Result<()> {
         ("writes per second, until all nodes have them", panel(|it| it.writes_per_second)),
         ("bytes per copy of a session", panel(|it| it.bytes_per_copy)),
         ("seconds until a new node serves", panel(|it| it.join_seconds)),
-        ("longest wait of a client after a crash, in ms", panel(|it| it.gaps.one_client_ms[1])),
+        (
+            "longest wait of a client after a crash, in ms",
+            panel(|it| it.crash.longest_with_retries_ms[1]),
+        ),
     ])?;
     let (markdown, json) = (markdown(settings, &figures), serde_json::to_value(&figures)?);
     settings.output.write("cluster", &Results { markdown, json, svg })
@@ -117,6 +113,15 @@ fn measure(settings: &Settings, kind: Kind, mode: Mode, progress: &Progress) -> 
     let quic_seconds = join_bytes as f64 / quic::bulk_rate(join_bytes)?;
     step("a node is killed");
     cluster.wait_for_full_copies()?;
+    let crash = crash::measure(cluster)?;
+    drop(servers);
+    let variables =
+        &[("REPLICA__REPLICATION__MODE", mode.name()), ("REPLICA__REPLICATION__ACK", "all")];
+    let setup = Setup { variables, has_fixed_members: true, ..Setup::default() };
+    let mut servers = Servers::start_cluster(&NodeProgram::this()?, setup)?;
+    let crash_at_level_all = crash::measure(servers.cluster_mut().context("no cluster")?)?;
+    drop(servers);
+    step("ten times the sessions");
     Ok(Figures {
         mode: mode.name(),
         writes_per_second: written.per_second(),
@@ -126,63 +131,10 @@ fn measure(settings: &Settings, kind: Kind, mode: Mode, progress: &Progress) -> 
         join_seconds,
         join_bytes,
         quic_seconds,
-        gaps: gaps_around_crash(cluster)?,
+        crash,
+        crash_at_level_all,
+        tenfold: tenfold::measure(mode, load)?,
     })
-}
-
-/// Kills a node while clients use all nodes. A client that gets no response asks the next node.
-fn gaps_around_crash(cluster: &mut Cluster) -> Result<Gaps> {
-    let (addresses, is_over) = (cluster.addresses(), AtomicBool::new(false));
-    let watch = |watcher: usize| -> Result<Vec<Instant>> {
-        let mut client = Client::logged_in(addresses.of(0), &format!("watcher{watcher}"))?;
-        let mut responses = vec![Instant::now()];
-        while !is_over.load(Ordering::Relaxed) {
-            let first = fastrand::usize(..addresses.node_count());
-            let mut nodes =
-                (first..first + addresses.node_count()).map(|node| node % addresses.node_count());
-            let succeeds = |node| client.get_ok(addresses.of(node), "/incr").is_ok();
-            if nodes.any(succeeds) {
-                responses.push(Instant::now());
-            }
-        }
-        Ok(responses)
-    };
-    std::thread::scope(|scope| {
-        let watch = &watch;
-        let watchers: Vec<_> =
-            (0..WATCHERS).map(|watcher| scope.spawn(move || watch(watcher))).collect();
-        run_for(WATCH_TIME);
-        let killed_at = Instant::now();
-        let killed = cluster.kill(1);
-        run_for(WATCH_TIME);
-        is_over.store(true, Ordering::Relaxed);
-        killed?;
-        let mut clients = Vec::new();
-        for watcher in watchers {
-            let responses = watcher.join().ok().context("a client panicked")??;
-            ensure!(
-                responses.last() > Some(&killed_at),
-                "a client got no response after the crash"
-            );
-            clients.push(responses);
-        }
-        let mut all = clients.concat();
-        all.sort_unstable();
-        Ok(Gaps {
-            one_client_ms: longest_gaps_ms(&clients, killed_at),
-            all_clients_ms: longest_gaps_ms(&[all], killed_at),
-        })
-    })
-}
-
-/// The longest time between two responses of any list, before and after the crash.
-fn longest_gaps_ms(lists: &[Vec<Instant>], killed_at: Instant) -> [f64; 2] {
-    let mut gaps = [Duration::ZERO; 2];
-    for pair in lists.iter().flat_map(|responses| responses.windows(2)) {
-        let gap = &mut gaps[usize::from(pair[1] >= killed_at)];
-        *gap = (pair[1] - pair[0]).max(*gap);
-    }
-    gaps.map(|gap| gap.as_secs_f64() * 1e3)
 }
 
 fn markdown(settings: &Settings, figures: &[Figures]) -> String {
@@ -190,7 +142,8 @@ fn markdown(settings: &Settings, figures: &[Figures]) -> String {
     let mut text = format!(
         "{NODES} nodes and {clients} clients that write 100 bytes each time; then a node joins \
          with {sessions} sessions, and another one is killed while {WATCHERS} clients use \
-         all of them.\n\n"
+         all of them. The usual number of sessions is {}.\n\n",
+        tenfold::SESSIONS
     );
     let mut row = |title: &str, cell: fn(&Figures) -> String| {
         let cells: Vec<String> = figures.iter().map(cell).collect();
@@ -205,11 +158,21 @@ fn markdown(settings: &Settings, figures: &[Figures]) -> String {
     row("a node joins", |it| format!("{:.2} s", it.join_seconds));
     row("data", |it| format!("{:.0} MB", it.join_bytes as f64 / 1e6));
     row("QUIC alone", |it| format!("{:.2} s", it.quic_seconds));
-    row("longest time without any response", |it| around_crash(it.gaps.all_clients_ms));
-    row("longest wait of one client", |it| around_crash(it.gaps.one_client_ms));
+    row("a crash: longest successful write", |it| phases(it.crash.longest_ms));
+    row("with retries on other nodes", |it| phases(it.crash.longest_with_retries_ms));
+    row("at level `all`, fixed members: median", |it| phases(it.crash_at_level_all.median_ms));
+    row("longest", |it| phases(it.crash_at_level_all.longest_ms));
+    row("ten times the size and number: a login", |it| growth(it, "µs", |it| it.login_us));
+    row("a request", |it| growth(it, "µs", |it| it.request_us));
+    row("memory of a session", |it| growth(it, "B", |it| it.session_bytes));
     text
 }
 
-fn around_crash([before, after]: [f64; 2]) -> String {
-    format!("{after:.0} ms ({before:.0} ms before the crash)")
+fn phases([before, meanwhile, after]: Phases) -> String {
+    format!("{before:.1} → {meanwhile:.1} → {after:.1} ms")
+}
+
+fn growth(figures: &Figures, unit: &str, cost: fn(&Cost) -> f64) -> String {
+    let [usual, tenfold] = figures.tenfold.each_ref().map(cost);
+    format!("{usual:.0} → {tenfold:.0} {unit} ({:.1} ×)", tenfold / usual)
 }
