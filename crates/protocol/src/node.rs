@@ -483,8 +483,8 @@ impl Node {
         self.reachable.contains(&peer)
     }
 
-    /// True if disconnected nodes had time to reconnect, for a request that `began` then. Links
-    /// return together, so after a second without a change the rest count as down.
+    /// True if disconnected nodes had time to reconnect, for a request that `began` then. After a
+    /// second without a change of any link or of the view, they count as down.
     // Rules read-covers-token (K2), owners-write (N2).
     pub(crate) fn had_time_to_reconnect(&self, began: Time, now: Time) -> bool {
         // A later view may bring the node that is needed.

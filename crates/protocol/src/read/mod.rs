@@ -178,6 +178,14 @@ impl Node {
         own.or_else(|| read.request_copy.as_ref().map(StateRef::from))
     }
 
+    /// What the client has seen and the known copy lacks.
+    fn missing_writes(&self, read: &PendingRead) -> VersionVector {
+        match self.copy_for(read) {
+            Some(StateRef::Alive(session)) => session.version.missing_from(&read.required),
+            Some(StateRef::Ended(_)) | None => read.required.clone(),
+        }
+    }
+
     /// The version that the answers to a pending read build on.
     fn known_version(&self, read: &PendingRead) -> VersionVector {
         match &read.request_copy {
@@ -209,13 +217,9 @@ impl Node {
         asks_all_owners: bool,
         now: Time,
     ) -> Vec<Incarnation> {
-        let held = match self.copy_for(read) {
-            Some(StateRef::Alive(session)) => session.version.clone(),
-            Some(StateRef::Ended(_)) | None => VersionVector::new(),
-        };
         let idle =
             matches!(self.copy_for(read), Some(StateRef::Alive(session)) if session.is_idle(now));
-        let missing = held.missing_from(&read.required);
+        let missing = self.missing_writes(read);
         let needs_confirmation = self.may_have_lost_ownership(read.key.slot());
         let asks_all = asks_all_owners && !self.options.rules.off(Rule::AskAll);
         let others =

@@ -141,7 +141,18 @@ impl Node {
     /// which may have more, and waits itself.
     // Rules read-covers-token (K2), owners-write (N2).
     fn has_waited_for_reconnect(&self, read: &PendingRead, now: Time) -> bool {
-        read.peer().is_some() || self.had_time_to_reconnect(read.started, now)
+        read.peer().is_some()
+            || now.since(read.started) >= RECONNECT_GRACE_MS
+            || (self.had_time_to_reconnect(read.started, now) && !self.expects_writer(read, now))
+    }
+
+    /// True if a writer of the missing changes may yet answer, whatever other node is down.
+    fn expects_writer(&self, read: &PendingRead, now: Time) -> bool {
+        let may_answer = |(writer, hlc): (Incarnation, HybridTime)| {
+            (self.is_reachable(writer.process()) && !read.has_answered(writer.process()))
+                || self.may_have_joined(writer, hlc, now)
+        };
+        self.missing_writes(read).iter().any(may_answer) || self.awaits_companions(now)
     }
 
     /// True if waiting is useless: all reachable nodes have answered, the others had time to

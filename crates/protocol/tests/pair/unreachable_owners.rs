@@ -2,7 +2,7 @@
 
 use protocol::limits::{PENDING_READS_MAX, RECONNECT_GRACE_MS, TICK_MS};
 use protocol::{Ack, Commit, CommitOutcome, Message, OpenOutcome, Ticket};
-use session::{VersionToken, VersionVector};
+use session::{HybridTime, Incarnation, Timestamp, VersionToken, VersionVector};
 
 use crate::support::{LIFE_MS, Net, is_replication, key, set};
 
@@ -47,6 +47,21 @@ fn no_request_waits_for_an_owner_that_is_known_to_be_down() {
     assert_eq!(net.opened(1, open), OpenOutcome::Unavailable);
     assert_eq!(net.outcome(1, edit), CommitOutcome::Unavailable);
     assert_eq!(net.now, before);
+}
+
+/// Tests rule report-lost-writes (K3): the view with the writer may be on its way.
+#[test]
+fn an_owner_that_is_down_does_not_shorten_the_wait_for_a_new_writer() {
+    let mut net = Net::agreed(3, 0, 0);
+    let mut seen = net.create(0, key(1)).version;
+    net.settle();
+    net.crash(2);
+    net.run_ms(4 * RECONNECT_GRACE_MS);
+    let (before, newcomer) = (net.now, Incarnation(net.incarnation(2).0 + 1_000));
+    seen.insert(Timestamp { hlc: HybridTime::at(before), incarnation: newcomer });
+    let open = net.ask_open(0, key(1), Some(seen));
+    assert_eq!(net.opened(0, open), OpenOutcome::Unavailable);
+    assert_grace_period(net.now.since(before));
 }
 
 /// Tests rule read-covers-token (K2): a request that arrives during a reconnection does not fail.
