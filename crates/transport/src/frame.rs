@@ -16,11 +16,11 @@ pub(crate) const HEADER_BYTES: usize = 4;
 /// The first byte of a short header is at least this. No length begins with it.
 const SHORT: u8 = 0x90;
 
-const SHORT_HEADER_BYTES: usize = 3;
+pub(crate) const SHORT_HEADER_BYTES: usize = 3;
 
 /// A frame leaves out at most this many bytes: enough for an address, and too few for the length of
 /// a datagram to tell anything about the content after it.
-const REPEATED_BYTES_MAX: usize = 40;
+pub(crate) const REPEATED_BYTES_MAX: usize = 40;
 
 /// The header of a frame; `None` if the frame is too long for the format.
 pub(crate) fn header(frame: &[u8]) -> Option<[u8; HEADER_BYTES]> {

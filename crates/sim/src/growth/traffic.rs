@@ -35,7 +35,7 @@ impl FrameCount {
 }
 
 impl Traffic {
-    /// Counts a frame as the runtime sends it.
+    /// Counts a whole frame, although the transport may leave out its address.
     pub(crate) fn count(&mut self, lane: Option<Lane>, frame: &Frame) {
         let flow = match lane {
             Some(Lane::Live) => &mut self.live,

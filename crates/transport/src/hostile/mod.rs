@@ -20,7 +20,7 @@ use tokio::sync::mpsc;
 
 use crate::error::AttemptError;
 use crate::event::Close;
-use crate::frame::{Decoder, HEADER_BYTES};
+use crate::frame::{Decoder, HEADER_BYTES, REPEATED_BYTES_MAX, SHORT_HEADER_BYTES};
 use crate::limits::{Limits, OPERATOR_ANSWER_BYTES_MAX, READ_CHUNK_BYTES};
 use crate::link::lane::{self, Lane};
 use crate::link::stream_header::{self, StreamHeader};
@@ -341,7 +341,7 @@ async fn answer(connection: &HostileConnection) -> Result<RecvStream, AttemptErr
 }
 
 /// Decodes any bytes like a lane, in pieces whose size depends on the bytes; for fuzzing. Panics if
-/// the output is longer than the input, or if a frame exceeds the limit.
+/// the output is longer than the input explains, or if a frame exceeds the limit.
 pub fn decode_any(bytes: &[u8], frame_bytes_max: usize) {
     let mut decoder = Decoder::new(frame_bytes_max);
     let (mut rest, mut decoded_bytes) = (bytes, 0);
@@ -353,7 +353,8 @@ pub fn decode_any(bytes: &[u8], frame_bytes_max: usize) {
             match decoder.decode(&mut piece) {
                 Ok(Some(frame)) => {
                     assert!(frame.len() <= frame_bytes_max);
-                    decoded_bytes += HEADER_BYTES + frame.len();
+                    decoded_bytes +=
+                        SHORT_HEADER_BYTES + frame.len().saturating_sub(REPEATED_BYTES_MAX);
                 }
                 Ok(None) => break,
                 Err(_) => return,

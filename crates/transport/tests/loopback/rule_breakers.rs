@@ -190,7 +190,12 @@ fn any_bytes_on_a_lane_are_decoded_or_refused() {
                 random ^= random >> 17;
                 random ^= random << 5;
                 // Prefer small numbers, so that lengths are often within the limit.
-                if random & 1 == 0 { 0 } else { (random >> 8) as u8 % 16 }
+                match random % 16 {
+                    0..8 => 0,
+                    // The first byte of a short header.
+                    8 => 0x90 + (random >> 8) as u8 % 16,
+                    _ => (random >> 8) as u8 % 16,
+                }
             })
             .collect();
         decode_any(&bytes, 1024);
