@@ -14,6 +14,9 @@ use crate::requests::{self, REQUESTS, median};
 /// than they do. This makes the C library copy with vector instructions.
 const TUNABLES: &str = "glibc.cpu.hwcaps=-ERMS,-FSRM";
 
+/// Where a node handles the frames of the others.
+const FRAME_HANDLER: &str = "replica::cluster::driver::Driver::handle_frame";
+
 /// The name of each measurement, with its instructions per call or request.
 pub(crate) fn count() -> Result<Vec<(String, u64)>> {
     let this = std::env::current_exe().context("cannot find this program")?;
@@ -25,7 +28,7 @@ pub(crate) fn count() -> Result<Vec<(String, u64)>> {
     let output = folder.join("calls");
     let status = Command::new("valgrind")
         .args(["--quiet", "--tool=callgrind", "--toggle-collect=bench::calls::counted"])
-        .arg("--toggle-collect=replica::cluster::driver::Driver::handle_frame")
+        .arg(format!("--toggle-collect={FRAME_HANDLER}"))
         .arg("--dump-after=bench::calls::finished")
         .arg(format!("--callgrind-out-file={}", output.display()))
         .arg(this)
@@ -44,6 +47,11 @@ pub(crate) fn count() -> Result<Vec<(String, u64)>> {
         let rounds = dumps.by_ref().take(requests::ROUNDS).collect::<Result<_>>()?;
         figures.push((format!("request: {name}"), median(rounds)));
     }
+    // A toggle that matches no function is no error for callgrind, and the counts would only fall.
+    let last = calls::names().count() + REQUESTS.len() * requests::ROUNDS;
+    let last = fs::read_to_string(format!("{}.{last}", output.display()))?;
+    let has_counted = |line: &str| line.contains("fn=") && line.ends_with(FRAME_HANDLER);
+    ensure!(last.lines().any(has_counted), "{FRAME_HANDLER} was not counted; is it renamed?");
     Ok(figures)
 }
 

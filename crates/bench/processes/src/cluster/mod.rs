@@ -55,7 +55,7 @@ struct Figures {
     join_bytes: u64,
     quic_seconds: f64,
     crash: Waits,
-    /// The same among three fixed members, if each write waits for all owners.
+    /// The same if each write waits for all owners, among three members that `all-to-all` fixes.
     crash_at_level_all: Waits,
     tenfold: [Cost; 2],
 }
@@ -117,7 +117,7 @@ fn measure(settings: &Settings, kind: Kind, mode: Mode, progress: &Progress) -> 
     drop(servers);
     let variables =
         &[("REPLICA__REPLICATION__MODE", mode.name()), ("REPLICA__REPLICATION__ACK", "all")];
-    let setup = Setup { variables, has_fixed_members: true, ..Setup::default() };
+    let setup = Setup { variables, has_fixed_members: kind == Kind::AllToAll, ..Setup::default() };
     let mut servers = Servers::start_cluster(&NodeProgram::this()?, setup)?;
     let crash_at_level_all = crash::measure(servers.cluster_mut().context("no cluster")?)?;
     drop(servers);
@@ -159,12 +159,13 @@ fn markdown(settings: &Settings, figures: &[Figures]) -> String {
     row("data", |it| format!("{:.0} MB", it.join_bytes as f64 / 1e6));
     row("QUIC alone", |it| format!("{:.2} s", it.quic_seconds));
     row("a crash: longest successful write", |it| phases(it.crash.longest_ms));
-    row("with retries on other nodes", |it| phases(it.crash.longest_with_retries_ms));
-    row("at level `all`, fixed members: median", |it| phases(it.crash_at_level_all.median_ms));
-    row("longest", |it| phases(it.crash_at_level_all.longest_ms));
+    row("with retries", |it| phases(it.crash.longest_with_retries_ms));
+    row("at level `all`: median write", |it| phases(it.crash_at_level_all.median_ms));
+    row("longest successful write", |it| phases(it.crash_at_level_all.longest_ms));
+    row("with retries", |it| phases(it.crash_at_level_all.longest_with_retries_ms));
     row("ten times the size and number: a login", |it| growth(it, "µs", |it| it.login_us));
     row("a request", |it| growth(it, "µs", |it| it.request_us));
-    row("memory of a session", |it| growth(it, "B", |it| it.session_bytes));
+    row("memory of all copies", |it| growth(it, "B", |it| it.session_bytes));
     text
 }
 
