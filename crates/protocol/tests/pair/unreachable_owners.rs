@@ -57,7 +57,7 @@ fn an_owner_that_is_down_does_not_shorten_the_wait_for_a_new_writer() {
     net.settle();
     net.crash(2);
     net.run_ms(4 * RECONNECT_GRACE_MS);
-    let (before, newcomer) = (net.now, Incarnation(net.incarnation(2).0 + 1_000));
+    let (before, newcomer) = (net.now, Incarnation(net.incarnation(0).0 + 1_000));
     seen.insert(Timestamp { hlc: HybridTime::at(before), incarnation: newcomer });
     let open = net.ask_open(0, key(1), Some(seen));
     assert_eq!(net.opened(0, open), OpenOutcome::Unavailable);

@@ -1,3 +1,5 @@
+//! Compact batches: any deltas are read as they were written, and invalid ones are refused.
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::collection::{btree_map, btree_set, vec};
