@@ -8,11 +8,13 @@ use std::process::Command;
 use anyhow::{Context as _, Result, ensure};
 
 use crate::calls;
-use crate::requests::{self, REQUESTS, median};
+use crate::requests::{self, REQUESTS};
 
 /// Valgrind executes each byte of a `rep movsb` as an instruction, so large copies would cost more
-/// than they do. This makes the C library copy with vector instructions.
-const TUNABLES: &str = "glibc.cpu.hwcaps=-ERMS,-FSRM";
+/// than they do. This makes the C library copy with vector instructions. It also keeps all small
+/// blocks in the cache of their thread, so that their cost does not depend on the rest of the heap.
+const TUNABLES: &str =
+    "glibc.cpu.hwcaps=-ERMS,-FSRM:glibc.malloc.tcache_count=10000:glibc.malloc.mxfast=0";
 
 /// Where a node handles the frames of the others.
 const FRAME_HANDLER: &str = "replica::cluster::driver::Driver::handle_frame";
@@ -44,8 +46,10 @@ pub(crate) fn count() -> Result<Vec<(String, u64)>> {
         figures.push((name, total? / calls::ROUNDS));
     }
     for (name, _) in REQUESTS {
-        let rounds = dumps.by_ref().take(requests::ROUNDS).collect::<Result<_>>()?;
-        figures.push((format!("request: {name}"), median(rounds)));
+        let rounds: Vec<u64> = dumps.by_ref().take(requests::ROUNDS).collect::<Result<_>>()?;
+        // Under Valgrind a round takes so long that many also have frames of repair or heartbeats.
+        let least = rounds.into_iter().min().context("there are no rounds")?;
+        figures.push((format!("request: {name}"), least));
     }
     // A toggle that matches no function is no error for callgrind, and the counts would only fall.
     let last = calls::names().count() + REQUESTS.len() * requests::ROUNDS;

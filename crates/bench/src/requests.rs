@@ -22,8 +22,7 @@ use tower::Service as _;
 
 use crate::calls::{counted, finished};
 
-/// How often each request is counted. The result is the median, because some rounds also have a
-/// heartbeat, and the first one includes the warm-up.
+/// How often each request is counted. The instructions of the first include the warm-up.
 pub(crate) const ROUNDS: usize = 61;
 
 /// Rounds before the first one, so that the tables of every shard have grown.
@@ -61,14 +60,10 @@ pub(crate) fn run_all() -> Result<Vec<u64>> {
             allocations.push(site.send(round, path)?);
             finished();
         }
-        medians.push(median(allocations));
+        allocations.sort_unstable();
+        medians.push(allocations[ROUNDS / 2]);
     }
     Ok(medians)
-}
-
-pub(crate) fn median(mut counts: Vec<u64>) -> u64 {
-    counts.sort_unstable();
-    counts[counts.len() / 2]
 }
 
 impl Site {
