@@ -42,7 +42,7 @@ pub enum Lane {
 }
 
 /// A message with its address.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Envelope {
     /// Generation of the sender's view.
     pub generation: u64,

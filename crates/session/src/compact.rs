@@ -200,7 +200,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A number of bytes or items, each of which takes at least one byte.
+    /// Reads a length. Every item takes at least one byte, so it cannot exceed the rest.
     fn count(&mut self) -> Option<usize> {
         usize::try_from(self.number()?).ok().filter(|count| *count <= self.bytes.len())
     }
