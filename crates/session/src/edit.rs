@@ -265,16 +265,17 @@ impl<'a> Draft<'a> {
             }
             Edit::Insert(name, element) => {
                 let draft = self.attribute(name);
-                let mut set = draft.to_set()?;
-                set.insert(element, stamp, context);
-                draft.extend(ValueRef::Set(Cow::Owned(set)));
+                if draft.attribute.kind() == AttributeKind::Absent {
+                    draft.extend(ValueRef::Set(Cow::Owned(OrSet::default())));
+                }
+                draft.set_mut()?.insert(element, stamp, context);
+                draft.is_changed = true;
                 self.has_overflow |= *name == OVERFLOW_NAME;
             }
             Edit::RemoveElement(name, element) => {
                 let draft = self.attribute(name);
-                let mut set = draft.to_set()?;
-                if set.remove(element, stamp, context) {
-                    draft.extend(ValueRef::Set(Cow::Owned(set)));
+                if draft.attribute.kind() != AttributeKind::Absent {
+                    draft.is_changed |= draft.set_mut()?.remove(element, stamp, context);
                 }
             }
         }
@@ -385,6 +386,17 @@ impl<'a> AttributeDraft<'a> {
             ValueRef::Set(set) => Ok(set.clone().into_owned()),
             ValueRef::Counter(_) | ValueRef::Register(_) => {
                 Err(self.wrong_kind(AttributeKind::Set))
+            }
+        }
+    }
+
+    /// The set, without a copy: one commit may change thousands of its elements.
+    fn set_mut(&mut self) -> Result<&mut OrSet, EditError> {
+        let (name, is) = (self.name, self.attribute.kind());
+        match &mut self.attribute.content {
+            ValueRef::Set(set) => Ok(set.to_mut()),
+            ValueRef::Absent | ValueRef::Counter(_) | ValueRef::Register(_) => {
+                Err(EditError::Kind { name: name.clone(), is, wanted: AttributeKind::Set })
             }
         }
     }
