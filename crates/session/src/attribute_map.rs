@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// A map sorted by name, in one allocation. Most sessions have few and small attributes, and a tree
-/// would take several times their size. A clone shares the memory, and a change copies it.
+/// would take several times their size. Clones share the memory until one changes.
 ///
 /// ```text
 /// map       = base of the timestamps · size, and one bit for an overflow · attribute …
@@ -104,17 +104,30 @@ impl MapBuilder {
     }
 
     fn finish(self) -> AttributeMap {
+        let mut map = AttributeMap::default();
+        self.replace(&mut map);
+        map
+    }
+
+    /// Most changes keep the length of a map. Its memory is then used again, unless a clone shares
+    /// it: it has just been read, and new memory would not be in the processor's cache.
+    fn replace(self, map: &mut AttributeMap) {
         let Self { mut packer, size, has_overflow } = self;
         let end = packer.bytes.len();
         if end == HEAD_BYTES_MAX {
-            return AttributeMap::default();
+            map.0 = None;
+            return;
         }
         packer.bytes.extend_from_slice(&packer.base.hlc.0.to_le_bytes());
         packer.number(packer.base.incarnation.0);
         packer.number((size as u64) << 1 | u64::from(has_overflow));
         let start = HEAD_BYTES_MAX - (packer.bytes.len() - end);
         packer.bytes.copy_within(end.., start);
-        AttributeMap(Some(packer.bytes[start..end].into()))
+        let packed = &packer.bytes[start..end];
+        match map.0.as_mut().and_then(Arc::get_mut) {
+            Some(own) if own.len() == packed.len() => own.copy_from_slice(packed),
+            Some(_) | None => map.0 = Some(packed.into()),
+        }
     }
 }
 
@@ -197,10 +210,12 @@ impl AttributeMap {
     /// Inserts an attribute and returns the previous value.
     pub fn insert(&mut self, name: &AttributeName, attribute: &Attribute) -> Option<Attribute> {
         let mut replaced = None;
-        *self = self.changed([(name.as_str().as_bytes(), attribute)], 0, |held, attribute| {
-            replaced = held.map(Attribute::from);
-            attribute.into()
-        });
+        let changed =
+            self.changed([(name.as_str().as_bytes(), attribute)], 0, |held, attribute| {
+                replaced = held.map(Attribute::from);
+                attribute.into()
+            });
+        changed.replace(self);
         replaced
     }
 
@@ -254,10 +269,11 @@ impl AttributeMap {
         if self.is_empty() {
             *self = other.clone();
         } else if !other.is_empty() {
-            *self = self.changed(other.views(), other.heap_bytes(), |held, incoming| match held {
-                Some(held) => held.join(incoming, mine, theirs),
-                None => incoming,
+            let joined = self.changed(other.views(), other.heap_bytes(), |held, new| match held {
+                Some(held) => held.join(new, mine, theirs),
+                None => new,
             });
+            joined.replace(self);
         }
     }
 
@@ -268,7 +284,7 @@ impl AttributeMap {
         changes: impl IntoIterator<Item = (&'a [u8], T)>,
         grows_by: usize,
         mut change: impl FnMut(Option<AttributeRef<'a>>, T) -> AttributeRef<'a>,
-    ) -> Self {
+    ) -> MapBuilder {
         let (Unpacker { bytes: map, base }, summary) = self.body();
         let mut builder = MapBuilder::new(base, map.len() + grows_by);
         builder.size = summary >> 1;
@@ -294,7 +310,7 @@ impl AttributeMap {
             builder.push(name, &change(held, value));
         }
         builder.packer.bytes.extend_from_slice(&map[copied..]);
-        builder.finish()
+        builder
     }
 
     /// Packs attributes that are sorted by name. Timestamps soon after `base` take few bytes.

@@ -58,6 +58,16 @@ impl Entries {
         self.is_sorted_by(|one, next| one.0 < next.0)
     }
 
+    /// Uses its own memory again if it can, as an [`AttributeMap`](crate::AttributeMap) does.
+    fn replace(&mut self, other: &Self) {
+        if let Self::Many(entries) = self
+            && let Some(own) = Arc::get_mut(entries).filter(|own| own.len() == other.len())
+        {
+            return own.copy_from_slice(other);
+        }
+        *self = other.clone();
+    }
+
     fn make_mut(&mut self) -> &mut [Entry] {
         match self {
             Self::None => &mut [],
@@ -167,7 +177,7 @@ impl VersionVector {
     /// Merges: the entry-wise maximum.
     pub fn join(&mut self, other: &Self) {
         if other.covers_all(self) {
-            self.clone_from(other);
+            self.0.replace(&other.0);
         } else if !self.covers_all(other) {
             *self = self.zip(other, Option::max);
         }
