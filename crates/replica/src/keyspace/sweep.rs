@@ -28,51 +28,52 @@ pub(super) async fn run(inner: Weak<Inner>) {
             let keyspace = inner.upgrade().map(Keyspace);
             let Some(keyspace) = keyspace.filter(|it| !it.driver().is_closed()) else { return };
             let is_thorough = round.is_multiple_of(THOROUGH_SWEEP_EVERY);
-            let slots = step * STEP_SLOTS..(step + 1) * STEP_SLOTS;
-            let deleted = slots.clone().flat_map(|slot| keyspace.deleted_in(slot, is_thorough));
-            deleted.for_each(|record| keyspace.start_ending(&record));
-            let due: Vec<_> = slots.flat_map(|slot| keyspace.due_in(slot, is_thorough)).collect();
+            let mut due = Due::default();
+            for slot in step * STEP_SLOTS..(step + 1) * STEP_SLOTS {
+                keyspace.find_due(slot, is_thorough, &mut due);
+            }
+            due.deleted.iter().for_each(|record| keyspace.start_ending(record));
             let keyspace = &keyspace;
             let clean = |(database, name): (u8, Vec<u8>)| async move {
+                // On a node without peers, nothing else here waits.
+                tokio::task::coop::consume_budget().await;
                 // After a failure, the next round tries again.
                 let _ = keyspace.clean(Key { database, name: &name }).await;
             };
-            futures_util::stream::iter(due).for_each_concurrent(SWEEP_KEYS_MAX, clean).await;
+            futures_util::stream::iter(due.keys).for_each_concurrent(SWEEP_KEYS_MAX, clean).await;
         }
     }
 }
 
+/// What this node should end.
+#[derive(Default)]
+struct Due {
+    /// Records that continue a string which was deleted, as beyond a partition.
+    deleted: Vec<Record>,
+    /// Databases and names with records that have expired or are empty.
+    keys: BTreeSet<(u8, Vec<u8>)>,
+}
+
 impl Keyspace {
-    /// The databases and names in a slot with records that this node should end.
-    fn due_in(&self, slot: u16, is_thorough: bool) -> BTreeSet<(u8, Vec<u8>)> {
+    fn find_due(&self, slot: u16, is_thorough: bool, due: &mut Due) {
         let (keys, now) = (slot_keys(slot), self.now());
-        let due = self.driver().read_own_copies(*keys.start(), |node| {
+        self.driver().read_own_copies(*keys.start(), |node| {
             let is_first = is_first_owner(node, *keys.start());
-            // Rule wrong-clock (H3): a key that has expired by a wrong clock may be alive.
-            if node.clock() != ClockState::Right || !(is_first || is_thorough) {
-                return BTreeSet::new();
+            if !is_first && !is_thorough {
+                return;
             }
+            // Rule wrong-clock (H3): a key that has expired by a wrong clock may be alive.
+            let is_clock_right = node.clock() == ClockState::Right;
             // A node whose clock is behind may just have extended the key.
             let grace_ms = if is_first { SKEW_MS_MAX } else { 2 * millis(SWEEP_INTERVAL) };
-            let sessions = node.store().sessions_in(keys.clone()).map(|(_, session)| session);
-            let due = sessions.filter(|it| is_due(it, now.minus(grace_ms), is_thorough));
-            due.filter_map(Key::of).map(|key| (key.database, key.name.to_vec())).collect()
-        });
-        due.unwrap_or_default()
-    }
-
-    /// The records in a slot that continue a string which was deleted, as beyond a partition.
-    fn deleted_in(&self, slot: u16, is_thorough: bool) -> Vec<Record> {
-        let keys = slot_keys(slot);
-        let deleted = self.driver().read_own_copies(*keys.start(), |node| {
-            if !is_thorough && !is_first_owner(node, *keys.start()) {
-                return Vec::new();
+            for (key, session) in node.store().sessions_in(keys.clone()) {
+                if record::continues_deleted(session, node.store()) {
+                    due.deleted.extend(Record::new(key, session.clone()));
+                } else if is_clock_right && is_due(session, now.minus(grace_ms), is_thorough) {
+                    due.keys.extend(Key::of(session).map(|it| (it.database, it.name.to_vec())));
+                }
             }
-            let sessions = node.store().sessions_in(keys.clone());
-            let deleted = sessions.filter(|(_, it)| record::continues_deleted(it, node.store()));
-            deleted.filter_map(|(key, it)| Record::new(key, it.clone())).collect()
         });
-        deleted.unwrap_or_default()
     }
 
     async fn clean(&self, key: Key<'_>) -> Result<()> {
