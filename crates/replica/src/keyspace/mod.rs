@@ -5,6 +5,7 @@
 //! Clients have no tokens, so every write waits for all owners.
 //!
 //! A read is ready at its first poll on an owner. Poll a write to its end: some have several steps.
+//! Rare steps are boxed, because every command allocates and moves its whole future.
 
 mod entry;
 mod events;

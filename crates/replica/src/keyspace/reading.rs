@@ -102,7 +102,7 @@ impl Keyspace {
             if is_certain {
                 return Ok(entry);
             }
-            doubt.pause().await?;
+            Box::pin(doubt.pause()).await?;
         }
     }
 
@@ -115,7 +115,7 @@ impl Keyspace {
             Some(found) if found.meets(needs) => found,
             Some(_) | None => {
                 let namespace = record::namespace(key.database);
-                self.fetch(KeyRange { first, last, namespace }).await?
+                Box::pin(self.fetch(KeyRange { first, last, namespace })).await?
             }
         };
         found.records.retain(|it| it.name() == key.name);

@@ -151,7 +151,7 @@ impl Keyspace {
             return Ok(true);
         }
         if expiry <= entry.now {
-            return self.remove(key, entry).await.map(|()| true);
+            return Box::pin(self.remove(key, entry)).await.map(|()| true);
         }
         let mut content = vec![Edit::SetRegister(VALUE, value.into())];
         // All writers keep the newest record, so that two of them never end each other's. Only an
@@ -170,9 +170,9 @@ impl Keyspace {
                 content.extend(predecessor.map(|key| Edit::SetRegister(PREDECESSOR, key)));
                 let new = NewRecord { key, role: STRING, expiry, content };
                 if condition == Condition::IfAbsent {
-                    return Ok(self.create_sole(new, entry).await?.is_some());
+                    return Ok(Box::pin(self.create_sole(new, entry)).await?.is_some());
                 }
-                self.create(new).await?;
+                Box::pin(self.create(new)).await?;
             }
         }
         let replaced = &entry.live[usize::from(kept.is_some())..];

@@ -113,7 +113,7 @@ impl Keyspace {
             replaces: None,
         };
         let (_, outcome) =
-            self.driver().create_once(key, &creation, &edits, Ack::All, timeout).await;
+            Box::pin(self.driver().create_once(key, &creation, &edits, Ack::All, timeout)).await;
         if outcome == CommitOutcome::TooManySessions {
             return Ok(None);
         }
@@ -128,7 +128,9 @@ impl Keyspace {
         let commit = Commit { key, lifecycle: Lifecycle::Keep, context, edits, level: Ack::All };
         let outcome = self.driver().commit_within(commit.clone(), FIRST_ATTEMPT).await;
         let version = match self.written(outcome) {
-            Err(KeyspaceError::Unavailable) => self.written(self.driver().commit(commit).await),
+            Err(KeyspaceError::Unavailable) => {
+                self.written(Box::pin(self.driver().commit(commit)).await)
+            }
             written => written,
         };
         Ok(version?.is_some())
@@ -186,7 +188,7 @@ impl Keyspace {
     /// Ends records, in this order.
     pub(super) async fn end_all(&self, records: &[Record], reason: EndReason) -> Result<()> {
         for record in records {
-            self.end(record.key, record.session.version.clone(), reason).await?;
+            Box::pin(self.end(record.key, record.session.version.clone(), reason)).await?;
         }
         Ok(())
     }

@@ -241,8 +241,9 @@ impl Driver {
         async move {
             if let Some(driver) = driver {
                 let mut deadline = driver.clock.now().plus(millis(timeout));
+                // Boxed, so that the future of every other commit stays small.
                 while matches!(pending, Pending::NotAMember)
-                    && driver.wait_until_member(&mut deadline).await
+                    && Box::pin(driver.wait_until_member(&mut deadline)).await
                 {
                     pending = driver.start_commit(key, &mut commit, timeout);
                 }
