@@ -123,19 +123,23 @@ impl Client {
         }
     }
 
-    /// Begins the commands that have waited, as far as they may.
-    pub(crate) fn resume(&mut self) {
-        while self.waiting.front().is_some_and(|next| self.may_begin(next))
-            && self.pipeline.has_room()
-            && let Some(next) = self.waiting.pop_front()
+    /// Begins the next command that has waited; false if there is none that may begin.
+    pub(crate) fn resume(&mut self) -> bool {
+        if !self
+            .waiting
+            .front()
+            .is_some_and(|next| self.may_begin(next) && self.pipeline.has_room())
         {
-            self.waiting_size -= next.size;
-            self.begin(next);
+            return false;
         }
+        let next = self.waiting.pop_front().expect("it was just seen");
         if self.waiting.is_empty() {
             // The room of a long transaction counts towards no limit.
             self.waiting.shrink_to(4);
         }
+        self.waiting_size -= next.size;
+        self.begin(next);
+        true
     }
 
     /// Gives up on the client, but lets the commands end that have begun.

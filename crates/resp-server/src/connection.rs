@@ -1,7 +1,8 @@
 //! Moves the bytes of one connection between its socket and its [`Client`], within the limits.
 //!
 //! A connection reads only while its client has room, so a client that does not take its replies
-//! fills its own socket and not this node.
+//! fills its own socket and not this node. And it lets other tasks run between commands: while a
+//! node does not answer its peers, their writes succeed without it.
 
 use std::future::pending;
 use std::io;
@@ -15,6 +16,7 @@ use futures_util::FutureExt as _;
 use resp::{Reply, RequestParser};
 use tokio::io::{AsyncRead as _, AsyncReadExt as _, AsyncWrite as _, AsyncWriteExt as _, ReadBuf};
 use tokio::sync::watch;
+use tokio::task::coop::consume_budget;
 use tokio::time::{Sleep, sleep, timeout};
 
 use crate::budget::{EXHAUSTED, Share};
@@ -83,9 +85,13 @@ impl Connection {
     async fn run(&mut self, mut closed: watch::Receiver<bool>) -> Result<(), Disconnect> {
         let mut node_stops = pin!(closed.wait_for(|closed| *closed).map(drop));
         loop {
-            self.take_requests();
+            let has_advanced = self.client.resume() || self.take_request();
             if !self.share.resize(READ_BYTES + self.parser.size() + self.client.size()) {
                 return Err(Disconnect::Buffers);
+            }
+            if has_advanced {
+                consume_budget().await;
+                continue;
             }
             let has_input = !self.socket.unparsed.is_empty();
             if self.client.is_done() && (self.client.has_quit() || !self.is_reading && !has_input) {
@@ -134,32 +140,29 @@ impl Connection {
         Ok(())
     }
 
-    /// Passes requests from the input to the client while it has room.
-    fn take_requests(&mut self) {
+    /// Parses the input up to the end of a request, and passes that to the client. False if there
+    /// is no input, or the client has no room.
+    fn take_request(&mut self) -> bool {
         let Socket { input, unparsed, .. } = &mut self.socket;
         let mut rest = &input[unparsed.clone()];
-        let mut requests = 0;
-        self.client.resume();
-        while !rest.is_empty() && self.client.has_room() {
-            match self.parser.parse(&mut rest, self.client.command_bytes_max()) {
-                Ok(None) => {}
-                Ok(Some(request)) => {
-                    requests += 1;
-                    self.client.handle_request(request);
-                    self.client.resume();
-                }
-                Err(error) => {
-                    self.shared.metrics.count_disconnect(Disconnect::Protocol);
-                    self.client.reply(&Reply::error(&error));
-                    self.is_reading = false;
-                    rest = &[];
-                }
+        if rest.is_empty() || !self.client.has_room() {
+            return false;
+        }
+        match self.parser.parse(&mut rest, self.client.command_bytes_max()) {
+            Ok(None) => {}
+            Ok(Some(request)) => {
+                self.shared.metrics.commands.fetch_add(1, Ordering::Relaxed);
+                self.client.handle_request(request);
+            }
+            Err(error) => {
+                self.shared.metrics.count_disconnect(Disconnect::Protocol);
+                self.client.reply(&Reply::error(&error));
+                self.is_reading = false;
+                rest = &[];
             }
         }
         unparsed.start = unparsed.end - rest.len();
-        if requests > 0 {
-            self.shared.metrics.commands.fetch_add(requests, Ordering::Relaxed);
-        }
+        true
     }
 
     async fn close(self, ended: Result<(), Disconnect>) {

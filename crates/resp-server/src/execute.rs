@@ -9,6 +9,7 @@ use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 use replica::keyspace::{self, Condition, Expiry, Key, Keyspace, KeyspaceError, Kind, Ttl};
 use resp::{KeyCommand, KeyspaceCommand, Pattern, Reply, Scan, SetExpiry, TimeUnit};
+use tokio::task::coop::consume_budget;
 
 use crate::budget::{EXHAUSTED, Share};
 use crate::limits::BUFFERED_BYTES_MAX;
@@ -40,6 +41,8 @@ impl From<KeyspaceError> for Failure {
 
 pub(crate) fn for_key(shared: Arc<Shared>, database: u8, name: Bytes, command: KeyCommand) -> Work {
     async move {
+        // Many commands that have waited for one name begin together.
+        consume_budget().await;
         let outcome = run_for_key(&shared, Key { database, name: &name }, command).await;
         reply(&shared, outcome)
     }
@@ -118,6 +121,7 @@ async fn run_for_key(shared: &Shared, key: Key<'_>, command: KeyCommand) -> Outc
             let hash = keys.hash(key).await?;
             let mut values = Elements::new(shared);
             for field in fields {
+                consume_budget().await;
                 let value = hash.iter().find(|(name, _)| field == *name);
                 values.push(value.map(|(_, value)| value.clone()))?;
             }
@@ -161,6 +165,7 @@ async fn run_for_keyspace(shared: &Shared, database: u8, command: KeyspaceComman
         KeyspaceCommand::Get(names) => {
             let mut values = Elements::new(shared);
             for name in &names {
+                consume_budget().await;
                 match keys.get(Key { database, name }).await {
                     Err(KeyspaceError::WrongType) => values.push(None)?,
                     value => values.push(value?)?,
@@ -171,6 +176,7 @@ async fn run_for_keyspace(shared: &Shared, database: u8, command: KeyspaceComman
         KeyspaceCommand::Exists(names) => {
             let mut count = 0;
             for name in &names {
+                consume_budget().await;
                 count += usize::from(keys.kind(Key { database, name }).await?.is_some());
             }
             Reply::count(count)
@@ -215,7 +221,10 @@ async fn delete_all(
     database: u8,
     names: BTreeSet<Bytes>,
 ) -> Result<usize, Failure> {
-    let delete = |name: Bytes| async move { keys.delete(Key { database, name: &name }).await };
+    let delete = |name: Bytes| async move {
+        consume_budget().await;
+        keys.delete(Key { database, name: &name }).await
+    };
     let deleted = stream::iter(names).map(delete).buffer_unordered(DELETES_AT_ONCE);
     let add = |count: keyspace::Result<usize>, deleted: keyspace::Result<bool>| async move {
         Ok(count? + usize::from(deleted?))

@@ -19,6 +19,10 @@ pub(crate) const BUFFERED_BYTES_MAX: usize = 8 << 20;
 /// Most channels and patterns of one connection. Each message is compared with all patterns.
 pub(crate) const SUBSCRIPTIONS_MAX: usize = 1_024;
 
+/// A subscriber takes messages for one write until they have this size. Far below
+/// [`BUFFERED_BYTES_MAX`], at which it would be disconnected.
+pub(crate) const MESSAGES_AT_ONCE_BYTES: usize = 32 << 10;
+
 /// Each connection has one buffer of this size for reading. It holds a hundred usual commands.
 pub(crate) const READ_BYTES: usize = 4 << 10;
 

@@ -4,8 +4,8 @@
 //! different names run at the same time. Commands for one name run in order, and replies keep the
 //! order of their commands.
 
-use std::collections::hash_map::Entry;
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -52,7 +52,7 @@ pub(crate) struct Pipeline {
     first: u64,
     running: FuturesUnordered<BoxFuture<'static, (Ticket, Reply)>>,
     /// Each name with an unfinished command, and the commands that wait for that one.
-    busy: HashMap<Option<Name>, VecDeque<(u64, Job)>>,
+    busy: BTreeMap<Option<Name>, VecDeque<(u64, Job)>>,
     /// Commands that wait only for room for their reply.
     runnable: BTreeMap<u64, Job>,
     /// The memory of unfinished commands.
@@ -82,10 +82,9 @@ impl Pipeline {
 
     /// The memory that the pipeline takes, in bytes.
     pub(crate) fn size(&self) -> usize {
-        // Both keep their capacity after a long pipeline.
-        let tables = self.busy.capacity() * size_of::<(Name, VecDeque<Job>)>()
-            + self.replies.capacity() * size_of::<Vec<u8>>();
-        self.commands_bytes + self.replies_bytes + self.output.capacity() + tables
+        // The queue keeps its capacity after a long pipeline.
+        let queue = self.replies.capacity() * size_of::<Vec<u8>>();
+        self.commands_bytes + self.replies_bytes + self.output.capacity() + queue
     }
 
     /// Adds a reply that needs no work.

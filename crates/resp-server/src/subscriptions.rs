@@ -10,9 +10,9 @@ use parking_lot::Mutex;
 use replica::keyspace::Message;
 use resp::{Pattern, Reply, Topic};
 use tokio::sync::broadcast::Receiver;
-use tokio::sync::broadcast::error::RecvError;
+use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 
-use crate::limits::SUBSCRIPTIONS_MAX;
+use crate::limits::{MESSAGES_AT_ONCE_BYTES, SUBSCRIPTIONS_MAX};
 use crate::server::Shared;
 
 /// What a subscription takes in memory besides its name: an entry in two trees.
@@ -112,16 +112,27 @@ impl Subscriptions {
         replies
     }
 
-    /// Waits for a message that is subscribed, and returns it once for each subscription.
+    /// Waits for a message that is subscribed, and returns it once for each subscription. Further
+    /// messages that have arrived come with it: one write for each would fall behind a publisher.
     pub(crate) async fn next(&mut self) -> Vec<Reply> {
-        loop {
+        let (mut pushes, mut bytes) = (Vec::new(), 0);
+        while bytes < MESSAGES_AT_ONCE_BYTES {
             let Some(messages) = &mut self.messages else { return pending().await };
-            match messages.recv().await {
+            // The caller may cancel this future, so it must not wait while it holds messages.
+            let received = match pushes.is_empty() {
+                true => messages.recv().await,
+                false => match messages.try_recv() {
+                    Ok(message) => Ok(message),
+                    Err(TryRecvError::Lagged(missed)) => Err(RecvError::Lagged(missed)),
+                    Err(TryRecvError::Empty | TryRecvError::Closed) => break,
+                },
+            };
+            match received {
                 Ok(message) => {
-                    let pushes = self.pushes(&message);
-                    if !pushes.is_empty() {
-                        return pushes;
-                    }
+                    let more = self.pushes(&message);
+                    bytes += more.len()
+                        * (size_of::<Reply>() + message.channel.len() + message.payload.len());
+                    pushes.extend(more);
                 }
                 Err(RecvError::Lagged(missed)) => {
                     self.shared.metrics.messages_missed.fetch_add(missed, Ordering::Relaxed);
@@ -129,6 +140,7 @@ impl Subscriptions {
                 Err(RecvError::Closed) => self.messages = None,
             }
         }
+        pushes
     }
 
     fn pushes(&self, Message { channel, payload, .. }: &Message) -> Vec<Reply> {

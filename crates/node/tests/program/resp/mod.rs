@@ -3,6 +3,7 @@
 mod access;
 mod commands;
 mod differential;
+mod fairness;
 mod lifecycle;
 mod limits;
 mod races;
