@@ -14,7 +14,7 @@ use cluster_tests::client::Client;
 use cluster_tests::cluster::{Cluster, Nodes as _, Setup};
 use cluster_tests::node_program::NodeProgram;
 use cluster_tests::ports::free_tcp_ports;
-use cluster_tests::process;
+use cluster_tests::process::{self, Process};
 use cluster_tests::resp::{Reply, RespClient, encode};
 use cluster_tests::wait::{IsOver, in_background, run_for};
 use serde::Serialize;
@@ -40,10 +40,10 @@ const BROWSERS: usize = 12;
 #[derive(Debug, Args)]
 pub(crate) struct Settings {
     /// Interleaved rounds. The results are medians
-    #[arg(long, default_value_t = 5)]
+    #[arg(long, default_value_t = 11)]
     rounds: usize,
     /// Length of each load, in seconds; about that for GET
-    #[arg(long, default_value_t = 2.0)]
+    #[arg(long, default_value_t = 1.5)]
     seconds: f64,
     #[command(flatten)]
     output: Output,
@@ -64,10 +64,10 @@ pub(crate) fn run(settings: &Settings) -> Result<()> {
     Kind::Redis.check_requirements()?;
     process::run(Command::new("bash").args([INSTALL, "--install-python"]))?;
     let length = Duration::try_from_secs_f64(settings.seconds).context("--seconds")?;
-    let (_cluster, ports) = start_cluster()?;
+    let (cluster, ports) = start_cluster()?;
     let (_alone, addresses) = start_redis(1)?;
     let alone = addresses[0];
-    let (_replicated, addresses) = start_redis(NODES)?;
+    let (replicated, addresses) = start_redis(NODES)?;
     let primary = addresses[0];
     for address in [ports[0], alone, primary] {
         fill(address)?;
@@ -81,11 +81,15 @@ pub(crate) fn run(settings: &Settings) -> Result<()> {
         0 => writes(&ports, None, length),
         _ => writes(&[primary], Some(NODES - 1), length),
     };
+    let nodes = (0..NODES).map(|node| cluster.process(node)).collect::<Result<Vec<_>>>()?;
+    let servers = [nodes, replicated.iter().collect()];
+    let write_on_own_core = |side: usize| per_cpu_second(&servers[side], || write(side));
     let browse = |side: usize| visits(&flask[side].addresses, length);
-    let rows: [(&str, Measure<'_>); 5] = [
+    let rows: [(&str, Measure<'_>); 6] = [
         ("`GET`", &|side| reads(readers[side], 1, length)),
         ("`GET`, 16 in a pipeline", &|side| reads(readers[side], PIPELINE, length)),
         ("`SET`; Redis with two replicas and `WAIT 2`", &write),
+        ("the same, per CPU second of the busiest server", &write_on_own_core),
         ("Flask; one Redis without replicas", &browse),
         ("Flask; Redis with two replicas, without `WAIT`", &|side| browse(2 * side)),
     ];
@@ -177,6 +181,15 @@ fn writes(addresses: &[SocketAddr], replicas: Option<usize>, length: Duration) -
         }
         Ok(count)
     })
+}
+
+/// Estimates the rate of a load if each server had a core to itself.
+fn per_cpu_second(servers: &[&Process], load: impl Fn() -> Result<f64>) -> Result<f64> {
+    let cpu_times = || servers.iter().map(|server| server.cpu_time()).collect::<Result<Vec<_>>>();
+    let (before, since) = (cpu_times()?, Instant::now());
+    let done = load()? * since.elapsed().as_secs_f64();
+    let busiest = cpu_times()?.into_iter().zip(before).map(|(after, before)| after - before).max();
+    Ok(done / busiest.context("no server")?.as_secs_f64())
 }
 
 /// Each request reads and writes the session, on the next instance.
