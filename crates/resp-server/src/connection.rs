@@ -151,8 +151,9 @@ impl Connection {
         match self.parser.parse(&mut rest, self.client.command_bytes_max()) {
             Ok(None) => {}
             Ok(Some(request)) => {
-                self.shared.metrics.commands.fetch_add(1, Ordering::Relaxed);
                 self.client.handle_request(request);
+                // As in Redis, `INFO` does not count itself.
+                self.shared.metrics.commands.fetch_add(1, Ordering::Relaxed);
             }
             Err(error) => {
                 self.shared.metrics.count_disconnect(Disconnect::Protocol);
