@@ -203,6 +203,10 @@ fn three_nodes_answer_like_redis() {
         for _ in 0..variable("RESP_COMMANDS").unwrap_or(COMMANDS) {
             let (node, connection) = (commands.rng.usize(..3), commands.rng.usize(..7) / 3);
             let command = commands.draw();
+            if command[0] == b"DBSIZE" {
+                // Redis counts an expired key until something has looked at it.
+                redis[connection].call([&b"EXISTS"[..]].into_iter().chain(NAMES)).unwrap();
+            }
             let expected = normal(&command[0], redis[connection].call(&command).unwrap());
             let got = normal(&command[0], clients[node][connection].call(&command).unwrap());
             let shown: Vec<Text> =
