@@ -123,16 +123,13 @@ impl Client {
         }
     }
 
-    /// Begins the next command that has waited; false if there is none that may begin.
+    /// Begins the first waiting command. Returns false if no command can begin yet.
     pub(crate) fn resume(&mut self) -> bool {
-        if !self
-            .waiting
-            .front()
-            .is_some_and(|next| self.may_begin(next) && self.pipeline.has_room())
-        {
+        let may_begin = self.waiting.front().is_some_and(|next| self.may_begin(next));
+        if !may_begin || !self.pipeline.has_room() {
             return false;
         }
-        let next = self.waiting.pop_front().expect("it was just seen");
+        let Some(next) = self.waiting.pop_front() else { return false };
         if self.waiting.is_empty() {
             // The room of a long transaction counts towards no limit.
             self.waiting.shrink_to(4);
