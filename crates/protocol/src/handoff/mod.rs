@@ -137,6 +137,9 @@ impl Node {
         }
         let rules = self.options.rules;
         let early = rules.off(Rule::DropAfterFinish);
+        if self.placement.owns_all(local) && !early {
+            return;
+        }
         let owned = |slot: Slot| match self.view.layouts.len().checked_sub(1) {
             Some(newest) if early => self.placement.is_owner_in(newest, slot, local),
             Some(_) | None => self.placement.is_owner(slot, local),

@@ -64,6 +64,8 @@ pub struct Placement {
     slots: Arc<[Arc<SlotOwners>]>,
     /// See [`View::newcomers`], which is too slow for each read and tick.
     newcomers: Vec<Incarnation>,
+    /// The processes that own every slot, so that a tick need not ask for each.
+    owners_of_all: Vec<Incarnation>,
 }
 
 impl Placement {
@@ -78,8 +80,7 @@ impl Placement {
             SlotOwners::of_slots((first_slot..first_slot + slot_count).map(|slot| {
                 rankings.iter().map(|ranking| ranking.owners(slot, &present)).collect()
             }));
-        let epochs = view.layouts.iter().map(|layout| layout.epoch).collect();
-        Self { first_slot, epochs, slots, newcomers: view.newcomers() }
+        Self::of_slots(view, first_slot, slots)
     }
 
     /// The placement of the same slots under `view`, where `self` is the placement under `before`.
@@ -108,8 +109,21 @@ impl Placement {
             known.iter().zip(&rankings).map(owners).collect()
         };
         let slots = SlotOwners::of_slots(self.slots().zip(self.slots.iter()).map(owners_of));
+        Self::of_slots(view, self.first_slot, slots)
+    }
+
+    fn of_slots(view: &View, first_slot: u16, slots: Arc<[Arc<SlotOwners>]>) -> Self {
         let epochs = view.layouts.iter().map(|layout| layout.epoch).collect();
-        Self { first_slot: self.first_slot, epochs, slots, newcomers: view.newcomers() }
+        let mut owners_of_all = slots.first().map_or_else(Vec::new, |slot| slot.writers.clone());
+        for slot in slots.iter() {
+            owners_of_all.retain(|owner| slot.writers.contains(owner));
+        }
+        Self { first_slot, epochs, slots, newcomers: view.newcomers(), owners_of_all }
+    }
+
+    /// True if `incarnation` owns every slot of this shard, in any layout in force.
+    pub(crate) fn owns_all(&self, incarnation: Incarnation) -> bool {
+        self.owners_of_all.contains(&incarnation)
     }
 
     /// Processes that own `slot` in any layout in force, those in the oldest layout first. Every
@@ -362,6 +376,18 @@ mod tests {
                 assert_eq!(format!("{updated:?}"), format!("{fresh:?}"), "{before:?}, {view:?}");
             }
         }
+    }
+
+    #[test]
+    fn a_process_owns_all_only_if_it_owns_each_slot() {
+        let owning_all = |view: &View| -> Vec<u64> {
+            let placement = Placement::new(view, 0, SLOTS);
+            (1..=5).filter(|it| placement.owns_all(Incarnation(*it))).collect()
+        };
+        assert_eq!(owning_all(&view(1..=3, 1, 0)), [1, 2, 3]);
+        assert_eq!(owning_all(&view(1..=3, 1, 3)), [1, 2, 3]);
+        assert!(owning_all(&view(1..=3, 1, 2)).is_empty());
+        assert_eq!(owning_all(&agreed(7, &[&[1, 2], &[2, 4]])), [1, 2, 4], "in either layout");
     }
 
     /// Tests rule rendezvous-placement (O1).
