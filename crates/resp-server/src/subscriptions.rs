@@ -176,3 +176,26 @@ impl Drop for Subscriptions {
 fn matches(pattern: &Bytes, channel: &[u8]) -> bool {
     Pattern::new(pattern.clone()).matches(channel)
 }
+
+#[cfg(test)]
+mod tests {
+    use replica::Replica;
+
+    use super::*;
+    use crate::Server;
+
+    #[tokio::test]
+    async fn bound_messages_at_once_bytes() {
+        const AT_ONCE: usize = 4;
+        let replica = Replica::local().await.unwrap();
+        let Server(shared) = Server::start(&replica, None).unwrap();
+        let mut subscriptions = Subscriptions::new(shared.clone());
+        subscriptions.subscribe(Topic::Channel, vec!["c".into()]);
+        for _ in 0..2 * AT_ONCE + 1 {
+            shared.keyspace.publish(b"c", &[0; MESSAGES_AT_ONCE_BYTES / AT_ONCE]).unwrap();
+        }
+        for expected in [AT_ONCE, AT_ONCE, 1] {
+            assert_eq!(subscriptions.next().await.len(), expected);
+        }
+    }
+}
