@@ -131,3 +131,14 @@ fn what_no_correct_peer_writes_is_refused() {
     assert!(!content(&[COUNTER, 2, 0, 4, 1, 0, 0, 4, 1, 0]), "a writer twice");
     assert!(content(&[SET, 1, 0, 1, 0, 4, 0]) && !content(&[SET, 1, 0, 0, 0]), "no dot");
 }
+
+/// Serde knows every variant, so this fails if a new reason is missing from the list.
+#[test]
+fn every_end_reason_is_listed_under_its_number() {
+    use serde::Deserialize as _;
+    use serde::de::value::{Error, U32Deserializer};
+
+    let reason = |number| EndReason::deserialize(U32Deserializer::<Error>::new(number)).ok();
+    assert_eq!((0..256).map_while(reason).collect::<Vec<_>>(), REASONS);
+    assert!(REASONS.iter().zip(0..).all(|(reason, number)| *reason as u8 == number));
+}
