@@ -236,8 +236,10 @@ async fn list_keys(shared: &Shared, database: u8, pattern: &Pattern) -> Outcome 
     let mut pages = Pages::new(&shared.keyspace, database);
     let mut found = Elements::new(shared);
     while let Some(names) = pages.next().await? {
-        for name in names.into_iter().filter(|name| pattern.matches(name)) {
-            found.push(Some(name))?;
+        for name in names {
+            if matches(pattern, &name).await {
+                found.push(Some(name))?;
+            }
         }
     }
     Ok(found.into_array())
@@ -248,12 +250,21 @@ async fn scan(shared: &Shared, database: u8, scan: &Scan) -> Outcome {
     let mut found = Elements::new(shared);
     for (name, kind) in page.keys {
         let is_wanted = |wanted: &Bytes| wanted.eq_ignore_ascii_case(kind_name(kind).as_bytes());
-        let matches = scan.pattern.as_ref().is_none_or(|pattern| pattern.matches(&name));
-        if matches && scan.kind.as_ref().is_none_or(is_wanted) {
+        let has_name = match &scan.pattern {
+            Some(pattern) => matches(pattern, &name).await,
+            None => true,
+        };
+        if has_name && scan.kind.as_ref().is_none_or(is_wanted) {
             found.push(Some(name))?;
         }
     }
     Ok(Reply::Array(vec![page.cursor.to_string().into_bytes().into(), found.into_array()]))
+}
+
+/// A long pattern can take a millisecond for a long name, so other tasks run between names.
+async fn matches(pattern: &Pattern, name: &[u8]) -> bool {
+    consume_budget().await;
+    pattern.matches(name)
 }
 
 /// Walks all names of a database.
@@ -364,5 +375,19 @@ const fn expiry(time: resp::Expiry) -> Expiry {
     match time {
         resp::Expiry::After(time_ms) => Expiry::InMs(time_ms),
         resp::Expiry::At(time_ms) => Expiry::AtMs(time_ms),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn other_tasks_run_while_a_page_is_matched() {
+        let other = tokio::spawn(async {});
+        for _ in 0..PAGE_KEYS_MAX {
+            assert!(matches(&Pattern::new("*b"), b"ab").await);
+        }
+        assert!(other.is_finished());
     }
 }
