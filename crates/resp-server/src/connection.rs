@@ -5,18 +5,19 @@
 //! node does not answer its peers, their writes succeed without it.
 
 use std::future::pending;
-use std::io;
 use std::ops::Range;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
+use std::{io, mem};
 
 use futures_util::FutureExt as _;
 use resp::{Reply, RequestParser};
 use tokio::io::{AsyncRead as _, AsyncReadExt as _, AsyncWrite as _, AsyncWriteExt as _, ReadBuf};
 use tokio::sync::watch;
 use tokio::task::coop::consume_budget;
+use tokio::task::yield_now;
 use tokio::time::{Sleep, sleep, timeout};
 
 use crate::budget::{EXHAUSTED, Share};
@@ -84,14 +85,21 @@ enum Event {
 impl Connection {
     async fn run(&mut self, mut closed: watch::Receiver<bool>) -> Result<(), Disconnect> {
         let mut node_stops = pin!(closed.wait_for(|closed| *closed).map(drop));
+        let mut commands_in_a_row = 0_usize;
         loop {
             let has_advanced = self.client.resume() || self.take_request();
             if !self.share.resize(READ_BYTES + self.parser.size() + self.client.size()) {
                 return Err(Disconnect::Buffers);
             }
             if has_advanced {
+                commands_in_a_row += 1;
                 consume_budget().await;
                 continue;
+            }
+            // A write wakes the client, which takes about as long as a short pipeline. If the
+            // pipelines of all connections run first, their writes find it awake.
+            if mem::take(&mut commands_in_a_row) > 1 {
+                yield_now().await;
             }
             let has_input = !self.socket.unparsed.is_empty();
             if self.client.is_done() && (self.client.has_quit() || !self.is_reading && !has_input) {
