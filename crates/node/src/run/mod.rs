@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use replica::config::RespAddress;
-use replica::{Replica, shutdown_signal};
+use replica::{Config, Replica, shutdown_signal};
 use tokio::runtime::Builder;
 
 use crate::cli::{HealthArgs, RunArgs};
@@ -37,11 +37,21 @@ pub(crate) fn run(args: &RunArgs) -> Result<ExitCode> {
     let loaded = source.load()?;
     let app = App::read(&loaded.config)?;
     log::start(args.log);
-    let runtime = runtime(Builder::new_multi_thread())?;
+    let runtime = runtime(threads_for(&loaded.config))?;
     let ended = runtime.block_on(run_node(source, loaded, &app));
     // Dropping it would wait for a name server that does not answer.
     runtime.shutdown_background();
     ended
+}
+
+/// A node with a Redis port shares the cores with its application. Its tasks are so short that
+/// waking another thread costs more than running them, so it has one thread unless told otherwise.
+fn threads_for(config: &Config) -> Builder {
+    if config.resp().listen.is_some() && std::env::var_os("TOKIO_WORKER_THREADS").is_none() {
+        Builder::new_current_thread()
+    } else {
+        Builder::new_multi_thread()
+    }
 }
 
 async fn run_node(source: Source<'_>, loaded: Loaded, app: &App) -> Result<ExitCode> {

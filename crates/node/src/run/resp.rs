@@ -8,7 +8,7 @@ use replica::config::RespAddress;
 use replica::{Config, Replica};
 use resp_server::{Listener, Server};
 use tokio::net::TcpListener;
-use tokio::runtime::Builder;
+use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 
 use super::app::App;
@@ -45,7 +45,8 @@ impl RespPort {
         signal: Pin<Box<dyn Future<Output = ()> + Send>>,
     ) -> Result<()> {
         let server = Server::start(replica, self.password.as_deref())?;
-        tracing::info!("{} serves Redis clients on {}", replica.name(), self.address());
+        let (name, threads) = (replica.name(), Handle::current().metrics().num_workers());
+        tracing::info!("{name} serves Redis clients on {}; threads: {threads}", self.address());
         let (stop, stopped) = oneshot::channel();
         let stopped = Box::pin(async { stopped.await.unwrap_or_default() });
         let port = tokio::spawn(server.clone().serve(self.listener, stopped));

@@ -1,4 +1,4 @@
-//! A busy connection lets the others run. Peers get their turn in the same way.
+//! A busy connection lets the others run on the only thread. Peers get their turn in the same way.
 
 use std::io::Write as _;
 
@@ -9,15 +9,10 @@ use super::support::{Node, expect};
 
 const READS: usize = 2_000;
 
-/// As in a container with one core. Then no other thread hides an unfair one.
-fn node_with_one_thread() -> Node {
-    Node::alone(&[("TOKIO_WORKER_THREADS", "1")])
-}
-
 /// Two clients each write a key and read that of the other, all before the node reads. Whichever
 /// it serves first must see the other's write long before its own end.
 fn assert_turns(wrap: impl Fn(Vec<u8>) -> Vec<u8>, read: impl Fn(&mut RespClient) -> Vec<Reply>) {
-    let node = node_with_one_thread();
+    let node = Node::alone(&[]);
     let mut clients = [(); 2].map(|()| node.client());
     clients.iter_mut().for_each(|client| expect(client, &[("PING", "PONG")]));
     node.process.pause().unwrap();
@@ -54,7 +49,7 @@ fn a_long_transaction_lets_others_run() {
 fn a_subscriber_keeps_up_with_several_pipelines() {
     const PUBLISHERS: usize = 8;
     const EACH: usize = 1_500;
-    let node = node_with_one_thread();
+    let node = Node::alone(&[]);
     let mut subscriber = node.client();
     expect(&mut subscriber, &[("SUBSCRIBE c", "[subscribe c 1]")]);
     let mut publishers = [(); PUBLISHERS].map(|()| node.client());

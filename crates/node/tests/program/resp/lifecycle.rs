@@ -24,6 +24,15 @@ fn one_variable_is_enough_for_a_node_alone() {
 }
 
 #[test]
+fn a_node_with_a_port_has_one_thread_unless_told_otherwise() {
+    for (variables, threads) in [(&[][..], 1), (&[("TOKIO_WORKER_THREADS", "3")], 3)] {
+        let node = Node::alone(variables);
+        node.process.wait_for_error(&format!("; threads: {threads}")).unwrap();
+        expect(&mut node.client(), &[("SET a 1", "OK"), ("GET a", "1")]);
+    }
+}
+
+#[test]
 fn a_node_with_half_a_cluster_does_not_run_alone() {
     let printed = refused(&mut command(&[("REPLICA__CLUSTER__SEEDS", "127.0.0.1:1")]));
     assert!(printed.contains("REPLICA__CLUSTER__SECRET"), "{printed}");
