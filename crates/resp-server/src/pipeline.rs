@@ -8,7 +8,7 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, Join, Ready, join, ready};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use resp::{Protocol, Reply};
@@ -50,7 +50,7 @@ pub(crate) struct Pipeline {
     replies: VecDeque<Option<Vec<u8>>>,
     /// The number of the first entry of `replies`.
     first: u64,
-    running: FuturesUnordered<BoxFuture<'static, (Ticket, Reply)>>,
+    running: FuturesUnordered<Join<Ready<Ticket>, BoxFuture<'static, Reply>>>,
     /// Each name with an unfinished command, and the commands that wait for that one.
     busy: BTreeMap<Option<Name>, VecDeque<(u64, Job)>>,
     /// Commands that wait only for room for their reply.
@@ -161,7 +161,7 @@ impl Pipeline {
     /// Waits for the commands that have begun, because some have several steps. Drops the others,
     /// and all replies.
     pub(crate) fn abandon(self) -> impl Future<Output = ()> {
-        self.running.for_each(|_| std::future::ready(()))
+        self.running.for_each(|_| ready(()))
     }
 
     /// A read is ready at once on a node that has the key. Its reply then counts before the next
@@ -170,7 +170,7 @@ impl Pipeline {
         let ticket = Ticket { number, name, size, protocol };
         match (&mut work).now_or_never() {
             Some(reply) => self.finish(ticket, &reply),
-            None => self.running.push(work.map(|reply| (ticket, reply)).boxed()),
+            None => self.running.push(join(ready(ticket), work)),
         }
     }
 

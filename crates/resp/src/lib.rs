@@ -25,9 +25,16 @@ pub use request::{ARGUMENTS_MAX, ProtocolError, Request, RequestParser};
 
 /// Parses a decimal number as strictly as Redis: no blanks, no plus sign, no leading zeros.
 fn parse_integer(text: &[u8]) -> Option<i64> {
-    let digits = text.strip_prefix(b"-").unwrap_or(text);
-    let is_canonical = text == b"0" || matches!(digits.first(), Some(b'1'..=b'9'));
-    if is_canonical { str::from_utf8(text).ok()?.parse().ok() } else { None }
+    let (sign, digits) = match text {
+        b"0" => return Some(0),
+        [b'1'..=b'9', ..] => (1, text),
+        [b'-', b'1'..=b'9', ..] => (-1, &text[1..]),
+        _ => return None,
+    };
+    digits.iter().try_fold(0_i64, |number, digit| {
+        let digit = i64::from(char::from(*digit).to_digit(10)?);
+        number.checked_mul(10)?.checked_add(sign * digit)
+    })
 }
 
 #[cfg(test)]

@@ -15,6 +15,9 @@ const LINE_BYTES_MAX: usize = 23;
 /// What an argument takes in memory, besides its content.
 const ARGUMENT_OVERHEAD_BYTES: usize = size_of::<Bytes>();
 
+/// Room for this many arguments is made at once, if they are announced. `SET` has up to seven.
+const USUAL_ARGUMENTS_MAX: usize = 8;
+
 /// The name of a command and its arguments.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Request {
@@ -204,6 +207,9 @@ impl RequestParser {
 
     fn push(&mut self, argument: Bytes) {
         self.size += argument.len() + ARGUMENT_OVERHEAD_BYTES;
+        if self.arguments.is_empty() {
+            self.arguments = Vec::with_capacity(self.count.min(USUAL_ARGUMENTS_MAX));
+        }
         self.arguments.push(argument);
     }
 }
