@@ -1,10 +1,11 @@
 //! Commands for strings.
 
-use session::{Edit, EndReason, Time};
+use protocol::Commit;
+use session::{Edit, EndReason, Session, SessionKey, Time};
 
 use super::entry::Entry;
-use super::record::{self, PREDECESSOR, Role, VALUE};
-use super::writing::{NewRecord, Restarts};
+use super::record::{self, PREDECESSOR, Record, Role, VALUE};
+use super::writing::{NewRecord, Restarts, editing};
 use super::{Condition, Expiry, Key, Keyspace, Kind, Result, SetOutcome};
 
 const STRING: Role = Role::Data(Kind::String);
@@ -13,14 +14,21 @@ impl Keyspace {
     /// Passes a string to `reply` if this node can tell it at once. Otherwise returns `None`: call
     /// [`get`](Self::get) then. `reply` runs under the lock of a shard, and should only copy.
     pub fn get_local<R>(&self, key: Key<'_>, reply: impl FnOnce(Option<&[u8]>) -> R) -> Option<R> {
-        let (mut reply, mut replied) = (Some(reply), None);
-        self.visit_string(key, &mut |value| replied = reply.take().map(|reply| reply(value)));
-        replied
+        let now = self.now();
+        self.with_only_string(key, |only| {
+            let live = only.filter(|(_, it)| now < record::end_of(it, STRING));
+            reply(live.map(|(_, it)| record::string(it)))
+        })
     }
 
-    /// Calls `visit` for a name with one string, or certainly without a record. Allocates nothing.
-    fn visit_string(&self, key: Key<'_>, visit: &mut dyn FnMut(Option<&[u8]>)) {
-        let (driver, user, now) = (self.driver(), key.user(), self.now());
+    /// Calls `read` under the lock of a shard, for a name whose only record is a string, or that
+    /// certainly has no record. Unlike an [`Entry`], this allocates nothing.
+    fn with_only_string<R>(
+        &self,
+        key: Key<'_>,
+        read: impl FnOnce(Option<(SessionKey, &Session)>) -> R,
+    ) -> Option<R> {
+        let (driver, user) = (self.driver(), key.user());
         let user_key = user.key();
         driver.read_own_copies(user_key, |node| {
             let sessions = node.store().sessions_in(user_key.prefix_range());
@@ -28,13 +36,15 @@ impl Keyspace {
             let mut records =
                 records.filter(|(_, it)| !record::continues_deleted(it, node.store()));
             match (records.next(), records.next()) {
-                (Some((_, only)), None) if record::identity(only) == Some((STRING, key.name)) => {
-                    visit((now < record::end_of(only, STRING)).then(|| record::string(only)));
+                (Some(only), None) if record::identity(only.1) == Some((STRING, key.name)) => {
+                    Some(read(Some(only)))
                 }
-                (None, _) if !node.expects_sessions(user_key, driver.clock.now()) => visit(None),
-                (Some(_) | None, _) => {}
+                (None, _) if !node.expects_sessions(user_key, driver.clock.now()) => {
+                    Some(read(None))
+                }
+                (Some(_) | None, _) => None,
             }
-        });
+        })?
     }
 
     /// The string of a key.
@@ -44,6 +54,33 @@ impl Keyspace {
 
     /// Replaces whatever a key holds by a string; false if the condition does not hold.
     pub async fn set(
+        &self,
+        key: Key<'_>,
+        value: &[u8],
+        expiry: Expiry,
+        condition: Condition,
+    ) -> Result<bool> {
+        if condition != Condition::IfAbsent
+            && let Some(commit) = self.overwriting(key, value, expiry)
+            && self.commit_edits(commit).await?
+        {
+            return Ok(true);
+        }
+        Box::pin(self.set_by_entry(key, value, expiry, condition)).await
+    }
+
+    /// The commit for the usual `SET`: the key lives on in its only record. It is the one that
+    /// [`replace`](Self::replace) would make.
+    fn overwriting(&self, key: Key<'_>, value: &[u8], expiry: Expiry) -> Option<Commit> {
+        let only = self.with_only_string(key, |only| only.map(|(key, it)| (key, it.clone())));
+        let ((key, session), now) = (only??, self.now());
+        let record = Record { key, session, role: STRING };
+        let expiry = expiry.resolve(record.expiry(), now);
+        let lives_on = now < record.end() && now < expiry && record.is_fresh(now);
+        lives_on.then(|| editing(&record, string_edits(&record, value, expiry, now)))
+    }
+
+    async fn set_by_entry(
         &self,
         key: Key<'_>,
         value: &[u8],
@@ -153,19 +190,18 @@ impl Keyspace {
         if expiry <= entry.now {
             return Box::pin(self.remove(key, entry)).await.map(|()| true);
         }
-        let mut content = vec![Edit::SetRegister(VALUE, value.into())];
         // All writers keep the newest record, so that two of them never end each other's. Only an
         // edit fails if the key was just deleted (rule D4).
         let newest = entry.live.first().filter(|it| it.role == STRING);
         let kept = newest.filter(|it| it.is_fresh(entry.now) || condition == Condition::IfPresent);
         match kept {
             Some(record) => {
-                content.extend(record.write_expiry(expiry, entry.now));
-                if !self.edit(record, content).await? {
+                if !self.edit(record, string_edits(record, value, expiry, entry.now)).await? {
                     return Ok(false);
                 }
             }
             None => {
+                let mut content = vec![Edit::SetRegister(VALUE, value.into())];
                 let predecessor = newest.map(|it| it.key.0.as_slice().into());
                 content.extend(predecessor.map(|key| Edit::SetRegister(PREDECESSOR, key)));
                 let new = NewRecord { key, role: STRING, expiry, content };
@@ -182,6 +218,15 @@ impl Keyspace {
             None => self.end_all(replaced, EndReason::Forced).await?,
         }
         Ok(true)
+    }
+}
+
+/// The edits that give a record this string and this expiry.
+fn string_edits(record: &Record, value: &[u8], expiry: Time, now: Time) -> Vec<Edit> {
+    let value = Edit::SetRegister(VALUE, value.into());
+    match record.write_expiry(expiry, now) {
+        Some(expiry) => vec![value, expiry],
+        None => vec![value],
     }
 }
 

@@ -123,9 +123,12 @@ impl Keyspace {
 
     /// Edits a record; false if it has ended. The edits must be safe to repeat.
     pub(super) async fn edit(&self, record: &Record, edits: Vec<Edit>) -> Result<bool> {
-        check_size(&edits)?;
-        let (key, context) = (record.key, record.session.version.clone());
-        let commit = Commit { key, lifecycle: Lifecycle::Keep, context, edits, level: Ack::All };
+        self.commit_edits(editing(record, edits)).await
+    }
+
+    /// The same for a commit from [`editing`].
+    pub(super) async fn commit_edits(&self, commit: Commit) -> Result<bool> {
+        check_size(&commit.edits)?;
         let outcome = self.driver().commit_within(commit.clone(), FIRST_ATTEMPT).await;
         let version = match self.written(outcome) {
             Err(KeyspaceError::Unavailable) => {
@@ -211,6 +214,11 @@ impl Keyspace {
             | CommitOutcome::Sessions(_) => Err(KeyspaceError::Unavailable),
         }
     }
+}
+
+pub(super) fn editing(record: &Record, edits: Vec<Edit>) -> Commit {
+    let (key, context) = (record.key, record.session.version.clone());
+    Commit { key, lifecycle: Lifecycle::Keep, context, edits, level: Ack::All }
 }
 
 const fn ending(key: SessionKey, context: VersionVector, reason: EndReason) -> Commit {

@@ -1,4 +1,4 @@
-//! A node beyond a partition acts on an entry that is out of date.
+//! Which record a string is written to, also from an entry that is out of date.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -59,4 +59,24 @@ async fn a_string_that_is_set_after_its_deletion_has_no_predecessor() {
     assert_eq!(keys.delete(KEY).await, Ok(true));
     set(&keys).await;
     assert_eq!(predecessors().await, [false]);
+}
+
+/// Everything else needs the whole entry.
+#[tokio::test]
+async fn only_a_fresh_string_that_lives_on_is_overwritten_directly() {
+    let node = Replica::local().await.unwrap();
+    let keys = Keyspace::start(&node, |_| false).unwrap();
+    let is_direct = |expiry| keys.overwriting(KEY, b"bob", expiry).is_some();
+    assert!(!is_direct(Expiry::Never), "it does not exist");
+    keys.hash_set(KEY, &[(b"user", b"ada")]).await.unwrap();
+    assert!(!is_direct(Expiry::Never), "it is a hash");
+    set(&keys).await;
+    assert!(is_direct(Expiry::Never) && is_direct(Expiry::Keep));
+    assert!(!is_direct(Expiry::InMs(0)), "this deletes it");
+    keys.set(KEY, b"ada", Expiry::InMs(60_000), Condition::Always).await.unwrap();
+    node.advance_clock(Duration::from_secs(60));
+    assert!(!is_direct(Expiry::Never), "it has expired");
+    set(&keys).await;
+    node.advance_clock(Duration::from_millis(FRESH_MS));
+    assert!(!is_direct(Expiry::Never), "it needs a new record");
 }
