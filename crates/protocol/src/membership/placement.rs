@@ -162,7 +162,7 @@ impl Placement {
     /// True if `incarnation` owns `slot` in any layout in force.
     #[must_use]
     pub fn is_owner(&self, slot: Slot, incarnation: Incarnation) -> bool {
-        self.slot_owners(slot).writers.contains(&incarnation)
+        self.owns_all(incarnation) || self.slot_owners(slot).writers.contains(&incarnation)
     }
 
     /// True if `incarnation` owns `slot` in the oldest layout.
@@ -192,6 +192,11 @@ impl Placement {
     /// True if `incarnation` owns `slot` in the layout `age`.
     pub(crate) fn is_owner_in(&self, age: usize, slot: Slot, incarnation: Incarnation) -> bool {
         self.owners_in(age, slot).any(|owner| owner == incarnation)
+    }
+
+    /// True if a layout in force began later than `epoch`.
+    pub(crate) fn has_layout_after(&self, epoch: u64) -> bool {
+        self.epochs.iter().any(|began| *began > epoch)
     }
 
     /// An epoch since which `incarnation` has owned `slot` without a break: the epoch of the oldest

@@ -116,7 +116,8 @@ impl Node {
     /// process may have dropped the slot and become an owner again without data. It is asked again.
     // Rules acks-from-owners (V3), drop-after-handoff (V9), confirm-absence (N1).
     pub(crate) fn is_outdated(&self, from: Incarnation, epoch: u64, key: SessionKey) -> bool {
-        self.placement.owned_since(key.slot(), from).is_some_and(|since| epoch < since)
+        self.placement.has_layout_after(epoch)
+            && self.placement.owned_since(key.slot(), from).is_some_and(|since| epoch < since)
     }
 
     /// The process has `version` of the session, or its tombstone. In a later epoch than this
