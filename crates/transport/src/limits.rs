@@ -26,6 +26,18 @@ const _: () = assert!(CONNECTION_WINDOW_BYTES >= 2 * STREAMS_MAX * STREAM_WINDOW
 /// Bytes written to a stream at once.
 pub(crate) const WRITE_BATCH_BYTES: usize = 64 * 1024;
 
+/// Most turns that other tasks get to add frames to a write. Each delays the first frame.
+pub(crate) const GATHER_TURNS_MAX: usize = 8;
+
+/// Largest datagram, in bytes. A connection begins with 1,200, and grows as far as its probes
+/// arrive. A datagram costs about the same time at any size.
+pub(crate) const DATAGRAM_BYTES_MAX: u16 = 6_500;
+
+/// Most datagrams in one system call. Together they must fit the 64 KiB of an IP packet.
+pub(crate) const DATAGRAMS_AT_ONCE_MAX: usize = 10;
+
+const _: () = assert!(DATAGRAMS_AT_ONCE_MAX * DATAGRAM_BYTES_MAX as usize <= 65_507);
+
 /// Bytes read from a stream at once.
 pub(crate) const READ_CHUNK_BYTES: usize = 64 * 1024;
 

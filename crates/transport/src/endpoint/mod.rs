@@ -26,7 +26,7 @@ use crate::endpoint::peers::Peers;
 use crate::endpoint::socket::CountingSocket;
 use crate::error::{SendError, StartError, TlsError};
 use crate::event::{Close, DownReason, Event};
-use crate::limits::{CLOSE_WAIT_MAX, HELLO_BYTES_MAX, Limits};
+use crate::limits::{CLOSE_WAIT_MAX, DATAGRAM_BYTES_MAX, HELLO_BYTES_MAX, Limits};
 use crate::link::inbox::Inbox;
 use crate::link::lane::Lane;
 use crate::link::pair::Peer;
@@ -341,6 +341,7 @@ fn listen(
     };
     let reset_key = Secret::new(&identity.derive("stateless reset"));
     let mut quic = quinn::EndpointConfig::new(Arc::new(reset_key));
+    quic.max_udp_payload_size(DATAGRAM_BYTES_MAX).expect("QUIC allows this size");
     quic.cid_generator(move || Box::new(socket::connection_ids(id_key)));
     let runtime = Arc::new(TokioRuntime);
     let socket = socket::bind(address)?;

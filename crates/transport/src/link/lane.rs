@@ -13,7 +13,7 @@ use crate::counters::{Meters, add, count};
 use crate::error::SendError;
 use crate::event::FrameViolation;
 use crate::frame::{self, Beginning, Decoder};
-use crate::limits::{FRAME_OVERHEAD_BYTES, READ_CHUNK_BYTES, WRITE_BATCH_BYTES};
+use crate::limits::{FRAME_OVERHEAD_BYTES, GATHER_TURNS_MAX, READ_CHUNK_BYTES, WRITE_BATCH_BYTES};
 use crate::link::inbox::LaneInbox;
 
 /// The priority of a frame. Order is guaranteed within a lane, not between lanes.
@@ -135,11 +135,21 @@ impl LaneQueue {
                 }
             }
             changed.await;
-            // This task is woken by the first frame, and runs at once. Let the requests that are
-            // ready add theirs, so that they share a datagram.
-            if !self.waiting.lock().frames.is_empty() {
-                tokio::task::yield_now().await;
+            self.gather().await;
+        }
+    }
+
+    /// The writer is woken by the first frame. This lets the tasks that are ready add theirs, so
+    /// that they share a system call: until a batch is full, or a turn has added nothing.
+    async fn gather(&self) {
+        let mut gathered = 0;
+        for _ in 0..GATHER_TURNS_MAX {
+            let bytes = self.waiting.lock().bytes;
+            if bytes == gathered || bytes >= WRITE_BATCH_BYTES {
+                return;
             }
+            gathered = bytes;
+            tokio::task::yield_now().await;
         }
     }
 
@@ -291,6 +301,7 @@ pub(crate) async fn accept(connection: &Connection, lane: Lane) -> Result<RecvSt
 #[cfg(test)]
 mod tests {
     use std::net::Ipv4Addr;
+    use std::task::{Context, Waker};
 
     use super::*;
     use crate::Identity;
@@ -335,6 +346,30 @@ mod tests {
         assert_eq!(queue.push(Bytes::new()), Err(SendError::NotConnected));
         assert_eq!(queue.discard(), accepted);
         assert_eq!(queue.waiting.lock().bytes, 0);
+    }
+
+    /// The frames of the first batch, and the turns for which the first of them has waited, if
+    /// other tasks add one frame in each of `turns` turns.
+    fn first_batch(turns: usize, frame_bytes: usize) -> (usize, usize) {
+        let (queue, mut batch) = (LaneQueue::new(usize::MAX), Vec::new());
+        let mut writer = Box::pin(queue.batch(&mut batch));
+        let mut turn = 0;
+        while writer.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
+            if turn < turns {
+                queue.push(vec![0; frame_bytes].into()).unwrap();
+            }
+            turn += 1;
+        }
+        drop(writer);
+        (batch.len(), turn - 1)
+    }
+
+    #[test]
+    fn bound_gather_turns_max() {
+        assert_eq!(first_batch(1, 0), (1, 1));
+        assert_eq!(first_batch(3, 0), (3, 3));
+        assert_eq!(first_batch(usize::MAX, 0), (GATHER_TURNS_MAX + 1, GATHER_TURNS_MAX));
+        assert_eq!(first_batch(usize::MAX, WRITE_BATCH_BYTES), (1, 0));
     }
 
     #[test]

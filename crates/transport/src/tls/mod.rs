@@ -19,8 +19,8 @@ use std::sync::Arc;
 
 use quinn::crypto::rustls::{HandshakeData, QuicClientConfig, QuicServerConfig};
 use quinn::{
-    AckFrequencyConfig, ClientConfig, Connection, IdleTimeout, ServerConfig, TransportConfig,
-    VarInt,
+    AckFrequencyConfig, ClientConfig, Connection, IdleTimeout, MtuDiscoveryConfig, ServerConfig,
+    TransportConfig, VarInt,
 };
 use rustls::RootCertStore;
 use rustls::client::danger::ServerCertVerifier;
@@ -34,8 +34,8 @@ use crate::counters::Refusal;
 use crate::endpoint::identify::AnyNode;
 use crate::error::TlsErrorKind;
 use crate::limits::{
-    ACK_DELAY_MAX, CONNECTION_WINDOW_BYTES, INCOMING_BYTES_MAX, INCOMING_BYTES_TOTAL_MAX,
-    INCOMING_MAX, INITIAL_RTT, Limits, STREAM_WINDOW_BYTES, STREAMS_MAX,
+    ACK_DELAY_MAX, CONNECTION_WINDOW_BYTES, DATAGRAM_BYTES_MAX, INCOMING_BYTES_MAX,
+    INCOMING_BYTES_TOTAL_MAX, INCOMING_MAX, INITIAL_RTT, Limits, STREAM_WINDOW_BYTES, STREAMS_MAX,
     UNACKNOWLEDGED_PACKETS_MAX,
 };
 use crate::name::{ClusterName, NodeName};
@@ -187,6 +187,8 @@ fn transport(limits: &Limits) -> Result<Arc<TransportConfig>, TlsErrorKind> {
     let mut acks = AckFrequencyConfig::default();
     acks.ack_eliciting_threshold(VarInt::from_u32(UNACKNOWLEDGED_PACKETS_MAX))
         .max_ack_delay(Some(ACK_DELAY_MAX));
+    let mut mtu = MtuDiscoveryConfig::default();
+    mtu.upper_bound(DATAGRAM_BYTES_MAX);
     let mut config = TransportConfig::default();
     config
         .max_concurrent_bidi_streams(VarInt::from_u32(0))
@@ -198,6 +200,7 @@ fn transport(limits: &Limits) -> Result<Arc<TransportConfig>, TlsErrorKind> {
         .max_idle_timeout(Some(IdleTimeout::try_from(limits.idle_timeout)?))
         .keep_alive_interval(Some(limits.keep_alive_interval))
         .ack_frequency_config(Some(acks))
+        .mtu_discovery_config(Some(mtu))
         .initial_rtt(INITIAL_RTT);
     Ok(Arc::new(config))
 }

@@ -11,6 +11,7 @@ mod links;
 mod operator_refusals;
 mod operators;
 mod other_tools;
+mod paths;
 mod refusals;
 mod restart;
 mod revocation;
