@@ -8,6 +8,7 @@ use std::hash::{Hash, Hasher};
 use serde::de::{self, SeqAccess, Visitor};
 use serde::ser::SerializeSeq;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use smallvec::SmallVec;
 use triomphe::Arc;
 
 use crate::attribute_ref::{AttributeRef, ValueRef};
@@ -33,9 +34,6 @@ pub struct AttributeMap(
 
 /// Longest head: 8 bytes for the time of the base, and up to 10 each for its writer and the size.
 const HEAD_BYTES_MAX: usize = 28;
-
-/// Enough capacity for the attributes of most deltas.
-const SMALL_BYTES: usize = 384;
 
 /// Marks a length that does not fit into one byte. The length follows in eight bytes.
 const LONG: u8 = u8::MAX;
@@ -65,7 +63,7 @@ impl<'a> Entry<'a> {
     }
 }
 
-/// Builds a map from attributes that arrive sorted by name.
+/// Builds one map from attributes that arrive sorted by name. It is large, so no method moves it.
 struct MapBuilder {
     packer: Packer,
     /// See [`AttributeMap::size_bytes`].
@@ -75,11 +73,14 @@ struct MapBuilder {
 }
 
 impl MapBuilder {
+    #[inline]
     fn new(base: Timestamp, capacity: usize) -> Self {
+        let packer = Packer { bytes: SmallVec::new(), base };
+        let mut builder = Self { packer, size: 0, has_overflow: false };
         // `finish` packs the head after the attributes, then moves it in front of them.
-        let mut bytes = Vec::with_capacity(2 * HEAD_BYTES_MAX + capacity);
-        bytes.extend_from_slice(&[0; HEAD_BYTES_MAX]);
-        Self { packer: Packer { bytes, base }, size: 0, has_overflow: false }
+        builder.packer.bytes.reserve_exact(2 * HEAD_BYTES_MAX + capacity);
+        builder.packer.bytes.extend_from_slice(&[0; HEAD_BYTES_MAX]);
+        builder
     }
 
     fn push(&mut self, name: &[u8], attribute: &AttributeRef<'_>) {
@@ -103,7 +104,7 @@ impl MapBuilder {
         }
     }
 
-    fn finish(self) -> AttributeMap {
+    fn finish(&mut self) -> AttributeMap {
         let mut map = AttributeMap::default();
         self.replace(&mut map);
         map
@@ -111,8 +112,8 @@ impl MapBuilder {
 
     /// Most changes keep the length of a map. Its memory is then used again, unless a clone shares
     /// it: it has just been read, and new memory would not be in the processor's cache.
-    fn replace(self, map: &mut AttributeMap) {
-        let Self { mut packer, size, has_overflow } = self;
+    fn replace(&mut self, map: &mut AttributeMap) {
+        let Self { ref mut packer, size, has_overflow } = *self;
         let end = packer.bytes.len();
         if end == HEAD_BYTES_MAX {
             map.0 = None;
@@ -210,7 +211,7 @@ impl AttributeMap {
     /// Inserts an attribute and returns the previous value.
     pub fn insert(&mut self, name: &AttributeName, attribute: &Attribute) -> Option<Attribute> {
         let mut replaced = None;
-        let changed =
+        let mut changed =
             self.changed([(name.as_str().as_bytes(), attribute)], 0, |held, attribute| {
                 replaced = held.map(Attribute::from);
                 attribute.into()
@@ -269,10 +270,11 @@ impl AttributeMap {
         if self.is_empty() {
             *self = other.clone();
         } else if !other.is_empty() {
-            let joined = self.changed(other.views(), other.heap_bytes(), |held, new| match held {
-                Some(held) => held.join(new, mine, theirs),
-                None => new,
-            });
+            let mut joined =
+                self.changed(other.views(), other.heap_bytes(), |held, new| match held {
+                    Some(held) => held.join(new, mine, theirs),
+                    None => new,
+                });
             joined.replace(self);
         }
     }
@@ -318,7 +320,7 @@ impl AttributeMap {
         base: Timestamp,
         attributes: impl Iterator<Item = (&'a [u8], AttributeRef<'a>)>,
     ) -> Self {
-        let mut builder = MapBuilder::new(base, SMALL_BYTES);
+        let mut builder = MapBuilder::new(base, 0);
         attributes.for_each(|(name, attribute)| builder.push(name, &attribute));
         builder.finish()
     }
@@ -372,7 +374,7 @@ impl<'de> Deserialize<'de> for AttributeMap {
                 let mut next = seq.next_element::<(&str, AttributeRef<'_>)>()?;
                 let Some((_, first)) = &next else { return Ok(AttributeMap::default()) };
                 let base = first.since;
-                let mut builder = MapBuilder::new(base.unwrap_or(NO_BASE), SMALL_BYTES);
+                let mut builder = MapBuilder::new(base.unwrap_or(NO_BASE), 0);
                 while let Some((name, attribute)) = next {
                     check_name(name).map_err(de::Error::custom)?;
                     builder.push(name.as_bytes(), &attribute);

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use session::{EndReason, Incarnation, SessionKey, Time, Timestamp, VersionVector};
+use smallvec::SmallVec;
 
 use crate::commit::Quorum;
 use crate::event::{Ack, AckReport, CommitOutcome, CommitReceipt, Ticket};
@@ -36,7 +37,7 @@ pub(crate) struct PendingCommit {
     pub(crate) level: Ack,
     pub(crate) deadline: Time,
     /// Processes that have it, and the epoch in which each acknowledged it.
-    acks: Vec<(Incarnation, u64)>,
+    acks: SmallVec<[(Incarnation, u64); 2]>,
 }
 
 impl PendingCommit {
@@ -47,7 +48,7 @@ impl PendingCommit {
         level: Ack,
         deadline: Time,
     ) -> Self {
-        Self { requester, target, version, level, deadline, acks: Vec::new() }
+        Self { requester, target, version, level, deadline, acks: SmallVec::new_const() }
     }
 
     /// Processes that have it, and the epoch in which each acknowledged it.
@@ -74,7 +75,7 @@ impl PendingCommit {
 /// reaches its level, at its deadline, or when no other owner can acknowledge it.
 #[derive(Clone, Hash)]
 pub(crate) struct PendingCommits {
-    by_key: BTreeMap<SessionKey, Vec<PendingCommit>>,
+    by_key: BTreeMap<SessionKey, SmallVec<[PendingCommit; 1]>>,
     count: usize,
     rules: Rules,
 }
@@ -330,8 +331,9 @@ mod tests {
         commits.add(key(0, 1), write(2, Ack::All), quorum);
         commits.acknowledge((Incarnation(2), 7), key(0, 0), Some(&has), quorum);
         assert!(commits.expire(NOW.plus(999), quorum, |_, _| false).is_empty());
-        let answers = commits
-            .expire(NOW, quorum, |_, pending_commit| pending_commit.acks == [(Incarnation(2), 7)]);
+        let answers = commits.expire(NOW, quorum, |_, pending_commit| {
+            pending_commit.acks[..] == [(Incarnation(2), 7)]
+        });
         assert_eq!(done(&answers), [(1, 1)]);
         let answers = commits.expire(NOW.plus(1_000), quorum, |_, _| false);
         assert_eq!(done(&answers), [(2, 0)]);

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 
 use protocol::{CommitOutcome, Event, Node, Options, Snapshot, Store, Ticket, Transmit, View};
 use session::Time;
+use smallvec::SmallVec;
 use tokio::sync::oneshot;
 
 /// One state machine and the requests that wait for it.
@@ -24,9 +25,9 @@ pub(super) struct SuspendedShard {
 /// The output of one call into a state machine.
 #[derive(Default)]
 pub(super) struct Output {
-    pub(super) transmits: Vec<Transmit>,
+    pub(super) transmits: SmallVec<[Transmit; 2]>,
     /// Answers to requests that have waited.
-    pub(super) resolved: Vec<(oneshot::Sender<Event>, Event)>,
+    pub(super) resolved: SmallVec<[(oneshot::Sender<Event>, Event); 1]>,
     /// The answer to the command of this call.
     pub(super) own: Option<Event>,
     /// Events that answer no request.
