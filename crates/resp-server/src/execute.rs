@@ -10,6 +10,7 @@ use futures_util::{FutureExt as _, StreamExt as _, stream};
 use replica::keyspace::{self, Condition, Expiry, Key, Keyspace, KeyspaceError, Kind, Ttl};
 use resp::{KeyCommand, KeyspaceCommand, Pattern, Reply, Scan, SetExpiry, TimeUnit};
 use tokio::task::coop::consume_budget;
+use tokio::task::yield_now;
 
 use crate::budget::{EXHAUSTED, Share};
 use crate::limits::BUFFERED_BYTES_MAX;
@@ -20,6 +21,10 @@ const DELETES_AT_ONCE: usize = 64;
 
 /// Most keys that one step of a scan asks for. Other connections run between the steps.
 const PAGE_KEYS_MAX: usize = 1_000;
+
+/// A match takes up to the product of both lengths in steps. A hundred of this size take a few
+/// milliseconds; one of the largest takes about one.
+const QUICK_MATCH_STEPS_MAX: usize = 16 << 10;
 
 /// What an element of a reply takes in memory, besides its content.
 const ELEMENT_BYTES: usize = size_of::<Reply>();
@@ -261,8 +266,11 @@ async fn scan(shared: &Shared, database: u8, scan: &Scan) -> Outcome {
     Ok(Reply::Array(vec![page.cursor.to_string().into_bytes().into(), found.into_array()]))
 }
 
-/// A long pattern can take a millisecond for a long name, so other tasks run between names.
+/// Other tasks run after about a hundred names, and before each name that may take long.
 async fn matches(pattern: &Pattern, name: &[u8]) -> bool {
+    if pattern.text().len() * name.len() > QUICK_MATCH_STEPS_MAX {
+        yield_now().await;
+    }
     consume_budget().await;
     pattern.matches(name)
 }
@@ -282,7 +290,7 @@ impl<'a> Pages<'a> {
 
     async fn next(&mut self) -> keyspace::Result<Option<Vec<Vec<u8>>>> {
         let Some(cursor) = self.cursor else { return Ok(None) };
-        tokio::task::yield_now().await;
+        yield_now().await;
         let page = self.keys.scan(self.database, cursor, PAGE_KEYS_MAX).await?;
         self.cursor = (page.cursor != 0).then_some(page.cursor);
         Ok(Some(page.keys.into_iter().map(|(name, _)| name).collect()))
@@ -382,12 +390,19 @@ const fn expiry(time: resp::Expiry) -> Expiry {
 mod tests {
     use super::*;
 
-    #[tokio::test]
-    async fn other_tasks_run_while_a_page_is_matched() {
-        let other = tokio::spawn(async {});
-        for _ in 0..PAGE_KEYS_MAX {
-            assert!(matches(&Pattern::new("*b"), b"ab").await);
+    /// True if another task runs while a pattern of 128 bytes is matched with these names.
+    async fn lets_others_run(names: usize, name_bytes: usize) -> bool {
+        let (pattern, other) = (Pattern::new(vec![b'*'; 128]), tokio::spawn(async {}));
+        for _ in 0..names {
+            assert!(matches(&pattern, &vec![b'a'; name_bytes]).await);
         }
-        assert!(other.is_finished());
+        other.is_finished()
+    }
+
+    #[tokio::test]
+    async fn bound_quick_match_steps_max() {
+        assert!(!lets_others_run(1, QUICK_MATCH_STEPS_MAX / 128).await);
+        assert!(lets_others_run(1, QUICK_MATCH_STEPS_MAX / 128 + 1).await);
+        assert!(lets_others_run(PAGE_KEYS_MAX, 1).await);
     }
 }
