@@ -62,7 +62,7 @@ impl Drop for Node {
 pub fn command(variables: &[(&str, &str)]) -> Command {
     let mut command = program(["run"]);
     command.env("REPLICA__RESP__LISTEN", "127.0.0.1:0").env("REPLICA__APP__HTTP", "127.0.0.1:0");
-    command.envs(variables.iter().copied());
+    command.env_remove("TOKIO_WORKER_THREADS").envs(variables.iter().copied());
     command
 }
 
