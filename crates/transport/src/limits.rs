@@ -29,6 +29,9 @@ pub(crate) const WRITE_BATCH_BYTES: usize = 64 * 1024;
 /// Most turns that other tasks get to add frames to a write. Each delays the first frame.
 pub(crate) const GATHER_TURNS_MAX: usize = 8;
 
+/// No further turn begins after this time. On a busy thread, one turn takes tens of milliseconds.
+pub(crate) const GATHER_TIME_MAX: Duration = Duration::from_millis(2);
+
 /// Largest datagram, in bytes. A connection begins with 1,200, and grows as far as its probes
 /// arrive. A datagram costs about the same time at any size.
 pub(crate) const DATAGRAM_BYTES_MAX: u16 = 6_500;
@@ -37,6 +40,18 @@ pub(crate) const DATAGRAM_BYTES_MAX: u16 = 6_500;
 pub(crate) const DATAGRAMS_AT_ONCE_MAX: usize = 10;
 
 const _: () = assert!(DATAGRAMS_AT_ONCE_MAX * DATAGRAM_BYTES_MAX as usize <= 65_507);
+
+/// Room for the datagrams that the system passes as one, counted in the largest. They have less
+/// than 64 KiB together. quinn would make room for 64 of them, in each of 32 buffers.
+pub(crate) const RECEIVED_AT_ONCE_MAX: usize =
+    (64_usize << 10).div_ceil(DATAGRAM_BYTES_MAX as usize);
+
+/// How often a connection tries larger datagrams again. A search on Ethernet loses about 50 kB.
+pub(crate) const MTU_SEARCH_INTERVAL: Duration = Duration::from_secs(60 * 60);
+
+/// The first congestion window. With the usual 12,000 bytes, one large datagram would fill it, and
+/// wait for [`ACK_DELAY_MAX`].
+pub(crate) const INITIAL_WINDOW_BYTES: u64 = 8 * DATAGRAM_BYTES_MAX as u64;
 
 /// Bytes read from a stream at once.
 pub(crate) const READ_CHUNK_BYTES: usize = 64 * 1024;

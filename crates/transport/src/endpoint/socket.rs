@@ -16,7 +16,7 @@ use socket2::{Domain, Protocol, Socket, Type};
 
 use crate::counters::{Meters, add, count};
 use crate::error::StartError;
-use crate::limits::{DATAGRAMS_AT_ONCE_MAX, SOCKET_BUFFER_BYTES};
+use crate::limits::{DATAGRAMS_AT_ONCE_MAX, RECEIVED_AT_ONCE_MAX, SOCKET_BUFFER_BYTES};
 
 /// Binds the socket and requests large buffers. Logs once if the system grants less.
 pub(crate) fn bind(address: SocketAddr) -> Result<std::net::UdpSocket, StartError> {
@@ -178,7 +178,7 @@ impl AsyncUdpSocket for CountingSocket {
     }
 
     fn max_receive_segments(&self) -> usize {
-        self.inner.max_receive_segments()
+        self.inner.max_receive_segments().min(RECEIVED_AT_ONCE_MAX)
     }
 
     fn may_fragment(&self) -> bool {

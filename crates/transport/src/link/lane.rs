@@ -3,6 +3,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use parking_lot::Mutex;
@@ -13,7 +14,9 @@ use crate::counters::{Meters, add, count};
 use crate::error::SendError;
 use crate::event::FrameViolation;
 use crate::frame::{self, Beginning, Decoder};
-use crate::limits::{FRAME_OVERHEAD_BYTES, GATHER_TURNS_MAX, READ_CHUNK_BYTES, WRITE_BATCH_BYTES};
+use crate::limits::{
+    FRAME_OVERHEAD_BYTES, GATHER_TIME_MAX, GATHER_TURNS_MAX, READ_CHUNK_BYTES, WRITE_BATCH_BYTES,
+};
 use crate::link::inbox::LaneInbox;
 
 /// The priority of a frame. Order is guaranteed within a lane, not between lanes.
@@ -135,14 +138,14 @@ impl LaneQueue {
                 }
             }
             changed.await;
-            self.gather().await;
+            self.gather(GATHER_TIME_MAX).await;
         }
     }
 
     /// The writer is woken by the first frame. This lets the tasks that are ready add theirs, so
     /// that they share a system call: until a batch is full, or a turn has added nothing.
-    async fn gather(&self) {
-        let mut gathered = 0;
+    async fn gather(&self, time_max: Duration) {
+        let (mut gathered, began) = (0, Instant::now());
         for _ in 0..GATHER_TURNS_MAX {
             let bytes = self.waiting.lock().bytes;
             if bytes == gathered || bytes >= WRITE_BATCH_BYTES {
@@ -150,6 +153,9 @@ impl LaneQueue {
             }
             gathered = bytes;
             tokio::task::yield_now().await;
+            if began.elapsed() >= time_max {
+                return;
+            }
         }
     }
 
@@ -301,6 +307,7 @@ pub(crate) async fn accept(connection: &Connection, lane: Lane) -> Result<RecvSt
 #[cfg(test)]
 mod tests {
     use std::net::Ipv4Addr;
+    use std::pin::pin;
     use std::task::{Context, Waker};
 
     use super::*;
@@ -348,28 +355,31 @@ mod tests {
         assert_eq!(queue.waiting.lock().bytes, 0);
     }
 
-    /// The frames of the first batch, and the turns for which the first of them has waited, if
-    /// other tasks add one frame in each of `turns` turns.
-    fn first_batch(turns: usize, frame_bytes: usize) -> (usize, usize) {
-        let (queue, mut batch) = (LaneQueue::new(usize::MAX), Vec::new());
-        let mut writer = Box::pin(queue.batch(&mut batch));
-        let mut turn = 0;
-        while writer.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
-            if turn < turns {
+    /// The turns for which the first frame waits, if other tasks add one frame in each turn until
+    /// there are `frames`.
+    fn turns_waited(frames: usize, frame_bytes: usize, time_max: Duration) -> usize {
+        let queue = LaneQueue::new(usize::MAX);
+        let mut writer = pin!(queue.gather(time_max));
+        let is_last = |turn: &usize| {
+            if *turn < frames {
                 queue.push(vec![0; frame_bytes].into()).unwrap();
             }
-            turn += 1;
-        }
-        drop(writer);
-        (batch.len(), turn - 1)
+            writer.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_ready()
+        };
+        (0..usize::MAX).find(is_last).unwrap()
     }
 
     #[test]
     fn bound_gather_turns_max() {
-        assert_eq!(first_batch(1, 0), (1, 1));
-        assert_eq!(first_batch(3, 0), (3, 3));
-        assert_eq!(first_batch(usize::MAX, 0), (GATHER_TURNS_MAX + 1, GATHER_TURNS_MAX));
-        assert_eq!(first_batch(usize::MAX, WRITE_BATCH_BYTES), (1, 0));
+        assert_eq!(turns_waited(1, 0, Duration::MAX), 1);
+        assert_eq!(turns_waited(3, 0, Duration::MAX), 3);
+        assert_eq!(turns_waited(usize::MAX, 0, Duration::MAX), GATHER_TURNS_MAX);
+        assert_eq!(turns_waited(usize::MAX, WRITE_BATCH_BYTES, Duration::MAX), 0);
+    }
+
+    #[test]
+    fn bound_gather_time_max() {
+        assert_eq!(turns_waited(usize::MAX, 0, Duration::ZERO), 1);
     }
 
     #[test]

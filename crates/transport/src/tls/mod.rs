@@ -17,6 +17,7 @@ pub(crate) mod subject;
 
 use std::sync::Arc;
 
+use quinn::congestion::CubicConfig;
 use quinn::crypto::rustls::{HandshakeData, QuicClientConfig, QuicServerConfig};
 use quinn::{
     AckFrequencyConfig, ClientConfig, Connection, IdleTimeout, MtuDiscoveryConfig, ServerConfig,
@@ -35,8 +36,8 @@ use crate::endpoint::identify::AnyNode;
 use crate::error::TlsErrorKind;
 use crate::limits::{
     ACK_DELAY_MAX, CONNECTION_WINDOW_BYTES, DATAGRAM_BYTES_MAX, INCOMING_BYTES_MAX,
-    INCOMING_BYTES_TOTAL_MAX, INCOMING_MAX, INITIAL_RTT, Limits, STREAM_WINDOW_BYTES, STREAMS_MAX,
-    UNACKNOWLEDGED_PACKETS_MAX,
+    INCOMING_BYTES_TOTAL_MAX, INCOMING_MAX, INITIAL_RTT, INITIAL_WINDOW_BYTES, Limits,
+    MTU_SEARCH_INTERVAL, STREAM_WINDOW_BYTES, STREAMS_MAX, UNACKNOWLEDGED_PACKETS_MAX,
 };
 use crate::name::{ClusterName, NodeName};
 use crate::tls::credentials::{Credentials, provider};
@@ -188,7 +189,9 @@ fn transport(limits: &Limits) -> Result<Arc<TransportConfig>, TlsErrorKind> {
     acks.ack_eliciting_threshold(VarInt::from_u32(UNACKNOWLEDGED_PACKETS_MAX))
         .max_ack_delay(Some(ACK_DELAY_MAX));
     let mut mtu = MtuDiscoveryConfig::default();
-    mtu.upper_bound(DATAGRAM_BYTES_MAX);
+    mtu.upper_bound(DATAGRAM_BYTES_MAX).interval(MTU_SEARCH_INTERVAL);
+    let mut congestion = CubicConfig::default();
+    congestion.initial_window(INITIAL_WINDOW_BYTES);
     let mut config = TransportConfig::default();
     config
         .max_concurrent_bidi_streams(VarInt::from_u32(0))
@@ -201,6 +204,7 @@ fn transport(limits: &Limits) -> Result<Arc<TransportConfig>, TlsErrorKind> {
         .keep_alive_interval(Some(limits.keep_alive_interval))
         .ack_frequency_config(Some(acks))
         .mtu_discovery_config(Some(mtu))
+        .congestion_controller_factory(Arc::new(congestion))
         .initial_rtt(INITIAL_RTT);
     Ok(Arc::new(config))
 }

@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::net::UdpSocket;
 use transport::{DownReason, Endpoint, Event, Lane, Limits, PeerAddress, Refusal, SendError};
 
 use crate::support::{
-    Cluster, LOOPBACK, Node, TIME_LIMIT, assert_frames_pass, assert_one_link, both_up, introduce,
-    link, node_name, short_connect_timeout, silent_socket, until,
+    Cluster, Node, TIME_LIMIT, assert_frames_pass, assert_one_link, both_up, introduce, link,
+    node_name, short_connect_timeout, silent_socket, until,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

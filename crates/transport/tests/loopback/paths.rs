@@ -19,6 +19,7 @@ struct Relay {
     bytes_max: Cell<usize>,
     /// The longest datagram that it has forwarded.
     longest: Cell<usize>,
+    dropped: Cell<u64>,
 }
 
 impl Relay {
@@ -27,7 +28,13 @@ impl Relay {
         let address = front.local_addr().unwrap().to_string();
         a.endpoint.set_peers(vec![PeerAddress { address, ..b.at() }]);
         b.cannot_reach(&a.name);
-        Self { front, node: b.address(), bytes_max: usize::MAX.into(), longest: 0.into() }
+        Self {
+            front,
+            node: b.address(),
+            bytes_max: usize::MAX.into(),
+            longest: 0.into(),
+            dropped: 0.into(),
+        }
     }
 
     /// Forwards datagrams during `test`, from a new port.
@@ -53,7 +60,9 @@ impl Relay {
                     (&self.front, &back[..received.unwrap().0], guest)
                 }
             };
-            if let Some(to) = to.filter(|_| datagram.len() <= self.bytes_max.get()) {
+            if datagram.len() > self.bytes_max.get() {
+                self.dropped.update(|dropped| dropped + 1);
+            } else if let Some(to) = to {
                 self.longest.set(self.longest.get().max(datagram.len()));
                 socket.send_to(datagram, to).await.unwrap();
             }
@@ -99,9 +108,11 @@ async fn bound_datagram_bytes_max() {
         }
         assert_eq!(relay.longest.get(), DATAGRAM_BYTES_MAX);
         relay.bytes_max.set(TUNNEL_BYTES);
-        for _ in 0..10 {
+        let mut dropped = None;
+        while dropped.replace(relay.dropped.get()) != Some(relay.dropped.get()) {
             assert_large_frame_passes(&a, &mut b).await;
         }
+        assert!(relay.dropped.get() > 0);
     };
     relay.during(test).await;
     assert_one_link([&a, &b]);
