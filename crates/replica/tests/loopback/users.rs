@@ -148,7 +148,9 @@ async fn a_further_sign_in_ends_the_oldest_session_or_is_refused() {
     for refuses in [false, true] {
         let at_max = if refuses { "refuse" } else { "end-oldest" };
         let limit = format!("session = {{ max_per_user = 2, at_max = \"{at_max}\" }}");
-        let cluster = Cluster::start_with(&limit).await;
+        // At level `one`, n1 may learn of the third sign-in after the browsers have asked it.
+        let settings = format!("{limit}\nreplication = {{ ack = \"all\" }}");
+        let cluster = Cluster::start_with(&settings).await;
         let mut browsers = vec![Browser::default(); 3];
         for (number, browser) in browsers.iter_mut().take(2).enumerate() {
             browser.ok(cluster.app(number + 1), "/login?user=ada").await;
