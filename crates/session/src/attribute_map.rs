@@ -1,5 +1,6 @@
 //! The attributes of a session by name.
 
+use std::cell::Cell;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,7 +9,6 @@ use std::hash::{Hash, Hasher};
 use serde::de::{self, SeqAccess, Visitor};
 use serde::ser::SerializeSeq;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use smallvec::SmallVec;
 use triomphe::Arc;
 
 use crate::attribute_ref::{AttributeRef, ValueRef};
@@ -34,6 +34,18 @@ pub struct AttributeMap(
 
 /// Longest head: 8 bytes for the time of the base, and up to 10 each for its writer and the size.
 const HEAD_BYTES_MAX: usize = 28;
+
+/// Enough capacity for the attributes of most deltas.
+const SMALL_BYTES: usize = 384;
+
+/// Largest buffer that is kept for the next map. Most sessions are smaller.
+const SPARE_BYTES_MAX: usize = 4 << 10;
+
+thread_local! {
+    /// The empty buffer of the last [`MapBuilder`]. A write builds several maps on each node, and
+    /// new memory would not be in the processor's cache. No result depends on it.
+    static SPARE: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+}
 
 /// Marks a length that does not fit into one byte. The length follows in eight bytes.
 const LONG: u8 = u8::MAX;
@@ -63,7 +75,7 @@ impl<'a> Entry<'a> {
     }
 }
 
-/// Builds one map from attributes that arrive sorted by name. It is large, so no method moves it.
+/// Builds a map from attributes that arrive sorted by name.
 struct MapBuilder {
     packer: Packer,
     /// See [`AttributeMap::size_bytes`].
@@ -73,14 +85,12 @@ struct MapBuilder {
 }
 
 impl MapBuilder {
-    #[inline]
     fn new(base: Timestamp, capacity: usize) -> Self {
-        let packer = Packer { bytes: SmallVec::new(), base };
-        let mut builder = Self { packer, size: 0, has_overflow: false };
+        let mut bytes = SPARE.take();
         // `finish` packs the head after the attributes, then moves it in front of them.
-        builder.packer.bytes.reserve_exact(2 * HEAD_BYTES_MAX + capacity);
-        builder.packer.bytes.extend_from_slice(&[0; HEAD_BYTES_MAX]);
-        builder
+        bytes.reserve_exact(2 * HEAD_BYTES_MAX + capacity);
+        bytes.extend_from_slice(&[0; HEAD_BYTES_MAX]);
+        Self { packer: Packer { bytes, base }, size: 0, has_overflow: false }
     }
 
     fn push(&mut self, name: &[u8], attribute: &AttributeRef<'_>) {
@@ -104,7 +114,7 @@ impl MapBuilder {
         }
     }
 
-    fn finish(&mut self) -> AttributeMap {
+    fn finish(self) -> AttributeMap {
         let mut map = AttributeMap::default();
         self.replace(&mut map);
         map
@@ -112,8 +122,8 @@ impl MapBuilder {
 
     /// Most changes keep the length of a map. Its memory is then used again, unless a clone shares
     /// it: it has just been read, and new memory would not be in the processor's cache.
-    fn replace(&mut self, map: &mut AttributeMap) {
-        let Self { ref mut packer, size, has_overflow } = *self;
+    fn replace(self, map: &mut AttributeMap) {
+        let Self { mut packer, size, has_overflow } = self;
         let end = packer.bytes.len();
         if end == HEAD_BYTES_MAX {
             map.0 = None;
@@ -128,6 +138,10 @@ impl MapBuilder {
         match map.0.as_mut().and_then(Arc::get_mut) {
             Some(own) if own.len() == packed.len() => own.copy_from_slice(packed),
             Some(_) | None => map.0 = Some(packed.into()),
+        }
+        if packer.bytes.capacity() <= SPARE_BYTES_MAX {
+            packer.bytes.clear();
+            SPARE.set(packer.bytes);
         }
     }
 }
@@ -211,7 +225,7 @@ impl AttributeMap {
     /// Inserts an attribute and returns the previous value.
     pub fn insert(&mut self, name: &AttributeName, attribute: &Attribute) -> Option<Attribute> {
         let mut replaced = None;
-        let mut changed =
+        let changed =
             self.changed([(name.as_str().as_bytes(), attribute)], 0, |held, attribute| {
                 replaced = held.map(Attribute::from);
                 attribute.into()
@@ -270,11 +284,10 @@ impl AttributeMap {
         if self.is_empty() {
             *self = other.clone();
         } else if !other.is_empty() {
-            let mut joined =
-                self.changed(other.views(), other.heap_bytes(), |held, new| match held {
-                    Some(held) => held.join(new, mine, theirs),
-                    None => new,
-                });
+            let joined = self.changed(other.views(), other.heap_bytes(), |held, new| match held {
+                Some(held) => held.join(new, mine, theirs),
+                None => new,
+            });
             joined.replace(self);
         }
     }
@@ -320,7 +333,7 @@ impl AttributeMap {
         base: Timestamp,
         attributes: impl Iterator<Item = (&'a [u8], AttributeRef<'a>)>,
     ) -> Self {
-        let mut builder = MapBuilder::new(base, 0);
+        let mut builder = MapBuilder::new(base, SMALL_BYTES);
         attributes.for_each(|(name, attribute)| builder.push(name, &attribute));
         builder.finish()
     }
@@ -374,7 +387,7 @@ impl<'de> Deserialize<'de> for AttributeMap {
                 let mut next = seq.next_element::<(&str, AttributeRef<'_>)>()?;
                 let Some((_, first)) = &next else { return Ok(AttributeMap::default()) };
                 let base = first.since;
-                let mut builder = MapBuilder::new(base.unwrap_or(NO_BASE), 0);
+                let mut builder = MapBuilder::new(base.unwrap_or(NO_BASE), SMALL_BYTES);
                 while let Some((name, attribute)) = next {
                     check_name(name).map_err(de::Error::custom)?;
                     builder.push(name.as_bytes(), &attribute);
@@ -417,6 +430,17 @@ mod tests {
 
     use super::*;
     use crate::{AttributeValue, EncodedValue};
+
+    #[test]
+    fn bound_spare_bytes_max() {
+        for (value_bytes, is_kept) in [(SPARE_BYTES_MAX / 4, true), (SPARE_BYTES_MAX, false)] {
+            let content = AttributeValue::Register(vec![7; value_bytes].into());
+            let name = AttributeName::from_static("a");
+            AttributeMap::default().insert(&name, &Attribute { since: None, content });
+            let spare = SPARE.take();
+            assert_eq!((spare.len(), spare.capacity() > 0), (0, is_kept));
+        }
+    }
 
     proptest! {
         #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]

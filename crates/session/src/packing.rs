@@ -1,19 +1,14 @@
 //! Packs numbers and timestamps into few bytes, for sessions in memory. This is not a wire format:
 //! it never leaves the process.
 
-use smallvec::SmallVec;
-
 use crate::{HybridTime, Incarnation, Timestamp};
 
 /// For timestamps that have nothing in common.
 pub(crate) const NO_BASE: Timestamp = Timestamp { hlc: HybridTime(0), incarnation: Incarnation(0) };
 
-/// Most sessions fit into this many bytes, so packing them needs no allocation.
-const INLINE_BYTES: usize = 768;
-
 /// Writes packed bytes.
 pub(crate) struct Packer {
-    pub(crate) bytes: SmallVec<[u8; INLINE_BYTES]>,
+    pub(crate) bytes: Vec<u8>,
     /// Timestamps are packed as the difference from this one.
     pub(crate) base: Timestamp,
 }
