@@ -213,7 +213,21 @@ fn is_stray(datagram: &[u8], ids: &HashedConnectionIdGenerator) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use quinn::{Runtime as _, TokioRuntime};
+
     use super::*;
+    use crate::limits::DATAGRAM_BYTES_MAX;
+
+    /// quinn sizes its buffers by this number. They must hold all that the system passes at once.
+    #[tokio::test]
+    async fn bound_received_at_once_max() {
+        let socket = bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
+        let system = TokioRuntime.wrap_udp_socket(socket).unwrap();
+        let socket = CountingSocket::new(system.clone(), 0, Arc::default());
+        let room = socket.max_receive_segments() * usize::from(DATAGRAM_BYTES_MAX);
+        assert!(room < 2 * (64 << 10), "{room}");
+        assert!(room >= 64 << 10 || system.max_receive_segments() == 1, "{room}");
+    }
 
     #[test]
     fn a_segmented_transmit_counts_as_several_datagrams() {

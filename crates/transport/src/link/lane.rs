@@ -370,6 +370,21 @@ mod tests {
     }
 
     #[test]
+    fn frames_of_consecutive_turns_share_a_write() {
+        let (queue, mut batch) = (LaneQueue::new(usize::MAX), Vec::new());
+        {
+            let mut writer = pin!(queue.batch(&mut batch));
+            let mut turn = || writer.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+            for _ in 0..2 {
+                assert!(turn().is_pending());
+                queue.push(Bytes::new()).unwrap();
+            }
+            while turn().is_pending() {}
+        }
+        assert_eq!(batch.len(), 2);
+    }
+
+    #[test]
     fn bound_gather_turns_max() {
         assert_eq!(turns_waited(1, 0, Duration::MAX), 1);
         assert_eq!(turns_waited(3, 0, Duration::MAX), 3);

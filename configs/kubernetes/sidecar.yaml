@@ -1,0 +1,80 @@
+# An application in any language, with a node beside it that speaks the Redis protocol. It needs
+# service.yaml, and Kubernetes 1.29 or later.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: my-service
+spec:
+  replicas: 3
+  strategy:
+    # An old pod stops only when its replacement is ready.
+    rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
+  selector:
+    matchLabels: {app: my-service}
+  template:
+    metadata:
+      labels: {app: my-service}
+    spec:
+      # Covers the stop of the application, and then the handover of many sessions.
+      terminationGracePeriodSeconds: 120
+      automountServiceAccountToken: false
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        seccompProfile: {type: RuntimeDefault}
+      topologySpreadConstraints:
+        - topologyKey: kubernetes.io/hostname
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {app: my-service}
+      initContainers:
+        - name: sessions
+          # Its entry point is replica-node.
+          image: replica-node:1
+          args: ["run"]
+          # A sidecar: it starts before the application, and stops after it.
+          restartPolicy: Always
+          ports:
+            - {name: health, containerPort: 7001}
+            - {name: quic, containerPort: 7001, protocol: UDP}
+          env:
+            - name: REPLICA__CLUSTER__SECRET
+              valueFrom:
+                secretKeyRef: {name: my-service, key: secret}
+            - {name: REPLICA__CLUSTER__SEEDS, value: my-service-nodes}
+            # If a network policy drops UDP, a rollout then stalls instead of losing the sessions.
+            # Remove it if you run a single pod.
+            - {name: REPLICA__CLUSTER__EXPECT, value: "2"}
+            - {name: REPLICA__RESP__LISTEN, value: "127.0.0.1:6379"}
+            - {name: REPLICA__APP__HTTP, value: "0.0.0.0:7001"}
+          # The application starts when this passes, and finds the Redis port open.
+          startupProbe:
+            httpGet: {path: /live, port: health}
+            periodSeconds: 1
+            failureThreshold: 60
+          readinessProbe:
+            httpGet: {path: /health, port: health}
+            periodSeconds: 2
+          # Never /health: a restart would lose the sessions of a node that is only cut off.
+          livenessProbe:
+            httpGet: {path: /live, port: health}
+            timeoutSeconds: 5
+            failureThreshold: 6
+          resources:
+            requests: {cpu: 250m, memory: 1Gi}
+            # Sessions may take half of it.
+            limits: {memory: 1Gi}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+      containers:
+        # Your application, with its own probes. Its session store is at 127.0.0.1:6379.
+        - name: my-service
+          image: my-service:1
+          ports:
+            - {name: http, containerPort: 8080}
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
