@@ -1,4 +1,4 @@
-# What both deployment.yaml and statefulset.yaml need. Apply this file and one of them:
+# What deployment.yaml, statefulset.yaml and sidecar.yaml need. Apply this file and one of them:
 #
 #   kubectl create secret generic my-service --from-literal=secret="$(openssl rand -hex 32)"
 #   kubectl apply -f service.yaml -f deployment.yaml

@@ -15,7 +15,9 @@ use super::behind::Behind;
 use super::control_plane::{ControlPlane, items, text};
 use crate::client::Client;
 use crate::cluster::{Cluster, Nodes as _, SEEDS};
+use crate::ports::free_tcp_ports;
 use crate::process::Process;
+use crate::resp::RespClient;
 use crate::system_faults::Dns;
 
 pub(super) const PODS: &str = "/api/v1/namespaces/default/pods";
@@ -25,6 +27,10 @@ const SERVICE: &str = "my-service";
 
 /// The port on which the image of `configs/docker` listens.
 const HTTP_PORT: u64 = 8080;
+
+/// Variables with addresses. Pods share the network of this machine, so they get other ones.
+const HTTP: &str = "REPLICA__APP__HTTP";
+const RESP: &str = "REPLICA__RESP__LISTEN";
 
 const MACHINE: &str = "machine";
 
@@ -108,7 +114,7 @@ impl<'p> Kubelet<'p> {
 
     fn start(&mut self, object: &Value, cluster: &mut Cluster) -> Result<Pod> {
         let name = text(&object["metadata"]["name"]).to_owned();
-        let container = &object["spec"]["containers"][0];
+        let container = node_container(object);
         let node = self.started;
         ensure!(node < cluster.node_count(), "{name} is one pod too many");
         self.started += 1;
@@ -117,6 +123,7 @@ impl<'p> Kubelet<'p> {
             "metadata": { "name": name }, "target": { "name": MACHINE },
         });
         self.plane.post(&format!("{PODS}/{name}/binding"), &binding)?;
+        let (mut http_port, mut redis) = (HTTP_PORT, None);
         for variable in items(&container["env"]) {
             let (key, value) = (text(&variable["name"]), self.value_of(variable)?);
             if key == SEEDS {
@@ -124,14 +131,27 @@ impl<'p> Kubelet<'p> {
                     self.plane.get(&format!("/api/v1/namespaces/default/services/{value}"));
                 ensure!(service?["spec"]["clusterIP"] == "None", "{value} is not headless");
                 self.seed = Some(value);
+            } else if key == HTTP {
+                let address: SocketAddr = value.parse()?;
+                ensure!(address.ip().is_unspecified(), "no probe reaches {address}");
+                http_port = address.port().into();
+            } else if key == RESP {
+                let address = *redis.insert(free_tcp_ports(1)?[0]);
+                // The example service plays the application.
+                let contract = ("REPLICA__APP__CONTRACT", "true".to_owned());
+                cluster.set_variables(node, [(RESP, address.to_string()), contract]);
             } else {
                 cluster.set_variables(node, [(key, on_volume(value, object, cluster)?)]);
             }
         }
         cluster.spawn(node)?;
         cluster.wait_until_listening(node)?;
-        let readiness = Probe::of(container, "readinessProbe")?;
-        let liveness = Probe::of(container, "livenessProbe")?;
+        let probe = |kind| Probe::of(container, kind, http_port);
+        if let Some(redis) = redis {
+            probe("startupProbe")?.wait_for_success(cluster.http(node))?;
+            RespClient::connect(redis).context("the application would find no Redis port")?;
+        }
+        let (readiness, liveness) = (probe("readinessProbe")?, probe("livenessProbe")?);
         let pod = Pod { name, node, readiness, liveness, is_ready: false, stopping: None };
         pod.report(self.plane)?;
         Ok(pod)
@@ -162,9 +182,15 @@ impl<'p> Kubelet<'p> {
     }
 }
 
+/// The container of a pod that runs the node: its sidecar, if it has one.
+fn node_container(pod: &Value) -> &Value {
+    let sidecar = items(&pod["spec"]["initContainers"]).find(|it| it["restartPolicy"] == "Always");
+    sidecar.unwrap_or(&pod["spec"]["containers"][0])
+}
+
 /// A path on a volume of the pod becomes a folder that belongs to the volume's claim.
 fn on_volume(value: String, pod: &Value, cluster: &Cluster) -> Result<String> {
-    for mount in items(&pod["spec"]["containers"][0]["volumeMounts"]) {
+    for mount in items(&node_container(pod)["volumeMounts"]) {
         let Ok(rest) = Path::new(&value).strip_prefix(text(&mount["mountPath"])) else { continue };
         let volume = items(&pod["spec"]["volumes"]).find(|volume| volume["name"] == mount["name"]);
         let claim = volume.and_then(|volume| volume["persistentVolumeClaim"]["claimName"].as_str());
@@ -227,11 +253,11 @@ impl Pod {
 
 impl Probe {
     /// The API server has filled in the defaults.
-    fn of(container: &Value, kind: &str) -> Result<Self> {
+    fn of(container: &Value, kind: &str, http_port: u64) -> Result<Self> {
         let probe = &container[kind];
         let port = items(&container["ports"]).find(|it| it["name"] == probe["httpGet"]["port"]);
-        if !port.is_some_and(|port| port["containerPort"] == HTTP_PORT) {
-            bail!("the {kind} does not name the port {HTTP_PORT}: {probe}");
+        if !port.is_some_and(|port| port["containerPort"] == http_port) {
+            bail!("the {kind} does not name the port {http_port}: {probe}");
         }
         let number = |field| probe[field].as_u64().unwrap_or_default();
         Ok(Self {
@@ -242,6 +268,16 @@ impl Probe {
             failures: 0,
             next: Instant::now() + Duration::from_secs(number("initialDelaySeconds")),
         })
+    }
+
+    fn wait_for_success(mut self, http: SocketAddr) -> Result<()> {
+        loop {
+            std::thread::sleep(self.next.saturating_duration_since(Instant::now()));
+            if let Some(is_ok) = self.run(http) {
+                ensure!(is_ok, "{} has failed {} times", self.path, self.failures);
+                return Ok(());
+            }
+        }
     }
 
     /// Probes if that is due. Returns the verdict, if this probe gives one.

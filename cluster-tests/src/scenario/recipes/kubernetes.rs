@@ -29,6 +29,16 @@ const STEP_INTERVAL: Duration = Duration::from_millis(250);
 enum Workload {
     Deployment,
     StatefulSet,
+    Sidecar,
+}
+
+impl Workload {
+    const fn object(self) -> &'static str {
+        match self {
+            Self::Deployment | Self::Sidecar => "deployment/my-service",
+            Self::StatefulSet => "statefulset/my-service",
+        }
+    }
 }
 
 pub(in crate::scenario) fn kubernetes(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
@@ -42,6 +52,7 @@ pub(in crate::scenario) fn kubernetes(run: &ScenarioRun<'_>) -> Result<ScenarioR
     apply(&plane, "service")?;
     let mut report = operate(run, &plane, Workload::Deployment)?;
     report.merge(operate(run, &plane, Workload::StatefulSet)?);
+    report.merge(operate(run, &plane, Workload::Sidecar)?);
     report.note(format!("Kubernetes {}", plane.get("/version")?["gitVersion"]));
     Ok(report)
 }
@@ -51,14 +62,13 @@ fn apply(plane: &ControlPlane, manifest: &str) -> Result<()> {
     plane.kubectl(&["apply", "--validate=strict", "-f", &file]).map(drop)
 }
 
-/// Starts a workload, replaces and evicts its pods under load, and stops it.
+/// Starts a workload, replaces and evicts its pods under load, and deletes it.
 fn operate(
     run: &ScenarioRun<'_>,
     plane: &ControlPlane,
     workload: Workload,
 ) -> Result<ScenarioReport> {
-    let kind = format!("{workload:?}").to_lowercase();
-    let object = format!("{kind}/my-service");
+    let (kind, object) = (format!("{workload:?}").to_lowercase(), workload.object());
     let (cluster, dns) = prepare(run, PODS_MAX)?;
     let mut nodes = Behind { cluster, front: NodeAddresses::unknown(PODS_MAX) };
     let mut kubelet = Kubelet::new(plane, dns);
@@ -70,7 +80,7 @@ fn operate(
 
     let mut report = run.under_load(&mut nodes, Some(&sessions), |test| {
         test.step(&format!("rolling out the {kind}"));
-        plane.kubectl(&["rollout", "restart", &object])?;
+        plane.kubectl(&["rollout", "restart", object])?;
         let pods = settle(&mut kubelet, test.cluster, REPLICAS, REPLICAS)?;
         test.step("evicting a pod");
         evict(plane, &pods[0])?;
@@ -83,14 +93,16 @@ fn operate(
 
     let mut scale = |nodes: &mut Behind, size: usize| {
         run.status.step(&format!("scaling the {kind} to {size}"));
-        plane.kubectl(&["scale", &object, &format!("--replicas={size}")])?;
+        plane.kubectl(&["scale", object, &format!("--replicas={size}")])?;
         settle(&mut kubelet, nodes, size, size).map(drop)
     };
     scale(&mut nodes, 0)?;
     if workload == Workload::StatefulSet {
         scale(&mut nodes, REPLICAS)?;
         sessions.check(&nodes.cluster, &mut report);
+        scale(&mut nodes, 0)?;
     }
+    plane.kubectl(&["delete", object])?;
     Ok(report)
 }
 
