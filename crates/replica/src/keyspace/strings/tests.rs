@@ -80,3 +80,20 @@ async fn only_a_fresh_string_that_lives_on_is_overwritten_directly() {
     node.advance_clock(Duration::from_millis(FRESH_MS));
     assert!(!is_direct(Expiry::Never), "it needs a new record");
 }
+
+#[tokio::test]
+async fn a_final_name_is_not_overwritten_directly_after_its_deletion() {
+    let node = Replica::local().await.unwrap();
+    let keys = Keyspace::start(&node, |_| true).unwrap();
+    // The marker of the deletion comes before or after the string, at random.
+    for number in 0..20_u8 {
+        let key = Key { database: 0, name: &[number] };
+        keys.set(key, b"ada", Expiry::Never, Condition::Always).await.unwrap();
+        assert_eq!(keys.delete(key).await, Ok(true));
+        // As from a node that has not heard of the deletion.
+        let content = vec![Edit::SetRegister(VALUE, b"ada"[..].into())];
+        let expiry = keys.now().plus(60_000);
+        keys.create(NewRecord { key, role: STRING, expiry, content }).await.unwrap();
+        assert!(keys.overwriting(key, b"bob", Expiry::Never).is_none());
+    }
+}
