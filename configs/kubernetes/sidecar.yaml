@@ -20,7 +20,6 @@ spec:
       automountServiceAccountToken: false
       securityContext:
         runAsNonRoot: true
-        runAsUser: 65532
         seccompProfile: {type: RuntimeDefault}
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname
@@ -30,14 +29,15 @@ spec:
             matchLabels: {app: my-service}
       initContainers:
         - name: sessions
-          # Its entry point is replica-node.
+          # Built with ../node.Dockerfile.
           image: replica-node:1
           args: ["run"]
           # A sidecar: it starts before the application, and stops after it.
           restartPolicy: Always
           ports:
-            - {name: health, containerPort: 7001}
             - {name: quic, containerPort: 7001, protocol: UDP}
+            # Not 7001 again: kubectl and kustomize tell ports apart by their number alone.
+            - {name: health, containerPort: 7002}
           env:
             - name: REPLICA__CLUSTER__SECRET
               valueFrom:
@@ -47,7 +47,7 @@ spec:
             # Remove it if you run a single pod.
             - {name: REPLICA__CLUSTER__EXPECT, value: "2"}
             - {name: REPLICA__RESP__LISTEN, value: "127.0.0.1:6379"}
-            - {name: REPLICA__APP__HTTP, value: "0.0.0.0:7001"}
+            - {name: REPLICA__APP__HTTP, value: "0.0.0.0:7002"}
           # The application starts when this passes, and finds the Redis port open.
           startupProbe:
             httpGet: {path: /live, port: health}
@@ -66,15 +66,25 @@ spec:
             # Sessions may take half of it.
             limits: {memory: 1Gi}
           securityContext:
+            runAsUser: 65532
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
       containers:
-        # Your application, with its own probes. Its session store is at 127.0.0.1:6379.
+        # Your application. Its session store is at 127.0.0.1:6379. It must exit on SIGTERM, or the
+        # node gets no time to hand over.
         - name: my-service
+          # For runAsNonRoot, its USER must be a number other than 0.
           image: my-service:1
           ports:
             - {name: http, containerPort: 8080}
+          readinessProbe:
+            tcpSocket: {port: http}
+            periodSeconds: 2
+          lifecycle:
+            # Requests still arrive until every proxy knows that this pod stops.
+            preStop:
+              exec: {command: ["sleep", "7"]}
           securityContext:
             allowPrivilegeEscalation: false
             capabilities: {drop: [ALL]}

@@ -17,7 +17,6 @@ use crate::client::Client;
 use crate::cluster::{Cluster, Nodes as _, SEEDS};
 use crate::ports::free_tcp_ports;
 use crate::process::Process;
-use crate::resp::RespClient;
 use crate::system_faults::Dns;
 
 pub(super) const PODS: &str = "/api/v1/namespaces/default/pods";
@@ -52,6 +51,8 @@ pub(super) struct Kubelet<'p> {
 struct Pod {
     name: String,
     node: usize,
+    /// The Redis port of a sidecar.
+    redis: Option<SocketAddr>,
     readiness: Probe,
     liveness: Probe,
     is_ready: bool,
@@ -87,6 +88,11 @@ impl<'p> Kubelet<'p> {
     pub(super) fn settled(&self) -> Option<Vec<String>> {
         let name = |pod: &Pod| (pod.is_ready && pod.stopping.is_none()).then(|| pod.name.clone());
         self.pods.values().map(name).collect()
+    }
+
+    /// The Redis ports of all pods that have one.
+    pub(super) fn redis_ports(&self) -> Vec<SocketAddr> {
+        self.pods.values().filter_map(|pod| pod.redis).collect()
     }
 
     /// Does what is due. Fails where a kubelet would kill a container.
@@ -136,6 +142,7 @@ impl<'p> Kubelet<'p> {
                 ensure!(address.ip().is_unspecified(), "no probe reaches {address}");
                 http_port = address.port().into();
             } else if key == RESP {
+                ensure!(value == "127.0.0.1:6379", "the application expects no store at {value}");
                 let address = *redis.insert(free_tcp_ports(1)?[0]);
                 // The example service plays the application.
                 let contract = ("REPLICA__APP__CONTRACT", "true".to_owned());
@@ -144,15 +151,15 @@ impl<'p> Kubelet<'p> {
                 cluster.set_variables(node, [(key, on_volume(value, object, cluster)?)]);
             }
         }
+        ensure!(redis.is_none() || container["args"] == json!(["run"]), "{name} runs no node");
         cluster.spawn(node)?;
         cluster.wait_until_listening(node)?;
         let probe = |kind| Probe::of(container, kind, http_port);
-        if let Some(redis) = redis {
+        if redis.is_some() {
             probe("startupProbe")?.wait_for_success(cluster.http(node))?;
-            RespClient::connect(redis).context("the application would find no Redis port")?;
         }
         let (readiness, liveness) = (probe("readinessProbe")?, probe("livenessProbe")?);
-        let pod = Pod { name, node, readiness, liveness, is_ready: false, stopping: None };
+        let pod = Pod { name, node, redis, readiness, liveness, is_ready: false, stopping: None };
         pod.report(self.plane)?;
         Ok(pod)
     }

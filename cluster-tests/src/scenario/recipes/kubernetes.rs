@@ -12,6 +12,7 @@ use super::kubelet::{Kubelet, PODS};
 use super::{prepare, recipe};
 use crate::addresses::NodeAddresses;
 use crate::cluster::Nodes as _;
+use crate::resp::{Reply, RespClient};
 use crate::scenario::untouched_sessions::UntouchedSessions;
 use crate::scenario::{ScenarioReport, ScenarioRun};
 use crate::wait::wait_for_within;
@@ -20,6 +21,9 @@ const REPLICAS: usize = 3;
 
 /// Pods of one workload: the first ones, a rollout, an eviction, and a start after a full stop.
 const PODS_MAX: usize = 3 * REPLICAS + 1;
+
+/// Enough that each pod has some of them in `primary-backup`.
+const KEYS: usize = 100;
 
 const TIMEOUT: Duration = Duration::from_secs(180);
 
@@ -77,6 +81,9 @@ fn operate(
     settle(&mut kubelet, &mut nodes, REPLICAS, REPLICAS)?;
     nodes.wait_for_full_copies()?;
     let sessions = UntouchedSessions::create(&nodes.cluster, run.settings.sessions, run.status)?;
+    if workload == Workload::Sidecar {
+        for_each_key(&kubelet, |port, key| Ok(port.call(["SET", key, key])? == Reply::ok()))?;
+    }
 
     let mut report = run.under_load(&mut nodes, Some(&sessions), |test| {
         test.step(&format!("rolling out the {kind}"));
@@ -91,6 +98,10 @@ fn operate(
         Ok(())
     })?;
 
+    if workload == Workload::Sidecar {
+        for_each_key(&kubelet, |port, key| Ok(port.call(["GET", key])?.to_string() == key))?;
+    }
+
     let mut scale = |nodes: &mut Behind, size: usize| {
         run.status.step(&format!("scaling the {kind} to {size}"));
         plane.kubectl(&["scale", object, &format!("--replicas={size}")])?;
@@ -104,6 +115,22 @@ fn operate(
     }
     plane.kubectl(&["delete", object])?;
     Ok(report)
+}
+
+/// Runs a command for each key on the Redis port of each pod. It returns whether it has succeeded.
+fn for_each_key(
+    kubelet: &Kubelet<'_>,
+    command: impl Fn(&mut RespClient, &str) -> Result<bool>,
+) -> Result<()> {
+    let addresses = kubelet.redis_ports();
+    ensure!(addresses.len() == REPLICAS, "{} pods have a Redis port", addresses.len());
+    for address in addresses {
+        let mut port = RespClient::connect(address)?;
+        for key in (0..KEYS).map(|number| format!("session:{number}")) {
+            ensure!(command(&mut port, &key)?, "{address} has a wrong reply for {key}");
+        }
+    }
+    Ok(())
 }
 
 fn evict(plane: &ControlPlane, pod: &str) -> Result<()> {
