@@ -192,7 +192,7 @@ impl<'p> Kubelet<'p> {
 /// The container of a pod that runs the node: its sidecar, if it has one.
 fn node_container(pod: &Value) -> &Value {
     let sidecar = items(&pod["spec"]["initContainers"]).find(|it| it["restartPolicy"] == "Always");
-    sidecar.unwrap_or(&pod["spec"]["containers"][0])
+    sidecar.unwrap_or_else(|| &pod["spec"]["containers"][0])
 }
 
 /// A path on a volume of the pod becomes a folder that belongs to the volume's claim.
