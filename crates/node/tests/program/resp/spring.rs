@@ -148,7 +148,9 @@ fn minute() -> String {
     format!("spring:session:expirations:{}", now_ms().next_multiple_of(60_000))
 }
 
-fn listen(node: &Node) -> RespClient {
+/// Subscribes as an instance does at its start. Call it before any key is deleted: an event from
+/// another node may still be on its way, and would arrive between the confirmations.
+pub fn listen(node: &Node) -> RespClient {
     let mut listener = Instance::connect(node).0;
     expect(
         &mut listener,
@@ -182,8 +184,7 @@ pub fn replay_plain(nodes: &[Node]) {
     assert!(!a.is_valid("ada") && b.load("ada").is_empty());
 }
 
-pub fn replay_indexed(nodes: &[Node]) {
-    let mut listeners: Vec<RespClient> = nodes.iter().map(listen).collect();
+pub fn replay_indexed(nodes: &[Node], listeners: &mut [RespClient]) {
     let [mut a, mut b, mut c] = [0, 1, 2].map(|index| Instance::connect(&nodes[index]));
     a.begin_indexed("visitor", None, 1_800);
     assert_eq!(b.change_id_indexed("visitor", "laptop"), [Reply::ok(), Reply::ok()]);
@@ -205,7 +206,7 @@ pub fn replay_indexed(nodes: &[Node]) {
         "del laptop of bob",
         "expired kiosk of bob",
     ];
-    for (instance, listener) in [&mut a, &mut b, &mut c].into_iter().zip(&mut listeners) {
+    for (instance, listener) in [&mut a, &mut b, &mut c].into_iter().zip(listeners) {
         instance.hear(listener, &events);
     }
     assert_eq!(a.find_by_principal_name("bob"), ["phone"]);

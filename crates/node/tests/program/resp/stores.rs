@@ -88,10 +88,11 @@ fn replay_hand_written_store(nodes: &[Node]) {
 
 fn replay_all(mode: &str) {
     let nodes = start_all(&mut cluster_commands(3, mode, &[]));
+    let mut listeners: Vec<RespClient> = nodes.iter().map(spring::listen).collect();
     replay_connect_redis(&nodes);
     replay_hand_written_store(&nodes);
     spring::replay_plain(&nodes);
-    spring::replay_indexed(&nodes);
+    spring::replay_indexed(&nodes, &mut listeners);
 }
 
 #[test]
