@@ -102,6 +102,7 @@ impl Node {
         now: Time,
     ) -> ApplyOutcome {
         let (key, linked_ends) = (delta.key, self.linked_ends(&delta));
+        self.outbox.note_write(delta.clone());
         let outcome = self.apply_with_linked_ends(delta, &linked_ends, true, now);
         if outcome != ApplyOutcome::FromFuture {
             self.mark_owners(key, before);

@@ -12,7 +12,8 @@ mod slots;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use session::{DeltaBody, Incarnation, SessionKey, Slot, Time, VersionVector};
+use session::{Delta, DeltaBody, Incarnation, SessionKey, Slot, Time, VersionVector};
+use smallvec::SmallVec;
 
 use crate::counters::Counters;
 use crate::limits::{
@@ -42,10 +43,13 @@ struct DirtySession {
 /// A session in a batch, with our version at that time; `None` for a tombstone.
 type SentSession = (SessionKey, Option<VersionVector>);
 
+/// The sessions of a batch. Most batches have one.
+type SentSessions = SmallVec<[SentSession; 1]>;
+
 #[derive(Clone, Hash)]
 struct InFlight {
     sent: Time,
-    carried: Vec<SentSession>,
+    carried: SentSessions,
     /// True if it was sent again. A late acknowledgement still counts.
     overdue: bool,
 }
@@ -86,13 +90,15 @@ pub(crate) struct PeerOutbox {
 #[derive(Clone, Hash)]
 pub(crate) struct Outbox {
     peers: BTreeMap<Incarnation, PeerOutbox>,
+    /// The delta of the latest local write, until no peer can take a batch.
+    written: Option<Delta>,
     sessions_max: usize,
     rules: Rules,
 }
 
 impl Outbox {
     pub(crate) const fn new(sessions_max: usize, rules: Rules) -> Self {
-        Self { peers: BTreeMap::new(), sessions_max, rules }
+        Self { peers: BTreeMap::new(), written: None, sessions_max, rules }
     }
 
     /// Adds a peer that may lack anything in these slots.
@@ -140,6 +146,11 @@ impl Outbox {
         }
     }
 
+    /// Keeps the delta of a local write. Most peers lack exactly that, so it need not be extracted.
+    pub(crate) fn note_write(&mut self, delta: Delta) {
+        self.written = Some(delta);
+    }
+
     /// `peer` has become an owner of `slot` and may lack all of it.
     pub(crate) fn gained(&mut self, peer: Incarnation, slot: Slot) {
         if let Some(outbox) = self.peers.get_mut(&peer) {
@@ -177,11 +188,14 @@ impl Outbox {
         now: Time,
         counters: &mut Counters,
     ) -> Option<(Incarnation, Batch)> {
-        let rules = self.rules;
+        let (rules, written) = (self.rules, self.written.as_ref());
         let next = |(peer, outbox): (&Incarnation, &mut PeerOutbox)| {
-            Some((*peer, outbox.next_batch(store, now, rules)?))
+            Some((*peer, outbox.next_batch(store, written, now, rules)?))
         };
-        let (peer, batch) = self.peers.iter_mut().find_map(next)?;
+        let Some((peer, batch)) = self.peers.iter_mut().find_map(next) else {
+            self.written = None;
+            return None;
+        };
         counters.batches_sent += 1;
         counters.deltas_sent += batch.deltas.len() as u64;
         Some((peer, batch))
@@ -216,10 +230,10 @@ impl Outbox {
         peer: Incarnation,
         batch: u64,
         refused: &[SessionKey],
-    ) -> Vec<SentSession> {
+    ) -> SentSessions {
         let rules = self.rules;
         let Some(outbox) = self.peers.get_mut(&peer) else {
-            return Vec::new();
+            return SentSessions::new();
         };
         let before = outbox.retransmit_ms;
         let confirmed = outbox.acknowledge(batch, refused);
@@ -298,7 +312,13 @@ impl PeerOutbox {
 
     // Rules dirty-until-acked (B1), writer-replicates (B2): only local commits mark a session. A
     // delta contains everything since `base`.
-    fn next_batch(&mut self, store: &Store, now: Time, rules: Rules) -> Option<Batch> {
+    fn next_batch(
+        &mut self,
+        store: &Store,
+        written: Option<&Delta>,
+        now: Time,
+        rules: Rules,
+    ) -> Option<Batch> {
         if self.queue.is_empty() {
             return None;
         }
@@ -307,7 +327,7 @@ impl PeerOutbox {
             return None;
         }
         let mut deltas = Vec::with_capacity(self.queue.len().min(BATCH_DELTAS_MAX));
-        let mut carried = Vec::with_capacity(deltas.capacity());
+        let mut carried = SentSessions::with_capacity(deltas.capacity());
         let mut bytes = 0;
         while deltas.len() < BATCH_DELTAS_MAX && bytes < BATCH_BYTES_MAX {
             let Some(key) = self.queue.pop_front() else {
@@ -318,7 +338,7 @@ impl PeerOutbox {
             };
             dirty.queued = false;
             dirty.carried_by = self.next_batch;
-            let Some(delta) = store.extract(key, &dirty.base) else {
+            let Some(delta) = extract(store, key, &dirty.base, written) else {
                 self.dirty.remove(&key);
                 continue;
             };
@@ -352,9 +372,9 @@ impl PeerOutbox {
 
     /// Rule dirty-until-acked (B1): an acknowledgement confirms only what its batch carried. A
     /// session that was written since stays dirty, from that version on.
-    fn acknowledge(&mut self, number: u64, refused: &[SessionKey]) -> Vec<SentSession> {
+    fn acknowledge(&mut self, number: u64, refused: &[SessionKey]) -> SentSessions {
         let Some(mut batch) = self.in_flight.remove(&number) else {
-            return Vec::new();
+            return SentSessions::new();
         };
         self.retransmit_ms = RETRANSMIT_MS_MIN;
         batch.carried.retain(|(key, _)| !refused.contains(key));
@@ -477,6 +497,26 @@ impl PeerOutbox {
     pub(crate) fn is_clean(&self) -> bool {
         self.dirty.is_empty() && self.slot_count() == 0
     }
+}
+
+/// The same as [`Store::extract`], without the work if `written` leads from `base` to the current
+/// copy.
+// Rule extract-on-send (R2).
+fn extract(
+    store: &Store,
+    key: SessionKey,
+    base: &VersionVector,
+    written: Option<&Delta>,
+) -> Option<Delta> {
+    if let Some(delta @ Delta { body: DeltaBody::Fragment(change), .. }) = written
+        && (delta.key, &change.base) == (key, base)
+        && let Some(session) = store.session(key)
+        && (&session.version, session.last_access) == (&change.version, change.last_access)
+    {
+        debug_assert_eq!(*delta, session.extract(key, base));
+        return Some(delta.clone());
+    }
+    store.extract(key, base)
 }
 
 #[cfg(test)]

@@ -354,3 +354,30 @@ fn a_write_is_sent_while_its_slot_waits_for_a_comparison() {
     fixture.create(3, 4..5, 10);
     assert_eq!(fixture.peer().dirty_count(), 0, "no commit waits for a silent peer");
 }
+
+/// Tests rule extract-on-send (R2): the delta of a write is sent only while it is exactly what the
+/// peer lacks.
+#[test]
+fn the_delta_of_a_write_never_stands_for_more_or_less() {
+    let (key, other_key) = (key(0, 0), key(0, 1));
+    let first = written(session(1, NOW), 1, NOW, 10);
+    let second = written(first.clone(), 2, NOW, 10);
+    let third = written(second.clone(), 3, NOW, 10);
+    let touched = session::Session { last_access: NOW.plus(1), ..second.clone() };
+    let nothing = VersionVector::new();
+    for (write_key, base, held) in [
+        (key, &first.version, &second),
+        (other_key, &first.version, &second),
+        (key, &nothing, &second),
+        (key, &first.version, &third),
+        (key, &first.version, &touched),
+    ] {
+        let mut fixture = fixture(1_000);
+        fixture.store.apply(whole(held, key), NOW);
+        fixture.outbox.note_write(second.extract(write_key, &first.version));
+        fixture.mark(key, base);
+        let sent = fixture.batch(NOW).map(|batch| batch.deltas);
+        assert_eq!(sent, Some(vec![held.extract(key, base)]));
+        assert_eq!((fixture.batch(NOW), fixture.outbox.written.as_ref()), (None, None));
+    }
+}
