@@ -384,7 +384,10 @@ impl Node {
         }
     }
 
-    pub(crate) fn answer_all(&mut self, answers: Vec<(Requester, CommitOutcome)>) {
+    pub(crate) fn answer_all(
+        &mut self,
+        answers: impl IntoIterator<Item = (Requester, CommitOutcome)>,
+    ) {
         for (requester, outcome) in answers {
             self.answer(requester, outcome);
         }

@@ -19,6 +19,9 @@ pub(crate) enum Requester {
     Peer(Incarnation, u64),
 }
 
+/// Outcomes with their receivers. An acknowledgement seldom completes more than one commit.
+pub(crate) type Answers = SmallVec<[(Requester, CommitOutcome); 1]>;
+
 /// What an owner must have to count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Target {
@@ -110,7 +113,7 @@ impl PendingCommits {
         key: SessionKey,
         version: Option<&VersionVector>,
         quorum: Quorum<'_>,
-    ) -> Vec<(Requester, CommitOutcome)> {
+    ) -> Answers {
         let distinct = !self.rules.off(Rule::DistinctAcks);
         // The closure only records the acknowledgement; `resolve` then checks the level.
         self.resolve(key, quorum, |pending_commit| {
@@ -150,9 +153,9 @@ impl PendingCommits {
         now: Time,
         quorum: Quorum<'_>,
         mut cannot_complete: impl FnMut(SessionKey, &PendingCommit) -> bool,
-    ) -> Vec<(Requester, CommitOutcome)> {
+    ) -> Answers {
         let keys: Vec<SessionKey> = self.by_key.keys().copied().collect();
-        let mut done = Vec::new();
+        let mut done = Answers::new();
         for key in keys {
             let over = |pending_commit: &mut PendingCommit| {
                 pending_commit.deadline <= now || cannot_complete(key, pending_commit)
@@ -168,7 +171,11 @@ impl PendingCommits {
         key: SessionKey,
         quorum: Quorum<'_>,
         cannot_complete: impl Fn(&PendingCommit) -> bool,
-    ) -> Vec<(Requester, CommitOutcome)> {
+    ) -> Answers {
+        // This follows every write and acknowledgement, and counting the owners again takes long.
+        if !self.by_key.get(&key).is_some_and(|waiting| waiting.iter().any(&cannot_complete)) {
+            return Answers::new();
+        }
         self.resolve(key, quorum, |pending_commit| cannot_complete(pending_commit))
     }
 
@@ -179,11 +186,11 @@ impl PendingCommits {
         key: SessionKey,
         quorum: Quorum<'_>,
         mut is_done: impl FnMut(&mut PendingCommit) -> bool,
-    ) -> Vec<(Requester, CommitOutcome)> {
+    ) -> Answers {
         let Some(pending_commits) = self.by_key.get_mut(&key) else {
-            return Vec::new();
+            return Answers::new();
         };
-        let mut done = Vec::new();
+        let mut done = Answers::new();
         pending_commits.retain_mut(|pending_commit| {
             let given_up = is_done(pending_commit);
             let progress = quorum.progress(key, pending_commit.level, &pending_commit.acks);

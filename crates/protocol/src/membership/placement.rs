@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use session::{Incarnation, Slot};
+use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::membership::{Copies, Layout, Member, View};
@@ -39,13 +40,14 @@ struct Owner {
     present: bool,
 }
 
-/// The owners of one slot.
+/// The owners of one slot. Each write reads them several times, so the usual case has no further
+/// allocation: one layout, and up to three owners.
 #[derive(Clone, Debug, Default, Hash)]
 struct SlotOwners {
     /// Owners in each layout in order, including absent ones.
-    layouts: Vec<Vec<Owner>>,
+    layouts: SmallVec<[SmallVec<[Owner; 3]>; 1]>,
     /// All present owners in any layout, those in the oldest first.
-    writers: Vec<Incarnation>,
+    writers: SmallVec<[Incarnation; 3]>,
     /// Number of `writers` that are owners in the oldest layout.
     oldest_count: usize,
 }
@@ -114,7 +116,7 @@ impl Placement {
 
     fn of_slots(view: &View, first_slot: u16, slots: Arc<[Arc<SlotOwners>]>) -> Self {
         let epochs = view.layouts.iter().map(|layout| layout.epoch).collect();
-        let mut owners_of_all = slots.first().map_or_else(Vec::new, |slot| slot.writers.clone());
+        let mut owners_of_all = slots.first().map_or_else(Vec::new, |slot| slot.writers.to_vec());
         for slot in slots.iter() {
             owners_of_all.retain(|owner| slot.writers.contains(owner));
         }
@@ -186,7 +188,7 @@ impl Placement {
 
     /// Number of owners of `slot` in the layout `age`, including absent ones.
     pub(crate) fn owner_count(&self, age: usize, slot: Slot) -> usize {
-        self.slot_owners(slot).layouts.get(age).map_or(0, Vec::len)
+        self.slot_owners(slot).layouts.get(age).map_or(0, SmallVec::len)
     }
 
     /// True if `incarnation` owns `slot` in the layout `age`.
@@ -244,7 +246,7 @@ impl SlotOwners {
     }
 
     fn new(layouts: Vec<Vec<Owner>>) -> Self {
-        let mut writers = Vec::new();
+        let mut writers = SmallVec::new();
         let mut oldest_count = 0;
         for (age, owners) in layouts.iter().enumerate() {
             for incarnation in
@@ -258,7 +260,11 @@ impl SlotOwners {
                 oldest_count = writers.len();
             }
         }
-        Self { layouts, writers, oldest_count }
+        Self {
+            layouts: layouts.into_iter().map(SmallVec::from_iter).collect(),
+            writers,
+            oldest_count,
+        }
     }
 }
 

@@ -3,6 +3,8 @@
 
 use std::ops::RangeInclusive;
 
+use smallvec::SmallVec;
+
 /// Maximum items in a chunk, and so the most that an insertion moves.
 const CHUNK_MAX: usize = 128;
 
@@ -19,14 +21,14 @@ pub(super) trait Keyed {
 /// Items with different keys, sorted.
 #[derive(Clone, Hash)]
 pub(super) struct SortedList<T> {
-    /// No chunk is empty.
-    chunks: Vec<Vec<T>>,
+    /// No chunk is empty. Most lists have one, and reach it without another cache miss.
+    chunks: SmallVec<[Vec<T>; 1]>,
     len: usize,
 }
 
 impl<T> Default for SortedList<T> {
     fn default() -> Self {
-        Self { chunks: Vec::new(), len: 0 }
+        Self { chunks: SmallVec::new(), len: 0 }
     }
 }
 
@@ -77,8 +79,6 @@ impl<T: Keyed> SortedList<T> {
     pub(super) fn insert(&mut self, item: T) {
         let at = self.chunk_of(item.key());
         let Some(chunk) = self.chunks.get_mut(at) else {
-            // Most lists have one chunk.
-            self.chunks.reserve_exact(1);
             self.chunks.push(vec![item]);
             self.len = 1;
             return;
