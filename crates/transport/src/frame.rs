@@ -3,12 +3,13 @@
 //! A frame that begins like the one before it may leave these bytes out. Its header then has three
 //! bytes: [`SHORT`] plus their number, and the length of the rest.
 //!
-//! Pure code. The length is checked before any allocation. Memory grows only as bytes arrive, not
-//! by the announced length.
+//! Pure code. The length is checked before any allocation. Beyond one small buffer, memory grows
+//! only as bytes arrive, not by the announced length.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::event::FrameViolation;
+use crate::limits::SHARED_BUFFER_BYTES;
 
 /// Length of the header before each frame, in bytes.
 pub(crate) const HEADER_BYTES: usize = 4;
@@ -27,13 +28,44 @@ pub(crate) fn header(frame: &[u8]) -> Option<[u8; HEADER_BYTES]> {
     u32::try_from(frame.len()).ok().map(u32::to_be_bytes).filter(|header| header[0] < SHORT)
 }
 
+/// Writes frames with their headers.
+#[derive(Debug)]
+pub(crate) struct Encoder {
+    /// `None` if all frames are sent whole.
+    beginning: Option<Beginning>,
+}
+
+impl Encoder {
+    /// With `shortens`, frames leave out the first bytes that they repeat.
+    pub(crate) fn new(shortens: bool) -> Self {
+        Self { beginning: shortens.then(Beginning::default) }
+    }
+
+    /// Appends the next frame of the stream. It must have a [`header`].
+    pub(crate) fn encode(&mut self, frame: &[u8], buffer: &mut Vec<u8>) {
+        if let Some(beginning) = &mut self.beginning {
+            let is_shortened = beginning.shorten(frame, buffer);
+            beginning.set(frame);
+            if is_shortened {
+                return;
+            }
+        }
+        let Some(header) = header(frame) else {
+            debug_assert!(false, "the length of a frame was checked when it was accepted");
+            return;
+        };
+        buffer.put_slice(&header);
+        buffer.put_slice(frame);
+    }
+}
+
 /// The first bytes of the latest frame on a stream.
 #[derive(Debug, Default)]
-pub(crate) struct Beginning(Vec<u8>);
+struct Beginning(Vec<u8>);
 
 impl Beginning {
     /// Appends a frame without the bytes that it repeats; false if it has to be sent whole.
-    pub(crate) fn shorten(&self, frame: &[u8], buffer: &mut BytesMut) -> bool {
+    fn shorten(&self, frame: &[u8], buffer: &mut Vec<u8>) -> bool {
         let repeated = self.0.iter().zip(frame).take_while(|(before, now)| before == now).count();
         let rest = &frame[repeated..];
         let (Ok(repeated @ 1..), Ok(length)) = (u8::try_from(repeated), u16::try_from(rest.len()))
@@ -47,7 +79,7 @@ impl Beginning {
     }
 
     /// Call this for every frame of the stream.
-    pub(crate) fn set(&mut self, frame: &[u8]) {
+    fn set(&mut self, frame: &[u8]) {
         self.0.clear();
         self.0.extend_from_slice(&frame[..frame.len().min(REPEATED_BYTES_MAX)]);
     }
@@ -65,7 +97,8 @@ pub(crate) struct Decoder {
     /// The first `header_len` bytes of the header have arrived.
     header: [u8; HEADER_BYTES],
     header_len: usize,
-    /// The part of the content that has arrived, once the header is complete, and never all of it.
+    /// What is known of the frame once its header is complete, and never all of it. Small frames
+    /// are split off, so the next ones use the rest of the buffer.
     partial: BytesMut,
     beginning: Beginning,
 }
@@ -89,23 +122,25 @@ impl Decoder {
         if self.header_len < header_bytes {
             return Ok(None);
         }
-        let missing = self.content_len(repeated.len())? - self.partial.len();
-        if input.len() < missing {
-            self.partial.extend_from_slice(input);
-            input.clear();
+        let length = repeated.len() + self.content_len(repeated.len())?;
+        let is_small = length <= SHARED_BUFFER_BYTES;
+        if self.partial.is_empty() {
+            if is_small && self.partial.capacity() < length {
+                self.partial.reserve(SHARED_BUFFER_BYTES);
+            }
+            self.partial.extend_from_slice(repeated);
+        }
+        // Copy it, so that a small frame does not keep a large receive buffer alive.
+        let arrived = (length - self.partial.len()).min(input.len());
+        self.partial.extend_from_slice(&input[..arrived]);
+        input.advance(arrived);
+        if self.partial.len() < length {
             return Ok(None);
         }
         self.header_len = 0;
-        let frame = if repeated.is_empty() && !self.partial.is_empty() {
-            self.partial.extend_from_slice(&input[..missing]);
-            std::mem::take(&mut self.partial).freeze()
-        } else {
-            // Copy it, so that a small frame does not keep a large receive buffer alive.
-            [repeated, &std::mem::take(&mut self.partial), &input[..missing]].concat().into()
-        };
-        input.advance(missing);
+        let frame = if is_small { self.partial.split() } else { std::mem::take(&mut self.partial) };
         self.beginning.set(&frame);
-        Ok(Some(frame))
+        Ok(Some(frame.freeze()))
     }
 
     /// Call this at the end of the stream. It must not end inside a frame.
@@ -133,15 +168,25 @@ mod tests {
     use super::*;
 
     fn encode(frames: &[&[u8]], shortens: bool) -> Bytes {
-        let (mut stream, mut beginning) = (BytesMut::new(), Beginning::default());
-        for frame in frames {
-            if !(shortens && beginning.shorten(frame, &mut stream)) {
-                stream.extend_from_slice(&header(frame).unwrap());
-                stream.extend_from_slice(frame);
-            }
-            beginning.set(frame);
+        let (mut stream, mut encoder) = (Vec::new(), Encoder::new(shortens));
+        frames.iter().for_each(|frame| encoder.encode(frame, &mut stream));
+        stream.into()
+    }
+
+    #[test]
+    fn bound_shared_buffer_bytes() {
+        let (quarter, large) = ([7; SHARED_BUFFER_BYTES / 4], [7; SHARED_BUFFER_BYTES + 1]);
+        let mut input = encode(&[&quarter, &quarter, &quarter, &quarter, &quarter, &large], true);
+        let mut decoder = Decoder::new(large.len());
+        let mut frames = Vec::new();
+        let mut room = Vec::new();
+        while let Some(frame) = decoder.decode(&mut input).unwrap() {
+            frames.push(frame);
+            room.push(decoder.partial.capacity() / quarter.len());
         }
-        stream.freeze()
+        assert_eq!(room, [3, 2, 1, 0, 3, 0]);
+        assert_eq!(frames[0].as_ptr_range().end, frames[1].as_ptr());
+        assert_eq!(frames[5], large[..]);
     }
 
     #[test]

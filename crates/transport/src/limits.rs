@@ -26,6 +26,13 @@ const _: () = assert!(CONNECTION_WINDOW_BYTES >= 2 * STREAMS_MAX * STREAM_WINDOW
 /// Bytes written to a stream at once.
 pub(crate) const WRITE_BATCH_BYTES: usize = 64 * 1024;
 
+/// Largest buffer that a lane keeps for its next write, in bytes. Most writes are smaller.
+pub(crate) const SPARE_BUFFER_BYTES_MAX: usize = 16 * 1024;
+
+/// Received frames up to this size share buffers of this size, in bytes. The inbox counts only the
+/// frames, and any two buffers in a row are at least half full.
+pub(crate) const SHARED_BUFFER_BYTES: usize = 4 * 1024;
+
 /// Most turns that other tasks get to add frames to a write. Each delays the first frame.
 pub(crate) const GATHER_TURNS_MAX: usize = 8;
 

@@ -2,10 +2,10 @@
 //! frames. This module has the send queue of a lane, its writer task and its reader task.
 
 use std::collections::VecDeque;
+use std::mem;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::{BufMut, Bytes, BytesMut};
 use parking_lot::Mutex;
 use quinn::{Connection, ReadError, RecvStream, SendStream, WriteError};
 use tokio::sync::Notify;
@@ -13,9 +13,10 @@ use tokio::sync::Notify;
 use crate::counters::{Meters, add, count};
 use crate::error::SendError;
 use crate::event::FrameViolation;
-use crate::frame::{self, Beginning, Decoder};
+use crate::frame::{Decoder, Encoder};
 use crate::limits::{
-    FRAME_OVERHEAD_BYTES, GATHER_TIME_MAX, GATHER_TURNS_MAX, READ_CHUNK_BYTES, WRITE_BATCH_BYTES,
+    FRAME_OVERHEAD_BYTES, GATHER_TIME_MAX, GATHER_TURNS_MAX, READ_CHUNK_BYTES,
+    SPARE_BUFFER_BYTES_MAX, WRITE_BATCH_BYTES,
 };
 use crate::link::inbox::LaneInbox;
 
@@ -69,37 +70,78 @@ pub(crate) struct LaneQueue {
     changed: Notify,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct QueuedFrames {
-    frames: VecDeque<Bytes>,
-    /// Size of `frames` and of the batch that the writer is writing.
+    /// All but the last are full.
+    batches: VecDeque<Batch>,
+    encoder: Encoder,
+    /// The empty buffer of an earlier batch. New memory would not be in the processor's cache.
+    spare: Vec<u8>,
+    /// The cost of `batches` and of the batch that the writer is writing.
     bytes: usize,
     closed: bool,
 }
 
-fn cost(frame: &Bytes) -> usize {
-    frame.len() + FRAME_OVERHEAD_BYTES
+/// Frames that are written together.
+#[derive(Debug)]
+struct Batch {
+    /// The frames with their headers.
+    encoded: Vec<u8>,
+    frames: usize,
+    /// The sum of their lengths.
+    frame_bytes: usize,
+}
+
+impl Batch {
+    fn cost(&self) -> usize {
+        self.frame_bytes + self.frames * FRAME_OVERHEAD_BYTES
+    }
+
+    fn is_full(&self) -> bool {
+        self.cost() >= WRITE_BATCH_BYTES
+    }
+
+    fn push(&mut self, frame: &[u8], encoder: &mut Encoder) {
+        encoder.encode(frame, &mut self.encoded);
+        self.frames += 1;
+        self.frame_bytes += frame.len();
+        if self.is_full() && self.encoded.capacity() > self.encoded.len() {
+            // The limit of the queue does not count spare capacity. After `shrink_to_fit`, an
+            // allocator may keep up to twice the length.
+            self.encoded = self.encoded.as_slice().into();
+        }
+    }
 }
 
 impl LaneQueue {
-    pub(crate) fn new(bytes_max: usize) -> Self {
-        Self { bytes_max, waiting: Mutex::default(), changed: Notify::new() }
+    pub(crate) fn new(bytes_max: usize, encoder: Encoder) -> Self {
+        let (batches, spare) = Default::default();
+        let waiting = QueuedFrames { batches, encoder, spare, bytes: 0, closed: false };
+        Self { bytes_max, waiting: Mutex::new(waiting), changed: Notify::new() }
     }
 
     /// Appends a frame. An empty queue accepts any frame.
-    pub(crate) fn push(&self, frame: Bytes) -> Result<(), SendError> {
+    pub(crate) fn push(&self, frame: &[u8]) -> Result<(), SendError> {
         let mut waiting = self.waiting.lock();
         if waiting.closed {
             return Err(SendError::NotConnected);
         }
-        let bytes = waiting.bytes + cost(&frame);
+        let bytes = waiting.bytes + frame.len() + FRAME_OVERHEAD_BYTES;
         if waiting.bytes > 0 && bytes > self.bytes_max {
             return Err(SendError::Full);
         }
         waiting.bytes = bytes;
-        waiting.frames.push_back(frame);
-        drop(waiting);
-        self.changed.notify_one();
+        let QueuedFrames { batches, encoder, spare, .. } = &mut *waiting;
+        match batches.back_mut() {
+            Some(last) if !last.is_full() => last.push(frame, encoder),
+            Some(_) | None => {
+                let mut batch = Batch { encoded: mem::take(spare), frames: 0, frame_bytes: 0 };
+                batch.push(frame, encoder);
+                batches.push_back(batch);
+                drop(waiting);
+                self.changed.notify_one();
+            }
+        }
         Ok(())
     }
 
@@ -114,24 +156,17 @@ impl LaneQueue {
         let mut waiting = self.waiting.lock();
         waiting.closed = true;
         waiting.bytes = 0;
-        std::mem::take(&mut waiting.frames).len()
+        mem::take(&mut waiting.batches).iter().map(|batch| batch.frames).sum()
     }
 
     /// Takes the next frames to write together. Returns `None` once the queue is closed and empty.
-    async fn batch(&self, batch: &mut Vec<Bytes>) -> Option<usize> {
+    async fn batch(&self) -> Option<Batch> {
         loop {
             let changed = self.changed.notified();
             {
                 let mut waiting = self.waiting.lock();
-                let mut bytes = 0;
-                while bytes < WRITE_BATCH_BYTES
-                    && let Some(frame) = waiting.frames.pop_front()
-                {
-                    bytes += cost(&frame);
-                    batch.push(frame);
-                }
-                if bytes > 0 {
-                    return Some(bytes);
+                if let Some(batch) = waiting.batches.pop_front() {
+                    return Some(batch);
                 }
                 if waiting.closed {
                     return None;
@@ -159,76 +194,39 @@ impl LaneQueue {
         }
     }
 
-    fn sent(&self, bytes: usize) {
+    fn sent(&self, mut batch: Batch) {
         let mut waiting = self.waiting.lock();
-        waiting.bytes = waiting.bytes.saturating_sub(bytes);
+        waiting.bytes = waiting.bytes.saturating_sub(batch.cost());
+        if batch.encoded.capacity() <= SPARE_BUFFER_BYTES_MAX {
+            batch.encoded.clear();
+            waiting.spare = batch.encoded;
+        }
     }
 }
 
 /// Writes the frames of a queue to its stream until the queue is closed and empty. Then ends the
-/// stream and waits until the peer has received everything. With `shortens`, frames leave out the
-/// first bytes that they repeat.
+/// stream and waits until the peer has received everything.
 pub(crate) async fn write_lane(
     queue: Arc<LaneQueue>,
     mut stream: SendStream,
     lane: Lane,
-    shortens: bool,
     meters: Arc<Meters>,
 ) -> Result<(), WriteError> {
-    let mut beginning = shortens.then(Beginning::default);
-    let mut batch = Vec::new();
-    let mut chunks = Vec::new();
-    while let Some(cost) = queue.batch(&mut batch).await {
-        let (frames, bytes) = (batch.len(), batch.iter().map(Bytes::len).sum());
-        pack(&mut batch, &mut chunks, beginning.as_mut());
-        if let Err(error) = stream.write_all_chunks(&mut chunks).await {
+    while let Some(batch) = queue.batch().await {
+        let Batch { frames, frame_bytes, .. } = batch;
+        if let Err(error) = stream.write_all(&batch.encoded).await {
             add(&meters.frames_lost, frames);
             return Err(error);
         }
-        chunks.clear();
-        queue.sent(cost);
+        queue.sent(batch);
         add(&meters.lanes[lane.index()].frames_out, frames);
-        add(&meters.lanes[lane.index()].bytes_out, bytes);
+        add(&meters.lanes[lane.index()].bytes_out, frame_bytes);
     }
     if stream.finish().is_ok() {
         // An error means that the connection has ended, which the link detects itself.
         let _ = stream.stopped().await;
     }
     Ok(())
-}
-
-/// Frames up to this size, in bytes, are copied into one buffer; larger ones are written without
-/// copying.
-const COPY_BYTES_MAX: usize = 4096;
-
-/// Converts frames to chunks for a stream, each with its header.
-fn pack(batch: &mut Vec<Bytes>, chunks: &mut Vec<Bytes>, mut beginning: Option<&mut Beginning>) {
-    let small = batch.iter().map(Bytes::len).filter(|bytes| *bytes <= COPY_BYTES_MAX);
-    let mut buffer =
-        BytesMut::with_capacity(small.sum::<usize>() + batch.len() * frame::HEADER_BYTES);
-    for frame in batch.drain(..) {
-        if let Some(beginning) = &mut beginning {
-            let is_packed = frame.len() <= COPY_BYTES_MAX && beginning.shorten(&frame, &mut buffer);
-            beginning.set(&frame);
-            if is_packed {
-                continue;
-            }
-        }
-        let Some(header) = frame::header(&frame) else {
-            debug_assert!(false, "the length of a frame was checked when it was accepted");
-            continue;
-        };
-        buffer.put_slice(&header);
-        if frame.len() <= COPY_BYTES_MAX {
-            buffer.put_slice(&frame);
-        } else {
-            chunks.push(buffer.split().freeze());
-            chunks.push(frame);
-        }
-    }
-    if !buffer.is_empty() {
-        chunks.push(buffer.freeze());
-    }
 }
 
 /// Why reading a lane has ended.
@@ -308,7 +306,9 @@ pub(crate) async fn accept(connection: &Connection, lane: Lane) -> Result<RecvSt
 mod tests {
     use std::net::Ipv4Addr;
     use std::pin::pin;
-    use std::task::{Context, Waker};
+    use std::task::{Context, Poll, Waker};
+
+    use bytes::Bytes;
 
     use super::*;
     use crate::Identity;
@@ -341,16 +341,20 @@ mod tests {
         assert!(live > bulk);
     }
 
+    fn plain_queue(bytes_max: usize) -> LaneQueue {
+        LaneQueue::new(bytes_max, Encoder::new(false))
+    }
+
     #[test]
     fn a_queue_is_bounded_in_bytes_and_an_empty_one_takes_any_frame() {
-        let queue = LaneQueue::new(1000);
-        queue.push(Bytes::from(vec![0; 5000])).unwrap();
-        assert_eq!(queue.push(Bytes::new()), Err(SendError::Full));
-        let queue = LaneQueue::new(1000);
-        let accepted = (0..).take_while(|_| queue.push(Bytes::new()).is_ok()).count();
+        let queue = plain_queue(1000);
+        queue.push(&[0; 5000]).unwrap();
+        assert_eq!(queue.push(&[]), Err(SendError::Full));
+        let queue = plain_queue(1000);
+        let accepted = (0..).take_while(|_| queue.push(&[]).is_ok()).count();
         assert_eq!(accepted, 1000 / FRAME_OVERHEAD_BYTES);
         queue.close();
-        assert_eq!(queue.push(Bytes::new()), Err(SendError::NotConnected));
+        assert_eq!(queue.push(&[]), Err(SendError::NotConnected));
         assert_eq!(queue.discard(), accepted);
         assert_eq!(queue.waiting.lock().bytes, 0);
     }
@@ -358,11 +362,11 @@ mod tests {
     /// The turns for which the first frame waits, if other tasks add one frame in each turn until
     /// there are `frames`.
     fn turns_waited(frames: usize, frame_bytes: usize, time_max: Duration) -> usize {
-        let queue = LaneQueue::new(usize::MAX);
+        let queue = plain_queue(usize::MAX);
         let mut writer = pin!(queue.gather(time_max));
         let is_last = |turn: &usize| {
             if *turn < frames {
-                queue.push(vec![0; frame_bytes].into()).unwrap();
+                queue.push(&vec![0; frame_bytes]).unwrap();
             }
             writer.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_ready()
         };
@@ -371,17 +375,19 @@ mod tests {
 
     #[test]
     fn frames_of_consecutive_turns_share_a_write() {
-        let (queue, mut batch) = (LaneQueue::new(usize::MAX), Vec::new());
-        {
-            let mut writer = pin!(queue.batch(&mut batch));
-            let mut turn = || writer.as_mut().poll(&mut Context::from_waker(Waker::noop()));
-            for _ in 0..2 {
-                assert!(turn().is_pending());
-                queue.push(Bytes::new()).unwrap();
-            }
-            while turn().is_pending() {}
+        let queue = plain_queue(usize::MAX);
+        let mut writer = pin!(queue.batch());
+        let mut turn = || writer.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+        for _ in 0..2 {
+            assert!(turn().is_pending());
+            queue.push(&[]).unwrap();
         }
-        assert_eq!(batch.len(), 2);
+        let batch = loop {
+            if let Poll::Ready(batch) = turn() {
+                break batch.unwrap();
+            }
+        };
+        assert_eq!(batch.frames, 2);
     }
 
     #[test]
@@ -397,19 +403,37 @@ mod tests {
         assert_eq!(turns_waited(usize::MAX, 0, Duration::ZERO), 1);
     }
 
-    #[test]
-    fn packed_frames_decode_to_themselves() {
-        let frames =
-            [1, COPY_BYTES_MAX, COPY_BYTES_MAX + 1, 50, 0, 3].map(|n| Bytes::from(vec![9; n]));
-        for mut beginning in [None, Some(Beginning::default())] {
-            let (mut batch, mut chunks) = (frames.to_vec(), Vec::new());
-            pack(&mut batch, &mut chunks, beginning.as_mut());
-            let mut stream = Bytes::from(chunks.concat());
-            let mut decoder = Decoder::new(COPY_BYTES_MAX + 1);
+    #[tokio::test]
+    async fn batches_decode_to_their_frames_and_full_ones_have_no_spare_capacity() {
+        let frames = [1, 4096, WRITE_BATCH_BYTES, 2 * WRITE_BATCH_BYTES, 50, 0, 3];
+        let frames = frames.map(|bytes| Bytes::from(vec![9; bytes]));
+        for shortens in [false, true] {
+            let queue = LaneQueue::new(usize::MAX, Encoder::new(shortens));
+            frames.iter().for_each(|frame| queue.push(frame).unwrap());
+            queue.close();
+            let (mut stream, mut counts) = (Vec::new(), Vec::new());
+            while let Some(batch) = queue.batch().await {
+                assert!(!batch.is_full() || batch.encoded.capacity() == batch.encoded.len());
+                stream.extend_from_slice(&batch.encoded);
+                counts.push(batch.frames);
+                queue.sent(batch);
+            }
+            assert_eq!((counts, queue.waiting.lock().bytes), (vec![3, 1, 3], 0));
+            let (mut stream, mut decoder) = (stream.into(), Decoder::new(usize::MAX));
             for frame in &frames {
                 assert_eq!(decoder.decode(&mut stream).unwrap().as_ref(), Some(frame));
             }
             assert!(stream.is_empty());
+        }
+    }
+
+    #[tokio::test]
+    async fn bound_spare_buffer_bytes_max() {
+        for (bytes, is_kept) in [(100, true), (SPARE_BUFFER_BYTES_MAX, false)] {
+            let queue = plain_queue(usize::MAX);
+            queue.push(&vec![0; bytes]).unwrap();
+            queue.sent(queue.batch().await.unwrap());
+            assert_eq!(queue.waiting.lock().spare.capacity() > 0, is_kept);
         }
     }
 }

@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use quinn::{Connection, RecvStream, SendStream, VarInt};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -22,6 +21,7 @@ use crate::counters::{Meters, add, count};
 use crate::endpoint::Shared;
 use crate::error::SendError;
 use crate::event::{DownReason, Event, FrameViolation, reason_bytes};
+use crate::frame::Encoder;
 use crate::limits::{CONNECTION_WINDOW_BYTES, Limits, PROBE_INTERVAL};
 use crate::link::attempt::Candidate;
 use crate::link::inbox::{LaneInbox, LinkInbox};
@@ -57,18 +57,23 @@ pub(crate) struct LinkEnd {
 
 impl Link {
     pub(crate) fn new(Candidate { control, data }: &Candidate, limits: &Limits) -> Self {
+        let queue = |lane| {
+            // Only here do all frames begin with an address, and there are many of them.
+            let shortens = lane == Lane::Live && tls::has_lanes_2(&data.connection);
+            Arc::new(LaneQueue::new(limits.lane_queue_bytes_max, Encoder::new(shortens)))
+        };
         Self {
             id: control.stream_header.link,
             instance: control.stream_header.instance,
             control: control.connection.clone(),
             data: data.connection.clone(),
-            queues: Lane::ALL.map(|_| Arc::new(LaneQueue::new(limits.lane_queue_bytes_max))),
+            queues: Lane::ALL.map(queue),
             end: watch::Sender::new(None),
             is_cut: Arc::default(),
         }
     }
 
-    pub(crate) fn send(&self, lane: Lane, frame: Bytes) -> Result<(), SendError> {
+    pub(crate) fn send(&self, lane: Lane, frame: &[u8]) -> Result<(), SendError> {
         self.queues[lane.index()].push(frame)
     }
 
@@ -189,17 +194,14 @@ fn start_writers(
     let mut writers = JoinSet::new();
     let queue = |lane: Lane| link.queues[lane.index()].clone();
     for (lane, stream) in [(Lane::Control, control), (Lane::Live, live)] {
-        let (queue, meters) = (queue(lane), meters.clone());
-        // Only here do all frames begin with an address, and there are many of them.
-        let shortens = lane == Lane::Live && tls::has_lanes_2(&link.data);
-        let write = lane::write_lane(queue, stream, lane, shortens, meters);
+        let write = lane::write_lane(queue(lane), stream, lane, meters.clone());
         // An error means that the connection has ended, which the link detects itself.
         writers.spawn(async move { drop(write.await) });
     }
     let (queue, meters, data) = (queue(Lane::Bulk), meters.clone(), link.data.clone());
     writers.spawn(async move {
         if let Ok(stream) = lane::open(&data, Lane::Bulk).await {
-            drop(lane::write_lane(queue, stream, Lane::Bulk, false, meters).await);
+            drop(lane::write_lane(queue, stream, Lane::Bulk, meters).await);
         }
     });
     writers

@@ -21,7 +21,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use bytes::Bytes;
 use parking_lot::Mutex;
 use protocol::limits::COMPACT_BYTES_MAX;
 use protocol::wire::Frame;
@@ -494,7 +493,7 @@ impl Driver {
                 Lane::Live => transport::Lane::Live,
                 Lane::Bulk => transport::Lane::Bulk,
             };
-            self.send_bytes(&peer, lane, encode(&Frame::Envelope(envelope), version));
+            self.send_in(version, &peer, lane, &Frame::Envelope(envelope));
         }
         output.events.into_iter().for_each(|event| self.handle_event(event));
     }
@@ -528,12 +527,21 @@ impl Driver {
     /// Returns false if the frame was dropped. Callers need no retry: the protocol repeats requests
     /// and extracts deltas again.
     fn send(&self, peer: &NodeName, lane: transport::Lane, frame: &Frame) -> bool {
-        self.send_bytes(peer, lane, encode(frame, self.peers.version_for(peer)))
+        self.send_in(self.peers.version_for(peer), peer, lane, frame)
     }
 
-    fn send_bytes(&self, peer: &NodeName, lane: transport::Lane, frame: Bytes) -> bool {
-        let bytes = frame.len();
-        let sent = self.endpoint.try_send(peer, lane, frame);
+    /// The same in this wire version.
+    fn send_in(&self, version: u8, peer: &NodeName, lane: transport::Lane, frame: &Frame) -> bool {
+        thread_local! {
+            static BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+        }
+        let (sent, bytes) = BUFFER.with_borrow_mut(|buffer| {
+            frame.encode_into(version, buffer);
+            let (sent, bytes) = (self.endpoint.try_send_slice(peer, lane, buffer), buffer.len());
+            buffer.clear();
+            buffer.shrink_to(COMPACT_BYTES_MAX);
+            (sent, bytes)
+        });
         match sent {
             Ok(()) => {}
             Err(SendError::Full) => self.meters.sends_full.count(),
@@ -547,22 +555,6 @@ impl Driver {
         }
         sent.is_ok()
     }
-}
-
-/// Encodes a frame, with one allocation and without spare capacity. Queues are bounded by length, so
-/// a peer that requests much and reads nothing could otherwise make this node take several times as
-/// much.
-fn encode(frame: &Frame, version: u8) -> Bytes {
-    thread_local! {
-        static BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
-    }
-    BUFFER.with_borrow_mut(|buffer| {
-        frame.encode_into(version, buffer);
-        let bytes = Bytes::copy_from_slice(buffer);
-        buffer.clear();
-        buffer.shrink_to(COMPACT_BYTES_MAX);
-        bytes
-    })
 }
 
 /// The shard that holds the slot of `key`.
