@@ -97,16 +97,17 @@ pub(crate) struct Decoder {
     /// The first `header_len` bytes of the header have arrived.
     header: [u8; HEADER_BYTES],
     header_len: usize,
-    /// What is known of the frame once its header is complete, and never all of it. Small frames
-    /// are split off, so the next ones use the rest of the buffer.
+    /// What is known of a large frame once its header is complete, and never all of it.
     partial: BytesMut,
+    /// The same for a small frame. It is split off, and the next ones use the rest of the buffer.
+    shared: BytesMut,
     beginning: Beginning,
 }
 
 impl Decoder {
     pub(crate) fn new(frame_bytes_max: usize) -> Self {
-        let (header, partial, beginning) = Default::default();
-        Self { frame_bytes_max, header, header_len: 0, partial, beginning }
+        let (header, partial, shared, beginning) = Default::default();
+        Self { frame_bytes_max, header, header_len: 0, partial, shared, beginning }
     }
 
     /// Decodes the next frame from `input` and consumes its bytes. Returns `None` if the frame is
@@ -124,21 +125,22 @@ impl Decoder {
         }
         let length = repeated.len() + self.content_len(repeated.len())?;
         let is_small = length <= SHARED_BUFFER_BYTES;
-        if self.partial.is_empty() {
-            if is_small && self.partial.capacity() < length {
-                self.partial.reserve(SHARED_BUFFER_BYTES);
+        let buffer = if is_small { &mut self.shared } else { &mut self.partial };
+        if buffer.is_empty() {
+            if is_small && buffer.capacity() < length {
+                buffer.reserve(SHARED_BUFFER_BYTES);
             }
-            self.partial.extend_from_slice(repeated);
+            buffer.extend_from_slice(repeated);
         }
         // Copy it, so that a small frame does not keep a large receive buffer alive.
-        let arrived = (length - self.partial.len()).min(input.len());
-        self.partial.extend_from_slice(&input[..arrived]);
+        let arrived = (length - buffer.len()).min(input.len());
+        buffer.extend_from_slice(&input[..arrived]);
         input.advance(arrived);
-        if self.partial.len() < length {
+        if buffer.len() < length {
             return Ok(None);
         }
         self.header_len = 0;
-        let frame = if is_small { self.partial.split() } else { std::mem::take(&mut self.partial) };
+        let frame = if is_small { buffer.split() } else { std::mem::take(buffer) };
         self.beginning.set(&frame);
         Ok(Some(frame.freeze()))
     }
@@ -176,17 +178,18 @@ mod tests {
     #[test]
     fn bound_shared_buffer_bytes() {
         let (quarter, large) = ([7; SHARED_BUFFER_BYTES / 4], [7; SHARED_BUFFER_BYTES + 1]);
-        let mut input = encode(&[&quarter, &quarter, &quarter, &quarter, &quarter, &large], true);
+        let mut input = encode(&[&quarter, &large, &quarter, &quarter, &quarter, &quarter], true);
         let mut decoder = Decoder::new(large.len());
         let mut frames = Vec::new();
         let mut room = Vec::new();
         while let Some(frame) = decoder.decode(&mut input).unwrap() {
             frames.push(frame);
-            room.push(decoder.partial.capacity() / quarter.len());
+            room.push(decoder.shared.capacity() / quarter.len());
+            assert_eq!(decoder.partial.capacity(), 0);
         }
-        assert_eq!(room, [3, 2, 1, 0, 3, 0]);
-        assert_eq!(frames[0].as_ptr_range().end, frames[1].as_ptr());
-        assert_eq!(frames[5], large[..]);
+        assert_eq!(room, [3, 3, 2, 1, 0, 3]);
+        assert_eq!(frames[0].as_ptr_range().end, frames[2].as_ptr());
+        assert_eq!(frames[1], large[..]);
     }
 
     #[test]
@@ -239,7 +242,7 @@ mod tests {
             let refused = decoder.decode(&mut input).unwrap_err();
             let announced = announced as usize;
             assert_eq!(refused, FrameViolation::TooLong { announced, limit: 100 });
-            assert_eq!(decoder.partial.capacity(), 0);
+            assert_eq!(decoder.partial.capacity() + decoder.shared.capacity(), 0);
         }
     }
 
@@ -250,7 +253,7 @@ mod tests {
         let mut input = BytesMut::from(&(limit as u32).to_be_bytes()[..]);
         input.extend_from_slice(b"little");
         assert_eq!(decoder.decode(&mut input.freeze()), Ok(None));
-        assert!(decoder.partial.capacity() < 1024);
+        assert!(decoder.partial.capacity() + decoder.shared.capacity() < 1024);
         assert_eq!(decoder.finish(), Err(FrameViolation::Truncated));
     }
 }
