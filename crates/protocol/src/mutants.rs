@@ -72,10 +72,10 @@ pub(crate) fn open_with_stamp(mut delta: Delta, session: &Session, stamp: Timest
 pub(crate) fn spare_overflow(mut delta: Delta, session: &Session, edits: &[Edit]) -> Delta {
     if let DeltaBody::Fragment(change) = &mut delta.body
         && edits.iter().any(|edit| matches!(edit, Edit::Remove(_)))
-        && let Some((name, overflow)) =
-            session.attributes.iter().find(|(name, _)| name.as_str() == OVERFLOW)
+        && session.attributes.iter().any(|(name, _)| name.as_str() == OVERFLOW)
     {
-        change.attributes.insert(&name, &overflow);
+        let others = change.attributes.iter().filter(|(name, _)| name.as_str() != OVERFLOW);
+        change.attributes = others.collect();
     }
     delta
 }
