@@ -44,6 +44,13 @@ pub(super) struct NewRecord<'a> {
     pub(super) content: Vec<Edit>,
 }
 
+impl NewRecord<'_> {
+    /// A key in the slot of its name.
+    fn random_key(&self) -> SessionKey {
+        SessionId::from_random(random()).with_prefix(self.key.user().key().prefix()).key()
+    }
+}
+
 impl Keyspace {
     /// The state of a key for a write that needs to know whether it exists.
     pub(super) async fn entry_to_change(&self, key: Key<'_>) -> Result<Entry> {
@@ -88,12 +95,45 @@ impl Keyspace {
     ) -> Result<Option<(SessionKey, VersionVector)>> {
         self.end_all(&entry.empty, EndReason::Expired).await?;
         new.content.push(Edit::SetRegister(AttributeName::from_static(SOLE), "".into()));
-        self.create_within(&new, COMMIT_TIMEOUT).await
+        let first = new.random_key();
+        match self.create_as(first, &new, FIRST_ATTEMPT).await {
+            // It may have been forwarded to an owner that has crashed.
+            Err(KeyspaceError::Unavailable) => Box::pin(self.create_sole_again(&new, first)).await,
+            created => created,
+        }
+    }
+
+    /// The second attempt. It is also refused if the attempt with the key `first` has taken effect.
+    async fn create_sole_again(
+        &self,
+        new: &NewRecord<'_>,
+        first: SessionKey,
+    ) -> Result<Option<(SessionKey, VersionVector)>> {
+        if let Some(created) = self.create_within(new, COMMIT_TIMEOUT).await? {
+            return Ok(Some(created));
+        }
+        let entry = self.entry(new.key).await?;
+        match entry.live.iter().find(|record| record.key == first) {
+            Some(own) => Ok(Some((first, own.session.version.clone()))),
+            None if entry.exists() => Ok(None),
+            // The record that was in the way is not known here, and may be the first one.
+            None => Err(KeyspaceError::Unavailable),
+        }
     }
 
     /// The key and the version of the new record; `None` if it was to be sole and is not.
     pub(super) async fn create_within(
         &self,
+        new: &NewRecord<'_>,
+        timeout: Duration,
+    ) -> Result<Option<(SessionKey, VersionVector)>> {
+        self.create_as(new.random_key(), new, timeout).await
+    }
+
+    /// The same with this key for the record.
+    async fn create_as(
+        &self,
+        key: SessionKey,
         new: &NewRecord<'_>,
         timeout: Duration,
     ) -> Result<Option<(SessionKey, VersionVector)>> {
@@ -103,10 +143,8 @@ impl Keyspace {
         let mut edits = new.key.first_edits(new.role, new.expiry);
         edits.extend_from_slice(&new.content);
         check_size(&edits)?;
-        let user = new.key.user();
-        let key = SessionId::from_random(random()).with_prefix(user.key().prefix()).key();
         let creation = Creation {
-            user: Some(user),
+            user: Some(new.key.user()),
             absolute_ms: ABSOLUTE_TIMEOUT_MS_MAX,
             deadline: None,
             idle_ms: ABSOLUTE_TIMEOUT_MS_MAX,
@@ -249,5 +287,28 @@ fn refusal(error: &EditError) -> KeyspaceError {
         EditError::Kind { .. } | EditError::Changed(_) | EditError::Overflow(_) => {
             KeyspaceError::WrongType
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Replica;
+
+    #[tokio::test]
+    async fn a_second_attempt_tells_its_own_first_one_from_a_rival() {
+        let node = Replica::local().await.unwrap();
+        let keys = Keyspace::start(&node, |_| false).unwrap();
+        let new = NewRecord {
+            key: Key { database: 0, name: b"lock" },
+            role: Role::Data(Kind::String),
+            expiry: Time(u64::MAX),
+            content: vec![Edit::SetRegister(AttributeName::from_static(SOLE), "".into())],
+        };
+        let lost = new.random_key();
+        let winner = keys.create_sole_again(&new, lost).await.unwrap().unwrap();
+        assert_ne!(winner.0, lost);
+        assert_eq!(keys.create_sole_again(&new, lost).await, Ok(None));
+        assert_eq!(keys.create_sole_again(&new, winner.0).await, Ok(Some(winner)));
     }
 }

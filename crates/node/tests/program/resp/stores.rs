@@ -137,6 +137,27 @@ fn no_command_fails_when_another_node_is_killed() {
     }
 }
 
+/// About every third lock is on its way to the victim when that is killed.
+#[test]
+fn a_free_lock_is_granted_when_the_node_that_decides_is_killed() {
+    for mode in MODES {
+        let mut nodes = start_all(&mut cluster_commands(3, mode, &[]));
+        let mut victim = nodes.pop().unwrap();
+        let lock = |visitor: usize, is_over: IsOver<'_>| {
+            let mut client = nodes[visitor % 2].client();
+            for count in (0..).take_while(|_| !is_over()) {
+                let name = format!("lock:{visitor}:{count}");
+                expect(&mut client, &[(&format!("SET {name} mine NX EX 999"), "OK")]);
+            }
+        };
+        in_background(16, lock, || {
+            wait_until("there are locks", || victim.metric(KEYS_HELD) >= 100).unwrap();
+            victim.process.kill().unwrap();
+            wait_until_connected(&nodes);
+        });
+    }
+}
+
 #[test]
 fn keys_survive_a_stop_of_all_nodes() {
     for (mode, is_clean) in MODES.into_iter().zip([true, false]) {
