@@ -8,9 +8,12 @@ use session::{
     ABSOLUTE_TIMEOUT_MS_MAX, AttributeName, Edit, EditError, EndReason, SessionId, SessionKey,
     Time, VersionVector,
 };
+use tokio::time::Instant;
 
 use super::entry::Entry;
-use super::limits::{EDIT_BYTES_MAX, FIRST_ATTEMPT, NAME_BYTES_MAX, PAUSE_MAX, PAUSE_MIN};
+use super::limits::{
+    DOUBT_POLL_INTERVAL, EDIT_BYTES_MAX, FIRST_ATTEMPT, NAME_BYTES_MAX, PAUSE_MAX, PAUSE_MIN,
+};
 use super::reading::Needs;
 use super::record::{Record, Role};
 use super::{Key, Keyspace, KeyspaceError, Kind, Result, count};
@@ -109,16 +112,21 @@ impl Keyspace {
         new: &NewRecord<'_>,
         first: SessionKey,
     ) -> Result<Option<(SessionKey, VersionVector)>> {
-        if let Some(created) = self.create_within(new, COMMIT_TIMEOUT).await? {
-            return Ok(Some(created));
+        let until = Instant::now() + COMMIT_TIMEOUT;
+        while Instant::now() < until {
+            if let Some(created) = self.create_within(new, COMMIT_TIMEOUT).await? {
+                return Ok(Some(created));
+            }
+            let (entry, _) = self.look_up(new.key, Needs::AnyRecord).await?;
+            if entry.exists() {
+                let own = entry.live.iter().find(|record| record.key == first);
+                return Ok(own.map(|own| (first, own.session.version.clone())));
+            }
+            // The crashed owner may have sent the record that is in the way to only some of the
+            // others. They compare their copies once it is suspected.
+            tokio::time::sleep(DOUBT_POLL_INTERVAL).await;
         }
-        let entry = self.entry(new.key).await?;
-        match entry.live.iter().find(|record| record.key == first) {
-            Some(own) => Ok(Some((first, own.session.version.clone()))),
-            None if entry.exists() => Ok(None),
-            // The record that was in the way is not known here, and may be the first one.
-            None => Err(KeyspaceError::Unavailable),
-        }
+        Err(KeyspaceError::Unavailable)
     }
 
     /// The key and the version of the new record; `None` if it was to be sole and is not.
