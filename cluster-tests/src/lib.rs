@@ -10,23 +10,20 @@
 //! ```
 #![allow(missing_docs, reason = "no other crate uses this one; most names need no explanation")]
 
-pub mod addresses;
 pub mod applications;
-pub mod balancer;
 pub mod chaos;
-pub mod check;
 pub mod cluster;
 pub mod compat;
 pub mod compose;
 pub mod forms;
-pub mod history;
 pub mod hostile;
 mod latency;
-pub mod load;
 pub mod node_program;
 pub mod proxy;
 pub mod scenario;
 mod system_faults;
 pub mod webdriver;
 
-pub use test_support::{client, ports, process, resp, wait};
+pub use test_support::{
+    addresses, balancer, check, client, history, load, ports, process, resp, wait,
+};

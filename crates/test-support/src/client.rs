@@ -69,7 +69,7 @@ fn is_removal(cookie: &Cookie<'_>) -> bool {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Response {
     pub status: u16,
-    headers: HeaderMap,
+    pub headers: HeaderMap,
     pub body: String,
 }
 
@@ -128,6 +128,7 @@ impl From<ureq::Error> for RequestError {
 pub struct Client {
     pub jar: CookieJar,
     headers: Vec<(String, String)>,
+    timeout: Duration,
     agent: Agent,
 }
 
@@ -143,7 +144,7 @@ impl Client {
     }
 
     pub fn with_jar(jar: CookieJar) -> Self {
-        Self { jar, headers: Vec::new(), agent: agent(RESPONSE_TIMEOUT) }
+        Self { jar, headers: Vec::new(), timeout: RESPONSE_TIMEOUT, agent: agent(RESPONSE_TIMEOUT) }
     }
 
     /// Logs in on a node.
@@ -161,7 +162,11 @@ impl Client {
 
     /// Sets the longest wait for bytes of a response.
     pub fn with_timeout(self, timeout: Duration) -> Self {
-        Self { agent: agent(timeout), ..self }
+        Self { timeout, agent: agent(timeout), ..self }
+    }
+
+    pub fn timeout(&self) -> Duration {
+        self.timeout
     }
 
     pub fn get(&mut self, node: SocketAddr, path: &str) -> Result<Response, RequestError> {

@@ -1,7 +1,13 @@
-//! What all tests of real processes share: they start programs, send requests, and wait.
+//! What the tests of whole nodes share, real or simulated: they start programs, send requests, wait,
+//! and check the history of the requests.
 #![allow(missing_docs, reason = "only tests use this crate; most names need no explanation")]
 
+pub mod addresses;
+pub mod balancer;
+pub mod check;
 pub mod client;
+pub mod history;
+pub mod load;
 pub mod ports;
 pub mod process;
 pub mod program;

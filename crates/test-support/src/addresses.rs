@@ -5,6 +5,15 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use crate::client::{Client, RequestError, Response};
+
+/// The nodes of a cluster as clients reach them: over TCP, or in a simulation.
+pub trait Nodes: Clone + Send + Sync {
+    fn node_count(&self) -> usize;
+
+    fn get(&self, client: &mut Client, node: usize, path: &str) -> Result<Response, RequestError>;
+}
+
 /// The HTTP address of each node, shared with clients. It changes when the node restarts.
 #[derive(Debug, Clone)]
 pub struct NodeAddresses(Arc<Mutex<Vec<SocketAddr>>>);
@@ -25,5 +34,15 @@ impl NodeAddresses {
 
     pub fn node_count(&self) -> usize {
         self.0.lock().len()
+    }
+}
+
+impl Nodes for NodeAddresses {
+    fn node_count(&self) -> usize {
+        self.node_count()
+    }
+
+    fn get(&self, client: &mut Client, node: usize, path: &str) -> Result<Response, RequestError> {
+        client.get(self.of(node), path)
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 pub const REGISTERS: usize = 4;
 
 /// This long after a crash, all nodes know that the node is down and forward nothing to it.
-pub(crate) const CRASH_DETECTED_WITHIN: Duration = Duration::from_secs(6);
+pub const CRASH_DETECTED_WITHIN: Duration = Duration::from_secs(6);
 
 /// Number of calls in the explanation of a violation.
 const RELATED_CALLS_MAX: usize = 10;
@@ -39,12 +39,12 @@ pub enum Op {
 }
 
 impl Op {
-    pub(crate) fn is_write(self) -> bool {
+    pub fn is_write(self) -> bool {
         matches!(self, Self::Login { .. } | Self::Set { .. } | Self::Increment | Self::Logout)
     }
 
     /// Whether this verifies earlier operations and is not part of the measured load.
-    pub(crate) fn is_verification(self) -> bool {
+    pub fn is_verification(self) -> bool {
         matches!(self, Self::FinalCount | Self::CountEnded)
     }
 }
@@ -94,7 +94,7 @@ pub struct FaultPeriod {
 
 impl FaultPeriod {
     /// A period without an end yet.
-    pub(crate) fn begin(nodes: Vec<usize>, from: Duration) -> Self {
+    pub fn begin(nodes: Vec<usize>, from: Duration) -> Self {
         Self { nodes, from, until: Duration::MAX }
     }
 
@@ -138,7 +138,7 @@ impl History {
     }
 
     /// The calls that explain this one: the login, and the last ones with the same value.
-    pub(crate) fn related_calls(&self, client: usize, call: &Call) -> Vec<&Call> {
+    pub fn related_calls(&self, client: usize, call: &Call) -> Vec<&Call> {
         let calls = self.clients.get(client).map_or(&[][..], Vec::as_slice);
         let end = calls.iter().position(|other| other == call).map_or(calls.len(), |at| at + 1);
         let is_login = |other: &Call| matches!(other.op, Op::Login { .. });
@@ -152,13 +152,13 @@ impl History {
     }
 
     /// Whether the node of a call was down during a part of it.
-    pub(crate) fn was_down(&self, call: &Call) -> bool {
+    pub fn was_down(&self, call: &Call) -> bool {
         self.downtimes.iter().any(|down| down.nodes.contains(&call.node) && down.overlaps(call))
     }
 
     /// Whether any node went down during a call or shortly before. Other nodes may have forwarded a
     /// write to it.
-    pub(crate) fn was_any_crash_undetected(&self, call: &Call) -> bool {
+    pub fn was_any_crash_undetected(&self, call: &Call) -> bool {
         self.downtimes.iter().any(|down| {
             let detected = down.until.min(down.from.saturating_add(CRASH_DETECTED_WITHIN));
             down.from <= call.answered && call.sent <= detected
@@ -166,30 +166,26 @@ impl History {
     }
 
     /// Whether the node of a call may not have reached all others.
-    pub(crate) fn was_disrupted(&self, call: &Call) -> bool {
+    pub fn was_disrupted(&self, call: &Call) -> bool {
         self.disruptions
             .iter()
             .any(|fault| fault.nodes.contains(&call.node) && fault.overlaps(call))
     }
 
     /// Whether any node may not have reached all others, and so may have lost a forwarded write.
-    pub(crate) fn was_any_disrupted(&self, call: &Call) -> bool {
+    pub fn was_any_disrupted(&self, call: &Call) -> bool {
         self.disruptions.iter().any(|fault| fault.overlaps(call))
     }
 
     /// The outages that took the sessions of a client before it sent a call.
-    pub(crate) fn outages_before(
-        &self,
-        client: usize,
-        call: &Call,
-    ) -> impl Iterator<Item = &Outage> {
+    pub fn outages_before(&self, client: usize, call: &Call) -> impl Iterator<Item = &Outage> {
         let is_before = move |it: &&Outage| it.from <= call.sent && it.clients.contains(&client);
         self.outages.iter().filter(is_before)
     }
 
     /// Whether a write that only one node had at `since` may be lost at the end of a call, because
     /// that node crashed, or was cut off and removed.
-    pub(crate) fn may_have_lost(&self, since: Duration, call: &Call) -> bool {
+    pub fn may_have_lost(&self, since: Duration, call: &Call) -> bool {
         // A node that keeps its writes brings them back at the end of the disruption.
         let is_away =
             |fault: &&FaultPeriod| !self.removed_nodes_keep_writes || call.sent <= fault.until;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use parking_lot::RwLock;
 
-use crate::addresses::NodeAddresses;
+use crate::addresses::{NodeAddresses, Nodes};
 use crate::balancer::Balancer;
 use crate::client::{Client, CookieJar, RequestError, Response};
 use crate::history::{Call, History, Op, Outcome, REGISTERS};
@@ -53,7 +53,7 @@ impl LoadProgress {
     }
 
     /// Runs `act` while no request is in flight.
-    pub(crate) fn between_requests<T>(&self, act: impl FnOnce() -> T) -> T {
+    pub fn between_requests<T>(&self, act: impl FnOnce() -> T) -> T {
         let _clients_wait = self.in_flight.write();
         act()
     }
@@ -77,15 +77,15 @@ impl LoadProgress {
 }
 
 /// The clients after the load.
-pub struct FinishedLoad(Vec<LoadClient>);
+pub struct FinishedLoad<N = NodeAddresses>(Vec<LoadClient<N>>);
 
 /// Sends requests while `act` runs.
-pub fn run_during<T>(
-    balancer: &Balancer,
+pub fn run_during<N: Nodes, T>(
+    balancer: &Balancer<N>,
     settings: &LoadSettings,
     progress: &LoadProgress,
     act: impl FnOnce() -> T,
-) -> (FinishedLoad, T) {
+) -> (FinishedLoad<N>, T) {
     let run_client = |number, is_over: IsOver<'_>| {
         let mut client = LoadClient::new(number, settings.seed, balancer, progress.started);
         while !is_over() {
@@ -102,7 +102,7 @@ pub fn run_during<T>(
     (FinishedLoad(clients), result)
 }
 
-impl FinishedLoad {
+impl<N: Nodes> FinishedLoad<N> {
     /// Reads the counter of every live session, and tries the last ended ones, on every node. Call
     /// this when all nodes have converged.
     pub fn into_history(self) -> History {
@@ -123,11 +123,11 @@ impl FinishedLoad {
     }
 }
 
-struct LoadClient {
+struct LoadClient<N> {
     number: usize,
     random: fastrand::Rng,
     http: Client,
-    addresses: NodeAddresses,
+    addresses: N,
     next_node: usize,
     /// Number of values written so far.
     values: u64,
@@ -139,8 +139,8 @@ struct LoadClient {
     retries: u64,
 }
 
-impl LoadClient {
-    fn new(number: usize, seed: u64, balancer: &Balancer, started: Instant) -> Self {
+impl<N: Nodes> LoadClient<N> {
+    fn new(number: usize, seed: u64, balancer: &Balancer<N>, started: Instant) -> Self {
         Self {
             number,
             random: fastrand::Rng::with_seed(seed.wrapping_mul(1_000_003) ^ number as u64),
@@ -155,7 +155,7 @@ impl LoadClient {
         }
     }
 
-    fn send_next(&mut self, balancer: &Balancer) {
+    fn send_next(&mut self, balancer: &Balancer<N>) {
         let op = self.next_op();
         let node = balancer.choose(self.number, self.next_node);
         self.next_node = node + 1;
@@ -202,7 +202,7 @@ impl LoadClient {
         for attempt in 0..nodes * ROUNDS_MAX {
             let node = (first + attempt) % nodes;
             let sent = self.started.elapsed();
-            let outcome = match self.http.get(self.addresses.of(node), &path) {
+            let outcome = match self.addresses.get(&mut self.http, node, &path) {
                 Ok(response) => outcome(op, &response),
                 Err(RequestError::NoResponse(reason)) => Outcome::Unknown { reason },
                 Err(RequestError::NotSent(_)) => {
@@ -234,7 +234,7 @@ impl LoadClient {
 }
 
 /// The user as whom a client signs in.
-pub(crate) fn user_name(client: usize) -> String {
+pub fn user_name(client: usize) -> String {
     format!("u{client}")
 }
 

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::addresses::NodeAddresses;
+use crate::addresses::{NodeAddresses, Nodes};
 use crate::client::Client;
 use crate::wait::{IsOver, in_background};
 
@@ -14,8 +14,8 @@ const HEALTH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Chooses a node for each request.
 #[derive(Debug)]
-pub struct Balancer {
-    addresses: NodeAddresses,
+pub struct Balancer<N = NodeAddresses> {
+    addresses: N,
     checks_health: bool,
     /// The result of the last health check of each node.
     is_healthy: Vec<AtomicBool>,
@@ -23,19 +23,19 @@ pub struct Balancer {
     is_cut_off: Vec<AtomicBool>,
 }
 
-impl Balancer {
-    pub fn new(addresses: &NodeAddresses) -> Self {
+impl<N: Nodes> Balancer<N> {
+    pub fn new(addresses: &N) -> Self {
         let flags = |value| (0..addresses.node_count()).map(|_| AtomicBool::new(value)).collect();
         let (is_healthy, is_cut_off) = (flags(true), flags(false));
         Self { addresses: addresses.clone(), checks_health: true, is_healthy, is_cut_off }
     }
 
     /// Sends requests to all nodes, even to those that do not run.
-    pub fn without_health_checks(addresses: &NodeAddresses) -> Self {
+    pub fn without_health_checks(addresses: &N) -> Self {
         Self { checks_health: false, ..Self::new(addresses) }
     }
 
-    pub fn addresses(&self) -> &NodeAddresses {
+    pub fn addresses(&self) -> &N {
         &self.addresses
     }
 
@@ -45,7 +45,8 @@ impl Balancer {
         let check = |node: usize, is_over: IsOver<'_>| {
             let mut client = Client::new().with_timeout(HEALTH_TIMEOUT);
             while self.checks_health && !is_over() {
-                let is_ok = client.get_ok(self.addresses.of(node), "/health").is_ok();
+                let health = self.addresses.get(&mut client, node, "/health");
+                let is_ok = health.is_ok_and(|health| health.status == 200);
                 self.is_healthy[node].store(is_ok, Ordering::Relaxed);
                 std::thread::sleep(HEALTH_INTERVAL);
             }
@@ -54,7 +55,7 @@ impl Balancer {
     }
 
     /// Separates these nodes and their clients from all others.
-    pub(crate) fn cut_off(&self, nodes: &[usize]) {
+    pub fn cut_off(&self, nodes: &[usize]) {
         for (node, is_cut_off) in self.is_cut_off.iter().enumerate() {
             is_cut_off.store(nodes.contains(&node), Ordering::Relaxed);
         }

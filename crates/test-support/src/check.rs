@@ -24,8 +24,8 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
-use crate::cluster::node_name;
 use crate::history::{Call, History, Op, Outcome, REGISTERS};
+use crate::program::node_name;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ViolationKind {
@@ -64,7 +64,7 @@ impl fmt::Display for Violation {
 
 impl Violation {
     /// The violation with the calls that led to it.
-    pub(crate) fn explain(&self, history: &History) -> String {
+    pub fn explain(&self, history: &History) -> String {
         let related = history.related_calls(self.client, &self.call);
         let lines = related.into_iter().map(|call| format!("\n    {}", describe(call)));
         format!("{self}{}", lines.collect::<String>())
