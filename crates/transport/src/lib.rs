@@ -46,6 +46,8 @@ mod name;
 mod operators;
 mod probe;
 mod random;
+#[cfg(feature = "simulation")]
+pub mod simulation;
 mod system;
 mod tls;
 

@@ -45,6 +45,13 @@ fn obstacle(error: &io::Error) -> Obstacle {
 }
 
 async fn until_error(address: SocketAddr, bytes: usize) -> io::Error {
+    #[cfg(feature = "simulation")]
+    while let Some(network) = crate::simulation::NETWORK.get() {
+        tokio::time::sleep(PROBE_INTERVAL).await;
+        if network.refuses(address) {
+            return ErrorKind::ConnectionRefused.into();
+        }
+    }
     let socket = match connect(address) {
         Ok(socket) => socket,
         Err(error) => return error,

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::RwLock;
-use quinn::{AsyncUdpSocket, Connection, Runtime, TokioRuntime};
+use quinn::{Connection, TokioRuntime};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -359,7 +359,6 @@ fn listen(
     quic.cid_generator(move || Box::new(socket::connection_ids(id_key)));
     let runtime = Arc::new(TokioRuntime);
     let socket = socket::bind(address)?;
-    let socket: Arc<dyn AsyncUdpSocket> = runtime.wrap_udp_socket(socket).map_err(failed)?;
     let socket = Arc::new(CountingSocket::new(socket, id_key, meters));
     let server = Some(settings.server.clone());
     quinn::Endpoint::new_with_abstract_socket(quic, server, socket, runtime).map_err(failed)

@@ -10,7 +10,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
 use quinn::udp::{RecvMeta, Transmit};
-use quinn::{AsyncUdpSocket, UdpPoller};
+use quinn::{AsyncUdpSocket, Runtime as _, TokioRuntime, UdpPoller};
 use quinn_proto::{ConnectionId, ConnectionIdGenerator, HashedConnectionIdGenerator};
 use socket2::{Domain, Protocol, Socket, Type};
 
@@ -19,7 +19,11 @@ use crate::error::StartError;
 use crate::limits::{DATAGRAMS_AT_ONCE_MAX, RECEIVED_AT_ONCE_MAX, SOCKET_BUFFER_BYTES};
 
 /// Binds the socket and requests large buffers. Logs once if the system grants less.
-pub(crate) fn bind(address: SocketAddr) -> Result<std::net::UdpSocket, StartError> {
+pub(crate) fn bind(address: SocketAddr) -> Result<Arc<dyn AsyncUdpSocket>, StartError> {
+    #[cfg(feature = "simulation")]
+    if let Some(network) = crate::simulation::NETWORK.get() {
+        return Ok(network.bind(address));
+    }
     let opened = open(address).or_else(|error| {
         // On a system without IPv6, "all addresses" means those of IPv4.
         if address.ip() == Ipv6Addr::UNSPECIFIED && error.kind() != io::ErrorKind::AddrInUse {
@@ -47,7 +51,9 @@ pub(crate) fn bind(address: SocketAddr) -> Result<std::net::UdpSocket, StartErro
              net.core.wmem_max"
         );
     }
-    Ok(socket.into())
+    TokioRuntime
+        .wrap_udp_socket(socket.into())
+        .map_err(|source| StartError::Listen { address, source })
 }
 
 fn open(address: SocketAddr) -> io::Result<Socket> {

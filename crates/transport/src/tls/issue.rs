@@ -320,7 +320,11 @@ impl Ca {
         usages: &[ExtendedKeyUsagePurpose],
         validity: Validity,
     ) -> Result<CertAndKey, IssueError> {
-        let key = KeyPair::generate()?;
+        // With a secret this is Ed25519. Its signatures have one length, so simulated runs repeat.
+        let key = match self.issuer.key().algorithm() {
+            same if same == &rcgen::PKCS_ED25519 => KeyPair::generate_for(same)?,
+            _ => KeyPair::generate()?,
+        };
         let mut params = params(dns_names, validity)?;
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
