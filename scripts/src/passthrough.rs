@@ -14,6 +14,8 @@ type Passthrough = (&'static str, &'static str, Program);
 enum Program {
     /// A program of `sim` with a feature, which may be empty.
     Sim(&'static str, &'static str),
+    /// The program of `cluster-sim`.
+    ClusterSim,
     /// The program of `bench`.
     Bench,
     /// A program of `cluster-tests`.
@@ -21,7 +23,12 @@ enum Program {
     Script(&'static str),
 }
 
-const TABLE: [Passthrough; 14] = [
+const TABLE: [Passthrough; 15] = [
+    (
+        "simulate",
+        "Whole replicas in simulated time: [SCENARIO] [--mode M] --seeds N | --seed S [--trace]",
+        Program::ClusterSim,
+    ),
     (
         "sim",
         "Simulator: [--mode M] --seeds N | --seed S [--trace] | --coverage",
@@ -109,6 +116,10 @@ pub(crate) fn run(workspace: &Workspace, words: &[OsString]) -> Result<ExitCode>
             let run =
                 ["run", "--release", "-q", "-p", "replica-sim", "--features", feature, "--bin"];
             workspace.command("cargo", &[&run[..], &[program, "--"]].concat())
+        }
+        Program::ClusterSim => {
+            let run = ["run", "--profile", "simulate", "-q", "-p", "cluster-sim", "--"];
+            workspace.command("cargo", &run)
         }
         Program::Bench => {
             workspace.command("cargo", &["run", "--release", "-q", "-p", "bench", "--"])

@@ -247,10 +247,26 @@ mod switched {
     }
 
     /// The rule that is switched off, if any.
-    #[derive(Clone, Copy, Debug, Default, Hash)]
+    #[derive(Clone, Copy, Debug, Hash)]
     pub struct Rules(Option<Rule>);
 
+    static OFF_BY_DEFAULT: std::sync::OnceLock<Rule> = std::sync::OnceLock::new();
+
+    impl Default for Rules {
+        fn default() -> Self {
+            Self(OFF_BY_DEFAULT.get().copied())
+        }
+    }
+
     impl Rules {
+        /// Switches a rule off for the whole replicas of this process, which take no rules.
+        ///
+        /// # Panics
+        /// At the second call.
+        pub fn switch_off_by_default(rule: Rule) {
+            OFF_BY_DEFAULT.set(rule).expect("a mutant lacks one rule");
+        }
+
         /// All rules but `rule`.
         #[must_use]
         pub const fn without(rule: Rule) -> Self {

@@ -88,6 +88,12 @@ pub fn serve_sidecar(
     })
 }
 
+/// The probes and the plain endpoints, for a test that calls them without a listener.
+#[doc(hidden)]
+pub fn plain_routes(replica: &Replica) -> Router {
+    probes(replica).merge(contract::routes(replica))
+}
+
 fn probes(replica: &Replica) -> Router {
     replica.health_routes().merge(replica.live_routes_at("/live"))
 }

@@ -8,7 +8,7 @@ use super::tree::{File, Tree};
 
 /// Each crate of the workspace with the workspace crates that it may use, including tests and
 /// builds. Add a new edge in a separate commit that explains it.
-const EDGES: [(&str, &[&str]); 19] = [
+const EDGES: [(&str, &[&str]); 21] = [
     ("session", &[]),
     ("protocol", &["session"]),
     ("transport", &[]),
@@ -26,6 +26,8 @@ const EDGES: [(&str, &[&str]); 19] = [
         "cluster-tests",
         &["session", "protocol", "membership", "replica", "node", "transport", "test-support"],
     ),
+    ("virtual-os", &[]),
+    ("cluster-sim", &["protocol", "replica", "service", "transport", "test-support", "virtual-os"]),
     ("rust-apps", &[]),
     ("test-support", &[]),
     ("bench", &["session", "protocol", "sim", "replica"]),
@@ -60,6 +62,9 @@ const FENCED: [(&str, &str); 8] = [
     ("config", "replica"),
     ("bincode", "protocol"),
 ];
+
+/// The lints of the workspace forbid unsafe code. This crate of the tests has its own.
+const WITH_UNSAFE_CODE: &str = "virtual-os";
 
 const ROOT: &str = "Cargo.toml";
 const SECTIONS: [&str; 3] = ["dependencies", "dev-dependencies", "build-dependencies"];
@@ -109,7 +114,7 @@ fn check_package(file: &File, table: &Table, root: &Table) -> Vec<Finding> {
         return vec![Finding::new(&file.path, 0, message)];
     };
     let mut findings = Vec::new();
-    if !is_fuzz && !takes_workspace_lints(table) {
+    if !is_fuzz && owner != WITH_UNSAFE_CODE && !takes_workspace_lints(table) {
         findings.push(Finding::new(&file.path, 0, "`[lints] workspace = true` is missing"));
     }
     for dependency in dependencies(table, root) {

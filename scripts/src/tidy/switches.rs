@@ -7,10 +7,10 @@ use super::Finding;
 use super::manifest::{dependencies, parse_all};
 use super::tree::{File, Tree};
 
-const SWITCHES: [&str; 2] = ["mutants", "hostile-testing"];
+const SWITCHES: [&str; 3] = ["mutants", "hostile-testing", "simulation"];
 
 /// Packages that contain only tests.
-const TESTS: [&str; 2] = ["cluster-tests/Cargo.toml", "fuzz/Cargo.toml"];
+const TESTS: [&str; 3] = ["cluster-sim/Cargo.toml", "cluster-tests/Cargo.toml", "fuzz/Cargo.toml"];
 
 pub(super) fn check(tree: &Tree) -> Vec<Finding> {
     // Invalid manifests are reported by the check of crate edges.

@@ -1,0 +1,290 @@
+//! The nodes of a run: starts and ends their processes, and waits until they are healthy.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, ensure};
+use parking_lot::Mutex;
+use replica::{Config, Status};
+use test_support::addresses::Nodes;
+use test_support::client::{Client, RequestError, Response};
+use test_support::program::node_name;
+use test_support::wait::wait_for_within;
+use tracing::info;
+use virtual_os::{DiskImage, Machine, dns};
+
+use crate::network::{Network, address_of};
+use crate::process::{App, Process};
+
+const SECRET: &str = "5f1c9e0a7b3d48e2a6c4f09b1d7e3a85c2b6490fe8d1a73c5b9e04f6a2d8c713";
+
+/// Lists the nodes that run.
+const DNS_NAME: &str = "nodes.test";
+
+/// `cluster.return_within`. It is shorter than the default, so that many runs outlast it.
+pub(crate) const RETURN_WITHIN: Duration = Duration::from_secs(30);
+
+/// A cluster with little data is healthy this soon after its last fault (promises P6 and P7).
+pub(crate) const HEALS_WITHIN: Duration = Duration::from_secs(30);
+
+/// `node.drain_timeout`, and the flush after it.
+const STOPS_WITHIN: Duration = Duration::from_secs(90);
+
+/// For calls other than requests. Some create thousands of sessions.
+const CALL_TIMEOUT: Duration = Duration::from_secs(600);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Mode {
+    AllToAll,
+    PrimaryBackup,
+}
+
+impl Mode {
+    pub(crate) const BOTH: [Self; 2] = [Self::AllToAll, Self::PrimaryBackup];
+}
+
+impl fmt::Display for Mode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::AllToAll => "all-to-all",
+            Self::PrimaryBackup => "primary-backup",
+        })
+    }
+}
+
+/// How a process ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum End {
+    Sigterm,
+    Sigkill,
+    PowerLoss,
+}
+
+/// What outlives the processes of a node.
+#[derive(Default)]
+pub(crate) struct Host {
+    /// How often it has got a new name, and a new address. The next process takes them.
+    pub(crate) renames: u8,
+    pub(crate) moves: u8,
+    /// As the last process has left it.
+    pub(crate) disk: DiskImage,
+    pub(crate) is_disk_full: bool,
+    pub(crate) sync_time: Duration,
+    pub(crate) wall_ahead_ms: i64,
+    starts: usize,
+    process: Option<Arc<Process>>,
+}
+
+impl Host {
+    fn apply_to(&self, machine: &Machine) {
+        machine.set_disk_full(self.is_disk_full);
+        machine.set_sync_time(self.sync_time);
+        machine.set_wall_ahead_ms(self.wall_ahead_ms);
+    }
+}
+
+pub(crate) struct Cluster {
+    pub(crate) mode: Mode,
+    pub(crate) network: &'static Network,
+    pub(crate) dns_lag: Mutex<Duration>,
+    /// The configuration of the next processes, with values in TOML.
+    settings: Mutex<BTreeMap<&'static str, String>>,
+    hosts: Mutex<BTreeMap<usize, Host>>,
+}
+
+impl Cluster {
+    pub(crate) fn new(mode: Mode) -> Self {
+        let cluster = Self {
+            mode,
+            network: Network::start(),
+            dns_lag: Mutex::default(),
+            settings: Mutex::default(),
+            hosts: Mutex::default(),
+        };
+        cluster.set("cluster.secret", SECRET);
+        cluster.set("cluster.seeds", [format!("{DNS_NAME}:7001")]);
+        cluster.set("cluster.return_within", format!("{RETURN_WITHIN:?}"));
+        cluster.set("replication.mode", mode.to_string());
+        cluster.set("node.drain_grace", "1s");
+        cluster.set("limits.memory", "1GiB");
+        cluster.set("session.cookie.secure", false);
+        cluster
+    }
+
+    /// Sets a key of the configuration for the processes that start from now on.
+    pub(crate) fn set(&self, key: &'static str, value: impl fmt::Debug) {
+        self.settings.lock().insert(key, format!("{value:?}"));
+    }
+
+    /// The seeds are the addresses of these nodes, instead of a DNS name.
+    pub(crate) fn set_seeds(&self, nodes: impl IntoIterator<Item = usize>) {
+        let seeds: Vec<_> = nodes.into_iter().map(|node| self.address(node)).collect();
+        seeds.iter().for_each(|seed| self.network.close_port(*seed));
+        self.set("cluster.seeds", Vec::from_iter(seeds.iter().map(ToString::to_string)));
+    }
+
+    pub(crate) fn keep_logs(&self) {
+        self.set("persistence.dir", ".");
+    }
+
+    /// Reads or changes the surroundings of a node.
+    pub(crate) fn host<T>(&self, node: usize, change: impl FnOnce(&mut Host) -> T) -> T {
+        let mut hosts = self.hosts.lock();
+        let host = hosts.entry(node).or_default();
+        let result = change(host);
+        host.process.iter().for_each(|process| host.apply_to(process.machine));
+        result
+    }
+
+    pub(crate) fn running(&self) -> Vec<usize> {
+        let hosts = self.hosts.lock();
+        hosts.keys().copied().filter(|node| hosts[node].process.is_some()).collect()
+    }
+
+    pub(crate) fn any_running(&self) -> usize {
+        fastrand::choice(self.running()).expect("a node runs")
+    }
+
+    pub(crate) fn process(&self, node: usize) -> Result<Arc<Process>, RequestError> {
+        let process = self.host(node, |host| host.process.clone());
+        process.ok_or_else(|| RequestError::NotSent("the node is down".to_owned()))
+    }
+
+    /// Starts the first nodes together, and waits until they are healthy.
+    pub(crate) fn form(&self, nodes: usize) -> Result<()> {
+        (0..nodes).try_for_each(|node| self.start(node))?;
+        self.await_health(HEALS_WITHIN)
+    }
+
+    pub(crate) fn start(&self, node: usize) -> Result<()> {
+        let name = match self.host(node, |host| host.renames) {
+            0 => node_name(node),
+            renames => format!("{}-{renames}", node_name(node)),
+        };
+        info!("{name} starts at {}", self.address(node));
+        self.set("node.name", &name);
+        self.set("node.listen", self.address(node).to_string());
+        let line = |(key, value)| format!("{key} = {value}\n");
+        let toml: String = self.settings.lock().clone().into_iter().map(line).collect();
+        self.host(node, |host| {
+            ensure!(host.process.is_none(), "{name} is running");
+            host.starts += 1;
+            let folder = PathBuf::from(format!("{name}.{}", host.starts));
+            let machine = Machine::new(&name);
+            machine.mount(&folder, &host.disk)?;
+            host.process = Some(Process::start(machine, Config::from_toml(&toml, folder)?));
+            Ok(())
+        })?;
+        self.publish_names();
+        Ok(())
+    }
+
+    /// Ends these processes at once, and waits until they are gone.
+    pub(crate) fn end(&self, nodes: &[usize], end: End) -> Result<()> {
+        for &node in nodes {
+            let process = self.process(node)?;
+            info!("{}: {end:?}", process.machine.name());
+            if end == End::Sigterm { process.terminate() } else { process.kill() }
+        }
+        for &node in nodes {
+            let process = self.process(node)?;
+            let what = format!("{} stops", process.machine.name());
+            let has_ended = || process.has_ended().then_some(());
+            wait_for_within(&what, STOPS_WITHIN, POLL_INTERVAL, has_ended)?;
+            // The exit of a process ends its other threads.
+            process.kill();
+            let disk = if end == End::PowerLoss {
+                self.network.switch_off(self.address(node));
+                process.machine.disk_image_after_power_loss(&mut fastrand::Rng::new())?
+            } else {
+                self.network.close_port(self.address(node));
+                process.machine.disk_image()?
+            };
+            self.host(node, |host| {
+                host.disk = disk;
+                host.process = None;
+            });
+        }
+        self.publish_names();
+        Ok(())
+    }
+
+    /// Cuts all links between these nodes and the others.
+    pub(crate) fn partition(&self, side: &[usize]) {
+        let others = (0..self.node_count()).filter(|node| !side.contains(node));
+        self.network.cut(others.flat_map(|a| side.iter().flat_map(move |&b| [(a, b), (b, a)])));
+    }
+
+    /// Runs `call` in the process of a node.
+    pub(crate) fn call<F: Future<Output: Send> + Send + 'static>(
+        &self,
+        node: usize,
+        call: impl FnOnce(App) -> F + Send + 'static,
+    ) -> Result<F::Output> {
+        Ok(self.process(node)?.call(CALL_TIMEOUT, call)?)
+    }
+
+    pub(crate) fn status(&self, node: usize) -> Result<Status> {
+        self.call(node, async |app| app.replica.status())
+    }
+
+    /// Waits until the running nodes are one cluster, in which all copies are complete.
+    pub(crate) fn await_health(&self, limit: Duration) -> Result<()> {
+        self.await_health_of(&self.running(), limit)
+    }
+
+    pub(crate) fn await_health_of(&self, nodes: &[usize], limit: Duration) -> Result<()> {
+        let began = Instant::now();
+        while let Err(problem) = self.check_health(nodes) {
+            ensure!(began.elapsed() < limit, "not healthy after {limit:?}: {problem:#}");
+            sleep(POLL_INTERVAL);
+        }
+        info!("healthy after {:.1?}", began.elapsed());
+        Ok(())
+    }
+
+    pub(crate) fn check_health(&self, nodes: &[usize]) -> Result<()> {
+        let all: Vec<_> = nodes.iter().map(|node| self.status(*node)).collect::<Result<_>>()?;
+        all.iter().try_for_each(|own| check_status(own, &all).with_context(|| own.name.clone()))
+    }
+
+    fn address(&self, node: usize) -> SocketAddr {
+        address_of(node, self.host(node, |host| host.moves))
+    }
+
+    fn publish_names(&self) {
+        let addresses = self.running().into_iter().map(|node| self.address(node).ip());
+        dns::publish(DNS_NAME, addresses.collect(), *self.dns_lag.lock());
+    }
+}
+
+impl Nodes for &Cluster {
+    fn node_count(&self) -> usize {
+        self.hosts.lock().last_key_value().map_or(0, |(last, _)| last + 1)
+    }
+
+    fn get(&self, client: &mut Client, node: usize, path: &str) -> Result<Response, RequestError> {
+        self.process(node)?.get(client, path)
+    }
+}
+
+fn check_status(own: &Status, all: &[Status]) -> Result<()> {
+    ensure!(own.health.starts_with("ok") && !own.health.contains("cannot write"), "{}", own.health);
+    let names: BTreeSet<_> = all.iter().map(|status| &status.name).collect();
+    let members: BTreeSet<_> = own.members.iter().map(|member| &member.name).collect();
+    ensure!(members == names, "its members are {members:?}");
+    ensure!(own.epoch == all[0].epoch && !own.is_in_transition, "its view is not the final one");
+    for peer in own.peers.iter().filter(|peer| names.contains(&peer.name)) {
+        ensure!(peer.reachable && peer.lag_slots == 0, "{peer:?}");
+    }
+    let leads = |leader| names.contains(leader) && own.leader == all[0].leader;
+    ensure!(own.leader.as_ref().is_some_and(leads), "its leader is {:?}", own.leader);
+    Ok(())
+}

@@ -1,0 +1,219 @@
+//! Carries datagrams between the nodes: late, slowly, twice or not at all.
+
+mod socket;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use fastrand::Rng;
+use parking_lot::{Condvar, Mutex, MutexGuard};
+use transport::simulation::{self, AsyncUdpSocket};
+use virtual_os::{Machine, now};
+
+use socket::Socket;
+
+/// The headers of IPv4 and UDP.
+const HEADER_BYTES: usize = 28;
+
+/// The quality of each direction between two nodes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Link {
+    pub(crate) delay: Duration,
+    /// Each datagram is up to this much later, so datagrams overtake each other.
+    pub(crate) jitter: Duration,
+    pub(crate) loss_percent: u8,
+    pub(crate) duplicate_percent: u8,
+    pub(crate) bits_per_second: u64,
+    /// A datagram that would wait longer for the line is dropped.
+    pub(crate) queue: Duration,
+    pub(crate) mtu: usize,
+}
+
+impl Link {
+    pub(crate) const LAN: Self = Self {
+        delay: Duration::from_micros(200),
+        jitter: Duration::ZERO,
+        loss_percent: 0,
+        duplicate_percent: 0,
+        bits_per_second: 1_000_000_000,
+        queue: Duration::from_millis(200),
+        mtu: 1_500,
+    };
+}
+
+pub(crate) struct Network {
+    state: Mutex<State>,
+    sent: Condvar,
+}
+
+struct State {
+    link: Link,
+    /// Directions between nodes that carry nothing.
+    cuts: BTreeSet<(usize, usize)>,
+    busy_until: BTreeMap<(usize, usize), Duration>,
+    /// The hosts that are on. If the socket is gone, the port is closed.
+    hosts: BTreeMap<SocketAddr, Weak<Socket>>,
+    node_of_machine: BTreeMap<&'static str, usize>,
+    /// By their arrival, then by their order.
+    in_flight: BTreeMap<(Duration, u64), Datagram>,
+    datagrams: u64,
+    bytes: u64,
+    fingerprint: DefaultHasher,
+    random: Rng,
+}
+
+#[derive(Clone, Debug)]
+struct Datagram {
+    from: SocketAddr,
+    to: SocketAddr,
+    bytes: Vec<u8>,
+}
+
+/// The address of a node after it has moved this often.
+pub(crate) fn address_of(node: usize, moves: u8) -> SocketAddr {
+    ([127, 1, moves, node as u8 + 1], 7001).into()
+}
+
+fn node_at(address: SocketAddr) -> usize {
+    let IpAddr::V4(ip) = address.ip() else { panic!("no node has the address {address}") };
+    usize::from(ip.octets()[3]) - 1
+}
+
+impl Network {
+    /// Replaces the sockets of this process.
+    pub(crate) fn start() -> &'static Self {
+        let state = State {
+            link: Link::LAN,
+            cuts: BTreeSet::new(),
+            busy_until: BTreeMap::new(),
+            hosts: BTreeMap::new(),
+            node_of_machine: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
+            datagrams: 0,
+            bytes: 0,
+            fingerprint: DefaultHasher::new(),
+            random: Rng::new(),
+        };
+        let network = &*Box::leak(Box::new(Self { state: state.into(), sent: Condvar::new() }));
+        assert!(simulation::NETWORK.set(network).is_ok(), "a process has one network");
+        Machine::new("wire").spawn(|| network.deliver());
+        network
+    }
+
+    pub(crate) fn set_link(&self, link: Link) {
+        tracing::info!("{link:?}");
+        self.state.lock().link = link;
+    }
+
+    /// Cuts exactly these directions.
+    pub(crate) fn cut(&self, directions: impl IntoIterator<Item = (usize, usize)>) {
+        let cuts: BTreeSet<_> = directions.into_iter().collect();
+        let names = cuts.iter().map(|(from, to)| format!("{}>{}", from + 1, to + 1));
+        tracing::info!("cut: [{}]", names.collect::<Vec<_>>().join(" "));
+        self.state.lock().cuts = cuts;
+    }
+
+    /// Nothing listens at this address, and its host says so.
+    pub(crate) fn close_port(&self, address: SocketAddr) {
+        self.state.lock().hosts.insert(address, Weak::new());
+    }
+
+    /// Nothing answers at this address.
+    pub(crate) fn switch_off(&self, address: SocketAddr) {
+        self.state.lock().hosts.remove(&address);
+    }
+
+    /// All that was sent, with headers.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.state.lock().bytes
+    }
+
+    /// A hash of the time, direction and size of every datagram. The keys differ between runs.
+    pub(crate) fn fingerprint(&self) -> u64 {
+        self.state.lock().fingerprint.finish()
+    }
+
+    fn send(&self, datagram: Datagram) {
+        let mut state = self.state.lock();
+        let first = state.next_arrival();
+        state.send(datagram);
+        let is_earlier = state.next_arrival() != first;
+        drop(state);
+        if is_earlier {
+            self.sent.notify_one();
+        }
+    }
+
+    fn deliver(&self) {
+        let mut state = self.state.lock();
+        loop {
+            while let Some(due) = state.in_flight.first_entry().filter(|it| it.key().0 <= now()) {
+                let datagram = due.remove();
+                if let Some(socket) = state.hosts.get(&datagram.to).and_then(Weak::upgrade) {
+                    MutexGuard::unlocked(&mut state, || socket.receive(datagram));
+                }
+            }
+            match state.next_arrival() {
+                Some(arrival) => _ = self.sent.wait_for(&mut state, arrival - now()),
+                None => self.sent.wait(&mut state),
+            }
+        }
+    }
+}
+
+impl simulation::Network for Network {
+    fn bind(&'static self, address: SocketAddr) -> Arc<dyn AsyncUdpSocket> {
+        let socket = Arc::new(Socket::new(self, address));
+        let mut state = self.state.lock();
+        state.hosts.insert(address, Arc::downgrade(&socket));
+        state.node_of_machine.insert(own_machine(), node_at(address));
+        socket
+    }
+
+    fn refuses(&self, address: SocketAddr) -> bool {
+        let state = self.state.lock();
+        let from = state.node_of_machine[own_machine()];
+        let to = node_at(address);
+        let is_cut = state.cuts.contains(&(from, to)) || state.cuts.contains(&(to, from));
+        !is_cut && state.hosts.get(&address).is_some_and(|socket| socket.strong_count() == 0)
+    }
+}
+
+fn own_machine() -> &'static str {
+    Machine::current().expect("replicas run in the simulation").name()
+}
+
+impl State {
+    fn next_arrival(&self) -> Option<Duration> {
+        self.in_flight.first_key_value().map(|((arrival, _), _)| *arrival)
+    }
+
+    fn send(&mut self, datagram: Datagram) {
+        let direction = (node_at(datagram.from), node_at(datagram.to));
+        let bytes = datagram.bytes.len() + HEADER_BYTES;
+        (now(), direction, bytes).hash(&mut self.fingerprint);
+        self.bytes += bytes as u64;
+
+        let link = if direction.0 == direction.1 { Link::LAN } else { self.link };
+        let busy_until = self.busy_until.entry(direction).or_default();
+        let wait = busy_until.saturating_sub(now());
+        if self.cuts.contains(&direction) || bytes > link.mtu || wait > link.queue {
+            return;
+        }
+        let on_line = Duration::from_nanos(8_000_000_000 * bytes as u64 / link.bits_per_second);
+        *busy_until = now() + wait + on_line;
+        let arrival = *busy_until + link.delay;
+        if self.random.u8(..100) < link.loss_percent {
+            return;
+        }
+        let copies = 1 + usize::from(self.random.u8(..100) < link.duplicate_percent);
+        for copy in std::iter::repeat_n(datagram, copies) {
+            self.datagrams += 1;
+            let jitter = link.jitter.mul_f64(self.random.f64());
+            self.in_flight.insert((arrival + jitter, self.datagrams), copy);
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! A jump of the wall clock ends no session and needs no operator. A sleep counts.
+
+use std::thread::sleep;
+
+use anyhow::Result;
+
+use super::{SECOND, one_of};
+use crate::cluster::{Cluster, End, HEALS_WITHIN};
+use crate::users::Users;
+
+/// Four idle timeouts.
+const TWO_HOURS_MS: i64 = 7_200_000;
+
+fn step(cluster: &Cluster, node: usize, ahead_ms: i64) {
+    tracing::info!("the wall clock of n{} is {ahead_ms} ms ahead", node + 1);
+    cluster.host(node, |host| host.wall_ahead_ms = ahead_ms);
+}
+
+fn jump_and_return(cluster: &Cluster, node: usize) {
+    step(cluster, node, TWO_HOURS_MS);
+    sleep(4 * SECOND);
+    step(cluster, node, 0);
+}
+
+fn restart(cluster: &Cluster, node: usize, end: End) -> Result<()> {
+    cluster.end(&[node], end)?;
+    cluster.start(node)?;
+    cluster.await_health(HEALS_WITHIN)
+}
+
+// Tests rule monotonic-time (H2).
+pub(super) fn jump_alone(cluster: &Cluster) -> Result<()> {
+    cluster.keep_logs();
+    cluster.form(1)?;
+    let users = Users::signed_in(cluster, 100)?;
+    jump_and_return(cluster, 0);
+    users.check(cluster)?;
+    restart(cluster, 0, End::PowerLoss)?;
+    users.check(cluster)?;
+    for ahead_ms in [TWO_HOURS_MS, -TWO_HOURS_MS, 0] {
+        step(cluster, 0, ahead_ms);
+        restart(cluster, 0, one_of([End::Sigterm, End::Sigkill]))?;
+        users.check(cluster)?;
+    }
+    Ok(())
+}
+
+pub(super) fn jump_on_the_last_survivor(cluster: &Cluster) -> Result<()> {
+    cluster.form(2)?;
+    let users = Users::signed_in(cluster, 20)?;
+    step(cluster, 0, TWO_HOURS_MS);
+    cluster.end(&[1], one_of([End::Sigterm, End::PowerLoss]))?;
+    cluster.await_health(HEALS_WITHIN)?;
+    sleep(10 * SECOND);
+    users.check(cluster)
+}
+
+pub(super) fn jump_while_cut_off(cluster: &Cluster) -> Result<()> {
+    cluster.form(3)?;
+    let mut users = Users::signed_in(cluster, 20)?;
+    let alone = cluster.any_running();
+    cluster.partition(&[alone]);
+    cluster.await_health_of(&[alone], HEALS_WITHIN)?;
+    users.sign_in(cluster, &[alone], 20)?;
+    jump_and_return(cluster, alone);
+    cluster.partition(&[]);
+    cluster.await_health(HEALS_WITHIN)?;
+    users.check(cluster)
+}
+
+/// All clocks are stepped together, and each node restarts afterwards.
+pub(super) fn step_and_rollout(cluster: &Cluster) -> Result<()> {
+    cluster.form(3)?;
+    let users = Users::signed_in(cluster, 20)?;
+    for ahead_ms in [10_000, one_of([-10_000, 400, TWO_HOURS_MS, -TWO_HOURS_MS])] {
+        (0..3).for_each(|node| step(cluster, node, ahead_ms));
+        sleep(5 * SECOND);
+        for node in 0..3 {
+            restart(cluster, node, End::Sigterm)?;
+            for _ in 0..10 {
+                sleep(SECOND / 2);
+                cluster.check_health(&cluster.running())?;
+            }
+        }
+        users.check(cluster)?;
+    }
+    Ok(())
+}
+
+pub(super) fn suspend(cluster: &Cluster) -> Result<()> {
+    cluster.form(1)?;
+    let mut users = Users::signed_in(cluster, 20)?;
+    let machine = cluster.process(0)?.machine;
+    machine.suspend(600 * SECOND);
+    users.check(cluster)?;
+    machine.suspend(7_200 * SECOND);
+    users.expect_expiry();
+    users.check(cluster)?;
+    cluster.await_health(HEALS_WITHIN)
+}

@@ -1,0 +1,77 @@
+//! Clusters that form, split and merge.
+
+use std::thread::sleep;
+
+use anyhow::{Context as _, Result, ensure};
+use test_support::addresses::Nodes as _;
+use test_support::client::Client;
+use test_support::program::node_name;
+
+use super::{SECOND, shuffled, up_to};
+use crate::cluster::{Cluster, End, HEALS_WITHIN, RETURN_WITHIN};
+use crate::users::Users;
+
+/// Cuts the cluster in two, until neither half expects the other back.
+fn split_for_long(cluster: &Cluster) -> Result<[Vec<usize>; 2]> {
+    let mut left = shuffled(cluster.running());
+    let right = left.split_off(left.len() / 2);
+    cluster.partition(&left);
+    cluster.await_health_of(&left, HEALS_WITHIN)?;
+    cluster.await_health_of(&right, HEALS_WITHIN)?;
+    sleep(RETURN_WITHIN + 10 * SECOND);
+    Ok([left, right])
+}
+
+// Tests rule keep-searching (G7).
+pub(super) fn retired_seed(cluster: &Cluster) -> Result<()> {
+    cluster.set_seeds([0]);
+    cluster.form(5)?;
+    let mut users = Users::signed_in(cluster, 40)?;
+    cluster.end(&[0], End::Sigterm)?;
+    let [left, _] = split_for_long(cluster)?;
+    ensure!(users.end(cluster, left[0], 20) == 20, "users cannot sign out");
+    cluster.partition(&[]);
+    cluster.await_health(HEALS_WITHIN)?;
+    let health = cluster.status(cluster.any_running())?.health;
+    ensure!(health.contains("cluster.seeds"), "no seed runs, and /health says {health:?}");
+    users.check(cluster)
+}
+
+// Tests rule logout-outlasts-merge (D13).
+pub(super) fn end_beyond_a_cut(cluster: &Cluster) -> Result<()> {
+    cluster.form(4)?;
+    let [left, right] = split_for_long(cluster)?;
+    let mut users = Users::default();
+    users.sign_in(cluster, &left, 40)?;
+    ensure!(users.end(cluster, right[0], 30) == 30, "users cannot sign out");
+    cluster.partition(&[]);
+    cluster.await_health(HEALS_WITHIN)?;
+    users.check(cluster)
+}
+
+/// The three nodes of the README: a login in the first moment, then its node is killed.
+pub(super) fn first_login(cluster: &Cluster) -> Result<()> {
+    cluster.set_seeds(0..3);
+    for node in shuffled(0..3) {
+        sleep(up_to(SECOND / 20));
+        cluster.start(node)?;
+    }
+    let first = cluster.any_running();
+    let mut client = Client::new();
+    let login = cluster.get(&mut client, first, "/login?user=ada")?;
+    cluster.end(&[first], End::Sigkill)?;
+    let next = cluster.get(&mut client, cluster.any_running(), "/count")?;
+    ensure!(next.status == 200, "after a login with the acks {:?}: {}", login.ack(), next.body);
+    cluster.await_health(HEALS_WITHIN)
+}
+
+pub(super) fn leader_drains(cluster: &Cluster) -> Result<()> {
+    cluster.form(5)?;
+    test_support::wait::wait_for_within("all nodes vote", HEALS_WITHIN, SECOND, || {
+        cluster.status(0).ok().filter(|status| status.voters.len() == 5)
+    })?;
+    let leader = cluster.status(0)?.leader;
+    let leader = (0..5).find(|node| Some(node_name(*node)) == leader).context("nobody leads")?;
+    cluster.end(&[leader], End::Sigterm)?;
+    cluster.await_health(10 * SECOND)
+}

@@ -1,0 +1,129 @@
+//! The events of a round. No more nodes crash than acknowledged writes must survive.
+
+use std::thread::sleep;
+
+use anyhow::Result;
+
+use super::conditions::Conditions;
+use super::full_stop::full_stop;
+use super::round::Round;
+use crate::cluster::{End, RETURN_WITHIN};
+use crate::scenario::{SECOND, one_of, shuffled, up_to};
+
+type Event = fn(&mut Round<'_>, &Conditions) -> Result<()>;
+
+pub(super) const ALL: [Event; 8] =
+    [crash, restart, pause, partition, long_partition, partial_cut, end_during_cut, full_stop];
+
+/// Nodes crash and return. One may crash again while it catches up.
+fn crash(round: &mut Round<'_>, conditions: &Conditions) -> Result<()> {
+    round.under_load(conditions, |round| {
+        let victims = some_nodes(round, round.setup.crashes_max);
+        round.end(&victims, one_of([End::Sigkill, End::PowerLoss]))?;
+        end_sessions(round);
+        sleep(up_to(15 * SECOND));
+        victims.iter().try_for_each(|node| bring_back(round, *node))?;
+        if fastrand::bool() {
+            sleep(up_to(SECOND));
+            round.end(&victims[..1], End::Sigkill)?;
+            bring_back(round, victims[0])?;
+        }
+        Ok(())
+    })
+}
+
+/// Any nodes but one stop together. No request may fail (promise P7).
+fn restart(round: &mut Round<'_>, conditions: &Conditions) -> Result<()> {
+    round.under_load(conditions, |round| {
+        let nodes = some_nodes(round, round.setup.nodes - 1);
+        round.end(&nodes, End::Sigterm)?;
+        end_sessions(round);
+        nodes.iter().try_for_each(|node| bring_back(round, *node))
+    })
+}
+
+fn pause(round: &mut Round<'_>, conditions: &Conditions) -> Result<()> {
+    round.under_load(conditions, |round| {
+        let node = round.cluster.any_running();
+        let machine = round.cluster.process(node)?.machine;
+        let time = up_to(18 * SECOND);
+        tracing::info!("{} pauses for {time:?}", machine.name());
+        round.note_downtime(&[node]);
+        if fastrand::bool() {
+            machine.pause(time)
+        } else {
+            machine.suspend(time)
+        }
+        end_sessions(round);
+        Ok(())
+    })
+}
+
+fn partition(round: &mut Round<'_>, conditions: &Conditions) -> Result<()> {
+    round.under_load(conditions, |round| {
+        round.partition(&some_nodes(round, round.setup.nodes / 2));
+        sleep(up_to(RETURN_WITHIN * 2 / 3));
+        end_sessions(round);
+        Ok(())
+    })
+}
+
+/// The sides give each other up. Clients would lose the sessions that only the other side has
+/// (promise P1), so they come later, and stay until the sides have merged.
+fn long_partition(round: &mut Round<'_>, conditions: &Conditions) -> Result<()> {
+    round.partition(&some_nodes(round, round.setup.nodes / 2));
+    sleep(RETURN_WITHIN + up_to(RETURN_WITHIN));
+    round.under_load(conditions, |round| {
+        end_sessions(round);
+        Ok(())
+    })
+}
+
+/// Any links fail, in one direction or both: rings, bridges, and nodes that only listen.
+fn partial_cut(round: &mut Round<'_>, conditions: &Conditions) -> Result<()> {
+    round.under_load(conditions, |round| {
+        round.note_disruption();
+        let mut cuts = Vec::new();
+        for _ in 0..fastrand::usize(1..round.setup.nodes) {
+            let ends = shuffled(0..round.setup.nodes);
+            cuts.push((ends[0], ends[1]));
+            cuts.extend(fastrand::bool().then_some((ends[1], ends[0])));
+        }
+        round.cluster.network.cut(cuts);
+        sleep(up_to(RETURN_WITHIN * 2 / 3));
+        end_sessions(round);
+        Ok(())
+    })
+}
+
+/// A node on the larger side of a partition stops or crashes.
+fn end_during_cut(round: &mut Round<'_>, conditions: &Conditions) -> Result<()> {
+    round.under_load(conditions, |round| {
+        let nodes = shuffled(0..round.setup.nodes);
+        round.partition(&nodes[1..=fastrand::usize(1..=nodes.len() / 2)]);
+        sleep(up_to(8 * SECOND));
+        round.end(&nodes[..1], one_of([End::Sigterm, End::Sigkill, End::PowerLoss]))?;
+        end_sessions(round);
+        bring_back(round, nodes[0])
+    })
+}
+
+fn some_nodes(round: &Round<'_>, most: usize) -> Vec<usize> {
+    shuffled(0..round.setup.nodes)[..fastrand::usize(1..=most)].to_vec()
+}
+
+fn end_sessions(round: &mut Round<'_>) {
+    round.users.end(round.cluster, round.cluster.any_running(), 2);
+}
+
+/// Starts a node again, perhaps under a new name, at a new address, or with an empty disk.
+fn bring_back(round: &Round<'_>, node: usize) -> Result<()> {
+    round.cluster.host(node, |host| {
+        host.renames += one_of([0, 0, 1]);
+        host.moves += u8::from(round.setup.has_dns && fastrand::bool());
+        if fastrand::u8(..4) == 0 {
+            host.disk.clear();
+        }
+    });
+    round.cluster.start(node)
+}

@@ -1,0 +1,112 @@
+//! One round of a storm: runs the load, tells the checker of the faults, and checks the history.
+
+use std::sync::Arc;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, bail};
+use test_support::balancer::Balancer;
+use test_support::check::check;
+use test_support::history::{FaultPeriod, History};
+use test_support::load::{LoadProgress, LoadSettings, run_during};
+
+use super::Setup;
+use super::conditions::Conditions;
+use crate::cluster::{Cluster, End, HEALS_WITHIN};
+use crate::scenario::{SECOND, up_to};
+use crate::users::Users;
+
+const CLIENTS: usize = 8;
+const THINK_TIME: Duration = Duration::from_millis(200);
+
+/// A node tries a log that has failed again within this time.
+const LOG_RETRY: Duration = Duration::from_secs(60);
+
+pub(super) struct Round<'a> {
+    pub(super) cluster: &'a Cluster,
+    pub(super) setup: Setup,
+    pub(super) users: &'a mut Users,
+    balancer: Arc<Balancer<&'a Cluster>>,
+    began: Instant,
+    /// Only its faults.
+    history: History,
+}
+
+impl<'a> Round<'a> {
+    pub(super) fn new(cluster: &'a Cluster, setup: Setup, users: &'a mut Users) -> Self {
+        let balancer = Arc::new(Balancer::new(&cluster));
+        let history = History { removed_nodes_keep_writes: true, ..History::default() };
+        Self { cluster, setup, users, balancer, began: Instant::now(), history }
+    }
+
+    /// Clients send requests from before the event until after the cluster has healed.
+    pub(super) fn under_load(
+        &mut self,
+        conditions: &Conditions,
+        event: impl FnOnce(&mut Self) -> Result<()>,
+    ) -> Result<()> {
+        let load =
+            LoadSettings { clients: CLIENTS, seed: fastrand::u64(..), think_time: THINK_TIME };
+        let progress = LoadProgress::since(self.began);
+        let (clients, healed) = run_during(&self.balancer.clone(), &load, &progress, || {
+            conditions.apply(self.cluster);
+            if conditions.may_break_links() {
+                self.note_disruption();
+            }
+            sleep(SECOND + up_to(SECOND));
+            event(self)?;
+            self.heal(conditions)?;
+            sleep(SECOND);
+            anyhow::Ok(())
+        });
+        healed?;
+        let history = History { clients: clients.into_history().clients, ..self.history.clone() };
+        tracing::info!("checking {} requests", history.calls().count());
+        match check(&history).violations.iter().min_by_key(|violation| violation.call.sent) {
+            None => Ok(()),
+            Some(first) => {
+                let began = virtual_os::now() - self.began.elapsed();
+                bail!("in the round from {began:.3?}: {}", first.explain(&history))
+            }
+        }
+    }
+
+    /// Cuts these nodes off, with their clients.
+    pub(super) fn partition(&mut self, side: &[usize]) {
+        self.note_disruption();
+        self.balancer.cut_off(side);
+        self.cluster.partition(side);
+    }
+
+    pub(super) fn end(&mut self, nodes: &[usize], end: End) -> Result<()> {
+        if end != End::Sigterm {
+            self.note_downtime(nodes);
+        }
+        self.cluster.end(nodes, end)
+    }
+
+    /// From now until the cluster has healed, nodes may not reach each other.
+    pub(super) fn note_disruption(&mut self) {
+        let all = (0..self.setup.nodes).collect();
+        self.history.disruptions.push(FaultPeriod::begin(all, self.began.elapsed()));
+    }
+
+    /// From now until the cluster has healed, these nodes may not answer.
+    pub(super) fn note_downtime(&mut self, nodes: &[usize]) {
+        self.history.downtimes.push(FaultPeriod::begin(nodes.to_vec(), self.began.elapsed()));
+    }
+
+    fn heal(&mut self, conditions: &Conditions) -> Result<()> {
+        self.cluster.network.cut([]);
+        // Clusters begin to heal under the conditions.
+        sleep(up_to(3 * SECOND));
+        Conditions::default().apply(self.cluster);
+        let has_failed_log = self.setup.has_logs && !conditions.full_disks.is_empty();
+        self.cluster.await_health(HEALS_WITHIN + LOG_RETRY * has_failed_log.into())?;
+        self.balancer.cut_off(&[]);
+        for fault in self.history.downtimes.iter_mut().chain(&mut self.history.disruptions) {
+            fault.until = self.began.elapsed();
+        }
+        Ok(())
+    }
+}

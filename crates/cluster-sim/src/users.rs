@@ -1,0 +1,130 @@
+//! Users who are away during a fault, or only sign out. Afterwards each node must know them.
+
+use anyhow::{Result, ensure};
+use replica::Register;
+use test_support::addresses::Nodes as _;
+use test_support::client::{Client, CookieJar};
+use test_support::program::node_name;
+
+use crate::cluster::Cluster;
+
+/// What the promises say of a session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Expected {
+    Alive,
+    /// It may have lost all its copies.
+    AliveOrLost,
+    Ended,
+}
+
+struct User {
+    name: String,
+    jar: CookieJar,
+    expected: Expected,
+}
+
+#[derive(Default)]
+pub(crate) struct Users {
+    users: Vec<User>,
+    logins: usize,
+}
+
+impl Users {
+    /// Users who have signed in on any nodes.
+    pub(crate) fn signed_in(cluster: &Cluster, count: usize) -> Result<Self> {
+        let mut users = Self::default();
+        users.sign_in(cluster, &cluster.running(), count)?;
+        Ok(users)
+    }
+
+    /// Each signs in on one of these nodes, and counts to 1 on another.
+    pub(crate) fn sign_in(
+        &mut self,
+        cluster: &Cluster,
+        nodes: &[usize],
+        count: usize,
+    ) -> Result<()> {
+        for _ in 0..count {
+            self.logins += 1;
+            let name = format!("user{}-{}", self.logins, fastrand::u16(..));
+            let mut client = Client::new();
+            for path in [&format!("/login?user={name}"), "/incr"] {
+                let node = nodes[fastrand::usize(..nodes.len())];
+                let response = cluster.get(&mut client, node, path)?;
+                ensure!(response.status == 200, "{path} on {}: {}", node_name(node), response.body);
+            }
+            self.users.push(User { name, jar: client.jar, expected: Expected::Alive });
+        }
+        Ok(())
+    }
+
+    /// This many users log out on that node, or sign in again. Returns how many were told that it
+    /// has worked: their old cookies must never work again.
+    pub(crate) fn end(&mut self, cluster: &Cluster, node: usize, count: usize) -> usize {
+        let mut confirmed = 0;
+        for user in self.users.iter_mut().filter(|it| it.expected != Expected::Ended).take(count) {
+            let action = if fastrand::bool() { "logout" } else { "login" };
+            let path = format!("/{action}?user={}", user.name);
+            let response = cluster.get(&mut Client::with_jar(user.jar.clone()), node, &path);
+            let result = response.map(|response| (response.status, response.ack()));
+            tracing::info!("{path} on {}: {result:?}", node_name(node));
+            // After 401 a user believes to be signed out too.
+            let is_confirmed = matches!(result, Ok((200 | 401, _)));
+            user.expected = if is_confirmed { Expected::Ended } else { Expected::AliveOrLost };
+            confirmed += usize::from(is_confirmed);
+        }
+        confirmed
+    }
+
+    /// A fault has happened that sessions need not survive. Ends must.
+    pub(crate) fn allow_loss(&mut self) {
+        for user in self.users.iter_mut().filter(|user| user.expected == Expected::Alive) {
+            user.expected = Expected::AliveOrLost;
+        }
+    }
+
+    pub(crate) fn expect_expiry(&mut self) {
+        self.users.iter_mut().for_each(|user| user.expected = Expected::Ended);
+    }
+
+    /// Asks every node for every session.
+    pub(crate) fn check(&self, cluster: &Cluster) -> Result<()> {
+        cluster.running().into_iter().try_for_each(|node| self.check_on(cluster, node))
+    }
+
+    pub(crate) fn check_on(&self, cluster: &Cluster, node: usize) -> Result<()> {
+        let mut wrong = Vec::new();
+        let mut client = Client::new();
+        for User { name, jar, expected } in &self.users {
+            client.jar.clone_from(jar);
+            let response = cluster.get(&mut client, node, "/count")?;
+            let answer = (response.status, response.body.as_str());
+            let is_right = match expected {
+                Expected::Alive => answer == (200, "1"),
+                Expected::AliveOrLost => matches!(answer, (200, "0" | "1") | (401 | 503, _)),
+                // If the tombstone is lost too, a node may wait for a holder to return (P1).
+                Expected::Ended => matches!(answer, (401 | 503, _)),
+            };
+            if !is_right {
+                wrong.push(format!("{name} must be {expected:?}, and gets {answer:?}"));
+            }
+        }
+        let share = format!("{} of {} users on {}", wrong.len(), self.users.len(), node_name(node));
+        ensure!(wrong.is_empty(), "wrong answers to {share}: {}", wrong[0]);
+        Ok(())
+    }
+}
+
+/// Creates anonymous sessions that nobody uses again. Returns how many were accepted.
+pub(crate) fn visit(cluster: &Cluster, node: usize, count: usize, bytes: usize) -> Result<usize> {
+    const NOTE: Register<String> = Register::new("note");
+    cluster.call(node, async move |app| {
+        let mut accepted = 0;
+        for _ in 0..count {
+            let session = app.replica.new_session();
+            session.set(NOTE, "x".repeat(bytes))?;
+            accepted += usize::from(session.save().await.is_ok());
+        }
+        Ok(accepted)
+    })?
+}
