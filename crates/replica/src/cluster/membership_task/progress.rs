@@ -41,10 +41,8 @@ impl MembershipTask {
     pub(super) fn publish_progress(&mut self) {
         let known = self.known.snapshot();
         let status = self.raft.status();
-        let leader = status.as_ref().and_then(|status| {
-            let raft = status.raft.as_ref()?;
-            raft.voters.get(&raft.leader?).map(|raft_node| raft_node.name.clone())
-        });
+        // A Raft that has lost its vote hears of no later leader, so it speaks only for itself.
+        let leader = self.raft.leads().then(|| self.local.member_name());
         let reported_leader = || self.peers.leaders(known?.group).next().cloned();
         self.log.has_met_peer |= !self.driver.connected_peers().is_empty();
         // If the others refuse this node, their silence is only a symptom, and a recovery is wrong.
