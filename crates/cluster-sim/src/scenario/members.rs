@@ -9,6 +9,7 @@ use test_support::program::node_name;
 
 use super::{SECOND, shuffled, up_to};
 use crate::cluster::{Cluster, End, HEALS_WITHIN, RETURN_WITHIN};
+use crate::network::Link;
 use crate::users::Users;
 
 /// Cuts the cluster in two, until neither half expects the other back.
@@ -50,7 +51,10 @@ pub(super) fn end_beyond_a_cut(cluster: &Cluster) -> Result<()> {
 }
 
 /// The three nodes of the README: a login in the first moment, then its node is killed.
+// Tests rule first-member-waits (G10).
 pub(super) fn first_login(cluster: &Cluster) -> Result<()> {
+    // Processes that start together also wait for a core.
+    cluster.network.set_link(Link { jitter: SECOND / 100, ..Link::LAN });
     cluster.set_seeds(0..3);
     for node in shuffled(0..3) {
         sleep(up_to(SECOND / 20));

@@ -1,19 +1,27 @@
 //! How this node joins the cluster, and reports that it has caught up.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use membership::{AccessDenied, ProposeError};
 use protocol::clusters::RECOVER_AFTER_MS;
 use protocol::wire::WIRE_VERSION;
 use protocol::{CommandError, MembershipCommand, View};
 use smol_str::SmolStr;
+use tokio::time::Instant;
 
 use super::proposals::ProposalKind;
 use super::{LocalNode, MembershipTask};
 
+/// The first member waits this long for a node in reach to join. That takes a few round trips and a
+/// sync, unless the node cannot join at all.
+const SECOND_MEMBER_WAIT: Duration = Duration::from_secs(2);
+
 #[derive(Default)]
 pub(super) struct Joining {
     was_member: bool,
+    /// When a view first had this process as its only member.
+    first_member_since: Option<Instant>,
     /// Why the voters denied the last request to join.
     denied: Option<AccessDenied>,
     /// Why this node does not ask to join.
@@ -100,6 +108,18 @@ impl Joining {
 }
 
 impl MembershipTask {
+    /// True while this process would begin to serve alone, although another node is about to join.
+    /// Its writes would be confirmed without a copy.
+    // Rule first-member-waits (G10).
+    pub(super) fn awaits_second_member(&mut self) -> bool {
+        let is_alone = self.known.view().is_some_and(|view| view.members.len() == 1);
+        if self.joining.was_member || !is_alone || self.listed_incarnation().is_none() {
+            return false;
+        }
+        let since = self.joining.first_member_since.get_or_insert_with(Instant::now);
+        since.elapsed() < SECOND_MEMBER_WAIT && !self.driver.connected_peers().is_empty()
+    }
+
     /// Proposes the next step of this node: to join, to report that it has caught up, or to leave.
     pub(super) fn advance_member(&mut self) {
         // A majority would have recovered by now, and a minority can neither join nor leave.

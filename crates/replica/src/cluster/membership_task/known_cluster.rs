@@ -194,6 +194,9 @@ impl MembershipTask {
     /// Passes the known view to the shards, once it is in the log.
     // Rule views-synced-first (J3).
     pub(super) fn pass_view_on(&mut self) {
+        if self.awaits_second_member() {
+            return;
+        }
         let (Some(view), None) = (self.known.view(), self.retired_incarnation()) else { return };
         let is_logged = || self.driver.log.as_ref().is_none_or(|log| log.prepare_for(view));
         if self.known.is_passed_on || view.is_failed_restore() || !is_logged() {
