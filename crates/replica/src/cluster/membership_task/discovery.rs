@@ -1,7 +1,7 @@
 //! Knows the addresses of the other nodes, from views and from the search behind the seeds. Tells
 //! the endpoint which peers to connect to, and says what the seeds have answered.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 
 use membership::{RaftId, RaftNode};
@@ -15,6 +15,9 @@ use super::search::{Answer, Found, Wanted, search};
 use crate::cluster::driver::Driver;
 use crate::cluster::peers::member_name;
 use crate::config::Address;
+
+/// Addresses of lost members that a node keeps. One that answers is enough for a merge.
+const LOST_MAX: usize = 16;
 
 pub(super) struct Discovery {
     seeds: Seeds,
@@ -70,6 +73,11 @@ impl Discovery {
         self.seeds.missing()
     }
 
+    /// True if a node of this cluster has answered at a seed, this one or another.
+    pub(super) fn has_running_seed(&self) -> bool {
+        self.seeds.addresses().values().any(|answer| matches!(answer, Answer::Node(_)))
+    }
+
     /// The addresses at which the name of this node answers, if there are several.
     pub(super) fn duplicate_addresses(&self) -> Vec<SocketAddr> {
         self.seeds.duplicates()
@@ -106,6 +114,7 @@ impl Discovery {
         let former = self.addresses.absent.values().filter_map(|address| address.parse().ok());
         self.wanted.send_replace(Wanted {
             former: former.chain(self.seeds.remembered.iter().cloned()).collect(),
+            lost: self.addresses.lost.iter().filter_map(|address| address.parse().ok()).collect(),
             known: connected.into_iter().chain([self.seeds.own.clone()]).collect(),
             is_member: driver.is_member(),
         });
@@ -251,6 +260,11 @@ struct PeerAddresses {
     members: BTreeMap<NodeName, String>,
     /// Removed members that may return.
     absent: BTreeMap<NodeName, String>,
+    /// Of members that are gone without leaving, the latest first. They may be a cluster by now,
+    /// however long ago that was.
+    lost: VecDeque<String>,
+    /// Of the members that are not leaving.
+    staying: BTreeSet<String>,
 }
 
 impl PeerAddresses {
@@ -259,6 +273,14 @@ impl PeerAddresses {
         self.absent.retain(|name, _| view.absent.iter().any(|it| it.name.0 == name.as_str()));
         self.members.retain(|name, _| voters.values().any(|it| it.name.0 == name.as_str()));
         self.members.extend(addresses_in(view));
+
+        let staying = view.members.iter().filter(|member| !member.leaving);
+        let staying = staying.map(|member| member.address.to_string()).collect();
+        for address in std::mem::replace(&mut self.staying, staying) {
+            self.lost.push_front(address);
+        }
+        self.lost.retain(|lost| view.members.iter().all(|member| member.address != *lost));
+        self.lost.truncate(LOST_MAX);
     }
 }
 
@@ -357,5 +379,16 @@ mod tests {
         assert_eq!(joined(addresses.absent.values()), "c:1");
         addresses.handle_view(&view(&["a"]), &BTreeMap::new());
         assert_eq!((addresses.members.len(), addresses.absent.len()), (1, 0));
+        assert_eq!(joined(&addresses.lost), "d:1, c:1, b:1");
+
+        let mut leaving = view(&["a", "b"]);
+        leaving.members[1].leaving = true;
+        addresses.handle_view(&leaving, &BTreeMap::new());
+        addresses.handle_view(&view(&["a"]), &BTreeMap::new());
+        assert_eq!(joined(&addresses.lost), "d:1, c:1");
+        for number in 0..2 * LOST_MAX {
+            addresses.handle_view(&view(&[&format!("n{number}")]), &BTreeMap::new());
+        }
+        assert_eq!(addresses.lost.len(), LOST_MAX);
     }
 }

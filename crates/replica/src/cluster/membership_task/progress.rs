@@ -1,5 +1,7 @@
 //! Publishes this node's progress in joining the cluster, for health and status.
 
+use std::time::Duration;
+
 use membership::ClusterSnapshot;
 use protocol::MemberName;
 use tokio::time::Instant;
@@ -8,6 +10,10 @@ use super::MembershipTask;
 use super::debounced::Debounced;
 use super::discovery::joined;
 use crate::config::Backups;
+
+/// A member reports that no seed runs after this time. A restart of the seed, or a DNS name that
+/// lags behind a rollout, takes less.
+const NO_SEED_GRACE: Duration = Duration::from_secs(45);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Progress {
@@ -20,7 +26,7 @@ pub(crate) struct Progress {
     pub(crate) leader: Option<MemberName>,
     /// What has happened and what to do, if too few voters answer.
     pub(crate) stuck: Option<String>,
-    /// Why this member has never reached another node, although its seeds list some.
+    /// Why this member has never reached another node, or no longer reaches a seed.
     pub(crate) isolation: Option<String>,
     /// Why Raft is not running on this node.
     pub(crate) problem: Option<String>,
@@ -34,6 +40,8 @@ pub(super) struct ProgressLog {
     isolation: Debounced,
     /// True once this process has been connected with another node.
     has_met_peer: bool,
+    /// When a node last answered at a seed.
+    seed_seen: Option<Instant>,
     stuck: Debounced,
 }
 
@@ -45,6 +53,9 @@ impl MembershipTask {
         let leader = self.raft.leads().then(|| self.local.member_name());
         let reported_leader = || self.peers.leaders(known?.group).next().cloned();
         self.log.has_met_peer |= !self.driver.connected_peers().is_empty();
+        if self.discovery.has_running_seed() {
+            self.log.seed_seen = Some(Instant::now());
+        }
         // If the others refuse this node, their silence is only a symptom, and a recovery is wrong.
         let cause = |symptom: String| {
             let problem = self.driver.endpoint.certificate_problem();
@@ -102,11 +113,15 @@ impl MembershipTask {
 
     fn isolation(&self) -> Option<String> {
         // It is published before this node is a member, or `/health` would be `ok` for a moment.
-        if self.log.has_met_peer || self.known.view().is_none() {
+        self.known.view()?;
+        let problem = if !self.log.has_met_peer {
+            "this node runs alone and shares no sessions"
+        } else if self.log.seed_seen.unwrap_or(self.started).elapsed() >= NO_SEED_GRACE {
+            "no seed runs, so a new node would found a second cluster: update cluster.seeds"
+        } else {
             return None;
-        }
-        let missing = self.discovery.missing()?;
-        Some(format!("this node runs alone and shares no sessions ({missing})"))
+        };
+        Some(format!("{problem} ({})", self.discovery.missing()?))
     }
 
     fn waits_for(&self) -> Option<String> {

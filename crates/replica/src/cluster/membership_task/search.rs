@@ -23,6 +23,10 @@ const RESOLVE_INTERVAL: Duration = Duration::from_secs(5);
 /// How often an address without a connected node is asked.
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);
 
+/// Once in this many rounds, the address of one lost member is asked. Most belong to machines that
+/// are gone, so their number must not raise the traffic.
+const ROUNDS_PER_LOST: usize = 4;
+
 /// How long an answer is awaited before the path is probed.
 const PROBE_DELAY: Duration = Duration::from_millis(250);
 
@@ -43,6 +47,8 @@ pub(super) enum Answer {
 pub(super) struct Wanted {
     /// Addresses of removed members, which may run another cluster now.
     pub(super) former: BTreeSet<Address>,
+    /// The same for members that nobody expects back. They are asked in turn.
+    pub(super) lost: Vec<Address>,
     /// The nodes that need not be asked: this one, and those that it is connected with.
     pub(super) known: BTreeSet<NodeName>,
     pub(super) is_member: bool,
@@ -86,6 +92,7 @@ pub(super) async fn search(
     let mut lookups = Tasks::default();
     let mut questions = Tasks::default();
     let mut resolved_at = Instant::now();
+    let mut round = 0;
     loop {
         let is_round = tokio::select! {
             _ = rounds.tick() => true,
@@ -98,8 +105,11 @@ pub(super) async fn search(
                 continue;
             }
         };
-        let Wanted { former, known, is_member } = wanted.borrow().clone();
-        let targets: BTreeSet<&Address> = seeds.iter().chain(&former).collect();
+        let Wanted { former, lost, known, is_member } = wanted.borrow().clone();
+        let targets: BTreeSet<&Address> = seeds.iter().chain(&former).chain(&lost).collect();
+        round += usize::from(is_round);
+        let in_turn = lost.get(round / ROUNDS_PER_LOST % lost.len().max(1));
+        let in_turn = in_turn.filter(|_| round.is_multiple_of(ROUNDS_PER_LOST));
         if is_round && (!is_member || resolved_at.elapsed() >= RESOLVE_INTERVAL) {
             resolved_at = Instant::now();
             for target in &targets {
@@ -112,7 +122,8 @@ pub(super) async fn search(
             let addresses: BTreeSet<SocketAddr> = resolved.values().flatten().copied().collect();
             answers.retain(|address, _| addresses.contains(address));
             causes.retain(|address, _| addresses.contains(address));
-            for address in addresses {
+            let asked = seeds.iter().chain(&former).chain(in_turn);
+            for &address in asked.filter_map(|target| resolved.get(target)).flatten() {
                 let is_due = match answers.get(&address) {
                     None => true,
                     Some(Answer::Node(name)) if known.contains(name) => false,
