@@ -225,11 +225,11 @@ impl Replica {
             }
             OpenOutcome::NotFound => {
                 let latest = clock.cluster_time().plus(2 * SKEW_MS_MAX);
-                if token.is_some_and(|token| token.may_expire > latest) {
+                if token.as_ref().is_some_and(|token| token.may_expire > latest) {
                     self.report_lost(key);
                 }
                 let session = self.new_session();
-                session.working().unknown = Some((key, seen));
+                session.working().unknown = Some((key, token));
                 return session;
             }
         };

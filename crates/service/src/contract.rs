@@ -146,11 +146,10 @@ async fn items(Existing(session): Existing, Query(Key { k }): Query<Key>) -> Res
 }
 
 async fn logout(LoginSession(session): LoginSession) -> Result<&'static str, Error> {
-    if !session.exists() {
-        return Err(Error::NoSession);
-    }
+    let existed = session.exists();
+    // Also without a session: a cluster that is out of sight may have it.
     session.sign_out();
-    Ok(OK)
+    if existed { Ok(OK) } else { Err(Error::NoSession) }
 }
 
 #[derive(Deserialize)]

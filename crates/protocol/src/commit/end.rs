@@ -83,7 +83,7 @@ impl Node {
     /// has existed, and a cluster that is out of sight may hold it.
     // Rule logout-outlasts-merge (D13).
     pub(super) fn ends_unknown_session(&self, commit: &Commit) -> bool {
-        is_logout(commit)
+        matches!(commit.lifecycle, Lifecycle::End(_))
             && !commit.context.is_empty()
             && !self.has_many_tombstones()
             && !self.options.rules.off(Rule::LogoutOfUnknown)

@@ -176,7 +176,8 @@ impl Session {
     /// Ends the session that the client named, although no node knew it: another cluster may.
     // Rule logout-outlasts-merge (D13).
     async fn end_unknown(&self) -> Result<(), CommitError> {
-        let Some((key, seen)) = self.working().unknown.clone() else { return Ok(()) };
+        let Some((key, token)) = self.working().unknown.clone() else { return Ok(()) };
+        let seen = token.map(|token| token.version).unwrap_or_default();
         self.0.replica.end(key, seen, EndReason::Logout).await?;
         self.working().unknown = None;
         Ok(())
@@ -325,8 +326,28 @@ impl Session {
                 }
             }
         }
+        if let Some((old, seen)) = self.unknown_to_replace(changes) {
+            match self.0.replica.end(old, seen, EndReason::Rotated).await {
+                Ok(ended) => report = ended.into_iter().fold(report, worst_report),
+                Err(error) => {
+                    self.abandon(id.key(), acked.version);
+                    return Err(error);
+                }
+            }
+        }
         self.working().note_creation(&changes.state, id, header, acked);
         Ok(report)
+    }
+
+    /// The session that a login replaces, if no node knows it although it may live. One that a
+    /// refresh token has started ends with that token, and may have the id of the new session.
+    // Rule logout-outlasts-merge (D13).
+    fn unknown_to_replace(&self, changes: &Changes) -> Option<(SessionKey, VersionVector)> {
+        let working = self.working();
+        let (key, Some(token)) = working.unknown.clone()? else { return None };
+        let is_login = changes.user.is_some() && !working.browser_token.is_starting;
+        let may_live = token.may_expire > self.driver().clock.cluster_time();
+        (is_login && may_live).then_some((key, token.version))
     }
 
     /// Creates a session. Edits beyond the limit of one commit follow in further commits.

@@ -45,8 +45,8 @@ pub(crate) struct WorkingCopy {
     /// True if no reachable node has the session. It looks empty and can only be replaced or ended
     /// (rule D7).
     pub(crate) is_unavailable: bool,
-    /// The session that the client named and no node knows, with the version in its token.
-    pub(crate) unknown: Option<(SessionKey, VersionVector)>,
+    /// The session that the client named and no node knows, with its token.
+    pub(crate) unknown: Option<(SessionKey, Option<VersionToken>)>,
     /// Id for the next session that this request creates, generated early because a form depends on
     /// it. The session is then created even without an edit.
     promised_id: Option<SessionId>,
