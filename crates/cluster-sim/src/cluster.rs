@@ -78,12 +78,14 @@ pub(crate) struct Host {
     pub(crate) is_disk_full: bool,
     pub(crate) sync_time: Duration,
     pub(crate) wall_ahead_ms: i64,
+    boots: u64,
     starts: usize,
     process: Option<Arc<Process>>,
 }
 
 impl Host {
     fn apply_to(&self, machine: &Machine) {
+        machine.set_boot(self.boots);
         machine.set_disk_full(self.is_disk_full);
         machine.set_sync_time(self.sync_time);
         machine.set_wall_ahead_ms(self.wall_ahead_ms);
@@ -209,6 +211,7 @@ impl Cluster {
             };
             self.host(node, |host| {
                 host.disk = disk;
+                host.boots += u64::from(end == End::PowerLoss);
                 host.process = None;
             });
         }

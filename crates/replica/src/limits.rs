@@ -104,17 +104,6 @@ pub(crate) const FLUSH_REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// How often a process checks whether another process still uses its name.
 pub(crate) const NAME_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Largest slew rate of the clock, in parts per million.
-pub(crate) const SLEW_PPM_MAX: i64 = 5_000;
-
-/// A clock error is slewed away over this many seconds, as far as the rate allows.
-pub(crate) const SLEW_HORIZON_S: i64 = 10;
-
-/// A wall clock further ahead than this is followed by a step, in microseconds, as far as the other
-/// members confirm it. A wall clock that is off by more is ignored if it contradicts them. Equal to
-/// the offset at which other nodes consider this clock wrong.
-pub(crate) const STEP_US: i64 = 200_000;
-
 const _: () = assert!(Slot::COUNT.is_multiple_of(SHARDS));
 const _: () = assert!(OPEN_TIMEOUT.as_millis() > protocol::limits::RECONNECT_GRACE_MS as u128);
 const _: () = assert!(COMMIT_TIMEOUT.as_millis() > protocol::limits::RECONNECT_GRACE_MS as u128);

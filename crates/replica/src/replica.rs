@@ -11,7 +11,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use transport::{Endpoint, EndpointConfig, Identity, NodeName, PeerAddress, RevocationPaths};
 
-use crate::cluster::clock::Clock;
+use crate::cluster::clock::{Clock, ClockRecord};
 use crate::cluster::driver::{Driver, millis};
 use crate::cluster::membership_task::{EVENTS_MAX, LocalNode, MemberRecord, MembershipHandle};
 use crate::cluster::peers::{PeerDirectory, hash_of, member_name, name_in_use};
@@ -105,6 +105,10 @@ impl Replica {
         let Secrets { identity, revocation, key_file, keys } = secrets;
         config.create_data_dir()?;
         let clock = Clock::new();
+        let clock_path = folder.as_ref().and_then(Folder::clock_path);
+        if let Some(path) = &clock_path {
+            ClockRecord::resume(path, &clock).await;
+        }
         let name = identity.name().clone();
         let peers = peers(&config, &name, &clock)?;
         let options = options(&config, &name, peers.hello().incarnation)?;
@@ -132,6 +136,11 @@ impl Replica {
         let log = log.map(|log| log.follow(driver.clone(), fatal.clone()));
         let every = config.node().reload_interval;
         let mut tasks = tasks::start(&driver, events, keys.clone(), key_file, every, &fatal);
+        if let Some(path) = clock_path {
+            let driver = driver.clone();
+            let task = async move { ClockRecord::maintain(path, &driver.clock).await };
+            tasks.spawn(fatal.on_panic(task));
+        }
         let membership = received.map(|received| {
             let local = local_node(&config, host, &name, &driver, start);
             let needs_majority = cluster.without_majority == WithoutMajority::Refuse;

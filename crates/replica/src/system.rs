@@ -26,6 +26,11 @@ pub(crate) fn uptime() -> Duration {
     START.get_or_init(std::time::Instant::now).elapsed()
 }
 
+/// Changes whenever the [`uptime`] begins anew. Only Linux has it.
+pub(crate) fn boot_id() -> Option<String> {
+    Some(std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?.trim().to_owned())
+}
+
 /// The name of this machine.
 #[cfg(target_os = "linux")]
 pub(crate) fn host_name() -> Option<String> {

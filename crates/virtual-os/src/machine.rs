@@ -24,6 +24,7 @@ thread_local! {
 #[derive(Debug, Default)]
 pub struct Machine {
     name: String,
+    pub(crate) boot: AtomicU64,
     is_paused: AtomicBool,
     wall_ahead_ms: AtomicI64,
     /// The monotonic clock leaves this time out.
@@ -74,6 +75,11 @@ impl Machine {
     /// Steps the wall clock, to this many milliseconds ahead of the right time.
     pub fn set_wall_ahead_ms(&self, ms: i64) {
         self.wall_ahead_ms.store(ms, Relaxed);
+    }
+
+    /// Sets the id of the boot. Processes with the same one may compare their uptimes.
+    pub fn set_boot(&self, boot: u64) {
+        self.boot.store(boot, Relaxed);
     }
 
     pub(crate) fn is_paused(&self) -> bool {

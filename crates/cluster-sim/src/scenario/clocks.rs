@@ -41,6 +41,8 @@ pub(super) fn jump_alone(cluster: &Cluster) -> Result<()> {
         step(cluster, 0, ahead_ms);
         restart(cluster, 0, one_of([End::Sigterm, End::Sigkill]))?;
         users.check(cluster)?;
+        restart(cluster, 0, End::PowerLoss)?;
+        users.check(cluster)?;
     }
     Ok(())
 }

@@ -60,22 +60,30 @@ impl ClockState {
     }
 }
 
-/// Judges the clock of the process `own` by the median of all clocks, including its own. With an
-/// even number of clocks, the clock of the process that started first counts twice, so that of two
-/// members the one that started later is wrong. `previous` is the last result.
-// Rule wrong-clock (H3).
-pub(super) fn evaluate(
+/// How far cluster time is ahead of the clock of the process `own`. It is the median of all clocks,
+/// including its own. With an even number of clocks, the clock of the process that started first
+/// counts twice, so that of two members the one that started later is wrong.
+pub(super) fn median(
     own: Incarnation,
     peers: impl Iterator<Item = (Incarnation, Offset)>,
-    previous: ClockState,
-) -> ClockState {
+) -> Offset {
     let own = (own, Offset::default());
     let mut clocks: Vec<(Incarnation, Offset)> = std::iter::once(own).chain(peers).collect();
     if clocks.len().is_multiple_of(2) {
         clocks.extend(clocks.iter().min_by_key(|(incarnation, _)| *incarnation).copied());
     }
     clocks.sort_unstable_by_key(|(_, offset)| (offset.proven_ms(), offset.ahead_ms));
-    let (_, median) = clocks[clocks.len() / 2];
+    clocks[clocks.len() / 2].1
+}
+
+/// Judges the clock of the process `own` by the [`median`]. `previous` is the last result.
+// Rule wrong-clock (H3).
+pub(super) fn evaluate(
+    own: Incarnation,
+    peers: impl Iterator<Item = (Incarnation, Offset)>,
+    previous: ClockState,
+) -> ClockState {
+    let median = median(own, peers);
     let bound = match previous {
         ClockState::Wrong { .. } => RECOVERED_OFFSET_MS,
         ClockState::Unknown | ClockState::Right => OFFSET_MS_MAX,

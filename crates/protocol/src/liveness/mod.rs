@@ -364,6 +364,12 @@ impl Liveness {
         offsets.get(offsets.len().saturating_sub(1) / 2).copied()
     }
 
+    /// How far cluster time is ahead of our clock at least, in milliseconds.
+    #[must_use]
+    pub fn cluster_ahead_ms(&self, now: Time) -> i64 {
+        clock::median(self.incarnation, self.fresh_offsets(now)).proven_ms()
+    }
+
     /// Our clock was set, so earlier measurements are invalid.
     pub fn forget_offsets(&mut self) {
         for peer in self.peers.values_mut() {

@@ -40,5 +40,7 @@ pub(super) fn offset(t1: Time, t2: Time, t3: Time, t4: Time) -> Option<Offset> {
     let round_trip = (t4 - t1) - (t3 - t2);
     let ahead_ms = ((t2 - t1) + (t3 - t4)) / 2;
     let error_ms = round_trip.unsigned_abs().div_ceil(2);
-    (0..=1_000).contains(&round_trip).then_some(Offset { ahead_ms, error_ms })
+    // The peer has measured its wait with a clock that may be slewed against ours, and is rounded.
+    let shortest = -((t3 - t2) / 4).clamp(0, 1_000) - 1;
+    (shortest..=1_000).contains(&round_trip).then_some(Offset { ahead_ms, error_ms })
 }

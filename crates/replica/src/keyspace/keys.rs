@@ -22,7 +22,9 @@ impl Keyspace {
             None => Ttl::Absent,
             Some(record) if record.expiry() == NEVER => Ttl::Never,
             Some(record) => {
-                Ttl::Expires { in_ms: record.end().since(entry.now), at_ms: record.end().0 }
+                let at_ms =
+                    record.end().0.saturating_add_signed(self.driver().clock.wall_jump_ms());
+                Ttl::Expires { in_ms: record.end().since(entry.now), at_ms }
             }
         })
     }
@@ -41,7 +43,7 @@ impl Keyspace {
         loop {
             let entry = self.entry_to_change(key).await?;
             let before = entry.expiry();
-            let after = expiry.resolve(before, entry.now);
+            let after = expiry.resolve(before, entry.now, &self.driver().clock);
             let is_refused = (only.nx && before != NEVER)
                 || ((only.xx || after == NEVER) && before == NEVER)
                 || (only.gt && after <= before)
@@ -103,7 +105,7 @@ impl Keyspace {
         entry: &Entry,
         expiry: Expiry,
     ) -> Result<bool> {
-        let expiry = expiry.resolve(entry.expiry(), entry.now);
+        let expiry = expiry.resolve(entry.expiry(), entry.now, &self.driver().clock);
         if expiry <= entry.now {
             return self.remove(key, entry).await.map(|()| true);
         }

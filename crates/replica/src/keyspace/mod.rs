@@ -27,6 +27,7 @@ use session::Time;
 
 pub use self::events::Message;
 pub use self::limits::{DATABASES, NAME_BYTES_MAX};
+use crate::cluster::clock::Clock;
 use crate::cluster::driver::Driver;
 use crate::replica::Replica;
 
@@ -234,12 +235,12 @@ impl Keyspace {
 
 impl Expiry {
     /// The time that it names for a key that would expire at `before`.
-    fn resolve(self, before: Time, now: Time) -> Time {
+    fn resolve(self, before: Time, now: Time, clock: &Clock) -> Time {
         match self {
             Self::Never => record::NEVER,
             Self::Keep => before,
             Self::InMs(ms) => Time(now.0.saturating_add_signed(ms)),
-            Self::AtMs(ms) => Time(ms.try_into().unwrap_or(0)),
+            Self::AtMs(ms) => Time(ms.saturating_sub(clock.wall_jump_ms()).try_into().unwrap_or(0)),
         }
     }
 }

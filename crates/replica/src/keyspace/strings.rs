@@ -75,7 +75,7 @@ impl Keyspace {
         let only = self.with_only_string(key, |only| only.map(|(key, it)| (key, it.clone())));
         let ((key, session), now) = (only??, self.now());
         let record = Record { key, session, role: STRING };
-        let expiry = expiry.resolve(record.expiry(), now);
+        let expiry = expiry.resolve(record.expiry(), now, &self.driver().clock);
         let lives_on = now < record.end() && now < expiry && record.is_fresh(now);
         lives_on.then(|| editing(&record, string_edits(&record, value, expiry, now)))
     }
@@ -183,7 +183,7 @@ impl Keyspace {
         expiry: Expiry,
         condition: Condition,
     ) -> Result<bool> {
-        let expiry: Time = expiry.resolve(entry.expiry(), entry.now);
+        let expiry: Time = expiry.resolve(entry.expiry(), entry.now, &self.driver().clock);
         if entry.is_sealed {
             return Ok(true);
         }

@@ -3,6 +3,7 @@
 //! ```text
 //! lock                       empty
 //! key                        the key of a node without a secret
+//! clock                      the time of the cluster, and of the machine
 //! sessions.log               the log
 //! sessions.new               its successor, during a compaction
 //! sessions.unreadable-TIME   a log that was set aside
@@ -21,6 +22,7 @@ use crate::system::{private_dir, private_file, sync_dir};
 const LOCK: &str = "lock";
 const KEY: &str = "key";
 const NEW_KEY: &str = "key.new";
+const CLOCK: &str = "clock";
 const LOG: &str = "sessions.log";
 const NEW_LOG: &str = "sessions.new";
 
@@ -79,6 +81,11 @@ impl Folder {
 
     pub(crate) const fn name(&self) -> &NodeName {
         &self.name
+    }
+
+    /// `None` unless this process has the folder.
+    pub(crate) fn clock_path(&self) -> Option<PathBuf> {
+        self.is_locked().then(|| self.path.join(CLOCK))
     }
 
     pub(super) fn log_path(&self) -> PathBuf {

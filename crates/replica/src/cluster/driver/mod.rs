@@ -14,12 +14,13 @@ mod rejoin;
 mod session_events;
 mod shard;
 mod tick;
+mod time;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use protocol::limits::COMPACT_BYTES_MAX;
@@ -63,7 +64,7 @@ pub(crate) struct Driver {
     options: Options,
     pub(crate) clock: Clock,
     /// When this process started.
-    started: Time,
+    started: Instant,
     pub(crate) endpoint: Endpoint,
     pub(crate) peers: PeerDirectory,
     pub(crate) majority: Majority,
@@ -122,7 +123,7 @@ impl Driver {
             snapshots: Mutex::new(snapshots),
             other_cluster_until: Mutex::default(),
             options,
-            started: clock.now(),
+            started: Instant::now(),
             clock,
             endpoint,
             peers,
@@ -349,6 +350,7 @@ impl Driver {
                 let name = member_name(peer);
                 self.with_cluster(|cluster, now| {
                     cluster.liveness.handle_heartbeat(&name, beat, now);
+                    self.take_time(peer, beat.sent);
                 });
             }
             (Ok(Frame::Envelope(envelope)), transport::Lane::Live | transport::Lane::Bulk)

@@ -34,19 +34,20 @@ impl Driver {
     /// first membership, and that time moves their deadline.
     // Rule requests-outlast-removal (V15).
     pub(super) async fn wait_until_member(&self, deadline: &mut Time) -> bool {
-        let since = self.clock.now();
+        // The clock of a starting process may be set meanwhile.
+        let remaining_ms = deadline.since(self.clock.now());
         let is_starting = !self.has_joined();
-        let until = match is_starting {
-            true => self.started.plus(millis(FIRST_JOIN_TIMEOUT)),
-            false => *deadline,
-        };
         while !self.wait_for_rejoin().await {
-            if self.is_closed() || self.clock.now() >= until {
+            let is_late = match is_starting {
+                true => self.started.elapsed() >= FIRST_JOIN_TIMEOUT,
+                false => self.clock.now() >= *deadline,
+            };
+            if self.is_closed() || is_late {
                 return false;
             }
         }
         if is_starting {
-            *deadline = deadline.plus(self.clock.now().0.saturating_sub(since.0));
+            *deadline = self.clock.now().plus(remaining_ms);
         }
         true
     }

@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering;
 use protocol::{MemoryPressure, Node};
 
 use super::Driver;
-use crate::cluster::clock::{ClockAdjustment, PeerClocks};
 use crate::cluster::peers::Traffic;
 use crate::limits::SHARDS;
 
@@ -79,31 +78,5 @@ impl Driver {
     /// The memory limit of all shards together, in bytes.
     pub(crate) fn bytes_max(&self) -> usize {
         self.options.bytes_max * usize::from(SHARDS)
-    }
-
-    /// Slews the clock towards the wall clock, as far as the other members agree.
-    // Rule monotonic-time (H2).
-    fn adjust_clock(&self) {
-        let others = {
-            let cluster = self.peers.cluster();
-            match cluster.liveness.median_offset_ms(self.clock.now()) {
-                Some(ms) => PeerClocks::Ahead(ms),
-                None if cluster.view.members.len() <= 1 => PeerClocks::Absent,
-                None => PeerClocks::Silent,
-            }
-        };
-        let adjusted = self.clock.adjust(others);
-        if adjusted == ClockAdjustment::Set {
-            tracing::warn!("the clock was behind and was stepped forward");
-            self.peers.cluster().liveness.forget_offsets();
-        }
-        let is_refused = adjusted == ClockAdjustment::Refused;
-        if self.refuses_wall_clock.swap(is_refused, Ordering::Relaxed) != is_refused && is_refused {
-            tracing::error!(
-                "this machine's wall clock is off by {} ms according to the other members and is \
-                 ignored; correct it",
-                self.clock.wall_ahead_ms()
-            );
-        }
     }
 }

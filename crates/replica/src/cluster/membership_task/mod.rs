@@ -333,6 +333,7 @@ impl MembershipTask {
                 if let Some(snapshot) = self.known.snapshot() {
                     let snapshot = Box::new(snapshot.clone());
                     let answer = MembershipMessage::ClusterSnapshot(snapshot);
+                    self.driver.tell_time(peer);
                     self.driver.send_message(peer, &answer);
                 }
                 return false;

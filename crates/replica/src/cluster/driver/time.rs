@@ -1,0 +1,62 @@
+//! Keeps the clock of this process with those of the other members.
+
+use std::sync::atomic::Ordering;
+
+use protocol::Heartbeat;
+use protocol::wire::Frame;
+use session::Time;
+use transport::NodeName;
+
+use super::{Driver, millis};
+use crate::cluster::clock::{ClockAdjustment, PeerClocks};
+
+impl Driver {
+    /// Sends the cluster time to a node that may be about to join.
+    // Rule start-at-cluster-time (H5).
+    pub(crate) fn tell_time(&self, peer: &NodeName) {
+        if self.peers.incarnation_of(peer).is_none() {
+            let beat = Heartbeat { sent: self.clock.cluster_time(), echo: None };
+            self.send(peer, transport::Lane::Control, &Frame::Heartbeat(beat));
+        }
+    }
+
+    /// Takes the time that a peer has sent, if this process has yet to serve. The caller has locked
+    /// the cluster state, so no shard starts meanwhile.
+    // Rule start-at-cluster-time (H5).
+    pub(super) fn take_time(&self, peer: &NodeName, sent: Time) {
+        if self.has_joined() || self.is_member() {
+            return;
+        }
+        let link = self.endpoint.status().into_iter().find(|status| status.name == *peer);
+        let round_trip = link.and_then(|link| link.rtt).unwrap_or_default();
+        if self.clock.set(sent.plus(millis(round_trip / 2)), round_trip) {
+            // The next tick of the membership task renews it.
+            *self.other_cluster_until.lock() = Time(0);
+        }
+    }
+
+    // Rule monotonic-time (H2).
+    pub(super) fn adjust_clock(&self) {
+        let others = {
+            let liveness = &self.peers.cluster().liveness;
+            let now = self.clock.now();
+            PeerClocks {
+                most_ahead_ms: liveness.median_offset_ms(now).unwrap_or(0),
+                cluster_ahead_ms: liveness.cluster_ahead_ms(now),
+            }
+        };
+        let adjusted = self.clock.adjust(others);
+        if adjusted == ClockAdjustment::Set {
+            tracing::warn!("the clock was behind and was stepped forward");
+            self.peers.cluster().liveness.forget_offsets();
+        }
+        let is_refused = adjusted == ClockAdjustment::Refused;
+        if self.refuses_wall_clock.swap(is_refused, Ordering::Relaxed) != is_refused && is_refused {
+            tracing::warn!(
+                "this machine's wall clock is off by {} ms from the time by which sessions expire, \
+                 which follows it only slowly; correct the wall clock if it is wrong",
+                self.clock.wall_ahead_ms()
+            );
+        }
+    }
+}
