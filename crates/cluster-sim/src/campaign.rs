@@ -39,7 +39,10 @@ pub(crate) fn run_all(runs: Vec<Run>) -> Result<()> {
 
 pub(crate) fn in_own_process(run: Run) -> Result<Outcome> {
     // This path stays valid if the program is built again meanwhile.
-    let output = Command::new("/proc/self/exe").args(run.to_string().split(' ')).output()?;
+    let output = Command::new("/proc/self/exe")
+        .env("RUST_LIB_BACKTRACE", "0")
+        .args(run.to_string().split(' '))
+        .output()?;
     let printed = String::from_utf8_lossy(&output.stdout);
     let times = printed.lines().find(|line| line.starts_with("simulated ")).unwrap_or_default();
     let mut times = times.split(' ').filter_map(|word| word.parse().ok());

@@ -18,7 +18,7 @@ use test_support::wait::wait_for_within;
 use tracing::info;
 use virtual_os::{DiskImage, Machine, dns};
 
-use crate::network::{Network, address_of};
+use crate::network::{Network, address_of, both_ways};
 use crate::process::{App, Process};
 
 const SECRET: &str = "5f1c9e0a7b3d48e2a6c4f09b1d7e3a85c2b6490fe8d1a73c5b9e04f6a2d8c713";
@@ -222,7 +222,7 @@ impl Cluster {
     /// Cuts all links between these nodes and the others.
     pub(crate) fn partition(&self, side: &[usize]) {
         let others = (0..self.node_count()).filter(|node| !side.contains(node));
-        self.network.cut(others.flat_map(|a| side.iter().flat_map(move |&b| [(a, b), (b, a)])));
+        self.network.cut(both_ways(side, &Vec::from_iter(others)));
     }
 
     /// Runs `call` in the process of a node.
@@ -236,6 +236,23 @@ impl Cluster {
 
     pub(crate) fn status(&self, node: usize) -> Result<Status> {
         self.call(node, async |app| app.replica.status())
+    }
+
+    pub(crate) fn leader(&self) -> Result<usize> {
+        let leads = |node: &usize| self.status(*node).is_ok_and(|it| it.leader == Some(it.name));
+        self.running().into_iter().find(leads).context("nobody leads")
+    }
+
+    /// Returns the first status of a node for which `holds` is true.
+    pub(crate) fn await_status(
+        &self,
+        node: usize,
+        what: &str,
+        holds: impl Fn(&Status) -> bool,
+    ) -> Result<Status> {
+        let what = format!("{}: {what}", node_name(node));
+        let poll = || self.status(node).ok().filter(&holds);
+        wait_for_within(&what, 2 * HEALS_WITHIN, Duration::from_millis(10), poll)
     }
 
     /// Waits until the running nodes are one cluster, in which all copies are complete.

@@ -4,6 +4,7 @@
 //!
 //! ```text
 //! campaign   runs many seeds, each in a process of its own
+//! mutants    checks that the scenarios notice a missing rule
 //! run        one scenario with one seed, and its trace
 //! scenario   stories with a known end
 //! storm      the scenario that draws its faults
@@ -16,6 +17,7 @@
 
 mod campaign;
 mod cluster;
+mod mutants;
 mod network;
 mod process;
 mod run;
@@ -57,6 +59,9 @@ struct Arguments {
     /// Switches a rule of the protocol off.
     #[arg(long, value_parser = rule)]
     without: Option<Rule>,
+    /// Checks that the scenarios notice each rule that is switched off.
+    #[arg(long, exclusive = true)]
+    mutants: bool,
 }
 
 fn rule(name: &str) -> Result<Rule> {
@@ -69,7 +74,11 @@ fn rule(name: &str) -> Result<Rule> {
 /// # Errors
 /// A run has found a violation.
 pub fn main() -> Result<()> {
-    let Arguments { mut scenarios, mode, seeds, from, seed, trace, without } = Arguments::parse();
+    let Arguments { mut scenarios, mode, seeds, from, seed, trace, without, mutants } =
+        Arguments::parse();
+    if mutants {
+        return mutants::run_all();
+    }
     if let (Some(seed), Some(mode)) = (seed, mode) {
         anyhow::ensure!(scenarios.len() == 1, "--seed repeats one run; name one scenario");
         return Run { scenario: scenarios[0], mode, seed, without }.simulate(trace.as_deref());

@@ -1,12 +1,16 @@
 //! Users who are away during a fault, or only sign out. Afterwards each node must know them.
 
+use std::thread::sleep;
+use std::time::Instant;
+
 use anyhow::{Result, ensure};
 use replica::Register;
 use test_support::addresses::Nodes as _;
 use test_support::client::{Client, CookieJar};
 use test_support::program::node_name;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, HEALS_WITHIN, RETURN_WITHIN};
+use crate::scenario::SECOND;
 
 /// What the promises say of a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,6 +80,18 @@ impl Users {
         confirmed
     }
 
+    /// The same where all must succeed.
+    pub(crate) fn end_all_confirmed(
+        &mut self,
+        cluster: &Cluster,
+        node: usize,
+        count: usize,
+    ) -> Result<()> {
+        let confirmed = self.end(cluster, node, count);
+        ensure!(confirmed == count, "only {confirmed} of {count} users could end their session");
+        Ok(())
+    }
+
     /// A fault has happened that sessions need not survive. Ends must.
     pub(crate) fn allow_loss(&mut self) {
         for user in self.users.iter_mut().filter(|user| user.expected == Expected::Alive) {
@@ -92,18 +108,26 @@ impl Users {
         cluster.running().into_iter().try_for_each(|node| self.check_on(cluster, node))
     }
 
-    pub(crate) fn check_on(&self, cluster: &Cluster, node: usize) -> Result<()> {
+    fn check_on(&self, cluster: &Cluster, node: usize) -> Result<()> {
+        let began = Instant::now();
         let mut wrong = Vec::new();
         let mut client = Client::new();
         for User { name, jar, expected } in &self.users {
             client.jar.clone_from(jar);
-            let response = cluster.get(&mut client, node, "/count")?;
+            let mut response = cluster.get(&mut client, node, "/count")?;
+            // Nodes wait for the holder of a lost session or tombstone, but not for ever (P1).
+            while response.status == 503
+                && *expected != Expected::Alive
+                && began.elapsed() < RETURN_WITHIN + HEALS_WITHIN
+            {
+                sleep(SECOND);
+                response = cluster.get(&mut client, node, "/count")?;
+            }
             let answer = (response.status, response.body.as_str());
             let is_right = match expected {
                 Expected::Alive => answer == (200, "1"),
-                Expected::AliveOrLost => matches!(answer, (200, "0" | "1") | (401 | 503, _)),
-                // If the tombstone is lost too, a node may wait for a holder to return (P1).
-                Expected::Ended => matches!(answer, (401 | 503, _)),
+                Expected::AliveOrLost => matches!(answer, (200, "0" | "1") | (401, _)),
+                Expected::Ended => matches!(answer, (401, _)),
             };
             if !is_right {
                 wrong.push(format!("{name} must be {expected:?}, and gets {answer:?}"));

@@ -471,7 +471,8 @@ impl Node {
 
     /// True while another member may hold the end of a session that is alive here.
     // Rule restore-is-a-barrier (J7).
-    pub(crate) fn awaits_restore(&self) -> bool {
+    #[must_use]
+    pub fn awaits_restore(&self) -> bool {
         self.view.is_restoring() && !self.options.rules.off(Rule::RestoreBarrier)
     }
 

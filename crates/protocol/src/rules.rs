@@ -134,6 +134,8 @@ pub enum Rule {
     LargerOutbids,
     /// G6: a process does not take up an incarnation again.
     IncarnationGivenUp,
+    /// G10: the first member waits for a second one.
+    FirstMemberWaits,
     /// J2: an end is confirmed only when it is on the disk.
     EndsSyncedFirst,
     /// J3: a view is on the disk before it is adopted.
@@ -169,7 +171,7 @@ mod switched {
     impl Rule {
         /// Rules whose absence storms notice within 2,000 seeds, in the order of their declaration.
         /// Tests of this crate cover the others.
-        pub const ALL: [Self; 73] = [
+        pub const ALL: [Self; 74] = [
             Self::BaseCheck,
             Self::VectorToken,
             Self::DeadOnArrival,
@@ -230,6 +232,33 @@ mod switched {
             Self::LargerStays,
             Self::LargerOutbids,
             Self::IncarnationGivenUp,
+            Self::FirstMemberWaits,
+            Self::EndsSyncedFirst,
+            Self::ViewsSyncedFirst,
+            Self::OnlyEndsJoin,
+            Self::LeftBehind,
+            Self::AllLogs,
+            Self::LogsExpire,
+            Self::RestoreBarrier,
+            Self::RestoreFails,
+            Self::HandoverSyncedFirst,
+            Self::TombstoneOutlastsExpiry,
+            Self::FirstOwnerCreatesSole,
+            Self::ListConfirmed,
+            Self::LastAckAnswers,
+        ];
+
+        /// The rules of merges, logs and named keys, which the storms of the protocol do not reach.
+        pub const OF_WHOLE_REPLICAS: [Self; 22] = [
+            Self::LogoutOfUnknown,
+            Self::LogoutWithoutToken,
+            Self::LowestFounds,
+            Self::StuckRecovers,
+            Self::RandomGeneration,
+            Self::LargerStays,
+            Self::LargerOutbids,
+            Self::IncarnationGivenUp,
+            Self::FirstMemberWaits,
             Self::EndsSyncedFirst,
             Self::ViewsSyncedFirst,
             Self::OnlyEndsJoin,

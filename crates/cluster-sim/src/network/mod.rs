@@ -53,6 +53,7 @@ struct State {
     link: Link,
     /// Directions between nodes that carry nothing.
     cuts: BTreeSet<(usize, usize)>,
+    more_delay: BTreeMap<(usize, usize), Duration>,
     busy_until: BTreeMap<(usize, usize), Duration>,
     /// The hosts that are on. If the socket is gone, the port is closed.
     hosts: BTreeMap<SocketAddr, Weak<Socket>>,
@@ -77,6 +78,11 @@ pub(crate) fn address_of(node: usize, moves: u8) -> SocketAddr {
     ([127, 1, moves, node as u8 + 1], 7001).into()
 }
 
+/// All directions between two groups of nodes.
+pub(crate) fn both_ways(left: &[usize], right: &[usize]) -> Vec<(usize, usize)> {
+    left.iter().flat_map(|&a| right.iter().flat_map(move |&b| [(a, b), (b, a)])).collect()
+}
+
 fn node_at(address: SocketAddr) -> usize {
     let IpAddr::V4(ip) = address.ip() else { panic!("no node has the address {address}") };
     usize::from(ip.octets()[3]) - 1
@@ -88,6 +94,7 @@ impl Network {
         let state = State {
             link: Link::LAN,
             cuts: BTreeSet::new(),
+            more_delay: BTreeMap::new(),
             busy_until: BTreeMap::new(),
             hosts: BTreeMap::new(),
             node_of_machine: BTreeMap::new(),
@@ -106,6 +113,11 @@ impl Network {
     pub(crate) fn set_link(&self, link: Link) {
         tracing::info!("{link:?}");
         self.state.lock().link = link;
+    }
+
+    /// One direction takes this much longer than the others.
+    pub(crate) fn delay_more(&self, direction: (usize, usize), delay: Duration) {
+        self.state.lock().more_delay.insert(direction, delay);
     }
 
     /// Cuts exactly these directions.
@@ -205,7 +217,8 @@ impl State {
         }
         let on_line = Duration::from_nanos(8_000_000_000 * bytes as u64 / link.bits_per_second);
         *busy_until = now() + wait + on_line;
-        let arrival = *busy_until + link.delay;
+        let more_delay = self.more_delay.get(&direction).copied().unwrap_or_default();
+        let arrival = *busy_until + link.delay + more_delay;
         if self.random.u8(..100) < link.loss_percent {
             return;
         }

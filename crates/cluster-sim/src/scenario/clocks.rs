@@ -89,6 +89,19 @@ pub(super) fn step_and_rollout(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
+// Tests rule start-at-cluster-time (H5).
+pub(super) fn apart_from_the_start(cluster: &Cluster) -> Result<()> {
+    let ahead_ms = one_of([150, 400, 60_000, TWO_HOURS_MS]);
+    for (node, sign) in super::shuffled(0..3).into_iter().zip([-1, 0, 1]) {
+        step(cluster, node, sign * ahead_ms);
+    }
+    cluster.form(3)?;
+    crate::storm::under_load(cluster, |_| {
+        sleep(5 * SECOND);
+        Ok(())
+    })
+}
+
 pub(super) fn suspend(cluster: &Cluster) -> Result<()> {
     cluster.form(1)?;
     let mut users = Users::signed_in(cluster, 20)?;

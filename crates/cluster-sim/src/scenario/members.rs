@@ -2,10 +2,9 @@
 
 use std::thread::sleep;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use test_support::addresses::Nodes as _;
 use test_support::client::Client;
-use test_support::program::node_name;
 
 use super::{SECOND, shuffled, up_to};
 use crate::cluster::{Cluster, End, HEALS_WITHIN, RETURN_WITHIN};
@@ -30,7 +29,7 @@ pub(super) fn retired_seed(cluster: &Cluster) -> Result<()> {
     let mut users = Users::signed_in(cluster, 40)?;
     cluster.end(&[0], End::Sigterm)?;
     let [left, _] = split_for_long(cluster)?;
-    ensure!(users.end(cluster, left[0], 20) == 20, "users cannot sign out");
+    users.end_all_confirmed(cluster, left[0], 20)?;
     cluster.partition(&[]);
     cluster.await_health(HEALS_WITHIN)?;
     let health = cluster.status(cluster.any_running())?.health;
@@ -44,7 +43,7 @@ pub(super) fn end_beyond_a_cut(cluster: &Cluster) -> Result<()> {
     let [left, right] = split_for_long(cluster)?;
     let mut users = Users::default();
     users.sign_in(cluster, &left, 40)?;
-    ensure!(users.end(cluster, right[0], 30) == 30, "users cannot sign out");
+    users.end_all_confirmed(cluster, right[0], 30)?;
     cluster.partition(&[]);
     cluster.await_health(HEALS_WITHIN)?;
     users.check(cluster)
@@ -71,11 +70,7 @@ pub(super) fn first_login(cluster: &Cluster) -> Result<()> {
 
 pub(super) fn leader_drains(cluster: &Cluster) -> Result<()> {
     cluster.form(5)?;
-    test_support::wait::wait_for_within("all nodes vote", HEALS_WITHIN, SECOND, || {
-        cluster.status(0).ok().filter(|status| status.voters.len() == 5)
-    })?;
-    let leader = cluster.status(0)?.leader;
-    let leader = (0..5).find(|node| Some(node_name(*node)) == leader).context("nobody leads")?;
-    cluster.end(&[leader], End::Sigterm)?;
+    cluster.await_status(0, "all nodes vote", |it| it.voters.len() == 5)?;
+    cluster.end(&[cluster.leader()?], End::Sigterm)?;
     cluster.await_health(10 * SECOND)
 }

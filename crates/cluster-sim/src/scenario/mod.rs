@@ -1,9 +1,13 @@
 //! Stories with a known end. Their seeds vary the timing, and which nodes are affected.
 
 mod clocks;
+mod keys;
 mod members;
 mod memory;
+mod merges;
+mod restores;
 mod slow_links;
+mod under_load;
 
 use std::time::Duration;
 
@@ -20,7 +24,13 @@ pub(crate) struct Scenario {
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "storm", run: storm::run },
-    Scenario { name: "calm", run: storm::calm },
+    Scenario { name: "calm", run: under_load::calm },
+    Scenario { name: "bad-links", run: under_load::bad_links },
+    Scenario { name: "one-way", run: under_load::one_way },
+    Scenario { name: "pair-cut", run: under_load::pair_cut },
+    Scenario { name: "cut-off", run: under_load::bridge_and_cut_off },
+    Scenario { name: "even-split", run: under_load::even_split },
+    Scenario { name: "crashes", run: under_load::crashes },
     Scenario { name: "join-2-mbit", run: slow_links::join_at_2_mbit },
     Scenario { name: "join-10-mbit", run: slow_links::join_at_10_mbit },
     Scenario { name: "eviction", run: memory::idle_sessions_go_first },
@@ -28,11 +38,29 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "jump-survivor", run: clocks::jump_on_the_last_survivor },
     Scenario { name: "jump-cut-off", run: clocks::jump_while_cut_off },
     Scenario { name: "step-and-rollout", run: clocks::step_and_rollout },
+    Scenario { name: "clocks-apart", run: clocks::apart_from_the_start },
     Scenario { name: "suspend", run: clocks::suspend },
     Scenario { name: "retired-seed", run: members::retired_seed },
     Scenario { name: "end-beyond-cut", run: members::end_beyond_a_cut },
     Scenario { name: "first-login", run: members::first_login },
     Scenario { name: "leader-drains", run: members::leader_drains },
+    Scenario { name: "one-founder", run: merges::one_founder },
+    Scenario { name: "twins", run: merges::twins },
+    Scenario { name: "larger-stays", run: merges::larger_cluster_stays },
+    Scenario { name: "outdated-entry", run: merges::outdated_entry },
+    Scenario { name: "logout-without-token", run: merges::logout_without_token },
+    Scenario { name: "loss-after-logout", run: restores::power_loss_after_logout },
+    Scenario { name: "loss-after-join", run: restores::power_loss_after_join },
+    Scenario { name: "loss-after-handover", run: restores::power_loss_after_handover },
+    Scenario { name: "last-log-lost", run: restores::last_log_is_lost },
+    Scenario { name: "earlier-log-lost", run: restores::earlier_log_is_lost },
+    Scenario { name: "logs-too-old", run: restores::logs_are_too_old },
+    Scenario { name: "restore-requests", run: restores::requests_during_restore },
+    Scenario { name: "restore-crash", run: restores::crash_during_restore },
+    Scenario { name: "keys-owners-change", run: keys::owners_change },
+    Scenario { name: "keys-locks", run: keys::locks },
+    Scenario { name: "keys-suspected-owner", run: keys::suspected_owner },
+    Scenario { name: "keys-cut", run: keys::delete_during_cut },
 ];
 
 pub(crate) fn named(name: &str) -> Scenario {

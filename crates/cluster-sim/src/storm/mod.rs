@@ -8,12 +8,10 @@ mod events;
 mod full_stop;
 mod round;
 
-use std::thread::sleep;
-
 use anyhow::Result;
 
 use crate::cluster::{Cluster, HEALS_WITHIN, Mode};
-use crate::scenario::{SECOND, one_of};
+use crate::scenario::one_of;
 use crate::users::Users;
 use conditions::Conditions;
 use round::Round;
@@ -24,7 +22,7 @@ const ROUNDS: usize = 2;
 const USERS: usize = 12;
 
 /// What a seed decides once.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 struct Setup {
     nodes: usize,
     /// How many nodes may crash at once without a loss (promise P2).
@@ -85,13 +83,11 @@ pub(crate) fn run(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Three nodes under the load of a storm, without faults. It measures the simulator's speed.
-pub(crate) fn calm(cluster: &Cluster) -> Result<()> {
-    let setup =
-        Setup { nodes: 3, crashes_max: 1, has_logs: false, has_dns: true, is_memory_full: false };
-    cluster.form(setup.nodes)?;
-    Round::new(cluster, setup, &mut Users::default()).under_load(&Conditions::default(), |_| {
-        sleep(60 * SECOND);
-        Ok(())
-    })
+/// One round on a running cluster, with this event and no other fault.
+pub(crate) fn under_load(
+    cluster: &Cluster,
+    event: impl FnOnce(&mut Round<'_>) -> Result<()>,
+) -> Result<()> {
+    let setup = Setup { nodes: cluster.running().len(), ..Setup::default() };
+    Round::new(cluster, setup, &mut Users::default()).under_load(&Conditions::default(), event)
 }

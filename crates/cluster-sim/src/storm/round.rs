@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail};
 use test_support::balancer::Balancer;
 use test_support::check::check;
-use test_support::history::{FaultPeriod, History};
+use test_support::history::{Call, FaultPeriod, History, Outcome};
 use test_support::load::{LoadProgress, LoadSettings, run_during};
 
 use super::Setup;
@@ -22,7 +22,7 @@ const THINK_TIME: Duration = Duration::from_millis(200);
 /// A node tries a log that has failed again within this time.
 const LOG_RETRY: Duration = Duration::from_secs(60);
 
-pub(super) struct Round<'a> {
+pub(crate) struct Round<'a> {
     pub(super) cluster: &'a Cluster,
     pub(super) setup: Setup,
     pub(super) users: &'a mut Users,
@@ -62,7 +62,10 @@ impl<'a> Round<'a> {
         healed?;
         let history = History { clients: clients.into_history().clients, ..self.history.clone() };
         tracing::info!("checking {} requests", history.calls().count());
-        match check(&history).violations.iter().min_by_key(|violation| violation.call.sent) {
+        let mut violations = check(&history).violations;
+        // The fewer nodes that are left of a full cluster must first evict (rule M1).
+        violations.retain(|it| !(self.setup.is_memory_full && is_refused_as_full(&it.call)));
+        match violations.iter().min_by_key(|violation| violation.call.sent) {
             None => Ok(()),
             Some(first) => {
                 let began = virtual_os::now() - self.began.elapsed();
@@ -78,7 +81,7 @@ impl<'a> Round<'a> {
         self.cluster.partition(side);
     }
 
-    pub(super) fn end(&mut self, nodes: &[usize], end: End) -> Result<()> {
+    pub(crate) fn end(&mut self, nodes: &[usize], end: End) -> Result<()> {
         if end != End::Sigterm {
             self.note_downtime(nodes);
         }
@@ -86,9 +89,12 @@ impl<'a> Round<'a> {
     }
 
     /// From now until the cluster has healed, nodes may not reach each other.
-    pub(super) fn note_disruption(&mut self) {
-        let all = (0..self.setup.nodes).collect();
-        self.history.disruptions.push(FaultPeriod::begin(all, self.began.elapsed()));
+    pub(crate) fn note_disruption(&mut self) {
+        self.note_disruption_of((0..self.setup.nodes).collect());
+    }
+
+    pub(crate) fn note_disruption_of(&mut self, nodes: Vec<usize>) {
+        self.history.disruptions.push(FaultPeriod::begin(nodes, self.began.elapsed()));
     }
 
     /// From now until the cluster has healed, these nodes may not answer.
@@ -109,4 +115,8 @@ impl<'a> Round<'a> {
         }
         Ok(())
     }
+}
+
+fn is_refused_as_full(call: &Call) -> bool {
+    matches!(&call.outcome, Outcome::Refused { reason, .. } if reason.contains("sessions is full"))
 }

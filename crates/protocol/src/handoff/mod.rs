@@ -149,7 +149,7 @@ impl Node {
         // node has its data.
         let has_owner = |slot| self.placement.owners(slot).any(|owner| self.view.contains(owner));
         let can_drop = |slot: &Slot| {
-            !owned(*slot) && !self.store.is_empty(*slot) && has_owner(*slot) && clean(*slot)
+            !self.store.is_empty(*slot) && !owned(*slot) && has_owner(*slot) && clean(*slot)
         };
         let droppable: BTreeSet<Slot> = self.placement.slots().filter(can_drop).collect();
         if !droppable.is_empty() {

@@ -353,7 +353,7 @@ impl MembershipState {
     // would lack an owner.
     fn advance_transition(&mut self, index: u64) {
         // The missing member may hold ends that the others lack. Rule restore-is-a-barrier (J7).
-        if self.view.is_failed_restore() && !self.rules.off(Rule::RestoreFails) {
+        if self.view.is_failed_restore() {
             return;
         }
         let under_way = self.view.layouts.len() > 1;

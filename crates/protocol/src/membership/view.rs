@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use session::{Incarnation, Slot};
 use smol_str::SmolStr;
 
+use crate::rules::{Rule, Rules};
 use crate::wire::WIRE_VERSION;
 
 /// Name of a member, from its certificate; stable across restarts. Writes are identified by
@@ -255,7 +256,9 @@ impl View {
     #[must_use]
     pub fn is_failed_restore(&self) -> bool {
         let is_gone = |member: &Member| member.incarnation.is_none_or(|it| !self.contains(it));
-        self.is_restoring() && self.layouts[1].members.iter().any(is_gone)
+        self.is_restoring()
+            && self.layouts[1].members.iter().any(is_gone)
+            && !Rules::default().off(Rule::RestoreFails)
     }
 
     /// The next layout, if a transition is under way.

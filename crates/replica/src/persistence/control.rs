@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
-use protocol::View;
 use protocol::persistence::{DiscardReason, LogHistory, LogStatus, OwnLog, RestorePolicy};
+use protocol::{Rule, View};
 use session::{Slot, Time};
 
 use super::writer::{Scope, Writer};
@@ -96,7 +96,7 @@ impl LogControl {
     // Rule only-ends-join (J4).
     pub(crate) fn prepare_to_join(&self) -> bool {
         let mut state = self.state.lock();
-        if state.own.status().waits() {
+        if state.own.status().waits() && !self.policy.rules.off(Rule::OnlyEndsJoin) {
             state.discard.get_or_insert(DiscardReason::ClusterRuns);
             self.changed.notify_one();
         }
@@ -120,7 +120,7 @@ impl LogControl {
         }
         state.is_serving = is_member && !view.is_restoring();
         self.changed.notify_one();
-        is_synced || state.is_busy_for(HANGS_AFTER)
+        is_synced || state.is_busy_for(HANGS_AFTER) || self.policy.rules.off(Rule::ViewsSyncedFirst)
     }
 
     /// True if one step of the writing thread has taken this long.

@@ -306,7 +306,7 @@ impl Driver {
             if self.is_closed() {
                 return Pending::Closed;
             }
-            if shard.node.view().is_restoring() {
+            if shard.node.awaits_restore() {
                 return Pending::NotAMember;
             }
             let now = self.clock.now();

@@ -11,7 +11,7 @@ use protocol::clusters::{
 };
 use protocol::persistence::Founding;
 use protocol::wire::{WIRE_VERSION, WIRE_VERSION_MIN};
-use protocol::{MemberName, MembershipCommand, MembershipState, Rules};
+use protocol::{MemberName, MembershipCommand, MembershipState, Rule, Rules};
 use session::Incarnation;
 use tokio::time::Instant;
 
@@ -287,6 +287,7 @@ impl MembershipTask {
         let highest = highest.max(logged.unwrap_or(0));
         // The start number is random too, and differs between nodes.
         let random = getrandom::u64().unwrap_or(self.local.start);
+        let random = if Rules::default().off(Rule::RandomGeneration) { 0 } else { random };
         next_generation(highest, random, self.driver.clock.now())
     }
 

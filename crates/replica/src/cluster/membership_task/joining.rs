@@ -6,7 +6,7 @@ use std::time::Duration;
 use membership::{AccessDenied, ProposeError};
 use protocol::clusters::RECOVER_AFTER_MS;
 use protocol::wire::WIRE_VERSION;
-use protocol::{CommandError, MembershipCommand, View};
+use protocol::{CommandError, MembershipCommand, Rule, Rules, View};
 use smol_str::SmolStr;
 use tokio::time::Instant;
 
@@ -117,7 +117,9 @@ impl MembershipTask {
             return false;
         }
         let since = self.joining.first_member_since.get_or_insert_with(Instant::now);
-        since.elapsed() < SECOND_MEMBER_WAIT && !self.driver.connected_peers().is_empty()
+        since.elapsed() < SECOND_MEMBER_WAIT
+            && !self.driver.connected_peers().is_empty()
+            && !Rules::default().off(Rule::FirstMemberWaits)
     }
 
     /// Proposes the next step of this node: to join, to report that it has caught up, or to leave.

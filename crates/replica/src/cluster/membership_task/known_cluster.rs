@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use membership::{ClusterSnapshot, MembershipMessage, RaftGroup, SnapshotVersion};
 use protocol::clusters::{RECOVER_AFTER_MS, index_max};
-use protocol::{Member, MemberName, View};
+use protocol::{Member, MemberName, Rule, Rules, View};
 use session::Incarnation;
 use tokio::time::Instant;
 use transport::NodeName;
@@ -223,7 +223,7 @@ impl MembershipTask {
         let listed = self.listed_incarnation()?;
         let own = self.known.view()?.members.iter().find(|it| it.incarnation == Some(listed))?;
         let is_usable = self.known.is_usable(own, &self.local.address, self.departure.has_begun());
-        (!is_usable).then_some(listed)
+        (!is_usable && !Rules::default().off(Rule::IncarnationGivenUp)).then_some(listed)
     }
 
     /// The incarnation under which the view lists this process.

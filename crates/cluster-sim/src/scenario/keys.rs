@@ -1,0 +1,129 @@
+//! The keys of the Redis port. Their clients have no tokens.
+
+use std::thread::sleep;
+use std::time::Instant;
+
+use anyhow::{Result, ensure};
+use replica::keyspace::{Condition, Expiry, Key};
+use test_support::wait::{IsOver, in_background};
+
+use super::{SECOND, up_to};
+use crate::cluster::{Cluster, End, HEALS_WITHIN};
+use crate::network::Link;
+
+const KEYS: u8 = 16;
+
+const fn key(name: &[u8]) -> Key<'_> {
+    Key { database: 0, name }
+}
+
+fn set(cluster: &Cluster, node: usize, name: u8, value: u8, only: Condition) -> Result<bool> {
+    Ok(cluster.call(node, async move |app| {
+        app.keyspace().set(key(&[name]), &[value], Expiry::InMs(3_600_000), only).await
+    })??)
+}
+
+fn get(cluster: &Cluster, node: usize, name: u8) -> Result<Option<u8>> {
+    let value = cluster.call(node, async move |app| app.keyspace().get(key(&[name])).await)??;
+    Ok(value.map(|value| value[0]))
+}
+
+fn delete(cluster: &Cluster, node: usize, name: u8) -> Result<bool> {
+    Ok(cluster.call(node, async move |app| app.keyspace().delete(key(&[name])).await)??)
+}
+
+/// While owners change, every node shows each write at once: to keys, and to the sessions of a user.
+// Tests rules confirm-with-next-owner (N4), range-reads (N5).
+pub(super) fn owners_change(cluster: &Cluster) -> Result<()> {
+    cluster.form(3)?;
+    // n1 leads, so n3 learns of each view late.
+    cluster.network.delay_more((0, 2), SECOND / 25);
+    let use_one = |name: usize, is_over: IsOver<'_>| -> Result<()> {
+        while !is_over() {
+            write_and_read_key(cluster, name as u8)?;
+            sign_in_and_list(cluster, &format!("user{}", fastrand::u32(..)))?;
+            sleep(up_to(SECOND / 2));
+        }
+        Ok(())
+    };
+    let (used, changed) = in_background(KEYS.into(), use_one, || {
+        for node in 3..5 {
+            cluster.start(node)?;
+            cluster.await_health(HEALS_WITHIN)?;
+        }
+        cluster.end(&[3, 4], End::Sigterm)
+    });
+    used.into_iter().chain([changed]).collect()
+}
+
+fn write_and_read_key(cluster: &Cluster, name: u8) -> Result<()> {
+    let value = fastrand::bool().then(|| fastrand::u8(..));
+    match value {
+        Some(value) => set(cluster, fastrand::usize(..3), name, value, Condition::Always)?,
+        None => delete(cluster, fastrand::usize(..3), name)?,
+    };
+    for node in 0..3 {
+        let read = get(cluster, node, name)?;
+        ensure!(read == value, "key {name} is {value:?}, and n{} reads {read:?}", node + 1);
+    }
+    Ok(())
+}
+
+fn sign_in_and_list(cluster: &Cluster, user: &str) -> Result<()> {
+    let name = user.to_owned();
+    cluster.call(fastrand::usize(..2), async move |app| {
+        let session = app.replica.new_session();
+        session.set_ack_level(replica::Ack::All);
+        session.sign_in(&name)?;
+        session.save().await
+    })??;
+    let name = user.to_owned();
+    let listed = cluster.call(2, async move |app| app.replica.sessions_of(&name).await)??.len();
+    ensure!(listed == 1, "{user} has a session, and n3 lists {listed}");
+    Ok(())
+}
+
+// Tests rule sole-session (D14).
+pub(super) fn locks(cluster: &Cluster) -> Result<()> {
+    cluster.form(3)?;
+    for name in 0..KEYS {
+        let lock = |node, _: IsOver<'_>| set(cluster, node, name, 1, Condition::IfAbsent);
+        let answers: Vec<bool> =
+            in_background(3, lock, || ()).0.into_iter().collect::<Result<_>>()?;
+        ensure!(answers.iter().filter(|holds| **holds).count() == 1, "SET NX gave {answers:?}");
+    }
+    Ok(())
+}
+
+// Tests rule ack-level (C1).
+pub(super) fn suspected_owner(cluster: &Cluster) -> Result<()> {
+    cluster.set("replication.backups", 2);
+    cluster.form(3)?;
+    cluster.end(&[2], End::PowerLoss)?;
+    for node in 0..2 {
+        cluster.await_status(node, "n3 is suspected", |status| {
+            status.peers.iter().any(|peer| peer.name == "n3" && !peer.reachable)
+        })?;
+    }
+    let began = Instant::now();
+    for name in 0..KEYS {
+        set(cluster, 0, name, 1, Condition::Always)?;
+    }
+    let each = began.elapsed() / u32::from(KEYS);
+    ensure!(each < 20 * Link::LAN.delay, "a write waits {each:?} for a suspected owner");
+    Ok(())
+}
+
+/// The cut lasts longer than a tombstone outlasts the expiry of its key.
+// Tests rule tombstone-until-expiry (T6).
+pub(super) fn delete_during_cut(cluster: &Cluster) -> Result<()> {
+    cluster.form(2)?;
+    set(cluster, 0, 0, 1, Condition::Always)?;
+    cluster.partition(&[0]);
+    ensure!(delete(cluster, cluster.any_running(), 0)?, "the key is missing");
+    sleep(90 * SECOND);
+    cluster.partition(&[]);
+    cluster.await_health(HEALS_WITHIN)?;
+    ensure!(get(cluster, cluster.any_running(), 0)?.is_none(), "the deleted key is back");
+    Ok(())
+}

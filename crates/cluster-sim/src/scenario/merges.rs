@@ -1,0 +1,108 @@
+//! Who founds a cluster, and who moves when clusters meet.
+
+use std::thread::sleep;
+
+use anyhow::{Context as _, Result, ensure};
+
+use super::{SECOND, shuffled};
+use crate::cluster::{Cluster, HEALS_WITHIN};
+use crate::network::Link;
+use crate::users::Users;
+
+// Tests rule lowest-name-founds (G1).
+pub(super) fn one_founder(cluster: &Cluster) -> Result<()> {
+    cluster.network.set_link(Link { delay: SECOND / 20, ..Link::LAN });
+    shuffled(0..3).into_iter().try_for_each(|node| cluster.start(node))?;
+    let first_group = |node| cluster.await_status(node, "it has a group", |it| it.group.is_some());
+    let first: Vec<_> = (0..3).map(first_group).collect::<Result<_>>()?;
+    cluster.await_health(HEALS_WITHIN)?;
+    let last = cluster.status(0)?.group;
+    ensure!(first.iter().all(|status| status.group == last), "there were several clusters");
+    Ok(())
+}
+
+/// Two clusters with the same history, which have never met.
+// Tests rule generation-is-unique (G3).
+pub(super) fn twins(cluster: &Cluster) -> Result<()> {
+    cluster.network.cut(crate::network::both_ways(&[0, 1], &[2, 3]));
+    (0..4).try_for_each(|node| cluster.start(node))?;
+    let mut users = Users::default();
+    for side in [[0, 1], [2, 3]] {
+        cluster.await_health_of(&side, HEALS_WITHIN)?;
+        users.sign_in(cluster, &side, 10)?;
+    }
+    let is_shared = cluster.status(0)?.generation == cluster.status(2)?.generation;
+    ensure!(!is_shared, "both have one generation, so their writers have the same numbers");
+    cluster.partition(&[]);
+    cluster.await_health(HEALS_WITHIN)?;
+    users.check(cluster)
+}
+
+// Tests rules follow-higher-generation (G4), larger-cluster-outbids (G5).
+pub(super) fn larger_cluster_stays(cluster: &Cluster) -> Result<()> {
+    cluster.form(3)?;
+    let mut users = Users::signed_in(cluster, 10)?;
+    let nodes = shuffled(0..3);
+    let (alone, others) = nodes.split_at(1);
+    cluster.partition(alone);
+    for side in [alone, others] {
+        cluster.await_health_of(side, HEALS_WITHIN)?;
+        users.sign_in(cluster, side, 10)?;
+    }
+    let before = cluster.status(others[0])?.incarnation;
+    cluster.partition(&[]);
+    cluster.await_status(alone[0], "it reaches the others", |status| {
+        status.peers.iter().filter(|peer| peer.rtt_us.is_some()).count() == 2
+    })?;
+    // Sooner than a recovery would begin.
+    cluster.await_health(7 * SECOND)?;
+    ensure!(cluster.status(others[0])?.incarnation == before, "the larger cluster has moved");
+    users.check(cluster)
+}
+
+/// A node meets a cluster that still lists it, after it has been a member of another one.
+// Tests rule no-incarnation-reuse (G6).
+pub(super) fn outdated_entry(cluster: &Cluster) -> Result<()> {
+    cluster.form(5)?;
+    let users = Users::signed_in(cluster, 10)?;
+    cluster.await_status(0, "all nodes vote", |status| status.voters.len() == 5)?;
+    let before = cluster.status(4)?;
+    cluster.network.set_link(Link { delay: SECOND / 50, ..Link::LAN });
+    cluster.partition(&[3, 4]);
+    let recovered =
+        cluster.await_status(3, "it recovers", |it| it.generation > before.generation)?;
+    cluster.partition(&[3]);
+    cluster.await_status(4, "it rejoins", |status| status.incarnation > before.incarnation)?;
+    cluster.partition(&[3, 4]);
+    let moved = cluster.await_status(4, "it moves", |it| it.generation >= recovered.generation)?;
+    ensure!(moved.incarnation != before.incarnation, "n5 is its old incarnation again");
+    cluster.partition(&[]);
+    cluster.await_health(HEALS_WITHIN)?;
+    users.check(cluster)
+}
+
+/// As through the stores, whose clients have only an id.
+// Tests rule logout-outlasts-merge (D13).
+pub(super) fn logout_without_token(cluster: &Cluster) -> Result<()> {
+    cluster.form(2)?;
+    cluster.partition(&[0]);
+    sleep(super::up_to(20 * SECOND));
+    let id = cluster.call(0, async |app| {
+        let session = app.replica.new_session();
+        session.sign_in("ada")?;
+        session.save().await?;
+        session.id().context("the session is saved")
+    })??;
+    let same = id.clone();
+    cluster.call(1, async |app| {
+        let session = app.replica.open_for_login(same, None).await;
+        session.sign_out();
+        session.save().await
+    })??;
+    cluster.partition(&[]);
+    cluster.await_health(HEALS_WITHIN)?;
+    // A short cut leaves the end in an outbox.
+    sleep(5 * SECOND);
+    ensure!(!cluster.call(0, async move |app| app.replica.holds(&id))?, "the logout is undone");
+    Ok(())
+}

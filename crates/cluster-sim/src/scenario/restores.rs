@@ -1,0 +1,148 @@
+//! Full stops at the worst moments, which a storm seldom hits (promise P15).
+
+use std::thread::sleep;
+
+use anyhow::{Result, ensure};
+
+use super::{SECOND, up_to};
+use crate::cluster::{Cluster, End, HEALS_WITHIN, RETURN_WITHIN};
+use crate::network::Link;
+use crate::users::Users;
+
+/// Nodes with users whose sessions are on the disks. Up to three nodes have all of them.
+fn logged(cluster: &Cluster, nodes: usize) -> Result<Users> {
+    cluster.keep_logs();
+    cluster.set("replication.backups", nodes.max(2) - 1);
+    cluster.form(nodes)?;
+    let users = Users::signed_in(cluster, 30)?;
+    sleep(SECOND);
+    Ok(users)
+}
+
+/// Two nodes that have crashed. Only the log of the second has the last ends.
+fn ends_in_second_log(cluster: &Cluster) -> Result<Users> {
+    let mut users = logged(cluster, 2)?;
+    cluster.end(&[0], End::PowerLoss)?;
+    users.end_all_confirmed(cluster, 1, 2)?;
+    cluster.end(&[1], End::PowerLoss)?;
+    Ok(users)
+}
+
+/// Starts a node, which may have to give up on the logs of others.
+fn start_alone(cluster: &Cluster, node: usize) -> Result<()> {
+    cluster.start(node)?;
+    cluster.await_health(RETURN_WITHIN + HEALS_WITHIN)
+}
+
+// Tests rule ends-synced-first (J2).
+pub(super) fn power_loss_after_logout(cluster: &Cluster) -> Result<()> {
+    let mut users = logged(cluster, 2)?;
+    (0..2).for_each(|node| cluster.host(node, |host| host.sync_time = up_to(SECOND / 4)));
+    users.end_all_confirmed(cluster, cluster.any_running(), 3)?;
+    cluster.end(&[0, 1], End::PowerLoss)?;
+    cluster.form(2)?;
+    users.check(cluster)
+}
+
+// Tests rule views-synced-first (J3).
+pub(super) fn power_loss_after_join(cluster: &Cluster) -> Result<()> {
+    let mut users = logged(cluster, 1)?;
+    cluster.host(0, |host| host.sync_time = SECOND);
+    cluster.start(1)?;
+    cluster.await_status(0, "n2 is a member", |status| status.members.len() == 2)?;
+    sleep(SECOND / 2);
+    cluster.end(&[0], End::PowerLoss)?;
+    cluster.await_health(HEALS_WITHIN)?;
+    ensure!(users.end(cluster, 1, 20) > 0, "nobody can sign out");
+    cluster.end(&[1], End::PowerLoss)?;
+    users.allow_loss();
+    start_alone(cluster, 0)?;
+    users.check(cluster)
+}
+
+// Tests rule handover-synced-first (J8).
+pub(super) fn power_loss_after_handover(cluster: &Cluster) -> Result<()> {
+    let users = logged(cluster, 1)?;
+    for node in 1..3 {
+        cluster.host(node, |host| host.sync_time = 2 * SECOND);
+        cluster.start(node)?;
+    }
+    cluster.await_status(0, "all have caught up", |status| {
+        status.members.len() == 3 && !status.is_in_transition
+    })?;
+    sleep(SECOND);
+    cluster.end(&[0, 1, 2], End::PowerLoss)?;
+    (1..3).for_each(|node| cluster.host(node, |host| host.sync_time = SECOND / 100));
+    cluster.form(3)?;
+    users.check(cluster)
+}
+
+// Tests rules only-ends-join (J4), all-logs-or-none (J6).
+pub(super) fn last_log_is_lost(cluster: &Cluster) -> Result<()> {
+    let mut users = ends_in_second_log(cluster)?;
+    users.allow_loss();
+    cluster.host(1, |host| host.disk.clear());
+    for node in super::shuffled(0..2) {
+        start_alone(cluster, node)?;
+    }
+    users.check(cluster)
+}
+
+/// Nobody needs the log of a node that had crashed long before the last one.
+// Tests rule left-behind (J5).
+pub(super) fn earlier_log_is_lost(cluster: &Cluster) -> Result<()> {
+    let mut users = logged(cluster, 3)?;
+    cluster.end(&[1, 2], End::PowerLoss)?;
+    cluster.await_health(HEALS_WITHIN)?;
+    users.end_all_confirmed(cluster, 0, 5)?;
+    cluster.end(&[0], End::PowerLoss)?;
+    cluster.form(2)?;
+    users.check(cluster)
+}
+
+pub(super) fn logs_are_too_old(cluster: &Cluster) -> Result<()> {
+    cluster.set("persistence.max_age", "1m");
+    let mut users = logged(cluster, 2)?;
+    cluster.end(&[0, 1], End::Sigterm)?;
+    sleep(70 * SECOND);
+    cluster.form(2)?;
+    users.expect_expiry();
+    users.check(cluster)
+}
+
+/// Starts two nodes, and returns before the first has the ends of any other.
+fn begin_restore(cluster: &Cluster) -> Result<()> {
+    cluster.network.set_link(Link { delay: SECOND / 50, ..Link::LAN });
+    (0..2).try_for_each(|node| cluster.start(node))?;
+    let status = cluster.await_status(0, "it restores", |it| it.health.contains("restoring"))?;
+    ensure!(status.tombstones == 0, "the ends have already arrived");
+    Ok(())
+}
+
+// Tests rule restore-is-a-barrier (J7).
+pub(super) fn requests_during_restore(cluster: &Cluster) -> Result<()> {
+    // Only the third node has the end. It is slow, and may no longer own the session.
+    let mut users = logged(cluster, 3)?;
+    cluster.end(&[0, 1], End::PowerLoss)?;
+    users.end_all_confirmed(cluster, 2, 1)?;
+    cluster.end(&[2], End::PowerLoss)?;
+    cluster.set("replication.backups", 1);
+    (0..2).for_each(|node| cluster.network.delay_more((2, node), SECOND / 5));
+    cluster.start(2)?;
+    begin_restore(cluster)?;
+    users.check(cluster)
+}
+
+pub(super) fn crash_during_restore(cluster: &Cluster) -> Result<()> {
+    let mut users = ends_in_second_log(cluster)?;
+    begin_restore(cluster)?;
+    sleep(up_to(SECOND / 5));
+    cluster.end(&[1], End::PowerLoss)?;
+    if fastrand::bool() {
+        cluster.start(1)?;
+    } else {
+        users.allow_loss();
+    }
+    cluster.await_health(RETURN_WITHIN + HEALS_WITHIN)?;
+    users.check(cluster)
+}

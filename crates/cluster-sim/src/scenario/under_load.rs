@@ -1,0 +1,130 @@
+//! Single faults on five nodes, with clients that use all of them. Each also checks who is removed.
+
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+
+use super::{SECOND, one_of, shuffled};
+use crate::cluster::{Cluster, End, HEALS_WITHIN};
+use crate::network::{Link, both_ways};
+use crate::storm::under_load;
+
+/// Longer than nodes need to remove a member.
+const FAULT_TIME: Duration = Duration::from_secs(12);
+
+/// Long enough for a side without a leader to recover.
+const LONG_FAULT_TIME: Duration = Duration::from_secs(20);
+
+/// With three voters, five nodes include each role.
+fn five_nodes(cluster: &Cluster) -> Result<()> {
+    cluster.set("cluster.voters", 3);
+    cluster.form(5)?;
+    cluster.await_status(0, "three nodes vote", |status| status.voters.len() == 3).map(drop)
+}
+
+fn incarnations(cluster: &Cluster) -> Result<Vec<Option<u64>>> {
+    Ok(cluster.status(0)?.members.iter().map(|member| member.incarnation).collect())
+}
+
+/// Three nodes without faults. It measures the speed of the simulator.
+pub(super) fn calm(cluster: &Cluster) -> Result<()> {
+    cluster.form(3)?;
+    under_load(cluster, |_| {
+        sleep(60 * SECOND);
+        Ok(())
+    })
+}
+
+/// Up to 20 % loss, no request fails and nobody is removed.
+pub(super) fn bad_links(cluster: &Cluster) -> Result<()> {
+    five_nodes(cluster)?;
+    let members = incarnations(cluster)?;
+    let links = [
+        Link { delay: SECOND / 5, ..Link::LAN },
+        Link { delay: SECOND / 50, jitter: SECOND / 10, ..Link::LAN },
+        Link { bits_per_second: 1_000_000, ..Link::LAN },
+        Link { duplicate_percent: 30, ..Link::LAN },
+        Link { loss_percent: 5, ..Link::LAN },
+        Link { loss_percent: 20, ..Link::LAN },
+    ];
+    under_load(cluster, |round| {
+        for link in links {
+            cluster.network.set_link(link);
+            sleep(FAULT_TIME);
+            ensure!(incarnations(cluster)? == members, "{link:?} has removed a member");
+        }
+        round.note_disruption();
+        cluster.network.set_link(Link { loss_percent: 40, ..Link::LAN });
+        sleep(FAULT_TIME);
+        Ok(())
+    })
+}
+
+/// Only the nodes at the ends of the links may refuse requests.
+fn cut_for(cluster: &Cluster, directions: Vec<(usize, usize)>, time: Duration) -> Result<()> {
+    under_load(cluster, |round| {
+        round.note_disruption_of(directions.iter().flat_map(|&(from, to)| [from, to]).collect());
+        cluster.network.cut(directions);
+        sleep(time);
+        Ok(())
+    })
+}
+
+pub(super) fn one_way(cluster: &Cluster) -> Result<()> {
+    five_nodes(cluster)?;
+    let nodes = shuffled(0..5);
+    cut_for(cluster, nodes[1..].iter().map(|to| (nodes[0], *to)).collect(), FAULT_TIME)?;
+    cut_for(cluster, nodes[..4].iter().map(|from| (*from, nodes[4])).collect(), FAULT_TIME)
+}
+
+// Tests rule recover-without-leader (G2).
+pub(super) fn pair_cut(cluster: &Cluster) -> Result<()> {
+    five_nodes(cluster)?;
+    let before = cluster.status(0)?.generation;
+    let nodes = shuffled(0..5);
+    cut_for(cluster, both_ways(&nodes[..1], &nodes[1..2]), LONG_FAULT_TIME)?;
+    ensure!(cluster.status(0)?.generation == before, "a node has recovered");
+    Ok(())
+}
+
+/// Two groups share one node. Then one node is cut off, then two.
+pub(super) fn bridge_and_cut_off(cluster: &Cluster) -> Result<()> {
+    cluster.set("replication.backups", 2);
+    cluster.set("replication.ack", "all");
+    five_nodes(cluster)?;
+    for (end, begin) in [(2, 3), (1, 1), (2, 2)] {
+        let nodes = shuffled(0..5);
+        cut_for(cluster, both_ways(&nodes[..end], &nodes[begin..]), FAULT_TIME)?;
+    }
+    Ok(())
+}
+
+/// Neither half removes the other in a brief split.
+pub(super) fn even_split(cluster: &Cluster) -> Result<()> {
+    cluster.form(4)?;
+    let members = incarnations(cluster)?;
+    let before = cluster.status(0)?.generation;
+    cut_for(cluster, both_ways(&[0, 1], &[2, 3]), 6 * SECOND)?;
+    ensure!(incarnations(cluster)? == members, "a member was removed");
+    cut_for(cluster, both_ways(&[0, 1], &[2, 3]), LONG_FAULT_TIME)?;
+    ensure!(cluster.status(0)?.generation > before, "no half has recovered");
+    Ok(())
+}
+
+/// A crashed node is removed within seconds. Then the leader crashes too.
+pub(super) fn crashes(cluster: &Cluster) -> Result<()> {
+    five_nodes(cluster)?;
+    under_load(cluster, |round| {
+        let first = one_of([cluster.leader()?, cluster.any_running()]);
+        let began = Instant::now();
+        round.end(&[first], End::Sigkill)?;
+        cluster.await_status(cluster.any_running(), "it is removed", |it| it.members.len() == 4)?;
+        ensure!(began.elapsed() <= 6 * SECOND, "removed only after {:?}", began.elapsed());
+        cluster.await_health(HEALS_WITHIN)?;
+        let second = cluster.leader()?;
+        round.end(&[second], End::Sigkill)?;
+        cluster.await_health(HEALS_WITHIN)?;
+        [first, second].into_iter().try_for_each(|node| cluster.start(node))
+    })
+}
