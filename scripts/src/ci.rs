@@ -40,21 +40,9 @@ pub(crate) const LONG_STEPS: &[(&str, Step)] = &[
     ("sim-fixed", |workspace| cargo(workspace, "x sim --seeds 10000")),
     ("sim-five", |workspace| cargo(workspace, "x sim --seeds 1000 --nodes 5")),
     ("sim-all", |workspace| cargo(workspace, "x sim --seeds 10000 --mode all-to-all")),
-    ("sim-stops-all", |workspace| {
-        cargo(workspace, "x sim --seeds 20000 --full-stops --mode all-to-all")
-    }),
-    ("sim-stops-backup", |workspace| {
-        cargo(workspace, "x sim --seeds 20000 --full-stops --mode primary-backup")
-    }),
-    ("sim-keys-all", |workspace| cargo(workspace, "x sim --seeds 5000 --keys --mode all-to-all")),
-    ("sim-keys-backup", |workspace| {
-        cargo(workspace, "x sim --seeds 5000 --keys --mode primary-backup")
-    }),
     ("sim-backup", |workspace| cargo(workspace, "x sim --seeds 10000 --mode primary-backup")),
-    ("merge-all", |workspace| cargo(workspace, "x sim --seeds 20000 --merge --mode all-to-all")),
-    ("merge-backup", |workspace| {
-        cargo(workspace, "x sim --seeds 20000 --merge --mode primary-backup")
-    }),
+    ("replicas", |workspace| cargo(workspace, "x simulate --seeds 20")),
+    ("storms", |workspace| cargo(workspace, "x simulate storm --seeds 2000")),
     ("explore", |workspace| cargo(workspace, "x explore")),
     ("mutants", |workspace| cargo(workspace, "x mutants")),
     ("cluster", |workspace| cargo(workspace, "x cluster")),

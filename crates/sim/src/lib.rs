@@ -14,8 +14,7 @@
 //! coverage    which situations a run has reached
 //! ```
 //!
-//! Four more tools drive the protocol: [`merge`] runs several clusters until they become one,
-//! [`explore`] tries every order of events on two or three
+//! Three more tools drive the protocol: [`explore`] tries every order of events on two or three
 //! nodes, [`growth`] measures the cost of clusters of up to a thousand nodes, and [`lockstep`]
 //! serves measurements of single calls and of memory.
 //!
@@ -30,7 +29,6 @@ mod fault;
 pub mod growth;
 mod host;
 pub mod lockstep;
-pub mod merge;
 mod network;
 mod oracle;
 mod queue;

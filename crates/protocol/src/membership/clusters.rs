@@ -134,12 +134,7 @@ impl Surroundings<'_> {
     /// The next step of this node.
     #[must_use]
     pub fn decide(&self, policy: &ClusterPolicy) -> ClusterStep {
-        self.decide_with(policy, Rules::default())
-    }
-
-    /// The next step under these rules, for tests that switch one off.
-    #[must_use]
-    pub fn decide_with(&self, policy: &ClusterPolicy, rules: Rules) -> ClusterStep {
+        let rules = Rules::default();
         if self.awaits_moved_member() {
             return ClusterStep::Stay;
         }

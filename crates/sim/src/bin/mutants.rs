@@ -1,5 +1,5 @@
 //! `cargo x mutants`: disables every rule in turn and counts the seeds until a check fails, with
-//! fixed and with agreed views, with clusters that merge, with full stops, and with named keys.
+//! fixed and with agreed views. `cargo x simulate --mutants` has the rules of whole replicas.
 
 use std::process::ExitCode;
 
@@ -7,92 +7,18 @@ use clap::Parser;
 use protocol::{Rule, Rules};
 use sim::{Scenario, Views, Violation, name_of};
 
-/// A kind of storm.
-#[derive(Clone, Copy)]
-enum Storm {
-    OneCluster(Views),
-    Merge,
-    FullStops,
-    Keys,
+const STORMS: [Views; 3] = [Views::Fixed, Views::AgreedAll, Views::AgreedBackups];
+
+/// False if another kind of storm is better at noticing the rule, and this one would only take time.
+fn suits(storm: Views, rule: Rule) -> bool {
+    rule != Rule::OneOwnerCounts || storm == Views::Fixed
 }
 
-/// Runs of merging clusters that count as one seed. Together they take as long as one other storm.
-const MERGES_PER_SEED: u64 = 5;
-
-const STORMS: [Storm; 6] = [
-    Storm::OneCluster(Views::Fixed),
-    Storm::OneCluster(Views::AgreedAll),
-    Storm::OneCluster(Views::AgreedBackups),
-    Storm::Merge,
-    Storm::FullStops,
-    Storm::Keys,
-];
-
-/// The rules that the clients of named keys depend on.
-const RULES_OF_KEYS: [Rule; 4] = [
-    Rule::TombstoneOutlastsExpiry,
-    Rule::FirstOwnerCreatesSole,
-    Rule::ListConfirmed,
-    Rule::LastAckAnswers,
-];
-
-/// The rules that matter only with logs on disk.
-const RULES_OF_LOGS: [Rule; 9] = [
-    Rule::EndsSyncedFirst,
-    Rule::ViewsSyncedFirst,
-    Rule::OnlyEndsJoin,
-    Rule::LeftBehind,
-    Rule::AllLogs,
-    Rule::LogsExpire,
-    Rule::RestoreBarrier,
-    Rule::RestoreFails,
-    Rule::HandoverSyncedFirst,
-];
-
-/// Rules that only one full stop in thousands needs, and where their search begins. If one survives
-/// after a change, find its next seed with `--only` and more `--seeds`.
-const FIRST_SEEDS: [(Rule, u64); 2] = [(Rule::LeftBehind, 4_700), (Rule::ViewsSyncedFirst, 8_600)];
-
-impl Storm {
-    /// False if another kind is better at noticing the rule, and this one would only take time.
-    fn suits(self, rule: Rule) -> bool {
-        if rule == Rule::IncarnationGivenUp {
-            return matches!(self, Self::Merge);
-        }
-        if rule == Rule::OneOwnerCounts {
-            return matches!(self, Self::OneCluster(Views::Fixed));
-        }
-        matches!(self, Self::FullStops) == RULES_OF_LOGS.contains(&rule)
-            && matches!(self, Self::Keys) == RULES_OF_KEYS.contains(&rule)
-    }
-
-    fn name(self) -> String {
-        match self {
-            Self::OneCluster(views) => name_of(&views),
-            Self::Merge => "merge".to_owned(),
-            Self::FullStops => "full stops".to_owned(),
-            Self::Keys => "keys".to_owned(),
-        }
-    }
-
-    /// The violation in the run of this seed without the rule, if any.
-    fn run(self, rule: Rule, seed: u64) -> Option<Violation> {
-        let scenario = |views| Scenario { rules: Rules::without(rule), ..Scenario::of(views) };
-        // Only every fourth seed has a limit that refuses sign-ins.
-        let seed = if rule == Rule::OneOwnerCounts { 4 * seed + 1 } else { seed };
-        match self {
-            Self::OneCluster(views) => sim::run(&scenario(views), seed).err(),
-            Self::Merge => {
-                let mut seeds = seed * MERGES_PER_SEED..(seed + 1) * MERGES_PER_SEED;
-                seeds.find_map(|seed| sim::merge::run(&scenario(Views::AgreedBackups), seed).err())
-            }
-            Self::Keys => sim::merge::run_keys(&scenario(Views::AgreedBackups), seed).err(),
-            Self::FullStops => {
-                let first = FIRST_SEEDS.iter().find(|(it, _)| *it == rule).map_or(0, |it| it.1);
-                sim::merge::run_full_stops(&scenario(Views::AgreedBackups), first + seed).err()
-            }
-        }
-    }
+/// The violation in the run of this seed without the rule, if any.
+fn run(storm: Views, rule: Rule, seed: u64) -> Option<Violation> {
+    // Only every fourth seed has a limit that refuses sign-ins.
+    let seed = if rule == Rule::OneOwnerCounts { 4 * seed + 1 } else { seed };
+    sim::run(&Scenario { rules: Rules::without(rule), ..Scenario::of(storm) }, seed).err()
 }
 
 /// Checks that the simulator detects every disabled rule.
@@ -116,9 +42,9 @@ type Detection = Option<(u64, &'static str)>;
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let (mut survivors, mut rules) = (0, 0);
-    let headers = STORMS.map(|storm| format!("{:<26}", storm.name()));
+    let headers = STORMS.map(|storm| format!("{:<26}", name_of(&storm)));
     println!("{:<18} {}", "rule off", headers.concat());
-    for rule in Rule::ALL {
+    for rule in Rule::ALL.into_iter().filter(|rule| !Rule::OF_WHOLE_REPLICAS.contains(rule)) {
         let name = format!("{rule:?}");
         if arguments.only.as_ref().is_some_and(|only| !name.contains(only)) {
             continue;
@@ -129,7 +55,7 @@ fn main() -> ExitCode {
             .iter()
             .zip(STORMS)
             .map(|(caught, storm)| match caught {
-                None if !storm.suits(rule) => format!("{:26}", ""),
+                None if !suits(storm, rule) => format!("{:26}", ""),
                 Some((seed, check)) => format!("{:>5} {check:<20}", seed + 1),
                 None => format!("{:>5} {:<20}", format!(">{tried}"), "-"),
             })
@@ -148,12 +74,12 @@ fn try_rule(rule: Rule, arguments: &Arguments) -> ([Detection; STORMS.len()], u6
     let mut caught: [Detection; STORMS.len()] = [None; STORMS.len()];
     for seed in 0..arguments.seeds {
         for (caught, storm) in caught.iter_mut().zip(STORMS) {
-            if caught.is_none() && storm.suits(rule) {
-                *caught = storm.run(rule, seed).map(|violation| (seed, violation.rule));
+            if caught.is_none() && suits(storm, rule) {
+                *caught = run(storm, rule, seed).map(|violation| (seed, violation.rule));
             }
         }
         let any = caught.iter().any(Option::is_some);
-        let all = caught.iter().zip(STORMS).all(|(it, storm)| it.is_some() || !storm.suits(rule));
+        let all = caught.iter().zip(STORMS).all(|(it, storm)| it.is_some() || !suits(storm, rule));
         if all || (any && seed + 1 >= arguments.each) {
             return (caught, seed + 1);
         }

@@ -39,17 +39,6 @@ struct Arguments {
     /// Counts the seeds that reach each required situation.
     #[arg(long, conflicts_with = "seed")]
     coverage: bool,
-    /// Runs several clusters until they merge. Needs a mode with a membership log.
-    #[arg(long, requires = "mode", conflicts_with_all = ["coverage", "faults"])]
-    merge: bool,
-    /// Gives the nodes disks, and stops all of them again and again. Needs a mode with a membership
-    /// log.
-    #[arg(long, requires = "mode", conflicts_with_all = ["coverage", "faults", "merge"])]
-    full_stops: bool,
-    /// Uses sessions as the records of named keys while members change. Needs a mode with a
-    /// membership log.
-    #[arg(long, requires = "mode", conflicts_with_all = ["coverage", "faults", "merge", "full_stops"])]
-    keys: bool,
     /// Kinds of faults, separated by commas. Default: all.
     #[arg(long, value_delimiter = ',')]
     faults: Option<Vec<FaultKind>>,
@@ -57,13 +46,6 @@ struct Arguments {
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    if (arguments.merge || arguments.full_stops || arguments.keys) && arguments.mode == Views::Fixed
-    {
-        eprintln!(
-            "these runs need members that can change: use --mode all-to-all or --mode primary-backup"
-        );
-        return ExitCode::FAILURE;
-    }
     let mut scenario = Scenario { trace: arguments.trace, ..Scenario::of(arguments.mode) };
     if let Some(nodes) = arguments.nodes {
         scenario.nodes = usize::from(nodes);
@@ -80,27 +62,17 @@ fn main() -> ExitCode {
     let stdout = std::io::stdout();
     for seed in from..from + seeds {
         let mut out = stdout.lock();
-        let parts = |report: sim::merge::Report| (report.ticks, report.trace);
-        let (flag, result) = if arguments.merge {
-            (" --merge", sim::merge::run(&scenario, seed).map(parts))
-        } else if arguments.full_stops {
-            (" --full-stops", sim::merge::run_full_stops(&scenario, seed).map(parts))
-        } else if arguments.keys {
-            (" --keys", sim::merge::run_keys(&scenario, seed).map(parts))
-        } else {
-            ("", sim::run(&scenario, seed).map(|report| (report.ticks, report.trace)))
-        };
-        match result {
-            Ok((run_ticks, trace)) => {
-                ticks += run_ticks;
-                for line in trace {
+        match sim::run(&scenario, seed) {
+            Ok(report) => {
+                ticks += report.ticks;
+                for line in report.trace {
                     let _ = writeln!(out, "{line}");
                 }
             }
             Err(violation) => {
                 violations += 1;
                 let _ = writeln!(out, "seed {seed}: {violation}");
-                let _ = writeln!(out, "reproduce: {}{flag}", scenario.command(seed));
+                let _ = writeln!(out, "reproduce: {}", scenario.command(seed));
             }
         }
     }
