@@ -23,12 +23,14 @@ impl Node {
     }
 
     /// True if one of these writers is absent since a recovery, and may still return. A recovery
-    /// may keep only a minority, which lacks even writes with all their acknowledgements.
+    /// may keep only a minority, which lacks even writes with all their acknowledgements. So may
+    /// a cluster that is about to merge with another one.
     // Rule report-lost-writes (K3).
     pub(crate) fn was_left_behind(&self, writers: &VersionVector, now: Time) -> bool {
         writers.iter().map(|(writer, _)| writer.process()).any(|process| {
             let may_return = |since: &Time| now.since(*since) < self.options.return_within_ms;
-            process.0 < self.view.generation && self.absent.get(&process).is_some_and(may_return)
+            let is_absent = self.absent.get(&process).is_some_and(may_return);
+            is_absent && process.0 < self.view.generation || now < self.other_cluster_until
         })
     }
 

@@ -41,6 +41,19 @@ fn a_session_is_not_denied_while_another_cluster_may_hold_it() {
     assert_eq!(net.open(0, key(1), Some(seen)), OpenOutcome::NotFound);
 }
 
+/// Tests rule report-lost-writes (K3).
+#[test]
+fn a_write_is_not_lost_while_another_cluster_may_hold_it() {
+    let mut net = Net::agreed(2, 2, 0);
+    net.create(0, key(1));
+    let seen = written_ahead(&net, EPOCHS_AHEAD_MAX);
+    see_other_cluster(&mut net, 1_000);
+    assert_eq!(net.open(0, key(1), Some(seen.clone())), OpenOutcome::Unavailable);
+    net.run_ms(1_000);
+    let opened = net.open(0, key(1), Some(seen.clone()));
+    assert!(matches!(opened, OpenOutcome::Session { lost, .. } if lost == seen));
+}
+
 /// Tests rule unknown-is-not-absent (V16): stores send no token.
 #[test]
 fn a_request_without_a_token_finds_a_session_that_a_newcomer_has_brought() {

@@ -47,6 +47,11 @@ impl Healing {
         self.outranked_ms = 0;
     }
 
+    /// Only a leader can have removed this process. The link to it may be the next to come up.
+    pub(super) const fn handle_removal(&mut self) {
+        self.stuck_ms = 0;
+    }
+
     pub(super) fn has_founded_blindly(&self) -> bool {
         self.founded_blindly.is_some_and(|at| at.elapsed() < BLIND_FOUNDING_DOUBT)
     }

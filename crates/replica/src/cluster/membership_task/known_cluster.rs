@@ -170,7 +170,11 @@ impl MembershipTask {
         self.suspected.handle_view(&snapshot.view, now_ms);
         self.discovery.handle_view(&snapshot.view, &snapshot.voters);
         self.known.requested = None;
+        let was_listed = self.listed_incarnation().is_some();
         self.known.snapshot = Some(snapshot);
+        if was_listed && self.listed_incarnation().is_none() {
+            self.healing.handle_removal();
+        }
         self.known.is_passed_on = false;
         self.pass_view_on();
     }
