@@ -12,6 +12,8 @@ use crate::scenario::named;
 const SEEDS_MAX: u64 = 30;
 
 const NOTICED_BY: [(Rule, &str); Rule::OF_WHOLE_REPLICAS.len()] = [
+    (Rule::OtherClusterAwaited, "twins"),
+    (Rule::AbsentExpires, "holder-gone"),
     (Rule::LogoutOfUnknown, "end-beyond-cut"),
     (Rule::LogoutWithoutToken, "logout-without-token"),
     (Rule::LowestFounds, "one-founder"),

@@ -249,7 +249,9 @@ mod switched {
         ];
 
         /// The rules of merges, logs and named keys, which the storms of the protocol do not reach.
-        pub const OF_WHOLE_REPLICAS: [Self; 22] = [
+        pub const OF_WHOLE_REPLICAS: [Self; 24] = [
+            Self::OtherClusterAwaited,
+            Self::AbsentExpires,
             Self::LogoutOfUnknown,
             Self::LogoutWithoutToken,
             Self::LowestFounds,

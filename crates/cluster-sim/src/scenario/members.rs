@@ -74,3 +74,22 @@ pub(super) fn leader_drains(cluster: &Cluster) -> Result<()> {
     cluster.end(&[cluster.leader()?], End::Sigterm)?;
     cluster.await_health(10 * SECOND)
 }
+
+/// A node that joins later does not wait for the same lost sessions again.
+// Tests rule absent-entries-expire (V17).
+pub(super) fn holder_never_returns(cluster: &Cluster) -> Result<()> {
+    cluster.form(3)?;
+    cluster.partition(&[2]);
+    cluster.await_health_of(&[2], HEALS_WITHIN)?;
+    let mut client = Client::new();
+    cluster.get(&mut client, 2, "/login?user=ada")?;
+    cluster.end(&[2], End::PowerLoss)?;
+    let early = cluster.get(&mut client, 0, "/count")?.status;
+    sleep(RETURN_WITHIN);
+    cluster.start(3)?;
+    cluster.await_health(HEALS_WITHIN)?;
+    sleep(5 * SECOND);
+    let late = cluster.get(&mut client, 3, "/count")?.status;
+    ensure!([early, late] == [503, 401], "a lost session gets {early}, and later {late}");
+    Ok(())
+}

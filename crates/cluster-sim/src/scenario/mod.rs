@@ -44,6 +44,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "end-beyond-cut", run: members::end_beyond_a_cut },
     Scenario { name: "first-login", run: members::first_login },
     Scenario { name: "leader-drains", run: members::leader_drains },
+    Scenario { name: "holder-gone", run: members::holder_never_returns },
     Scenario { name: "one-founder", run: merges::one_founder },
     Scenario { name: "twins", run: merges::twins },
     Scenario { name: "larger-stays", run: merges::larger_cluster_stays },
