@@ -1,4 +1,4 @@
-//! After a crash, nodes repeat requests that the crashed node did not answer. This must add only
+//! After a crash, nodes ask about requests that the crashed node did not answer. This must add only
 //! little load.
 
 use std::time::Instant;
@@ -31,27 +31,34 @@ pub(super) fn crashes(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
 
 /// Counts the requests of the other nodes from the crash until they have full copies.
 fn crash(test: &mut LoadTest<'_>, node: usize, role: Role) -> Result<()> {
-    let count = |cluster: &Cluster| -> Result<[u64; 4]> {
+    let count = |cluster: &Cluster| -> Result<[u64; 5]> {
         let sum = |counter: &str| -> Result<u64> {
             let others = (0..NODES).filter(|other| *other != node);
             others.map(|node| cluster.counter(node, &format!("counters.{counter}"))).sum()
         };
         let [fetches, fetches_repeated] = [sum("fetches")?, sum("fetches_repeated")?];
-        Ok([sum("forwarded")?, sum("forwards_repeated")?, fetches, fetches_repeated])
+        Ok([
+            sum("forwarded")?,
+            sum("forwards_repeated")?,
+            fetches,
+            fetches_repeated,
+            sum("barriers")?,
+        ])
     };
     let (before, since) = (count(test.cluster)?, Instant::now());
     test.kill(node)?;
     test.wait_until("it is removed", Cluster::members_are_running)?;
     test.wait_for_full_copies(since)?;
     let after = count(test.cluster)?;
-    let [edits, edits_repeated, fetches, fetches_repeated] =
+    let [edits, edits_repeated, fetches, fetches_repeated, barriers] =
         std::array::from_fn(|index| after[index] - before[index]);
-    ensure!(edits_repeated > 0, "no edit forwarded to {} was retried", node_name(node));
-    let (all, repeated) = (edits + fetches, edits_repeated + fetches_repeated);
+    ensure!(barriers > 0, "no request to {} was overdue", node_name(node));
+    let (all, repeated) = (edits + fetches, edits_repeated + fetches_repeated + barriers);
     let percent = repeated as f64 * 100.0 / all as f64;
     test.note(format!(
         "{role:?} crashed: {edits_repeated} of {edits} forwarded edits and {fetches_repeated} of \
-         {fetches} fetches were repeated: {percent:.1} %, at most {REPEATED_PERCENT_MAX} %"
+         {fetches} fetches were repeated, with {barriers} barriers: {percent:.1} %, \
+         at most {REPEATED_PERCENT_MAX} %"
     ));
     ensure!(percent <= REPEATED_PERCENT_MAX, "{percent:.1} % of the requests were repeated");
     Ok(())

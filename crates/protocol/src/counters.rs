@@ -53,6 +53,8 @@ counters! {
     pub forwards_repeated: u64,
     /// Forwarded commits that the owner refused to execute.
     pub forwards_refused: u64,
+    /// Empty requests sent to learn whether a late request was dropped (rule B7).
+    pub barriers: u64,
     /// Comparisons started.
     pub rounds: u64,
     /// Comparisons that stalled.

@@ -25,6 +25,7 @@ mod event;
 #[cfg(test)]
 mod fixtures;
 mod handoff;
+mod lanes;
 pub mod limits;
 mod liveness;
 mod membership;

@@ -24,8 +24,8 @@ pub const BATCHES_IN_FLIGHT_MAX: usize = 4;
 /// Resent batches whose late acknowledgements are still recognised.
 pub const BATCHES_REMEMBERED_MAX: usize = 16;
 
-/// Milliseconds after which the sessions of an unacknowledged batch are sent again. Connections are
-/// reliable, so this matters only after a connection was lost.
+/// Milliseconds after which the sessions of an unacknowledged batch are sent again, unless the
+/// batch is still in transit (rule B7).
 pub const RETRANSMIT_MS_MIN: u64 = 1_000;
 
 /// The retransmission interval doubles up to this many milliseconds, so that a slow peer is not
@@ -74,12 +74,12 @@ pub const TICK_MS: u64 = 50;
 /// Interval between two comparisons with a peer, in milliseconds, plus or minus 20 %.
 pub const REPAIR_INTERVAL_MS: u64 = 10_000;
 
-/// A comparison fails after this many milliseconds without progress.
+/// A comparison fails after this many milliseconds without progress, unless a request or an answer
+/// is still in transit.
 pub const ROUND_STALL_MS: u64 = 5_000;
 
-/// An unanswered request of a comparison is repeated after this many milliseconds. Longer than two
-/// round trips to a slow host (200 ms each way), and short enough that a comparison survives
-/// several losses of one request.
+/// An unanswered request of a comparison is overdue after this many milliseconds. Short enough that
+/// a comparison survives several losses of one request.
 pub const ROUND_REPEAT_MS: u64 = 1_000;
 
 /// Keys in one page of a slot's list: 24 KiB.
@@ -124,7 +124,7 @@ pub const HEDGE_AFTER_MS_MIN: u64 = 20;
 /// not changed for this time, no request waits.
 pub const RECONNECT_GRACE_MS: u64 = 1_000;
 
-/// An unanswered fetch is repeated after this many milliseconds. Connections are reliable, so only
+/// An unanswered fetch is overdue after this many milliseconds. Connections are reliable, so only
 /// messages that a full queue dropped are lost; and a large session takes a while on a slow line.
 pub const FETCH_RETRY_MS: u64 = 1_000;
 
@@ -155,9 +155,13 @@ pub const RETRIES_PER_SECOND: u64 = 10;
 /// Retries that can be saved up.
 pub const RETRIES_SAVED_MAX: u64 = 100;
 
-/// Forwarded edits without an answer are sent again to the same process after this many
-/// milliseconds. It recognises them by their number (rule F1).
+/// Forwarded edits without an answer are overdue after this many milliseconds. Their executor
+/// recognises a repetition by its number (rule F1).
 pub const FORWARD_RETRY_MS: u64 = 300;
+
+/// An unanswered barrier is followed by another after this many milliseconds, with backoff (rule
+/// B7). Forwarded edits are the most urgent requests that wait for one.
+pub const BARRIER_RETRY_MS: u64 = FORWARD_RETRY_MS;
 
 /// An owner holds forwarded edits for at most this many milliseconds while it waits for a newer
 /// copy. If it loses their sender meanwhile, the sender cannot know their outcome.

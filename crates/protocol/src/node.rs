@@ -8,6 +8,7 @@ use crate::commit::{ForwardedCommits, PendingCommits, UnprovenEnds};
 use crate::counters::Counters;
 use crate::event::{CommitOutcome, Event, OpenOutcome, Ticket};
 use crate::handoff::CatchUp;
+use crate::lanes::{Lanes, is_barrier};
 use crate::limits::{ANSWERS_MAX, RECONNECT_GRACE_MS};
 use crate::liveness::ClockState;
 use crate::membership::{Copies, Layout, Member, Placement, View};
@@ -79,6 +80,7 @@ pub struct Node {
     pub(crate) links_changed: Time,
     /// When the last message from each member arrived.
     pub(crate) last_received: BTreeMap<Incarnation, Time>,
+    pub(crate) lanes: Lanes,
     /// Removed processes that may return, and since when this node knows that (rule V13).
     pub(crate) absent: BTreeMap<Incarnation, Time>,
     /// Until when another cluster may hold sessions that this one lacks (rule V16).
@@ -138,6 +140,7 @@ impl Node {
             reachable: BTreeSet::new(),
             links_changed: now,
             last_received: BTreeMap::new(),
+            lanes: Lanes::new(options.has_reliable_lanes),
             absent: snapshot.absent,
             other_cluster_until: snapshot.other_cluster_until,
             companions: Vec::new(),
@@ -289,6 +292,7 @@ impl Node {
         if reachable != self.is_connected(peer) {
             self.links_changed = now;
         }
+        self.lanes.forget(peer);
         if reachable {
             self.reachable.insert(peer);
             self.forwarded_commits.ask_again(peer);
@@ -358,6 +362,9 @@ impl Node {
             Message::Fetch { request, key, have } => {
                 self.handle_fetch(from, request, key, have, now);
             }
+            Message::Fetched { request, .. } if is_barrier(request) => {
+                self.lanes.handle_answer(from, Lane::Live, request);
+            }
             Message::Fetched { request, synced, delta } => {
                 self.handle_fetched((from, epoch), request, synced, delta, now);
             }
@@ -388,6 +395,9 @@ impl Node {
                 self.handle_list((from, epoch), round, (slot, after), &entries, more, now);
             }
             Message::Need { request, wants } => self.handle_need(from, request, wants, now),
+            Message::Supplied { request, .. } if is_barrier(request) => {
+                self.lanes.handle_answer(from, Lane::Bulk, request);
+            }
             Message::Supplied { request, supply } => {
                 self.handle_supplied(from, request, supply, now);
             }
@@ -403,6 +413,7 @@ impl Node {
         self.tick_repair(now);
         self.tick_pending_reads(now);
         self.tick_forwarded_commits(now);
+        self.tick_barriers(now);
         self.tick_pending_commits(now);
         self.tick_sweep(now);
         self.tick_evict(now);

@@ -31,6 +31,9 @@ pub struct Options {
     pub repair_interval_ms: u64,
     /// Limit for answers to repair requests, in bytes per second.
     pub repair_bytes_per_second: u64,
+    /// True if the transport delivers the messages of a lane completely and in order, as QUIC does
+    /// (rule B7). Otherwise every overdue request counts as lost.
+    pub has_reliable_lanes: bool,
     /// How long a commit waits for acknowledgements at most, in milliseconds.
     pub ack_timeout_ms: u64,
     /// How long a member that does not answer is expected to return with its data, in milliseconds
@@ -63,6 +66,7 @@ impl Options {
             outbox_sessions_max: OUTBOX_SESSIONS_MAX,
             repair_interval_ms: REPAIR_INTERVAL_MS,
             repair_bytes_per_second: REPAIR_BYTES_PER_SECOND,
+            has_reliable_lanes: false,
             ack_timeout_ms: 1_000,
             return_within_ms: RETURN_WITHIN_MS,
             bytes_max: usize::MAX,

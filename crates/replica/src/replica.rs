@@ -531,6 +531,7 @@ fn options(
         outbox_sessions_max: limits.outbox_sessions_max.div_ceil(shards),
         repair_interval_ms: millis(limits.repair_interval),
         repair_bytes_per_second: limits.repair_bytes_per_second.div_ceil(u64::from(SHARDS)),
+        has_reliable_lanes: true,
         ack_timeout_ms: millis(config.replication().ack_timeout),
         return_within_ms: millis(config.cluster().return_within),
         bytes_max: memory / shards,

@@ -45,7 +45,10 @@ impl Node {
                 if !self.forwarded_commits.may_return(target) {
                     self.finish_forward(number, CommitOutcome::Unknown);
                 }
-            } else if outgoing.is_late(now) && self.retry_budget.spend(now) {
+            } else if outgoing.is_late(now)
+                && self.lanes.confirm_loss(target, Lane::Live, outgoing.sent)
+                && self.retry_budget.spend(now)
+            {
                 self.counters.forwards_repeated += 1;
                 self.send_forward(number, target, now);
             }

@@ -33,7 +33,7 @@ pub(crate) struct OutgoingCommit {
     pub(crate) probed_at: Option<Time>,
     /// When it was first sent to the target, and when last.
     first_sent: Time,
-    sent: Time,
+    pub(crate) sent: Time,
     /// How often it was sent to the target.
     tries: u32,
     /// Processes that refused because they may not stamp, and when each may be asked again.

@@ -149,6 +149,7 @@ impl Node {
             }
         }
         self.last_received.retain(|incarnation, _| present.contains(incarnation));
+        self.lanes.forget_all();
         self.peers = present;
         debug_assert!(
             self.outbox.iter().map(|(peer, _)| peer).eq(self.peers.iter().copied()),

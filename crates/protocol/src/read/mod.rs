@@ -149,14 +149,14 @@ impl Node {
             return;
         };
         read.asks_all_owners = asks_all_owners;
-        let mut may_repeat = || {
-            let may = retry_budget.spend(now);
+        let mut may_repeat = |peer, sent| {
+            let may = self.lanes.confirm_loss(peer, Lane::Live, sent) && retry_budget.spend(now);
             *repeated += u64::from(may);
             may
         };
         let asked: Vec<Incarnation> = fetch_targets
             .into_iter()
-            .filter(|peer| read.ask(*peer, now, &mut may_repeat))
+            .filter(|peer| read.ask(*peer, now, |sent| may_repeat(*peer, sent)))
             .collect();
         let range = match &read.purpose {
             Purpose::Range(_, range) => Some(range.clone()),

@@ -94,16 +94,17 @@ impl PendingRead {
     }
 
     /// True if `peer` should be asked now, for the first time or, if `may_repeat` allows it, again.
+    /// `may_repeat` gets the time of the last request.
     // Rule retry-budget (B6).
     pub(crate) fn ask(
         &mut self,
         peer: Incarnation,
         now: Time,
-        may_repeat: impl FnOnce() -> bool,
+        may_repeat: impl FnOnce(Time) -> bool,
     ) -> bool {
         let asked = self.asked.entry(peer).or_default();
         let late = now.since(asked.at) >= backoff_ms(FETCH_RETRY_MS, asked.tries);
-        let due = asked.answered.is_none() && (asked.tries == 0 || (late && may_repeat()));
+        let due = asked.answered.is_none() && (asked.tries == 0 || (late && may_repeat(asked.at)));
         if due {
             asked.at = now;
             asked.tries += 1;
@@ -301,7 +302,7 @@ mod tests {
     /// Tries to ask a peer `ms` after the start. Returns true if a request is to be sent.
     fn ask(reads: &mut PendingReads, number: u64, peer: u64, ms: u64) -> bool {
         let read = reads.get_mut(number).expect("the read is pending");
-        read.ask(Incarnation(peer), NOW.plus(ms), || true)
+        read.ask(Incarnation(peer), NOW.plus(ms), |_| true)
     }
 
     /// Tests rule read-covers-token (K2): a request is repeated only while it has no answer.

@@ -18,7 +18,7 @@ pub(crate) use rounds::{Repair, RepairAction, Step};
 // The side that catches up.
 impl Node {
     pub(crate) fn tick_repair(&mut self, now: Time) {
-        for (peer, due) in self.repair.handle_tick(now) {
+        for (peer, due) in self.repair.handle_tick(now, &mut self.lanes) {
             match due {
                 RepairAction::Start(round) => {
                     self.counters.rounds += 1;

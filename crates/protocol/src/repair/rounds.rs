@@ -9,10 +9,12 @@ use std::collections::{BTreeMap, VecDeque};
 
 use session::{Incarnation, SessionKey, Slot, Time};
 
+use crate::lanes::Lanes;
 use crate::limits::{
     LIST_KEYS_MAX, LISTS_IN_FLIGHT_MAX, NEED_KEYS_MAX, NEEDS_IN_FLIGHT_MAX, ROUND_REPEAT_MS,
     ROUND_STALL_MS,
 };
+use crate::message::Lane;
 use crate::store::{Digest, Store};
 
 /// Next step of a comparison.
@@ -110,28 +112,35 @@ impl Round {
         SentRequest { at: now, sequence: self.sent_count }
     }
 
-    /// True if a request should be repeated: it has waited long enough, and either a later request
-    /// was answered, or nothing at all arrived. Answers come in the order of the requests. On a
-    /// line that is only slow, neither happens, so nothing is requested twice.
+    /// True if a request has waited long, and either a later request was answered, or nothing at all
+    /// arrived. Answers come in the order of the requests.
     // Rule pull-repair (R1).
-    fn is_lost(&self, asked: SentRequest, now: Time) -> bool {
+    fn is_overdue(&self, asked: SentRequest, now: Time) -> bool {
         let overtaken = asked.sequence < self.last_answered;
         let silence = now.since(asked.at.max(self.progress));
         now.since(asked.at) >= ROUND_REPEAT_MS && (overtaken || silence >= ROUND_REPEAT_MS)
     }
 
-    /// Repeats the requests that seem lost.
-    fn repeat(&mut self, now: Time) -> Vec<Step> {
+    /// When the latest unanswered request was sent.
+    fn last_unanswered(&self) -> Option<Time> {
+        let root = (!self.answered).then_some(&self.root);
+        let needs = self.needs.values().map(|(_, asked)| asked);
+        self.listing.values().chain(needs).chain(root).map(|asked| asked.at).max()
+    }
+
+    /// Repeats the lost requests. `is_lost` judges an overdue request by the time when it was sent.
+    fn repeat(&mut self, now: Time, mut is_lost: impl FnMut(Time) -> bool) -> Vec<Step> {
+        let mut is_due = |asked: SentRequest| self.is_overdue(asked, now) && is_lost(asked.at);
         if !self.answered {
-            if !self.is_lost(self.root, now) {
+            if !is_due(self.root) {
                 return Vec::new();
             }
             self.root = self.note_sent(now);
             return vec![Step::Root];
         }
-        let lists = self.listing.iter().filter(|(_, asked)| self.is_lost(**asked, now));
+        let lists = self.listing.iter().filter(|(_, asked)| is_due(**asked));
         let lists: Vec<_> = lists.map(|(list, _)| *list).collect();
-        let needs = self.needs.iter().filter(|(_, (_, asked))| self.is_lost(*asked, now));
+        let needs = self.needs.iter().filter(|(_, (_, asked))| is_due(*asked));
         let needs: Vec<_> = needs.map(|(number, (keys, _))| (*number, keys.clone())).collect();
         let mut steps = Vec::new();
         for list in lists {
@@ -305,18 +314,25 @@ impl Repair {
     }
 
     /// Starts comparisons that are due, repeats lost requests, and ends comparisons that stall.
-    pub(crate) fn handle_tick(&mut self, now: Time) -> Vec<(Incarnation, RepairAction)> {
+    pub(crate) fn handle_tick(
+        &mut self,
+        now: Time,
+        lanes: &mut Lanes,
+    ) -> Vec<(Incarnation, RepairAction)> {
         let mut due = Vec::new();
         let spread = self.interval_ms * 2 / 5;
         for (incarnation, peer) in &mut self.peers {
             if let Some(round) = &mut peer.round {
                 round.paused = false;
-                if now.since(round.progress) > ROUND_STALL_MS {
+                let mut is_lost = |sent| lanes.confirm_loss(*incarnation, Lane::Bulk, sent);
+                if now.since(round.progress) > ROUND_STALL_MS
+                    && round.last_unanswered().is_none_or(&mut is_lost)
+                {
                     peer.round = None;
                     peer.next_at = now.plus(self.interval_ms / 20);
                     due.push((*incarnation, RepairAction::Failed));
                 } else {
-                    let steps = round.repeat(now).into_iter();
+                    let steps = round.repeat(now, is_lost).into_iter();
                     due.extend(
                         steps.map(|step| (*incarnation, RepairAction::Repeat(round.number, step))),
                     );

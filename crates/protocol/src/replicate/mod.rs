@@ -163,7 +163,7 @@ impl Node {
     }
 
     pub(crate) fn tick_outbox(&mut self, now: Time) {
-        for peer in self.outbox.handle_tick(now, &mut self.counters) {
+        for peer in self.outbox.handle_tick(now, &mut self.lanes, &mut self.counters) {
             self.send(peer, Lane::Bulk, Message::Pull);
         }
     }

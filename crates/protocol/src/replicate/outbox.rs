@@ -16,11 +16,12 @@ use session::{Delta, DeltaBody, Incarnation, SessionKey, Slot, Time, VersionVect
 use smallvec::SmallVec;
 
 use crate::counters::Counters;
+use crate::lanes::Lanes;
 use crate::limits::{
     BATCH_BYTES_MAX, BATCH_DELTAS_MAX, BATCHES_IN_FLIGHT_MAX, BATCHES_REMEMBERED_MAX,
     RETRANSMIT_MS_MAX, RETRANSMIT_MS_MIN, SKEW_RETRY_MS, STALLED_MS, UNREACHABLE_MS,
 };
-use crate::message::Batch;
+use crate::message::{Batch, Lane};
 use crate::rules::{Rule, Rules};
 use crate::store::Store;
 
@@ -202,11 +203,16 @@ impl Outbox {
     }
 
     /// Queues overdue sessions again. Returns the peers that should compare with this node.
-    pub(crate) fn handle_tick(&mut self, now: Time, counters: &mut Counters) -> Vec<Incarnation> {
+    pub(crate) fn handle_tick(
+        &mut self,
+        now: Time,
+        lanes: &mut Lanes,
+        counters: &mut Counters,
+    ) -> Vec<Incarnation> {
         let mut pulls = Vec::new();
         for (peer, outbox) in &mut self.peers {
-            outbox.handle_tick(now, counters);
-            if outbox.wants_pull(now) {
+            outbox.handle_tick(now, counters, |sent| lanes.confirm_loss(*peer, Lane::Live, sent));
+            if outbox.wants_pull(now, |sent| lanes.confirm_loss(*peer, Lane::Bulk, sent)) {
                 pulls.push(*peer);
             }
         }
@@ -393,8 +399,14 @@ impl PeerOutbox {
         batch.carried
     }
 
-    /// Queues overdue batches and refused sessions again.
-    pub(crate) fn handle_tick(&mut self, now: Time, counters: &mut Counters) {
+    /// Queues lost batches and refused sessions again. `is_lost` judges an overdue batch by the time
+    /// when it was sent.
+    pub(crate) fn handle_tick(
+        &mut self,
+        now: Time,
+        counters: &mut Counters,
+        mut is_lost: impl FnMut(Time) -> bool,
+    ) {
         if let Some(since) = self.unreachable_since {
             if now.since(since) > UNREACHABLE_MS {
                 self.degrade_all(counters);
@@ -404,7 +416,7 @@ impl PeerOutbox {
         let overdue_at = now.minus(self.retransmit_ms);
         let mut again = Vec::new();
         for batch in self.in_flight.values_mut() {
-            if !batch.overdue && batch.sent < overdue_at {
+            if !batch.overdue && batch.sent < overdue_at && is_lost(batch.sent) {
                 batch.overdue = true;
                 counters.batches_resent += 1;
                 again.extend(batch.carried.iter().map(|(key, _)| *key));

@@ -27,6 +27,7 @@ mod removals;
 mod repair;
 mod returns;
 mod session_events;
+mod slow_links;
 mod unreachable_owners;
 mod users;
 mod views;

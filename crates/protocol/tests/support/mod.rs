@@ -87,6 +87,10 @@ pub(crate) struct Net {
     packets: BTreeMap<(Time, u64), Packet>,
     sequence: u64,
     cut: BTreeSet<(usize, usize)>,
+    pub(crate) latency_ms: u64,
+    /// Bandwidth of each direction, if it is limited. Heartbeats have a connection of their own.
+    pub(crate) bytes_per_second: Option<u64>,
+    busy_until: BTreeMap<(usize, usize), Time>,
     loses: Option<LossFilter>,
     options: fn(&mut Options),
     tickets: u64,
@@ -167,6 +171,9 @@ impl Net {
             packets: BTreeMap::new(),
             sequence: 0,
             cut: BTreeSet::new(),
+            latency_ms: LATENCY_MS,
+            bytes_per_second: None,
+            busy_until: BTreeMap::new(),
             loses: None,
             options,
             tickets: 0,
@@ -441,7 +448,14 @@ impl Net {
         if self.cut.contains(&(from, to)) {
             return;
         }
-        let (incarnation, arrival) = (self.incarnation(from), self.now.plus(LATENCY_MS));
+        let mut departure = self.now;
+        if let (Payload::Frame(frame), Some(rate)) = (&sent, self.bytes_per_second) {
+            let busy_until = self.busy_until.entry((from, to)).or_default();
+            departure = departure.max(*busy_until).plus(frame.len() as u64 * 1_000 / rate);
+            *busy_until = departure;
+        }
+        let incarnation = self.incarnation(from);
+        let arrival = departure.plus(self.latency_ms);
         self.sequence += 1;
         self.packets.insert((arrival, self.sequence), Packet { from, to, incarnation, sent });
     }

@@ -25,11 +25,16 @@ fn slots(count: usize) -> Vec<(Slot, Digest)> {
 fn started() -> (Repair, u64) {
     let mut repair = Repair::new(INTERVAL_MS, 1);
     repair.schedule_now(PEER, NOW);
-    let due = repair.handle_tick(NOW);
+    let due = tick(&mut repair, NOW);
     let [(PEER, RepairAction::Start(round))] = due[..] else {
         panic!("{due:?}");
     };
     (repair, round)
+}
+
+/// A tick at which every overdue request counts as lost.
+fn tick(repair: &mut Repair, now: Time) -> Vec<(Incarnation, RepairAction)> {
+    repair.handle_tick(now, &mut Lanes::new(false))
 }
 
 fn running(repair: &mut Repair, number: u64) -> &mut Round {
@@ -58,7 +63,7 @@ fn answer_lists(
         let Step::Compare(slot, after) = asked.remove(0) else { panic!("expected a list request") };
         running(repair, number).note_list(slot, after, [], None, now);
         asked.extend(steps_at(repair, now));
-        repeated.extend(repair.handle_tick(now));
+        repeated.extend(tick(repair, now));
     }
     repeated
 }
@@ -187,7 +192,7 @@ fn only_deferred_sessions_are_requested_again() {
     let round = repair.round_needing(PEER, 1).expect("a pending request");
     round.note_supply(1, vec![key(0, 2), key(9, 9)], NOW);
     assert!(steps(&mut repair).is_empty(), "deferred sessions wait for the next tick");
-    repair.handle_tick(NOW.plus(50));
+    tick(&mut repair, NOW.plus(50));
     assert_eq!(steps(&mut repair), [Step::Need(2, vec![key(0, 2)])]);
 }
 
@@ -195,11 +200,11 @@ fn only_deferred_sessions_are_requested_again() {
 #[test]
 fn bound_round_repeat_ms() {
     let (mut repair, number) = started();
-    assert!(repair.handle_tick(NOW.plus(ROUND_REPEAT_MS - 1)).is_empty());
+    assert!(tick(&mut repair, NOW.plus(ROUND_REPEAT_MS - 1)).is_empty());
     let root = [(PEER, RepairAction::Repeat(number, Step::Root))];
-    assert_eq!(repair.handle_tick(NOW.plus(ROUND_REPEAT_MS)), root);
-    assert!(repair.handle_tick(NOW.plus(2 * ROUND_REPEAT_MS - 1)).is_empty());
-    assert_eq!(repair.handle_tick(NOW.plus(2 * ROUND_REPEAT_MS)), root);
+    assert_eq!(tick(&mut repair, NOW.plus(ROUND_REPEAT_MS)), root);
+    assert!(tick(&mut repair, NOW.plus(2 * ROUND_REPEAT_MS - 1)).is_empty());
+    assert_eq!(tick(&mut repair, NOW.plus(2 * ROUND_REPEAT_MS)), root);
 }
 
 /// Tests rule pull-repair (R1): a lost request is repeated even if many others are answered
@@ -233,7 +238,7 @@ fn a_slow_answer_is_not_requested_twice() {
     let (mut repair, number, asked) = differing(LISTS_IN_FLIGHT_MAX);
     for (index, step) in (1..).zip(asked) {
         let now = NOW.plus(index * (ROUND_REPEAT_MS - 1));
-        assert_eq!(repair.handle_tick(now), [], "{index} of {LISTS_IN_FLIGHT_MAX}");
+        assert_eq!(tick(&mut repair, now), [], "{index} of {LISTS_IN_FLIGHT_MAX}");
         let Step::Compare(slot, after) = step else { panic!("expected a list request") };
         running(&mut repair, number).note_list(slot, after, [], None, now);
     }
@@ -243,11 +248,11 @@ fn a_slow_answer_is_not_requested_twice() {
 #[test]
 fn bound_round_stall_ms() {
     let (mut repair, number) = started();
-    repair.handle_tick(NOW.plus(ROUND_STALL_MS));
+    tick(&mut repair, NOW.plus(ROUND_STALL_MS));
     assert!(repair.round_mut(PEER, number).is_some());
     let failed = NOW.plus(ROUND_STALL_MS + 1);
-    assert_eq!(repair.handle_tick(failed), [(PEER, RepairAction::Failed)]);
-    let due = repair.handle_tick(failed.plus(INTERVAL_MS / 20));
+    assert_eq!(tick(&mut repair, failed), [(PEER, RepairAction::Failed)]);
+    let due = tick(&mut repair, failed.plus(INTERVAL_MS / 20));
     assert_eq!(due, [(PEER, RepairAction::Start(number + 1))]);
     assert!(repair.round_mut(PEER, number).is_none(), "late answers are ignored");
 }
@@ -262,7 +267,7 @@ fn bound_repair_interval_ms() {
         repair.round_mut(PEER, number).into_iter().for_each(|r| r.note_differing(vec![], NOW));
         steps(&mut repair);
         let now = NOW.plus(ms);
-        if let [(_, RepairAction::Start(next))] = repair.handle_tick(now)[..] {
+        if let [(_, RepairAction::Start(next))] = tick(&mut repair, now)[..] {
             let waited = now.since(started);
             assert!((8_000..12_000).contains(&waited), "{waited} ms");
             (number, started) = (next, now);
@@ -277,5 +282,5 @@ fn a_peer_that_is_stopped_has_no_comparison() {
     let (mut repair, number) = started();
     repair.stop(PEER);
     assert!(repair.round_mut(PEER, number).is_none() && repair.peers().is_empty());
-    assert!(repair.handle_tick(NOW.plus(60_000)).is_empty());
+    assert!(tick(&mut repair, NOW.plus(60_000)).is_empty());
 }

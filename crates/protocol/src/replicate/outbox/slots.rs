@@ -89,14 +89,18 @@ impl PeerOutbox {
 
     /// True if the peer should be asked to compare with this node: it lacks whole slots, was not
     /// asked within the last second, and is not comparing. A long comparison may have failed on its
-    /// side; if not, asking costs one extra comparison.
-    pub(crate) fn wants_pull(&mut self, now: Time) -> bool {
+    /// side; if not, asking costs one extra comparison. `is_lost` judges the previous request by the
+    /// time when it was sent.
+    pub(crate) fn wants_pull(&mut self, now: Time, is_lost: impl FnOnce(Time) -> bool) -> bool {
         let due = self.asked_to_pull.is_none_or(|asked| now.since(asked) >= 1_000);
         let waits = match &self.comparing {
             None => !self.slots.is_empty(),
             Some(comparing) => now.since(comparing.began) > ROUND_STALL_MS,
         };
-        let wants = due && waits && self.unreachable_since.is_none();
+        let wants = due
+            && waits
+            && self.unreachable_since.is_none()
+            && self.asked_to_pull.is_none_or(is_lost);
         if wants {
             self.asked_to_pull = Some(now);
         }

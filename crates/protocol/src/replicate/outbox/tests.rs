@@ -45,7 +45,7 @@ impl Fixture {
 
     fn tick(&mut self, now: Time) {
         let counters = &mut self.counters;
-        self.outbox.peer_mut(PEER).expect("a peer").handle_tick(now, counters);
+        self.outbox.peer_mut(PEER).expect("a peer").handle_tick(now, counters, |_| true);
     }
 }
 
@@ -217,9 +217,9 @@ fn an_interrupted_comparison_leaves_its_slots_dirty() {
     fixture.peer().set_reachable(true, NOW);
     assert_eq!(fixture.peer().end_comparison(1), 0);
     assert_eq!(fixture.peer().slot_count(), 1);
-    assert!(fixture.peer().wants_pull(NOW));
-    assert!(!fixture.peer().wants_pull(NOW.plus(999)), "at most one pull per second");
-    assert!(fixture.peer().wants_pull(NOW.plus(1_000)));
+    assert!(fixture.peer().wants_pull(NOW, |_| true));
+    assert!(!fixture.peer().wants_pull(NOW.plus(999), |_| true), "at most one pull per second");
+    assert!(fixture.peer().wants_pull(NOW.plus(1_000), |_| true));
 }
 
 /// Tests rule delta-base (B3): if a session is written while its batch is in flight, only the new
@@ -302,7 +302,7 @@ fn a_gained_slot_is_dirty_and_a_lost_slot_is_clean() {
     assert!(fixture.outbox.is_slot_clean(three));
     fixture.outbox.gained(PEER, three);
     assert!(!fixture.outbox.is_slot_clean(three) && fixture.outbox.is_slot_clean(four));
-    assert!(fixture.peer().may_lack(key(3, 7)) && fixture.peer().wants_pull(NOW));
+    assert!(fixture.peer().may_lack(key(3, 7)) && fixture.peer().wants_pull(NOW, |_| true));
     fixture.create(3, 0..2, 10);
     fixture.create(4, 0..1, 10);
     assert!(!fixture.outbox.is_slot_clean(four), "one dirty session makes its slot dirty");

@@ -1,0 +1,112 @@
+//! Reliable lanes that are slow or long: nothing is sent twice, unless a process has dropped it.
+
+use protocol::limits::{RETRANSMIT_MS_MIN, ROUND_STALL_MS, STALLED_MS, TICK_MS};
+use protocol::{Ack, AckReport, Envelope, Message, OpenOutcome, Options};
+use session::{Edit, SessionKey};
+
+use crate::support::membership::few_shards;
+use crate::support::{Net, bytes, is_deltas, is_forward, key, name, set};
+
+fn reliable(options: &mut Options) {
+    options.has_reliable_lanes = true;
+}
+
+fn value_of(count: usize) -> Vec<Edit> {
+    vec![Edit::SetRegister(name("value"), bytes(count))]
+}
+
+/// Two nodes, and a session that only the first one owns.
+fn with_one_owner() -> (Net, SessionKey) {
+    let mut net = Net::agreed_with(2, 1, 0, |options| {
+        few_shards(options);
+        reliable(options);
+    });
+    let key = net.key_owned_by(&[0]);
+    net.create(0, key);
+    (net, key)
+}
+
+fn lose_first(net: &mut Net, matching: fn(&Envelope) -> bool) {
+    let mut is_first = true;
+    net.lose(move |envelope| matching(envelope) && std::mem::take(&mut is_first));
+}
+
+/// Tests rules repeat-only-dropped (B7) and pull-repair (R1): one answer takes 13 s.
+#[test]
+fn a_node_catches_up_over_a_slow_link_and_gets_each_session_once() {
+    let mut net = Net::synced_with(2, reliable);
+    for number in 1..=100 {
+        net.create_with(0, key(number), value_of(2_000));
+    }
+    net.run_until_converged();
+    net.bytes_per_second = Some(5_000);
+    net.restart(1);
+    net.run_until("it has caught up", |net| net.node(1).is_synced());
+    let supplied = net.log.iter().map(|envelope| match &envelope.message {
+        Message::Supplied { supply, .. } => supply.deltas.len(),
+        _ => 0,
+    });
+    assert_eq!(supplied.sum::<usize>(), 100);
+    assert_eq!(net.node(1).counters().rounds_failed, 0);
+}
+
+/// Tests rules repeat-only-dropped (B7) and dirty-until-acked (B1).
+#[test]
+fn a_slow_batch_is_sent_once() {
+    let mut net = Net::synced_with(2, reliable);
+    net.bytes_per_second = Some(5_000);
+    net.create_with(0, key(1), value_of(50_000));
+    net.run_until_converged();
+    assert_eq!(net.count(is_deltas), 1);
+}
+
+/// Tests rule repeat-only-dropped (B7).
+#[test]
+fn slow_forwarded_edits_and_fetches_are_sent_once() {
+    let (mut net, key) = with_one_owner();
+    net.bytes_per_second = Some(5_000);
+    net.save(1, key, Ack::One, value_of(15_000));
+    assert_eq!(net.count(is_forward), 1);
+    assert!(matches!(net.open(1, key, None), OpenOutcome::Session { .. }));
+    assert_eq!(net.node(1).counters().fetches_repeated, 0);
+}
+
+/// Tests rule repeat-only-dropped (B7).
+#[test]
+fn dropped_forwarded_edits_and_fetches_are_repeated() {
+    let (mut net, key) = with_one_owner();
+    lose_first(&mut net, is_forward);
+    net.save(1, key, Ack::One, value_of(1));
+    assert_eq!(net.count(is_forward), 2);
+    lose_first(&mut net, |envelope| matches!(envelope.message, Message::Fetched { .. }));
+    assert!(matches!(net.open(1, key, None), OpenOutcome::Session { .. }));
+    assert_eq!(net.node(1).counters().fetches_repeated, 1);
+}
+
+/// Tests rule repeat-only-dropped (B7).
+#[test]
+fn a_dropped_batch_is_repeated_even_if_a_barrier_is_dropped_too() {
+    let mut net = Net::synced_with(2, reliable);
+    net.lose(|_| true);
+    net.create(0, key(1));
+    net.run_ms(RETRANSMIT_MS_MIN + 2 * TICK_MS);
+    assert_eq!(net.node(0).counters().barriers, 1);
+    net.lose_nothing();
+    net.run_until_converged();
+    assert_eq!(net.count(is_deltas), 2);
+}
+
+/// Tests rules repeat-only-dropped (B7) and pull-repair (R1).
+#[test]
+fn a_comparison_whose_requests_are_dropped_repeats_them_and_then_starts_again() {
+    let is_compare = |envelope: &Envelope| matches!(envelope.message, Message::Compare { .. });
+    let mut net = Net::synced_with(2, reliable);
+    net.create_everywhere(0, key(1));
+    net.lose(is_compare);
+    net.restart(1);
+    net.run_ms(ROUND_STALL_MS);
+    assert!(net.count(is_compare) > 1);
+    net.run_until("it starts again", |net| net.node(1).counters().rounds_failed == 1);
+    net.lose_nothing();
+    net.run_until_converged();
+}
