@@ -44,9 +44,12 @@ pub const OUTBOX_SESSIONS_MAX: usize = 100_000;
 pub const UNREACHABLE_MS: u64 = 30_000;
 
 /// A write stops waiting for an owner that sends nothing for this many milliseconds after it was
-/// sent a batch. Longer than two round trips to a slow host, and short enough that a crash is
-/// barely noticed before the owner is suspected.
+/// sent a batch, plus [`STALLED_ROUND_TRIPS`]. Longer than the usual pauses of a busy host, and short
+/// enough that a crash is barely noticed before the owner is suspected.
 pub const STALLED_MS: u64 = 250;
+
+/// Measured round trips that are added to [`STALLED_MS`]: one for the answer, one for a lost packet.
+pub const STALLED_ROUND_TRIPS: u64 = 2;
 
 /// A peer is suspected after this many milliseconds of silence: four heartbeats.
 pub const SUSPECT_MS: u64 = 2_000;
@@ -185,10 +188,6 @@ pub const RANGE_PAGE_BYTES_MAX: usize = BATCH_BYTES_MAX;
 
 /// Sessions in one page of a range.
 pub const RANGE_PAGE_SESSIONS_MAX: usize = BATCH_DELTAS_MAX;
-
-/// The creation of a sole session waits this many milliseconds for the first owner to answer a
-/// probe (rule D14). After the same time, writes stop waiting for that owner.
-pub const SOLE_WAIT_MS: u64 = STALLED_MS;
 
 /// How long a user may have more sessions than allowed, beyond the time that a commit waits for
 /// acknowledgements, in milliseconds. The end of a replaced session may arrive that much later.

@@ -317,6 +317,14 @@ impl Node {
         self.handle_tick(now);
     }
 
+    /// The transport has measured the round trip to a peer, in milliseconds.
+    // Rule ack-level (C1).
+    pub fn handle_round_trip(&mut self, peer: Incarnation, round_trip_ms: u64) {
+        if let Some(outbox) = self.outbox.peer_mut(peer) {
+            outbox.round_trip_ms = round_trip_ms;
+        }
+    }
+
     /// The state of this process's clock changed. Unless the clock is right, this node stamps no
     /// writes, and does not deny, end or forget sessions.
     // Rule wrong-clock (H3).

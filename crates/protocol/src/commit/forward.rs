@@ -6,11 +6,12 @@ use crate::commit::{ForwardState, Requester, ends_without_copy, may_begin, read_
 use crate::event::CommitOutcome;
 use crate::limits::{
     EDITS_MAX, FORWARD_HOLD_MS, FORWARD_RETRY_MS, FORWARD_WITHOUT_PROBE_MS, REQUEST_MS_MAX,
-    SOLE_WAIT_MS,
+    STALLED_MS,
 };
 use crate::liveness::ClockState;
 use crate::message::{Commit, Lane, Message};
 use crate::node::Node;
+use crate::replicate::PeerOutbox;
 use crate::rules::Rule;
 use crate::users::creates_sole_session;
 use crate::violation::Violation;
@@ -57,13 +58,18 @@ impl Node {
         if outgoing.is_too_late(now) || self.is_creation_refused_everywhere(&outgoing.commit, now) {
             return self.finish_forward(number, CommitOutcome::Unavailable);
         }
+        let may_ask = |owner: Incarnation| outgoing.may_ask(owner, now);
+        let best = self.coordinator(&outgoing.commit, may_ask);
         // Conditional edits wait for the first owner until it is suspected; sign-ins that may end
         // another session, only until it had time to answer a probe.
         let waits_for_first = self.waits_for_first_owner(&outgoing.commit);
         let probes_first = self.is_conditional(&outgoing.commit)
             && match creates_sole_session(&outgoing.commit) {
                 // Rule sole-session (D14).
-                true => now.since(outgoing.began) < SOLE_WAIT_MS,
+                true => {
+                    let first = best.and_then(|owner| self.outbox.peer(owner));
+                    now.since(outgoing.began) < first.map_or(STALLED_MS, PeerOutbox::stalled_ms)
+                }
                 false => {
                     outgoing.probed_at.is_none_or(|at| now.since(at) < FORWARD_WITHOUT_PROBE_MS)
                 }
@@ -75,8 +81,6 @@ impl Node {
                 .min(now.minus(FORWARD_WITHOUT_PROBE_MS));
             self.last_received.get(&owner).is_some_and(|at| *at >= since)
         };
-        let may_ask = |owner: Incarnation| outgoing.may_ask(owner, now);
-        let best = self.coordinator(&outgoing.commit, may_ask);
         let waits = waits_for_first || self.options.rules.off(Rule::ProbeBeforeForwarding);
         let next = best.filter(|best| waits || *best == self.options.incarnation || answers(*best));
         let next = next.or_else(|| {

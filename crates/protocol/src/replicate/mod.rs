@@ -12,7 +12,7 @@ use crate::node::{Node, Transmit};
 use crate::rules::Rule;
 use crate::store::ApplyOutcome;
 use crate::violation::Violation;
-pub(crate) use outbox::Outbox;
+pub(crate) use outbox::{Outbox, PeerOutbox};
 
 impl Node {
     /// Marks the session as dirty for every other owner. `before` is its version before the write.

@@ -19,7 +19,8 @@ use crate::counters::Counters;
 use crate::lanes::Lanes;
 use crate::limits::{
     BATCH_BYTES_MAX, BATCH_DELTAS_MAX, BATCHES_IN_FLIGHT_MAX, BATCHES_REMEMBERED_MAX,
-    RETRANSMIT_MS_MAX, RETRANSMIT_MS_MIN, SKEW_RETRY_MS, STALLED_MS, UNREACHABLE_MS,
+    RETRANSMIT_MS_MAX, RETRANSMIT_MS_MIN, SKEW_RETRY_MS, STALLED_MS, STALLED_ROUND_TRIPS,
+    UNREACHABLE_MS,
 };
 use crate::message::{Batch, Lane};
 use crate::rules::{Rule, Rules};
@@ -75,6 +76,8 @@ pub(crate) struct PeerOutbox {
     in_flight: BTreeMap<u64, InFlight>,
     next_batch: u64,
     retransmit_ms: u64,
+    /// The round trip to the peer, as the transport measures it.
+    pub(crate) round_trip_ms: u64,
     /// Slots in which the peer may lack any session (rule L1).
     slots: BTreeSet<Slot>,
     /// The comparison that the peer is running.
@@ -259,6 +262,7 @@ impl PeerOutbox {
             in_flight: BTreeMap::new(),
             next_batch: 1,
             retransmit_ms: RETRANSMIT_MS_MIN,
+            round_trip_ms: 0,
             slots: slots.collect(),
             comparing: None,
             last_round: 0,
@@ -480,7 +484,12 @@ impl PeerOutbox {
         // again before that message may just have been lost.
         let is_awaited = |batch: &&InFlight| !batch.overdue || last_received <= batch.sent;
         let first = self.in_flight.values().filter(is_awaited).map(|batch| batch.sent).min();
-        first.is_some_and(|sent| now.since(sent.max(last_received)) >= STALLED_MS)
+        first.is_some_and(|sent| now.since(sent.max(last_received)) >= self.stalled_ms())
+    }
+
+    /// After this many milliseconds without an answer, requests stop waiting for the peer.
+    pub(crate) const fn stalled_ms(&self) -> u64 {
+        STALLED_MS.saturating_add(self.round_trip_ms.saturating_mul(STALLED_ROUND_TRIPS))
     }
 
     /// The version of the session that is on its way to the peer.

@@ -1,7 +1,7 @@
 //! What named keys need: range reads, sole sessions, and tombstones that end with an expiry.
 
 use protocol::limits::{
-    EXPIRED_KEPT_MS, RANGE_PAGE_BYTES_MAX, RANGE_PAGE_SESSIONS_MAX, SOLE_WAIT_MS, TICK_MS,
+    EXPIRED_KEPT_MS, RANGE_PAGE_BYTES_MAX, RANGE_PAGE_SESSIONS_MAX, STALLED_MS, TICK_MS,
 };
 use protocol::{
     Ack, Commit, CommitOutcome, EXPIRES_AT, KeyRange, Lifecycle, Message, NAMESPACE, OpenOutcome,
@@ -233,7 +233,7 @@ fn bound_sole_wait_ms() {
     net.run_ms(100);
     let (creation, began) = (session_of(&mut net, owners[2], &lock, 1, SOLE), net.now);
     net.commit(owners[2], Commit { level: Ack::One, ..creation });
-    assert!((SOLE_WAIT_MS..SOLE_WAIT_MS + 2 * TICK_MS).contains(&net.now.since(began)));
+    assert!((STALLED_MS..STALLED_MS + 2 * TICK_MS).contains(&net.now.since(began)));
     let creation = session_of(&mut net, owners[1], &lock, 2, SOLE);
     assert_eq!(net.try_commit(owners[1], creation), CommitOutcome::TooManySessions);
 }

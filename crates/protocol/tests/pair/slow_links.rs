@@ -110,3 +110,18 @@ fn a_comparison_whose_requests_are_dropped_repeats_them_and_then_starts_again() 
     net.lose_nothing();
     net.run_until_converged();
 }
+
+/// Tests rule ack-level (C1): a write waits for a distant owner, but not for long after its crash.
+#[test]
+fn bound_stalled_round_trips() {
+    let mut net = Net::with_session(2);
+    net.latency_ms = 150;
+    let peer = net.incarnation(1);
+    net.drive(0, |node| node.handle_round_trip(peer, 300));
+    let report = net.save(0, key(1), Ack::One, vec![set("a", "b")]).report;
+    assert_eq!(report, AckReport { asked: 1, got: 1 });
+    net.crash(1);
+    let began = net.now;
+    assert_eq!(net.save(0, key(1), Ack::One, vec![set("a", "c")]).report.got, 0);
+    assert!(net.now.since(began).abs_diff(STALLED_MS + 600) <= TICK_MS);
+}

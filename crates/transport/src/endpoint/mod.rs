@@ -250,6 +250,11 @@ impl Endpoint {
         self.shared.peers.all().iter().map(|peer| peer_status(peer)).collect()
     }
 
+    /// The smoothed round trip of the live and bulk lanes to a peer; `None` without a link.
+    pub fn round_trip(&self, peer: &NodeName) -> Option<Duration> {
+        self.shared.peers.link(peer).map(|link| link.data_rtt())
+    }
+
     /// What is wrong with the certificate of this node, if anything.
     pub fn certificate_problem(&self) -> Option<CertificateProblem> {
         CertificateProblem::find(&self.shared)

@@ -81,6 +81,10 @@ impl Link {
         self.control.rtt()
     }
 
+    pub(crate) fn data_rtt(&self) -> Duration {
+        self.data.rtt()
+    }
+
     /// Ends the link. Only the first reason counts.
     pub(crate) fn end(&self, reason: DownReason, flush_until: Option<Instant>) {
         self.end.send_if_modified(|end| {

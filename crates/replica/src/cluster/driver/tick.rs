@@ -2,9 +2,10 @@
 
 use std::sync::atomic::Ordering;
 
-use protocol::{MemoryPressure, Node};
+use protocol::{MemberName, MemoryPressure};
+use session::Incarnation;
 
-use super::Driver;
+use super::{Driver, millis};
 use crate::cluster::peers::Traffic;
 use crate::limits::SHARDS;
 
@@ -48,9 +49,23 @@ impl Driver {
             }
         }
         self.check_majority();
-        self.call_all(Node::handle_tick);
+        // Only traffic changes a measurement.
+        let round_trips: Vec<_> =
+            traffic.iter().filter_map(|it| self.round_trip_ms(&it.peer)).collect();
+        self.call_all(|node, now| {
+            for &(peer, ms) in &round_trips {
+                node.handle_round_trip(peer, ms);
+            }
+            node.handle_tick(now);
+        });
         self.expire_suspended_requests();
         self.check_memory();
+    }
+
+    /// The process of a connected member, and the round trip to it.
+    fn round_trip_ms(&self, member: &MemberName) -> Option<(Incarnation, u64)> {
+        let peer = member.0.parse().ok()?;
+        Some((self.peers.incarnation_of(&peer)?, millis(self.endpoint.round_trip(&peer)?)))
     }
 
     /// Logs when memory for sessions runs out and when enough is free again.
