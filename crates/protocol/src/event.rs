@@ -83,7 +83,8 @@ pub enum CommitOutcome {
     Full,
     /// No owner that could execute the commit answered; nothing took effect.
     Unavailable,
-    /// The commit was sent to an owner that did not answer: it may or may not have taken effect.
+    /// The commit was sent to an owner that did not answer, or it lacks required acknowledgements
+    /// (rule C2): it may or may not take effect.
     Unknown,
     /// The user has as many sessions as allowed; nothing took effect (rule D9).
     TooManySessions,

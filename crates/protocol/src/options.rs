@@ -2,6 +2,7 @@
 
 use session::{Incarnation, SessionLimits};
 
+use crate::event::Ack;
 use crate::limits::{
     OUTBOX_SESSIONS_MAX, REPAIR_BYTES_PER_SECOND, REPAIR_INTERVAL_MS, RETURN_WITHIN_MS,
 };
@@ -36,6 +37,8 @@ pub struct Options {
     pub has_reliable_lanes: bool,
     /// How long a commit waits for acknowledgements at most, in milliseconds.
     pub ack_timeout_ms: u64,
+    /// A commit fails if it reaches neither this level nor its own (rule C2).
+    pub required_ack: Ack,
     /// How long a member that does not answer is expected to return with its data, in milliseconds
     /// (rule V13).
     pub return_within_ms: u64,
@@ -68,6 +71,7 @@ impl Options {
             repair_bytes_per_second: REPAIR_BYTES_PER_SECOND,
             has_reliable_lanes: false,
             ack_timeout_ms: 1_000,
+            required_ack: Ack::Local,
             return_within_ms: RETURN_WITHIN_MS,
             bytes_max: usize::MAX,
             user_limit: None,

@@ -112,11 +112,13 @@ pub enum ReadError {
 #[derive(Error, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CommitError {
-    /// No node that can execute the commit answered. Nothing was written.
-    #[error("the session cannot be written now: no node that may write it answers; try again")]
+    /// No node that can execute the commit answered, or `replication.ack_required` is set and the
+    /// cluster has one member. Nothing was written.
+    #[error("the session cannot be written now: too few nodes answer; try again")]
     Unavailable,
-    /// A node received the commit but did not answer. It may or may not have taken effect.
-    #[error("it is not known whether the session was written: the writing node did not answer")]
+    /// A node received the commit but did not answer, or `replication.ack_required` is set and too
+    /// few nodes acknowledged it. It may or may not have taken effect.
+    #[error("it is not known whether the session was written: a node did not confirm the write")]
     Unknown,
     /// Memory for sessions is full, on this node or on another one that holds the session. New
     /// sessions cannot be created, and existing ones cannot grow. Nothing was written.

@@ -532,6 +532,7 @@ fn options(
         repair_interval_ms: millis(limits.repair_interval),
         repair_bytes_per_second: limits.repair_bytes_per_second.div_ceil(u64::from(SHARDS)),
         has_reliable_lanes: true,
+        required_ack: config.replication().required_ack(),
         ack_timeout_ms: millis(config.replication().ack_timeout),
         return_within_ms: millis(config.cluster().return_within),
         bytes_max: memory / shards,

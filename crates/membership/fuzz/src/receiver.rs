@@ -165,6 +165,7 @@ fn options(incarnation: Incarnation) -> Options {
         repair_interval_ms: 10_000,
         repair_bytes_per_second: 1_000_000,
         has_reliable_lanes: true,
+        required_ack: protocol::Ack::Local,
         ack_timeout_ms: 1_000,
         return_within_ms: RETURN_WITHIN_MS,
         bytes_max: 100_000,

@@ -6,6 +6,7 @@ mod forward;
 mod forwarded;
 mod pending;
 mod quorum;
+mod required;
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,7 @@ use session::{
     Timestamp, VersionVector,
 };
 
-use crate::event::{Ack, CommitOutcome, Event, OpenOutcome, Ticket};
+use crate::event::{Ack, AckReport, CommitOutcome, CommitReceipt, Event, OpenOutcome, Ticket};
 use crate::limits::FORWARD_RETRY_MS;
 use crate::membership::{Placement, View};
 use crate::message::{Commit, Lane, Lifecycle, Message};
@@ -201,6 +202,9 @@ impl Node {
     pub(crate) fn execute_locally(&mut self, requester: Requester, commit: &Commit, now: Time) {
         match (&commit.lifecycle, commit.lifecycle.header()) {
             (Lifecycle::End(reason), _) => self.end(requester, commit, *reason, now),
+            _ if self.lacks_other_owner(commit) => {
+                self.answer(requester, CommitOutcome::Unavailable);
+            }
             (_, Some(header)) if self.store.get(commit.key).is_none() => {
                 self.create(requester, commit, header.clone(), now);
             }
@@ -277,27 +281,37 @@ impl Node {
                 crate::mutants::spare_overflow(delta, session, &commit.edits)
             }
             Ok(Some(delta)) => delta,
-            // Rule confirm-idle (E1): a request that changes nothing is at most a touch, and no
-            // client waits for it.
+            // Rule confirm-idle (E1): a request that changes nothing is at most a touch.
             Ok(None) => {
                 if touch {
                     let delta = session.touch(key, now);
                     self.apply_delta(delta, now);
                     self.mark_owners(key, &before);
                 }
-                return self.answer_when_acknowledged(
-                    requester,
-                    key,
-                    before,
-                    Target::Write(stamp),
-                    Ack::Local,
-                    now,
-                );
+                return self.answer_unchanged(requester, commit, before, now);
             }
         };
         let touch = touch && !rules.off(Rule::WriteTouches);
         let delta = if touch { touched(delta, now) } else { delta };
         self.write(requester, commit, delta, &before, Target::Write(stamp), now);
+    }
+
+    /// Answers a commit that has left its session at `version`. It waits only if acknowledgements
+    /// are required: it may repeat a failed commit, whose effect no other owner has.
+    // Rule required-acks (C2).
+    fn answer_unchanged(
+        &mut self,
+        requester: Requester,
+        commit: &Commit,
+        version: VersionVector,
+        now: Time,
+    ) {
+        if self.required_level(commit) == Ack::Local {
+            let receipt = CommitReceipt { version, report: AckReport::default() };
+            return self.answer(requester, CommitOutcome::Done(receipt));
+        }
+        self.mark_owners(commit.key, &version);
+        self.answer_when_acknowledged(requester, commit, version, Target::Version, now);
     }
 
     /// Limits for edits to a session that may grow by `left` bytes.
@@ -338,21 +352,23 @@ impl Node {
             return self.answer(requester, CommitOutcome::Unavailable);
         }
         let version = self.store.version(key);
-        self.answer_when_acknowledged(requester, key, version, target, commit.level, now);
+        self.answer_when_acknowledged(requester, commit, version, target, now);
     }
 
     /// Answers once enough owners have acknowledged.
     fn answer_when_acknowledged(
         &mut self,
         requester: Requester,
-        key: SessionKey,
+        commit: &Commit,
         version: VersionVector,
         target: Target,
-        level: Ack,
         now: Time,
     ) {
+        let key = commit.key;
         let deadline = self.ack_deadline(requester, now);
-        let pending_commit = PendingCommit::new(requester, target, version, level, deadline);
+        let mut pending_commit =
+            PendingCommit::new(requester, target, version, commit.level, deadline);
+        pending_commit.required = self.required_level(commit);
         let quorum = quorum(&self.placement, &self.view, &self.options);
         if let Some((requester, outcome)) = self.pending_commits.add(key, pending_commit, quorum) {
             return self.answer(requester, outcome);
@@ -419,7 +435,8 @@ pub(crate) const fn quorum<'a>(
 /// True if a commit may still get another acknowledgement: from an owner to which the session is on
 /// its way, or from one whose acknowledgement counts once this node adopts its view (rule C1).
 /// Suspected owners and slots that wait for a comparison do not count, nor, for a write, an owner
-/// that has stopped answering. An end waits longer, because its user wants to be sure.
+/// that has stopped answering. An end waits longer, because its user wants to be sure. A commit that
+/// would fail waits for any owner to return (rule C2).
 fn may_still_acknowledge<'a>(
     quorum: Quorum<'a>,
     outbox: &'a Outbox,
@@ -437,6 +454,7 @@ fn may_still_acknowledge<'a>(
         let has = |owner: Incarnation| got.iter().any(|(incarnation, _)| *incarnation == owner);
         got.iter().any(|(_, epoch)| *epoch > quorum.epoch)
             || quorum.placement.owners(key.slot()).any(|o| !has(o) && able(o))
+            || pending_commit.lacks_required_acks(key, quorum)
     }
 }
 

@@ -27,6 +27,8 @@ pub(crate) type Answers = SmallVec<[(Requester, CommitOutcome); 1]>;
 pub(crate) enum Target {
     /// All writes up to this stamp by its writer.
     Write(Timestamp),
+    /// The whole version that the commit has found and not changed.
+    Version,
     /// The end of the session, for this reason.
     End(EndReason),
 }
@@ -38,6 +40,8 @@ pub(crate) struct PendingCommit {
     pub(crate) target: Target,
     pub(crate) version: VersionVector,
     pub(crate) level: Ack,
+    /// Below this level the commit fails.
+    pub(crate) required: Ack,
     pub(crate) deadline: Time,
     /// Processes that have it, and the epoch in which each acknowledged it.
     acks: SmallVec<[(Incarnation, u64); 2]>,
@@ -51,7 +55,15 @@ impl PendingCommit {
         level: Ack,
         deadline: Time,
     ) -> Self {
-        Self { requester, target, version, level, deadline, acks: SmallVec::new_const() }
+        Self {
+            requester,
+            target,
+            version,
+            level,
+            required: Ack::Local,
+            deadline,
+            acks: SmallVec::new_const(),
+        }
     }
 
     /// Processes that have it, and the epoch in which each acknowledged it.
@@ -59,7 +71,24 @@ impl PendingCommit {
         &self.acks
     }
 
-    fn outcome(&self, report: AckReport) -> (Requester, CommitOutcome) {
+    /// True if the commit would fail now. Unlike a report, it needs one other copy even if the
+    /// cluster has shrunk to one member.
+    // Rule required-acks (C2).
+    pub(crate) fn lacks_required_acks(&self, key: SessionKey, quorum: Quorum<'_>) -> bool {
+        self.required != Ack::Local
+            && (self.acks.is_empty()
+                || !quorum.progress(key, self.required, &self.acks).report.is_reached())
+    }
+
+    fn outcome(
+        &self,
+        key: SessionKey,
+        quorum: Quorum<'_>,
+        report: AckReport,
+    ) -> (Requester, CommitOutcome) {
+        if self.lacks_required_acks(key, quorum) {
+            return (self.requester, CommitOutcome::Unknown);
+        }
         let version = self.version.clone();
         (self.requester, CommitOutcome::Done(CommitReceipt { version, report }))
     }
@@ -69,7 +98,8 @@ impl PendingCommit {
             // A tombstone covers everything that the session ever had.
             (Target::End(_), None) => true,
             (Target::Write(stamp), Some(version)) => version.covers(stamp),
-            (Target::End(_), Some(_)) | (Target::Write(_), None) => false,
+            (Target::Version, Some(version)) => version.covers_all(&self.version),
+            (Target::End(_), Some(_)) | (Target::Write(_) | Target::Version, None) => false,
         }
     }
 }
@@ -97,7 +127,7 @@ impl PendingCommits {
     ) -> Option<(Requester, CommitOutcome)> {
         let progress = quorum.progress(key, pending_commit.level, &pending_commit.acks);
         if progress.is_complete || self.count >= PENDING_COMMITS_MAX {
-            return Some(pending_commit.outcome(progress.report));
+            return Some(pending_commit.outcome(key, quorum, progress.report));
         }
         self.by_key.entry(key).or_default().push(pending_commit);
         self.count += 1;
@@ -139,7 +169,7 @@ impl PendingCommits {
         quorum: Quorum<'_>,
     ) -> Vec<(Requester, CommitOutcome)> {
         let gone = self.resolve(key, quorum, |pending_commit| match pending_commit.target {
-            Target::Write(_) => true,
+            Target::Write(_) | Target::Version => true,
             Target::End(EndReason::Rotated) => reason != EndReason::Rotated,
             Target::End(_) => false,
         });
@@ -196,7 +226,7 @@ impl PendingCommits {
             let progress = quorum.progress(key, pending_commit.level, &pending_commit.acks);
             let answered = given_up || progress.is_complete;
             if answered {
-                done.push(pending_commit.outcome(progress.report));
+                done.push(pending_commit.outcome(key, quorum, progress.report));
             }
             !answered
         });

@@ -22,7 +22,7 @@ pub use restore::{
     DiscardReason, Founding, Leaderless, LogState, LogStatus, Logs, OwnLog, RestorePolicy,
     may_follow,
 };
-pub(crate) use unsynced::Unsynced;
+pub(crate) use unsynced::{Unsynced, is_exchange};
 
 /// The state of one key. The last record of a key in a log is the one that counts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -217,7 +217,7 @@ fn release<T>(held: &mut VecDeque<Held<T>>, journal: &Journal) -> Option<(T, boo
     held.pop_front().map(|it| (it.output, is_synced || it.without_disk == WithoutDisk::Leaves))
 }
 
-fn is_exchange(edit: &Edit) -> bool {
+pub(crate) fn is_exchange(edit: &Edit) -> bool {
     matches!(edit, Edit::CompareAndSet { name, .. } if name.as_str() == REFRESH_TOKEN)
 }
 

@@ -25,6 +25,7 @@ mod refusals;
 mod rejoins;
 mod removals;
 mod repair;
+mod required_acks;
 mod returns;
 mod session_events;
 mod slow_links;

@@ -61,7 +61,12 @@ pub(super) fn read(checker: &mut Checker<'_>, members: usize) -> ReplicationSect
     // With less, even a healthy peer in the same data centre may be late.
     let ack_timeout =
         checker.duration("replication.ack_timeout", SECOND, 10 * MILLISECOND..=MINUTE);
-    ReplicationSection { copies, ack, ack_timeout }
+    let ack_required = checker.get("replication.ack_required").unwrap_or(false);
+    if ack_required && ack == Ack::Local {
+        let fault = Fault::Refused("replication.ack = \"local\" waits for no other node");
+        checker.refuse_with_default("replication.ack_required", false, fault);
+    }
+    ReplicationSection { copies, ack, ack_timeout, ack_required }
 }
 
 /// Converts `replication.mode` and `replication.backups` to a number of copies.
@@ -78,6 +83,11 @@ pub fn copies(mode: &str, backups: u64) -> Result<Copies, ConfigError> {
 }
 
 impl ReplicationSection {
+    /// The level below which a commit fails.
+    pub(crate) const fn required_ack(&self) -> Ack {
+        if self.ack_required { self.ack } else { Ack::Local }
+    }
+
     /// The configured mode and its backups, as keys of the configuration.
     #[must_use]
     pub fn describe_mode(&self) -> String {

@@ -92,6 +92,8 @@ pub struct ReplicationSection {
     pub ack: Ack,
     /// Longest wait for acknowledgements. The commit then reports those it has.
     pub ack_timeout: Duration,
+    /// True if a commit that misses the level `ack` fails instead.
+    pub ack_required: bool,
 }
 
 impl ReplicationSection {

@@ -120,6 +120,13 @@ impl Keyspace {
             let (entry, _) = self.look_up(new.key, Needs::AnyRecord).await?;
             if entry.exists() {
                 let own = entry.live.iter().find(|record| record.key == first);
+                if let Some(own) = own
+                    && self.0.replica.config().replication().ack_required
+                {
+                    // The first attempt may have failed for lack of acknowledgements.
+                    // Rule required-acks (C2).
+                    self.edit(own, Vec::new()).await?;
+                }
                 return Ok(own.map(|own| (first, own.session.version.clone())));
             }
             // The crashed owner may have sent the record that is in the way to only some of the

@@ -184,6 +184,9 @@ impl Session {
     /// Sets how many nodes must acknowledge the later commits of this request, instead of
     /// `replication.ack`. With [`Ack::All`], every node serves the new data from then on, even to
     /// clients without a [token](Self::token).
+    ///
+    /// With `replication.ack_required`, a commit fails only if it misses both this level and the
+    /// configured one. [`save`](Self::save) reports whether it has reached a higher level.
     pub fn set_ack_level(&self, level: Ack) {
         self.working().ack_level = Some(level);
     }

@@ -107,6 +107,11 @@ const TABLE: &[(&str, &str)] = &[
         "node.zone = \"\" must be 1 to 63 letters, digits, hyphens, dots and underscores, \
          such as \"eu-1\"",
     ),
+    (
+        "[replication]\nack_required = true\nack = \"local\"\n",
+        "replication.ack_required = true cannot be set: replication.ack = \"local\" waits for no \
+         other node; remove it",
+    ),
     // Bounds.
     (
         "[replication]\nack_timeout = \"1ms\"\n",

@@ -224,3 +224,19 @@ async fn applications_do_not_see_keys() {
     let refused = Keyspace::start(&limited, |_| false).unwrap_err();
     assert!(refused.to_string().contains("session.max_per_user"));
 }
+
+/// Tests rule required-acks (C2): a second attempt must not take the failed one for a success.
+#[tokio::test(flavor = "multi_thread")]
+async fn commands_fail_without_required_acks() {
+    let mut cluster =
+        Cluster::start_with("replication = { ack_required = true, ack_timeout = '10ms' }").await;
+    let keys = keyspace(cluster.node(1));
+    cluster.crash(2);
+    cluster.crash(3);
+    until("both are down", || cluster.node(1).status().peers.iter().all(|it| !it.reachable)).await;
+    for (name, condition) in [("plain", Condition::Always), ("lock", Condition::IfAbsent)] {
+        let written = keys.set(key(name), b"value", Expiry::Never, condition).await;
+        assert_eq!(written, Err(KeyspaceError::Unavailable), "{name}");
+        assert_eq!(keys.get(key(name)).await, Ok(Some(b"value".to_vec())), "it is not undone");
+    }
+}
