@@ -107,7 +107,8 @@ impl Node {
             let request = BARRIER_BASE | now.0;
             let message = match lane {
                 Lane::Live => {
-                    let key = SessionKey([0; SessionKey::BYTES]);
+                    // Keys are hashes, so no session has this one.
+                    let key = SessionKey([u8::MAX; SessionKey::BYTES]);
                     Message::Fetch { request, key, have: VersionVector::new() }
                 }
                 Lane::Bulk => Message::Need { request, wants: Vec::new() },

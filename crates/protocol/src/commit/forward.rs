@@ -121,11 +121,15 @@ impl Node {
         if outgoing.probed_at.is_some_and(|at| now.since(at) < FORWARD_RETRY_MS) {
             return;
         }
-        outgoing.probed_at = Some(now);
+        let previous = outgoing.probed_at.replace(now);
         let (key, have) = (outgoing.commit.key, outgoing.commit.context.clone());
         let owners: Vec<Incarnation> =
             self.placement.owners(key.slot()).filter(|owner| self.is_reachable(*owner)).collect();
         for owner in owners {
+            // The answer to a barrier serves as well, and all commits share one (rule B7).
+            if previous.is_some_and(|sent| !self.lanes.confirm_loss(owner, Lane::Live, sent)) {
+                continue;
+            }
             let have = have.clone();
             self.send(owner, Lane::Live, Message::Fetch { request: PROBE, key, have });
         }

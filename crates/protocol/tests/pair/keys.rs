@@ -225,7 +225,7 @@ fn of_three_sole_sessions_at_once_one_begins() {
 
 /// Tests rule sole-session (D14).
 #[test]
-fn bound_sole_wait_ms() {
+fn a_sole_creation_waits_for_the_first_owner_as_long_as_a_write_does() {
     let mut net = Net::synced(3);
     let lock = user("lock");
     let owners = net.owners(0, lock.key());

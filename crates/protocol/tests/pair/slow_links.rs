@@ -83,6 +83,21 @@ fn dropped_forwarded_edits_and_fetches_are_repeated() {
     assert_eq!(net.node(1).counters().fetches_repeated, 1);
 }
 
+/// Tests rules repeat-only-dropped (B7) and owners-write (N2).
+#[test]
+fn edits_are_forwarded_after_one_probe_even_if_that_is_slow_or_dropped() {
+    let is_probe =
+        |envelope: &Envelope| matches!(envelope.message, Message::Fetch { request: 0, .. });
+    for is_dropped in [false, true] {
+        let (mut net, key) = with_one_owner();
+        net.run_ms(4 * TICK_MS);
+        net.latency_ms = 400;
+        net.lose(move |envelope| is_dropped && is_probe(envelope));
+        net.save(1, key, Ack::One, value_of(1));
+        assert_eq!(net.count(is_probe), 1);
+    }
+}
+
 /// Tests rule repeat-only-dropped (B7).
 #[test]
 fn a_dropped_batch_is_repeated_even_if_a_barrier_is_dropped_too() {
