@@ -220,8 +220,9 @@ pub const EXPIRED_KEPT_MS: u64 = EVICTED_KEPT_MS;
 /// for the idle timeout (rule T3), so that most of the memory remains for sessions.
 pub const TOMBSTONES_PERCENT: usize = 25;
 
-/// Sessions that eviction examines in one tick.
-pub const EVICT_SAMPLE_MAX: usize = 256;
+/// Eviction searches no further slot in a tick once it has examined this many sessions. That keeps
+/// a tick short, and is four times what [`EVICT_PER_TICK_MAX`] evictions need on average.
+pub const EVICT_SEARCH_MAX: usize = 4_096;
 
 /// Sessions evicted in one tick. 640 per second and shard is more than a flood of bots creates, and
 /// few enough that a burst does not empty the store.
@@ -296,7 +297,7 @@ const _: () = assert!(BATCHES_IN_FLIGHT_MAX < BATCHES_REMEMBERED_MAX);
 const _: () = assert!(RETRANSMIT_MS_MIN > TICK_MS && RETRANSMIT_MS_MAX >= RETRANSMIT_MS_MIN);
 const _: () = assert!(SUSPECT_MS >= 4 * HEARTBEAT_MS);
 const _: () = assert!(EVICT_ABOVE_PERCENT < RESERVED_ABOVE_PERCENT && RESERVED_ABOVE_PERCENT < 100);
-const _: () = assert!(EVICT_PER_TICK_MAX < EVICT_SAMPLE_MAX);
+const _: () = assert!(EVICT_PER_TICK_MAX < EVICT_SEARCH_MAX);
 const _: () = assert!(EVICTED_KEPT_MS > 2 * UNREACHABLE_MS - 1 && TOMBSTONES_PERCENT < 50);
 const _: () = assert!(UNREACHABLE_MS > SUSPECT_MS);
 const _: () = assert!(ROUND_REPEAT_MS * 4 < ROUND_STALL_MS);

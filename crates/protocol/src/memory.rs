@@ -1,15 +1,18 @@
 //! Memory limits: which sessions an owner evicts when memory runs short, and which it does not
 //! create.
 
+use std::collections::BTreeSet;
+
 use session::{EndReason, Incarnation, Session, SessionKey, Slot, Time, Tombstone, purge_after};
 
 use crate::limits::{
-    EVICT_ABOVE_PERCENT, EVICT_PER_TICK_MAX, EVICT_SAMPLE_MAX, EVICTED_KEPT_MS, EXPIRED_KEPT_MS,
+    EVICT_ABOVE_PERCENT, EVICT_PER_TICK_MAX, EVICT_SEARCH_MAX, EVICTED_KEPT_MS, EXPIRED_KEPT_MS,
     MEMORY_PRESSURE_VALID_MS, RESERVED_ABOVE_PERCENT, TOMBSTONES_PERCENT,
 };
 use crate::message::MemoryPressure;
 use crate::node::Node;
 use crate::rules::Rule;
+use crate::store::{BudgetSpent, LastUse};
 use crate::users::expires_at;
 
 /// A peer that is short of memory.
@@ -145,69 +148,66 @@ impl Node {
         owners.filter(move |owner| self.peer_pressures.get(owner).is_some_and(is_short))
     }
 
-    /// Evicts anonymous sessions, the least recently used of a sample first, while an owner has
-    /// less than a tenth of its memory left. Evicting ends the session, because repair would
-    /// restore a copy that was only deleted. Only the first reachable owner decides, so that not
-    /// every owner evicts. Sessions of signed-in users are never evicted; at the memory limit, no
-    /// session is created.
+    /// True if this node evicts from the slot now, for itself or for another owner.
+    fn evicts_from(&self, slot: Slot, now: Time) -> bool {
+        if self.options.rules.off(Rule::EvictsFromAllSlots)
+            && self.placement.owners(slot).next() != Some(self.options.incarnation)
+        {
+            return false;
+        }
+        self.catch_up.is_authoritative_for(slot)
+            && !self.removed
+            && (self.memory_pressure() > MemoryPressure::Low
+                || self.peers_needing_eviction(slot, now).next().is_some())
+    }
+
+    /// Evicts anonymous sessions, the least recently used first, while an owner has less than a
+    /// tenth of its memory left. Owners that evict at the same time choose the same sessions.
+    /// Sessions of signed-in users are never evicted; at the memory limit, no session is created.
     // Rule memory-pressure (M1).
     pub(crate) fn tick_evict(&mut self, now: Time) {
-        let is_short =
-            self.memory_pressure() > MemoryPressure::Low || !self.peer_pressures.is_empty();
+        let is_short = self.memory_pressure() > MemoryPressure::Low
+            || self.peer_pressures.values().any(|pressure| pressure.is_current(now));
         if !is_short || !self.catch_up.is_authoritative_for_any() || self.has_clock_fault() {
             return;
         }
-        let answering: Vec<Incarnation> = self
-            .reachable
-            .iter()
-            .copied()
-            .filter(|incarnation| self.peers.contains(incarnation))
-            .collect();
         self.start_eviction_rounds();
-        let (local, own_pressure) = (self.options.incarnation, self.memory_pressure());
-        let decides = |slot: Slot| {
-            let first = self.placement.owners(slot).find(|o| *o == local || answering.contains(o));
-            let is_first = first == Some(local) || self.options.rules.off(Rule::FirstEvicts);
-            is_first && self.catch_up.is_authoritative_for(slot) && !self.removed
-        };
-        let wants = |slot: Slot| {
-            decides(slot)
-                && (own_pressure > MemoryPressure::Low
-                    || self.peers_needing_eviction(slot, now).next().is_some())
-        };
-        let (mut idle, mut seen, mut last) = (Vec::new(), 0, None);
-        for entry in self.store.due_after(self.evict_after).take(EVICT_SAMPLE_MAX) {
-            (seen, last) = (seen + 1, Some(entry));
-            if wants(entry.1.slot())
-                && let Some(session) = self.store.session(entry.1)
-                && session.header.user.is_none()
-            {
-                idle.push((session.last_access, entry.1));
-            }
+        // The store keeps what it has found, so the next tick gets further.
+        let (Ok(()) | Err(BudgetSpent)) = self.evict_least_recent(now);
+    }
+
+    fn evict_least_recent(&mut self, now: Time) -> Result<(), BudgetSpent> {
+        let slots: Vec<Slot> =
+            self.store.slots_in_use().filter(|slot| self.evicts_from(*slot, now)).collect();
+        let mut budget = EVICT_SEARCH_MAX;
+        // One session of each slot.
+        let mut queue = BTreeSet::new();
+        for slot in slots {
+            queue.extend(self.store.least_recent(slot, &mut budget)?);
         }
-        // After the last session, start again with the first.
-        self.evict_after = last.filter(|_| seen == EVICT_SAMPLE_MAX);
-        idle.sort_unstable();
-        if self.options.rules.off(Rule::LeastRecentFirst) {
-            idle.reverse();
-        }
+        let is_reversed = self.options.rules.off(Rule::LeastRecentFirst);
         let mut evicted = 0;
-        for (_, key) in idle {
-            let peers: Vec<Incarnation> = self.peers_needing_eviction(key.slot(), now).collect();
-            if evicted == EVICT_PER_TICK_MAX
-                || (peers.is_empty() && self.memory_pressure() == MemoryPressure::Low)
-            {
-                continue;
+        while evicted < EVICT_PER_TICK_MAX {
+            let next = if is_reversed { queue.pop_last() } else { queue.pop_first() };
+            let Some(LastUse { key, .. }) = next else { break };
+            if self.evicts_from(key.slot(), now) {
+                self.evict(key, now);
+                evicted += 1;
+                queue.extend(self.store.least_recent(key.slot(), &mut budget)?);
             }
-            self.end_session(key, EndReason::Evicted, now);
-            self.counters.evicted += 1;
-            evicted += 1;
-            for (_, pressure) in
-                self.peer_pressures.iter_mut().filter(|(peer, _)| peers.contains(peer))
-            {
-                pressure.left -= 1;
-                pressure.last = Some(key);
-            }
+        }
+        Ok(())
+    }
+
+    /// Ends the session, because repair would restore a copy that was only deleted.
+    fn evict(&mut self, key: SessionKey, now: Time) {
+        let peers: Vec<Incarnation> = self.peers_needing_eviction(key.slot(), now).collect();
+        self.end_session(key, EndReason::Evicted, now);
+        self.counters.evicted += 1;
+        for (_, pressure) in self.peer_pressures.iter_mut().filter(|(peer, _)| peers.contains(peer))
+        {
+            pressure.left -= 1;
+            pressure.last = Some(key);
         }
     }
 }

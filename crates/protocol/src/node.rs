@@ -96,8 +96,6 @@ pub struct Node {
     pub(crate) repair: Repair,
     pub(crate) supply_budget: ByteBudget,
     pub(crate) retry_budget: RetryBudget,
-    /// Where the next tick resumes the search for sessions to evict.
-    pub(crate) evict_after: Option<(Time, SessionKey)>,
     /// Users who may have too many sessions, and since when (rule D9).
     pub(crate) users_over_limit: BTreeMap<SessionKey, Time>,
     /// Peers that are short of memory.
@@ -154,7 +152,6 @@ impl Node {
             repair: Repair::new(options.repair_interval_ms, options.jitter_seed),
             supply_budget: ByteBudget::new(options.repair_bytes_per_second, now),
             retry_budget: RetryBudget::new(now),
-            evict_after: None,
             users_over_limit: snapshot.users_over_limit,
             peer_pressures: BTreeMap::new(),
             held_events: snapshot.held_events,

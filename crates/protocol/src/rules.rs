@@ -92,10 +92,10 @@ pub enum Rule {
     EvictionReplicated,
     /// M1: a peer that reports free memory again is believed.
     PressureCleared,
-    /// M1: the least recently used session is evicted first. Off: the most recently used.
+    /// M1: the least recently used session is evicted first. Off: the slots are in reverse order.
     LeastRecentFirst,
-    /// M1: the first reachable owner evicts. Off: every owner does.
-    FirstEvicts,
+    /// M1: an owner evicts from all its slots. Off: only where it is the first owner.
+    EvictsFromAllSlots,
     /// R1: when a peer is suspected, the other owners compare with each other.
     CompareOnSuspicion,
     /// B1: an acknowledgement resets the resend delay.
@@ -212,7 +212,7 @@ mod switched {
             Self::EvictionReplicated,
             Self::PressureCleared,
             Self::LeastRecentFirst,
-            Self::FirstEvicts,
+            Self::EvictsFromAllSlots,
             Self::CompareOnSuspicion,
             Self::ResendDelayResets,
             Self::LateArrivalsEnd,

@@ -3,6 +3,7 @@
 mod digest;
 mod entry;
 mod journal;
+mod least_recent;
 mod slots;
 mod sorted_list;
 mod state_ref;
@@ -21,6 +22,8 @@ use crate::users::{MADE_FROM, REFRESH_TOKEN};
 pub use digest::Digest;
 use entry::{Due, Entry, memory_of};
 pub(crate) use journal::Journal;
+use least_recent::Candidates;
+pub(crate) use least_recent::{BudgetSpent, LastUse};
 use sorted_list::SortedList;
 pub use state_ref::StateRef;
 use tombstones::{TOMBSTONE_BYTES, Tombstones};
@@ -66,6 +69,8 @@ struct SlotState {
     edition: u16,
     /// The latest deadline among the tombstones that this process has forgotten.
     ended_until: Time,
+    /// The next sessions to evict; `None` until memory runs short.
+    candidates: Option<Box<Candidates>>,
 }
 
 impl SlotState {
@@ -358,6 +363,9 @@ impl Store {
         if edition > 0 {
             slot.editions.insert(key, edition);
         }
+        if let Some(candidates) = &mut slot.candidates {
+            candidates.offer(key, &session);
+        }
         slot.sessions.insert(Entry { key, session, due });
         self.toggle(index, key, hash);
     }
@@ -417,12 +425,6 @@ impl Store {
         slot.digest = slot.digest.toggle(hash);
         self.root = self.root.toggle(hash);
         self.journal.iter_mut().for_each(|journal| journal.note(key));
-    }
-
-    /// Live sessions after `after` in the order in which they are due, roughly the order of their
-    /// last access. For walks in small steps.
-    pub(crate) fn due_after(&self, after: Option<Due>) -> impl Iterator<Item = Due> + '_ {
-        self.due.after(after).copied()
     }
 
     /// The short hash of the session or tombstone under `key`.

@@ -1,6 +1,6 @@
 //! Owners with different memory limits.
 
-use protocol::limits::{EVICTED_KEPT_MS, MEMORY_PRESSURE_VALID_MS};
+use protocol::limits::{EVICTED_KEPT_MS, MEMORY_PRESSURE_VALID_MS, TICK_MS};
 use protocol::{Ack, AckReport, Commit, CommitOutcome, Options};
 
 use crate::support::{IDLE_MS, Net, key, key_in, set, user};
@@ -93,7 +93,7 @@ fn a_node_evicts_only_what_it_needs_to() {
 }
 
 /// Tests rule memory-pressure (M1): the same for another owner, which this node knows only from its
-/// messages. Each of the two nodes decides for its own sessions, so they may evict one each.
+/// messages. Both nodes decide, so they may evict one each.
 #[test]
 fn a_node_evicts_for_a_peer_only_what_the_peer_needs() {
     let mut net = Net::synced_with(2, |options| small(options, 1_000_000));
@@ -119,6 +119,44 @@ fn evictions_for_a_peer_keep_up_with_a_flood() {
             assert_ne!(net.outcome(0, ticket), CommitOutcome::Full, "burst {burst}");
         }
     }
+}
+
+/// The first visitors of a shop. They keep writing; the others never return.
+const SHOPPERS: u16 = 30;
+
+/// Ten visitors come in each tick, until three times as many have come as fit into 1 MB. Returns
+/// the number of shoppers that were evicted.
+fn shoppers_evicted_by_a_flood(mut net: Net) -> usize {
+    let key_of = |visitor: u16| key_in(visitor % 32, visitor / 32);
+    for visitor in 0..3_000 {
+        net.create_with(0, key_of(visitor), vec![set("cart", &"x".repeat(600))]);
+        if visitor % 10 == 0 {
+            let shopper = key_of(visitor / 10 % SHOPPERS);
+            net.ask_save(0, shopper, Ack::Local, vec![set("page", &visitor.to_string())]);
+            net.run_ms(TICK_MS);
+        }
+    }
+    net.run_until_converged();
+    assert!((800..1_200).contains(&net.node(0).store().sessions()));
+    (0..SHOPPERS).filter(|shopper| net.session(0, key_of(*shopper)).is_none()).count()
+}
+
+/// Tests rule memory-pressure (M1): the shoppers have the oldest sessions, and the flood is over
+/// before their last access is due for an update.
+#[test]
+fn idle_sessions_are_evicted_before_those_in_use() {
+    for nodes in [1, 3] {
+        let net = Net::synced_with(nodes, |options| options.bytes_max = 1_000_000);
+        assert_eq!(shoppers_evicted_by_a_flood(net), 0, "{nodes} nodes");
+    }
+}
+
+/// Tests rule memory-pressure (M1): one owner always notices the shortage first. If it chose only
+/// among some slots, it would empty them, while idle sessions stay in the others.
+#[test]
+fn idle_sessions_are_evicted_first_whichever_owner_is_short_of_memory() {
+    let net = Net::synced_with(3, |options| small(options, 1_000_000));
+    assert_eq!(shoppers_evicted_by_a_flood(net), 0);
 }
 
 /// Tests rule keep-tombstones (T3): visitors who never return leave room for others. Their

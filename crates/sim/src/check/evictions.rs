@@ -3,8 +3,8 @@
 use protocol::StateRef;
 use std::collections::BTreeSet;
 
-use protocol::limits::{EVICT_ABOVE_PERCENT, EVICT_SAMPLE_MAX};
-use session::{Incarnation, SessionKey, Time};
+use protocol::limits::EVICT_ABOVE_PERCENT;
+use session::{Incarnation, SessionKey, Time, VersionVector};
 
 use crate::Violation;
 use crate::host::Process;
@@ -21,15 +21,15 @@ impl Simulation {
         let store = process.node.store();
         process.exchanges.bytes = store.bytes();
         process.exchanges.removal_counts = removal_counts(process);
-        process.exchanges.was_large |= store.sessions() >= EVICT_SAMPLE_MAX - 32;
     }
 
-    /// M1: a host evicts only if it knows an owner that is short of memory, only as the first
-    /// reachable owner, only sessions without a user, and the least recently used one first.
+    /// M1: a host evicts only if it knows an owner that is short of memory, only as an authoritative
+    /// owner, only sessions without a user, and the least recently used one of all its slots first.
     pub(crate) fn check_evicted(
         &mut self,
         host: usize,
         key: SessionKey,
+        version: &VersionVector,
         last_access: Time,
     ) -> Result<(), Violation> {
         let now = self.hosts[host].now(self.now_us);
@@ -39,25 +39,24 @@ impl Simulation {
         if header.is_some_and(|header| header.user.is_some()) {
             return fail("although its user is signed in");
         }
-        if !is_first_owner(process, key) {
-            return fail("and is not the first reachable owner");
+        if !process.node.is_authoritative_for(key) {
+            return fail("and is not authoritative for it");
         }
         let short = self.short_owners((host, process), key, GROWTH_BYTES, now);
         if short.is_empty() {
             return fail("although no owner is short of memory");
         }
-        // In a large store, a search sees only a sample. If other sessions were removed in the same
-        // step, memory may be sufficient again.
-        if process.exchanges.was_large
-            || removal_counts(process) != process.exchanges.removal_counts
-        {
+        // If other sessions were removed in the same step, memory may be sufficient again.
+        if removal_counts(process) != process.exchanges.removal_counts {
             return Ok(());
         }
+        // Most writes leave the last access as it is.
+        let used = last_access.max(version.newest().time());
         let older = process.node.store().iter().find(|(other, state)| match state {
             StateRef::Alive(session) => {
                 session.header.user.is_none()
-                    && session.last_access < last_access
-                    && is_first_owner(process, *other)
+                    && session.last_access < used
+                    && session.version.newest().time() < used
                     && process.node.is_authoritative_for(*other)
                     && self.short_owners((host, process), *other, 0, now).is_superset(&short)
             }
@@ -91,13 +90,4 @@ impl Simulation {
 fn removal_counts(process: &Process) -> (u64, usize) {
     let (counters, store) = (process.node.counters(), process.node.store());
     (counters.ended - counters.evicted, store.sessions() + store.tombstones())
-}
-
-/// True if this process is the first reachable owner of the session.
-fn is_first_owner(process: &Process, key: SessionKey) -> bool {
-    let is_reachable =
-        |incarnation| process.node.lags().any(|lag| lag.peer == incarnation && lag.reachable);
-    let owners = process.node.owners(key);
-    owners.into_iter().find(|owner| *owner == process.incarnation || is_reachable(*owner))
-        == Some(process.incarnation)
 }

@@ -46,8 +46,6 @@ pub(crate) struct Exchanges {
     pub(super) bytes: usize,
     /// Shows whether anything but evictions has freed memory since; see `evictions.rs`.
     pub(super) removal_counts: (u64, usize),
-    /// True once the store was larger than the sample of one eviction search.
-    pub(super) was_large: bool,
 }
 
 impl Exchanges {

@@ -142,7 +142,7 @@ impl Simulation {
         match tombstone.reason {
             EndReason::Evicted => {
                 if let Some(seen) = before {
-                    self.check_evicted(host, key, seen.last_access)?;
+                    self.check_evicted(host, key, &seen.version, seen.last_access)?;
                 }
             }
             EndReason::Expired => {
