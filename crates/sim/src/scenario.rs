@@ -41,6 +41,8 @@ pub struct Scenario {
     pub faults: Vec<FaultKind>,
     /// The protocol rules in force: all, unless a test disables one.
     pub rules: Rules,
+    /// True if nodes repeat a request only after a barrier, as they do over QUIC (rule B7).
+    pub barriers: bool,
     /// True to record a trace of all events.
     pub trace: bool,
 }
@@ -56,6 +58,7 @@ impl Default for Scenario {
             storm_ms: 60_000,
             faults: FaultKind::possible(Views::Fixed),
             rules: Rules::default(),
+            barriers: false,
             trace: false,
         }
     }
@@ -88,6 +91,9 @@ impl Scenario {
         if self.faults != FaultKind::possible(self.views) {
             let faults: Vec<String> = self.faults.iter().map(name_of).collect();
             command.push_str(&format!(" --faults {}", faults.join(",")));
+        }
+        if self.barriers {
+            command.push_str(" --barriers");
         }
         command
     }

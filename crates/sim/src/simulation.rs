@@ -172,6 +172,7 @@ impl Simulation {
             user_limit: users::limit(seed),
             rules: scenario.rules,
             session_events: true,
+            has_reliable_lanes: scenario.barriers,
             ..Options::new(Incarnation(0), "".into())
         };
         // In every fourth run, most members are distant from each other, as in a cluster of

@@ -36,6 +36,14 @@ fn no_promise_breaks_in_200_storms_that_begin_with_a_copy_at_some_members() {
     storm(&Scenario::of(Views::AgreedBackups), 0..200);
 }
 
+/// Tests rule repeat-only-dropped (B7), on a network that also loses and reorders the barriers.
+#[test]
+fn no_promise_breaks_in_90_storms_with_barriers() {
+    for views in [Views::Fixed, Views::AgreedAll, Views::AgreedBackups] {
+        storm(&Scenario { barriers: true, ..Scenario::of(views) }, 4_000..4_030);
+    }
+}
+
 #[test]
 fn the_same_seed_gives_an_identical_run() {
     let views = [Views::Fixed, Views::AgreedAll, Views::AgreedBackups];

@@ -33,6 +33,9 @@ struct Arguments {
     /// Number of nodes, at most seven. Default: three, or three to seven with a membership log.
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..=7))]
     nodes: Option<u8>,
+    /// Repeats a request only after a barrier, as nodes do over QUIC.
+    #[arg(long)]
+    barriers: bool,
     /// Fixed membership, or a membership log with copies on all members or on some of them.
     #[arg(long, value_enum, default_value_t = Views::Fixed)]
     mode: Views,
@@ -47,6 +50,7 @@ struct Arguments {
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let mut scenario = Scenario { trace: arguments.trace, ..Scenario::of(arguments.mode) };
+    scenario.barriers = arguments.barriers;
     if let Some(nodes) = arguments.nodes {
         scenario.nodes = usize::from(nodes);
     }
