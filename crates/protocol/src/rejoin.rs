@@ -165,6 +165,7 @@ impl Node {
     pub(crate) fn note_removal(&mut self, view: &View, now: Time) {
         self.removed = true;
         self.catch_up.refresh(view, &self.placement, self.options.incarnation);
+        self.release_sign_ins(now);
         let written = {
             let quorum = quorum(&self.placement, &self.view, &self.options);
             self.pending_commits.expire(now, quorum, |_, _| true)

@@ -248,10 +248,14 @@ impl Node {
         self.counters.created += 1;
         let last = if session.version.covers(stamp) { stamp } else { session.header.created };
         let delta = session.extract(commit.key, &VersionVector::new());
+        if let Some(oldest) = oldest {
+            self.pending_commits.hold(commit.key, oldest);
+        }
         self.write(requester, commit, delta, &VersionVector::new(), Target::Write(last), now);
         if let Some(oldest) = oldest.filter(|_| self.store.session(commit.key).is_some()) {
             self.end_session(oldest, EndReason::MaxSessions, now);
         }
+        self.release_sign_ins(now);
     }
 
     pub(crate) fn edit(&mut self, requester: Requester, commit: &Commit, now: Time) {
@@ -412,6 +416,7 @@ impl Node {
     /// Rule ack-level (C1): no commit waits longer than the timeout, or for owners that cannot
     /// answer.
     pub(crate) fn tick_pending_commits(&mut self, now: Time) {
+        self.release_sign_ins(now);
         let quorum = quorum(&self.placement, &self.view, &self.options);
         let done = {
             let able = may_still_acknowledge(quorum, &self.outbox, &self.last_received, now);

@@ -109,13 +109,16 @@ impl PendingCommit {
 #[derive(Clone, Hash)]
 pub(crate) struct PendingCommits {
     by_key: BTreeMap<SessionKey, SmallVec<[PendingCommit; 1]>>,
+    /// New sessions with the session that each has displaced, while that end is on its way to an
+    /// owner. Their commits wait for it, whatever their level (rule D9).
+    displaced: BTreeMap<SessionKey, SessionKey>,
     count: usize,
     rules: Rules,
 }
 
 impl PendingCommits {
     pub(crate) const fn new(rules: Rules) -> Self {
-        Self { by_key: BTreeMap::new(), count: 0, rules }
+        Self { by_key: BTreeMap::new(), displaced: BTreeMap::new(), count: 0, rules }
     }
 
     /// Adds a commit. Returns its answer at once if it need not wait, or if too many already wait.
@@ -126,12 +129,41 @@ impl PendingCommits {
         quorum: Quorum<'_>,
     ) -> Option<(Requester, CommitOutcome)> {
         let progress = quorum.progress(key, pending_commit.level, &pending_commit.acks);
-        if progress.is_complete || self.count >= PENDING_COMMITS_MAX {
+        let is_complete = progress.is_complete && !self.displaced.contains_key(&key);
+        if is_complete || self.count >= PENDING_COMMITS_MAX {
             return Some(pending_commit.outcome(key, quorum, progress.report));
         }
         self.by_key.entry(key).or_default().push(pending_commit);
         self.count += 1;
         None
+    }
+
+    /// The commit that creates `key` is going to wait for the end of `displaced` too.
+    pub(crate) fn hold(&mut self, key: SessionKey, displaced: SessionKey) {
+        self.displaced.insert(key, displaced);
+    }
+
+    /// Stops waiting for the displaced sessions that `is_awaited` rejects. Returns the commits that
+    /// waited for nothing else.
+    pub(crate) fn release(
+        &mut self,
+        quorum: Quorum<'_>,
+        is_awaited: impl Fn(SessionKey) -> bool,
+    ) -> Answers {
+        let mut released = Vec::new();
+        self.displaced.retain(|key, displaced| {
+            let waits = self.by_key.contains_key(key) && is_awaited(*displaced);
+            if !waits {
+                released.push(*key);
+            }
+            waits
+        });
+        released.into_iter().flat_map(|key| self.resolve(key, quorum, |_| false)).collect()
+    }
+
+    /// True if a commit waits for the end of a displaced session.
+    pub(crate) fn holds_any(&self) -> bool {
+        !self.displaced.is_empty()
     }
 
     /// A process has `version` of the session, or its tombstone, as of this epoch. Returns the
@@ -168,7 +200,12 @@ impl PendingCommits {
         reason: EndReason,
         quorum: Quorum<'_>,
     ) -> Vec<(Requester, CommitOutcome)> {
+        // A held sign-in that has reached its level succeeds, even if a later one displaces it.
+        let is_displaced = reason == EndReason::MaxSessions && self.displaced.contains_key(&key);
         let gone = self.resolve(key, quorum, |pending_commit| match pending_commit.target {
+            Target::Write(_) if is_displaced => {
+                !quorum.progress(key, pending_commit.level, &pending_commit.acks).is_complete
+            }
             Target::Write(_) | Target::Version => true,
             Target::End(EndReason::Rotated) => reason != EndReason::Rotated,
             Target::End(_) => false,
@@ -187,8 +224,9 @@ impl PendingCommits {
         let keys: Vec<SessionKey> = self.by_key.keys().copied().collect();
         let mut done = Answers::new();
         for key in keys {
+            let is_held = self.displaced.contains_key(&key);
             let over = |pending_commit: &mut PendingCommit| {
-                pending_commit.deadline <= now || cannot_complete(key, pending_commit)
+                pending_commit.deadline <= now || (!is_held && cannot_complete(key, pending_commit))
             };
             done.extend(self.resolve(key, quorum, over));
         }
@@ -203,7 +241,9 @@ impl PendingCommits {
         cannot_complete: impl Fn(&PendingCommit) -> bool,
     ) -> Answers {
         // This follows every write and acknowledgement, and counting the owners again takes long.
-        if !self.by_key.get(&key).is_some_and(|waiting| waiting.iter().any(&cannot_complete)) {
+        if !self.by_key.get(&key).is_some_and(|waiting| waiting.iter().any(&cannot_complete))
+            || self.displaced.contains_key(&key)
+        {
             return Answers::new();
         }
         self.resolve(key, quorum, |pending_commit| cannot_complete(pending_commit))
@@ -224,7 +264,7 @@ impl PendingCommits {
         pending_commits.retain_mut(|pending_commit| {
             let given_up = is_done(pending_commit);
             let progress = quorum.progress(key, pending_commit.level, &pending_commit.acks);
-            let answered = given_up || progress.is_complete;
+            let answered = given_up || (progress.is_complete && !self.displaced.contains_key(&key));
             if answered {
                 done.push(pending_commit.outcome(key, quorum, progress.report));
             }

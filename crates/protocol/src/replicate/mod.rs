@@ -110,6 +110,7 @@ impl Node {
         for key in outdated {
             self.outbox.peer_mut(from).into_iter().for_each(|peer| peer.postpone(key, now));
         }
+        self.release_sign_ins(now);
     }
 
     /// True if an answer from `epoch` may refer to an ownership that is over. Since then the

@@ -11,7 +11,7 @@ use session::{
     SessionHeader, SessionKey, Time, Timestamp, Tombstone, VersionVector,
 };
 
-use crate::commit::{Requester, Target};
+use crate::commit::{Requester, Target, quorum};
 use crate::event::{CommitOutcome, UserSession};
 use crate::limits::{LABEL_BYTES_MAX, USER_LIMIT_GRACE_MS, USER_SESSIONS_LISTED_MAX};
 use crate::message::{Commit, Lifecycle};
@@ -309,6 +309,27 @@ impl Node {
             }
             Some(_) | None => Ok(None),
         }
+    }
+
+    /// Lets sign-ins proceed once every owner that answers knows of the end of the session that
+    /// they have displaced. Until then, such an owner would serve one device too many.
+    // Rule session-limit (D9).
+    pub(crate) fn release_sign_ins(&mut self, now: Time) {
+        if !self.pending_commits.holds_any() {
+            return;
+        }
+        let may_acknowledge = |owner, displaced| {
+            let last_received = self.last_received.get(&owner).copied().unwrap_or_default();
+            let peer = self.outbox.peer(owner).filter(|peer| peer.can_acknowledge(displaced));
+            peer.is_some_and(|peer| !peer.is_stalled(last_received, now))
+        };
+        let is_awaited = |displaced: SessionKey| {
+            let mut owners = self.placement.owners(displaced.slot());
+            !self.removed && owners.any(|owner| may_acknowledge(owner, displaced))
+        };
+        let quorum = quorum(&self.placement, &self.view, &self.options);
+        let done = self.pending_commits.release(quorum, is_awaited);
+        self.answer_all(done);
     }
 
     /// A session has appeared here: its user may have too many now, some of which began beyond a

@@ -1,6 +1,7 @@
 //! All sessions of one user: listed, ended and limited.
 
-use protocol::{Ack, Commit, CommitOutcome, Lifecycle, Message, UserLimit, Violation};
+use protocol::limits::TICK_MS;
+use protocol::{Ack, AckReport, Commit, CommitOutcome, Lifecycle, Message, UserLimit, Violation};
 use session::{EndReason, SKEW_MS_MAX, SessionKey, Time, UserName};
 
 use crate::hostile::{assert_violation, batch, end_delta};
@@ -152,6 +153,62 @@ fn one_more_sign_in_ends_the_oldest_session() {
         net.commit(1, end);
         net.run_ms(8_000);
         assert_eq!(listed(&mut net, 0, &ada), [key_of(&ada, 7), left[1]]);
+    }
+}
+
+/// Three owners that allow one device, on which the user has signed in. Also returns the hosts in
+/// the order of the owners.
+fn at_the_limit(user: &UserName) -> (Net, [usize; 3]) {
+    let mut net = Net::synced_with(3, |options| {
+        options.user_limit = Some(UserLimit { sessions_max: 1, refuses: false });
+    });
+    sign_in(&mut net, 0, user, 0);
+    net.run_until_converged();
+    let owners = net.node(0).owners(user.key());
+    let hosts = [0, 1, 2].map(|rank| net.host_of(owners[rank]).expect("a running owner"));
+    (net, hosts)
+}
+
+/// Tests rule session-limit (D9): one owner gets the end of the displaced session late.
+#[test]
+fn a_sign_in_is_answered_once_no_owner_serves_the_device_that_it_displaces() {
+    let ada = user("ada");
+    for (level, asked) in [(Ack::One, 1), (Ack::Local, 0), (Ack::All, 2)] {
+        // At the first owner, and forwarded to it.
+        for rank in 0..2 {
+            let (mut net, hosts) = at_the_limit(&ada);
+            let host = hosts[rank];
+            let slow = net.incarnation(hosts[2]);
+            net.lose(move |envelope| envelope.to == slow);
+            net.log.clear();
+            let creation = Commit { level, ..login(&mut net, host, &ada, 1) };
+            let ticket = net.ask(host, creation);
+            net.run_ms(100);
+            assert_eq!(net.hosts[host].committed.get(&ticket), None, "{level:?}");
+            for late in std::mem::take(&mut net.log).into_iter().filter(|it| it.to == slow) {
+                net.handle(hosts[2], late.from, late);
+            }
+            let delivered = net.now;
+            assert_eq!(net.done(host, ticket).report, AckReport { asked, got: asked });
+            assert!(net.now.since(delivered) < TICK_MS);
+            assert!((0..3).all(|host| net.has_ended(host, key_of(&ada, 0))), "{level:?}");
+        }
+    }
+}
+
+/// Tests rule session-limit (D9).
+#[test]
+fn a_sign_in_that_displaces_a_device_gives_up_on_a_silent_owner() {
+    let ada = user("ada");
+    let (mut net, [first, _, last]) = at_the_limit(&ada);
+    net.crash(last);
+    // Before the owner is suspected, and afterwards.
+    for (number, wait_ms_max) in [(1, 500), (2, 10)] {
+        let creation = Commit { level: Ack::One, ..login(&mut net, first, &ada, number) };
+        let began = net.now;
+        assert_eq!(net.commit(first, creation).report, AckReport { asked: 1, got: 1 });
+        assert!(net.now.since(began) <= wait_ms_max, "sign-in {number}");
+        net.run_ms(3_000);
     }
 }
 

@@ -145,11 +145,10 @@ async fn a_new_password_signs_the_other_devices_out() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_further_sign_in_ends_the_oldest_session_or_is_refused() {
-    for refuses in [false, true] {
+    for (refuses, ack) in [(false, "one"), (true, "one"), (false, "all")] {
         let at_max = if refuses { "refuse" } else { "end-oldest" };
         let limit = format!("session = {{ max_per_user = 2, at_max = \"{at_max}\" }}");
-        // At level `one`, n1 may learn of the third sign-in after the browsers have asked it.
-        let settings = format!("{limit}\nreplication = {{ ack = \"all\" }}");
+        let settings = format!("{limit}\nreplication = {{ ack = \"{ack}\" }}");
         let cluster = Cluster::start_with(&settings).await;
         let mut browsers = vec![Browser::default(); 3];
         for (number, browser) in browsers.iter_mut().take(2).enumerate() {
