@@ -11,13 +11,13 @@ fn storm(scenario: &Scenario, seeds: std::ops::Range<u64>) {
 }
 
 #[test]
-fn no_promise_breaks_in_200_storms_over_three_nodes() {
-    storm(&Scenario::default(), 0..200);
+fn no_promise_breaks_in_800_storms_over_three_nodes() {
+    storm(&Scenario::default(), 0..800);
 }
 
 #[test]
-fn no_promise_breaks_in_40_storms_over_five_nodes() {
-    storm(&Scenario { nodes: 5, ..Scenario::default() }, 1_000..1_040);
+fn no_promise_breaks_in_150_storms_over_five_nodes() {
+    storm(&Scenario { nodes: 5, ..Scenario::default() }, 1_000..1_150);
 }
 
 #[test]
@@ -27,13 +27,13 @@ fn no_promise_breaks_in_50_storms_over_one_or_two_nodes() {
 }
 
 #[test]
-fn no_promise_breaks_in_200_storms_that_begin_with_a_copy_at_every_member() {
-    storm(&Scenario::of(Views::AgreedAll), 0..200);
+fn no_promise_breaks_in_500_storms_that_begin_with_a_copy_at_every_member() {
+    storm(&Scenario::of(Views::AgreedAll), 0..500);
 }
 
 #[test]
-fn no_promise_breaks_in_200_storms_that_begin_with_a_copy_at_some_members() {
-    storm(&Scenario::of(Views::AgreedBackups), 0..200);
+fn no_promise_breaks_in_500_storms_that_begin_with_a_copy_at_some_members() {
+    storm(&Scenario::of(Views::AgreedBackups), 0..500);
 }
 
 /// Tests rule repeat-only-dropped (B7), on a network that also loses and reorders the barriers.
