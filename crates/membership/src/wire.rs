@@ -203,8 +203,22 @@ mod tests {
                 let at = at.index(bytes.len());
                 bytes[at] = byte;
             }
-            let _ = decode::<(RequestHeader, RaftRequest)>(&bytes);
-            let _ = decode::<RaftResponse>(&bytes);
+            check_decoding::<(RequestHeader, RaftRequest)>(&bytes);
+            check_decoding::<RaftResponse>(&bytes);
+        }
+    }
+
+    /// A rejection names the right cause, and an accepted message can be passed on unchanged.
+    fn check_decoding<T: Serialize + DeserializeOwned>(bytes: &[u8]) {
+        let version = bytes[0];
+        let pass_on = |bytes: &[u8]| decode::<T>(bytes).map(|message| encode(version, &message));
+        let result = pass_on(bytes);
+        if !(WIRE_VERSION_MIN..=WIRE_VERSION).contains(&version) {
+            assert_eq!(result, Err(RequestRejection::UnsupportedVersion));
+        } else if let Ok(passed_on) = &result {
+            assert_eq!(pass_on(passed_on), result);
+        } else {
+            assert_eq!(result, Err(RequestRejection::Undecodable));
         }
     }
 }

@@ -156,11 +156,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn time_passes() {
+    fn uptime_includes_the_time_that_a_thread_sleeps() {
+        let pause = Duration::from_millis(10);
         let before = uptime();
-        while uptime() <= before {
-            std::hint::spin_loop();
-        }
+        std::thread::sleep(pause);
+        assert!(uptime() >= before + pause);
     }
 
     #[test]

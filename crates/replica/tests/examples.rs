@@ -193,10 +193,8 @@ fn terminate_again(process: &mut Process) -> Option<i32> {
     ended.unwrap().code()
 }
 
-/// The program of the next test, which starts this test as a process.
-#[test]
-fn blocked_program() {
-    let Ok(address) = std::env::var(BLOCKED_PROGRAM) else { return };
+/// Serves while one of its threads is blocked for ever.
+fn blocked_program(address: &str) {
     let (_sender, never) = std::sync::mpsc::channel::<()>();
     Runtime::new().unwrap().block_on(async {
         tokio::task::spawn_blocking(move || never.recv());
@@ -209,9 +207,14 @@ fn blocked_program() {
 /// The runtime waits for blocked threads, even after the node has stopped.
 #[test]
 fn a_second_signal_ends_a_program_with_a_blocked_thread() {
+    const NAME: &str = "a_second_signal_ends_a_program_with_a_blocked_thread";
+    // The test starts itself as that program.
+    if let Ok(address) = std::env::var(BLOCKED_PROGRAM) {
+        return blocked_program(&address);
+    }
     let address = free_tcp_ports(1).unwrap()[0];
     let mut command = Command::new(std::env::current_exe().unwrap());
-    command.args(["blocked_program", "--exact"]).env(BLOCKED_PROGRAM, address.to_string());
+    command.args([NAME, "--exact"]).env(BLOCKED_PROGRAM, address.to_string());
     let mut process = Process::start(&mut command).unwrap();
     // The port is open before `serve` listens for signals.
     wait_until("it serves", || Client::new().get(address, "/health").is_ok()).unwrap();

@@ -47,8 +47,13 @@ fn a_file_that_others_can_read_is_refused_with_the_command_that_helps() {
 fn a_group_may_read_a_file_of_root() {
     let folder = TempDir::new().unwrap();
     let path = keys_file(&folder, &generate_token_key(), 0o440);
-    if chown(&path, Some(0), None).is_ok() {
-        load(&path).unwrap();
+    // Only root can give a file to root. For other users, this is the opposite case.
+    let belongs_to_root = chown(&path, Some(0), None).is_ok();
+    assert_eq!(load(&path).is_ok(), belongs_to_root);
+    for permissions in [0o460, 0o444] {
+        fs::set_permissions(&path, fs::Permissions::from_mode(permissions)).unwrap();
+        let error = load(&path).unwrap_err();
+        assert!(error.contains(&format!("permissions 0{permissions:o}")), "{error}");
     }
 }
 

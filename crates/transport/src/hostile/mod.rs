@@ -340,28 +340,26 @@ async fn answer(connection: &HostileConnection) -> Result<RecvStream, AttemptErr
     StreamHeader::receive(&connection.connection).await.map(|(_, stream, _)| stream)
 }
 
-/// Decodes any bytes like a lane, in pieces whose size depends on the bytes; for fuzzing. Panics if
-/// the output is longer than the input explains, or if a frame exceeds the limit.
-pub fn decode_any(bytes: &[u8], frame_bytes_max: usize) {
+/// Decodes any bytes like a lane that gets them in pieces of this size. Returns the frames, and
+/// whether the rest was refused.
+pub fn decode_any(bytes: &[u8], piece_bytes: usize, frame_bytes_max: usize) -> (Vec<Bytes>, bool) {
     let mut decoder = Decoder::new(frame_bytes_max);
-    let (mut rest, mut decoded_bytes) = (bytes, 0);
-    while let Some(&first) = rest.first() {
-        let (piece, after) = rest.split_at(rest.len().min(usize::from(first) + 1));
-        rest = after;
+    let mut frames = Vec::new();
+    for piece in bytes.chunks(piece_bytes) {
         let mut piece = Bytes::copy_from_slice(piece);
         loop {
             match decoder.decode(&mut piece) {
-                Ok(Some(frame)) => {
-                    assert!(frame.len() <= frame_bytes_max);
-                    decoded_bytes +=
-                        SHORT_HEADER_BYTES + frame.len().saturating_sub(REPEATED_BYTES_MAX);
-                }
+                Ok(Some(frame)) => frames.push(frame),
                 Ok(None) => break,
-                Err(_) => return,
+                Err(_) => return (frames, true),
             }
         }
     }
-    assert!(decoded_bytes <= bytes.len());
+    let sent_bytes =
+        |frame: &Bytes| SHORT_HEADER_BYTES + frame.len().saturating_sub(REPEATED_BYTES_MAX);
+    let sent_bytes_min: usize = frames.iter().map(sent_bytes).sum();
+    assert!(sent_bytes_min <= bytes.len(), "the output is longer than the input explains");
+    (frames, false)
 }
 
 /// The first bytes on the control stream of a valid link.

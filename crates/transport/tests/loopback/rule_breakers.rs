@@ -183,7 +183,9 @@ async fn half_open_handshakes_keep_no_member_out() {
 #[test]
 fn any_bytes_on_a_lane_are_decoded_or_refused() {
     let mut random = 2_463_534_242_u32;
-    for _ in 0..20_000 {
+    let mut decoded = 0;
+    let mut refused = 0;
+    for round in 0..20_000 {
         let bytes: Vec<u8> = (0..64)
             .map(|_| {
                 random ^= random << 13;
@@ -198,6 +200,12 @@ fn any_bytes_on_a_lane_are_decoded_or_refused() {
                 }
             })
             .collect();
-        decode_any(&bytes, 1024);
+        let (frames, is_refused) = decode_any(&bytes, bytes.len(), 1024);
+        assert!(frames.iter().all(|frame| frame.len() <= 1024), "{bytes:?}");
+        decoded += frames.len();
+        refused += usize::from(is_refused);
+        let in_pieces = decode_any(&bytes, 1 + round % 16, 1024);
+        assert_eq!(in_pieces, (frames, is_refused), "{bytes:?}");
     }
+    assert!(decoded > 1_000 && refused > 1_000, "{decoded} frames, {refused} refusals");
 }
