@@ -86,7 +86,7 @@ impl NetworkCondition {
         test.step(&format!("{} for {length:?}", self.name));
         let members = test.incarnations(0)?;
         if self.may_disrupt {
-            test.begin_disruption(0..NODES);
+            test.begin_recurring_disruption(0..NODES);
         }
         let links = test.cluster.proxy()?.links();
         let before = test.cluster.proxy()?.counts(&links);

@@ -53,7 +53,7 @@ fn starve(
     let mut members = test.incarnations(observer)?;
     let before = test.cluster.counter(node, LOCAL_HEALTH)?;
     // Its responses may be late, and the other nodes may remove it.
-    test.begin_disruption([node]);
+    test.begin_recurring_disruption([node]);
     let start = test.elapsed();
     let (ran, used) = stop_repeatedly(test, node, run_and_stop, length)?;
     let time = start..test.elapsed();

@@ -109,7 +109,7 @@ impl<'r> Attacker<'r> {
         test.measure_for("before", length)?;
         // Nodes may forward writes to the attacker, which owns sessions. No client uses it
         // directly, so this excuses nothing else.
-        test.begin_disruption([STOLEN]);
+        test.begin_recurring_disruption([STOLEN]);
         let identity = steal_identity(test, runtime)?;
         let mut attacker = Self { runtime, identity, length, initial_memory: PerNode::new() };
         let name = format!("the attacker behaves like {}", node_name(STOLEN));

@@ -134,8 +134,17 @@ impl ScenarioRun<'_> {
         for error in [result.err(), cluster.wait_until_converged().err()].into_iter().flatten() {
             report.fail(format!("{error:#}"));
         }
-        let Record { downtimes, disruptions, measurements, notes, recovery, extra_loads } = record;
-        let mut history = History { downtimes, disruptions, ..load.into_history() };
+        let Record {
+            downtimes,
+            disruptions,
+            disruptions_recur,
+            measurements,
+            notes,
+            recovery,
+            extra_loads,
+        } = record;
+        let mut history =
+            History { downtimes, disruptions, disruptions_recur, ..load.into_history() };
         // Only clients that were there all the time are measured.
         measurements.report(&history, &mut report);
         let extra_clients = extra_loads.into_iter().flat_map(|load| load.into_history().clients);
@@ -200,6 +209,7 @@ pub(crate) struct LoadTest<'t, C = Cluster> {
 pub(crate) struct Record {
     pub(crate) downtimes: Vec<FaultPeriod>,
     pub(crate) disruptions: Vec<FaultPeriod>,
+    disruptions_recur: bool,
     measurements: Measurements,
     notes: Vec<String>,
     recovery: Duration,
@@ -281,6 +291,12 @@ impl<C: Nodes> LoadTest<'_, C> {
         let nodes: BTreeSet<usize> = nodes.into_iter().collect();
         let period = FaultPeriod::begin(nodes.into_iter().collect(), self.elapsed());
         self.record.disruptions.push(period);
+    }
+
+    /// The same for a fault that silences members again and again.
+    pub(crate) fn begin_recurring_disruption(&mut self, nodes: impl IntoIterator<Item = usize>) {
+        self.record.disruptions_recur = true;
+        self.begin_disruption(nodes);
     }
 
     pub(crate) fn end_disruption(&mut self) {

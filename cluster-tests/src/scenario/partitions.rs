@@ -128,7 +128,7 @@ pub(super) fn flapping(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
         let (node, length) = (3, run.settings.fault);
         test.step(&format!("the links of {} flap for {length:?}", node_name(node)));
         let links = links_between(&[node], &all_except(&[node]));
-        test.begin_disruption(0..NODES);
+        test.begin_recurring_disruption(0..NODES);
         let (mut members, mut changes) = (test.incarnations(0)?, 0);
         let (started, before) = (Instant::now(), test.cluster.proxy()?.total(&links));
         while started.elapsed() < length {

@@ -15,7 +15,8 @@
 //!
 //! A session is gone once all processes that held it have ended. Until the cluster has healed, its
 //! client may be unable to sign in. The old cookies may get 503 for longer, because nodes wait for
-//! a holder to return.
+//! a holder to return. No fault excuses the 503 of a running node for longer than promise P1 lets
+//! that wait last.
 //!
 //! After a login or logout with unknown outcome, the client continues without that session, and
 //! nothing is expected of it any more.
@@ -198,11 +199,18 @@ impl ClientModel<'_> {
             Outcome::Refused { status: 503, .. } if history.was_down(call) => {
                 self.findings.failed_in_flight += 1;
             }
-            Outcome::Refused { status: 503, .. } if history.was_disrupted(call) => {
-                self.findings.refused_while_disrupted += 1;
-            }
             Outcome::ForwardUnanswered { .. } if history.was_any_crash_undetected(call) => {
                 self.findings.failed_in_flight += 1;
+            }
+            // This limits all the excuses below.
+            Outcome::Refused { status: 503, .. } | Outcome::ForwardUnanswered { .. }
+                if !history.may_await_member(call) =>
+            {
+                let expected = "a response, because no fault is recent";
+                self.report(ViolationKind::UnexpectedError, 1, call, expected);
+            }
+            Outcome::Refused { status: 503, .. } if history.was_disrupted(call) => {
+                self.findings.refused_while_disrupted += 1;
             }
             Outcome::ForwardUnanswered { .. } if history.was_any_disrupted(call) => {
                 self.findings.refused_while_disrupted += 1;

@@ -5,11 +5,21 @@
 
 use std::time::Duration;
 
+use protocol::clusters::RECOVER_AFTER_MS;
+use protocol::limits::RETURN_WITHIN_MS;
+
 /// Registers in each session.
 pub const REGISTERS: usize = 4;
 
 /// This long after a crash, all nodes know that the node is down and forward nothing to it.
 pub const CRASH_DETECTED_WITHIN: Duration = Duration::from_secs(6);
+
+/// Nodes that have lost their cluster found one after this time at most (promise P7, rule J6).
+const RECOVERED_WITHIN: Duration = Duration::from_millis(RECOVER_AFTER_MS);
+
+/// For this long after a founding, unknown sessions get 503 (promise P1). Clusters that meet have
+/// the same time to merge.
+const SETTLED_WITHIN: Duration = Duration::from_secs(30);
 
 /// Number of calls in the explanation of a violation.
 const RELATED_CALLS_MAX: usize = 10;
@@ -121,9 +131,14 @@ pub struct History {
     pub clients: Vec<Vec<Call>>,
     /// When nodes did not run, or hung.
     pub downtimes: Vec<FaultPeriod>,
-    /// When nodes may not have reached all others. They may then refuse requests with 503, and if
-    /// they are removed, writes that only they had may be lost.
+    /// When nodes may not have reached all others. They may then refuse requests with 503 until
+    /// `return_within` is over, and if they are removed, writes that only they had may be lost.
     pub disruptions: Vec<FaultPeriod>,
+    /// The disruptions silence members again and again, as packet loss does, and each time
+    /// `return_within` begins anew.
+    pub disruptions_recur: bool,
+    /// `cluster.return_within` of the nodes, unless it is the default.
+    pub return_within: Option<Duration>,
     /// When sessions lost all their copies.
     pub outages: Vec<Outage>,
     /// Nodes that were cut off return with all their writes, even if they were removed meanwhile.
@@ -175,6 +190,24 @@ impl History {
     /// Whether any node may not have reached all others, and so may have lost a forwarded write.
     pub fn was_any_disrupted(&self, call: &Call) -> bool {
         self.disruptions.iter().any(|fault| fault.overlaps(call))
+    }
+
+    /// Whether nodes may still have waited for a member during a call. Promise P1 ends that wait
+    /// `return_within` after they have noticed a fault, however long the fault lasts. A node that
+    /// returns may begin a wait of its own, for the logs of the others (P15).
+    pub(crate) fn may_await_member(&self, call: &Call) -> bool {
+        let return_within = self.return_within.unwrap_or(Duration::from_millis(RETURN_WITHIN_MS));
+        let limit = CRASH_DETECTED_WITHIN + return_within + RECOVERED_WITHIN + SETTLED_WITHIN;
+        let periods = self.downtimes.iter().chain(&self.disruptions);
+        let mut changes = periods
+            .flat_map(|period| [period.from, period.until])
+            .chain(self.outages.iter().map(|outage| outage.from));
+        // The period of a disruption includes the merge that follows it.
+        let is_unsettled = |period: &FaultPeriod| {
+            self.disruptions_recur || period.until <= call.answered + SETTLED_WITHIN
+        };
+        changes.any(|change| change <= call.answered && call.sent <= change + limit)
+            || self.disruptions.iter().any(|period| period.overlaps(call) && is_unsettled(period))
     }
 
     /// The outages that took the sessions of a client before it sent a call.

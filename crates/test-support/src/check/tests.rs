@@ -307,3 +307,47 @@ fn after_an_outage_only_requests_for_lost_sessions_may_fail() {
     let steps = [login(1), no_login.clone(), no_login];
     assert_eq!(found_after_outage(0, &steps), [(UnexpectedError, 1)]);
 }
+
+/// Whether these faults excuse a step that follows a login after so many seconds.
+fn excuses(faults: &History, step: &Step, seconds: u64) -> bool {
+    let mut clients = history(&[login(1), step.clone()]).clients;
+    clients[0][1].sent = Duration::from_secs(seconds);
+    clients[0][1].answered = Duration::from_secs(seconds);
+    check(&History { clients, ..faults.clone() }).violations.is_empty()
+}
+
+#[test]
+fn each_excuse_for_a_503_ends_when_nodes_stop_waiting_for_a_member() {
+    let from = Duration::from_millis(1);
+    let outage = |until| {
+        let outages = vec![Outage { clients: vec![0], from, until }];
+        History { outages, ..History::default() }
+    };
+    let cut = History { disruptions: fault(&[0], 1, 1_000_000), ..History::default() };
+    let unanswered = (Op::Increment, Outcome::ForwardUnanswered { reason: String::new() });
+    for (faults, step) in [
+        (cut.clone(), (GET, refused(503))),
+        (cut, unanswered.clone()),
+        (outage(Duration::MAX), (Op::Login { value: 2 }, refused(503))),
+        (outage(Duration::MAX), unanswered),
+        (outage(from), (GET, refused(503))),
+        (outage(from), (Op::CountEnded, refused(503))),
+    ] {
+        assert!(excuses(&faults, &step, 166), "{step:?} {faults:?}");
+        assert!(!excuses(&faults, &step, 167), "{step:?} {faults:?}");
+        let faults = History { return_within: Some(Duration::from_secs(10)), ..faults };
+        assert!(excuses(&faults, &step, 56), "{step:?} {faults:?}");
+        assert!(!excuses(&faults, &step, 57), "{step:?} {faults:?}");
+    }
+}
+
+#[test]
+fn a_long_disruption_excuses_a_503_again_after_another_fault_and_while_it_heals() {
+    let cut = History { disruptions: fault(&[0], 1, 1_000_000), ..History::default() };
+    let excused =
+        |faults| [400, 600, 900, 990, 1_001].map(|at| excuses(&faults, &(GET, refused(503)), at));
+    let crash = History { downtimes: fault(&[1], 500_000, 510_000), ..cut.clone() };
+    assert_eq!(excused(crash), [false, true, false, true, false]);
+    let loss = History { disruptions_recur: true, ..cut };
+    assert_eq!(excused(loss), [true, true, true, true, false]);
+}
