@@ -1,4 +1,4 @@
-//! The public items of the previous release. `cargo x compat` compiles this against the current
+//! The public items of all releases. `cargo x compat` compiles this against the current
 //! libraries. Add the new items after each release; never remove one. Generic methods cannot be
 //! named without their types, so the released examples and tests cover them.
 #![allow(deprecated, unused)]
@@ -26,7 +26,9 @@ macro_rules! methods {
     }};
 }
 
-fn main() {
+fn main() {}
+
+fn since_19bb8b67() {
     {
         use replica::config::{Address, AddressError, ClusterSection, Config, ConfigError,
             CookieSection, EndpointError, Fault, IdentityError, LimitsSection, Memory, NodeName,
@@ -174,4 +176,51 @@ fn main() {
     methods!(session_conformance::Race: ALL requirement);
     methods!(session_conformance::Action: of);
     methods!(session_conformance::Gate: pass);
+}
+
+fn since_83c7cfb5() {
+    use replica::config::{AtMax, ClusterName, Copies, Corruption, Identity, PersistenceSection,
+        RespAddress, RespSection, RevocationPaths, SessionLimits, TlsPaths, TokenKeys,
+        generate_secret, local_address, operator_from_env};
+    use replica::operate::{Holding, SLOTS, SessionCount, SessionRequest, describe_holdings};
+    use replica::{IssueError, Kind, Name, ParseIdError, PersistenceStatus, Report, SessionKey, User};
+    use replica_stores::{StoreInnerService, StoreLayer, StoreMiddleware, StoreMiddlewareService,
+        StoreService};
+
+    variants!(replica::config::AtMax: EndOldest Refuse);
+    variants!(replica::config::Copies: All Count);
+    variants!(replica::config::Corruption: Database MissingRecord ChangedRecord LogGap LogOrder
+        LogTooShort OldVote RolledBack);
+    variants!(replica::config::Fault: WeakSecret NoSecret NoSecretFile Issue FolderInUse; _);
+    variants!(replica::config::RespAddress: Tcp Unix);
+    variants!(replica::operate::Request: Sessions; _);
+    variants!(replica::IssueError: Certificate Identity Read NotAnAuthority ListFull);
+    variants!(replica::JsonError: NotFinite; _);
+    variants!(replica::StopError: NotLogged; _);
+    variants!(replica::WriteError: Unreadable; _);
+
+    fields!(replica::config::CookieSection: partitioned; ..);
+    fields!(replica::config::PersistenceSection: dir max_age; ..);
+    fields!(replica::config::RespSection: listen password_file final_names discard connections_max
+        buffers_bytes_max; ..);
+    fields!(replica::config::RevocationPaths: given kept);
+    fields!(replica::config::SessionLimits: attributes_max session_bytes_max);
+    fields!(replica::config::TlsPaths: ca cert key);
+    fields!(replica::PersistenceStatus: bytes syncs compactions failures problem; ..);
+    fields!(replica::Status: persistence; ..);
+
+    methods!(replica::config::Identity: load in_memory name cluster paths check_revocations
+        check_not_revoked check_authority);
+    methods!(replica::config::ReplicationSection: describe_mode);
+    methods!(replica::config::TokenKeys: new sign verify derive derive_from_each);
+    methods!(replica::Config: from_env load_if_alone has_secret operator_identity try_start
+        persistence resp resp_password);
+    methods!(replica::Replica: start_alone end_successor_of);
+    methods!(replica::Session: continue_from);
+    methods!(replica::SessionKey: BYTES prefix is_user any_user prefix_range slot);
+    methods!(replica::Status: to_json);
+    methods!(replica_stores::ReplicaStore: middleware);
+    methods!(replica_stores::StoreMiddleware: with_cookie_name);
+    let _ = replica::Replica::health_routes_at::<()>;
+    let _ = replica::Replica::live_routes_at::<()>;
 }

@@ -45,6 +45,7 @@ pub(crate) const LONG_STEPS: &[(&str, Step)] = &[
     ("storms", |workspace| cargo(workspace, "x simulate storm --seeds 2000")),
     ("explore", |workspace| cargo(workspace, "x explore")),
     ("mutants", |workspace| cargo(workspace, "x mutants")),
+    ("compat", |workspace| cargo(workspace, "x compat --earlier")),
     ("cluster", |workspace| cargo(workspace, "x cluster")),
     ("chaos", |workspace| cargo(workspace, "x chaos --minutes 30")),
     ("networks", |workspace| cargo(workspace, "test --workspace --test program -- --ignored")),

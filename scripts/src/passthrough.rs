@@ -67,7 +67,7 @@ const TABLE: [Passthrough; 15] = [
     ),
     (
         "compat",
-        "Checks against the previous release: [programs] [interfaces] [files] [clusters]",
+        "Checks against the releases: [programs] [interfaces] [files] [clusters] [--earlier]",
         Program::ClusterTests("compat"),
     ),
     (

@@ -7,37 +7,57 @@ use std::fs;
 use anyhow::{Result, ensure};
 use serde_json::Value;
 
-use super::release::{Release, files_below};
+use super::files::store_sessions;
+use super::release::{Release, Storage, files_below};
 use crate::client::Client;
-use crate::cluster::{Cluster, Nodes as _};
+use crate::cluster::{Cluster, Nodes as _, Setup};
 use crate::node_program::NodeProgram;
+
+const NODES: usize = 3;
+
+/// Commands whose output with `--json` is compared, if the release has them.
+const JSON_COMMANDS: [&str; 6] = [
+    "status",
+    "members",
+    "upgrade",
+    "sessions count",
+    "sessions list --user=ada",
+    "sessions end --user=ada",
+];
 
 type Lines = BTreeSet<String>;
 
 /// Fails with everything that `current` lacks. Returns a summary.
 pub fn check(release: &Release, current: &NodeProgram) -> Result<String> {
     let routes = released_routes(release)?;
-    let mut before = observe(&release.program()?, &routes)?;
+    let mut before = observe(&release.program()?, release, &routes)?;
     before.extend(keys_in(&fs::read_to_string(release.source().join("configs/node.toml"))?));
-    let mut after = observe(current, &routes)?;
+    let mut after = observe(current, release, &routes)?;
     after.extend(replica::Config::keys().iter().map(|key| format!("key {key}")));
     let missing: Vec<&str> = before.difference(&after).map(String::as_str).collect();
-    ensure!(missing.is_empty(), "the previous release had:\n  {}", missing.join("\n  "));
+    ensure!(missing.is_empty(), "the release had:\n  {}", missing.join("\n  "));
 
     let mut counts = Vec::new();
     for kind in ["key", "command", "flag", "route", "metric", "field"] {
         let count = before.iter().filter(|line| line.starts_with(kind)).count();
-        ensure!(count > 0, "found no {kind} in the previous release");
+        ensure!(count > 0, "found no {kind} in the release");
         counts.push(format!("{count} {kind}s"));
     }
     Ok(counts.join(", "))
 }
 
-fn observe(program: &NodeProgram, routes: &Lines) -> Result<Lines> {
+/// What `program` shows when it is used as `release` could be.
+fn observe(program: &NodeProgram, release: &Release, routes: &Lines) -> Result<Lines> {
     let mut lines = Lines::new();
     add_commands(program, &[], &mut lines)?;
     // `app.http` is in every generated configuration; this is the other key of the program.
-    let cluster = Cluster::start_with(program, 3, &[("REPLICA__APP__CONTRACT", "true")])?;
+    let variables = &[("REPLICA__APP__CONTRACT", "true")];
+    let mut cluster = Cluster::prepare(program, NODES, Setup { variables, ..Setup::default() })?;
+    if release.traits.storage == Storage::SessionLog {
+        store_sessions(&mut cluster);
+    }
+    cluster.start_nodes(0..NODES)?;
+    cluster.wait_until_connected()?;
     let http = cluster.http(0);
     // Some fields and metrics have no value before the first heartbeats and the first election.
     cluster.wait_until("the status is complete", || {
@@ -55,8 +75,13 @@ fn observe(program: &NodeProgram, routes: &Lines) -> Result<Lines> {
     for route in ["/status.json", "/shop/state"] {
         add_fields(&format!("{route} "), &client.get_ok(http, route)?.json()?, &mut lines);
     }
-    for command in ["status", "members", "upgrade"] {
-        let output = serde_json::from_str(&cluster.operate(0, &[command, "--json"])?)?;
+    cluster.wait_until_converged()?;
+    for command in JSON_COMMANDS {
+        let words: Vec<&str> = command.split(' ').chain(["--json"]).collect();
+        if !lines.contains(&format!("command {}", words[0])) {
+            continue;
+        }
+        let output = serde_json::from_str(&cluster.operate(0, &words)?)?;
         add_fields(&format!("{command} --json "), &output, &mut lines);
     }
     Ok(lines)
@@ -108,8 +133,10 @@ fn released_routes(release: &Release) -> Result<Lines> {
     let mut routes = Lines::new();
     for file in files {
         let text = fs::read_to_string(file)?;
-        let paths = text.split(".route(\"").skip(1).filter_map(|rest| rest.split('"').next());
-        routes.extend(paths.map(str::to_owned));
+        for before in [".route(\"/", "const HEALTH: &str = \"/", "const LIVE: &str = \"/"] {
+            let paths = text.split(before).skip(1).filter_map(|rest| rest.split('"').next());
+            routes.extend(paths.map(|path| format!("/{path}")));
+        }
     }
     Ok(routes)
 }

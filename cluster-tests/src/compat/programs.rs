@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::path::Path;
+use std::time::SystemTime;
 
 use anyhow::{Context as _, Result};
 
@@ -23,7 +24,8 @@ const INTERNAL: [&str; 2] =
 
 /// Fails with the errors of the compiler. Returns a summary.
 pub fn check(release: &Release) -> Result<String> {
-    let mixed = release.folder.join("mixed");
+    // All releases use one folder, so that the libraries are checked once.
+    let mixed = release.target.join("released/mixed");
     copy_current_source(release, &mixed)?;
     let mut targets = Vec::new();
     for (folder, kind) in FOLDERS {
@@ -38,7 +40,7 @@ pub fn check(release: &Release) -> Result<String> {
     copy(&mixed.join("cluster-tests/released_items.rs"), &items)?;
     targets.push("--example=released_items".to_owned());
     process::run(release.cargo("check", &mixed).arg("--message-format=short").args(&targets))?;
-    Ok(format!("{} programs for the previous release compile", targets.len()))
+    Ok(format!("{} programs compile", targets.len()))
 }
 
 /// Copies the files that git does not ignore, with changes that are not committed.
@@ -70,7 +72,10 @@ fn replace_programs(released: &Path, current: &Path) -> Result<Vec<String>> {
         }
     }
     for file in files_below(released)? {
-        copy(&file, &current.join(file.strip_prefix(released)?))?;
+        let to = current.join(file.strip_prefix(released)?);
+        copy(&file, &to)?;
+        // Cargo may have checked the file of another release under this name.
+        File::open(to)?.set_modified(SystemTime::now())?;
     }
     Ok(names)
 }

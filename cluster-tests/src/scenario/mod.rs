@@ -54,6 +54,7 @@ pub(crate) use process_faults::restart_each;
 pub(crate) use recipes::recipe;
 pub use report::{ScenarioReport, print_table};
 pub use status_line::StatusLine;
+pub use upgrade::upgrade_from;
 
 /// The comments are the help of `cargo x cluster`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -218,8 +219,9 @@ impl Scenario {
     pub fn run(self, run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
         match self {
             Self::RollingRestart => process_faults::rolling_restart(run),
-            Self::Upgrade => upgrade::upgrade(run),
-            Self::UpgradeFixed => upgrade::upgrade_fixed(run),
+            Self::Upgrade | Self::UpgradeFixed => {
+                upgrade_from(&crate::compat::Release::latest()?, self, run)
+            }
             Self::Operations => operations::operations(run),
             Self::Rollouts => rollouts::rollouts(run),
             Self::Crash => process_faults::crash(run),

@@ -3,11 +3,11 @@
 use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
-use protocol::wire::{WIRE_VERSION, WIRE_VERSION_MIN};
+use protocol::wire::WIRE_VERSION;
 
 use super::load_test::{start_founders, wait_for_voters};
 use super::untouched_sessions::UntouchedSessions;
-use super::{LoadTest, Role, ScenarioReport, ScenarioRun};
+use super::{LoadTest, Role, Scenario, ScenarioReport, ScenarioRun};
 use crate::client::Client;
 use crate::cluster::{Cluster, Nodes as _, Setup, node_name};
 use crate::compat::Release;
@@ -26,32 +26,51 @@ enum Leader {
     Last,
 }
 
+/// Runs [`Scenario::Upgrade`] or [`Scenario::UpgradeFixed`] with this release as the previous one.
+pub fn upgrade_from(
+    release: &Release,
+    scenario: Scenario,
+    run: &ScenarioRun<'_>,
+) -> Result<ScenarioReport> {
+    if scenario == Scenario::UpgradeFixed {
+        upgrade_fixed(release, run)
+    } else {
+        upgrade(release, run)
+    }
+}
+
 /// Upgrades all nodes, downgrades them, changes the members of a mixed cluster, and upgrades again.
-/// Then an operator raises the wire version, and the previous release cannot return.
-pub(super) fn upgrade(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
+/// Then an operator raises the wire version, and a release that lacks it cannot return.
+fn upgrade(release: &Release, run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
     let current = run.program;
-    on_released_cluster(run, Setup { joining_later: 1, ..Setup::default() }, |test, released| {
-        replace_all(test, current, Leader::First)?;
-        replace_all(test, released, Leader::Last)?;
+    let version = release.traits.wire_version;
+    let setup = Setup { joining_later: 1, ..Setup::default() };
+    on_released_cluster(release, run, setup, |test, released| {
+        replace_all(test, current, Leader::First, version)?;
+        replace_all(test, released, Leader::Last, version)?;
         change_mixed_members(test, [released, current])?;
-        replace_all(test, current, Leader::Last)?;
+        replace_all(test, current, Leader::Last, version)?;
         test.step("raising the wire version");
         test.cluster.operate(0, &["upgrade"])?;
         wait_for_version(test, WIRE_VERSION)?;
         test.wait_for_requests()?;
-        check_refusal(test, released, current)
+        if version < WIRE_VERSION {
+            check_refusal(test, released, current)?;
+        }
+        Ok(())
     })
 }
 
 /// With fixed members, the wire version follows the oldest member, in both directions.
-pub(super) fn upgrade_fixed(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
+fn upgrade_fixed(release: &Release, run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
     let setup = Setup { has_fixed_members: true, ..Setup::default() };
-    on_released_cluster(run, setup, |test, released| {
+    let version = release.traits.wire_version;
+    on_released_cluster(release, run, setup, |test, released| {
         for program in [run.program, released, run.program] {
             for node in 0..NODES {
                 replace(test, node, program)?;
                 let is_upgraded = node + 1 == NODES && std::ptr::eq(program, run.program);
-                wait_for_version(test, if is_upgraded { WIRE_VERSION } else { WIRE_VERSION_MIN })?;
+                wait_for_version(test, if is_upgraded { WIRE_VERSION } else { version })?;
             }
         }
         Ok(())
@@ -61,12 +80,13 @@ pub(super) fn upgrade_fixed(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
 /// Runs `act` under load on a cluster of the previous release. Afterwards, the cookies and refresh
 /// tokens of that release must work. Operators keep using its program.
 fn on_released_cluster(
+    release: &Release,
     run: &ScenarioRun<'_>,
     setup: Setup<'_>,
     act: impl FnOnce(&mut LoadTest<'_>, &NodeProgram) -> Result<()>,
 ) -> Result<ScenarioReport> {
     run.status.step("building the previous release");
-    let released = Release::export()?.program()?;
+    let released = release.program()?;
     let run = ScenarioRun { name: run.name.clone(), program: &released, ..*run };
     let mut cluster = run.prepare(NODES, setup)?;
     if setup.has_fixed_members {
@@ -74,7 +94,9 @@ fn on_released_cluster(
         cluster.wait_until_connected()?;
     } else {
         start_founders(&mut cluster, NODES)?;
-        forget_seeds(&cluster, 0)?;
+        if release.has_raft_log() {
+            forget_seeds(&cluster, 0)?;
+        }
     }
     let untouched = UntouchedSessions::create(&cluster, run.settings.sessions, run.status)?;
     let browsers = remember_users(&cluster)?;
@@ -85,7 +107,7 @@ fn on_released_cluster(
 }
 
 /// From its next start on, the node is configured as the first one of a cluster that has grown.
-/// Nodes of the previous release do not look for it, so it must find them by its `data_dir`.
+/// Nodes of release 0.1.0 do not look for it, so it must find them by its `data_dir`.
 fn forget_seeds(cluster: &Cluster, node: usize) -> Result<()> {
     let path = cluster.path(&node_name(node)).join("node.toml");
     let before = std::fs::read_to_string(&path)?;
@@ -124,7 +146,12 @@ fn check_remembered(cluster: &Cluster, browsers: Vec<Client>) -> Result<()> {
 }
 
 /// Replaces the program of one node after another. The wire version must stay.
-fn replace_all(test: &mut LoadTest<'_>, program: &NodeProgram, leader: Leader) -> Result<()> {
+fn replace_all(
+    test: &mut LoadTest<'_>,
+    program: &NodeProgram,
+    leader: Leader,
+    wire_version: u8,
+) -> Result<()> {
     let first = test.node_with(Role::Leader)?;
     let mut nodes: Vec<usize> = (0..NODES).filter(|node| *node != first).collect();
     nodes.insert(if leader == Leader::First { 0 } else { NODES - 1 }, first);
@@ -132,7 +159,7 @@ fn replace_all(test: &mut LoadTest<'_>, program: &NodeProgram, leader: Leader) -
         replace(test, node, program)?;
         for node in 0..NODES {
             let version = test.cluster.counter(node, "protocol")?;
-            ensure!(version == u64::from(WIRE_VERSION_MIN), "{} uses {version}", node_name(node));
+            ensure!(version == u64::from(wire_version), "{} uses {version}", node_name(node));
         }
         if is_mixed(test.cluster, node)? {
             let early = test.cluster.operate(node, &["upgrade"]);
@@ -142,7 +169,7 @@ fn replace_all(test: &mut LoadTest<'_>, program: &NodeProgram, leader: Leader) -
     Ok(())
 }
 
-/// True if a node knows members of both releases.
+/// True if a node knows members whose newest wire versions differ.
 fn is_mixed(cluster: &Cluster, node: usize) -> Result<bool> {
     let status = cluster.status(node)?;
     let members = status["members"].as_array().context("the status has no members")?;
