@@ -5,17 +5,17 @@
 
 use std::time::Duration;
 
-use protocol::clusters::RECOVER_AFTER_MS;
-use protocol::limits::RETURN_WITHIN_MS;
-
 /// Registers in each session.
 pub const REGISTERS: usize = 4;
 
 /// This long after a crash, all nodes know that the node is down and forward nothing to it.
 pub const CRASH_DETECTED_WITHIN: Duration = Duration::from_secs(6);
 
+/// `cluster.return_within`, as promise P1 names it.
+const RETURN_WITHIN_DEFAULT: Duration = Duration::from_secs(120);
+
 /// Nodes that have lost their cluster found one after this time at most (promise P7, rule J6).
-const RECOVERED_WITHIN: Duration = Duration::from_millis(RECOVER_AFTER_MS);
+const RECOVERED_WITHIN: Duration = Duration::from_secs(10);
 
 /// For this long after a founding, unknown sessions get 503 (promise P1). Clusters that meet have
 /// the same time to merge.
@@ -196,7 +196,7 @@ impl History {
     /// `return_within` after they have noticed a fault, however long the fault lasts. A node that
     /// returns may begin a wait of its own, for the logs of the others (P15).
     pub(crate) fn may_await_member(&self, call: &Call) -> bool {
-        let return_within = self.return_within.unwrap_or(Duration::from_millis(RETURN_WITHIN_MS));
+        let return_within = self.return_within.unwrap_or(RETURN_WITHIN_DEFAULT);
         let limit = CRASH_DETECTED_WITHIN + return_within + RECOVERED_WITHIN + SETTLED_WITHIN;
         let periods = self.downtimes.iter().chain(&self.disruptions);
         let mut changes = periods
