@@ -12,6 +12,7 @@ pub(crate) mod namespace;
 pub(crate) mod new_id;
 pub(crate) mod refresh_token;
 pub(crate) mod remember;
+mod repeats;
 pub(crate) mod rotated_ids;
 pub(crate) mod sign_in;
 mod successor;
