@@ -300,7 +300,7 @@ async fn a_sign_in_chooses_the_lifetime_of_session_and_cookies() {
             let age = cookie.to_str().unwrap().split("Max-Age=").nth(1)?;
             Some(age.split(';').next()?.parse::<u64>().unwrap().div_ceil(day.as_secs()))
         });
-        assert_eq!(ages.collect::<Vec<_>>(), [days; 2], "{path}");
+        assert_eq!(ages.collect::<Vec<_>>(), [days; 3], "{path}");
         let listed = &replica.sessions_of("ada").await.unwrap()[0];
         let session = replica.open_one("ada", listed.handle).await.unwrap().unwrap();
         let idle = session.expires().unwrap().duration_since(listed.last_access).unwrap();
