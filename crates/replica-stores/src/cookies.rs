@@ -8,8 +8,8 @@
 //! Set-Cookie: id.fallback=NEW|OLD
 //! ```
 //!
-//! The same holds for the first requests of a browser, with an empty `OLD`. If `SameSite` may have
-//! withheld the cookies, even the fallback may be in use. The new session then goes into `id.guest`,
+//! The same holds for the first requests of a browser, with an empty `OLD`. A form of another site
+//! lacks even a fallback that is in use. Its new session therefore goes into `id.guest`,
 //! which counts only without the other two.
 
 use crate::request::{Activity, Observed};
@@ -26,9 +26,7 @@ pub(crate) enum Sender {
     /// It may know no other cookie than the session cookie.
     Program,
     Browser,
-    /// A link on another site: it lacks cookies that are `SameSite=Strict`.
-    CrossSiteLink,
-    /// A form of another site: it also lacks those that are `SameSite=Lax`.
+    /// A form of another site: `SameSite` withholds the cookies.
     CrossSiteForm,
 }
 
@@ -44,10 +42,10 @@ impl Sender {
             (None, None) if header("accept").is_some_and(|it| it.contains("text/html")) => false,
             (None, None) => return Self::Program,
         };
-        match activity {
-            _ if !is_cross_site => Self::Browser,
-            Activity::Read => Self::CrossSiteLink,
-            Activity::Write => Self::CrossSiteForm,
+        if is_cross_site && activity == Activity::Write {
+            Self::CrossSiteForm
+        } else {
+            Self::Browser
         }
     }
 }
@@ -100,13 +98,11 @@ impl SessionCookies {
         }
     }
 
-    fn are_missing(&self) -> bool {
-        self.sent.is_none() && self.replaced_header.is_none()
-    }
-
     /// True for a form of another site that has come without the cookies.
     pub(crate) fn are_withheld(&self) -> bool {
-        self.sender == Sender::CrossSiteForm && self.are_missing()
+        self.sender == Sender::CrossSiteForm
+            && self.sent.is_none()
+            && self.replaced_header.is_none()
     }
 
     /// The `Set-Cookie` values to send instead of `headers`; `None` if they stay as they are.
@@ -137,11 +133,9 @@ impl SessionCookies {
         };
         let (new, attributes) = own.split_at(own.find(';').unwrap_or(own.len()));
         let Self { name, fallback_name: fallback, guest_name: guest, .. } = self;
-        let is_strict_link =
-            self.sender == Sender::CrossSiteLink && attributes.contains("SameSite=Strict");
         match old {
             Some(_) if !observed.has_written => return Some(rewritten),
-            Some(_) if self.are_withheld() || (is_strict_link && self.are_missing()) => {
+            Some(_) if self.are_withheld() => {
                 rewritten.push(format!("{guest}={own}").into());
             }
             Some(old) => {

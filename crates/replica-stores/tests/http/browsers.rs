@@ -45,12 +45,14 @@ async fn a_form_of_another_site_displaces_no_session() {
 
 /// The cookie of tower-sessions is `SameSite=Strict` by default.
 #[tokio::test]
-async fn a_link_on_another_site_displaces_no_strict_cookie() {
+async fn a_link_on_another_site_starts_a_session_unless_a_user_is_signed_in() {
     let [tower, _] = layered_sites().await;
-    let mut jar = Jar::default();
-    post(&mut jar, &tower, "/set:cart=book").await;
-    jar.receive(Jar::default().request_from("cross-site", &tower, "GET", "/set:seen=1").await);
-    assert_eq!(post(&mut jar, &tower, "/get:cart").await, "book");
+    for (before, expected) in [(LOGIN, "ada-"), ("/set:cart=book", "-1")] {
+        let mut jar = Jar::default();
+        post(&mut jar, &tower, before).await;
+        jar.receive(Jar::default().request_from("cross-site", &tower, "GET", "/set:reset=1").await);
+        assert_eq!(post(&mut jar, &tower, "/get:user/get:reset").await, expected);
+    }
 }
 
 #[tokio::test]
