@@ -58,14 +58,20 @@ impl Visitor {
     }
 
     fn go_back_after_a_logout(&self) -> Result<()> {
-        for path in ["/account", "/shell"] {
+        // Chromium stores the page with the logout form after it has obeyed `Clear-Site-Data`, so that
+        // page must ask for the session. Earlier pages need not.
+        for pages in [&["/account"][..], &["/own-shell"], &["/shell", "/account"]] {
             self.log_in()?;
-            self.open(path)?;
-            self.expect(path, "ada")?;
+            for path in pages {
+                self.open(path)?;
+                self.expect(path, "ada")?;
+            }
             self.browser.click("button")?;
             self.expect("/", "nobody")?;
-            self.browser.run("history.back()")?;
-            self.expect(path, "nobody")?;
+            for path in pages.iter().rev() {
+                self.browser.run("history.back()")?;
+                self.expect(path, "nobody")?;
+            }
         }
         println!("  Back after a logout shows no page of the user");
         Ok(())
@@ -144,6 +150,7 @@ fn app(replica: &Replica) -> Router {
         .route("/remember", get(remember))
         .route("/user", get(async |session: Session| user(&session)))
         .route("/shell", get(Html(SHELL)))
+        .route("/own-shell", get(async |_: Session| Html(SHELL)))
         .route("/blank", get(Html("<body>")))
         .layer(SessionLayer::new(replica))
         .with_state(Arc::new(Barrier::new(2)))
