@@ -14,6 +14,7 @@ mod rules;
 mod rust_source;
 mod switches;
 mod tree;
+mod versions;
 mod vocabulary;
 
 use std::fmt::{self, Display};
@@ -51,7 +52,7 @@ impl Display for Finding {
 
 type Check = fn(&Tree) -> Vec<Finding>;
 
-const CHECKS: [(&str, Check); 12] = [
+const CHECKS: [(&str, Check); 13] = [
     ("crate edges", manifest::check),
     ("determinism fence", fence::check),
     ("fenced words", vocabulary::check),
@@ -61,6 +62,7 @@ const CHECKS: [(&str, Check); 12] = [
     ("named tests", named_tests::check),
     ("links", links::check),
     ("published packages", packages::check),
+    ("minimal versions", versions::check),
     ("paths", paths::check),
     ("markers", markers::check),
     ("test switches", switches::check),
