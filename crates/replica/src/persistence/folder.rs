@@ -98,15 +98,21 @@ impl Folder {
 
     /// Creates and locks the folder, unless that is done.
     pub(super) fn lock(&mut self) -> io::Result<()> {
+        self.lock_with(File::try_lock)
+    }
+
+    fn lock_with(&mut self, try_lock: fn(&File) -> Result<(), TryLockError>) -> io::Result<()> {
         if self.is_locked() {
             return Ok(());
         }
-        create_private_dir(&self.path)?;
+        create_private_dir(&self.path, sync_dir)?;
         let path = self.path.join(LOCK);
         // On a read-only disk, the log can still be read.
         let file = create(&path).or_else(|error| File::open(&path).map_err(|_| error))?;
-        file.try_lock().map_err(|error| match error {
-            TryLockError::Error(error) => error,
+        try_lock(&file).map_err(|error| match error {
+            TryLockError::Error(error) => {
+                io::Error::other(format!("the volume must support file locks: {error}"))
+            }
             TryLockError::WouldBlock => ErrorKind::WouldBlock.into(),
         })?;
         self.lock = Some(file);
@@ -127,6 +133,9 @@ impl Folder {
     }
 
     pub(super) fn create_new(&mut self) -> io::Result<File> {
+        if !self.is_locked() {
+            return Err(io::Error::other(NOT_LOCKED));
+        }
         self.save_key()?;
         create(&self.path.join(NEW_LOG))
     }
@@ -226,17 +235,41 @@ fn create(path: &Path) -> io::Result<File> {
     private_file().write(true).create(true).truncate(true).open(path)
 }
 
-fn create_private_dir(path: &Path) -> io::Result<()> {
-    if path.is_dir() {
-        return Ok(());
-    }
-    private_dir().recursive(true).create(path)?;
-    path.parent().map_or(Ok(()), sync_dir)
+/// A new folder survives a power loss only once its parent is synced.
+fn create_private_dir(path: &Path, sync: impl FnMut(&Path) -> io::Result<()>) -> io::Result<()> {
+    // The last parent of a relative path is empty, and cannot be opened.
+    let path = std::path::absolute(path)?;
+    let missing = path.ancestors().take_while(|folder| !folder.is_dir()).count();
+    private_dir().recursive(true).create(&path)?;
+    path.ancestors().skip(1).take(missing).try_for_each(sync)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_parent_of_each_new_folder_is_synced() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut synced = Vec::new();
+        let mut sync = |path: &Path| {
+            synced.push(path.to_owned());
+            sync_dir(path)
+        };
+        let path = dir.path().join("a/b/n1");
+        create_private_dir(&path, &mut sync).unwrap();
+        create_private_dir(&path, &mut sync).unwrap();
+        assert_eq!(synced, ["a/b", "a", ""].map(|name| dir.path().join(name)));
+    }
+
+    #[test]
+    fn a_volume_without_locks_gets_no_log_and_is_named() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut folder = Folder::unlocked(dir.path(), "n1".parse().unwrap());
+        let locked = folder.lock_with(|_| Err(TryLockError::Error(ErrorKind::Unsupported.into())));
+        assert!(locked.unwrap_err().to_string().contains("must support file locks"));
+        assert!(folder.create_new().is_err());
+    }
 
     /// Tests rule ends-synced-first (J2).
     #[test]
