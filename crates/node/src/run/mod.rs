@@ -4,6 +4,7 @@
 mod app;
 mod check;
 mod log;
+mod open_files;
 mod resp;
 mod source;
 mod stop;
@@ -37,6 +38,7 @@ pub(crate) fn run(args: &RunArgs) -> Result<ExitCode> {
     let loaded = source.load()?;
     let app = App::read(&loaded.config)?;
     log::start(args.log);
+    open_files::raise_limit();
     let runtime = runtime(threads_for(&loaded.config))?;
     let ended = runtime.block_on(run_node(source, loaded, &app));
     // Dropping it would wait for a name server that does not answer.

@@ -9,6 +9,7 @@ mod configuration;
 mod contract;
 mod demo;
 mod lifecycle;
+mod open_files;
 mod operator;
 mod resp;
 mod secrecy;

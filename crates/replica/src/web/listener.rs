@@ -21,6 +21,9 @@ const FIRST_BYTES_TIMEOUT: Duration = Duration::from_millis(500);
 /// default. Without a limit, clients could keep the port open.
 const BACKLOG_MAX: usize = 4096;
 
+/// Pause after the system has refused a connection. Others must end first, and each try is logged.
+const ACCEPT_PAUSE: Duration = Duration::from_secs(1);
+
 /// Accepts [`Connection`]s.
 pub(super) struct ConnectionListener {
     address: SocketAddr,
@@ -66,7 +69,7 @@ impl Listener for ConnectionListener {
             tokio::select! {
                 biased;
                 _ = unread.0.changed() => {}
-                (stream, address) = Listener::accept(listener) => {
+                (stream, address) = accept(listener) => {
                     return (Connection::new(stream, unread.clone()), address);
                 }
             }
@@ -82,6 +85,25 @@ impl Listener for ConnectionListener {
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
         Ok(self.address)
+    }
+}
+
+/// Like axum's own loop, which reports errors only with its feature `tracing`.
+async fn accept(listener: &TcpListener) -> (TcpStream, SocketAddr) {
+    use io::ErrorKind::{ConnectionAborted, ConnectionRefused, ConnectionReset};
+
+    loop {
+        let error = match listener.accept().await {
+            Ok(accepted) => return accepted,
+            Err(error) => error,
+        };
+        if !matches!(error.kind(), ConnectionAborted | ConnectionRefused | ConnectionReset) {
+            tracing::error!(
+                "cannot accept HTTP connections: {error}; each needs an open file, so check \
+                 `ulimit -n`, or LimitNOFILE under systemd"
+            );
+            tokio::time::sleep(ACCEPT_PAUSE).await;
+        }
     }
 }
 
