@@ -352,8 +352,8 @@ fn listen(
     let address = config.listen;
     let failed = |source| StartError::Listen { address, source };
     let identity = &config.identity;
-    // Both keys are derived from the private key. So after a restart, this node still recognises
-    // packets of its earlier connections and can send valid resets for them.
+    // After a restart with the same key file, or the same secret and name, this node still
+    // recognises packets of its earlier connections and can send valid resets for them.
     let id_key = {
         let [a, b, c, d, e, f, g, h, ..] = identity.derive("connection ids");
         u64::from_be_bytes([a, b, c, d, e, f, g, h])

@@ -85,7 +85,10 @@ impl SecretAuthority {
         let cluster = self.ca.cluster();
         let issued = self.ca.node(name, unlimited())?;
         let mut credentials = Credentials::issued(&self.trusted, issued, Holder::Node, cluster)?;
-        // Each process has a new private key, but must reset the connections of its predecessor.
+        // Each process has a new private key, but can reset the connections of a predecessor with
+        // the same name. Under a new name it cannot, and peers notice the silence instead. With one
+        // key for all names, anybody could make one node reset the connections of another, by
+        // sending it their packets (RFC 9000, section 21.11).
         let lasting = self.secret.derive(cluster, &format!("replica node {name}"));
         credentials.secret = Secret::new(&lasting);
         Ok(Identity::without_files(credentials))
@@ -120,6 +123,15 @@ mod tests {
         let lifetime = identity.credentials.lifetime.unwrap();
         assert_eq!(lifetime.until(), NEVER.as_secs());
         assert_eq!(lifetime.warning(SystemTime::now()), None);
+    }
+
+    #[test]
+    fn only_processes_of_one_name_share_their_reset_key() {
+        let secret = ClusterSecret::new([7; 32]);
+        let authority = SecretAuthority::new(&"c1".parse().unwrap(), &secret, &[]).unwrap();
+        let key = |name: &str| authority.node(&name.parse().unwrap()).unwrap().derive("reset");
+        assert_eq!(key("n1"), key("n1"));
+        assert_ne!(key("n1"), key("n2"));
     }
 
     /// Nodes of different releases must derive the same keys.

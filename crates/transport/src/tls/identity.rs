@@ -375,8 +375,8 @@ impl Identity {
         Err(IdentityError::Unusable { what: TlsFile::Ca, path: self.paths.ca.clone(), detail })
     }
 
-    /// Derives 32 secret bytes from the private key. They are the same after every restart. Each
-    /// use needs its own `label`.
+    /// Derives 32 secret bytes from the key file, or from the cluster's secret and this node's name.
+    /// Each use needs its own `label`.
     pub(crate) fn derive(&self, label: &str) -> [u8; 32] {
         self.credentials.secret.mac(label.as_bytes())
     }
