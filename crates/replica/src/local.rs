@@ -9,7 +9,8 @@ use crate::{Replica, StartError};
 impl Replica {
     /// Starts a standalone node that keeps its sessions in memory. It needs no certificate, no
     /// configuration and no other node: for a first try, for development and for tests. All
-    /// settings have their defaults, except that cookies also work over plain HTTP.
+    /// settings have their defaults, except that cookies also work over plain HTTP. It reads no
+    /// `REPLICA__…` variable, and warns if one is set.
     ///
     /// For a cluster, use [`start`](Self::start); nothing else changes in the program.
     ///
@@ -35,7 +36,9 @@ impl Replica {
     /// Outside of a tokio runtime with time and I/O enabled.
     pub async fn local_with(settings: &str) -> Result<Self, StartError> {
         let member = ("local".to_owned(), SocketAddr::from(([127, 0, 0, 1], 7001)));
-        Self::start_alone(Config::local(&[member].into(), settings)?).await
+        let mut config = Config::local(&[member].into(), settings)?;
+        config.note_unread_settings();
+        Self::start_alone(config).await
     }
 
     /// Starts the only member of `config`, with keys that no other process has.

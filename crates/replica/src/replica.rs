@@ -103,6 +103,9 @@ impl Replica {
         secrets: Secrets,
         folder: Option<Folder>,
     ) -> Result<Self, StartError> {
+        for warning in config.warnings() {
+            tracing::warn!("{warning}");
+        }
         let cluster = config.cluster();
         let Secrets { identity, revocation, key_file, keys } = secrets;
         config.create_data_dir()?;
@@ -381,7 +384,7 @@ impl Replica {
                 () = tokio::time::sleep_until(until) => break,
                 _ = reports.tick() => {
                     let (owned, sessions) = self.shared.handoff_remaining();
-                    tracing::warn!("still handing over: {owned} slots, {sessions} sessions");
+                    tracing::info!("still handing over: {owned} slots, {sessions} sessions");
                 }
             }
         }
@@ -399,7 +402,7 @@ impl Replica {
             if backlog.sessions == 0 && backlog.slots == 0 {
                 if backlog.unreachable > 0 {
                     let peers = backlog.unreachable;
-                    tracing::warn!(
+                    tracing::info!(
                         "{peers} members do not answer and will miss this node's writes"
                     );
                 }

@@ -125,7 +125,7 @@ fn warn_beyond_loopback(http: SocketAddr, is_open: bool) {
              loopback; use this only for private networks and benchmarks"
         );
     } else {
-        tracing::warn!(
+        tracing::info!(
             "app.http = \"{http}\" is not on loopback: only /health and /live are served there; \
              app.contract = true serves the pages and endpoints as well, which have no password"
         );

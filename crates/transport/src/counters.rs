@@ -202,7 +202,13 @@ impl RefusalLog {
         if last.is_none_or(|last| now.duration_since(last) >= REFUSAL_LOG_INTERVAL) {
             *last = Some(now);
             drop(logged);
-            tracing::warn!("refused {who}: {refusal} (logged at most once a minute)");
+            let line = format!("refused {who}: {refusal} (logged at most once a minute)");
+            // The two ends see these whenever a node with a new name takes over an address.
+            if matches!(refusal, Refusal::OtherName | Refusal::Handshake) {
+                tracing::info!("{line}");
+            } else {
+                tracing::warn!("{line}");
+            }
         }
     }
 }

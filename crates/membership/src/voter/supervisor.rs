@@ -134,8 +134,11 @@ impl VoterShared {
     fn apply_decision(&self, raft: &Raft, decision: WatchdogDecision) {
         let before = std::mem::replace(&mut *self.decision.lock(), decision);
         if before.lost_quorum != decision.lost_quorum {
-            let silent = decision.lost_quorum;
-            tracing::warn!(voter = %self.raft_id, silent, "leader lost or regained its quorum");
+            if decision.lost_quorum {
+                tracing::warn!("this leader reaches no majority of the voters");
+            } else {
+                tracing::info!("this node no longer waits for a majority of the voters");
+            }
             raft.runtime_config().heartbeat(!decision.lost_quorum);
         }
         if before.suspend_elections != decision.suspend_elections {

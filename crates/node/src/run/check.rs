@@ -16,6 +16,9 @@ pub(crate) fn check(args: &ConfigArgs) -> Result<String> {
     let source = Source::of(args.path.as_deref());
     let Loaded { config, is_alone } = source.load()?;
     let app = App::read(&config)?;
+    for warning in config.warnings() {
+        eprintln!("warning: {warning}");
+    }
     let tcp = match TcpListener::bind(app.http) {
         Ok(_) => None,
         Err(error) if error.kind() == ErrorKind::AddrInUse && app.may_move => None,
@@ -71,11 +74,16 @@ fn warn_in_use(ports: impl IntoIterator<Item = Option<String>>) {
 fn others(cluster: &ClusterSection) -> String {
     if cluster.is_fixed() {
         let members = cluster.members.iter().map(|(name, address)| format!("{name} at {address}"));
-        format!("members  {}", members.collect::<Vec<_>>().join(", "))
-    } else if cluster.seeds.is_empty() {
-        "alone    until others join".to_owned()
-    } else {
-        let seeds: Vec<String> = cluster.seeds.iter().map(ToString::to_string).collect();
-        format!("seeds    {}", seeds.join(", "))
+        return format!("members  {}", members.collect::<Vec<_>>().join(", "));
+    }
+    let seeds: Vec<String> = cluster.seeds.iter().map(ToString::to_string).collect();
+    let seeds = match (seeds.is_empty(), cluster.expect) {
+        (true, 1) => "alone    until others join".to_owned(),
+        (true, _) => "seeds    none, so the others must name this node".to_owned(),
+        (false, _) => format!("seeds    {}", seeds.join(", ")),
+    };
+    match cluster.expect {
+        1 => seeds,
+        expect => format!("{seeds}\n  expects  {expect} nodes to found a cluster"),
     }
 }

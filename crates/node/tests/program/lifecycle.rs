@@ -154,7 +154,9 @@ fn a_node_ends_when_its_standard_input_is_closed() {
 fn an_ordinary_stop_is_logged_in_words_and_warns_about_nobody() {
     let cluster = Cluster::new(3);
     let names = ["n1", "n2", "n3"];
-    let mut nodes = names.map(|name| Process::start(&mut cluster.node(name)).unwrap());
+    let level = "info,openraft=off,replica::cluster::membership_task::leader=debug";
+    let mut nodes =
+        names.map(|name| Process::start(cluster.node(name).env("RUST_LOG", level)).unwrap());
     for node in &nodes {
         wait_until_ready(node);
     }
@@ -168,6 +170,9 @@ fn an_ordinary_stop_is_logged_in_words_and_warns_about_nobody() {
     }
     for (node, earlier) in nodes.iter().zip(earlier) {
         for line in &node.error_lines()[earlier..] {
+            if line.contains("DEBUG") && !line.contains("changing the voters") {
+                continue;
+            }
             let blames = !line.contains(" INFO ") && line.contains("not answer");
             let is_dump = ["{", "Voter(", "0ns"].iter().any(|part| line.contains(part));
             assert!(!blames && !is_dump, "{line}\n{}", node.errors());

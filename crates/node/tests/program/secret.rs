@@ -5,9 +5,9 @@ use std::process::Command;
 
 use test_support::client::Client;
 use test_support::ports::free_udp_ports;
-use test_support::process::{self, Process};
+use test_support::process::{self, Process, Signal};
 
-use super::support::{program, refused, run_ok, start, wait_until_ready};
+use super::support::{exit_code, program, refused, run_ok, start, wait_until_ready};
 
 fn new_secret() -> String {
     run_ok(["secret"]).trim().to_owned()
@@ -77,5 +77,53 @@ fn check_needs_no_file_and_prints_the_mode() {
     let printed = process::run(check.env("REPLICA__REPLICATION__MODE", "primary-backup")).unwrap();
     for part in ["the environment is valid", "app:7001", "\"primary-backup\""] {
         assert!(printed.contains(part), "{part} in {printed}");
+    }
+}
+
+#[test]
+fn check_prints_warnings_and_how_many_nodes_are_expected() {
+    let mut check = program(["check"]);
+    check.env("REPLICA__CLUSTER__SECRET", new_secret()).envs([
+        ("REPLICA__CLUSTER__SEEDS", ""),
+        ("REPLICA__CLUSTER__EXPECT", "3"),
+        ("REPLICA__NODE__LISTEN", "127.0.0.1:0"),
+        ("REPLICA__APP__HTTP", "127.0.0.1:0"),
+        ("REPLICA_NODE_ZONE", "eu-1"),
+    ]);
+    let output = check.output().unwrap();
+    let warnings = String::from_utf8(output.stderr).unwrap();
+    assert!(warnings.starts_with("warning: environment variable REPLICA_NODE_ZONE"), "{warnings}");
+    let printed = String::from_utf8(output.stdout).unwrap();
+    assert!(printed.contains("expects  3 nodes") && !printed.contains("alone"), "{printed}");
+}
+
+#[test]
+fn a_start_and_a_rolling_restart_log_no_warning_and_no_internal_number() {
+    let secret = new_secret();
+    let seeds = free_udp_ports(3).unwrap();
+    let start = |listen: &SocketAddr| {
+        let mut command = node(&secret, &seeds, *listen);
+        Process::start(command.env("REPLICA__NODE__DRAIN_GRACE", "0s")).unwrap()
+    };
+    let mut nodes = vec![start(&seeds[0])];
+    nodes[0].wait_for_error("looking for a cluster").unwrap();
+    nodes.extend(seeds[1..].iter().map(start));
+    for node in &nodes {
+        wait_until_ready(node);
+    }
+    for (old, listen) in seeds.iter().enumerate() {
+        nodes[old].signal(Signal::TERM).unwrap();
+        assert_eq!(exit_code(&mut nodes[old]), Some(0));
+        let new = start(listen);
+        wait_until_ready(&new);
+        nodes.push(new);
+    }
+    let is_internal = |word: &str| word.parse().is_ok_and(|number: u64| number > 1 << 24);
+    for node in &nodes {
+        // A busy machine causes this warning, and deserves it.
+        for line in node.error_lines().iter().filter(|line| !line.contains("was paused")) {
+            let is_plain = line.contains(" INFO ") && !line.split([' ', ',']).any(is_internal);
+            assert!(is_plain, "{line}\n{}", node.errors());
+        }
     }
 }

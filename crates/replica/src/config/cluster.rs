@@ -25,7 +25,7 @@ const NODES_MAX: usize = 1_024;
 const NAME_DEFAULT: &str = "default";
 
 pub(super) const NAME: &str = "cluster.name";
-const SEEDS: &str = "cluster.seeds";
+pub(super) const SEEDS: &str = "cluster.seeds";
 const EXPECT: &str = "cluster.expect";
 
 /// Returns `None` if the name or the members were refused.
@@ -162,7 +162,7 @@ fn members(
         };
         let key = format!("{MEMBERS}.{name}");
         let Some(address) = checker.accept(&key, address.parse::<Address>()) else { continue };
-        if let Some((other, _)) = members.iter().find(|(_, known)| **known == address) {
+        if let Some((other, _)) = members.iter().find(|(_, known)| known.is_like(&address)) {
             checker.refuse(&key, Fault::DuplicateAddress { other: other.clone() });
         }
         members.insert(name, address);
@@ -186,7 +186,7 @@ pub(super) fn check_own_member(
         let members: Vec<&str> = cluster.members.keys().map(NodeName::as_str).collect();
         return checker.refuse(key, Fault::NotAMember { name, members: members.join(", ") });
     };
-    if node.advertise.as_ref().is_some_and(|advertise| advertise != address) {
+    if node.advertise.as_ref().is_some_and(|advertise| !advertise.is_like(address)) {
         checker.refuse("node.advertise", Fault::OtherAddress { name, listed: address.to_string() });
     }
 }

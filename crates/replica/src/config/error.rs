@@ -20,6 +20,11 @@ impl ConfigError {
         if problems.is_empty() { Ok(()) } else { Err(Self { problems }) }
     }
 
+    pub(super) fn with(mut self, more: Vec<Problem>) -> Self {
+        self.problems.extend(more);
+        self
+    }
+
     /// All problems; at least one.
     pub fn problems(&self) -> &[Problem] {
         &self.problems
@@ -299,6 +304,12 @@ pub enum Fault {
     /// Another process has the folder of this node in `persistence.dir`.
     #[error("is used by another process with this node's name; stop it, or use another folder")]
     FolderInUse,
+    /// The name of an environment variable has single underscores where it needs two.
+    #[error("is ignored; write {variable}, with double underscores")]
+    Underscores {
+        /// The right name.
+        variable: String,
+    },
 }
 
 impl Fault {

@@ -14,6 +14,8 @@ use super::memory::Memory;
 use super::section::LimitsSection;
 use super::units::{ByteSize, HOUR, MILLISECOND};
 
+pub(super) const MEMORY: &str = "limits.memory";
+
 /// Minimum memory for sessions, in bytes. Below it, a few sessions of maximum size fill it.
 const MEMORY_BYTES_MIN: u64 = 16 << 20;
 
@@ -34,10 +36,10 @@ const _: () = assert!(*FRAME_BYTES.start() >= 2 * session::SESSION_BYTES_MAX as 
 const _: () = assert!(*CONNECTIONS.start() >= 4 * (super::cluster::MEMBERS_MAX - 1));
 
 pub(super) fn read(checker: &mut Checker<'_>) -> LimitsSection {
-    let memory = checker.get("limits.memory").unwrap_or(Memory::Auto);
+    let memory = checker.get(MEMORY).unwrap_or(Memory::Auto);
     if matches!(memory, Memory::Bytes(..MEMORY_BYTES_MIN)) {
         let fault = Fault::out_of_bounds(ByteSize(MEMORY_BYTES_MIN), "the machine's memory");
-        checker.refuse("limits.memory", fault);
+        checker.refuse(MEMORY, fault);
     }
     let defaults = transport::Limits::default();
     let limits = LimitsSection {

@@ -19,7 +19,8 @@ const UNKNOWN_BYTES: u64 = 1 << 30;
 /// `limits.memory`: memory limit for the sessions of this process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Memory {
-    /// Half of the memory of the control group or of the machine, whichever is smaller.
+    /// Half of the memory of the control group or of the machine, whichever is smaller. A
+    /// container cannot see a limit on a group around it, such as its pod: set a number then.
     Auto,
     /// This number of bytes.
     Bytes(u64),
@@ -29,10 +30,7 @@ impl Memory {
     /// The limit in bytes. [`Memory::Auto`] reads it from the system, so call this only once.
     pub fn bytes(self) -> u64 {
         match self {
-            Self::Auto => {
-                let granted = granted(system::memory_bytes(), Path::new("/"));
-                granted.unwrap_or_else(assumed) / AUTO_DIVISOR
-            }
+            Self::Auto => granted_here().unwrap_or_else(assumed) / AUTO_DIVISOR,
             Self::Bytes(bytes) => bytes,
         }
     }
@@ -48,6 +46,10 @@ impl<'de> Deserialize<'de> for Memory {
             },
         })
     }
+}
+
+pub(super) fn granted_here() -> Option<u64> {
+    granted(system::memory_bytes(), Path::new("/"))
 }
 
 /// The memory that the system grants to this process, in bytes: the smallest of the machine's

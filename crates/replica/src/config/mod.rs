@@ -39,6 +39,7 @@ mod start;
 mod strict;
 mod token_keys;
 mod units;
+mod warnings;
 
 #[cfg(feature = "local")]
 use std::collections::BTreeMap;
@@ -81,7 +82,7 @@ pub use units::local_address;
 pub use units::{Address, AddressError};
 
 use check::Checker;
-pub(crate) use replication::describe_copies;
+pub(crate) use replication::{describe_cluster, describe_copies};
 pub(crate) use section::Backups;
 use source::{Layers, Text};
 
@@ -103,6 +104,8 @@ pub struct Config {
     persistence: PersistenceSection,
     resp: RespSection,
     layers: Layers,
+    /// Warnings about a file or variables that exist, but were not read.
+    unread: Vec<String>,
 }
 
 impl Config {
@@ -114,7 +117,9 @@ impl Config {
     /// # Errors
     /// Same as [`load`](Self::load).
     pub fn from_env() -> Result<Self, ConfigError> {
-        Self::read(&[], std::env::vars_os())
+        let mut config = Self::read(&[], std::env::vars_os())?;
+        config.unread.extend(warnings::unread_file());
+        Ok(config)
     }
 
     /// Reads a file. Environment variables override it: `REPLICA__SESSION__IDLE_TIMEOUT` sets
@@ -222,7 +227,8 @@ impl Config {
         let layers = Layers::new(texts, variables)?;
         let mut checker = Checker::new(&layers);
         let config = Self::read_sections(&mut checker, &layers);
-        checker.finish()?;
+        // A misspelled variable is the likely cause of a missing key.
+        checker.finish().map_err(|error| error.with(warnings::misspelled_variables(&layers)))?;
         Ok(config.expect("a section is missing only after a problem"))
     }
 
@@ -262,6 +268,7 @@ impl Config {
             persistence,
             resp,
             layers,
+            unread: Vec::new(),
         })
     }
 

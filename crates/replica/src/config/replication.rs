@@ -105,3 +105,11 @@ pub(crate) fn describe_copies(copies: Copies) -> String {
         }
     }
 }
+
+/// For the log: the mode in force, which may differ from the configured one.
+pub(crate) fn describe_cluster(view: &protocol::View) -> String {
+    match view.layouts.last() {
+        Some(layout) => format!("the cluster, with {}", describe_copies(layout.copies)),
+        None => "the cluster".to_owned(),
+    }
+}

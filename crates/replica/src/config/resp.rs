@@ -10,7 +10,7 @@ use super::units::local_address;
 use super::{Config, token_keys};
 
 pub(super) const LISTEN: &str = "resp.listen";
-const PASSWORD_FILE: &str = "resp.password_file";
+pub(super) const PASSWORD_FILE: &str = "resp.password_file";
 
 /// What precedes the path of a Unix socket.
 const UNIX: &str = "unix:";
@@ -107,13 +107,13 @@ impl Config {
     /// Reads the password of the Redis port: its file, without the last line break.
     ///
     /// # Errors
-    /// The file is missing or open to others, or has no usable password.
+    /// The file is missing or writable by others, or has no usable password.
     #[doc(hidden)]
     pub fn resp_password(&self) -> Result<Option<String>, ConfigError> {
         let Some(path) = &self.resp.password_file else { return Ok(None) };
         let refused =
             |fault| self.layers.problem(PASSWORD_FILE, self.layers.shown(PASSWORD_FILE), fault);
-        let text = token_keys::read(path).map_err(refused)?;
+        let text = token_keys::read_mounted(path).map_err(refused)?;
         let password = text.trim_end_matches(['\r', '\n']);
         if !(1..=PASSWORD_BYTES_MAX).contains(&password.len()) || password.contains('\n') {
             let expected = format!("a file with one line of 1 to {PASSWORD_BYTES_MAX} bytes");

@@ -15,7 +15,7 @@ use super::token_keys::{self, decode};
 pub(super) const SECRET: &str = "cluster.secret";
 pub(super) const SECRET_FILE: &str = "cluster.secret_file";
 const RETIRED: &str = "cluster.retired_secrets";
-const RETIRED_FILE: &str = "cluster.retired_secrets_file";
+pub(super) const RETIRED_FILE: &str = "cluster.retired_secrets_file";
 
 /// The keys whose values are secrets.
 pub(super) const HIDDEN: [&str; 2] = [SECRET, RETIRED];
@@ -106,7 +106,7 @@ fn list(
         (None, None) => None,
         (Some(texts), None) => checker.accept(key, parse_all(texts.iter().map(String::as_str))),
         (None, Some(path)) => {
-            let text = token_keys::read(&path).map_err(|fault| {
+            let text = token_keys::read_mounted(&path).map_err(|fault| {
                 if let Fault::Unreadable(error) = fault {
                     Fault::NoSecretFile(error)
                 } else {

@@ -146,6 +146,8 @@ pub(super) struct Layers {
     root: Value,
     /// Label and folder of each text, in order.
     files: Vec<(String, PathBuf)>,
+    /// Names of the variables that begin like ours, but set no key. Sorted.
+    similar_variables: Vec<String>,
 }
 
 impl Layers {
@@ -161,6 +163,8 @@ impl Layers {
                 Err(fault) => problems.push(file_problem(text.label.clone(), fault)),
             }
         }
+        let variables: Vec<_> = variables.into_iter().collect();
+        let similar_variables = similar_names(&variables);
         let variables = own_variables(variables, &mut problems);
         let environment = Environment::with_prefix(PREFIX)
             .prefix_separator(SEPARATOR)
@@ -175,7 +179,11 @@ impl Layers {
         }
         ConfigError::check(problems)?;
         let files = texts.iter().map(|text| (text.label.clone(), text.folder.clone())).collect();
-        Ok(Self { root, files })
+        Ok(Self { root, files, similar_variables })
+    }
+
+    pub(super) fn similar_variables(&self) -> &[String] {
+        &self.similar_variables
     }
 
     pub(super) fn root(&self) -> &Value {
@@ -308,7 +316,7 @@ pub(super) fn truncate(text: &str) -> String {
 }
 
 /// The environment variable that sets a key.
-fn variable(key: &str) -> String {
+pub(super) fn variable(key: &str) -> String {
     format!("{PREFIX}{SEPARATOR}{}", key.replace('.', SEPARATOR).to_uppercase())
 }
 
@@ -345,6 +353,16 @@ fn own_variables(
     own.into_iter().map(|(name, (_, value))| (name, value)).collect()
 }
 
+fn similar_names(variables: &[(OsString, OsString)]) -> Vec<String> {
+    let mut names: Vec<String> = variables
+        .iter()
+        .filter_map(|(name, _)| name.to_str().map(str::to_uppercase))
+        .filter(|name| name.starts_with(PREFIX) && key_of(name).is_none())
+        .collect();
+    names.sort();
+    names
+}
+
 fn key_of(name: &str) -> Option<String> {
     let rest = name.strip_prefix(PREFIX)?.strip_prefix(SEPARATOR)?;
     Some(rest.replace(SEPARATOR, ".").to_lowercase())
@@ -354,7 +372,7 @@ fn is_within(key: &str, table: &str) -> bool {
     key.strip_prefix(table).is_some_and(|rest| rest.starts_with('.'))
 }
 
-fn variable_problem(name: String, key: String, fault: Fault) -> Problem {
+pub(super) fn variable_problem(name: String, key: String, fault: Fault) -> Problem {
     Problem { value_source: ValueSource::Variable(name), key, value: None, fault }
 }
 

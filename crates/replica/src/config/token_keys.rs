@@ -108,6 +108,18 @@ pub(super) fn read(path: &Path) -> Result<String, Fault> {
     }
 }
 
+/// Reads a file that others may read, as Docker and Kubernetes mount secrets, but not write.
+pub(super) fn read_mounted(path: &Path) -> Result<String, Fault> {
+    const OTHERS_WRITE: u32 = 0o022;
+
+    match read(path) {
+        Err(Fault::Exposed { permissions, .. }) if permissions & OTHERS_WRITE == 0 => {
+            read_bounded(path, FILE_BYTES_MAX)
+        }
+        result => result,
+    }
+}
+
 fn parse(text: &str, cluster: &ClusterName) -> Result<TokenKeys, Fault> {
     TokenKeys::new(keys(text)?, cluster.as_str().as_bytes()).ok_or(Fault::NoKey)
 }

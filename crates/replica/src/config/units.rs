@@ -158,7 +158,8 @@ impl Address {
     /// Longest host name, in bytes (RFC 1035).
     const HOST_BYTES_MAX: usize = 253;
 
-    /// DNS name or IP address, in lower case. An IPv6 address has no brackets.
+    /// DNS name or IP address, in lower case. An IPv6 address has no brackets. A DNS name keeps its
+    /// final dot, which turns the search domains off.
     pub fn host(&self) -> &str {
         &self.host
     }
@@ -175,7 +176,21 @@ impl Address {
         text.parse().or_else(|_| completed()).or_else(|_| bracketed())
     }
 
+    /// True if the two differ at most in a final dot.
+    pub(super) fn is_like(&self, other: &Self) -> bool {
+        self.port == other.port
+            && self.host.trim_end_matches('.') == other.host.trim_end_matches('.')
+    }
+
+    /// True for a host that needs no name server. With a final dot, it would be sent to one.
+    fn is_literal(host: &str) -> bool {
+        host.eq_ignore_ascii_case("localhost")
+            || host.starts_with('[')
+            || host.parse::<Ipv4Addr>().is_ok()
+    }
+
     fn is_host(host: &str) -> bool {
+        let host = host.strip_suffix('.').unwrap_or(host);
         let is_label = |label: &str| {
             let allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
             !label.is_empty() && label.len() <= 63 && label.bytes().all(allowed)
@@ -193,7 +208,7 @@ impl FromStr for Address {
             return Err(AddressError);
         }
         let port: u16 = port.parse().map_err(|_| AddressError)?;
-        let host = host.strip_suffix('.').unwrap_or(host);
+        let host = host.strip_suffix('.').filter(|host| Self::is_literal(host)).unwrap_or(host);
         let host = match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
             // The canonical form gives equal addresses equal strings.
             Some(v6) => v6.parse::<Ipv6Addr>().map_err(|_| AddressError)?.to_string(),
@@ -281,7 +296,7 @@ mod tests {
         let long = format!("{}a:1", "a.".repeat(127));
         for wrong in [
             "", "n1", ":1", "n1:", "n1:0", "n1:65536", "n1:+1", "::1:7", "[n1]:7", "a b:1",
-            "a..b:1", &long,
+            "a..b:1", "a..:1", ".:1", &long,
         ] {
             assert!(wrong.parse::<Address>().is_err(), "{wrong:?}");
         }

@@ -11,6 +11,7 @@ mod start;
 #[cfg(unix)]
 mod token_keys;
 mod values;
+mod warnings;
 
 use std::fs;
 use std::path::PathBuf;

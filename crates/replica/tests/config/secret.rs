@@ -128,7 +128,7 @@ fn files_hold_secrets_and_the_token_keys_from_before_them() {
         path.to_str().unwrap().to_owned()
     };
     let secret = generate_secret();
-    let exposed = load(&[("CLUSTER__SECRET_FILE", &file("exposed", &secret, 0o644))]);
+    let exposed = load(&[("CLUSTER__SECRET_FILE", &file("exposed", &secret, 0o666))]);
     assert!(exposed.unwrap_err().to_string().contains("chmod 600"));
     let secrets = file("secrets", &format!("# new\n{secret}\n{}\n", generate_secret()), 0o600);
     let from_file = load(&[("CLUSTER__SECRET_FILE", &secrets)]).unwrap();

@@ -28,7 +28,7 @@ const TEXTS: &[(&str, &str, &str)] = &[
     ("replication.ack_timeout", "50MS", "50ms"),
     ("node.listen", "localhost:7002", "127.0.0.1:7002"),
     ("node.listen", "LocalHost.:7002", "127.0.0.1:7002"),
-    ("node.advertise", "n1.example.:7001", "n1.example:7001"),
+    ("node.advertise", "N1.Example:7001", "n1.example:7001"),
     ("node.zone", "eu-1", "eu-1"),
     ("node.data_dir", "/var/lib/replica", "/var/lib/replica"),
 ];
@@ -68,13 +68,24 @@ fn a_typed_value_means_the_same_as_its_clean_form() {
 }
 
 #[test]
-fn seeds_may_have_a_final_dot_and_a_line_each() {
+fn seeds_keep_their_final_dot_and_may_have_a_line_each() {
     let seeds = |text: &str| {
         let variables = [("REPLICA__CLUSTER__NAME", " shop\n"), ("REPLICA__CLUSTER__SEEDS", text)];
         meaning(Config::load_with::<&str, _, _>(&[], variables))
     };
     assert!(seeds("a.svc:7001,b.svc:7002").contains("[a.svc:7001, b.svc:7002]"));
-    assert_eq!(seeds("a.svc.\r\nb.svc.:7002\n"), seeds("a.svc:7001,b.svc:7002"));
+    assert!(seeds("a.svc.\r\nb.svc.:7002\n").contains("[a.svc.:7001, b.svc.:7002]"));
+    assert!(seeds("localhost.,10.0.0.1.").contains("[localhost:7001, 10.0.0.1:7001]"));
+}
+
+#[test]
+fn a_member_may_advertise_its_address_with_a_final_dot() {
+    let config = with_variables(&[
+        ("REPLICA__NODE__NAME", "n1"),
+        ("REPLICA__NODE__ADVERTISE", "n1.example.:7001"),
+        ("REPLICA__CLUSTER__MEMBERS__N1", "n1.example:7001"),
+    ]);
+    assert_eq!(config.unwrap().node().advertise.as_ref().unwrap().host(), "n1.example.");
 }
 
 #[test]

@@ -45,7 +45,7 @@ pub(crate) fn bind(address: SocketAddr) -> Result<Arc<dyn AsyncUdpSocket>, Start
     let receive = granted(socket.recv_buffer_size());
     let send = granted(socket.send_buffer_size());
     if receive.min(send) < SOCKET_BUFFER_BYTES {
-        tracing::warn!(
+        tracing::info!(
             "the system limits UDP buffers to {receive} (receive) and {send} (send) bytes instead \
              of {SOCKET_BUFFER_BYTES}; bulk traffic may lose packets; raise net.core.rmem_max and \
              net.core.wmem_max"
@@ -116,9 +116,8 @@ impl UdpPoller for NoSocket {
     }
 }
 
-/// Generates and recognises the connection ids of this node. The key stays the same after a
-/// restart, so a packet for an earlier connection is answered with a reset. Other unknown packets
-/// get no answer.
+/// Generates and recognises the connection ids of this node. If a restart keeps the key, a packet
+/// for an earlier connection is answered with a reset. Other unknown packets get no answer.
 pub(crate) fn connection_ids(key: u64) -> HashedConnectionIdGenerator {
     HashedConnectionIdGenerator::from_key(key)
 }

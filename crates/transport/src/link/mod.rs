@@ -145,7 +145,7 @@ impl Link {
         let Shared { limits, meters, revocations, .. } = &*shared;
         let (link, peer, hello) = (&*self, remote.name.clone(), control.stream_header.hello);
         count(&meters.links_up);
-        tracing::info!(%peer, "link is up");
+        tracing::debug!(%peer, "link is up");
         inbox.deliver(Event::Up { peer: peer.clone(), hello }).await;
         let lane_inbox = |lane| {
             let bytes_max = limits.lane_inbox_bytes_max;
@@ -180,7 +180,7 @@ impl Link {
         join(&mut writers).await;
         add(&meters.frames_lost, link.queues.iter().map(|queue| queue.discard()).sum());
         count(&meters.links_down);
-        tracing::info!(%peer, "link is down: {reason}");
+        tracing::debug!(%peer, "link is down: {reason}");
         if reason != DownReason::Stopped {
             drain(&reason, &mut readers, &inboxes).await;
             inbox.deliver(Event::Down { peer, reason: reason.clone() }).await;

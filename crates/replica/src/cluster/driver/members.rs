@@ -16,6 +16,7 @@ use super::{Driver, MembershipEvent};
 use crate::cluster::peers::{
     ClusterState, Connection, Mismatch, PeerHello, member_incarnation, member_name,
 };
+use crate::config::describe_cluster;
 use crate::limits::{REJOIN_TIMEOUT, SHARDS};
 
 impl Driver {
@@ -70,17 +71,14 @@ impl Driver {
             let ends_restore = cluster.view.is_restoring() && !view.is_restoring();
             cluster.adopt(view);
             if self.peers.protocol() != view.protocol {
-                tracing::info!("members use wire version {} from now on", view.protocol);
+                tracing::debug!("members use wire version {} from now on", view.protocol);
                 self.peers.set_protocol(view.protocol);
             }
             match after {
                 Some(incarnation) if before != after => {
                     self.stop_shards(view);
-                    tracing::info!(
-                        "this node is a member of view {}, as {}",
-                        view.epoch,
-                        incarnation.0
-                    );
+                    tracing::info!("this node is a member of {}", describe_cluster(view));
+                    tracing::debug!(view.epoch, incarnation = incarnation.0, "joined");
                     self.synced_in.lock().clear();
                     cluster.start_as(incarnation, now);
                     self.start_shards(incarnation, view, cluster.liveness.clock());
@@ -95,10 +93,7 @@ impl Driver {
                     if before.is_some() && has_left {
                         tracing::info!("this node has left the cluster");
                     } else if before.is_some() {
-                        tracing::warn!(
-                            "this node was removed in view {}; it will rejoin with its sessions",
-                            view.epoch
-                        );
+                        tracing::warn!("this node was removed; it will rejoin with its sessions");
                     }
                     self.stop_shards(view);
                 }

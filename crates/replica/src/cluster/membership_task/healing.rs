@@ -215,7 +215,7 @@ impl MembershipTask {
     async fn follow(&mut self, generation: u64) {
         let Some(snapshot) = self.known.take_other(generation) else { return };
         if self.joining.was_member() {
-            tracing::info!("moving to generation {generation} of the cluster");
+            tracing::info!("the cluster has formed anew; this node follows with its sessions");
         }
         let leader = self.peers.leaders(snapshot.group).find_map(|name| self.peers.details(name));
         self.driver.majority.replace_cluster(0);
@@ -273,10 +273,7 @@ impl MembershipTask {
         let mut state = MembershipState::of_view(view.clone(), slots, Rules::default());
         let recover = MembershipCommand::Recover { generation, survivors };
         state.apply(generation, &recover).expect("the survivors are members, the index is higher");
-        tracing::warn!(
-            "continuing the cluster in generation {generation} with {}",
-            names.join(", ")
-        );
+        tracing::warn!("continuing the cluster with {}", names.join(", "));
         self.lead_new_group(state).await;
         names
     }

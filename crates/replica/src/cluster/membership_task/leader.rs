@@ -100,7 +100,7 @@ impl MembershipTask {
             replace_after_ms: millis(self.config.voter_replace_after),
         };
         let Some(change) = next_change(&input, &policy) else { return };
-        tracing::info!("changing the voters: {}", describe(&change, raft));
+        tracing::debug!("changing the voters: {}", describe(&change, raft));
         let changed = async move {
             if let Err(error) = voter.change_voters(change, ANSWER_TIMEOUT).await {
                 tracing::debug!("the voters were not changed: {error}");

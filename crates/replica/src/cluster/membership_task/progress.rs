@@ -10,6 +10,7 @@ use super::MembershipTask;
 use super::debounced::Debounced;
 use super::discovery::joined;
 use crate::config::Backups;
+use crate::limits::FIRST_JOIN_TIMEOUT;
 
 /// A member reports that no seed runs after this time. A restart of the seed, or a DNS name that
 /// lags behind a rollout, takes less.
@@ -36,6 +37,8 @@ pub(crate) struct Progress {
 #[derive(Default)]
 pub(super) struct ProgressLog {
     waiting: Debounced,
+    waiting_since: Option<Instant>,
+    waiting_too_long: Debounced,
     few_backups: Debounced,
     isolation: Debounced,
     /// True once this process has been connected with another node.
@@ -43,6 +46,20 @@ pub(super) struct ProgressLog {
     /// When a node last answered at a seed.
     seed_seen: Option<Instant>,
     stuck: Debounced,
+}
+
+impl ProgressLog {
+    /// Nodes never start at the same moment, so waiting is normal until requests fail for it.
+    fn note_waiting(&mut self, text: Option<String>, now: Instant) {
+        self.waiting_since = text.as_ref().map(|_| self.waiting_since.unwrap_or(now));
+        let is_long = self.waiting_since.is_some_and(|since| now >= since + FIRST_JOIN_TIMEOUT);
+        if let Some(text) = self.waiting.update(text.clone().filter(|_| !is_long), now) {
+            tracing::info!("{text}");
+        }
+        if let Some(text) = self.waiting_too_long.update(text.filter(|_| is_long), now) {
+            tracing::warn!("{text}");
+        }
+    }
 }
 
 impl MembershipTask {
@@ -79,12 +96,10 @@ impl MembershipTask {
         // `may_join` logs its own reasons.
         let waits_for = progress.waits_for.clone().filter(|_| self.joining.blocker().is_none());
         let shortage = self.known.view().and_then(Backups::of).and_then(Backups::shortage);
-        let ProgressLog { waiting, few_backups, isolation, stuck, .. } = &mut self.log;
-        let warnings = [
-            waiting.update(waits_for, now),
-            few_backups.update(shortage, now),
-            isolation.update(progress.isolation.clone(), now),
-        ];
+        self.log.note_waiting(waits_for, now);
+        let ProgressLog { few_backups, isolation, stuck, .. } = &mut self.log;
+        let warnings =
+            [few_backups.update(shortage, now), isolation.update(progress.isolation.clone(), now)];
         warnings.into_iter().flatten().for_each(|text| tracing::warn!("{text}"));
         let was_stuck = stuck.is_logged();
         match stuck.update(progress.stuck.clone(), now) {
@@ -195,6 +210,19 @@ fn voter_names(known: &ClusterSnapshot) -> Vec<MemberName> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_long_wait_is_a_warning() {
+        let start = Instant::now();
+        let mut log = ProgressLog::default();
+        let mut warns = |text: Option<&str>, seconds| {
+            log.note_waiting(text.map(Into::into), start + std::time::Duration::from_secs(seconds));
+            log.waiting_too_long.is_logged()
+        };
+        assert_eq!([0, 14, 15, 16].map(|at| warns(Some("n2"), at)), [false, false, false, true]);
+        assert!(!warns(None, 17));
+        assert_eq!([18, 20].map(|at| warns(Some("n2"), at)), [false, false]);
+    }
 
     #[test]
     fn a_lost_majority_of_the_voters_is_explained() {
