@@ -14,6 +14,9 @@ use crate::wait::wait_for_within;
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
+/// Where Debian installs the modules of Node.js.
+pub(crate) const NODE_MODULES: &str = "/usr/share/nodejs";
+
 /// Rails takes seconds of processor time to start.
 const START_TIMEOUT: Duration = Duration::from_secs(180);
 
@@ -74,8 +77,7 @@ impl Application {
         let file = |name: &str| format!("{ROOT}/applications/{name}");
         let with = |program: &Path, arguments: &[&str]| {
             let mut command = Command::new(program);
-            // Where Debian installs the modules of Node.js.
-            command.args(arguments).env("NODE_PATH", "/usr/share/nodejs");
+            command.args(arguments).env("NODE_PATH", NODE_MODULES);
             command
         };
         let php = |locks: &str| {

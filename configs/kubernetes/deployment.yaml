@@ -31,6 +31,8 @@ spec:
         - name: my-service
           # Built with ../docker/Dockerfile.
           image: my-service:1
+          # IPv4 and IPv6. On a kernel without IPv6, write 0.0.0.0.
+          args: ["[::]:8080"]
           ports:
             - {name: http, containerPort: 8080}
             - {name: quic, containerPort: 7001, protocol: UDP}

@@ -1,5 +1,5 @@
 # An application in any language, with a node beside it that speaks the Redis protocol. It needs
-# service.yaml, and Kubernetes 1.29 or later.
+# service.yaml, and Kubernetes 1.30 or later.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -47,7 +47,8 @@ spec:
             # Remove it if you run a single pod.
             - {name: REPLICA__CLUSTER__EXPECT, value: "2"}
             - {name: REPLICA__RESP__LISTEN, value: "127.0.0.1:6379"}
-            - {name: REPLICA__APP__HTTP, value: "0.0.0.0:7002"}
+            # IPv4 and IPv6. On a kernel without IPv6, write 0.0.0.0.
+            - {name: REPLICA__APP__HTTP, value: "[::]:7002"}
           # The application starts when this passes, and finds the Redis port open.
           startupProbe:
             httpGet: {path: /live, port: health}
@@ -84,7 +85,7 @@ spec:
           lifecycle:
             # Requests still arrive until every proxy knows that this pod stops.
             preStop:
-              exec: {command: ["sleep", "7"]}
+              sleep: {seconds: 7}
           securityContext:
             allowPrivilegeEscalation: false
             capabilities: {drop: [ALL]}

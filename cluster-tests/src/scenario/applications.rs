@@ -11,7 +11,7 @@ use clap::ValueEnum as _;
 
 use super::load_test::start_founders;
 use super::{ScenarioReport, ScenarioRun};
-use crate::applications::{Application, Instances};
+use crate::applications::{Application, Instances, NODE_MODULES};
 use crate::client::{Client, CookieJar};
 use crate::cluster::{Cluster, Credentials, Nodes as _, Setup};
 use crate::ports::free_tcp_ports;
@@ -48,7 +48,25 @@ pub(super) fn applications(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
     let (mut cluster, ports) = prepare(run)?;
     start_founders(&mut cluster, NODES)?;
     check_own_store(&ports)?;
+    if chosen.is_empty() || chosen.contains(&Application::Express) {
+        check_documented_client(ports[0])?;
+    }
     Ok(report)
+}
+
+/// The lines for node-redis in the manual connect, and survive the loss of their connection.
+fn check_documented_client(port: SocketAddr) -> Result<()> {
+    const PAGE: &str = include_str!("../../../docs/other-languages.md");
+    const USE: &str = "client.emit('error', new Error('the connection was lost'));
+        client.ping().then((answer) => { console.log(answer); process.exit(); });";
+
+    let block = PAGE.split("```").find_map(|block| block.strip_prefix("js\n"));
+    let lines = block.context("the page has no JavaScript")?;
+    let script = lines.replace("127.0.0.1:6379", &port.to_string()) + USE;
+    let mut node = Command::new("node");
+    let answer = process::run(node.args(["-e", &script]).env("NODE_PATH", NODE_MODULES))?;
+    ensure!(answer.trim() == "PONG", "the client of the manual gets {answer:?}");
+    Ok(())
 }
 
 /// Nodes with a log, and the addresses of their Redis ports.

@@ -2,7 +2,7 @@
 //! volumes and probes, and follows the Services with a DNS name and the addresses for clients.
 
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -129,7 +129,12 @@ impl<'p> Kubelet<'p> {
             "metadata": { "name": name }, "target": { "name": MACHINE },
         });
         self.plane.post(&format!("{PODS}/{name}/binding"), &binding)?;
-        let (mut http_port, mut redis) = (HTTP_PORT, None);
+        for container in items(&object["spec"]["containers"]) {
+            let hook = &container["lifecycle"]["preStop"]["exec"];
+            ensure!(hook.is_null(), "an image may lack the program of {hook}");
+        }
+        let mut http = text(&container["args"][0]).to_owned();
+        let mut redis = None;
         for variable in items(&container["env"]) {
             let (key, value) = (text(&variable["name"]), self.value_of(variable)?);
             if key == SEEDS {
@@ -138,9 +143,7 @@ impl<'p> Kubelet<'p> {
                 ensure!(service?["spec"]["clusterIP"] == "None", "{value} is not headless");
                 self.seed = Some(value);
             } else if key == HTTP {
-                let address: SocketAddr = value.parse()?;
-                ensure!(address.ip().is_unspecified(), "no probe reaches {address}");
-                http_port = address.port().into();
+                http = value;
             } else if key == RESP {
                 ensure!(value == "127.0.0.1:6379", "the application expects no store at {value}");
                 let address = *redis.insert(free_tcp_ports(1)?[0]);
@@ -152,9 +155,11 @@ impl<'p> Kubelet<'p> {
             }
         }
         ensure!(redis.is_none() || container["args"] == json!(["run"]), "{name} runs no node");
+        let http: SocketAddr = http.parse().with_context(|| format!("{name} has no address"))?;
+        ensure!(http.ip() == Ipv6Addr::UNSPECIFIED, "no probe over IPv6 reaches {http}");
         cluster.spawn(node)?;
         cluster.wait_until_listening(node)?;
-        let probe = |kind| Probe::of(container, kind, http_port);
+        let probe = |kind| Probe::of(container, kind, http.port().into());
         if redis.is_some() {
             probe("startupProbe")?.wait_for_success(cluster.http(node))?;
         }
