@@ -1,22 +1,21 @@
 #!/usr/bin/env bash
-# Follows README.md like a new user: creates a project outside of this workspace with its commands,
-# copies the program, runs it as two nodes with a secret, and uses both with the cookies of one
-# browser. If a step fails, prints the logs of both nodes and exits with an error.
+# Follows README.md like a new user: creates a project outside of this workspace, copies the program,
+# and runs the commands as they are printed, on free ports. If a step fails, prints the logs and exits
+# with an error.
 # With --only-build, it ends after the build.
+# shellcheck source=/dev/null
 set -euo pipefail
+shopt -s expand_aliases
 
 repo=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 readonly repo
 readonly PATIENCE_SECONDS=60
 
 work=$(mktemp -d)
-nodes=()
 
 finish() {
     local status=$?
-    if ((${#nodes[@]} > 0)); then
-        kill -KILL "${nodes[@]}" 2>/dev/null || true
-    fi
+    jobs -p | xargs -r kill -KILL 2>/dev/null || true
     if ((status != 0)); then
         tail -n +1 "$work"/*.log >&2 2>/dev/null || true
         echo "embed: FAILED" >&2
@@ -30,28 +29,34 @@ fail() {
     exit 1
 }
 
-# block KIND: prints the first code block of this kind after the heading "Use it" in the README.
+# block PAGE TEXT: prints the first code block of the page that contains this text, with our ports.
 block() {
-    awk -v open="\`\`\`$1" '
-        /^## Use it/ { here = 1 }
-        on && $0 == "```" { exit }
-        on { print }
-        here && $0 == open { on = 1 }
-    ' "$repo/README.md"
+    awk -v text="$2" '
+        /^```/ && on && index(lines, text) { printf "%s", lines; found = 1; exit }
+        /^```/ { on = !on; lines = ""; next }
+        { lines = lines $0 "\n" }
+        END { exit !found }
+    ' "$repo/$1" | sed -E "s/127\.0\.0\.1:(808|700)/127.0.0.1:$ports/g" ||
+        fail "$1 has no block with: $2"
 }
 
-# free_port tcp|udp: finds a free port below the range that the system assigns automatically.
-free_port() {
-    local port
+# follow TEXT: runs the commands of that block of the README in this shell.
+follow() {
+    block README.md "$1" >"$work/commands"
+    source "$work/commands"
+}
+
+# Prints all digits but the last of ten free ports, below the range that the system assigns.
+free_ports() {
+    local digits
     for _ in {1..100}; do
-        port=$((20000 + RANDOM % 12000))
-        if ! grep -q "$(printf ':%04X ' "$port")" /proc/net/"$1" && [[ " ${taken:-} " != *" $port "* ]]; then
-            taken="${taken:-} $port"
-            chosen=$port
+        digits=$((2000 + RANDOM % 1200))
+        if ! grep -qf <(printf ':%04X \n' "$digits"{0..9}) /proc/net/{tcp,udp}*; then
+            echo "$digits"
             return
         fi
     done
-    fail "no free port"
+    fail "no free ports"
 }
 
 # expect WHAT WANTED FOUND
@@ -70,59 +75,76 @@ wait_for() {
     done
 }
 
-browse() {
-    curl --silent --show-error --fail --max-time 20 --cookie "$work/jar" --cookie-jar "$work/jar" "$@"
+# visit NODE PATH [ARGUMENT]…: another browser than that of the README.
+visit() {
+    curl --silent --show-error --fail --max-time 20 --cookie other --cookie-jar other \
+        "http://127.0.0.1:$ports$1$2" "${@:3}"
+}
+
+# expect_clean_end PROCESS
+expect_clean_end() {
+    local status=0
+    wait "$1" || status=$?
+    expect "status of a node that was asked to end" 0 "$status"
+}
+
+# three_nodes MODE
+three_nodes() {
+    echo "== three nodes, $1"
+    rm -f jar other
+    follow REPLICA__CLUSTER__SEEDS >"$work/$1.log" 2>&1
+    mapfile -t nodes <<<"$(jobs -pr)"
+    for node in 1 2 3; do
+        wait_for "node $node serves" visit "$node" /health
+    done
+    grep -q "member of the cluster.*$1" "$work/$1.log" || fail "the mode is not $1"
+    grep -q "ignoring node.toml" "$work/$1.log" || fail "no warning names node.toml"
+
+    expect "first visit, on the first node" "Hello, guest. Visit 1, theme light." "$(visit 1 /)"
+    cp other planted
+    visit 1 /login --data ada
+    expect "after the login, on the second" "Hello, ada. Visit 2, theme light." "$(visit 2 /)"
+    expect "again on the first" "Hello, ada. Visit 3, theme light." "$(visit 1 /)"
+    expect "with the id before the login" 410 "$(curl --silent --output /dev/null \
+        --write-out '%{http_code}' --cookie planted "http://127.0.0.1:${ports}2")"
+
+    follow 'kill -KILL' >answer 2>"$work/curl.log"
+    expect "after a crash" "Hello, ada. Visit 1, theme light." "$(<answer)"
+    expect_clean_end "${nodes[0]}"
+    expect_clean_end "${nodes[1]}"
 }
 
 echo "== a project in an empty folder"
 cd "$work"
-commands=$(block sh)
-[[ $commands == *"--git REPOSITORY replica-sessions"* ]] || fail "README.md does not add the library"
-# This clone instead of a copy from the network, so that uncommitted changes count.
-# shellcheck source=/dev/null
-CARGO_TERM_QUIET=true source <(echo "${commands/--git REPOSITORY replica-sessions/--path \"\$repo\"/crates/replica}")
-block rust >src/main.rs
-grep -q 'fn main' src/main.rs || fail "README.md has no program"
+ports=$(free_ports)
 # A separate target folder, because the profiles of the workspace do not apply to this project. It is
 # inside the workspace's folder, so that the next run can reuse it.
-CARGO_PROFILE_DEV_DEBUG=0 CARGO_TARGET_DIR="$repo/target/embed" cargo build --quiet
+export CARGO_TERM_QUIET=true CARGO_PROFILE_DEV_DEBUG=0 CARGO_TARGET_DIR="$repo/target/embed"
+commands=$(block README.md "--git REPOSITORY replica-sessions")
+# This clone instead of a copy from the network, so that uncommitted changes count.
+source <(echo "${commands/--git REPOSITORY replica-sessions/--path \"\$repo\"/crates/replica}")
+ln -s "$CARGO_TARGET_DIR" target
+block docs/recipes.md metrics_routes >metrics.rs
+block README.md 'fn main' | sed '/println!/r metrics.rs' >src/main.rs
+cargo build
 [[ ${1:-} != --only-build ]] || exit 0
 
-echo "== two nodes"
-free_port udp && quic1=$chosen
-free_port udp && quic2=$chosen
-free_port tcp && http1=$chosen
-free_port tcp && http2=$chosen
-cd "$work"
-REPLICA__CLUSTER__SECRET=$(openssl rand -hex 32)
-export REPLICA__CLUSTER__SECRET REPLICA__CLUSTER__SEEDS="127.0.0.1:$quic1,127.0.0.1:$quic2"
-export REPLICA__SESSION__COOKIE__SECURE=false
-# No balancer has to notice the stop.
-export REPLICA__NODE__DRAIN_GRACE=1s
-program="$repo/target/embed/debug/my-service"
-REPLICA__NODE__LISTEN="127.0.0.1:$quic1" "$program" "127.0.0.1:$http1" >n1.log 2>&1 &
-nodes+=($!)
-REPLICA__NODE__LISTEN="127.0.0.1:$quic2" "$program" "127.0.0.1:$http2" >n2.log 2>&1 &
-nodes+=($!)
-first="http://127.0.0.1:$http1" second="http://127.0.0.1:$http2"
-wait_for "the first node serves" curl --silent --fail --max-time 5 "$first/health"
-wait_for "the second node serves" curl --silent --fail --max-time 5 "$second/health"
-
-echo "== one session on both"
-expect "first visit, on the first node" "Hello, guest. Visit 1, theme light." "$(browse "$first/")"
-cp jar planted
-browse --header 'Content-Type: text/plain' --data ada "$first/login"
-expect "after the login, on the second" "Hello, ada. Visit 2, theme light." "$(browse "$second/")"
-expect "again on the first" "Hello, ada. Visit 3, theme light." "$(browse "$first/")"
-expect "with the id before the login" 410 \
-    "$(curl --silent --output /dev/null --write-out '%{http_code}' --cookie planted "$second/")"
-
-echo "== the end"
-kill -TERM "${nodes[@]}"
-for node in "${nodes[@]}"; do
-    status=0
-    wait "$node" || status=$?
-    expect "status of a node that was asked to end" 0 "$status"
+echo "== alone, with metrics and with settings that it does not read"
+echo 'replication.ack = "all"' >node.toml
+METRICS=127.0.0.1:${ports}9 REPLICA__PERSISTENCE__DIR=sessions cargo run >"$work/alone.log" 2>&1 &
+wait_for "it serves" visit 0 /health
+follow 'alias browse' >answer 2>"$work/curl.log"
+expect "after the login" "Hello, ada. Visit 1, theme light." "$(<answer)"
+expect "a metric" "replica_members 1" "$(visit 9 /metrics | grep '^replica_members')"
+for setting in REPLICA__PERSISTENCE__DIR node.toml; do
+    grep -q "ignoring $setting" "$work/alone.log" || fail "no warning names $setting"
 done
-nodes=()
+kill $!
+expect_clean_end $!
+
+# No balancer has to notice a stop.
+export REPLICA__NODE__DRAIN_GRACE=0s
+three_nodes all-to-all
+follow REPLICA__REPLICATION__MODE
+three_nodes primary-backup
 echo "embed: ok"
