@@ -21,7 +21,7 @@
 //!
 //! | your application uses | feature |
 //! |---|---|
-//! | tower-sessions 0.15 | `tower-sessions` (default) |
+//! | tower-sessions 0.15, axum-login 0.19 | `tower-sessions` (default) |
 //! | tower-sessions 0.14, axum-login 0.18 | `tower-sessions-0-14` |
 //! | actix-session 0.12 | `actix-session` |
 //! | actix-session 0.11, actix-identity 0.9 | `actix-session-0-11` |

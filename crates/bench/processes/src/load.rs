@@ -15,7 +15,7 @@ use serde::Serialize;
 use crate::servers::Servers;
 
 /// How long writes may take to reach all nodes after the load. Those that do not are lost.
-const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(2);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 

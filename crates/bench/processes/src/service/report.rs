@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::loads::{self, OtherLoads};
 use super::{Contender, Propagation, Round, Settings};
-use crate::load::{CheckCounts, Measurement};
+use crate::load::{CONVERGENCE_TIMEOUT, CheckCounts, Measurement};
 use crate::servers::{Kind, NODES};
 
 /// The results of a service: medians of all rounds, and error totals.
@@ -134,7 +134,13 @@ fn markdown(settings: &Settings, contenders: &[Contender], rows: &[Row]) -> Stri
              |---|---|---|---|---|---|---|\n";
     for row in with_sessions() {
         let _ = write!(text, "| {} | {:.0} B |", row.title, row.bytes_per_copy.unwrap_or_default());
-        row.propagation_ms.iter().flatten().for_each(|ms| text += &format!(" {ms:.2} ms |"));
+        for ms in row.propagation_ms.iter().flatten() {
+            if *ms < CONVERGENCE_TIMEOUT.as_secs_f64() * 1e3 {
+                let _ = write!(text, " {ms:.2} ms |");
+            } else {
+                text += " timeout |";
+            }
+        }
         let traffic = row.bytes_per_write.map(|traffic| traffic.map(|it| format!("{it:.0} B")));
         let [alone, loaded] = traffic.unwrap_or_else(|| ["", ""].map(str::to_owned));
         let _ = writeln!(text, " {alone} | {loaded} |");
