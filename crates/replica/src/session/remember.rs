@@ -146,7 +146,8 @@ impl Session {
         let (Some(planned), Some(user)) = (planned, &changes.user) else { return };
         match Box::pin(replica.store_refresh_token(planned, user, label)).await {
             Ok(token) => {
-                let answer = (token, SystemTime::now() + Duration::from_millis(planned.valid_ms));
+                let now = super::system_time(self.driver().clock.cluster_time());
+                let answer = (token, now + Duration::from_millis(planned.valid_ms));
                 self.working().browser_token.answer = Some(Some(answer));
             }
             Err(error) => tracing::warn!("a visitor will not stay signed in: {error}"),

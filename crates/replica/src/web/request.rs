@@ -2,7 +2,7 @@
 //! before the response is sent.
 
 use std::sync::{Arc, Weak};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use axum::extract::Request;
 use axum::http::header::{ACCEPT, CACHE_CONTROL, RETRY_AFTER, VARY};
@@ -25,6 +25,7 @@ use crate::error::{CommitError, Error};
 use crate::limits::{COOKIES_PER_NAME_MAX, SLOW_REQUEST};
 use crate::session::Session;
 use crate::session::finish_on_drop::FinishOnDrop;
+use crate::session::system_time;
 use crate::session::working_copy::{Keep, State};
 
 /// Header with the acknowledgements of a write: `got/asked`.
@@ -370,7 +371,8 @@ impl RequestSession {
         if let Some(token) = working.browser_token.answer.take() {
             let (value, max_age) = match token {
                 Some((token, expires)) => {
-                    (token.secret(), expires.duration_since(SystemTime::now()))
+                    let now = system_time(replica.shared.driver.clock.cluster_time());
+                    (token.secret(), expires.duration_since(now))
                 }
                 None => (String::new(), Ok(Duration::ZERO)),
             };
