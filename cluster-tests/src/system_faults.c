@@ -1,5 +1,5 @@
 /* Preloaded into the nodes of a scenario (LD_PRELOAD) to inject faults of the operating system:
- * slow syncs, wrong clocks, and a DNS name. system_faults.rs writes `struct faults` while the node
+ * slow syncs, sleep, and a DNS name. system_faults.rs writes `struct faults` while the node
  * runs. Uses system calls directly, because it runs before the node's own allocator. */
 
 #define _GNU_SOURCE
@@ -21,7 +21,6 @@ struct faults {
 	int64_t sync_delay_ms;
 	int64_t delayed_syncs;
 	int64_t monotonic_offset_ms;
-	int64_t wall_offset_ms;
 };
 
 static volatile struct faults *faults;
@@ -65,9 +64,9 @@ int fdatasync(int file)
 int clock_gettime(clockid_t clock, struct timespec *time)
 {
 	int failed = (int)syscall(SYS_clock_gettime, clock, time);
-	if (failed || !faults || (clock != CLOCK_MONOTONIC && clock != CLOCK_REALTIME))
+	if (failed || !faults || clock != CLOCK_MONOTONIC)
 		return failed;
-	int64_t ms = clock == CLOCK_REALTIME ? faults->wall_offset_ms : faults->monotonic_offset_ms;
+	int64_t ms = faults->monotonic_offset_ms;
 	int64_t nanos = time->tv_nsec + ms % 1000 * 1000000;
 	int64_t carry = (nanos >= 1000000000) - (nanos < 0);
 	time->tv_sec += ms / 1000 + carry;

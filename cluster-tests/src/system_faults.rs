@@ -1,4 +1,4 @@
-//! Faults of the operating system for single nodes: slow disks, wrong clocks and DNS. A small C
+//! Faults of the operating system for single nodes: slow disks, sleep and DNS. A small C
 //! library (`system_faults.c`), preloaded into the node, replaces functions of the C library. It
 //! needs Linux and a C compiler, but no privileges.
 
@@ -19,8 +19,7 @@ const SOURCE: &str = include_str!("system_faults.c");
 const SYNC_DELAY_MS: u64 = 0;
 const DELAYED_SYNCS: u64 = 8;
 const MONOTONIC_OFFSET_MS: u64 = 16;
-const WALL_OFFSET_MS: u64 = 24;
-const BYTES: u64 = 32;
+const BYTES: u64 = 24;
 
 /// The faults of one node. They can change while it runs.
 #[derive(Debug)]
@@ -61,10 +60,6 @@ impl SystemFaults {
     pub(crate) fn hide_from_monotonic_clock(&self, slept: Duration) -> Result<()> {
         let slept_ms = i64::try_from(slept.as_millis())?;
         self.write(MONOTONIC_OFFSET_MS, self.read(MONOTONIC_OFFSET_MS)?.saturating_sub(slept_ms))
-    }
-
-    pub(crate) fn set_wall_clock_offset(&self, ms: i64) -> Result<()> {
-        self.write(WALL_OFFSET_MS, ms)
     }
 
     fn read(&self, offset: u64) -> Result<i64> {

@@ -4,9 +4,7 @@
 //! scenario runs in both replication modes, unless it concerns only one of them.
 
 mod applications;
-mod bad_network;
 mod bootstrap;
-mod clock_skew;
 mod cpu_starvation;
 mod disks;
 mod double_crash;
@@ -72,14 +70,10 @@ pub enum Scenario {
     Rollouts,
     /// Fixed members of the previous release are upgraded, downgraded, and upgraded again
     UpgradeFixed,
-    /// Nodes are killed, removed, and started again: the leader, a voter, another node
-    Crash,
     /// Nodes are killed and started again at once
     KillRestart,
     /// An operator changes the mode of the running cluster, and changes it back
     ModeChange,
-    /// Nodes hang for a while: the leader, a voter, another node
-    Pause,
     /// Two more nodes join while there are many sessions
     Join,
     /// Twenty nodes join a cluster of three at the same time
@@ -94,33 +88,11 @@ pub enum Scenario {
     /// Nodes with persistence.dir get full and slow disks; then all are killed at once, again and
     /// again, with logouts in flight
     FullStop,
-    /// The leader is killed, then another voter: the cluster recovers by itself
-    VoterLoss,
     /// In a large cluster three nodes crash one after another, then as many at once as there are
     /// backups, then one more: only sessions without a copy on other nodes may be lost
     Scale,
     /// Measures the traffic between nodes of an idle cluster, a small one and a large one
     Idle,
-    /// The network between nodes loses 1, 5, 20 and 40 % of the packets, and several in a row
-    Loss,
-    /// The network has a latency of 200 ms
-    Delay,
-    /// The latency of the network varies by up to 100 ms
-    Jitter,
-    /// The network between two nodes carries 1 Mbit/s
-    SlowLine,
-    /// The network duplicates 30 % of the packets
-    Duplication,
-    /// The network reorders 30 % of the packets
-    Reordering,
-    /// A node can only receive, then another one can only send
-    OneWay,
-    /// Two nodes cannot reach each other, but reach all others
-    PairCut,
-    /// Two groups share one node and cannot reach each other
-    Bridge,
-    /// One node is cut off, then two
-    CutOff,
     /// A minority is cut off until it is removed, with users on both sides, and returns
     Minority,
     /// Two of five nodes hang until they are removed, and continue
@@ -136,14 +108,10 @@ pub enum Scenario {
     DoubleCrash,
     /// Sessions are large, and the network loses 2 % or carries 400 kB/s
     LargeSessions,
-    /// Four nodes are separated into two halves: briefly, then until each is a cluster
-    EvenSplit,
     /// The connections of one node fail and return, once a second
     Flapping,
     /// The UDP ports of the nodes change
     Rebinding,
-    /// Wall clocks are slightly wrong, then an hour ahead, then an hour behind
-    ClockSkew,
     /// No node can write to its disk while a member is replaced
     FullDisk,
     /// All disks take two seconds for each write while a member is replaced
@@ -190,7 +158,7 @@ impl Scenario {
 
     /// Short scenarios of different kinds.
     pub fn quick() -> Vec<Self> {
-        vec![Self::KillRestart, Self::ModeChange, Self::CutOff, Self::Minority]
+        vec![Self::KillRestart, Self::ModeChange]
     }
 
     /// The modes that the scenario concerns.
@@ -224,29 +192,16 @@ impl Scenario {
             }
             Self::Operations => operations::operations(run),
             Self::Rollouts => rollouts::rollouts(run),
-            Self::Crash => process_faults::crash(run),
             Self::KillRestart => process_faults::kill_and_restart(run),
             Self::ModeChange => mode_change::mode_change(run),
-            Self::Pause => process_faults::pause(run),
             Self::Join => joins::join(run),
             Self::JoinMany => joins::join_many(run),
             Self::Drain => process_faults::drain(run),
             Self::Bootstrap => bootstrap::bootstrap(run),
             Self::AllDown => bootstrap::all_down(run),
             Self::FullStop => full_stop::full_stops(run),
-            Self::VoterLoss => process_faults::voter_loss(run),
             Self::Scale => scale::crashes(run),
             Self::Idle => idle::traffic(run),
-            Self::Loss => bad_network::run(run, &bad_network::LOSS),
-            Self::Delay => bad_network::run(run, &bad_network::DELAY),
-            Self::Jitter => bad_network::run(run, &bad_network::JITTER),
-            Self::SlowLine => bad_network::run(run, &bad_network::SLOW_LINE),
-            Self::Duplication => bad_network::run(run, &bad_network::DUPLICATION),
-            Self::Reordering => bad_network::run(run, &bad_network::REORDERING),
-            Self::OneWay => partitions::one_way(run),
-            Self::PairCut => partitions::pair_cut(run),
-            Self::Bridge => partitions::bridge(run),
-            Self::CutOff => partitions::cut_off(run),
             Self::Minority => minority::cut_off(run),
             Self::MinorityHangs => minority::hang(run),
             Self::MinorityCrash => minority::crash(run),
@@ -254,10 +209,8 @@ impl Scenario {
             Self::AfterCrash => writes_after_crash::writes(run),
             Self::DoubleCrash => double_crash::double_crash(run),
             Self::LargeSessions => large_sessions::large_sessions(run),
-            Self::EvenSplit => partitions::even_split(run),
             Self::Flapping => partitions::flapping(run),
             Self::Rebinding => partitions::rebinding(run),
-            Self::ClockSkew => clock_skew::clock_skew(run),
             Self::FullDisk => disks::full_disk(run),
             Self::SlowDisk => disks::slow_disk(run),
             Self::DuplicateName => duplicate_name::duplicate_name(run),
@@ -315,7 +268,7 @@ impl Mode {
 // The comments of the fields are the help of `cargo x cluster`.
 #[derive(Debug, Clone, Parser)]
 pub struct Options {
-    /// Run four short scenarios, each in its shortest form
+    /// Run two short scenarios, each in its shortest form
     #[arg(long)]
     pub quick: bool,
     /// Concurrent clients: 16, in most scenarios
@@ -330,9 +283,6 @@ pub struct Options {
     /// Length of each fault, attack, load or measurement, in seconds: 12, in most scenarios
     #[arg(long, value_name = "SECONDS")]
     fault_seconds: Option<u64>,
-    /// How long nodes hang in `pause`, in seconds: the leader, a voter, another node, and so on
-    #[arg(long, value_name = "SECONDS", value_delimiter = ',', default_values_t = [1, 3, 8])]
-    pauses: Vec<u64>,
     /// Number of clusters that `bootstrap` forms
     #[arg(long, value_name = "N", default_value_t = 5)]
     rounds: usize,

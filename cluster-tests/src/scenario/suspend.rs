@@ -1,5 +1,4 @@
-//! Machines sleep: their processes and their monotonic clocks stop, while wall clocks continue. In
-//! the scenario `pause`, only processes stop.
+//! Machines sleep: their processes and their monotonic clocks stop, while wall clocks continue.
 
 use std::time::{Duration, Instant};
 

@@ -12,7 +12,7 @@ use test_support::load::{LoadProgress, LoadSettings, run_during};
 
 use super::Setup;
 use super::conditions::Conditions;
-use crate::cluster::{Cluster, End, HEALS_WITHIN};
+use crate::cluster::{Cluster, End, HEALS_WITHIN, RETURN_WITHIN};
 use crate::scenario::{SECOND, up_to};
 use crate::users::Users;
 
@@ -35,7 +35,11 @@ pub(crate) struct Round<'a> {
 impl<'a> Round<'a> {
     pub(super) fn new(cluster: &'a Cluster, setup: Setup, users: &'a mut Users) -> Self {
         let balancer = Arc::new(Balancer::new(&cluster));
-        let history = History { removed_nodes_keep_writes: true, ..History::default() };
+        let history = History {
+            removed_nodes_keep_writes: true,
+            return_within: Some(RETURN_WITHIN),
+            ..History::default()
+        };
         Self { cluster, setup, users, balancer, began: Instant::now(), history }
     }
 
