@@ -5,6 +5,7 @@ mod keys;
 mod members;
 mod memory;
 mod merges;
+mod required_acks;
 mod restores;
 mod slow_links;
 mod under_load;
@@ -33,6 +34,10 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "crashes", run: under_load::crashes },
     Scenario { name: "join-2-mbit", run: slow_links::join_at_2_mbit },
     Scenario { name: "join-10-mbit", run: slow_links::join_at_10_mbit },
+    Scenario { name: "join-256-kbit", run: slow_links::join_at_256_kbit },
+    Scenario { name: "write-burst", run: slow_links::write_burst },
+    Scenario { name: "write-far", run: slow_links::write_far },
+    Scenario { name: "required-acks", run: required_acks::cut_and_shrink },
     Scenario { name: "eviction", run: memory::idle_sessions_go_first },
     Scenario { name: "jump-alone", run: clocks::jump_alone },
     Scenario { name: "jump-survivor", run: clocks::jump_on_the_last_survivor },

@@ -3,7 +3,11 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use test_support::addresses::Nodes as _;
+use test_support::client::Client;
+use test_support::wait::wait_for_within;
 
+use super::SECOND;
 use crate::cluster::Cluster;
 use crate::network::Link;
 use crate::users::visit;
@@ -13,15 +17,20 @@ const SESSION_BYTES: u64 = 300;
 const VALUE_BYTES: usize = 180;
 
 pub(super) fn join_at_2_mbit(cluster: &Cluster) -> Result<()> {
-    join(cluster, 20_000, 2_000_000)
+    join(cluster, 20_000, 2_000_000, 150)
 }
 
 pub(super) fn join_at_10_mbit(cluster: &Cluster) -> Result<()> {
-    join(cluster, 50_000, 10_000_000)
+    join(cluster, 50_000, 10_000_000, 150)
 }
 
-/// A node joins in twice the time that the data needs, with at most 1.5 times its bytes.
-fn join(cluster: &Cluster, sessions: usize, bits_per_second: u64) -> Result<()> {
+/// This takes four minutes, in which heartbeats and acknowledgements add up.
+pub(super) fn join_at_256_kbit(cluster: &Cluster) -> Result<()> {
+    join(cluster, 20_000, 256_000, 200)
+}
+
+/// A node joins in twice the time that the data needs, with at most this percentage of its bytes.
+fn join(cluster: &Cluster, sessions: usize, bits_per_second: u64, percent_max: u64) -> Result<()> {
     cluster.form(1)?;
     visit(cluster, 0, sessions, VALUE_BYTES)?;
     let delay = Duration::from_millis(fastrand::u64(1..20));
@@ -35,6 +44,46 @@ fn join(cluster: &Cluster, sessions: usize, bits_per_second: u64) -> Result<()> 
     let arrived = cluster.status(1)?.sessions;
     let result = format!("{arrived} of {sessions} sessions ({data} bytes) took {sent} bytes");
     tracing::info!("{result}");
-    ensure!(arrived == sessions && 2 * sent <= 3 * data, result);
+    ensure!(arrived == sessions && 100 * sent <= percent_max * data, result);
     health
+}
+
+/// A burst of writes needs the link for 16 s, far longer than any timer.
+// Tests rule repeat-only-dropped (B7).
+pub(super) fn write_burst(cluster: &Cluster) -> Result<()> {
+    const SESSIONS: usize = 500;
+    const BYTES: usize = 4_000;
+    cluster.set("replication.ack", "local");
+    cluster.form(2)?;
+    let delay = Duration::from_millis(fastrand::u64(1..20));
+    cluster.network.set_link(Link { bits_per_second: 1_000_000, delay, ..Link::LAN });
+    let before = cluster.network.bytes();
+    visit(cluster, 0, SESSIONS, BYTES)?;
+    wait_for_within("all writes are acknowledged", 32 * SECOND, SECOND / 5, || {
+        cluster.status(0).ok().filter(|status| status.peers[0].lag_sessions == 0)
+    })?;
+    let sent = cluster.network.bytes() - before;
+    let data = (SESSIONS * BYTES) as u64;
+    let resent = cluster.status(0)?.counters["batches_resent"];
+    let result = format!("{data} bytes took {sent} bytes, and {resent} batches were sent again");
+    tracing::info!("{result}");
+    ensure!(cluster.status(1)?.sessions == SESSIONS, "sessions are missing");
+    ensure!(resent == 0 && 2 * sent <= 3 * data, result);
+    Ok(())
+}
+
+/// Each write gets its acknowledgement, although a round trip takes 300 to 600 ms.
+// Tests rules ack-level (C1) and repeat-only-dropped (B7).
+pub(super) fn write_far(cluster: &Cluster) -> Result<()> {
+    let delay = Duration::from_millis(fastrand::u64(150..300));
+    cluster.network.set_link(Link { delay, ..Link::LAN });
+    cluster.form(3)?;
+    let mut client = Client::new();
+    for path in std::iter::once("/login?user=ada").chain(["/incr"; 20]) {
+        let response = cluster.get(&mut client, cluster.any_running(), path)?;
+        ensure!(response.ack() == Some((1, 1)), "{path}: {:?} {}", response.ack(), response.body);
+    }
+    let count = cluster.get(&mut client, cluster.any_running(), "/count")?.body;
+    ensure!(count == "20", "20 additions count as {count}");
+    Ok(())
 }
