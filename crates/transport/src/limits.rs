@@ -108,7 +108,8 @@ pub(crate) const PROBE_TIMEOUT_FRACTION: f64 = 1.0 / 3.0;
 pub(crate) const PROBE_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Initial estimate of the round trip time. Losing the first packet costs a small multiple of it.
-pub(crate) const INITIAL_RTT: Duration = Duration::from_millis(20);
+/// With less, a handshake repeats its packets faster than a link of 128 kbit/s carries them.
+pub(crate) const INITIAL_RTT: Duration = Duration::from_millis(100);
 
 /// Packets that a peer may receive before it acknowledges them at once, instead of one. Most
 /// acknowledgements then travel with a frame. More would stall a small congestion window.

@@ -24,9 +24,9 @@ pub(super) fn join_at_10_mbit(cluster: &Cluster) -> Result<()> {
     join(cluster, 50_000, 10_000_000, 150)
 }
 
-/// This takes four minutes, in which heartbeats and acknowledgements add up.
-pub(super) fn join_at_256_kbit(cluster: &Cluster) -> Result<()> {
-    join(cluster, 20_000, 256_000, 200)
+/// This takes eight minutes, in which heartbeats and acknowledgements add up.
+pub(super) fn join_at_128_kbit(cluster: &Cluster) -> Result<()> {
+    join(cluster, 20_000, 128_000, 250)
 }
 
 /// A node joins in twice the time that the data needs, with at most this percentage of its bytes.
