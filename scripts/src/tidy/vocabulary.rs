@@ -35,6 +35,7 @@ const FENCES: [Fence; 10] = [
         places: &[
             "cluster-tests/",
             "crates/bench/processes/",
+            "crates/cluster-sim/",
             "crates/node/",
             "crates/replica/src/config",
             "crates/replica/tests/config",

@@ -226,8 +226,7 @@ mod tests {
     /// quinn sizes its buffers by this number. They must hold all that the system passes at once.
     #[tokio::test]
     async fn bound_received_at_once_max() {
-        let socket = bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
-        let system = TokioRuntime.wrap_udp_socket(socket).unwrap();
+        let system = bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
         let socket = CountingSocket::new(system.clone(), 0, Arc::default());
         let room = socket.max_receive_segments() * usize::from(DATAGRAM_BYTES_MAX);
         assert!(room < 2 * (64 << 10), "{room}");
