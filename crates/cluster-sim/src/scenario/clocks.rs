@@ -102,6 +102,21 @@ pub(super) fn apart_from_the_start(cluster: &Cluster) -> Result<()> {
     })
 }
 
+/// After a full stop, the founder boots with a clock that is ahead by more than the idle timeout.
+pub(super) fn wrong_founder(cluster: &Cluster) -> Result<()> {
+    cluster.keep_logs();
+    cluster.form(3)?;
+    let users = Users::signed_in(cluster, 20)?;
+    sleep(SECOND);
+    cluster.end(&[0, 1, 2], End::PowerLoss)?;
+    step(cluster, 0, TWO_HOURS_MS / 3);
+    (0..3).try_for_each(|node| cluster.start(node))?;
+    cluster.await_status(1, "it has restored", |status| status.health.starts_with("ok"))?;
+    users.check(cluster)?;
+    restart(cluster, 0, End::Sigterm)?;
+    users.check(cluster)
+}
+
 pub(super) fn suspend(cluster: &Cluster) -> Result<()> {
     cluster.form(1)?;
     let mut users = Users::signed_in(cluster, 20)?;

@@ -44,6 +44,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "jump-cut-off", run: clocks::jump_while_cut_off },
     Scenario { name: "step-and-rollout", run: clocks::step_and_rollout },
     Scenario { name: "clocks-apart", run: clocks::apart_from_the_start },
+    Scenario { name: "wrong-founder", run: clocks::wrong_founder },
     Scenario { name: "suspend", run: clocks::suspend },
     Scenario { name: "retired-seed", run: members::retired_seed },
     Scenario { name: "end-beyond-cut", run: members::end_beyond_a_cut },

@@ -85,6 +85,8 @@ pub(crate) struct Driver {
     is_closed: AtomicBool,
     /// True while the wall clock is too far off to follow.
     refuses_wall_clock: AtomicBool,
+    /// True after the first heartbeat of any peer.
+    has_heard_time: AtomicBool,
     /// Empty until the application asks for events.
     session_events: OnceLock<broadcast::Sender<Report>>,
     /// Empty until the keyspace asks for messages.
@@ -138,6 +140,7 @@ impl Driver {
             queued_messages: PeerQuota::default(),
             is_closed: AtomicBool::new(false),
             refuses_wall_clock: AtomicBool::new(false),
+            has_heard_time: AtomicBool::new(false),
             is_full: AtomicBool::new(false),
             session_events: OnceLock::new(),
             #[cfg(feature = "keyspace")]

@@ -24,7 +24,14 @@ impl Driver {
     /// the cluster state, so no shard starts meanwhile.
     // Rule start-at-cluster-time (H5).
     pub(super) fn take_time(&self, peer: &NodeName, sent: Time) {
-        if self.has_joined() || self.is_member() {
+        // Later heartbeats carry the clock of their sender, even if that is wrong.
+        let is_first = !self.has_heard_time.swap(true, Ordering::Relaxed);
+        if !is_first || self.has_joined() || self.is_member() {
+            return;
+        }
+        // One founder with a wrong clock must not expire what all logs restore.
+        if sent > self.clock.now() && self.log.as_ref().is_some_and(|log| log.log_status().waits())
+        {
             return;
         }
         let link = self.endpoint.status().into_iter().find(|status| status.name == *peer);
