@@ -77,6 +77,7 @@ impl DatagramCounts {
     }
 
     /// Whether all faults of these conditions really occurred. A low rate need not drop anything.
+    #[cfg(test)]
     pub(crate) fn prove(&self, conditions: &Conditions) -> bool {
         let has_delay = !(conditions.delay + conditions.jitter).is_zero();
         let required = [

@@ -223,11 +223,11 @@ unsafe extern "C" fn pthread_join(id: pthread_t, result: *mut *mut c_void) -> c_
 
 /// Variadic like `syscall`. Only the id of the boot differs from the real files.
 #[unsafe(no_mangle)]
-unsafe extern "C" fn open64(path: *const c_char, flags: c_int, mode: c_uint) -> c_int {
+unsafe extern "C" fn open64(path: *const c_char, flags: c_int, rights: c_uint) -> c_int {
     unsafe {
         let is_boot_id = CStr::from_ptr(path) == c"/proc/sys/kernel/random/boot_id";
         let Some(machine) = Machine::current().filter(|_| is_boot_id) else {
-            return glibc!(c"open64", fn(*const c_char, c_int, ...) -> c_int)(path, flags, mode);
+            return glibc!(c"open64", fn(*const c_char, c_int, ...) -> c_int)(path, flags, rights);
         };
         let id = machine.boot.load(Ordering::Relaxed).to_string();
         let file = libc::memfd_create(c"boot_id".as_ptr(), libc::MFD_CLOEXEC);

@@ -79,10 +79,11 @@ impl File {
     }
 
     /// True if the whole file is test code: integration tests, fuzz targets, a `tests.rs` module,
-    /// and the crates `cluster-tests` and `test-support`.
+    /// and the crates `cluster-tests`, `cluster-sim` and `test-support`.
     pub(crate) fn is_test(&self) -> bool {
         let mut parts = self.path.split('/');
         self.path.starts_with("cluster-tests/")
+            || self.path.starts_with("crates/cluster-sim/")
             || self.path.starts_with("crates/test-support/")
             || parts.any(|part| matches!(part, "tests" | "tests.rs" | "fuzz" | "benches"))
     }

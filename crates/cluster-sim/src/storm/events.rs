@@ -50,9 +50,9 @@ fn pause(round: &mut Round<'_>, conditions: &Conditions) -> Result<()> {
         tracing::info!("{} pauses for {time:?}", machine.name());
         round.note_downtime(&[node]);
         if fastrand::bool() {
-            machine.pause(time)
+            machine.pause(time);
         } else {
-            machine.suspend(time)
+            machine.suspend(time);
         }
         end_sessions(round);
         Ok(())

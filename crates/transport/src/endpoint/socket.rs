@@ -218,7 +218,6 @@ fn is_stray(datagram: &[u8], ids: &HashedConnectionIdGenerator) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use quinn::{Runtime as _, TokioRuntime};
 
     use super::*;
     use crate::limits::DATAGRAM_BYTES_MAX;
