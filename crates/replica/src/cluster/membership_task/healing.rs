@@ -171,6 +171,10 @@ impl MembershipTask {
 
     /// Founds, recovers or follows, if one of them is due.
     pub(super) async fn heal(&mut self) {
+        // A node can find its leader and join between two ticks.
+        if !self.raft.leads() && self.has_leader() {
+            self.healing.stuck_ms = 0;
+        }
         let policy = ClusterPolicy {
             expect: self.config.expect,
             silent_wait_ms: millis(self.config.return_within),
