@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use test_support::balancer::Balancer;
-use test_support::check::check;
+use test_support::check::{Violation, check};
 use test_support::history::{Call, FaultPeriod, History, Outcome};
 use test_support::load::{LoadProgress, LoadSettings, run_during};
 
@@ -69,6 +69,7 @@ impl<'a> Round<'a> {
         let mut violations = check(&history).violations;
         // The fewer nodes that are left of a full cluster must first evict (rule M1).
         violations.retain(|it| !(self.setup.is_memory_full && is_refused_as_full(&it.call)));
+        violations.retain(|it| !awaits_only_copy(it, &history));
         match violations.iter().min_by_key(|violation| violation.call.sent) {
             None => Ok(()),
             Some(first) => {
@@ -123,4 +124,17 @@ impl<'a> Round<'a> {
 
 fn is_refused_as_full(call: &Call) -> bool {
     matches!(&call.outcome, Outcome::Refused { reason, .. } if reason.contains("sessions is full"))
+}
+
+/// True for the 503 that promise P1 names: a node that hung has the only copy of one of this client's
+/// writes, and is not back in the cluster yet.
+fn awaits_only_copy(Violation { client, call, .. }: &Violation, history: &History) -> bool {
+    let has_only_copy = |write: &Call| {
+        matches!(write.outcome, Outcome::Done { ack: Some((0, _)), .. })
+            && (write.answered..write.answered + RETURN_WITHIN).contains(&call.sent)
+            && history.was_down(write)
+            && history.was_down(&Call { node: write.node, ..call.clone() })
+    };
+    matches!(call.outcome, Outcome::Refused { status: 503, .. })
+        && history.clients[*client].iter().any(has_only_copy)
 }
