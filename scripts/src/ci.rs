@@ -36,7 +36,9 @@ pub(crate) const STEPS: &[(&str, Step)] = &[
 
 /// The long forms of what `.ci/run` does. Together they take several hours.
 pub(crate) const LONG_STEPS: &[(&str, Step)] = &[
-    ("package", |workspace| cargo(workspace, "package --workspace --allow-dirty")),
+    ("package", |workspace| {
+        cargo(workspace, "package --workspace --exclude cluster-sim --allow-dirty")
+    }),
     ("sim-fixed", |workspace| cargo(workspace, "x sim --seeds 10000")),
     ("sim-five", |workspace| cargo(workspace, "x sim --seeds 1000 --nodes 5")),
     ("sim-all", |workspace| cargo(workspace, "x sim --seeds 10000 --mode all-to-all")),
