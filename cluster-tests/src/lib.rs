@@ -18,6 +18,7 @@ pub mod compose;
 pub mod forms;
 pub mod hostile;
 mod latency;
+pub mod navigation;
 pub mod node_program;
 pub mod proxy;
 pub mod scenario;

@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::{Context as _, Result, ensure};
-use cluster_tests::forms;
 use cluster_tests::node_program::{NodeProgram, main_or_node};
 use cluster_tests::process::Process;
 use cluster_tests::wait::{TIMEOUT, wait_for, wait_until};
 use cluster_tests::webdriver::{Browser, BrowserPrograms};
+use cluster_tests::{forms, navigation};
 use rustix::process::Signal;
 
 /// Relative to the workspace.
@@ -50,6 +50,7 @@ fn main() -> ExitCode {
             found => found?,
         };
         forms::test(&programs)?;
+        navigation::test(&programs)?;
         let mut process = Process::start(&mut NodeProgram::this()?.command(["demo"]))?;
         let tested = test(&programs, &process).and_then(|()| stop(&mut process));
         tested.with_context(|| format!("log of the demo:\n{}", process.errors()))?;

@@ -9,7 +9,7 @@ use time::OffsetDateTime;
 use crate::ReplicaStore;
 use crate::changes::{Data, origin};
 use crate::marks::Mark;
-use crate::request::has_layer;
+use crate::request::{Request, has_layer};
 use crate::store::is_gone;
 
 fn random_id(prefix: IdPrefix) -> SessionId {
@@ -26,17 +26,33 @@ fn parse(key: &str) -> Result<SessionId, anyhow::Error> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Ending {
     Purged,
+    /// It has cleared the record or removed its user, and the library has not stored that.
+    Cleared,
     Renewed,
 }
 
 /// Returns a function that tells how the handler of this request has asked to end its session.
-fn ending_of(request: &ServiceRequest) -> impl Fn() -> Option<Ending> + use<> {
+fn ending_of(
+    request: &ServiceRequest,
+    store: &ReplicaStore,
+    watched: &Request,
+) -> impl Fn() -> Option<Ending> + use<> {
     macro_rules! watch {
         ($library:ident) => {{
             use $library::SessionStatus::{Changed, Purged, Renewed, Unchanged};
             let session = $library::SessionExt::get_session(request);
+            let store = store.clone();
+            let watched = watched.clone();
+            // To store the entries, the library takes them out of the session.
+            let is_cleared = move |session: &$library::Session| {
+                let observed = watched.observed();
+                observed.loaded.is_some()
+                    && !observed.is_storing
+                    && session.entries().clone().into_data().is_ok_and(|it| store.signs_out(&it))
+            };
             Box::new(move || match session.status() {
                 Purged => Some(Ending::Purged),
+                Changed | Renewed if is_cleared(&session) => Some(Ending::Cleared),
                 Renewed => Some(Ending::Renewed),
                 Changed | Unchanged => None,
             })
@@ -55,6 +71,32 @@ fn ending_of(request: &ServiceRequest) -> impl Fn() -> Option<Ending> + use<> {
 const RENEWED: Mark = Mark(*b" renewed session");
 
 impl ReplicaStore {
+    /// Creates the session for a new record, or for one that gets a new id.
+    async fn save_new(&self, mut data: Data, expiry: OffsetDateTime) -> replica::Result<SessionId> {
+        // The middleware needs no mark: it holds the old cookie back.
+        let renewed = origin(&data).filter(|_| !has_layer());
+        let id = self.create_session(&mut data, expiry, random_id).await?;
+        if let Some(key) = renewed {
+            self.set_mark(RENEWED, key).await;
+        }
+        Ok(id)
+    }
+
+    /// Saves a changed record, and returns its id. A login gets a new one, also without `renew`.
+    async fn save_changed(
+        &self,
+        id: SessionId,
+        data: Data,
+        expiry: OffsetDateTime,
+    ) -> replica::Result<SessionId> {
+        if self.signs_in(&data) {
+            self.delete_session(id).await?;
+            return self.save_new(data, expiry).await;
+        }
+        self.save_session(id.clone(), Some(&data), expiry).await?;
+        Ok(id)
+    }
+
     /// Sets the expiry after a request that has only read. If the session has ended meanwhile, the
     /// library sends its cookie again. That is harmless after a logout, but would undo a login.
     async fn update_expiry(&self, id: SessionId, expiry: OffsetDateTime) -> replica::Result<()> {
@@ -116,15 +158,10 @@ macro_rules! implement_store {
                     lifetime: &time::Duration,
                 ) -> Result<SessionKey, SaveError> {
                     let data = record.into_data();
-                    let mut data = data.map_err(|error| SaveError::Serialization(error.into()))?;
+                    let data = data.map_err(|error| SaveError::Serialization(error.into()))?;
                     let expiry = OffsetDateTime::now_utc() + *lifetime;
-                    // The middleware needs no mark: it holds the old cookie back.
-                    let renewed = origin(&data).filter(|_| !has_layer());
-                    let created = self.create_session(&mut data, expiry, random_id).await;
+                    let created = self.save_new(data, expiry).await;
                     let id = created.map_err(|error| SaveError::Other(error.into()))?;
-                    if let Some(key) = renewed {
-                        self.set_mark(RENEWED, key).await;
-                    }
                     Ok(session_key(&id))
                 }
 
@@ -138,9 +175,9 @@ macro_rules! implement_store {
                     let data = data.map_err(|error| UpdateError::Serialization(error.into()))?;
                     let expiry = OffsetDateTime::now_utc() + *lifetime;
                     let id = parse(key.as_ref()).map_err(UpdateError::Other)?;
-                    let saved = self.save_session(id, Some(&data), expiry).await;
-                    saved.map_err(|error| UpdateError::Other(error.into()))?;
-                    Ok(key)
+                    let saved = self.save_changed(id, data, expiry).await;
+                    let id = saved.map_err(|error| UpdateError::Other(error.into()))?;
+                    Ok(session_key(&id))
                 }
 
                 async fn update_ttl(

@@ -34,6 +34,7 @@
 
 #[cfg(any(feature = "actix-session", feature = "actix-session-0-11"))]
 mod actix;
+mod caching;
 mod changes;
 mod cookies;
 mod late_logout;

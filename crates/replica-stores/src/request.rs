@@ -35,6 +35,22 @@ pub(crate) struct Observed {
     pub(crate) changes_id: bool,
     /// True if the request has created or saved a session.
     pub(crate) has_written: bool,
+    /// The user of the loaded session.
+    pub(crate) loaded_user: Option<String>,
+    /// True if a user is signed in after the last call to the store.
+    pub(crate) has_user: bool,
+    /// The session in which the request has signed another user in than the loaded one.
+    pub(crate) login: Option<SessionId>,
+    /// True if the request has failed after its login. The browser must not get that cookie.
+    pub(crate) is_login_undone: bool,
+    /// True if the handler has certainly flushed or purged its session.
+    pub(crate) is_logout: bool,
+    /// True once the library has begun to save or delete a session.
+    pub(crate) is_storing: bool,
+    /// The session whose logout the library has passed to the store, until that is stored.
+    pub(crate) pending_logout: Option<SessionId>,
+    /// The cookie of the layer that watches the request.
+    cookie_name: &'static str,
 }
 
 impl Observed {
@@ -68,6 +84,17 @@ pub(crate) enum Activity {
 }
 
 impl Request {
+    /// A request that arrives at the layer for this cookie.
+    pub(crate) fn new(cookie_name: &'static str) -> Self {
+        if observe(|outer| outer.cookie_name == cookie_name) == Some(true) {
+            tracing::error!(
+                "two session layers around one handler use the cookie {cookie_name:?}, so logins \
+                 can be lost: remove the inner one, or give it another cookie name"
+            );
+        }
+        Self(Arc::new(Mutex::new(Observed { cookie_name, ..Observed::default() })))
+    }
+
     /// The present request; without a layer, one that nobody watches.
     #[cfg(any(feature = "tower-sessions", feature = "tower-sessions-0-14"))]
     pub(crate) fn current() -> Self {
@@ -86,11 +113,23 @@ impl Request {
         activity: Activity,
         response: impl Future<Output = T>,
     ) -> T {
-        tokio::select! {
+        let guard = LogoutOnDrop { store, request: self };
+        let response = tokio::select! {
             biased;
             response = self.scope(response) => response,
             never = self.keep_alive(store), if activity == Activity::Write => match never {},
+        };
+        if let Some(logout) = guard.pending_logout() {
+            Box::pin(logout).await;
         }
+        response
+    }
+
+    /// The response reports a failure. If the library has stored a login nevertheless, ends it.
+    pub(crate) async fn undo_login(&self, store: &ReplicaStore) {
+        let Some(id) = self.0.lock().login.take() else { return };
+        Box::pin(self.scope(store.delete_after_failure(id))).await;
+        self.0.lock().is_login_undone = true;
     }
 
     pub(crate) fn observed(&self) -> Observed {
@@ -105,6 +144,30 @@ impl Request {
             // After an error, try again. The request reports one that lasts when it saves.
             let left = Box::pin(store.prolong(id, LEASE)).await.unwrap_or(LEASE);
             pause = (left / 2).clamp(SLOW_REQUEST, LEASE / 2);
+        }
+    }
+}
+
+/// Keeps a logout if the store refuses its record, or the request is cancelled while it is stored.
+struct LogoutOnDrop<'r> {
+    store: &'r ReplicaStore,
+    request: &'r Request,
+}
+
+impl LogoutOnDrop<'_> {
+    fn pending_logout(&self) -> Option<impl Future<Output = ()> + Send + use<>> {
+        let id = self.request.0.lock().pending_logout.take()?;
+        let store = self.store.clone();
+        Some(self.request.scope(async move { store.delete_after_failure(id).await }))
+    }
+}
+
+impl Drop for LogoutOnDrop<'_> {
+    fn drop(&mut self) {
+        if let Some(logout) = self.pending_logout()
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            runtime.spawn(logout);
         }
     }
 }

@@ -66,9 +66,8 @@ impl ReplicaStore {
     }
 
     /// Names the entry in which your application keeps the id of the signed-in user, as a string or
-    /// a number. It takes effect when the session gets its next id, so change the id at every
-    /// login, after you have written the entry (`cycle_id` of tower-sessions, `renew` of
-    /// actix-session). The store logs an error if you forget it.
+    /// a number. A login gets a new session id. With tower-sessions that needs `ReplicaStore::layer`,
+    /// or `cycle_id` after you have written the entry; the store logs an error without both.
     ///
     /// The entry of axum-login needs no name here, whatever its `with_data_key`. That of
     /// actix-identity does if you change its `id_key`.
@@ -86,6 +85,7 @@ impl ReplicaStore {
         expiry: OffsetDateTime,
         generate_id: impl FnOnce(IdPrefix) -> SessionId,
     ) -> Result<SessionId> {
+        observe(|request| request.is_storing = true);
         // If the session that the request replaces had ended before, perhaps by a logout, only the
         // changes of this request outlive it.
         let origin = changes::origin(data);
@@ -121,6 +121,8 @@ impl ReplicaStore {
         observe(|request| {
             request.has_written = true;
             request.changes_id |= user.is_some();
+            request.has_user = user.is_some();
+            request.login = (user.is_some() && user != request.loaded_user).then(|| id.clone());
         });
         Ok(id)
     }
@@ -136,12 +138,24 @@ impl ReplicaStore {
         data: Option<&Data>,
         expiry: OffsetDateTime,
     ) -> Result<()> {
+        let signs_out = data.is_some_and(|data| self.signs_out(data));
+        observe(|request| {
+            request.is_storing = true;
+            request.pending_logout = signs_out.then(|| id.clone());
+        });
         let written = self.write(id.clone(), data, expiry).await;
-        if !written.as_ref().is_err_and(is_gone) {
-            observe(|request| request.has_written |= written.is_ok());
+        if written.as_ref().is_err_and(|error| !is_gone(error)) {
             return written;
         }
-        if data.is_some_and(|data| self.signs_out(data))
+        observe(|request| {
+            request.pending_logout = None;
+            request.has_written |= written.is_ok();
+            request.has_user &= !signs_out;
+        });
+        if written.is_ok() {
+            return written;
+        }
+        if signs_out
             && self.replica.open_for_login(id.clone(), None).await.ended()
                 == Some(EndReason::Logout)
         {
@@ -174,7 +188,7 @@ impl ReplicaStore {
         if user.is_some_and(|user| session.user().is_none_or(|known| known.as_str() != user)) {
             tracing::error!(
                 "a user has signed in without a new session id, so end_all cannot sign this user \
-                 out: call cycle_id or renew at each login, or use ReplicaStore::layer"
+                 out: with tower-sessions, use ReplicaStore::layer or call cycle_id at each login"
             );
         }
         session.set_ack_level(ACK_LEVEL);
@@ -212,14 +226,24 @@ impl ReplicaStore {
         };
         let mut data = changes::entries(&session)?;
         changes::mark_as_loaded(&mut data, &id, &mut self.history.lock());
-        observe(|request| request.loaded = Some(id));
+        observe(|request| {
+            request.loaded = Some(id);
+            request.loaded_user = self.user_of(&data);
+            request.has_user = request.loaded_user.is_some();
+        });
         Ok(Some((data, expiry)))
     }
 
     /// Ends a session on all nodes.
     pub(crate) async fn delete_session(&self, id: SessionId) -> Result<()> {
         let key = id.key().0;
+        observe(|request| {
+            request.is_storing = true;
+            request.pending_logout = Some(id.clone());
+        });
         let session = self.replica.open_for_login(id.clone(), None).await;
+        // The `save` below completes even if the request is cancelled.
+        observe(|request| request.pending_logout = None);
         self.has_deleted.store(true, Ordering::Relaxed);
         self.knows_about_users.fetch_or(session.is_signed_in(), Ordering::Relaxed);
         note_if_deleted_elsewhere(&session, &id);
@@ -241,15 +265,16 @@ impl ReplicaStore {
         }
         observe(|request| {
             request.deleted = Some(id);
+            request.has_user = false;
             request.changes_id = true;
         });
         Ok(())
     }
 
-    /// Ends the session of a request that has signed out and then failed.
+    /// Ends the session of a request that has signed in or out, and then failed.
     pub(crate) async fn delete_after_failure(&self, id: SessionId) {
         if let Err(error) = self.delete_session(id).await {
-            tracing::error!(%error, "a request failed after a logout, and its session stays valid");
+            tracing::error!(%error, "a request has failed, and its session could not be ended");
         }
     }
 
@@ -264,6 +289,12 @@ impl ReplicaStore {
     pub(crate) fn user_of(&self, data: &Data) -> Option<String> {
         let user = crate::user::user_of(data, self.user_entry);
         user.inspect(|_| self.knows_about_users.store(true, Ordering::Relaxed))
+    }
+
+    /// True if the request has put another user into this record. A session cannot change its user.
+    pub(crate) fn signs_in(&self, data: &Data) -> bool {
+        let user = self.user_of(data);
+        user.is_some() && user != changes::loaded_data(data).and_then(|loaded| self.user_of(loaded))
     }
 
     /// True if the request has cleared this record, or removed its user.

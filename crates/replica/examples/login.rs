@@ -7,7 +7,9 @@ use argon2::password_hash::{PasswordHasher, PasswordVerifier, phc::PasswordHash}
 use axum::extract::{Form, Query, State};
 use axum::response::{Html, IntoResponse, Redirect};
 use axum::{Router, routing::get, routing::post};
-use replica::{AuthUser, Csrf, Error, FailedRequest, LoginSession, Replica, Session, SessionLayer};
+use replica::{
+    AuthUser, Error, FailedRequest, LoginSession, Replica, SameOriginLayer, SessionLayer,
+};
 
 /// Password hashes by name. An application has them in its database.
 type Users = Arc<HashMap<String, PasswordHash>>;
@@ -37,27 +39,23 @@ impl LoginQuery {
     }
 }
 
-async fn home(AuthUser(user): AuthUser, session: Session) -> Html<String> {
-    let (user, csrf) = (user.as_str(), session.csrf_token());
-    Html(format!(
-        "<form method=post action=/logout><input type=hidden name=csrf value={csrf}>\
-         Hello, {user}. <button>Log out</button></form>"
-    ))
+async fn home(AuthUser(user): AuthUser) -> Html<String> {
+    let user = user.as_str();
+    Html(format!("<form method=post action=/logout>Hello, {user}. <button>Log out</button></form>"))
 }
 
-async fn form(session: Session) -> Html<String> {
-    Html(format!(
-        "<form method=post><input type=hidden name=csrf value={}>\
-         <input name=user> <input name=password type=password> <button>Log in</button></form>",
-        session.csrf_token()
-    ))
+async fn form() -> Html<&'static str> {
+    Html(
+        "<form method=post><input name=user> <input name=password type=password> \
+         <button>Log in</button></form>",
+    )
 }
 
 async fn login(
     State(users): State<Users>,
     Query(query): Query<LoginQuery>,
     LoginSession(session): LoginSession,
-    Csrf(Form(login)): Csrf<Form<Login>>,
+    Form(login): Form<Login>,
 ) -> replica::Result<Redirect> {
     let check = move || is_valid(&users, &login).then_some(login.user);
     let user = tokio::task::spawn_blocking(check).await; // hashing is slow by design
@@ -73,7 +71,7 @@ fn is_valid(users: &Users, login: &Login) -> bool {
     hash.is_some_and(|hash| verify(hash).is_ok()) && user.is_some()
 }
 
-async fn logout(LoginSession(session): LoginSession, _: Csrf) -> Redirect {
+async fn logout(LoginSession(session): LoginSession) -> Redirect {
     session.sign_out();
     Redirect::to("/")
 }
@@ -97,6 +95,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         .route("/", get(home))
         .route("/login", get(form).post(login))
         .route("/logout", post(logout))
+        .layer(SameOriginLayer::new()) // against CSRF
         .layer(sessions)
         .with_state(Users::new(HashMap::from([("ada".to_owned(), hash)])));
     let address = std::env::args().nth(1).unwrap_or_else(|| "127.0.0.1:8080".to_owned());

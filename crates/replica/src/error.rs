@@ -228,6 +228,9 @@ pub enum Error {
     /// The form does not belong to this session.
     #[error("the form does not belong to this session: load the page again")]
     Csrf,
+    /// A page of another origin has sent the request.
+    #[error("the request comes from another web site: send it from a page of this one")]
+    CrossOrigin,
 }
 
 impl From<NameError> for Error {

@@ -69,7 +69,8 @@ pub use status::{MemberStatus, PeerStatus, Status};
 pub use transport::issue::IssueError;
 #[cfg(feature = "axum")]
 pub use web::{
-    AuthUser, Csrf, FailedRequest, LoginSession, SessionLayer, SessionService, long_poll,
+    AuthUser, Csrf, FailedRequest, LoginSession, SameOriginLayer, SameOriginService, SessionLayer,
+    SessionService, long_poll,
 };
 
 /// Compiles the code of the guide, and runs its tests.

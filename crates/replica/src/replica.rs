@@ -52,6 +52,8 @@ pub(crate) struct Shared {
     pub(crate) is_draining: AtomicBool,
     /// True once an operator has asked this node to drain.
     pub(crate) drain_requested: watch::Sender<bool>,
+    /// True once `drain_on` has completed: the server is stopping.
+    pub(crate) is_drained: watch::Sender<bool>,
     /// Logs the warning about cookies over plain HTTP only once.
     #[cfg(feature = "axum")]
     pub(crate) plain_http_warning: std::sync::Once,
@@ -164,6 +166,7 @@ impl Replica {
             fatal: fatal.subscribe(),
             is_draining: AtomicBool::new(false),
             drain_requested: watch::Sender::new(false),
+            is_drained: watch::Sender::new(false),
             #[cfg(feature = "axum")]
             plain_http_warning: std::sync::Once::new(),
             tasks: Mutex::new(tasks),
@@ -305,13 +308,14 @@ impl Replica {
     /// begins. The future completes after `node.drain_grace`, so that balancers can react. A node
     /// that has never joined its cluster skips this time, and so does one whose
     /// [`shutdown_signal`](crate::shutdown_signal) was Ctrl-C in a terminal.
-    /// Call [`stop`](Self::stop) afterwards.
+    /// `SessionLayer` then ends its event streams. Call [`stop`](Self::stop) afterwards.
     pub fn drain_on<S>(&self, signal: S) -> impl Future<Output = ()> + Send + 'static + use<S>
     where
         S: Future<Output = ()> + Send + 'static,
     {
         let shared = self.shared.clone();
-        async move {
+        let is_drained = shared.is_drained.clone();
+        let drain = async move {
             let mut asked = shared.drain_requested.subscribe();
             tokio::select! {
                 () = signal => {}
@@ -334,6 +338,10 @@ impl Replica {
             }
             tracing::info!("draining: still serving for {grace:?}, but send no new requests");
             tokio::time::sleep(grace).await;
+        };
+        async move {
+            drain.await;
+            is_drained.send_replace(true);
         }
     }
 

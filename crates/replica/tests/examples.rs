@@ -53,8 +53,8 @@ fn the_login_example_accepts_the_right_password_only() {
     assert_eq!(Client::new().get(address, "/?from=mail").unwrap().header("location"), login_page);
     let login = |user, password, next| {
         let (mut client, page) = (Client::new(), format!("/login?next={next}"));
-        let form = client.get(address, &page).unwrap().body;
-        let form = format!("csrf={}&user={user}&password={password}", csrf(&form));
+        assert_eq!(client.get(address, &page).unwrap().set_cookies().count(), 0);
+        let form = format!("user={user}&password={password}");
         (client.post(address, &page, form).unwrap(), client)
     };
     for (user, password) in [("ada", "babbage"), ("eve", "lovelace")] {
@@ -69,7 +69,9 @@ fn the_login_example_accepts_the_right_password_only() {
     let welcome = client.get(address, "/").unwrap().body;
     assert!(welcome.contains("Hello, ada."), "{welcome}");
     let mut before_logout = Client::with_jar(client.jar.clone());
-    client.post(address, "/logout", format!("csrf={}", csrf(&welcome))).unwrap();
+    let mut other_site = Client::new().with_headers(&[("Sec-Fetch-Site", "cross-site")]);
+    assert_eq!(other_site.post(address, "/logout", "").unwrap().status, 403);
+    client.post(address, "/logout", "").unwrap();
     assert!(leads_to_login(&before_logout.get(address, "/").unwrap()));
 }
 

@@ -5,12 +5,13 @@ use std::pin::Pin;
 
 use actix_web::Error;
 use actix_web::dev::{Service, ServiceRequest, ServiceResponse, Transform, forward_ready};
-use actix_web::http::header::{COOKIE, HeaderValue, SET_COOKIE};
+use actix_web::http::StatusCode;
+use actix_web::http::header::{COOKIE, HeaderName, HeaderValue, SET_COOKIE};
 
 use super::{Ending, ending_of};
-use crate::ReplicaStore;
-use crate::cookies::{DEFAULT_NAME, SessionCookies};
+use crate::cookies::{DEFAULT_NAME, Sender, SessionCookies};
 use crate::request::{Activity, Request};
+use crate::{ReplicaStore, caching};
 
 /// See [`ReplicaStore::middleware`].
 #[derive(Clone, Debug)]
@@ -28,8 +29,11 @@ impl ReplicaStore {
     ///   parallel login. If it starts a session, that gets a second cookie, `id.fallback`, until
     ///   the next login.
     /// - `purge` also ends the session to which a parallel `renew` has just moved the user.
-    /// - `purge` holds although another middleware fails, the handler panics, or the request is
-    ///   cancelled.
+    /// - A logout by `purge`, `clear` or removing the user's entry holds although another middleware
+    ///   fails, the handler panics, or the request is cancelled.
+    /// - A browser's request without cookies, as from another site, does not displace its session.
+    /// - A login whose response reports a failure signs nobody in.
+    /// - Caches show the pages of a session to nobody else, and not after the logout.
     /// - A session does not expire while a `POST`, `PUT`, `PATCH` or `DELETE` uses it.
     #[must_use]
     pub fn middleware(&self) -> StoreMiddleware {
@@ -79,26 +83,30 @@ where
     forward_ready!(inner);
 
     fn call(&self, mut request: ServiceRequest) -> Self::Future {
+        let activity = if request.method().is_safe() { Activity::Read } else { Activity::Write };
+        let sender = Sender::of(activity, |name| request.headers().get(name)?.to_str().ok());
         let headers = request.headers().get_all(COOKIE).map(HeaderValue::as_bytes);
-        let cookies = SessionCookies::new(self.settings.cookie_name, headers);
+        let cookies = SessionCookies::new(self.settings.cookie_name, sender, headers);
         if let Some(Ok(header)) = cookies.replaced_header.as_deref().map(HeaderValue::try_from) {
             request.headers_mut().insert(COOKIE, header);
         }
-        let activity = if request.method().is_safe() { Activity::Read } else { Activity::Write };
-        let guard = PurgeOnDrop {
-            store: self.settings.store.clone(),
-            request: Request::default(),
-            ending: Box::new(ending_of(&request)),
-        };
+        let store = self.settings.store.clone();
+        let watched = Request::new(self.settings.cookie_name);
+        let ending = Box::new(ending_of(&request, &store, &watched));
+        let guard = PurgeOnDrop { store, request: watched, ending };
         let response = self.inner.call(request);
         Box::pin(async move {
             let response = guard.request.run(&guard.store, activity, response).await;
             if let Some(purge) = guard.unfinished_purge() {
                 purge.await;
             }
+            if !response.as_ref().is_ok_and(|it| it.status() < StatusCode::BAD_REQUEST) {
+                guard.request.undo_login(&guard.store).await;
+            }
             let mut response = response?;
             let mut observed = guard.request.observed();
             observed.changes_id |= (guard.ending)().is_some();
+            observed.is_logout = (guard.ending)() == Some(Ending::Purged);
             let headers = response.headers_mut();
             let set = headers.get_all(SET_COOKIE).map(HeaderValue::as_bytes);
             if let Some(rewritten) = cookies.rewrite(set, &observed) {
@@ -106,6 +114,9 @@ where
                 for value in rewritten.into_iter().flat_map(HeaderValue::try_from) {
                     headers.append(SET_COOKIE, value);
                 }
+            }
+            for (name, value) in caching::headers(&observed, |name| headers.contains_key(name)) {
+                headers.append(HeaderName::from_static(name), HeaderValue::from_static(value));
             }
             Ok(response)
         })
@@ -120,13 +131,13 @@ struct PurgeOnDrop {
 }
 
 impl PurgeOnDrop {
-    /// What is left to do if the handler has purged its session: the library has not deleted it, or
-    /// a parallel request may have renewed it.
+    /// What is left to do if the handler has signed out: the library has not deleted the session,
+    /// or a parallel request may have renewed it.
     fn unfinished_purge(&self) -> Option<impl Future<Output = ()> + Send + use<>> {
         let observed = self.request.observed();
         let undeleted = observed.loaded.filter(|_| observed.deleted.is_none());
         let is_unfinished = undeleted.is_some() || observed.deleted_elsewhere.is_some();
-        if !is_unfinished || (self.ending)() != Some(Ending::Purged) {
+        if !is_unfinished || !matches!((self.ending)(), Some(Ending::Purged | Ending::Cleared)) {
             return None;
         }
         let store = self.store.clone();

@@ -4,15 +4,14 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use http::header::{COOKIE, HeaderValue, SET_COOKIE};
-use http::{Method, Request as HttpRequest, Response};
+use http::header::{COOKIE, HeaderName, HeaderValue, SET_COOKIE};
+use http::{Method, Request as HttpRequest, Response, StatusCode};
 use tower::{Layer, Service};
 
 use super::{LibrarySession, session_of};
-use crate::ReplicaStore;
-use crate::changes::loaded_data;
-use crate::cookies::{DEFAULT_NAME, SessionCookies};
+use crate::cookies::{DEFAULT_NAME, Sender, SessionCookies};
 use crate::request::{Activity, Request, observe};
+use crate::{ReplicaStore, caching};
 
 /// The items of a `Service` that has the readiness, response and error of its field `inner: S`.
 macro_rules! same_as_inner {
@@ -47,6 +46,9 @@ impl ReplicaStore {
     /// - A login gets a fresh id, also without `cycle_id`, and also after `clear` with the cookie
     ///   of an expired session.
     /// - A logout by `clear`, or by removing the user's entry, holds although the request fails.
+    /// - A browser's request without cookies, as from another site, does not displace its session.
+    /// - A login whose response reports a failure signs nobody in.
+    /// - Caches show the pages of a session to nobody else, and not after the logout.
     /// - A session does not expire while a `POST`, `PUT`, `PATCH` or `DELETE` uses it.
     ///
     /// It loads the session before the handler runs, so keep static files outside of it.
@@ -97,29 +99,47 @@ where
     same_as_inner!();
 
     fn call(&mut self, mut request: HttpRequest<B>) -> Self::Future {
+        let activity = if request.method().is_safe() { Activity::Read } else { Activity::Write };
+        let sender = Sender::of(activity, |name| request.headers().get(name)?.to_str().ok());
         let headers = request.headers().get_all(COOKIE).iter().map(HeaderValue::as_bytes);
-        let cookies = SessionCookies::new(self.cookie_name, headers);
+        let cookies = SessionCookies::new(self.cookie_name, sender, headers);
         if let Some(Ok(header)) = cookies.replaced_header.as_deref().map(HeaderValue::try_from) {
             request.headers_mut().insert(COOKIE, header);
         }
-        let activity = if request.method().is_safe() { Activity::Read } else { Activity::Write };
+        if cookies.are_withheld() {
+            request.extensions_mut().insert(CookiesWithheld);
+        }
         let response = self.inner.call(request);
         let store = self.store.clone();
+        let request = Request::new(self.cookie_name);
         Box::pin(async move {
-            let request = Request::default();
             let mut response = request.run(&store, activity, response).await?;
+            let grpc_status = response.headers().get("grpc-status");
+            if response.status() >= StatusCode::BAD_REQUEST
+                || grpc_status.is_some_and(|it| it != "0")
+            {
+                request.undo_login(&store).await;
+            }
+            let observed = request.observed();
             let headers = response.headers_mut();
             let set = headers.get_all(SET_COOKIE).iter().map(HeaderValue::as_bytes);
-            if let Some(rewritten) = cookies.rewrite(set, &request.observed()) {
+            if let Some(rewritten) = cookies.rewrite(set, &observed) {
                 headers.remove(SET_COOKIE);
                 for value in rewritten.into_iter().flat_map(HeaderValue::try_from) {
                     headers.append(SET_COOKIE, value);
                 }
             }
+            for (name, value) in caching::headers(&observed, |name| headers.contains_key(name)) {
+                headers.append(HeaderName::from_static(name), HeaderValue::from_static(value));
+            }
             Ok(response)
         })
     }
 }
+
+/// Extension of a request from another site, whose browser may have a session nevertheless.
+#[derive(Clone)]
+struct CookiesWithheld;
 
 /// The part of a [`StoreLayer`] between the library and the handler. It sees the session.
 #[derive(Clone, Debug)]
@@ -149,10 +169,19 @@ where
             };
             // Otherwise `clear` would keep the id of a session that has expired.
             session.load().await;
+            let is_probed = request.extensions().get::<CookiesWithheld>().is_some();
+            if is_probed {
+                session.insert_probe().await;
+            }
             let is_page_view = matches!(*request.method(), Method::GET | Method::HEAD);
             let handled = Handled { store, session, request: Request::current(), is_page_view };
             let mut guard = SignOutOnDrop(Some(handled.clone()));
             let response = inner.call(request).await;
+            // A login that the handler has saved itself holds.
+            observe(|request| request.login = None);
+            if is_probed {
+                handled.check_probe().await;
+            }
             if response.as_ref().is_ok_and(|response| !response.status().is_server_error()) {
                 handled.change_id_if_needed().await;
             } else {
@@ -179,11 +208,20 @@ impl Handled {
     /// A session cannot change its user, and a deleted one cannot be written.
     async fn change_id_if_needed(&self) {
         let Some((id, data)) = self.session.unsaved_record().await else { return };
-        let user = self.store.user_of(&data);
-        let loaded_user = loaded_data(&data).and_then(|loaded| self.store.user_of(loaded));
         let is_deleted = observe(|request| request.deleted.as_ref() == Some(&id)) == Some(true);
-        if is_deleted || (user.is_some() && user != loaded_user) {
+        if is_deleted || self.store.signs_in(&data) {
             self.session.cycle_id().await;
+        }
+    }
+
+    /// Without a session, only the loss of the probe tells `flush` from `remove("flash")`.
+    async fn check_probe(&self) {
+        // Saving drops the probe too.
+        if !self.session.remove_probe().await && !self.request.observed().has_written {
+            observe(|request| {
+                request.is_logout = true;
+                request.changes_id = true;
+            });
         }
     }
 
@@ -204,7 +242,10 @@ impl Handled {
             return;
         }
         if self.session.is_flushed().await {
-            observe(|request| request.changes_id = true);
+            observe(|request| {
+                request.changes_id = true;
+                request.is_logout |= !is_guess;
+            });
             self.store.finish_logout().await;
         }
     }

@@ -12,7 +12,7 @@ use tower_sessions::cookie::time::Duration;
 
 use crate::scripted::{Answer, Jar, Setup, Site};
 
-const LOGIN: &str = "/set:user=ada/renew";
+pub(crate) const LOGIN: &str = "/set:user=ada/renew";
 
 fn store(node: &Replica) -> ReplicaStore {
     ReplicaStore::new(node).with_user_entry("user")
@@ -23,7 +23,7 @@ async fn sites(store: &ReplicaStore, setup: &Setup) -> [Site; 2] {
     [Site::tower(store.clone(), setup), Site::actix(store.clone(), store.middleware(), setup).await]
 }
 
-async fn layered_sites() -> [Site; 2] {
+pub(crate) async fn layered_sites() -> [Site; 2] {
     let store = store(&Replica::local().await.unwrap());
     sites(&store, &Setup::new(Some(&store))).await
 }
@@ -153,6 +153,21 @@ async fn a_planted_id_does_not_sign_out_after_the_login() {
 #[derive(Clone, Default)]
 struct Log(Arc<Mutex<Vec<u8>>>);
 
+impl Log {
+    /// Captures the lines of this thread until the result is dropped.
+    fn capture(&self) -> impl Sized + use<> {
+        let writer = self.clone();
+        let subscriber = tracing_subscriber::fmt().with_writer(move || writer.clone()).finish();
+        // With a single subscriber, tracing lets another thread decide that nobody wants a line.
+        let second = tracing::Dispatch::new(tracing_subscriber::registry());
+        (tracing::subscriber::set_default(subscriber), second)
+    }
+
+    fn count(&self, part: &str) -> usize {
+        String::from_utf8_lossy(&self.0.lock()).matches(part).count()
+    }
+}
+
 impl io::Write for Log {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.lock().write(bytes)
@@ -166,17 +181,12 @@ impl io::Write for Log {
 #[tokio::test]
 async fn a_store_that_finds_no_user_at_a_login_warns_once() {
     let log = Log::default();
-    let writer = log.clone();
-    let subscriber = tracing_subscriber::fmt().with_writer(move || writer.clone()).finish();
-    // With a single subscriber, tracing lets another thread decide that nobody wants this line.
-    let _second = tracing::Dispatch::new(tracing_subscriber::registry());
-    let _capturing = tracing::subscriber::set_default(subscriber);
+    let _capturing = log.capture();
     let node = Replica::local().await.unwrap();
     for (store, warnings) in [(store(&node), 0), (ReplicaStore::new(&node), 1)] {
         let site = Site::tower(store, &Setup::new(None));
         Jar::after(&site, LOGIN).await.ok(&site, LOGIN).await;
-        let text = String::from_utf8(log.0.lock().clone()).unwrap();
-        assert_eq!(text.matches("with_user_entry").count(), warnings, "{text}");
+        assert_eq!(log.count("with_user_entry"), warnings);
     }
 }
 
@@ -210,8 +220,8 @@ async fn a_browser_that_lost_the_response_to_its_login_can_sign_in_at_once() {
 #[tokio::test]
 async fn a_logout_holds_although_its_request_fails() {
     let [tower, actix] = layered_sites().await;
-    let cases = [(&tower, "end"), (&tower, "clear"), (&tower, "remove:user"), (&actix, "end")];
-    for (site, logout) in cases {
+    let cases = ["end", "clear", "remove:user"].map(|logout| [(&tower, logout), (&actix, logout)]);
+    for (site, logout) in cases.into_iter().flatten() {
         let jar = Jar::after(site, LOGIN).await;
         assert_eq!(jar.clone().get(site, "/set:theme=dark/fail").await.0, 500);
         assert_eq!(jar.clone().ok(site, "/get:user").await, "ada", "a failure alone ends nothing");
@@ -224,6 +234,50 @@ async fn a_logout_holds_although_its_request_fails() {
             () = site.gate.has_arrived.notified() => {}
         }
         until_signed_out(&jar, site).await;
+    }
+}
+
+#[tokio::test]
+async fn a_logout_holds_although_the_store_refuses_its_record() {
+    for site in layered_sites().await {
+        let mut jar = Jar::after(&site, LOGIN).await;
+        assert_eq!(jar.get(&site, "/remove:user/set:replica.expiry=x").await.0, 500);
+        assert_eq!(jar.ok(&site, "/get:user").await, "-");
+    }
+}
+
+#[tokio::test]
+async fn a_login_that_fails_signs_nobody_in() {
+    let node = Replica::local().await.unwrap();
+    let store = store(&node);
+    for site in sites(&store, &Setup::new(Some(&store))).await {
+        for before in ["/", "/set:cart=book"] {
+            for failure in ["fail", "refuse", "renew/fail", "renew/refuse"] {
+                let mut jar = Jar::after(&site, before).await;
+                jar.get(&site, &format!("/set:user=ada/{failure}")).await;
+                assert_eq!(jar.ok(&site, "/get:user").await, "-", "{failure}");
+                assert_eq!(node.sessions_of("ada").await.unwrap(), [], "{failure}");
+            }
+        }
+        let mut jar = Jar::after(&site, "/set:user=bob").await;
+        jar.get(&site, "/renew/refuse").await;
+        assert_eq!(jar.ok(&site, "/get:user").await, "bob", "a new id is no login");
+    }
+}
+
+#[tokio::test]
+async fn two_layers_with_one_cookie_log_the_cause() {
+    let log = Log::default();
+    let _capturing = log.capture();
+    let store = store(&Replica::local().await.unwrap());
+    let layer = |name| {
+        let sessions = tower_sessions::SessionManagerLayer::new(store.clone()).with_name(name);
+        store.layer(sessions).with_cookie_name(name)
+    };
+    for (inner, errors) in [("admin", 0), ("id", 1)] {
+        let app = axum::Router::new().layer(layer(inner)).layer(layer("id"));
+        replica::testing::Browser::default().get(&app, "/").await;
+        assert_eq!(log.count("two session layers"), errors);
     }
 }
 
@@ -295,19 +349,22 @@ async fn clear_works_with_the_cookie_of_an_expired_session() {
 }
 
 #[tokio::test]
-async fn in_the_layer_each_login_gets_a_new_id_under_its_own_user() {
+async fn each_login_gets_a_new_id_under_its_own_user() {
     let node = Replica::local().await.unwrap();
     let store = store(&node);
-    let site = Site::tower(store.clone(), &Setup::new(Some(&store)));
-    let mut jar = Jar::after(&site, "/set:cart=book").await;
-    for user in ["ada", "bob"] {
-        let mut old = jar.clone();
-        jar.ok(&site, &format!("/set:user={user}")).await;
-        assert_eq!(old.ok(&site, "/get:user").await, "-");
-        assert_eq!(jar.ok(&site, "/get:cart").await, "book");
+    let [tower, actix] = sites(&store, &Setup::new(Some(&store))).await;
+    let [_, plain_actix] = sites(&store, &Setup::new(None)).await;
+    for site in [tower, actix, plain_actix] {
+        let mut jar = Jar::after(&site, "/set:cart=book").await;
+        for user in ["ada", "bob"] {
+            let mut old = jar.clone();
+            jar.ok(&site, &format!("/set:user={user}")).await;
+            assert_eq!(old.ok(&site, "/get:user").await, "-");
+            assert_eq!(jar.ok(&site, "/get:cart").await, "book");
+        }
+        assert_eq!(node.end_all("bob").await.unwrap().ended, 1);
+        assert_eq!(jar.ok(&site, "/get:user").await, "-");
     }
-    assert_eq!(node.end_all("bob").await.unwrap().ended, 1);
-    assert_eq!(jar.ok(&site, "/get:user").await, "-");
 }
 
 /// The libraries read the system clock, so this test needs real time.

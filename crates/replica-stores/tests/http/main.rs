@@ -6,6 +6,8 @@
 mod acceptance;
 mod actix_identity;
 mod axum_login;
+mod browsers;
+mod features;
 mod logins;
 mod scripted;
 mod sequences;

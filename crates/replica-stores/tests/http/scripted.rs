@@ -24,12 +24,18 @@ use tower_sessions::{Expiry, SessionManagerLayer, SessionStore};
 
 type LocalFuture<T> = Pin<Box<dyn Future<Output = T>>>;
 
+type Headers = Vec<(&'static str, String)>;
+
+const CACHING: [&str; 3] = ["cache-control", "vary", "clear-site-data"];
+
 /// The status, the body and the `Set-Cookie` values of a response.
 #[derive(Debug, Default)]
 pub(crate) struct Answer {
     pub(crate) status: u16,
     pub(crate) body: String,
     pub(crate) set_cookies: Vec<String>,
+    /// The values of the headers in [`CACHING`].
+    pub(crate) caching: [String; 3],
 }
 
 /// Holds a handler at the operation `wait`.
@@ -46,9 +52,9 @@ impl Gate {
     }
 }
 
-/// An application. `send` takes the method, the path and the `Cookie` header.
+/// An application. `send` takes the method, the path and the headers.
 pub(crate) struct Site {
-    send: Box<dyn Fn(&'static str, String, String) -> LocalFuture<Answer>>,
+    send: Box<dyn Fn(&'static str, String, Headers) -> LocalFuture<Answer>>,
     pub(crate) gate: Arc<Gate>,
 }
 
@@ -79,14 +85,19 @@ impl Site {
             Some(store) => app.layer(store.layer(sessions)),
             None => app.layer(sessions),
         };
-        let send = move |method, path: String, cookies: String| -> LocalFuture<Answer> {
-            let request = Request::builder().method(method).uri(path).header("cookie", cookies);
+        let send = move |method, path: String, headers: Headers| -> LocalFuture<Answer> {
+            let request = Request::builder().method(method).uri(path);
+            let request =
+                headers.into_iter().fold(request, |it, (name, value)| it.header(name, value));
             let response = app.clone().oneshot(request.body(Body::empty()).unwrap());
             Box::pin(async move {
                 let (head, body) = response.await.unwrap().into_parts();
                 let set = head.headers.get_all("set-cookie").iter();
                 Answer {
                     status: head.status.as_u16(),
+                    caching: CACHING.map(|name| {
+                        head.headers.get(name).map_or("", |it| it.to_str().unwrap()).to_owned()
+                    }),
                     set_cookies: set.map(|value| value.to_str().unwrap().to_owned()).collect(),
                     body: String::from_utf8(to_bytes(body, 4_096).await.unwrap().into()).unwrap(),
                 }
@@ -116,9 +127,10 @@ impl Site {
             .default_service(web::to(actix_handler));
         let app = Rc::new(actix::init_service(app).await);
         let send =
-            move |method: &'static str, path: String, cookies: String| -> LocalFuture<Answer> {
+            move |method: &'static str, path: String, headers: Headers| -> LocalFuture<Answer> {
                 let request = actix::TestRequest::with_uri(&path).method(method.parse().unwrap());
-                let response = app.call(request.insert_header(("cookie", cookies)).to_request());
+                let request = headers.into_iter().fold(request, actix::TestRequest::insert_header);
+                let response = app.call(request.to_request());
                 Box::pin(async move {
                     let Ok(response) = response.await else {
                         return Answer { status: 500, ..Answer::default() };
@@ -126,6 +138,13 @@ impl Site {
                     let set = response.headers().get_all("set-cookie");
                     Answer {
                         status: response.status().as_u16(),
+                        caching: CACHING.map(|name| {
+                            response
+                                .headers()
+                                .get(name)
+                                .map_or("", |it| it.to_str().unwrap())
+                                .to_owned()
+                        }),
                         set_cookies: set.map(|value| value.to_str().unwrap().to_owned()).collect(),
                         body: String::from_utf8(actix::read_body(response).await.into()).unwrap(),
                     }
@@ -162,6 +181,7 @@ async fn tower_handler(
             "delete" => session.delete().await,
             "save" => session.save().await,
             "load" => session.load().await,
+            "refuse" => return Err((StatusCode::FORBIDDEN, String::new())),
             "fail" => return Err((StatusCode::INTERNAL_SERVER_ERROR, String::new())),
             other => {
                 match other {
@@ -201,6 +221,7 @@ async fn actix_handler(
             "renew" => session.renew(),
             "end" => session.purge(),
             "wait" => gate.pass().await,
+            "refuse" => return Err(actix_web::error::ErrorForbidden("")),
             "fail" => return Err(actix_web::error::ErrorInternalServerError("")),
             _ => panic!("unknown operation {verb}"),
         }
@@ -220,9 +241,25 @@ impl Jar {
         method: &'static str,
         path: &str,
     ) -> LocalFuture<Answer> {
+        (site.send)(method, path.to_owned(), vec![self.header()])
+    }
+
+    /// Like `request`, with the `Sec-Fetch-Site` of a browser.
+    pub(crate) fn request_from(
+        &self,
+        initiator: &str,
+        site: &Site,
+        method: &'static str,
+        path: &str,
+    ) -> LocalFuture<Answer> {
+        let headers = vec![self.header(), ("sec-fetch-site", initiator.to_owned())];
+        (site.send)(method, path.to_owned(), headers)
+    }
+
+    fn header(&self) -> (&'static str, String) {
         let cookies: Vec<_> =
             self.0.iter().map(|(name, value)| format!("{name}={value}")).collect();
-        (site.send)(method, path.to_owned(), cookies.join("; "))
+        ("cookie", cookies.join("; "))
     }
 
     pub(crate) fn receive(&mut self, answer: Answer) -> (u16, String) {

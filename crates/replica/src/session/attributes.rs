@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use protocol::{LABEL, NAMESPACE, REFRESH_TOKEN, RENEWED, STARTED_BY};
 use session::{AttributeKind, AttributeName, AttributeValue, Edit, EncodedValue, OVERFLOW};
 
-use crate::error::{Error, ReadError, Result, WriteError};
+use crate::error::{CommitError, Error, ReadError, Result, WriteError};
 use crate::session::Session;
 use crate::session::key::{Codec, Counter, IntoValue, Key, Register, Set};
 use crate::session::successor::MADE_FROM;
@@ -222,6 +222,10 @@ impl Session {
             return Err(WriteError::Reserved.into());
         }
         let mut working = self.working();
+        if working.is_answered && working.key.is_none() {
+            // No `save` can store it: the client could not learn the id of a new session.
+            return Err(CommitError::TooLate.into());
+        }
         // Rule overflow-registers (A6).
         if matches!(edit, Edit::SetRegister(..) | Edit::CompareAndSet { .. })
             && !working.data.attributes.contains_key(edit.name())

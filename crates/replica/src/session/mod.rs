@@ -12,6 +12,7 @@ pub(crate) mod namespace;
 pub(crate) mod new_id;
 pub(crate) mod refresh_token;
 pub(crate) mod remember;
+mod repeats;
 pub(crate) mod rotated_ids;
 pub(crate) mod sign_in;
 mod successor;
@@ -32,7 +33,7 @@ use crate::replica::Replica;
 use crate::session::key::Key as _;
 use crate::session::namespace::without_namespace;
 use crate::session::sign_in::{Attributes, PERSISTENT, SignIn};
-use crate::session::working_copy::WorkingCopy;
+use crate::session::working_copy::{Keep, WorkingCopy};
 
 /// The session of one visitor, during one request.
 ///
@@ -156,15 +157,41 @@ impl Session {
     /// It does nothing unless a user is signed in.
     pub fn sign_out_others(&self) {
         self.working().sign_out_others();
+        self.sign_out_if_answered();
     }
 
     /// Signs the visitor out. The session and its content are deleted on all nodes and never come
     /// back (promise P3). The browser's cookies are cleared, even if no node knows the session.
     ///
-    /// It holds whatever the status of the response, and after a panic. Later edits, such as a
-    /// message for the next page, go to a new anonymous session.
+    /// It holds whatever the status of the response, after a panic, and in a streamed body. Later
+    /// edits, such as a message for the next page, go to a new anonymous session.
     pub fn sign_out(&self) {
         self.working().sign_out();
+        self.sign_out_if_answered();
+    }
+
+    /// After the response the layer commits nothing, but a sign-out must hold without `save`.
+    fn sign_out_if_answered(&self) {
+        let working = self.working();
+        // A session that was opened by its handle has no id, and belongs to no response.
+        if !working.is_answered || working.id.is_none() {
+            return;
+        }
+        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
+        let signs_out = working.signs_out();
+        let others_of = working.end_others_of.clone();
+        drop(working);
+        let session = self.clone();
+        runtime.spawn(async move {
+            let ended = match others_of {
+                _ if signs_out => session.commit(Keep::SignOut).await.map(drop),
+                Some(user) => session.end_others(&user).await.map(drop),
+                None => Ok(()),
+            };
+            if let Err(error) = ended {
+                tracing::error!("a sign-out after the response has failed: {error}");
+            }
+        });
     }
 
     /// This request does not keep the session alive. For pages that poll for updates:

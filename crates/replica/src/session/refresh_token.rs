@@ -23,8 +23,8 @@ use crate::session::key::{Codec as _, Json};
 use crate::session::namespace::without_namespace;
 use crate::session::new_id::random;
 use crate::session::sign_in::{Lifetime, clamp_timeout_ms};
-use crate::session::system_time;
 use crate::session::users::SessionHandle;
+use crate::session::{repeats, system_time};
 
 const TOKEN_ATTRIBUTE: AttributeName = AttributeName::from_static(REFRESH_TOKEN);
 
@@ -138,6 +138,33 @@ pub(crate) enum ExchangeStep {
     First,
     /// Now, after `First`. That may be long ago, so an exchange since then suggests no theft.
     Second,
+    /// Never: it only finds the present secret. An old one ends nothing, as its request may be slow.
+    Peek,
+}
+
+/// Verifies a secret of the token in `data`. If a response with that secret may have crossed its
+/// exchange, the grace period lasts until the next exchange.
+// Rule one-successor (D12).
+fn verify(
+    data: &Data,
+    stored: &StoredRefreshToken,
+    secret: &RefreshSecret,
+    now: Time,
+) -> RefreshVerdict {
+    let grace_ms = millis(REFRESH_GRACE);
+    let verdict = stored.verify(secret, now, grace_ms);
+    if verdict == RefreshVerdict::Reused
+        && let Some(repeated) = repeats::last(data, secret)
+        && exchanged_at(data).since(repeated) < grace_ms
+    {
+        return stored.verify(secret, now, u64::MAX);
+    }
+    verdict
+}
+
+fn exchanged_at(data: &Data) -> Time {
+    let written = data.attributes.get(&TOKEN_ATTRIBUTE).and_then(|attribute| attribute.since);
+    written.unwrap_or(data.header.created).hlc.time()
 }
 
 impl Replica {
@@ -195,7 +222,7 @@ impl Replica {
     /// A token has one successor, and rotates at most once every 30 seconds. If it is used again
     /// within that time, for example because two tabs used it at once or a response was lost, it
     /// gives the same successor. A later reuse suggests theft, so the token ends with all sessions
-    /// that it started.
+    /// that it started. The client may store the answers to parallel calls in any order.
     ///
     /// # Errors
     /// [`RefreshError`], or an error that says to try again.
@@ -234,9 +261,16 @@ impl Replica {
             };
             let (stored, lifetime) = stored_token(&data).ok_or(RefreshError::Ended)?;
             let user = data.header.user.clone().ok_or(RefreshError::Ended)?;
-            let (now, grace_ms) = (driver.clock.cluster_time(), millis(REFRESH_GRACE));
-            let (secret, version) = match stored.verify(&token.secret, now, grace_ms) {
+            let now = driver.clock.cluster_time();
+            let is_sent = step != ExchangeStep::First && step != ExchangeStep::Peek;
+            let (secret, version) = match verify(&data, &stored, &token.secret, now) {
+                RefreshVerdict::Again(secret) if is_sent => {
+                    (secret, self.store_repeat(key, &data, &secret, now).await)
+                }
                 RefreshVerdict::Again(secret) => (secret, data.version.clone()),
+                RefreshVerdict::Exchange(..) if step == ExchangeStep::Peek => {
+                    (token.secret, data.version.clone())
+                }
                 RefreshVerdict::Exchange(_, secret) if step == ExchangeStep::First => {
                     (secret, data.version.clone())
                 }
@@ -249,7 +283,9 @@ impl Replica {
                         Err(error) => return Err(error.into()),
                     }
                 }
-                RefreshVerdict::Reused if step == ExchangeStep::Second => {
+                RefreshVerdict::Reused
+                    if step == ExchangeStep::Second || step == ExchangeStep::Peek =>
+                {
                     return Err(RefreshError::Reused.into());
                 }
                 // The exchange may be among the writes that were lost in a crash.
@@ -285,6 +321,32 @@ impl Replica {
         let expected = data.attributes.get(&TOKEN_ATTRIBUTE).and_then(|attribute| attribute.since);
         let edit =
             Edit::CompareAndSet { name: TOKEN_ATTRIBUTE, value: next.encode().into(), expected };
+        self.edit_token(key, data, edit).await
+    }
+
+    /// Records that a response repeats `secret`, and returns the version for the client. Best effort:
+    /// the secret is valid anyway.
+    async fn store_repeat(
+        &self,
+        key: SessionKey,
+        data: &Data,
+        secret: &RefreshSecret,
+        now: Time,
+    ) -> VersionVector {
+        // Otherwise a thief could pass a longer grace period on from secret to secret.
+        if now.since(exchanged_at(data)) >= millis(REFRESH_GRACE) {
+            return data.version.clone();
+        }
+        let stored = self.edit_token(key, data, repeats::record(data, secret, now)).await;
+        stored.unwrap_or_else(|_| data.version.clone())
+    }
+
+    async fn edit_token(
+        &self,
+        key: SessionKey,
+        data: &Data,
+        edit: Edit,
+    ) -> Result<VersionVector, CommitError> {
         let (context, level) = (data.version.clone(), self.shared.config.replication().ack);
         let commit = Commit { key, lifecycle: Lifecycle::Keep, context, edits: vec![edit], level };
         Ok(into_receipt(self.shared.driver.commit(commit).await)?.version)
@@ -310,8 +372,9 @@ impl Replica {
         self.end(token.key, seen.version, reason)
     }
 
-    /// For access tokens, such as JWT, that are verified without a session: true if the refresh
-    /// token of the access token has ended, or its user was signed out everywhere after `issued`.
+    /// For access tokens, such as JWT, that are verified without a session: true unless the refresh
+    /// token of the access token is alive. A token that no node knows counts as signed out: its
+    /// logout may have been lost with it. So the time of issue does not matter.
     ///
     /// A node that has the sessions of the user answers from its memory. In `all-to-all` that is
     /// every node. In `primary-backup` the other nodes ask an owner, so a logout holds there too.
@@ -323,22 +386,18 @@ impl Replica {
         &self,
         user: &str,
         session: SessionHandle,
-        issued: SystemTime,
+        _issued: SystemTime,
     ) -> Result<bool> {
-        let Ok(user) = self.user_name(user) else { return Ok(true) };
-        let (driver, SessionHandle(key)) = (&self.shared.driver, session);
-        match driver.open(key, None).await {
-            OpenOutcome::Session { .. } => return Ok(false),
-            OpenOutcome::Ended(_) => return Ok(true),
-            OpenOutcome::Unavailable => return Err(OpenError::Unavailable.into()),
-            // It may still be on its way.
-            OpenOutcome::NotFound => {}
+        if self.user_name(user).is_err() {
+            return Ok(true);
         }
-        // JWT timestamps are in whole seconds.
-        let issued = issued.duration_since(SystemTime::UNIX_EPOCH).map_or(0, millis);
-        match driver.open(user.key(), None).await {
-            OpenOutcome::Ended(all) => Ok(Time(issued).plus(1_000) < all.signed_out_at()),
-            OpenOutcome::Session { .. } | OpenOutcome::NotFound => Ok(false),
+        let driver = &self.shared.driver;
+        // A new refresh token may still be on its way. With this, a node that lacks it asks all owners.
+        let may_expire = driver.clock.cluster_time().plus(session::ABSOLUTE_TIMEOUT_MS_MAX);
+        let token = VersionToken { version: VersionVector::new(), may_expire };
+        match driver.open(session.0, Some(token)).await {
+            OpenOutcome::Session { .. } => Ok(false),
+            OpenOutcome::Ended(_) | OpenOutcome::NotFound => Ok(true),
             OpenOutcome::Unavailable => Err(OpenError::Unavailable.into()),
         }
     }

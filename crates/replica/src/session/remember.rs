@@ -190,11 +190,15 @@ impl Session {
     /// Takes a refresh token that the browser sent. If nobody is signed in, signs its user in.
     pub(crate) async fn take_refresh_token(&self, token: RefreshToken) {
         let (replica, key) = (&self.0.replica, token.handle().0);
+        self.working().browser_token.present = Some(token.clone());
+        // A parallel request has just given the browser new cookies.
+        if self.ended() == Some(EndReason::Rotated) && !self.was_replaced_by_exchange(&token).await
+        {
+            return;
+        }
         {
             let mut working = self.working();
-            working.browser_token.present = Some(token.clone());
-            // A parallel request has just given the browser new cookies.
-            if working.is_unavailable || working.ended == Some(EndReason::Rotated) {
+            if working.is_unavailable {
                 return;
             }
             let user = working.user().map(|user| user.key().prefix());
@@ -234,6 +238,13 @@ impl Session {
                 working.is_unavailable = true;
             }
         }
+    }
+
+    /// True if an exchange of `token` has replaced the session, and still gives its successor. The
+    /// browser may have stored an older response last.
+    async fn was_replaced_by_exchange(&self, token: &RefreshToken) -> bool {
+        let peeked = self.0.replica.exchange(token.clone(), ExchangeStep::Peek).await;
+        peeked.is_ok_and(|it| it.earlier.is_some() && it.earlier == self.working().replaced_id)
     }
 
     async fn was_just_replaced(&self, token: SessionKey) -> bool {
@@ -318,8 +329,8 @@ impl Session {
         }
     }
 
-    /// The browser does not learn of the session that its refresh token has started.
-    fn withhold_cookies(&self) {
+    /// The browser does not learn of a session that another cookie than its id has led to.
+    pub(crate) fn withhold_cookies(&self) {
         let mut working = self.working();
         working.is_client_id_stale = false;
         working.client_token = working.token();

@@ -92,6 +92,9 @@ pub(crate) struct WorkingCopy {
     /// True once the request has made or checked a CSRF token.
     #[cfg(feature = "axum")]
     pub(crate) has_form: bool,
+    /// The form keys of other sessions that the browser was given at the same time.
+    #[cfg(feature = "axum")]
+    pub(crate) other_form_keys: Vec<SessionKey>,
     /// True once the response is sent: later edits are lost unless they are saved.
     pub(crate) is_answered: bool,
 }
@@ -128,6 +131,8 @@ impl WorkingCopy {
             report: None,
             #[cfg(feature = "axum")]
             has_form: false,
+            #[cfg(feature = "axum")]
+            other_form_keys: Vec::new(),
             is_answered: false,
         }
     }

@@ -1,10 +1,10 @@
 //! The cookies: session id, the token with the versions that the client has seen, refresh token.
 
-use std::fmt::Write as _;
+use std::time::Duration;
 
-use axum::http::header::COOKIE;
+use axum::http::header::{CACHE_CONTROL, COOKIE, SET_COOKIE};
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
-use cookie::{Cookie, SameSite as Same, time::Duration};
+use cookie::{Cookie, SameSite as Same};
 use memchr::memchr;
 
 use crate::config::{CookieSection, SameSite};
@@ -41,6 +41,16 @@ impl Cookies {
             Some(rest.trim_ascii_start().strip_prefix(b"=")?.trim_ascii())
         })
     }
+
+    /// The names and values of all cookies whose names begin with `prefix`.
+    pub(super) fn with_prefix<'c>(
+        &'c self,
+        prefix: &'c str,
+    ) -> impl Iterator<Item = (&'c str, &'c str)> {
+        let all = self.0.iter().flat_map(|header| pairs(header.as_bytes())).map(<[u8]>::trim_ascii);
+        all.filter(|pair| pair.starts_with(prefix.as_bytes()))
+            .filter_map(|pair| str::from_utf8(pair).ok()?.split_once('='))
+    }
 }
 
 /// Like `split`, but several times as fast. Sites have kilobytes of other cookies.
@@ -51,40 +61,51 @@ fn pairs(mut header: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// Returns a `Set-Cookie` value for a cookie that lasts for `max_age`, or until the browser is
-/// closed. An empty value deletes the cookie.
-pub(super) fn set(
-    section: &CookieSection,
-    name: &str,
-    value: &str,
-    max_age: Option<std::time::Duration>,
-) -> HeaderValue {
-    let mut cookie = Cookie::build((name, value))
-        .path(section.path.as_str())
-        .http_only(true)
-        .secure(section.secure)
-        .partitioned(section.partitioned)
-        .same_site(match section.same_site {
-            SameSite::Lax => Same::Lax,
-            SameSite::Strict => Same::Strict,
-            SameSite::None => Same::None,
-        })
-        .build();
-    if let Some(domain) = &section.domain {
-        cookie.set_domain(domain.as_str());
-    }
-    if value.is_empty() {
-        cookie.set_max_age(Duration::ZERO);
-    } else if let Some(max_age) = max_age {
-        cookie.set_max_age(Duration::seconds(max_age.as_secs().cast_signed()));
-    }
-    let mut text = String::with_capacity(name.len() + value.len() + ATTRIBUTES_BYTES);
-    write!(text, "{cookie}").expect("writing to a string cannot fail");
-    secret(text)
+/// Sets and deletes cookies with the configured attributes.
+#[derive(Clone)]
+pub(super) struct CookieWriter {
+    /// What follows the value: `; HttpOnly; …`.
+    attributes: String,
 }
 
-/// Room for the attributes of a cookie.
-const ATTRIBUTES_BYTES: usize = 96;
+impl CookieWriter {
+    pub(super) fn new(section: &CookieSection) -> Self {
+        let mut cookie = Cookie::build(("", ""))
+            .path(section.path.as_str())
+            .http_only(true)
+            .secure(section.secure)
+            .partitioned(section.partitioned)
+            .same_site(match section.same_site {
+                SameSite::Lax => Same::Lax,
+                SameSite::Strict => Same::Strict,
+                SameSite::None => Same::None,
+            })
+            .build();
+        if let Some(domain) = &section.domain {
+            cookie.set_domain(domain.as_str());
+        }
+        Self { attributes: cookie.to_string().trim_start_matches('=').to_owned() }
+    }
+
+    /// Sets a cookie that lasts for `max_age`, or until the browser is closed. An empty value
+    /// deletes the cookie. No cache may store the response then.
+    pub(super) fn set(
+        &self,
+        headers: &mut HeaderMap,
+        name: &str,
+        value: &str,
+        max_age: Option<Duration>,
+    ) {
+        let max_age = if value.is_empty() { Some(Duration::ZERO) } else { max_age };
+        let max_age = max_age.map(|age| format!("; Max-Age={}", age.as_secs())).unwrap_or_default();
+        headers.append(SET_COOKIE, secret([name, "=", value, &self.attributes, &max_age].concat()));
+        headers.insert(CACHE_CONTROL, const { HeaderValue::from_static("no-store") });
+    }
+
+    pub(super) fn delete(&self, headers: &mut HeaderMap, name: &str) {
+        self.set(headers, name, "", None);
+    }
+}
 
 /// Returns a header value that logs do not show.
 pub(super) fn secret(text: String) -> HeaderValue {

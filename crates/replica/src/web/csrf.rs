@@ -26,7 +26,7 @@ const TWO_PARTS_SINCE: u8 = 5;
 impl Session {
     /// Returns the CSRF token of this session. Put it into a hidden field `csrf` of each form, and
     /// let scripts send it in the header `X-CSRF-Token`. [`Csrf`] checks it. Creates the session if
-    /// there is none.
+    /// there is none; [`SameOriginLayer`](crate::SameOriginLayer) protects forms without one.
     ///
     /// For a signed-in user it stays valid after [`renew`](Self::renew), and when a
     /// [remembered](crate::SignIn::remember) visitor gets a new session. It becomes invalid at a
@@ -85,6 +85,7 @@ fn next_device_key(working: &WorkingCopy) -> Option<SessionKey> {
 /// The keys for which a form of this client may be signed.
 fn accepted_keys(working: &WorkingCopy) -> Vec<SessionKey> {
     let mut keys = Vec::from_iter(working.present_id().map(form_key::of_id));
+    keys.extend(&working.other_form_keys);
     if working.data.header.user.is_some() {
         keys.extend(form_key::inherited(working));
         keys.extend(linked_token(&working.data).map(form_key::of_refresh_token));

@@ -14,12 +14,12 @@ use crate::error::{CommitError, Error, OpenError, ReadError, WriteError};
 
 impl Error {
     /// The HTTP status of this error.
-    fn status(&self) -> StatusCode {
+    pub(super) fn status(&self) -> StatusCode {
         use {CommitError as Commit, WriteError as Write};
         match self {
             Self::Write(Write::Name(_) | Write::Reserved) => StatusCode::BAD_REQUEST,
             Self::Refresh(_) | Self::NoSession | Self::NotSignedIn => StatusCode::UNAUTHORIZED,
-            Self::Csrf => StatusCode::FORBIDDEN,
+            Self::Csrf | Self::CrossOrigin => StatusCode::FORBIDDEN,
             Self::Read(ReadError::Kind { .. }) | Self::Commit(Commit::TooManySessions) => {
                 StatusCode::CONFLICT
             }
@@ -106,17 +106,20 @@ impl FailedRequest {
     /// to paths of your own site, as `cargo run --example login` does.
     #[must_use]
     pub fn encoded_path(&self) -> String {
-        let path = self.uri.path_and_query().map_or("/", |path| path.as_str());
-        let mut encoded = String::with_capacity(path.len());
-        for byte in path.bytes() {
-            if byte.is_ascii_alphanumeric() || b"/-._~".contains(&byte) {
-                encoded.push(char::from(byte));
-            } else {
-                write!(encoded, "%{byte:02X}").expect("writing to a string cannot fail");
-            }
-        }
-        encoded
+        percent_encode(self.uri.path_and_query().map_or("/", |path| path.as_str()))
     }
+}
+
+pub(super) fn percent_encode(text: &str) -> String {
+    let mut encoded = String::with_capacity(text.len());
+    for byte in text.bytes() {
+        if byte.is_ascii_alphanumeric() || b"/-._~".contains(&byte) {
+            encoded.push(char::from(byte));
+        } else {
+            write!(encoded, "%{byte:02X}").expect("writing to a string cannot fail");
+        }
+    }
+    encoded
 }
 
 /// True if this value of the header `Accept` names the media type.

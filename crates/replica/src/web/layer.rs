@@ -11,8 +11,10 @@ use axum::response::{IntoResponse, Response};
 use tower::{Layer, Service};
 use tracing::Instrument as _;
 
+use super::cookies::CookieWriter;
 use super::error::FailedRequest;
 use super::request::{RequestSession, SignOutOnDrop};
+use super::spare_cookies::SpareNames;
 use crate::error::Error;
 use crate::replica::Replica;
 
@@ -31,6 +33,8 @@ use crate::replica::Replica;
 /// | another 4xx, after `sign_in` or `renew` | only a sign-out |
 /// | any other | everything |
 ///
+/// A failed gRPC call counts like the HTTP status of its code.
+///
 /// So if an inner layer answers for a handler, after a timeout or a panic, none of its edits take
 /// effect. The same holds if a panic or an error reaches this layer, or the client disconnects.
 /// But a failure never discards what ends access: [`sign_out`](crate::Session::sign_out) and
@@ -43,8 +47,12 @@ use crate::replica::Replica;
 /// session would replace the new cookies. They get 410, unless the request accepts `text/html`, makes
 /// or checks a CSRF token, or is refused anyway: a login page works although its response was lost.
 ///
-/// If the handler asked for the session, the response has `Vary: Cookie` and, unless the handler
-/// set its own, `Cache-Control: private`. If it sets cookies, it has `no-store`.
+/// If the handler asked for the session, or a streamed body still can, the response has
+/// `Vary: Cookie`. Unless the handler set its own, `Cache-Control` is `no-store` for a signed-in
+/// user and `private` for others. A response that sets cookies always has `no-store`. A sign-out
+/// sends `Clear-Site-Data: "cache"`, unless the handler set that header.
+///
+/// Nested layers for the same sessions act as one, with the innermost `on_error`.
 #[derive(Clone, Debug)]
 pub struct SessionLayer {
     settings: Arc<Settings>,
@@ -57,10 +65,12 @@ pub(super) struct Settings {
     pub(super) on_error: Option<Arc<Render>>,
     /// Carries the session instead of cookies.
     pub(super) session_header: Option<HeaderName>,
+    pub(super) writer: CookieWriter,
+    pub(super) spare_names: SpareNames,
 }
 
 /// Renders errors for the application.
-type Render = dyn Fn(&Error, &FailedRequest, Response) -> Response + Send + Sync;
+pub(super) type Render = dyn Fn(&Error, &FailedRequest, Response) -> Response + Send + Sync;
 
 impl fmt::Debug for Settings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -72,7 +82,13 @@ impl SessionLayer {
     /// Creates a layer for the sessions of this replica.
     #[must_use]
     pub fn new(replica: &Replica) -> Self {
-        let settings = Settings { replica: replica.clone(), on_error: None, session_header: None };
+        let settings = Settings {
+            replica: replica.clone(),
+            on_error: None,
+            session_header: None,
+            writer: CookieWriter::new(replica.cookie()),
+            spare_names: SpareNames::new(replica.cookie()),
+        };
         Self { settings: Arc::new(settings) }
     }
 
@@ -118,7 +134,7 @@ impl SessionLayer {
     /// web sites cannot use the session, and handlers need no [`Csrf`](crate::Csrf). For the pages
     /// of your application, use another layer with cookies: scripts cannot read those.
     ///
-    /// **Caches:** responses have this header in `Vary`, and `Cache-Control: private`, as they have
+    /// **Caches:** responses have this header in `Vary`, and the same `Cache-Control` as
     /// with cookies. But many shared caches ignore `Vary`, and do not treat an unknown header as
     /// sensitive. So never declare a response `public` that depends on the session.
     ///
@@ -167,12 +183,18 @@ where
 
     fn call(&mut self, mut request: Request<B>) -> Self::Future {
         let request_session = RequestSession::new(&self.settings, &request);
+        if let Some(outer) = request_session.join_outer() {
+            request.extensions_mut().insert(outer);
+            let handled = self.inner.call(request);
+            return Box::pin(async move { handled.await.map(IntoResponse::into_response) });
+        }
         request.extensions_mut().insert(request_session.clone());
         let span = tracing::debug_span!("request", status = tracing::field::Empty);
         let handled = span.in_scope(|| self.inner.call(request));
         let request_span = span.clone();
         let answer = async move {
-            let _sign_out = SignOutOnDrop(request_session.clone());
+            let guard = SignOutOnDrop(request_session);
+            let request_session = &guard.0;
             let response = request_session.keep_alive_during(handled).await?.into_response();
             let response = request_session.finish(response).await;
             request_span.record("status", response.status().as_u16());

@@ -1,14 +1,15 @@
 //! Lazy access to the session of one request: opened when the handler first asks for it, committed
 //! before the response is sent.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use axum::extract::Request;
-use axum::http::header::{ACCEPT, CACHE_CONTROL, RETRY_AFTER, SET_COOKIE, VARY};
+use axum::http::header::{ACCEPT, CACHE_CONTROL, RETRY_AFTER, VARY};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use futures_util::FutureExt as _;
+use parking_lot::Mutex;
 use protocol::AckReport;
 use session::{EndReason, SessionId};
 use tokio::sync::OnceCell;
@@ -16,8 +17,10 @@ use tokio::sync::OnceCell;
 use super::connection::UpgradedSession;
 use super::cookies::{self, Cookies};
 use super::error::{FailedRequest, accepts};
-use super::event_stream;
-use super::layer::Settings;
+use super::layer::{Render, Settings};
+use super::origin::{Initiator, is_plain_http};
+use super::spare_cookies::{SpareCookies, are_withheld};
+use super::{event_stream, grpc};
 use crate::error::{CommitError, Error};
 use crate::limits::{COOKIES_PER_NAME_MAX, SLOW_REQUEST};
 use crate::session::Session;
@@ -27,6 +30,8 @@ use crate::session::working_copy::{Keep, State};
 
 /// Header with the acknowledgements of a write: `got/asked`.
 const ACK: HeaderName = HeaderName::from_static("replica-ack");
+
+const CLEAR_SITE_DATA: HeaderName = HeaderName::from_static("clear-site-data");
 
 /// Request extension in which the extractors find the session.
 #[derive(Clone)]
@@ -38,8 +43,15 @@ struct Inner {
     /// True if the response would send a `Secure` cookie over plain HTTP.
     is_exposed: bool,
     accept: Option<HeaderValue>,
-    /// For `on_error`; `None` without it.
-    request: Option<FailedRequest>,
+    initiator: Initiator,
+    /// True if the browser may have cookies that `SameSite` keeps out of this request.
+    are_cookies_withheld: bool,
+    /// The content type, if the request is a gRPC call.
+    grpc: Option<HeaderValue>,
+    /// The `on_error` of the innermost layer that has one.
+    on_error: Mutex<Option<(Arc<Render>, FailedRequest)>>,
+    /// The same request in the next layer around this one.
+    outer: Weak<Self>,
     /// Empty until a handler asks for the session.
     opened: OnceCell<Session>,
 }
@@ -50,12 +62,44 @@ impl RequestSession {
         let headers = request.headers();
         let (cookies, is_exposed) = match &settings.session_header {
             Some(name) => (Cookies::of_header(headers, name, section), false),
-            None => (Cookies::of(headers), section.secure && looks_plain(headers)),
+            None => (Cookies::of(headers), section.secure && is_plain_http(headers)),
         };
-        let request = settings.on_error.is_some().then(|| FailedRequest::of(request));
-        let (settings, opened) = (settings.clone(), OnceCell::new());
-        let accept = headers.get(ACCEPT).cloned();
-        Self(Arc::new(Inner { settings, cookies, is_exposed, accept, request, opened }))
+        let initiator = Initiator::of(request);
+        let on_error = settings.on_error.clone().map(|render| (render, FailedRequest::of(request)));
+        let outer = request.extensions().get().map(|Self(outer)| Arc::downgrade(outer));
+        Self(Arc::new(Inner {
+            settings: settings.clone(),
+            cookies,
+            is_exposed,
+            accept: headers.get(ACCEPT).cloned(),
+            initiator,
+            are_cookies_withheld: are_withheld(section, initiator, request.method()),
+            grpc: grpc::content_type(headers),
+            on_error: Mutex::new(on_error),
+            outer: outer.unwrap_or_default(),
+            opened: OnceCell::new(),
+        }))
+    }
+
+    /// If a layer further out serves the same session, passes `on_error` to it and returns its
+    /// request. Two working copies would overwrite each other's cookies.
+    pub(super) fn join_outer(&self) -> Option<Self> {
+        let Inner { settings, cookies, on_error, outer, .. } = &*self.0;
+        let name = &settings.replica.cookie().name;
+        let outer = std::iter::successors(outer.upgrade(), |it| it.outer.upgrade()).find(|it| {
+            Arc::ptr_eq(&it.settings.replica.application, &settings.replica.application)
+                && it.settings.session_header == settings.session_header
+                && it.cookies.values(name).eq(cookies.values(name))
+        })?;
+        if let Some(own) = on_error.lock().take() {
+            *outer.on_error.lock() = Some(own);
+        }
+        Some(Self(outer))
+    }
+
+    fn spare_cookies(&self) -> SpareCookies<'_> {
+        let Settings { replica, writer, spare_names: names, .. } = &*self.0.settings;
+        SpareCookies { replica, names, writer, sent: &self.0.cookies, initiator: self.0.initiator }
     }
 
     /// Returns the session of this request, which may be unavailable. The first call opens it.
@@ -64,11 +108,17 @@ impl RequestSession {
     }
 
     async fn open(&self) -> Session {
-        let session = self.open_by_id().await;
+        let mut session = self.open_by_id().await;
+        let spare = self.spare_cookies();
+        let is_anonymous = session.working().user().is_none();
+        if is_anonymous && session.is_available() && spare.name_a_session() {
+            session = Box::pin(spare.open_instead_of(&session)).await.unwrap_or(session);
+        }
         if self.refresh_tokens().next().is_some() {
             // Rarely needed and large.
             Box::pin(self.take_refresh_tokens(&session)).await;
         }
+        spare.accept_forms(&session);
         session
     }
 
@@ -186,13 +236,16 @@ impl RequestSession {
         let ids = cookies.values(&replica.cookie().name);
         let ids = ids.filter_map(|value| std::str::from_utf8(value).ok()?.parse().ok());
         let ids: Vec<SessionId> = ids.take(COOKIES_PER_NAME_MAX).collect();
+        let mut others = Vec::from_iter(
+            self.spare_cookies().displaced_login().map(|(id, token)| (id, Some(token))),
+        );
         if ids.len() > 1 {
-            for id in ids {
-                let token = self.token_of(&id);
-                let session = replica.open_for_login(id, token).await;
-                session.sign_out();
-                session.commit(Keep::All).await?;
-            }
+            others.extend(ids.iter().map(|id| (id.clone(), self.token_of(id))));
+        }
+        for (id, token) in others {
+            let session = replica.open_for_login(id, token).await;
+            session.sign_out();
+            session.commit(Keep::All).await?;
         }
         let texts: Vec<&str> = self.refresh_tokens().collect();
         if texts.len() > 1 {
@@ -207,14 +260,28 @@ impl RequestSession {
     /// Commits the changes that the status allows, and adds cookies to the response. An error
     /// replaces the response.
     pub(super) async fn finish(&self, mut response: Response) -> Response {
+        // A streamed body or a task has kept the request, and may ask for the session when the
+        // headers have left.
+        if Arc::strong_count(&self.0) > 1 {
+            Box::pin(self.session()).await;
+        }
         let Some(session) = self.0.opened.get() else {
-            return self.render(response);
+            return self.end_event_stream(self.render(response));
         };
         session.exchange_refresh_token().await;
-        if self.answers_without_storing(session, response.status()) {
+        let is_form_refused = session.working().browser_token.is_form_refused;
+        if is_form_refused && self.spare_cookies().have_led_to(session) {
+            session.withhold_cookies();
+        }
+        let failure = self.0.grpc.as_ref().and_then(|_| grpc::failure(response.headers()));
+        let status = failure.unwrap_or_else(|| response.status());
+        if self.answers_without_storing(session, status) {
             session.discard();
         }
-        let keep = changes_to_keep(response.status(), session.working().has_new_id);
+        let keep = changes_to_keep(status, session.working().has_new_id);
+        let is_grpc_sign_in = self.0.grpc.is_some()
+            && keep == Keep::All
+            && matches!(session.working().state, State::SigningIn { .. });
         let committed = self.commit(session, keep).await;
         session.working().is_answered = true;
         if let Err(error) = &committed {
@@ -225,6 +292,8 @@ impl RequestSession {
                 session.working().note_end();
             }
             response = Error::from(error.clone()).into_response();
+        } else if is_grpc_sign_in {
+            response = grpc::end_at_failure(response, session.clone());
         }
         // Render after the commit: `on_error` may change the status.
         response = self.render(response);
@@ -232,13 +301,23 @@ impl RequestSession {
         if keep != Keep::All {
             response.headers_mut().remove(ACK);
         }
-        self.mark_as_personal(response.headers_mut());
+        self.mark_as_personal(session, response.headers_mut());
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
             response.extensions_mut().insert(UpgradedSession(session.clone()));
         }
+        self.end_event_stream(response)
+    }
+
+    /// An event stream ends with its session, and when the node has drained: it would keep the
+    /// server from stopping.
+    fn end_event_stream(&self, response: Response) -> Response {
         event_stream::end_with(response, || {
-            let session = session.clone();
-            async move { session.until_ended().await }
+            let replica = self.0.settings.replica.clone();
+            let session = self.0.opened.get().cloned();
+            async move {
+                let Some(session) = session else { return replica.drained().await };
+                let _ = session.while_alive(replica.drained()).await;
+            }
         })
     }
 
@@ -252,14 +331,26 @@ impl RequestSession {
                 || accepts(self.0.accept.as_ref(), "text/html"))
     }
 
-    /// Lets the application render an error of this crate.
+    /// Renders an error of this crate, as the application or gRPC wants it.
     fn render(&self, mut response: Response) -> Response {
-        let Inner { settings, request: Some(request), .. } = &*self.0 else { return response };
-        let Some(render) = &settings.on_error else { return response };
-        let Some(error) = response.extensions_mut().remove::<Arc<Error>>() else { return response };
+        let Some(error) = response.extensions().get::<Arc<Error>>().cloned() else {
+            return response;
+        };
+        response = self.call_on_error(&error, response);
+        match &self.0.grpc {
+            Some(content_type) if !response.headers().contains_key(&grpc::STATUS) => {
+                grpc::refusal(&error, content_type.clone())
+            }
+            _ => response,
+        }
+    }
+
+    fn call_on_error(&self, error: &Error, mut response: Response) -> Response {
+        let Some((render, request)) = self.0.on_error.lock().take() else { return response };
+        response.extensions_mut().remove::<Arc<Error>>();
         let names = [CACHE_CONTROL, RETRY_AFTER];
         let defaults = names.map(|name| (response.headers().get(&name).cloned(), name));
-        let mut rendered = render(&error, request, response);
+        let mut rendered = render(error, &request, response);
         for (value, name) in defaults {
             if let Some(value) = value {
                 rendered.headers_mut().entry(name).or_insert(value);
@@ -271,9 +362,12 @@ impl RequestSession {
     /// Sets cookies and other headers. A save before a failed commit stays valid, so the client
     /// must learn a new id even then.
     fn set_headers(&self, session: &Session, error: Option<&CommitError>, headers: &mut HeaderMap) {
-        let replica = &self.0.settings.replica;
-        let section = replica.cookie();
+        let Settings { replica, writer, session_header, .. } = &*self.0.settings;
         let mut working = session.working();
+        if working.has_signed_out && session_header.is_none() {
+            // The browser may have a refresh token that this request lacks.
+            working.browser_token.answer.get_or_insert(None);
+        }
         if let Some(token) = working.browser_token.answer.take() {
             let (value, max_age) = match token {
                 Some((token, expires)) => {
@@ -282,9 +376,7 @@ impl RequestSession {
                 }
                 None => (String::new(), Ok(Duration::ZERO)),
             };
-            let name = &section.refresh_token_name;
-            headers.append(SET_COOKIE, cookies::set(section, name, &value, max_age.ok()));
-            headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+            writer.set(headers, &replica.cookie().refresh_token_name, &value, max_age.ok());
         }
         let is_stale = std::mem::take(&mut working.is_client_id_stale);
         // The session has ended elsewhere; the browser may already have a newer cookie.
@@ -304,23 +396,53 @@ impl RequestSession {
             (Some(_), _) => None,
             (None, _) => is_stale.then(String::new),
         };
-        if new_id.is_none() && new_token.is_none() {
-            return;
-        }
-        headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-        if let Some(name) = &self.0.settings.session_header {
-            // A new id always has a new token.
-            let token = new_token.unwrap_or_default();
-            let value = id.map(|id| format!("{}.{token}", id.to_cookie())).unwrap_or_default();
-            headers.insert(name.clone(), cookies::secret(value));
-            return;
-        }
-        drop(working);
-        let max_age = session.cookie_age();
-        for (name, value) in [(&section.name, new_id), (&section.token_name, new_token)] {
-            if let Some(value) = value {
-                headers.append(SET_COOKIE, cookies::set(section, name, &value, max_age));
+        let has_changed = new_id.is_some() || new_token.is_some();
+        match session_header {
+            Some(name) if has_changed => {
+                // A new id always has a new token.
+                let token = new_token.unwrap_or_default();
+                let value = id.map(|id| format!("{}.{token}", id.to_cookie())).unwrap_or_default();
+                headers.insert(name.clone(), cookies::secret(value));
+                headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
             }
+            None if has_changed || working.has_form => {
+                drop(working);
+                self.set_cookies(session, new_id.as_deref(), new_token.as_deref(), headers);
+            }
+            _ => {}
+        }
+    }
+
+    /// Gives the browser its new id and token, if any. Empty ones delete their cookies.
+    fn set_cookies(
+        &self,
+        session: &Session,
+        id: Option<&str>,
+        token: Option<&str>,
+        headers: &mut HeaderMap,
+    ) {
+        let Settings { replica, writer, .. } = &*self.0.settings;
+        let section = replica.cookie();
+        let spare = self.spare_cookies();
+        if let Some((id, token)) = id.zip(token)
+            && self.0.are_cookies_withheld
+            && !spare.has_session_cookie()
+            && !session.is_signed_in()
+            && !session.working().has_signed_out
+        {
+            return spare.set_guest(id, token, headers);
+        }
+        let max_age = session.cookie_age();
+        for (name, value) in [(&section.name, id), (&section.token_name, token)] {
+            if let Some(value) = value {
+                writer.set(headers, name, value, max_age);
+            }
+        }
+        if let Some(id) = id {
+            spare.follow(session, id, token.unwrap_or_default(), headers);
+        }
+        if session.working().has_form {
+            spare.keep_form(session, headers);
         }
         if self.0.is_exposed {
             replica.shared.plain_http_warning.call_once(|| {
@@ -333,14 +455,24 @@ impl RequestSession {
     }
 
     /// Tells caches that the response depends on the user.
-    fn mark_as_personal(&self, headers: &mut HeaderMap) {
+    fn mark_as_personal(&self, session: &Session, headers: &mut HeaderMap) {
         let varies_by = match &self.0.settings.session_header {
             Some(name) => name.clone().into(),
-            None => HeaderValue::from_static("Cookie"),
+            None => const { HeaderValue::from_static("Cookie") },
         };
         headers.append(VARY, varies_by);
-        if !headers.contains_key(CACHE_CONTROL) {
-            headers.insert(CACHE_CONTROL, HeaderValue::from_static("private"));
+        let working = session.working();
+        // The Back button shows a `private` page without asking the server.
+        let default = match working.user() {
+            Some(_) => const { HeaderValue::from_static("no-store") },
+            None => const { HeaderValue::from_static("private") },
+        };
+        headers.entry(CACHE_CONTROL).or_insert(default);
+        if working.has_signed_out {
+            // For pages that may be stored, such as one that a script has filled with user data.
+            headers
+                .entry(CLEAR_SITE_DATA)
+                .or_insert(const { HeaderValue::from_static("\"cache\"") });
         }
     }
 }
@@ -379,42 +511,9 @@ fn changes_to_keep(status: StatusCode, has_new_id: bool) -> Keep {
     if has_failed || (status.is_client_error() && has_new_id) { Keep::SignOut } else { Keep::All }
 }
 
-/// True if no header indicates TLS and the client is on another machine.
-fn looks_plain(headers: &HeaderMap) -> bool {
-    let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
-    let forwarded = text("x-forwarded-proto").is_some_and(|proto| proto.starts_with("https"))
-        || text("forwarded").is_some_and(|text| text.to_ascii_lowercase().contains("proto=https"));
-    !forwarded && text("host").is_some_and(|host| !is_loopback(host))
-}
-
-fn is_loopback(host: &str) -> bool {
-    let name = match host.strip_prefix('[') {
-        Some(rest) => rest.split(']').next().unwrap_or(rest),
-        None => host.split(':').next().unwrap_or(host),
-    };
-    let address = name.parse::<std::net::IpAddr>().is_ok_and(|address| address.is_loopback());
-    address || name == "localhost" || name.ends_with(".localhost")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn only_plain_http_to_another_machine_looks_plain() {
-        let is_plain = |pairs: &[(&str, &str)]| {
-            let header =
-                |(name, value): &(&str, &str)| (name.parse().unwrap(), value.parse().unwrap());
-            looks_plain(&pairs.iter().map(header).collect())
-        };
-        for local in ["localhost:8080", "127.0.0.1:1", "[::1]:80", "[::1]", "a.localhost"] {
-            assert!(!is_plain(&[("host", local)]), "{local}");
-        }
-        let remote = ("host", "shop.example");
-        assert!(is_plain(&[remote]));
-        assert!(!is_plain(&[remote, ("x-forwarded-proto", "https")]));
-        assert!(!is_plain(&[remote, ("forwarded", "for=1.2.3.4;Proto=https")]));
-    }
 
     #[test]
     fn the_status_decides_what_is_kept() {

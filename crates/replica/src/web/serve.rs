@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::future::ready;
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -67,6 +68,42 @@ impl Replica {
         Site { replica: self.clone(), app, answers_live: false }.serve(signal, listener).await
     }
 
+    /// Runs your own `server`, whose graceful shutdown waits for [`drain_on`](Self::drain_on), and
+    /// then [stops](Self::stop) the node. As under [`serve`](Self::serve), open requests get at most
+    /// 15 s after the drain, so that no client can prevent the handover.
+    ///
+    /// # Errors
+    /// [`ServeError`]. End the process in any case.
+    pub async fn stop_after(
+        &self,
+        server: impl IntoFuture<Output = io::Result<()>>,
+    ) -> Result<(), ServeError> {
+        self.run_server(server).await?;
+        Ok(self.stop().await?)
+    }
+
+    async fn run_server(
+        &self,
+        server: impl IntoFuture<Output = io::Result<()>>,
+    ) -> Result<(), ServeError> {
+        let overdue = async {
+            self.drained().await;
+            tokio::time::sleep(REQUESTS_TIMEOUT).await;
+            tracing::warn!("closing requests that are still open after {REQUESTS_TIMEOUT:?}");
+        };
+        tokio::select! {
+            served = server => Ok(served?),
+            reason = self.failed() => Err(ServeError::Failed(reason)),
+            () = overdue => Ok(()),
+        }
+    }
+
+    /// Completes when [`drain_on`](Self::drain_on) has.
+    pub(super) async fn drained(&self) {
+        // The sender lives as long as this handle.
+        let _ = self.shared.is_drained.subscribe().wait_for(|is_drained| *is_drained).await;
+    }
+
     async fn serve_until(
         &self,
         signal: impl Future<Output = ()> + Send + 'static,
@@ -102,7 +139,6 @@ impl Site {
         let (closing, closed) = watch::channel(false);
         let replica = self.replica.clone();
         let drained = replica.drain_on(signal);
-        let overdue = overdue(closed.clone());
         let connect = service_fn(move |incoming: IncomingStream<'_, ConnectionListener>| {
             let client = Arc::new(Client {
                 site: self.clone(),
@@ -117,11 +153,7 @@ impl Site {
             port.close().await;
             closing.send_replace(true);
         });
-        tokio::select! {
-            served = server => Ok(served?),
-            reason = replica.failed() => Err(ServeError::Failed(reason)),
-            () = overdue => Ok(()),
-        }
+        replica.run_server(server).await
     }
 }
 
@@ -159,16 +191,6 @@ impl Client {
             }
         }))
     }
-}
-
-/// Completes if requests are still open some time after the listener has `closed`.
-async fn overdue(mut closed: watch::Receiver<bool>) {
-    if closed.wait_for(|closed| *closed).await.is_err() {
-        // The server has ended already.
-        return std::future::pending().await;
-    }
-    tokio::time::sleep(REQUESTS_TIMEOUT).await;
-    tracing::warn!("closing requests that are still open after {REQUESTS_TIMEOUT:?}");
 }
 
 #[cfg(feature = "testing")]

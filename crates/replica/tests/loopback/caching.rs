@@ -84,3 +84,19 @@ async fn reading_changes_the_cookies_once_in_half_the_idle_timeout() {
     }
     assert_eq!(changes, 3, "in an hour");
 }
+
+#[tokio::test]
+async fn a_browser_keeps_no_page_of_a_user_unless_the_application_wants_it() {
+    let node = Replica::local().await.unwrap();
+    let app = app(&node);
+    let mut browser = visited(&app, "/login?user=ada").await;
+    assert_eq!(cached_by(&browser.get(&app, "/whoami").await).0, ["no-store"]);
+    let own = page(&node, async |_: Session| [(CACHE_CONTROL, "private, max-age=60")]);
+    assert_eq!(cached_by(&browser.get(&own, "/").await).0, ["private, max-age=60"]);
+    assert_eq!(browser.get(&app, "/logout").await.headers()["clear-site-data"], "\"cache\"");
+    let own = page(&node, async |session: Session| {
+        session.sign_out();
+        [("clear-site-data", "")]
+    });
+    assert_eq!(browser.get(&own, "/").await.headers()["clear-site-data"], "");
+}

@@ -47,11 +47,11 @@ async fn all_cookies_of_an_application_in_an_iframe_are_partitioned() {
     let cookie = "session.cookie = { partitioned = true, same_site = 'none' }";
     let cluster = Cluster::start_with(cookie).await;
     let mut browser = Browser::default();
-    for path in ["/remember", "/logout"] {
+    for (path, count) in [("/remember", 4), ("/logout", 5)] {
         let answer = browser.get(cluster.app(1), path).await;
         let cookies = answer.headers().get_all(SET_COOKIE).iter();
         let partitioned = cookies.filter(|it| it.to_str().unwrap().contains("; Partitioned"));
-        assert_eq!(partitioned.count(), 3, "{path}");
+        assert_eq!(partitioned.count(), count, "{path}");
     }
     let insecure = "session.cookie = { partitioned = true, secure = false }";
     let error = replica::Replica::local_with(insecure).await.unwrap_err().to_string();
@@ -71,8 +71,8 @@ async fn warnings(cluster: &Cluster, log: &Log, heads: &[&[(&'static str, &str)]
     log.count("a Secure cookie was sent over plain HTTP")
 }
 
-/// Headers of a client on another machine without TLS.
-const PLAIN: &[(&str, &str)] = &[("host", "shop.example")];
+/// Headers of a browser on another machine without TLS.
+const PLAIN: &[(&str, &str)] = &[("host", "shop.example"), ("upgrade-insecure-requests", "1")];
 
 /// Runs on one thread, because `Log` only sees the thread of the test.
 #[tokio::test]
@@ -81,7 +81,8 @@ async fn a_secure_cookie_over_plain_http_logs_one_warning() {
     let log = Log::start();
     let local: &[_] = &[("host", "localhost:8080")];
     let over_tls: &[_] = &[("host", "shop.example"), ("x-forwarded-proto", "https")];
-    assert_eq!(warnings(&cluster, &log, &[local, over_tls]).await, 0);
+    let own_tls: &[_] = &[("host", "shop.example")];
+    assert_eq!(warnings(&cluster, &log, &[local, over_tls, own_tls]).await, 0);
     assert_eq!(warnings(&cluster, &log, &[PLAIN]).await, 1);
     assert_eq!(warnings(&cluster, &log, &[PLAIN]).await, 1);
 }
@@ -216,7 +217,7 @@ async fn signing_out_of_an_unknown_session_clears_the_cookies() {
         let answer = browser.get(cluster.app(2), "/logout").await;
         assert_eq!(
             (answer.status(), set_cookies(&answer)),
-            (StatusCode::OK, 2),
+            (StatusCode::OK, 5),
             "{}",
             answer.body()
         );

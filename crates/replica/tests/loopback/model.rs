@@ -1,25 +1,31 @@
 //! A model of what users expect from the web layer. Browsers with several tabs take random steps on
-//! three nodes, while responses are lost or late and time passes (promises P3, P5, P12).
+//! three nodes, while responses are lost or late and time passes (promises P3, P5, P12). Other sites
+//! post forms, which lack the `SameSite` cookies. Pages pass a shared cache, and stay in a private one.
 //!
 //! `PROPTEST_RNG_SEED` chooses other runs, and `PROPTEST_CASES` more of them.
 
+use std::cell::RefCell;
+use std::rc::Rc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::Path;
-use axum::http::header::SET_COOKIE;
+use axum::extract::{Path, Request};
+use axum::http::header::{CACHE_CONTROL, SET_COOKIE};
 use axum::http::{Response, StatusCode};
-use axum::routing::get;
+use axum::middleware::map_request;
+use axum::routing::{get, post};
 use proptest::prelude::*;
 use proptest::sample::select;
 use proptest::test_runner::{Config, RngSeed, TestRunner};
 use replica::testing::Browser;
 use replica::{Error, LoginSession, Replica, Session, SessionLayer, SignIn};
 
-use crate::support::{COUNT, MONTH, THEME, set_cookies, until};
+use crate::support::{
+    COUNT, CROSS_SITE, MONTH, SAME_ORIGIN, THEME, request, set_cookies, streamed, until, user_of,
+};
 
 const BROWSERS: usize = 12;
-const STEPS: usize = 400;
+const STEPS: usize = 500;
 const TABS: usize = 2;
 
 const MINUTE: u64 = 60;
@@ -67,6 +73,18 @@ enum Step {
         status: u16,
         delivery: Delivery,
     },
+    /// Loads a page whose body is the first to ask for the user.
+    LookAtStream,
+    /// Shows the last page of the user again, from the browser's cache if that has it.
+    Back,
+    /// A payment page posts back to a page with a form, which the user then sends.
+    CrossSitePost,
+    CrossSiteLogout,
+    /// A new browser opens the login page in all tabs at once, and signs in beside writing fetches.
+    FirstVisit {
+        tab: usize,
+        fetches: usize,
+    },
     /// A request for a form, which left the browser before its last sign-in.
     SlowRequest,
     /// The late responses arrive, the last one first.
@@ -95,6 +113,11 @@ fn step() -> impl Strategy<Value = Step> {
         3 => (0..TABS, any::<bool>(), status, delivery()).prop_map(
             |(tab, flash, status, delivery)| Step::SignOut { tab, flash, status, delivery }
         ),
+        2 => Just(Step::LookAtStream),
+        2 => Just(Step::Back),
+        2 => Just(Step::CrossSitePost),
+        1 => Just(Step::CrossSiteLogout),
+        1 => (0..TABS, 0..3usize).prop_map(|(tab, fetches)| Step::FirstVisit { tab, fetches }),
         2 => Just(Step::SlowRequest),
         3 => Just(Step::Deliver),
         1 => Just(Step::CloseBrowser),
@@ -121,15 +144,22 @@ fn app(node: &Replica) -> Router {
     };
     let form = async |session: Session| session.add(COUNT, 1).map(|_| session.csrf_token());
     let send = async |session: Session, Path(csrf): Path<String>| session.check_csrf(&csrf);
-    let user = async |session: Session| session.user().map(|user| user.as_str().to_owned());
     Router::new()
-        .route("/form", get(form))
+        .route("/form", get(form).post(form))
+        .route("/single-logout", post(async |session: Session| session.sign_out()))
+        .route("/stream", get(async |request: Request| streamed(request, user_of)))
         .route("/send/{csrf}", get(send))
         .route("/login/{csrf}/{user}/{remember}/{status}", get(login))
         .route("/logout/{csrf}/{user}/{flash}/{status}", get(logout))
         .route("/renew", get(async |session: Session| session.renew()))
-        .route("/user", get(async move |session: Session| user(session).await.unwrap_or_default()))
+        .route("/user", get(async |session: Session| user_of(&session)))
         .layer(SessionLayer::new(node))
+}
+
+/// The application inside a second layer, whose middleware asks for the session too.
+fn nested_app(node: &Replica) -> Router {
+    let middleware = map_request(async |_: LoginSession, request: Request| request);
+    app(node).layer(middleware).layer(SessionLayer::new(node))
 }
 
 #[derive(Clone, Default)]
@@ -161,6 +191,10 @@ struct Visitor {
     may_be_remembered: bool,
     /// True if the browser has missed cookies since its last sign-in.
     has_missed_cookies: bool,
+    /// True if the browser has stored a page that shows the user.
+    has_private_copy: bool,
+    /// The copy of a proxy for all visitors. Like many, it ignores `Vary`.
+    shared_copy: Rc<RefCell<Option<Response<String>>>>,
     history: Vec<String>,
 }
 
@@ -215,6 +249,24 @@ impl Visitor {
                 self.look(app, Delivery::AtOnce).await?;
                 ensure(answer.status() == status, "a logout failed")?;
             }
+            Step::LookAtStream => return self.look_at(app, "/stream", Delivery::AtOnce).await,
+            Step::Back if self.has_private_copy => {
+                ensure(self.may_be_signed_in, "Back shows a page of a user who has left")?;
+            }
+            Step::Back => return self.look(app, Delivery::AtOnce).await,
+            Step::CrossSitePost => {
+                let csrf = self.post_from_another_site(app, "/form").await;
+                let answer = self.get(app, &format!("/send/{csrf}"), Delivery::AtOnce).await;
+                let is_excused = self.signed_in.is_none() && self.has_missed_cookies;
+                ensure(answer.status() == 200 || is_excused, "the form after a payment fails")?;
+            }
+            Step::CrossSiteLogout => {
+                // It names no session to end, so a later response could set that cookie again.
+                self.deliver();
+                self.post_from_another_site(app, "/single-logout").await;
+                self.note_end();
+            }
+            Step::FirstVisit { tab, fetches } => return self.first_visit(app, tab, fetches).await,
             Step::SlowRequest => {
                 if let Some(mut earlier) = self.before_sign_in.take() {
                     self.browser.store_cookies(&earlier.get(app, "/form").await);
@@ -227,8 +279,35 @@ impl Visitor {
         Ok(())
     }
 
+    async fn post_from_another_site(&mut self, app: &Router, path: &str) -> String {
+        let answer = Browser::default().send(app, request("POST", path, &[CROSS_SITE])).await;
+        self.receive(&answer);
+        answer.into_body()
+    }
+
+    async fn first_visit(&mut self, app: &Router, tab: usize, fetches: usize) -> Checked {
+        let Self { name, shared_copy, history, .. } = std::mem::take(self);
+        *self = Self { name, shared_copy, history, ..Self::default() };
+        for tab in 0..TABS {
+            let answer = Browser::default().get(app, "/form").await;
+            self.receive(&answer);
+            self.tabs[tab].csrf = Some(answer.into_body());
+        }
+        let is_accepted = self.sign_in(app, tab, false, 1, Delivery::AtOnce).await;
+        for _ in 0..fetches {
+            self.receive(&Browser::default().get(app, "/form").await);
+        }
+        ensure(is_accepted, "the form of a parallel tab was refused")
+    }
+
+    fn receive(&mut self, answer: &Response<String>) {
+        self.browser.store_cookies(answer);
+        self.has_private_copy &= !answer.headers().contains_key("clear-site-data");
+        self.has_private_copy |= *answer.body() == self.name && !forbids(answer, "no-store");
+    }
+
     async fn get(&mut self, app: &Router, path: &str, delivery: Delivery) -> Response<String> {
-        let answer = self.browser.clone().get(app, path).await;
+        let answer = self.browser.clone().send(app, request("GET", path, &[SAME_ORIGIN])).await;
         let route = path.split('/').nth(1).unwrap();
         let (status, cookies) = (answer.status(), set_cookies(&answer));
         self.history.push(format!("    {route}: {status}, {cookies} cookies, {delivery:?}"));
@@ -236,7 +315,7 @@ impl Visitor {
             signed_in.idle_seconds = 0;
         }
         if delivery == Delivery::AtOnce {
-            self.browser.store_cookies(&answer);
+            self.receive(&answer);
         } else if sets_secret(&answer) {
             self.signed_in = None;
             self.has_missed_cookies = true;
@@ -277,8 +356,18 @@ impl Visitor {
     }
 
     async fn look(&mut self, app: &Router, delivery: Delivery) -> Checked {
+        self.look_at(app, "/user", delivery).await
+    }
+
+    async fn look_at(&mut self, app: &Router, path: &str, delivery: Delivery) -> Checked {
         let is_expected = self.signed_in.is_some();
-        let answer = self.get(app, "/user", delivery).await;
+        let answer = match self.shared_copy.take() {
+            Some(copy) => copy,
+            None => self.get(app, path, delivery).await,
+        };
+        if !forbids(&answer, "private") && !forbids(&answer, "no-store") {
+            self.shared_copy.replace(Some(answer.clone()));
+        }
         ensure(answer.status() == 200, "a page cannot be loaded")?;
         if answer.body().is_empty() {
             return ensure(!is_expected, "signed out without a cause");
@@ -323,7 +412,7 @@ impl Visitor {
 
     fn deliver(&mut self) {
         while let Some((answer, is_sign_in)) = self.late.pop() {
-            self.browser.store_cookies(&answer);
+            self.receive(&answer);
             self.may_be_signed_in |= is_sign_in;
             if sets_secret(&answer) {
                 // No server can keep a browser from storing what was sent before.
@@ -363,6 +452,10 @@ fn sets_secret(answer: &Response<String>) -> bool {
     cookies.any(|cookie| !cookie.as_bytes().starts_with(b"session-token="))
 }
 
+fn forbids(answer: &Response<String>, directive: &str) -> bool {
+    answer.headers().get(CACHE_CONTROL).is_some_and(|it| it.to_str().unwrap().contains(directive))
+}
+
 async fn advance_clocks(nodes: &[Replica], seconds: u64) {
     for node in nodes {
         let is_settled = || node.status().peers.iter().all(|peer| peer.lag_sessions == 0);
@@ -374,8 +467,15 @@ async fn advance_clocks(nodes: &[Replica], seconds: u64) {
 /// Returns the history of each visitor who was let down.
 async fn run(steps: Vec<(usize, usize, Step)>) -> Vec<String> {
     let nodes: [Replica; 3] = replica::testing::cluster().await.unwrap();
-    let apps = nodes.each_ref().map(app);
-    let visitor = |number| Some(Visitor { name: format!("user{number}"), ..Visitor::default() });
+    let apps = [app(&nodes[0]), app(&nodes[1]), nested_app(&nodes[2])];
+    let proxy = Rc::default();
+    let visitor = |number| {
+        Some(Visitor {
+            name: format!("user{number}"),
+            shared_copy: Rc::clone(&proxy),
+            ..Visitor::default()
+        })
+    };
     let mut visitors: Vec<Option<Visitor>> = (0..BROWSERS).map(visitor).collect();
     let last = [Step::Deliver, Step::Look(Delivery::AtOnce)];
     let last = (0..BROWSERS).flat_map(|number| last.clone().map(|step| (number, 0, step)));

@@ -216,3 +216,43 @@ async fn each_event_is_reported_on_one_node() {
         assert_eq!((event.user.unwrap().as_str(), event.kind), (&*user, kind));
     }
 }
+
+#[tokio::test]
+async fn answers_that_cross_an_exchange_may_be_stored_in_any_order() {
+    let node = Replica::local().await.unwrap();
+    let refresh_after = async |seconds, token: &str| {
+        node.advance_clock(Duration::from_secs(seconds));
+        node.refresh(token).await.map(|refreshed| refreshed.token.secret())
+    };
+    let first = node.create_refresh_token("ada", MONTH, "phone").await.unwrap().secret();
+    let second = refresh_after(0, &first).await.unwrap();
+    let earlier = refresh_after(25, &second).await.unwrap();
+    let later = refresh_after(6, &second).await.unwrap();
+    refresh_after(0, &later).await.unwrap();
+    let third = refresh_after(3_600, &earlier).await.unwrap();
+    // If that was a thief, the next exchange shows it.
+    refresh_after(0, &third).await.unwrap();
+    let refused = refresh_after(31, &later).await.unwrap_err();
+    assert!(matches!(refused, Error::Refresh(RefreshError::Reused)), "{refused}");
+}
+
+#[tokio::test]
+async fn a_browser_that_stores_the_earlier_of_two_refreshes_last_stays_signed_in() {
+    let node = Replica::local().await.unwrap();
+    let app = app(&node);
+    for pause in [0, 40, 3_600] {
+        let mut browser = visited(&app, "/remember").await;
+        close(&mut browser);
+        browser.ok(&app, "/whoami").await;
+        close(&mut browser);
+        node.advance_clock(Duration::from_secs(25));
+        let earlier = browser.clone().get(&app, "/whoami").await;
+        node.advance_clock(Duration::from_secs(6));
+        browser.ok(&app, "/whoami").await;
+        browser.store_cookies(&earlier);
+        for seconds in [pause, 3_600] {
+            node.advance_clock(Duration::from_secs(seconds));
+            assert_eq!(browser.ok(&app, "/whoami").await, "ada", "{pause}, {seconds}");
+        }
+    }
+}

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::Query;
+use axum::body::Body;
+use axum::extract::{Query, Request};
 use axum::handler::Handler;
 use axum::http::header::SET_COOKIE;
 use axum::http::{Response, StatusCode};
-use axum::routing::get;
+use axum::routing::{any, get};
 use replica::testing::Browser;
 use replica::{Counter, LoginSession, Register, Replica, Session, SessionLayer, Set, SignIn};
 use tokio::task::JoinHandle;
@@ -24,6 +25,10 @@ pub(crate) const THEME: Register<String> = Register::new("theme");
 /// The default names of the cookies.
 pub(crate) const ID: &str = "__Host-session";
 pub(crate) const TOKEN: &str = "__Host-session-token";
+
+/// What a browser says about the page that has sent a request.
+pub(crate) const SAME_ORIGIN: (&str, &str) = ("sec-fetch-site", "same-origin");
+pub(crate) const CROSS_SITE: (&str, &str) = ("sec-fetch-site", "cross-site");
 
 /// Waits for a condition. The test fails if it does not hold in time.
 pub(crate) async fn until(what: &str, mut holds: impl FnMut() -> bool) {
@@ -113,14 +118,35 @@ pub(crate) fn app(replica: &Replica) -> Router {
         .route("/whoami", get(whoami))
         .route("/add", get(add))
         .route("/items", get(items))
-        .route("/logout", get(logout))
+        .route("/logout", any(logout))
         .route("/renew", get(async |session: Session| session.renew()))
-        .route("/form", get(async |session: Session| session.csrf_token()))
+        .route("/form", any(async |session: Session| session.csrf_token()))
         .route("/submit", get(submit))
         .route("/remember", get(remember))
         .route("/logout-others", get(async |session: Session| session.sign_out_others()))
         .layer(SessionLayer::new(replica))
         .merge(replica.health_routes())
+}
+
+pub(crate) fn request(method: &str, path: &str, headers: &[(&str, &str)]) -> Request {
+    let request = Request::builder().method(method).uri(path);
+    let request = headers.iter().fold(request, |it, (name, value)| it.header(*name, *value));
+    request.body(Body::empty()).unwrap()
+}
+
+/// A body that is the first to ask for the session.
+pub(crate) fn streamed(
+    request: Request,
+    text: impl FnOnce(&Session) -> String + Send + 'static,
+) -> Body {
+    let extensions = request.into_parts().0.extensions;
+    let chunk = async move { Session::from_extensions(&extensions).await.map(|it| text(&it)) };
+    Body::from_stream(futures_util::stream::once(chunk))
+}
+
+/// Empty if nobody is signed in.
+pub(crate) fn user_of(session: &Session) -> String {
+    session.user().map(|user| user.as_str().to_owned()).unwrap_or_default()
 }
 
 /// The number of cookies that a response sets.

@@ -232,11 +232,11 @@ async fn nodes_without_a_copy_refuse_access_tokens_after_a_logout() {
     first.end_refresh_token(&token.secret()).await.unwrap();
     expect(token.handle(), now, true).await;
 
+    // As after a restart of all nodes, which have forgotten the token and its logout.
     let unknown = "A".repeat(22).parse().unwrap();
-    expect(unknown, now - hour, false).await;
-    first.end_all("ada").await.unwrap();
-    expect(unknown, now - hour, true).await;
-    expect(unknown, now + hour, false).await;
+    for issued in [now - hour, now, now + hour] {
+        expect(unknown, issued, true).await;
+    }
 }
 
 /// With two copies on four nodes, two nodes have to ask others.
@@ -300,7 +300,7 @@ async fn a_sign_in_chooses_the_lifetime_of_session_and_cookies() {
             let age = cookie.to_str().unwrap().split("Max-Age=").nth(1)?;
             Some(age.split(';').next()?.parse::<u64>().unwrap().div_ceil(day.as_secs()))
         });
-        assert_eq!(ages.collect::<Vec<_>>(), [days; 2], "{path}");
+        assert_eq!(ages.collect::<Vec<_>>(), [days; 3], "{path}");
         let listed = &replica.sessions_of("ada").await.unwrap()[0];
         let session = replica.open_one("ada", listed.handle).await.unwrap().unwrap();
         let idle = session.expires().unwrap().duration_since(listed.last_access).unwrap();
@@ -377,5 +377,18 @@ async fn a_cancelled_renewal_leaves_one_session() {
         until("the renewal completes", || session.handle().is_some_and(|new| Some(new) != old))
             .await;
         until_user_has(cluster.node(number), "ada", number).await;
+    }
+}
+
+/// On one thread, the other nodes have not heard of the refresh token when they are asked.
+#[tokio::test]
+async fn a_new_access_token_is_valid_on_every_node_at_once() {
+    let cluster = Cluster::start_with("replication.ack = 'local'").await;
+    for number in [2, 3] {
+        let token = cluster.node(1).create_refresh_token("ada", Duration::from_secs(3_600), "");
+        let handle = token.await.unwrap().handle();
+        assert!(
+            !cluster.node(number).is_signed_out("ada", handle, SystemTime::now()).await.unwrap()
+        );
     }
 }

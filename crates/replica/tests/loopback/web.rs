@@ -8,6 +8,7 @@ use axum::http::header::{
     ACCEPT, CACHE_CONTROL, CONTENT_TYPE, LOCATION, RETRY_AFTER, SET_COOKIE, VARY,
 };
 use axum::http::{HeaderName, HeaderValue};
+use axum::middleware::map_request;
 use axum::response::{Html, IntoResponse, Redirect, Response};
 use axum::routing::{get, post};
 use axum::{Form, Json, Router};
@@ -232,4 +233,24 @@ async fn a_request_is_activity_until_its_handler_returns() {
     };
     browser.get(&page(&replica, poll), "/").await;
     assert_eq!(replica.sessions_of("ada").await.unwrap(), []);
+}
+
+#[tokio::test]
+async fn nested_layers_share_one_session() {
+    let replica = Replica::local().await.unwrap();
+    let count = async |session: Session, request: Request| session.add(COUNT, 1).map(|_| request);
+    let visits = async |_: AuthUser, session: Session| session.count(COUNT).unwrap().to_string();
+    let inner = Router::new()
+        .route("/login", get(async |session: Session| session.sign_in("ada")))
+        .route("/visits", get(visits))
+        .layer(SessionLayer::new(&replica).on_error(|_, _, _| "inner".into_response()));
+    let in_other = inner.clone().layer(SessionLayer::new(&replica.namespace("other")));
+    for inner in [inner, in_other] {
+        let app = Router::new().nest("/shop", inner).layer(map_request(count));
+        let app = app.layer(SessionLayer::new(&replica));
+        let mut browser = Browser::default();
+        assert_eq!(browser.get(&app, "/shop/visits").await.body(), "inner");
+        assert_eq!(browser.get(&app, "/shop/login").await.status(), 200);
+        assert_eq!(browser.get(&app, "/shop/visits").await.body(), "3");
+    }
 }

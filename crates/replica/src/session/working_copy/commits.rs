@@ -4,7 +4,6 @@ use super::*;
 
 /// Which uncommitted changes of a request to commit. The others are discarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[cfg_attr(not(feature = "axum"), expect(dead_code, reason = "only responses discard changes"))]
 pub(crate) enum Keep {
     All,
     /// Only what ends access: a sign-out, and the sign-out of the user's other sessions.

@@ -1,0 +1,28 @@
+//! Keeps caches from showing a page to another user, or after the logout.
+
+use crate::request::Observed;
+
+/// The headers to append to a response. `has` tells which ones the application has set.
+///
+/// The libraries do not show whether a handler has read its session, so every response to a request
+/// with a session counts as personal.
+pub(crate) fn headers(
+    observed: &Observed,
+    has: impl Fn(&str) -> bool,
+) -> Vec<(&'static str, &'static str)> {
+    let mut headers = Vec::new();
+    if observed.loaded.is_some() || observed.has_written {
+        headers.push(("vary", "Cookie"));
+        // The browser may keep static files.
+        let is_secret = observed.has_user && !has("last-modified");
+        if !has("cache-control") {
+            headers.push(("cache-control", if is_secret { "no-store" } else { "private" }));
+        }
+    }
+    let has_signed_out =
+        (observed.is_logout || observed.loaded_user.is_some()) && !observed.has_user;
+    if has_signed_out && !has("clear-site-data") {
+        headers.push(("clear-site-data", "\"cache\""));
+    }
+    headers
+}

@@ -1,0 +1,71 @@
+//! Bodies that are produced after the headers have left.
+
+use std::io;
+
+use axum::body::{Body, to_bytes};
+use axum::extract::Request;
+use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, VARY};
+use futures_util::{FutureExt as _, stream};
+use replica::testing::Browser;
+use replica::{Replica, Session};
+use tower::ServiceExt as _;
+
+use crate::log::Log;
+use crate::support::{BrowserExt as _, THEME, page, request, streamed, until_user_has, user_of};
+
+#[tokio::test]
+async fn a_body_is_personal_only_if_it_can_ask_for_the_session() {
+    let node = Replica::local().await.unwrap();
+    let mut ada = Browser::signed_in(&node, "ada").await.unwrap();
+    let personal = page(&node, async |request: Request| streamed(request, user_of));
+    let answer = ada.get(&personal, "/").await;
+    assert_eq!(answer.body(), "ada");
+    assert_eq!([&answer.headers()[CACHE_CONTROL], &answer.headers()[VARY]], ["no-store", "Cookie"]);
+    let file = async |_: Request| Body::from_stream(stream::iter([io::Result::Ok("file")]));
+    let answer = ada.get(&page(&node, file), "/").await;
+    assert!(!answer.headers().contains_key(CACHE_CONTROL) && !answer.headers().contains_key(VARY));
+}
+
+#[tokio::test]
+async fn an_edit_in_a_body_is_an_error() {
+    let node = Replica::local().await.unwrap();
+    let log = Log::start();
+    let edit = |session: &Session| format!("{:?}", session.set(THEME, "dark"));
+    let app = page(&node, async move |request: Request| streamed(request, edit));
+    assert!(Browser::default().ok(&app, "/").await.contains("the response is already sent"));
+    Browser::signed_in(&node, "ada").await.unwrap().ok(&app, "/").await;
+    assert_eq!(log.count("edits made after the response are lost"), 1);
+}
+
+#[tokio::test]
+async fn a_sign_out_in_a_body_holds() {
+    let node = Replica::local().await.unwrap();
+    Browser::signed_in(&node, "ada").await.unwrap();
+    let mut ada = Browser::signed_in(&node, "ada").await.unwrap();
+    for (end, left) in [(Session::sign_out_others as fn(&Session), 1), (Session::sign_out, 0)] {
+        let body = move |session: &Session| {
+            end(session);
+            String::new()
+        };
+        ada.ok(&page(&node, async move |request: Request| streamed(request, body)), "/").await;
+        until_user_has(&node, "ada", left).await;
+    }
+}
+
+#[tokio::test]
+async fn an_event_stream_is_not_buffered_and_ends_with_the_drain_under_any_server() {
+    fn events() -> impl axum::response::IntoResponse {
+        let none = Body::from_stream(stream::pending::<io::Result<String>>());
+        ([(CONTENT_TYPE, "text/event-stream")], none)
+    }
+    let node = Replica::local().await.unwrap();
+    let mut bodies = Vec::new();
+    for app in [page(&node, async || events()), page(&node, async |_: Session| events())] {
+        let answer = app.oneshot(request("GET", "/", &[])).await.unwrap();
+        assert_eq!(answer.headers()["x-accel-buffering"], "no");
+        bodies.push(Box::pin(to_bytes(answer.into_body(), 0)));
+    }
+    assert!(bodies.iter_mut().all(|body| body.now_or_never().is_none()));
+    node.drain_on(async {}).await;
+    assert!(bodies.iter_mut().all(|body| body.now_or_never().is_some()));
+}
