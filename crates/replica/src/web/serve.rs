@@ -78,18 +78,19 @@ impl Replica {
         &self,
         server: impl IntoFuture<Output = io::Result<()>>,
     ) -> Result<(), ServeError> {
-        self.run_server(server).await?;
+        self.run_server(server, REQUESTS_TIMEOUT).await?;
         Ok(self.stop().await?)
     }
 
     async fn run_server(
         &self,
         server: impl IntoFuture<Output = io::Result<()>>,
+        requests_timeout: Duration,
     ) -> Result<(), ServeError> {
         let overdue = async {
             self.drained().await;
-            tokio::time::sleep(REQUESTS_TIMEOUT).await;
-            tracing::warn!("closing requests that are still open after {REQUESTS_TIMEOUT:?}");
+            tokio::time::sleep(requests_timeout).await;
+            tracing::warn!("closing requests that are still open after {requests_timeout:?}");
         };
         tokio::select! {
             served = server => Ok(served?),
@@ -153,7 +154,7 @@ impl Site {
             port.close().await;
             closing.send_replace(true);
         });
-        replica.run_server(server).await
+        replica.run_server(server, REQUESTS_TIMEOUT).await
     }
 }
 
@@ -241,6 +242,60 @@ mod tests {
             served.await.unwrap();
         };
         tokio::time::timeout(REQUESTS_TIMEOUT, visit).await.unwrap();
+    }
+
+    /// Starts a server as the guide does, and a client that reads an endless response.
+    async fn own_server(
+        replica: &Replica,
+        content_type: &'static str,
+        signal: oneshot::Receiver<()>,
+    ) -> (JoinHandle<io::Result<()>>, TcpStream) {
+        let endless = || Body::from_stream(stream::pending::<io::Result<String>>());
+        let page = async move || ([(CONTENT_TYPE, content_type)], endless());
+        let app = Router::new().route("/", get(page)).layer(SessionLayer::new(replica));
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let drained = replica.drain_on(async { signal.await.unwrap() });
+        let server = axum::serve(listener, app).with_graceful_shutdown(drained);
+        let server = tokio::spawn(server.into_future());
+        client.write_all(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").await.unwrap();
+        client.read_u8().await.unwrap();
+        (server, client)
+    }
+
+    #[tokio::test]
+    async fn stop_after_ends_an_open_event_stream_and_stops_the_node() {
+        let replica = Replica::local().await.unwrap();
+        let (stop, signal) = oneshot::channel();
+        let (server, mut client) = own_server(&replica, "text/event-stream", signal).await;
+        stop.send(()).unwrap();
+        let mut has_returned = false;
+        let server = async {
+            let served = server.await.unwrap();
+            has_returned = true;
+            served
+        };
+        replica.stop_after(server).await.unwrap();
+        assert!(has_returned, "the server was abandoned");
+        let mut rest = Vec::new();
+        client.read_to_end(&mut rest).await.unwrap();
+        assert!(rest.ends_with(b"\r\n0\r\n\r\n"), "the stream ends properly");
+        let session = replica.new_session();
+        session.sign_in("ada").unwrap();
+        assert!(session.save().await.is_err(), "the node still runs");
+    }
+
+    #[tokio::test]
+    async fn an_endless_download_is_abandoned_but_only_after_the_drain() {
+        let replica = Replica::local().await.unwrap();
+        let (stop, signal) = oneshot::channel();
+        let (server, _client) = own_server(&replica, "video/mp4", signal).await;
+        let run = replica.run_server(async { server.await.unwrap() }, Duration::ZERO);
+        tokio::pin!(run);
+        let early = tokio::time::timeout(Duration::from_millis(20), &mut run).await;
+        assert!(early.is_err(), "nobody has asked the server to stop");
+        stop.send(()).unwrap();
+        tokio::time::timeout(REQUESTS_TIMEOUT, run).await.unwrap().unwrap();
     }
 
     /// Serves `app` for one request. Returns the response and the address of the client.
