@@ -173,9 +173,23 @@ impl Replica {
     /// # Errors
     /// As for [`sessions_of`](Self::sessions_of), and [`OpenError::Unavailable`].
     pub async fn open_one(&self, user: &str, session: SessionHandle) -> Result<Option<Session>> {
-        let (SessionHandle(key), user) = (session, self.user_name(user)?);
+        let user = self.user_name(user)?;
+        let session = self.open_by_handle(session).await?;
+        Ok(session.filter(|session| session.working().user() == Some(&user)))
+    }
+
+    /// Like [`open_one`](Self::open_one), whoever the user is. For adapters, which must not show the
+    /// session to a client: a handle is no secret.
+    ///
+    /// # Errors
+    /// No node with the session answers.
+    #[doc(hidden)]
+    pub async fn open_by_handle(
+        &self,
+        SessionHandle(key): SessionHandle,
+    ) -> Result<Option<Session>> {
         match self.load(key, None).await {
-            OpenOutcome::Session { session, .. } if session.header.user.as_ref() == Some(&user) => {
+            OpenOutcome::Session { session, .. } => {
                 let mut working = WorkingCopy::new(*session, self.config().session().limits);
                 working.key = Some(key);
                 // No response can give its browser another id. Its next request may reach any node,
@@ -183,7 +197,7 @@ impl Replica {
                 (working.is_answered, working.ack_level) = (true, Some(Ack::All));
                 Ok(Some(Session::new(self.clone(), working)))
             }
-            OpenOutcome::Session { .. } | OpenOutcome::Ended(_) | OpenOutcome::NotFound => Ok(None),
+            OpenOutcome::Ended(_) | OpenOutcome::NotFound => Ok(None),
             OpenOutcome::Unavailable => Err(OpenError::Unavailable.into()),
         }
     }
