@@ -1,7 +1,7 @@
 //! gRPC, whose calls fail with HTTP status 200 and a code in `grpc-status`.
 
 use axum::body::Body;
-use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
+use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::response::Response;
 use http_body_util::BodyExt as _;
@@ -58,13 +58,14 @@ pub(super) fn failure(headers: &HeaderMap) -> Option<StatusCode> {
     }
 }
 
-/// The response to a call that fails with `error`.
-pub(super) fn refusal(error: &Error, content_type: HeaderValue) -> Response {
+/// Turns the `response` for `error` into a gRPC status. Its HTTP status stays: anybody can send the
+/// content type of gRPC, and a proxy that asks for authorization takes 200 as consent.
+pub(super) fn refusal(error: &Error, content_type: HeaderValue, response: Response) -> Response {
     let message = HeaderValue::try_from(percent_encode(&error.to_string()));
-    let mut response = Response::new(Body::empty());
+    let mut response = response.map(|_| Body::empty());
     let headers = response.headers_mut();
+    headers.remove(CONTENT_LENGTH);
     headers.insert(CONTENT_TYPE, content_type);
-    headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     headers.insert(&STATUS, error.grpc_code().into());
     headers.insert(&MESSAGE, message.expect("encoded text is ASCII"));
     response

@@ -13,8 +13,8 @@ use tracing::Instrument as _;
 
 use super::cookies::CookieWriter;
 use super::error::FailedRequest;
-use super::request::{RequestSession, SignOutOnDrop};
-use super::spare_cookies::SpareNames;
+use super::request::{NestedRequest, RequestSession, SignOutOnDrop};
+use super::spare_cookies::SpareSettings;
 use crate::error::Error;
 use crate::replica::Replica;
 
@@ -52,7 +52,8 @@ use crate::replica::Replica;
 /// user and `private` for others. A response that sets cookies always has `no-store`. A sign-out
 /// sends `Clear-Site-Data: "cache"`, unless the handler set that header.
 ///
-/// Nested layers for the same sessions act as one, with the innermost `on_error`.
+/// Nested layers for the same sessions act as one, with the innermost `on_error`. A failure that any
+/// of them sees counts.
 #[derive(Clone, Debug)]
 pub struct SessionLayer {
     settings: Arc<Settings>,
@@ -66,7 +67,7 @@ pub(super) struct Settings {
     /// Carries the session instead of cookies.
     pub(super) session_header: Option<HeaderName>,
     pub(super) writer: CookieWriter,
-    pub(super) spare_names: SpareNames,
+    pub(super) spare: SpareSettings,
 }
 
 /// Renders errors for the application.
@@ -87,7 +88,7 @@ impl SessionLayer {
             on_error: None,
             session_header: None,
             writer: CookieWriter::new(replica.cookie()),
-            spare_names: SpareNames::new(replica.cookie()),
+            spare: SpareSettings::new(replica.cookie()),
         };
         Self { settings: Arc::new(settings) }
     }
@@ -184,9 +185,14 @@ where
     fn call(&mut self, mut request: Request<B>) -> Self::Future {
         let request_session = RequestSession::new(&self.settings, &request);
         if let Some(outer) = request_session.join_outer() {
-            request.extensions_mut().insert(outer);
+            request.extensions_mut().insert(outer.clone());
             let handled = self.inner.call(request);
-            return Box::pin(async move { handled.await.map(IntoResponse::into_response) });
+            return Box::pin(async move {
+                let nested = NestedRequest::new(outer);
+                let response = handled.await?.into_response();
+                nested.finish(&response);
+                Ok(response)
+            });
         }
         request.extensions_mut().insert(request_session.clone());
         let span = tracing::debug_span!("request", status = tracing::field::Empty);

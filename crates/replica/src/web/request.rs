@@ -19,7 +19,7 @@ use super::cookies::{self, Cookies};
 use super::error::{FailedRequest, accepts};
 use super::layer::{Render, Settings};
 use super::origin::{Initiator, is_plain_http};
-use super::spare_cookies::{SpareCookies, are_withheld};
+use super::spare_cookies::SpareCookies;
 use super::{event_stream, grpc};
 use crate::error::{CommitError, Error};
 use crate::limits::{COOKIES_PER_NAME_MAX, SLOW_REQUEST};
@@ -44,8 +44,7 @@ struct Inner {
     is_exposed: bool,
     accept: Option<HeaderValue>,
     initiator: Initiator,
-    /// True if the browser may have cookies that `SameSite` keeps out of this request.
-    are_cookies_withheld: bool,
+    is_method_safe: bool,
     /// The content type, if the request is a gRPC call.
     grpc: Option<HeaderValue>,
     /// The `on_error` of the innermost layer that has one.
@@ -64,7 +63,6 @@ impl RequestSession {
             Some(name) => (Cookies::of_header(headers, name, section), false),
             None => (Cookies::of(headers), section.secure && is_plain_http(headers)),
         };
-        let initiator = Initiator::of(request);
         let on_error = settings.on_error.clone().map(|render| (render, FailedRequest::of(request)));
         let outer = request.extensions().get().map(|Self(outer)| Arc::downgrade(outer));
         Self(Arc::new(Inner {
@@ -72,8 +70,8 @@ impl RequestSession {
             cookies,
             is_exposed,
             accept: headers.get(ACCEPT).cloned(),
-            initiator,
-            are_cookies_withheld: are_withheld(section, initiator, request.method()),
+            initiator: Initiator::of(request),
+            is_method_safe: request.method().is_safe(),
             grpc: grpc::content_type(headers),
             on_error: Mutex::new(on_error),
             outer: outer.unwrap_or_default(),
@@ -98,8 +96,15 @@ impl RequestSession {
     }
 
     fn spare_cookies(&self) -> SpareCookies<'_> {
-        let Settings { replica, writer, spare_names: names, .. } = &*self.0.settings;
-        SpareCookies { replica, names, writer, sent: &self.0.cookies, initiator: self.0.initiator }
+        let Inner { settings, cookies, initiator, is_method_safe, .. } = &*self.0;
+        SpareCookies {
+            replica: &settings.replica,
+            settings: &settings.spare,
+            writer: &settings.writer,
+            sent: cookies,
+            initiator: *initiator,
+            is_method_safe: *is_method_safe,
+        }
     }
 
     /// Returns the session of this request, which may be unavailable. The first call opens it.
@@ -236,9 +241,8 @@ impl RequestSession {
         let ids = cookies.values(&replica.cookie().name);
         let ids = ids.filter_map(|value| std::str::from_utf8(value).ok()?.parse().ok());
         let ids: Vec<SessionId> = ids.take(COOKIES_PER_NAME_MAX).collect();
-        let mut others = Vec::from_iter(
-            self.spare_cookies().displaced_login().map(|(id, token)| (id, Some(token))),
-        );
+        let mut others =
+            Vec::from_iter(self.spare_cookies().other_login().map(|(id, token)| (id, Some(token))));
         if ids.len() > 1 {
             others.extend(ids.iter().map(|id| (id.clone(), self.token_of(id))));
         }
@@ -262,8 +266,8 @@ impl RequestSession {
     pub(super) async fn finish(&self, mut response: Response) -> Response {
         // A streamed body or a task has kept the request, and may ask for the session when the
         // headers have left.
-        if Arc::strong_count(&self.0) > 1 {
-            Box::pin(self.session()).await;
+        if Arc::strong_count(&self.0) > 1 && !self.0.opened.initialized() {
+            Box::pin(self.session()).await.do_not_prolong();
         }
         let Some(session) = self.0.opened.get() else {
             return self.end_event_stream(self.render(response));
@@ -273,8 +277,7 @@ impl RequestSession {
         if is_form_refused && self.spare_cookies().have_led_to(session) {
             session.withhold_cookies();
         }
-        let failure = self.0.grpc.as_ref().and_then(|_| grpc::failure(response.headers()));
-        let status = failure.unwrap_or_else(|| response.status());
+        let status = self.status_of(&response);
         if self.answers_without_storing(session, status) {
             session.discard();
         }
@@ -308,6 +311,12 @@ impl RequestSession {
         self.end_event_stream(response)
     }
 
+    /// The status that decides what is committed.
+    fn status_of(&self, response: &Response) -> StatusCode {
+        let failure = self.0.grpc.as_ref().and_then(|_| grpc::failure(response.headers()));
+        failure.map_or_else(|| response.status(), |failure| failure.max(response.status()))
+    }
+
     /// An event stream ends with its session, and when the node has drained: it would keep the
     /// server from stopping.
     fn end_event_stream(&self, response: Response) -> Response {
@@ -339,7 +348,7 @@ impl RequestSession {
         response = self.call_on_error(&error, response);
         match &self.0.grpc {
             Some(content_type) if !response.headers().contains_key(&grpc::STATUS) => {
-                grpc::refusal(&error, content_type.clone())
+                grpc::refusal(&error, content_type.clone(), response)
             }
             _ => response,
         }
@@ -424,22 +433,18 @@ impl RequestSession {
         let Settings { replica, writer, .. } = &*self.0.settings;
         let section = replica.cookie();
         let spare = self.spare_cookies();
-        if let Some((id, token)) = id.zip(token)
-            && self.0.are_cookies_withheld
-            && !spare.has_session_cookie()
-            && !session.is_signed_in()
-            && !session.working().has_signed_out
-        {
-            return spare.set_guest(id, token, headers);
-        }
-        let max_age = session.cookie_age();
-        for (name, value) in [(&section.name, id), (&section.token_name, token)] {
-            if let Some(value) = value {
-                writer.set(headers, name, value, max_age);
+        if let Some((id, token)) = id.zip(token).filter(|_| spare.is_guest(session)) {
+            spare.set_guest(id, token, headers);
+        } else {
+            let max_age = session.cookie_age();
+            for (name, value) in [(&section.name, id), (&section.token_name, token)] {
+                if let Some(value) = value {
+                    writer.set(headers, name, value, max_age);
+                }
             }
-        }
-        if let Some(id) = id {
-            spare.follow(session, id, token.unwrap_or_default(), headers);
+            if id.is_some() {
+                spare.follow(session, token.unwrap_or_default(), headers);
+            }
         }
         if session.working().has_form {
             spare.keep_form(session, headers);
@@ -498,6 +503,33 @@ impl Drop for SignOutOnDrop {
             // The first poll passes the end to this node, before the client's next request.
             FinishOnDrop::new(commit).now_or_never();
         }
+    }
+}
+
+/// The request in a layer that has [joined](RequestSession::join_outer) another. It drops the changes
+/// of a failure at once, because a middleware between the layers may answer with another status.
+pub(super) struct NestedRequest {
+    request: RequestSession,
+    /// A server error until the handler has answered.
+    status: StatusCode,
+}
+
+impl NestedRequest {
+    pub(super) const fn new(request: RequestSession) -> Self {
+        Self { request, status: StatusCode::INTERNAL_SERVER_ERROR }
+    }
+
+    pub(super) fn finish(mut self, response: &Response) {
+        self.status = self.request.status_of(response);
+    }
+}
+
+impl Drop for NestedRequest {
+    fn drop(&mut self) {
+        let Some(session) = self.request.0.opened.get() else { return };
+        let mut working = session.working();
+        let keep = changes_to_keep(self.status, working.has_new_id);
+        working.keep(keep);
     }
 }
 

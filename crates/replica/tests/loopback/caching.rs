@@ -42,7 +42,7 @@ async fn a_page_of_a_session_is_for_its_browser_only() {
         .layer(SessionLayer::new(cluster.node(1)));
     let mut browser = Browser::default();
     let written = browser.get(&app, "/write").await;
-    assert_eq!((written.status(), set_cookies(&written)), (StatusCode::OK, 2));
+    assert_eq!((written.status(), set_cookies(&written)), (StatusCode::OK, 3));
     assert_eq!(cached_by(&written), (vec!["no-store"], vec!["Cookie"]));
     for mut visitor in [browser, Browser::default()] {
         for path in ["/read", "/maybe", "/refused", "/caught"] {

@@ -20,7 +20,7 @@ async fn cookies_carry_their_attributes() {
     let answer = browser.get(cluster.app(1), "/incr").await;
     let set: Vec<&str> =
         answer.headers().get_all(SET_COOKIE).iter().map(|value| value.to_str().unwrap()).collect();
-    let expected = [ID, TOKEN].map(|name| {
+    let expected = [ID, TOKEN, "__Host-session~anonymous"].map(|name| {
         format!("{name}={}; HttpOnly; SameSite=Lax; Secure; Path=/", browser.cookies[name])
     });
     assert_eq!(set, expected);
@@ -47,7 +47,7 @@ async fn all_cookies_of_an_application_in_an_iframe_are_partitioned() {
     let cookie = "session.cookie = { partitioned = true, same_site = 'none' }";
     let cluster = Cluster::start_with(cookie).await;
     let mut browser = Browser::default();
-    for (path, count) in [("/remember", 4), ("/logout", 5)] {
+    for (path, count) in [("/remember", 4), ("/logout", 6)] {
         let answer = browser.get(cluster.app(1), path).await;
         let cookies = answer.headers().get_all(SET_COOKIE).iter();
         let partitioned = cookies.filter(|it| it.to_str().unwrap().contains("; Partitioned"));
@@ -66,7 +66,7 @@ async fn warnings(cluster: &Cluster, log: &Log, heads: &[&[(&'static str, &str)]
             head.iter().fold(Request::get("/incr"), |it, (name, value)| it.header(*name, *value));
         let answer =
             Browser::default().send(cluster.app(1), request.body(Body::empty()).unwrap()).await;
-        assert_eq!(set_cookies(&answer), 2, "{head:?}: {}", answer.body());
+        assert_eq!(set_cookies(&answer), 3, "{head:?}: {}", answer.body());
     }
     log.count("a Secure cookie was sent over plain HTTP")
 }
@@ -217,7 +217,7 @@ async fn signing_out_of_an_unknown_session_clears_the_cookies() {
         let answer = browser.get(cluster.app(2), "/logout").await;
         assert_eq!(
             (answer.status(), set_cookies(&answer)),
-            (StatusCode::OK, 5),
+            (StatusCode::OK, 6),
             "{}",
             answer.body()
         );

@@ -2,10 +2,15 @@
 
 use axum::Router;
 use axum::http::StatusCode;
-use replica::Replica;
 use replica::testing::Browser;
+use replica::{Replica, Session};
 
-use crate::support::{BrowserExt as _, CROSS_SITE, SAME_ORIGIN, app, request, visited};
+use crate::support::{
+    BrowserExt as _, CROSS_SITE, SAME_ORIGIN, THEME, app, follow_strict_link, log_out_on_old_node,
+    page, request, visited,
+};
+
+const STRICT: &str = "session.cookie.same_site = 'strict'";
 
 async fn node(settings: &str) -> (Replica, Router) {
     let node = Replica::local_with(settings).await.unwrap();
@@ -61,7 +66,106 @@ async fn writes_beside_the_login_of_a_first_visit_leave_the_user_signed_in_until
     assert_eq!(node.sessions_of("ada").await.unwrap(), []);
 }
 
-/// As an application may do it, or a node of the previous release.
+#[tokio::test]
+async fn writes_beside_the_login_after_an_expiry_leave_the_user_signed_in() {
+    let (node, app) = node("").await;
+    let mut browser = visited(&app, "/login?user=ada").await;
+    node.advance_clock(std::time::Duration::from_secs(3_600));
+    let late = browser.clone().get(&app, "/incr").await;
+    browser.ok(&app, "/login?user=ada").await;
+    browser.store_cookies(&late);
+    assert_eq!(browser.ok(&app, "/whoami").await, "ada");
+}
+
+/// That logout names no session, so the one in `~login` lives on.
+#[tokio::test]
+async fn a_logout_from_another_site_holds_if_an_old_node_has_served_it() {
+    for settings in ["", STRICT] {
+        let (node, app) = node(settings).await;
+        for message in [true, false] {
+            for next in ["/whoami", "/incr", "/form", "/renew"] {
+                let mut browser = visited(&app, "/form").await;
+                browser.ok(&app, "/login?user=ada").await;
+                log_out_on_old_node(&node, &mut browser, message).await;
+                let payment = request("POST", "/set?k=paid&v=1", &[CROSS_SITE]);
+                let payment = Browser::default().send(&app, payment).await;
+                let mut has_paid = browser.clone();
+                has_paid.store_cookies(&payment);
+                for mut browser in [browser, has_paid] {
+                    browser.ok(&app, next).await;
+                    assert_ne!(browser.ok(&app, "/whoami").await, "ada", "{message} {next}");
+                }
+            }
+        }
+    }
+}
+
+/// Over plain HTTP, no header says that a link is on another site.
+#[tokio::test]
+async fn a_link_that_may_lack_strict_cookies_undoes_no_logout() {
+    let (node, app) = node(STRICT).await;
+    let mut browser = visited(&app, "/login?user=ada").await;
+    log_out_on_old_node(&node, &mut browser, false).await;
+    browser.store_cookies(&Browser::default().get(&app, "/incr").await);
+    assert_eq!(browser.ok(&app, "/whoami").await, "anonymous");
+}
+
+#[tokio::test]
+async fn what_a_link_in_a_mail_stores_is_kept_unless_a_user_is_signed_in() {
+    let (_node, app) = node(STRICT).await;
+    for (before, code) in [("/whoami", "7"), ("/incr", "7"), ("/login?user=ada", "")] {
+        let mut browser = visited(&app, before).await;
+        follow_strict_link(&mut browser, &app, "/set?k=code&v=7").await;
+        for _ in 0..2 {
+            assert_eq!(browser.ok(&app, "/get?k=code").await, code, "{before}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_forms_behind_two_links_of_another_site_both_work() {
+    let (_node, app) = node(STRICT).await;
+    for before in ["/whoami", "/incr", "/login?user=ada"] {
+        let mut browser = visited(&app, before).await;
+        let first = follow_strict_link(&mut browser, &app, "/form").await;
+        let second = follow_strict_link(&mut browser, &app, "/form").await;
+        for form in [&second, &first, &second] {
+            let submit = request("GET", &format!("/submit?csrf={}", form.body()), &[SAME_ORIGIN]);
+            assert_eq!(browser.send(&app, submit).await.status(), 200, "{before}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn another_site_cannot_fill_the_browser_with_form_cookies() {
+    let (_node, app) = node(STRICT).await;
+    let mut browser = Browser::default();
+    for _ in 0..40 {
+        let link = follow_strict_link(&mut browser, &app, "/form").await;
+        for cookie in link.headers().get_all("set-cookie").iter().map(|it| it.to_str().unwrap()) {
+            assert_eq!(cookie.contains("SameSite=Lax"), cookie.contains("~form"), "{cookie}");
+        }
+        let post = request("POST", "/form", &[CROSS_SITE]);
+        browser.store_cookies(&Browser::default().send(&app, post).await);
+    }
+    assert_eq!(browser.cookies.keys().filter(|name| name.contains("~form")).count(), 16);
+}
+
+/// For programs that keep their user in an attribute. Old nodes read only the session cookie.
+#[tokio::test]
+async fn a_new_id_for_a_request_of_another_site_replaces_the_session_cookie() {
+    let (node, app) = node(STRICT).await;
+    let login = page(&node, async |session: Session| {
+        session.renew();
+        session.set(THEME, "bob")
+    });
+    let mut browser = visited(&app, "/set?k=theme&v=ada").await;
+    follow_strict_link(&mut browser, &login, "/").await;
+    browser.cookies.retain(|name, _| !name.contains('~'));
+    assert_eq!(browser.ok(&app, "/get?k=theme").await, "bob");
+}
+
+/// As an application may do it.
 #[tokio::test]
 async fn deleting_the_session_cookie_signs_the_browser_out() {
     let (_node, app) = node("").await;

@@ -1,6 +1,7 @@
 //! A model of what users expect from the web layer. Browsers with several tabs take random steps on
 //! three nodes, while responses are lost or late and time passes (promises P3, P5, P12). Other sites
-//! post forms, which lack the `SameSite` cookies. Pages pass a shared cache, and stay in a private one.
+//! post forms and have links, with `SameSite=Lax` or `Strict`. Pages pass a shared cache, and stay in a
+//! private one.
 //!
 //! `PROPTEST_RNG_SEED` chooses other runs, and `PROPTEST_CASES` more of them.
 
@@ -20,8 +21,10 @@ use proptest::test_runner::{Config, RngSeed, TestRunner};
 use replica::testing::Browser;
 use replica::{Error, LoginSession, Replica, Session, SessionLayer, SignIn};
 
+use crate::cluster::Cluster;
 use crate::support::{
-    COUNT, CROSS_SITE, MONTH, SAME_ORIGIN, THEME, request, set_cookies, streamed, until, user_of,
+    COUNT, CROSS_SITE, MONTH, SAME_ORIGIN, THEME, follow_strict_link, log_out_on_old_node, request,
+    set_cookies, streamed, until, user_of,
 };
 
 const BROWSERS: usize = 12;
@@ -80,6 +83,12 @@ enum Step {
     /// A payment page posts back to a page with a form, which the user then sends.
     CrossSitePost,
     CrossSiteLogout,
+    /// The same on a node of the last release.
+    OldNodeLogout {
+        flash: bool,
+    },
+    /// A link in a mail leads to a page that stores a code, which the next page needs.
+    MailLink,
     /// A new browser opens the login page in all tabs at once, and signs in beside writing fetches.
     FirstVisit {
         tab: usize,
@@ -117,6 +126,8 @@ fn step() -> impl Strategy<Value = Step> {
         2 => Just(Step::Back),
         2 => Just(Step::CrossSitePost),
         1 => Just(Step::CrossSiteLogout),
+        1 => any::<bool>().prop_map(|flash| Step::OldNodeLogout { flash }),
+        2 => Just(Step::MailLink),
         1 => (0..TABS, 0..3usize).prop_map(|(tab, fetches)| Step::FirstVisit { tab, fetches }),
         2 => Just(Step::SlowRequest),
         3 => Just(Step::Deliver),
@@ -144,7 +155,11 @@ fn app(node: &Replica) -> Router {
     };
     let form = async |session: Session| session.add(COUNT, 1).map(|_| session.csrf_token());
     let send = async |session: Session, Path(csrf): Path<String>| session.check_csrf(&csrf);
+    let link = async |session: Session, Path(code): Path<String>| session.set(THEME, code);
+    let code = async |session: Session| session.get(THEME).map(Option::unwrap_or_default);
     Router::new()
+        .route("/link/{code}", get(link))
+        .route("/code", get(code))
         .route("/form", get(form).post(form))
         .route("/single-logout", post(async |session: Session| session.sign_out()))
         .route("/stream", get(async |request: Request| streamed(request, user_of)))
@@ -180,6 +195,7 @@ struct SignedIn {
 #[derive(Default)]
 struct Visitor {
     name: String,
+    is_strict: bool,
     browser: Browser,
     tabs: [Tab; TABS],
     /// Responses on their way, and whether each belongs to a sign-in.
@@ -205,7 +221,7 @@ fn ensure(holds: bool, otherwise: &'static str) -> Checked {
 }
 
 impl Visitor {
-    async fn take(&mut self, step: &Step, app: &Router) -> Checked {
+    async fn take(&mut self, step: &Step, node: &Replica, app: &Router) -> Checked {
         self.history.push(format!("{step:?}"));
         match *step {
             Step::OpenForm { tab } => return self.open_form(app, tab).await,
@@ -266,6 +282,14 @@ impl Visitor {
                 self.post_from_another_site(app, "/single-logout").await;
                 self.note_end();
             }
+            Step::OldNodeLogout { flash } => {
+                self.deliver();
+                log_out_on_old_node(node, &mut self.browser, flash).await;
+                // That release leaves the refresh token and the cache alone.
+                self.browser.cookies.remove("session-refresh");
+                self.note_end();
+            }
+            Step::MailLink => return self.follow_mail_link(app).await,
             Step::FirstVisit { tab, fetches } => return self.first_visit(app, tab, fetches).await,
             Step::SlowRequest => {
                 if let Some(mut earlier) = self.before_sign_in.take() {
@@ -285,9 +309,22 @@ impl Visitor {
         answer.into_body()
     }
 
+    async fn follow_mail_link(&mut self, app: &Router) -> Checked {
+        let code = self.history.len().to_string();
+        let path = format!("/link/{code}");
+        if self.is_strict {
+            follow_strict_link(&mut self.browser, app, &path).await;
+        } else {
+            self.browser.send(app, request("GET", &path, &[CROSS_SITE])).await;
+        }
+        let answer = self.get(app, "/code", Delivery::AtOnce).await;
+        let is_excused = self.has_missed_cookies || (self.is_strict && self.may_be_signed_in);
+        ensure(*answer.body() == code || is_excused, "the session of a link was lost")
+    }
+
     async fn first_visit(&mut self, app: &Router, tab: usize, fetches: usize) -> Checked {
-        let Self { name, shared_copy, history, .. } = std::mem::take(self);
-        *self = Self { name, shared_copy, history, ..Self::default() };
+        let Self { name, is_strict, shared_copy, history, .. } = std::mem::take(self);
+        *self = Self { name, is_strict, shared_copy, history, ..Self::default() };
         for tab in 0..TABS {
             let answer = Browser::default().get(app, "/form").await;
             self.receive(&answer);
@@ -295,7 +332,8 @@ impl Visitor {
         }
         let is_accepted = self.sign_in(app, tab, false, 1, Delivery::AtOnce).await;
         for _ in 0..fetches {
-            self.receive(&Browser::default().get(app, "/form").await);
+            let fetch = request("POST", "/form", &[SAME_ORIGIN]);
+            self.receive(&Browser::default().send(app, fetch).await);
         }
         ensure(is_accepted, "the form of a parallel tab was refused")
     }
@@ -465,13 +503,16 @@ async fn advance_clocks(nodes: &[Replica], seconds: u64) {
 }
 
 /// Returns the history of each visitor who was let down.
-async fn run(steps: Vec<(usize, usize, Step)>) -> Vec<String> {
-    let nodes: [Replica; 3] = replica::testing::cluster().await.unwrap();
+async fn run(same_site: &str, steps: Vec<(usize, usize, Step)>) -> Vec<String> {
+    let settings = format!("session.cookie = {{ secure = false, same_site = '{same_site}' }}");
+    let cluster = Cluster::start_with(&settings).await;
+    let nodes = [1, 2, 3].map(|number| cluster.node(number).clone());
     let apps = [app(&nodes[0]), app(&nodes[1]), nested_app(&nodes[2])];
     let proxy = Rc::default();
     let visitor = |number| {
         Some(Visitor {
             name: format!("user{number}"),
+            is_strict: same_site == "strict",
             shared_copy: Rc::clone(&proxy),
             ..Visitor::default()
         })
@@ -488,7 +529,7 @@ async fn run(steps: Vec<(usize, usize, Step)>) -> Vec<String> {
         }
         for place in &mut visitors[concerned] {
             let Some(visitor) = place else { continue };
-            if let Err(fault) = visitor.take(&step, &apps[node]).await {
+            if let Err(fault) = visitor.take(&step, &nodes[node], &apps[node]).await {
                 failures.push(format!("FAULT: {fault}\n{}", visitor.history.join("\n")));
                 *place = None;
             }
@@ -508,10 +549,11 @@ fn a_logout_holds_and_a_login_works_whatever_browsers_do() {
     }
     println!("seed: {:?}", config.rng_seed);
     let steps = prop::collection::vec((0..BROWSERS, 0..3usize, step()), STEPS);
-    let outcome = TestRunner::new(config).run(&steps, |steps| {
+    let runs = (select(&["lax", "strict"][..]), steps);
+    let outcome = TestRunner::new(config).run(&runs, |(same_site, steps)| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        let failures = runtime.block_on(run(steps));
-        prop_assert!(failures.is_empty(), "{}", failures.join("\n\n"));
+        let failures = runtime.block_on(run(same_site, steps));
+        prop_assert!(failures.is_empty(), "SameSite={}\n{}", same_site, failures.join("\n\n"));
         Ok(())
     });
     // The histories say more than the steps of all browsers.

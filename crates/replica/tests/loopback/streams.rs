@@ -2,12 +2,15 @@
 
 use std::io;
 
+use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::extract::Request;
+use axum::http::HeaderName;
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, VARY};
+use axum::routing::get;
 use futures_util::{FutureExt as _, stream};
 use replica::testing::Browser;
-use replica::{Replica, Session};
+use replica::{Replica, Session, SessionLayer};
 use tower::ServiceExt as _;
 
 use crate::log::Log;
@@ -24,6 +27,36 @@ async fn a_body_is_personal_only_if_it_can_ask_for_the_session() {
     let file = async |_: Request| Body::from_stream(stream::iter([io::Result::Ok("file")]));
     let answer = ada.get(&page(&node, file), "/").await;
     assert!(!answer.headers().contains_key(CACHE_CONTROL) && !answer.headers().contains_key(VARY));
+}
+
+/// Otherwise a page that polls such a route would keep its user signed in.
+#[tokio::test]
+async fn a_body_that_merely_keeps_its_request_prolongs_no_session() {
+    let node = Replica::local().await.unwrap();
+    let mut ada = Browser::signed_in(&node, "ada").await.unwrap();
+    let app = page(&node, async |request: Request| {
+        Body::from_stream(stream::once(async move { io::Result::Ok(request.uri().to_string()) }))
+    });
+    for _ in 0..2 {
+        node.advance_clock(std::time::Duration::from_secs(20 * 60));
+        ada.ok(&app, "/").await;
+    }
+    assert_eq!(node.sessions_of("ada").await.unwrap(), []);
+}
+
+#[tokio::test]
+async fn a_body_is_personal_in_the_header_form_too() {
+    let node = Replica::local().await.unwrap();
+    let app = Router::new()
+        .route("/login", get(async |session: Session| session.sign_in("ada")))
+        .route("/", get(async |request: Request| streamed(request, user_of)))
+        .layer(SessionLayer::new(&node).session_header(HeaderName::from_static("x-session")));
+    let login = Browser::default().get(&app, "/login").await;
+    let header = ("x-session", login.headers()["x-session"].to_str().unwrap());
+    let answer = Browser::default().send(&app, request("GET", "/", &[header])).await;
+    assert_eq!(answer.body(), "ada");
+    assert_eq!(answer.headers()[CACHE_CONTROL], "no-store");
+    assert_eq!(answer.headers()[VARY], "x-session");
 }
 
 #[tokio::test]

@@ -111,7 +111,7 @@ pub(crate) fn app(replica: &Replica) -> Router {
     };
     Router::new()
         .route("/login", get(login))
-        .route("/set", get(set))
+        .route("/set", any(set))
         .route("/get", get(read))
         .route("/incr", get(incr))
         .route("/count", get(count))
@@ -132,6 +132,31 @@ pub(crate) fn request(method: &str, path: &str, headers: &[(&str, &str)]) -> Req
     let request = Request::builder().method(method).uri(path);
     let request = headers.iter().fold(request, |it, (name, value)| it.header(*name, *value));
     request.body(Body::empty()).unwrap()
+}
+
+/// The logout of release 83c7cfb5 for a request without cookies. It deletes the two cookies that it
+/// knows, or gives them to a new session with a `message`.
+pub(crate) async fn log_out_on_old_node(node: &Replica, browser: &mut Browser, message: bool) {
+    browser.cookies.retain(|name, _| name != "session" && name != "session-token");
+    if message {
+        let session = node.new_session();
+        session.set(THEME, "You are signed out").unwrap();
+        session.save().await.unwrap();
+        browser.cookies.extend(Browser::with_session(&session).cookies);
+    }
+}
+
+/// Follows a link on another site under `SameSite=Strict`. Only the form cookies are `Lax`.
+pub(crate) async fn follow_strict_link(
+    browser: &mut Browser,
+    app: &Router,
+    path: &str,
+) -> Response<String> {
+    let mut sent = browser.clone();
+    sent.cookies.retain(|name, _| name.contains("~form"));
+    let answer = sent.send(app, request("GET", path, &[CROSS_SITE])).await;
+    browser.store_cookies(&answer);
+    answer
 }
 
 /// A body that is the first to ask for the session.

@@ -7,11 +7,12 @@ use axum::extract::Request;
 use axum::http::header::{
     ACCEPT, CACHE_CONTROL, CONTENT_TYPE, LOCATION, RETRY_AFTER, SET_COOKIE, VARY,
 };
-use axum::http::{HeaderName, HeaderValue};
-use axum::middleware::map_request;
+use axum::http::{HeaderName, HeaderValue, StatusCode};
+use axum::middleware::{Next, from_fn, map_request};
 use axum::response::{Html, IntoResponse, Redirect, Response};
 use axum::routing::{get, post};
 use axum::{Form, Json, Router};
+use futures_util::FutureExt as _;
 use replica::testing::Browser;
 use replica::{AuthUser, Csrf, Error, LoginSession, Replica, Session, SessionLayer};
 use serde::Deserialize;
@@ -252,5 +253,25 @@ async fn nested_layers_share_one_session() {
         assert_eq!(browser.get(&app, "/shop/visits").await.body(), "inner");
         assert_eq!(browser.get(&app, "/shop/login").await.status(), 200);
         assert_eq!(browser.get(&app, "/shop/visits").await.body(), "3");
+    }
+}
+
+#[tokio::test]
+async fn a_middleware_between_two_layers_cannot_save_a_failed_login() {
+    let replica = Replica::local().await.unwrap();
+    let refuse = async |session: Session| session.sign_in("ada").map(|()| StatusCode::FORBIDDEN);
+    let hang = async |session: Session| {
+        session.sign_in("ada").unwrap();
+        std::future::pending::<()>().await;
+    };
+    // Like an error page, or a timeout that has passed.
+    let redirect = async |request: Request, next: Next| {
+        next.run(request).now_or_never();
+        Redirect::to("/sorry")
+    };
+    for inner in [page(&replica, refuse), page(&replica, hang)] {
+        let app = inner.layer(from_fn(redirect)).layer(SessionLayer::new(&replica));
+        assert_eq!(Browser::default().get(&app, "/").await.status(), 303);
+        assert_eq!(replica.sessions_of("ada").await.unwrap(), []);
     }
 }
