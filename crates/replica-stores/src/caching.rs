@@ -14,15 +14,24 @@ pub(crate) fn headers(
     if observed.loaded.is_some() || observed.has_written {
         headers.push(("vary", "Cookie"));
         // The browser may keep static files.
-        let is_secret = observed.has_user && !has("last-modified");
+        let is_secret = observed.signed_in.is_some() && !has("last-modified");
         if !has("cache-control") {
             headers.push(("cache-control", if is_secret { "no-store" } else { "private" }));
         }
     }
     let has_signed_out =
-        (observed.is_logout || observed.loaded_user.is_some()) && !observed.has_user;
+        (observed.is_logout || observed.loaded_user.is_some()) && observed.signed_in.is_none();
     if has_signed_out && !has("clear-site-data") {
         headers.push(("clear-site-data", "\"cache\""));
     }
     headers
+}
+
+/// True if the application's own `Cache-Control` lets a shared cache store the response. That must
+/// not happen to a session cookie.
+pub(crate) fn is_shared(cache_control: Option<&[u8]>) -> bool {
+    cache_control.is_some_and(|value| {
+        let mut directives = value.split(|byte| *byte == b',').map(<[u8]>::trim_ascii);
+        !directives.any(|it| it == b"private" || it == b"no-store")
+    })
 }

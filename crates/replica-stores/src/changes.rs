@@ -15,9 +15,6 @@ pub(crate) type Data = Map<String, Value>;
 /// `Session::entries` of actix-session does.
 const LOADED: &str = "replica.loaded";
 
-/// Entry that shows whether a handler clears a record that was empty. It is never stored.
-pub(crate) const PROBE: &str = "replica.probe";
-
 /// Attribute with the expiry date, in milliseconds since 1970. It is not a record entry.
 pub(crate) const EXPIRY: Register<i64> = Register::new(EXPIRY_NAME);
 const EXPIRY_NAME: &str = "replica.expiry";
@@ -74,7 +71,7 @@ pub(crate) fn origin(data: &Data) -> Option<Key> {
 
 /// The names of the entries that the application has written.
 fn names(data: &Data) -> impl Iterator<Item = &String> {
-    data.keys().filter(|name| *name != LOADED && *name != PROBE)
+    data.keys().filter(|name| *name != LOADED)
 }
 
 fn record_number(data: &Data) -> Option<u64> {

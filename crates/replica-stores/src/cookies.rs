@@ -8,11 +8,16 @@
 //! Set-Cookie: id.fallback=NEW|OLD
 //! ```
 //!
-//! The same holds for the first requests of a browser, with an empty `OLD`. A form of another site
-//! lacks even a fallback that is in use. Its new session therefore goes into `id.guest`,
-//! which counts only without the other two.
+//! The same holds for the first requests of a browser's pages, with an empty `OLD`.
+//!
+//! A request of another site may lack cookies that its browser has. So a login also sets `id.user`,
+//! which such requests do bring. It holds the handle of the session, which gives no access. While
+//! that session has a user, their new sessions go into the fallback too (decision 038).
 
-use crate::request::{Activity, Observed};
+use replica::SessionHandle;
+
+use crate::ReplicaStore;
+use crate::request::Observed;
 
 /// The name of the session cookie in both libraries.
 pub(crate) const DEFAULT_NAME: &str = "id";
@@ -23,29 +28,23 @@ const SEPARATOR: char = '|';
 /// Who has sent a request.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Sender {
-    /// It may know no other cookie than the session cookie.
+    /// It does not say, and may know no other cookie than the session cookie.
     Program,
-    Browser,
-    /// A form of another site: `SameSite` withholds the cookies.
-    CrossSiteForm,
+    /// A page of this site. The request has all cookies of its browser.
+    OwnPage,
+    /// A browser that comes from elsewhere. `SameSite` may withhold its cookies.
+    Elsewhere,
 }
 
 impl Sender {
     /// `header` returns the value of a header of the request.
-    pub(crate) fn of<'h>(activity: Activity, header: impl Fn(&str) -> Option<&'h str>) -> Self {
-        let is_cross_site = match (header("sec-fetch-site"), header("origin")) {
-            (Some(site), _) => site == "cross-site",
-            (None, Some(origin)) => {
-                origin.split_once("://").map(|(_, host)| host) != header("host")
-            }
-            (None, None) if header("referer").is_some() => false,
-            (None, None) if header("accept").is_some_and(|it| it.contains("text/html")) => false,
-            (None, None) => return Self::Program,
-        };
-        if is_cross_site && activity == Activity::Write {
-            Self::CrossSiteForm
-        } else {
-            Self::Browser
+    pub(crate) fn of<'h>(header: impl Fn(&str) -> Option<&'h str>) -> Self {
+        let host_of = |origin: &'h str| origin.split_once("://").map(|(_, host)| host);
+        match (header("sec-fetch-site"), header("origin").map(host_of)) {
+            (None, None) => Self::Program,
+            (Some("same-origin" | "same-site"), _) => Self::OwnPage,
+            (None, Some(host)) if host.is_some() && host == header("host") => Self::OwnPage,
+            _ => Self::Elsewhere,
         }
     }
 }
@@ -54,14 +53,17 @@ impl Sender {
 pub(crate) struct SessionCookies {
     name: &'static str,
     fallback_name: String,
-    guest_name: String,
+    user_name: String,
     sender: Sender,
     /// The value of the session cookie.
     sent: Option<String>,
     /// True if the request has a fallback, whether it counts or not.
     has_fallback: bool,
-    has_guest: bool,
-    /// The `Cookie` header for the library, if the fallback or the guest counts.
+    /// The value of `id.user`.
+    user: Option<SessionHandle>,
+    /// True if the browser has a signed-in session that the request lacks.
+    has_withheld_user: bool,
+    /// The `Cookie` header for the library, if the fallback counts.
     pub(crate) replaced_header: Option<String>,
 }
 
@@ -76,13 +78,11 @@ impl SessionCookies {
         let cookies: Vec<_> = headers.flat_map(|header| header.split(';')).map(str::trim).collect();
         let find = |name| cookies.iter().find_map(|cookie| value_of(cookie, name));
         let fallback_name = format!("{name}.fallback");
-        let guest_name = format!("{name}.guest");
+        let user_name = format!("{name}.user");
         let sent = find(name);
-        let guest = find(&guest_name);
         let fallback = find(&fallback_name).and_then(|value| value.split_once(SEPARATOR));
         let counting = fallback.filter(|(_, old)| sent.is_none_or(|sent| sent == *old));
-        let counting = counting.map(|(new, _)| new).or_else(|| guest.filter(|_| sent.is_none()));
-        let replaced_header = counting.map(|new| {
+        let replaced_header = counting.map(|(new, _)| {
             let others = cookies.iter().filter(|cookie| value_of(cookie, name).is_none());
             others.fold(format!("{name}={new}"), |header, cookie| format!("{header}; {cookie}"))
         });
@@ -91,18 +91,35 @@ impl SessionCookies {
             sender,
             sent: sent.map(str::to_owned),
             has_fallback: fallback.is_some(),
-            has_guest: guest.is_some(),
+            user: find(&user_name).and_then(|handle| handle.parse().ok()),
+            has_withheld_user: false,
             fallback_name,
-            guest_name,
+            user_name,
             replaced_header,
         }
     }
 
-    /// True for a form of another site that has come without the cookies.
-    pub(crate) fn are_withheld(&self) -> bool {
-        self.sender == Sender::CrossSiteForm
-            && self.sent.is_none()
-            && self.replaced_header.is_none()
+    fn may_be_withheld(&self) -> bool {
+        self.sender == Sender::Elsewhere && self.sent.is_none() && self.replaced_header.is_none()
+    }
+
+    /// Finds out whether the new session of the request would sign a user out.
+    pub(crate) async fn look_for_withheld_user(
+        &mut self,
+        store: &ReplicaStore,
+        observed: &Observed,
+    ) {
+        let is_anonymous_start = observed.has_written && !observed.changes_id;
+        if let Some(handle) = self.user.filter(|_| is_anonymous_start && self.may_be_withheld()) {
+            // A node that does not answer is no reason to sign anybody out.
+            self.has_withheld_user = Box::pin(store.is_signed_in(handle)).await.unwrap_or(true);
+        }
+    }
+
+    /// True if one of these `Set-Cookie` values is for the session cookie or its fallback.
+    pub(crate) fn are_among<'h>(&self, headers: impl Iterator<Item = &'h [u8]>) -> bool {
+        let mut names = headers.filter_map(|header| header.split(|byte| *byte == b'=').next());
+        names.any(|name| name == self.name.as_bytes() || name == self.fallback_name.as_bytes())
     }
 
     /// The `Set-Cookie` values to send instead of `headers`; `None` if they stay as they are.
@@ -111,14 +128,6 @@ impl SessionCookies {
         headers: impl Iterator<Item = &'h [u8]>,
         observed: &Observed,
     ) -> Option<Vec<Vec<u8>>> {
-        let may_be_late = observed.is_stale() || self.replaced_header.is_some();
-        let old = self.sent.as_deref().or_else(|| (self.sender != Sender::Program).then_some(""));
-        let old = old.filter(|_| may_be_late && !observed.changes_id);
-        let deletes_unseen = observed.is_logout && self.are_withheld();
-        let has_others = self.has_fallback || self.has_guest || deletes_unseen;
-        if old.is_none() && !has_others && !observed.is_login_undone {
-            return None;
-        }
         let mut rewritten = Vec::new();
         let mut own = None;
         for header in headers {
@@ -127,31 +136,37 @@ impl SessionCookies {
                 None => rewritten.push(header.to_vec()),
             }
         }
-        let own = own.filter(|_| !observed.is_login_undone);
-        let Some(own) = own.or_else(|| deletes_unseen.then(|| self.default_removal())) else {
-            return Some(rewritten);
-        };
-        let (new, attributes) = own.split_at(own.find(';').unwrap_or(own.len()));
-        let Self { name, fallback_name: fallback, guest_name: guest, .. } = self;
-        match old {
-            Some(_) if !observed.has_written => return Some(rewritten),
-            Some(_) if self.are_withheld() => {
-                rewritten.push(format!("{guest}={own}").into());
-            }
-            Some(old) => {
-                rewritten.push(format!("{fallback}={new}{SEPARATOR}{old}{attributes}").into())
-            }
-            None => {
-                rewritten.push(format!("{name}={own}").into());
-                if self.has_fallback || deletes_unseen {
-                    rewritten.push(removal(fallback, attributes));
-                }
-            }
-        }
-        if self.has_guest || deletes_unseen {
-            rewritten.push(removal(guest, attributes));
+        let deletes_unseen = observed.is_logout && self.may_be_withheld();
+        let own = own.or_else(|| deletes_unseen.then(|| self.default_removal()))?;
+        if !observed.is_login_undone {
+            rewritten.extend(self.replace(own, observed).into_iter().map(String::into_bytes));
         }
         Some(rewritten)
+    }
+
+    /// The cookies to set instead of the library's. `own` is its value with the attributes.
+    fn replace(&self, own: &str, observed: &Observed) -> Vec<String> {
+        let Self { name, fallback_name, user_name, .. } = self;
+        let (new, attributes) = own.split_at(own.find(';').unwrap_or(own.len()));
+        let may_be_late = observed.is_stale() || self.replaced_header.is_some();
+        let may_get_user = self.sender == Sender::OwnPage || self.has_withheld_user;
+        let old = self.sent.as_deref().or_else(|| may_get_user.then_some(""));
+        if let Some(old) = old.filter(|_| may_be_late && !observed.changes_id) {
+            let fallback = format!("{fallback_name}={new}{SEPARATOR}{old}{attributes}");
+            return Vec::from_iter(observed.has_written.then_some(fallback));
+        }
+        let mut cookies = vec![format!("{name}={own}")];
+        if self.has_fallback || self.may_be_withheld() {
+            cookies.push(removal(fallback_name, attributes));
+        }
+        match observed.signed_in.filter(|_| self.sender != Sender::Program) {
+            Some(handle) => {
+                cookies.push(format!("{user_name}={handle}{}", for_all_sites(attributes)));
+            }
+            None if self.user.is_some() => cookies.push(removal(user_name, attributes)),
+            None => {}
+        }
+        cookies
     }
 
     /// The libraries delete only a cookie that they have seen, and do not show its attributes.
@@ -164,9 +179,19 @@ impl SessionCookies {
     }
 }
 
-fn removal(name: &str, attributes: &str) -> Vec<u8> {
-    let kept = attributes.split(';').filter(|it| value_of(it.trim(), "Max-Age").is_none());
-    format!("{name}={}; Max-Age=0", kept.collect::<Vec<_>>().join(";")).into()
+fn removal(name: &str, attributes: &str) -> String {
+    format!("{name}={}; Max-Age=0", without(attributes, "Max-Age"))
+}
+
+/// Browsers accept `SameSite=None` only with `Secure`. Their own default is the next best.
+fn for_all_sites(attributes: &str) -> String {
+    let is_secure = attributes.split(';').any(|it| it.trim() == "Secure");
+    without(attributes, "SameSite") + if is_secure { "; SameSite=None" } else { "" }
+}
+
+fn without(attributes: &str, name: &str) -> String {
+    let kept = attributes.split(';').filter(|it| value_of(it.trim(), name).is_none());
+    kept.collect::<Vec<_>>().join(";")
 }
 
 fn value_of<'c>(cookie: &'c str, name: &str) -> Option<&'c str> {

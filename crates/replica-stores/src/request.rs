@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use replica::SessionId;
+use replica::{SessionHandle, SessionId};
 
 use crate::ReplicaStore;
 
@@ -37,8 +37,8 @@ pub(crate) struct Observed {
     pub(crate) has_written: bool,
     /// The user of the loaded session.
     pub(crate) loaded_user: Option<String>,
-    /// True if a user is signed in after the last call to the store.
-    pub(crate) has_user: bool,
+    /// The session after the last call to the store, if a user is signed in there.
+    pub(crate) signed_in: Option<SessionHandle>,
     /// The session in which the request has signed another user in than the loaded one.
     pub(crate) login: Option<SessionId>,
     /// True if the request has failed after its login. The browser must not get that cookie.

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use replica::{
-    Ack, CommitError, EndReason, Error, IdPrefix, Replica, Result, Session, SessionId, UserName,
+    Ack, CommitError, EndReason, Error, IdPrefix, Replica, Result, Session, SessionHandle,
+    SessionId, UserName,
 };
 use time::OffsetDateTime;
 
@@ -121,7 +122,7 @@ impl ReplicaStore {
         observe(|request| {
             request.has_written = true;
             request.changes_id |= user.is_some();
-            request.has_user = user.is_some();
+            request.signed_in = session.handle().filter(|_| user.is_some());
             request.login = (user.is_some() && user != request.loaded_user).then(|| id.clone());
         });
         Ok(id)
@@ -150,7 +151,7 @@ impl ReplicaStore {
         observe(|request| {
             request.pending_logout = None;
             request.has_written |= written.is_ok();
-            request.has_user &= !signs_out;
+            request.signed_in.take_if(|_| signs_out);
         });
         if written.is_ok() {
             return written;
@@ -229,9 +230,15 @@ impl ReplicaStore {
         observe(|request| {
             request.loaded = Some(id);
             request.loaded_user = self.user_of(&data);
-            request.has_user = request.loaded_user.is_some();
+            request.signed_in = session.handle().filter(|_| request.loaded_user.is_some());
         });
         Ok(Some((data, expiry)))
+    }
+
+    /// True if this session is alive, and has a user.
+    pub(crate) async fn is_signed_in(&self, handle: SessionHandle) -> Result<bool> {
+        let Some(session) = self.replica.open_by_handle(handle).await? else { return Ok(false) };
+        Ok(expiry_of(&session)?.is_some() && self.user_of(&changes::entries(&session)?).is_some())
     }
 
     /// Ends a session on all nodes.
@@ -265,7 +272,7 @@ impl ReplicaStore {
         }
         observe(|request| {
             request.deleted = Some(id);
-            request.has_user = false;
+            request.signed_in = None;
             request.changes_id = true;
         });
         Ok(())

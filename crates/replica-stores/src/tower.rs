@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use replica::{Error, IdPrefix, SessionId};
 
 use crate::ReplicaStore;
-use crate::changes::{Data, PROBE, loaded_data};
+use crate::changes::{Data, loaded_data};
 use crate::request::has_layer;
 use crate::store::is_gone;
 
@@ -31,9 +31,6 @@ trait LibrarySession: Send + Sync {
     /// The record that the library would save under its present id.
     async fn unsaved_record(&self) -> Option<(SessionId, Data)>;
     async fn cycle_id(&self);
-    async fn insert_probe(&self);
-    /// False if the probe has gone.
-    async fn remove_probe(&self) -> bool;
     /// True if the handler has emptied the session, as a logout does.
     async fn is_flushed(&self) -> bool;
 }
@@ -143,14 +140,6 @@ macro_rules! implement_store {
 
                 async fn is_flushed(&self) -> bool {
                     self.is_modified() && self.is_empty().await
-                }
-
-                async fn insert_probe(&self) {
-                    let _ = self.insert(PROBE, true).await;
-                }
-
-                async fn remove_probe(&self) -> bool {
-                    !matches!(self.remove_value(PROBE).await, Ok(None))
                 }
 
                 async fn cycle_id(&self) {

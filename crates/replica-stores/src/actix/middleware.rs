@@ -6,7 +6,7 @@ use std::pin::Pin;
 use actix_web::Error;
 use actix_web::dev::{Service, ServiceRequest, ServiceResponse, Transform, forward_ready};
 use actix_web::http::StatusCode;
-use actix_web::http::header::{COOKIE, HeaderName, HeaderValue, SET_COOKIE};
+use actix_web::http::header::{CACHE_CONTROL, COOKIE, HeaderName, HeaderValue, SET_COOKIE};
 
 use super::{Ending, ending_of};
 use crate::cookies::{DEFAULT_NAME, Sender, SessionCookies};
@@ -31,7 +31,7 @@ impl ReplicaStore {
     /// - `purge` also ends the session to which a parallel `renew` has just moved the user.
     /// - A logout by `purge`, `clear` or removing the user's entry holds although another middleware
     ///   fails, the handler panics, or the request is cancelled.
-    /// - A browser's request without cookies, as from another site, does not displace its session.
+    /// - A browser's request without cookies, as from another site, does not sign its user out.
     /// - A login whose response reports a failure signs nobody in.
     /// - Caches show the pages of a session to nobody else, and not after the logout.
     /// - A session does not expire while a `POST`, `PUT`, `PATCH` or `DELETE` uses it.
@@ -84,9 +84,9 @@ where
 
     fn call(&self, mut request: ServiceRequest) -> Self::Future {
         let activity = if request.method().is_safe() { Activity::Read } else { Activity::Write };
-        let sender = Sender::of(activity, |name| request.headers().get(name)?.to_str().ok());
+        let sender = Sender::of(|name| request.headers().get(name)?.to_str().ok());
         let headers = request.headers().get_all(COOKIE).map(HeaderValue::as_bytes);
-        let cookies = SessionCookies::new(self.settings.cookie_name, sender, headers);
+        let mut cookies = SessionCookies::new(self.settings.cookie_name, sender, headers);
         if let Some(Ok(header)) = cookies.replaced_header.as_deref().map(HeaderValue::try_from) {
             request.headers_mut().insert(COOKIE, header);
         }
@@ -107,6 +107,7 @@ where
             let mut observed = guard.request.observed();
             observed.changes_id |= (guard.ending)().is_some();
             observed.is_logout = (guard.ending)() == Some(Ending::Purged);
+            cookies.look_for_withheld_user(&guard.store, &observed).await;
             let headers = response.headers_mut();
             let set = headers.get_all(SET_COOKIE).map(HeaderValue::as_bytes);
             if let Some(rewritten) = cookies.rewrite(set, &observed) {
@@ -114,6 +115,11 @@ where
                 for value in rewritten.into_iter().flat_map(HeaderValue::try_from) {
                     headers.append(SET_COOKIE, value);
                 }
+            }
+            if caching::is_shared(headers.get(CACHE_CONTROL).map(HeaderValue::as_bytes))
+                && cookies.are_among(headers.get_all(SET_COOKIE).map(HeaderValue::as_bytes))
+            {
+                headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
             }
             for (name, value) in caching::headers(&observed, |name| headers.contains_key(name)) {
                 headers.append(HeaderName::from_static(name), HeaderValue::from_static(value));

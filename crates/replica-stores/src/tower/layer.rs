@@ -4,7 +4,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use http::header::{COOKIE, HeaderName, HeaderValue, SET_COOKIE};
+use http::header::{CACHE_CONTROL, COOKIE, HeaderName, HeaderValue, SET_COOKIE};
 use http::{Method, Request as HttpRequest, Response, StatusCode};
 use tower::{Layer, Service};
 
@@ -46,7 +46,7 @@ impl ReplicaStore {
     /// - A login gets a fresh id, also without `cycle_id`, and also after `clear` with the cookie
     ///   of an expired session.
     /// - A logout by `clear`, or by removing the user's entry, holds although the request fails.
-    /// - A browser's request without cookies, as from another site, does not displace its session.
+    /// - A browser's request without cookies, as from another site, does not sign its user out.
     /// - A login whose response reports a failure signs nobody in.
     /// - Caches show the pages of a session to nobody else, and not after the logout.
     /// - A session does not expire while a `POST`, `PUT`, `PATCH` or `DELETE` uses it.
@@ -100,14 +100,11 @@ where
 
     fn call(&mut self, mut request: HttpRequest<B>) -> Self::Future {
         let activity = if request.method().is_safe() { Activity::Read } else { Activity::Write };
-        let sender = Sender::of(activity, |name| request.headers().get(name)?.to_str().ok());
+        let sender = Sender::of(|name| request.headers().get(name)?.to_str().ok());
         let headers = request.headers().get_all(COOKIE).iter().map(HeaderValue::as_bytes);
-        let cookies = SessionCookies::new(self.cookie_name, sender, headers);
+        let mut cookies = SessionCookies::new(self.cookie_name, sender, headers);
         if let Some(Ok(header)) = cookies.replaced_header.as_deref().map(HeaderValue::try_from) {
             request.headers_mut().insert(COOKIE, header);
-        }
-        if cookies.are_withheld() {
-            request.extensions_mut().insert(CookiesWithheld);
         }
         let response = self.inner.call(request);
         let store = self.store.clone();
@@ -121,6 +118,7 @@ where
                 request.undo_login(&store).await;
             }
             let observed = request.observed();
+            cookies.look_for_withheld_user(&store, &observed).await;
             let headers = response.headers_mut();
             let set = headers.get_all(SET_COOKIE).iter().map(HeaderValue::as_bytes);
             if let Some(rewritten) = cookies.rewrite(set, &observed) {
@@ -129,6 +127,11 @@ where
                     headers.append(SET_COOKIE, value);
                 }
             }
+            if caching::is_shared(headers.get(CACHE_CONTROL).map(HeaderValue::as_bytes))
+                && cookies.are_among(headers.get_all(SET_COOKIE).iter().map(HeaderValue::as_bytes))
+            {
+                headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+            }
             for (name, value) in caching::headers(&observed, |name| headers.contains_key(name)) {
                 headers.append(HeaderName::from_static(name), HeaderValue::from_static(value));
             }
@@ -136,10 +139,6 @@ where
         })
     }
 }
-
-/// Extension of a request from another site, whose browser may have a session nevertheless.
-#[derive(Clone)]
-struct CookiesWithheld;
 
 /// The part of a [`StoreLayer`] between the library and the handler. It sees the session.
 #[derive(Clone, Debug)]
@@ -169,19 +168,12 @@ where
             };
             // Otherwise `clear` would keep the id of a session that has expired.
             session.load().await;
-            let is_probed = request.extensions().get::<CookiesWithheld>().is_some();
-            if is_probed {
-                session.insert_probe().await;
-            }
             let is_page_view = matches!(*request.method(), Method::GET | Method::HEAD);
             let handled = Handled { store, session, request: Request::current(), is_page_view };
             let mut guard = SignOutOnDrop(Some(handled.clone()));
             let response = inner.call(request).await;
             // A login that the handler has saved itself holds.
             observe(|request| request.login = None);
-            if is_probed {
-                handled.check_probe().await;
-            }
             if response.as_ref().is_ok_and(|response| !response.status().is_server_error()) {
                 handled.change_id_if_needed().await;
             } else {
@@ -211,17 +203,6 @@ impl Handled {
         let is_deleted = observe(|request| request.deleted.as_ref() == Some(&id)) == Some(true);
         if is_deleted || self.store.signs_in(&data) {
             self.session.cycle_id().await;
-        }
-    }
-
-    /// Without a session, only the loss of the probe tells `flush` from `remove("flash")`.
-    async fn check_probe(&self) {
-        // Saving drops the probe too.
-        if !self.session.remove_probe().await && !self.request.observed().has_written {
-            observe(|request| {
-                request.is_logout = true;
-                request.changes_id = true;
-            });
         }
     }
 

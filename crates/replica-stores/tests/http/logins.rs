@@ -14,12 +14,12 @@ use crate::scripted::{Answer, Jar, Setup, Site};
 
 pub(crate) const LOGIN: &str = "/set:user=ada/renew";
 
-fn store(node: &Replica) -> ReplicaStore {
+pub(crate) fn store(node: &Replica) -> ReplicaStore {
     ReplicaStore::new(node).with_user_entry("user")
 }
 
 /// A site of each library.
-async fn sites(store: &ReplicaStore, setup: &Setup) -> [Site; 2] {
+pub(crate) async fn sites(store: &ReplicaStore, setup: &Setup) -> [Site; 2] {
     [Site::tower(store.clone(), setup), Site::actix(store.clone(), store.middleware(), setup).await]
 }
 

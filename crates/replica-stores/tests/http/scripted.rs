@@ -11,7 +11,7 @@ use actix_session::storage::SessionStore as ActixStore;
 use actix_web::cookie::Key;
 use actix_web::dev::Service as _;
 use actix_web::middleware::Condition;
-use actix_web::{HttpRequest, test as actix, web};
+use actix_web::{HttpRequest, HttpResponse, test as actix, web};
 use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::extract::State;
@@ -181,6 +181,8 @@ async fn tower_handler(
             "delete" => session.delete().await,
             "save" => session.save().await,
             "load" => session.load().await,
+            "guard" if !session.is_empty().await => Ok(()),
+            "guard" => return Err((StatusCode::UNAUTHORIZED, String::new())),
             "refuse" => return Err((StatusCode::FORBIDDEN, String::new())),
             "fail" => return Err((StatusCode::INTERNAL_SERVER_ERROR, String::new())),
             other => {
@@ -202,7 +204,8 @@ async fn actix_handler(
     gate: web::Data<Gate>,
     request: HttpRequest,
     session: actix_session::Session,
-) -> actix_web::Result<String> {
+) -> actix_web::Result<HttpResponse> {
+    let mut response = HttpResponse::Ok();
     let mut seen = String::new();
     let mut note = |value: Option<String>| seen.push_str(value.as_deref().unwrap_or("-"));
     for (verb, name, value) in operations(request.path()) {
@@ -221,12 +224,15 @@ async fn actix_handler(
             "renew" => session.renew(),
             "end" => session.purge(),
             "wait" => gate.pass().await,
+            "public" => {
+                response.insert_header(("cache-control", "public"));
+            }
             "refuse" => return Err(actix_web::error::ErrorForbidden("")),
             "fail" => return Err(actix_web::error::ErrorInternalServerError("")),
             _ => panic!("unknown operation {verb}"),
         }
     }
-    Ok(seen)
+    Ok(response.body(seen))
 }
 
 /// The cookies of a browser. They never expire, so that the store has to refuse them.
@@ -254,6 +260,18 @@ impl Jar {
     ) -> LocalFuture<Answer> {
         let headers = vec![self.header(), ("sec-fetch-site", initiator.to_owned())];
         (site.send)(method, path.to_owned(), headers)
+    }
+
+    /// A request that another site causes. It has only the cookie that is not `SameSite`.
+    pub(crate) async fn come_from_another_site(
+        &mut self,
+        site: &Site,
+        method: &'static str,
+        path: &str,
+    ) -> u16 {
+        let mut sent = self.clone();
+        sent.0.retain(|name, _| name == "id.user");
+        self.receive(sent.request_from("cross-site", site, method, path).await).0
     }
 
     fn header(&self) -> (&'static str, String) {
