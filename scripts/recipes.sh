@@ -40,7 +40,8 @@ check_systemd() {
 }
 
 check_nginx() {
-    debian nginx nginx && cargo x cluster --scenario nginx
+    debian nginx nginx && debian openssl openssl && debian curl curl &&
+        cargo x cluster --scenario nginx
 }
 
 check_haproxy() {

@@ -1,20 +1,29 @@
-//! What a real browser does between pages: Back, forms of another site, and two tabs at once.
+//! What a real browser does between pages: Back, forms and links of another site, and parallel
+//! requests of a first visit.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use axum::Router;
 use axum::extract::State;
 use axum::response::{Html, Redirect};
 use axum::routing::{any, get, post};
-use replica::{Csrf, LoginSession, Replica, SameOriginLayer, Session, SessionLayer, SignIn};
+use replica::{
+    Csrf, LoginSession, Register, Replica, SameOriginLayer, Session, SessionLayer, SignIn,
+};
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 use tokio::sync::Barrier;
 
 use crate::wait::wait_until;
 use crate::webdriver::{Browser, BrowserPrograms};
+
+/// For a browser, these are two sites.
+const OWN_HOST: &str = "127.0.0.1";
+const OTHER_HOST: &str = "localhost";
+
+const CODE: Register<String> = Register::new("code");
 
 /// A page that is the same for all visitors, until its script has fetched the user.
 const SHELL: &str = "<h1></h1><form method=post action=/logout><button>Log out</button></form>
@@ -28,16 +37,24 @@ const SEND_BOTH_FORMS: &str = "
     }).then(({ status }) => status);
     return Promise.all(window.tabs.map(send)).then(String);";
 
+/// Five writes leave the browser before its login, and are answered after it.
+const LOG_IN_AMONG_WRITES: &str = "
+    const post = (path) => fetch(path, { method: 'POST' });
+    const writes = Array.from({ length: 5 }, () => post('/late-write'));
+    return post('/meet').then(() => post('/quick-login')).then(() => post('/meet'))
+        .then(() => Promise.all(writes)).then((all) => all.every(({ ok }) => ok));";
+
 pub fn test(programs: &BrowserPrograms) -> Result<()> {
     let runtime = Runtime::new()?;
-    let replica = runtime.block_on(Replica::local())?;
-    let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0"))?;
-    let port = listener.local_addr()?.port();
-    runtime.spawn(axum::serve(listener, app(&replica)).into_future());
-    let visitor = Visitor { browser: Browser::start(programs)?, port };
-    visitor.open_two_tabs()?;
+    let visitor = Visitor::start(programs, &runtime, "lax")?;
+    visitor.open_two_tabs(OWN_HOST)?;
     visitor.go_back_after_a_logout()?;
-    visitor.come_from_another_site()
+    visitor.come_from_another_site()?;
+    visitor.log_in_among_writes()?;
+    drop(visitor);
+    let visitor = Visitor::start(programs, &runtime, "strict")?;
+    visitor.open_two_tabs(OTHER_HOST)?;
+    visitor.follow_links()
 }
 
 struct Visitor {
@@ -46,14 +63,56 @@ struct Visitor {
 }
 
 impl Visitor {
-    fn open_two_tabs(&self) -> Result<()> {
-        self.open("/blank")?;
-        self.browser.run("window.tabs = [open('/tab?1'), open('/tab?2')]")?;
+    /// A new browser, and a new site whose cookies have this `SameSite`.
+    fn start(programs: &BrowserPrograms, runtime: &Runtime, same_site: &str) -> Result<Self> {
+        let settings = format!("session.cookie.same_site = '{same_site}'");
+        let replica = runtime.block_on(Replica::local_with(&settings))?;
+        let listener = runtime.block_on(TcpListener::bind((OWN_HOST, 0)))?;
+        let port = listener.local_addr()?.port();
+        runtime.spawn(axum::serve(listener, app(&replica)).into_future());
+        Ok(Self { browser: Browser::start(programs)?, port })
+    }
+
+    fn open_two_tabs(&self, from_host: &str) -> Result<()> {
+        let port = self.port;
+        self.browser.open(&format!("http://{from_host}:{port}/blank"))?;
+        for name in ["one", "two"] {
+            self.browser.run(&format!("open('http://{OWN_HOST}:{port}/tab?{name}', '{name}')"))?;
+        }
+        // Unlike `open`, a script keeps the names of the tabs in reach.
+        self.browser.run(&format!("location = 'http://{OWN_HOST}:{port}/plain'"))?;
+        self.expect("/plain", "plain")?;
+        self.browser.run("window.tabs = [open('', 'one'), open('', 'two')]")?;
         let send = || self.browser.run(SEND_BOTH_FORMS);
         wait_until("both forms are accepted", || send().is_ok_and(|found| found == "200,200"))
             .with_context(|| format!("the forms get {:?}", send()))?;
         self.browser.run("window.tabs.forEach((tab) => tab.close())")?;
-        println!("  the forms of two tabs of a first visit both work");
+        println!("  the forms of two tabs that a page on {from_host} has opened both work");
+        Ok(())
+    }
+
+    fn log_in_among_writes(&self) -> Result<()> {
+        self.open("/blank")?;
+        self.browser.delete_cookies()?;
+        ensure!(self.browser.run(LOG_IN_AMONG_WRITES)? == true, "a write has failed");
+        self.open("/")?;
+        self.expect("/", "ada")?;
+        println!("  five writes beside the login of a first visit sign nobody out");
+        Ok(())
+    }
+
+    /// The browser has an anonymous session, and `SameSite=Strict` keeps it out of these requests.
+    fn follow_links(&self) -> Result<()> {
+        self.send_from_another_site("get", "/mail")?;
+        self.expect("/mail", "stored")?;
+        self.open("/code")?;
+        self.expect("/code", "1234")?;
+        self.log_in()?;
+        self.send_from_another_site("get", "/mail")?;
+        self.expect("/mail", "stored")?;
+        self.open("/")?;
+        self.expect("/", "ada")?;
+        println!("  with SameSite=Strict, a link in a mail starts a session, and signs nobody out");
         Ok(())
     }
 
@@ -79,15 +138,15 @@ impl Visitor {
 
     fn come_from_another_site(&self) -> Result<()> {
         self.log_in()?;
-        self.post_from_another_site("/account")?;
+        self.send_from_another_site("post", "/account")?;
         self.expect("/account", "nobody")?;
-        self.post_from_another_site("/logout")?;
+        self.send_from_another_site("post", "/logout")?;
         self.expect("/logout", "another web site")?;
         // Without "stay signed in", which would hide the loss of the session.
         self.open("/")?;
         self.expect("/", "ada")?;
         self.open("/remember")?;
-        self.post_from_another_site("/single-logout")?;
+        self.send_from_another_site("post", "/single-logout")?;
         self.expect("/", "nobody")?;
         println!("  a form of another site signs nobody out, unless its route is a logout for it");
         Ok(())
@@ -99,17 +158,17 @@ impl Visitor {
         self.expect("/", "ada")
     }
 
-    /// For a browser, `localhost` is another site than `127.0.0.1`.
-    fn post_from_another_site(&self, path: &str) -> Result<()> {
+    fn send_from_another_site(&self, method: &str, path: &str) -> Result<()> {
         let port = self.port;
-        self.browser.open(&format!("http://localhost:{port}/blank"))?;
-        let form = format!("<form method=post action=http://127.0.0.1:{port}{path}><button>Go");
+        self.browser.open(&format!("http://{OTHER_HOST}:{port}/blank"))?;
+        let form =
+            format!("<form method={method} action=http://{OWN_HOST}:{port}{path}><button>Go");
         self.browser.run(&format!("document.body.innerHTML = {form:?}"))?;
         self.browser.click("button")
     }
 
     fn open(&self, path: &str) -> Result<()> {
-        self.browser.open(&format!("http://127.0.0.1:{}{path}", self.port))
+        self.browser.open(&format!("http://{OWN_HOST}:{}{path}", self.port))
     }
 
     fn expect(&self, path: &str, text: &str) -> Result<()> {
@@ -138,6 +197,8 @@ fn app(replica: &Replica) -> Router {
         session.sign_out();
         Redirect::to("/")
     };
+    let mail = async |session: Session| session.set(CODE, "1234").map(|()| "stored");
+    let code = async |session: Session| session.get(CODE).map(Option::unwrap_or_default);
     Router::new()
         .route("/logout", post(logout))
         .layer(SameOriginLayer::new())
@@ -152,8 +213,29 @@ fn app(replica: &Replica) -> Router {
         .route("/shell", get(Html(SHELL)))
         .route("/own-shell", get(async |_: Session| Html(SHELL)))
         .route("/blank", get(Html("<body>")))
+        .route("/plain", get(Html("plain")))
+        .route("/mail", get(mail))
+        .route("/code", get(code))
+        .route("/quick-login", post(async |session: Session| session.sign_in("ada")))
+        .merge(late_writes())
         .layer(SessionLayer::new(replica))
         .with_state(Arc::new(Barrier::new(2)))
+}
+
+/// The first `/meet` returns when five writes have arrived, and the second lets them continue.
+fn late_writes<S>() -> Router<S> {
+    let write = async |State(all): State<Arc<Barrier>>, session: Session| {
+        all.wait().await;
+        all.wait().await;
+        session.set(CODE, "late")
+    };
+    let meet = async |State(all): State<Arc<Barrier>>| {
+        all.wait().await;
+    };
+    Router::new()
+        .route("/late-write", post(write))
+        .route("/meet", post(meet))
+        .with_state(Arc::new(Barrier::new(5 + 1)))
 }
 
 async fn page(session: Session) -> Html<String> {

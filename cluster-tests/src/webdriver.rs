@@ -93,6 +93,11 @@ impl Browser {
         self.wait(self.client.goto(url))
     }
 
+    /// Deletes the cookies of the present page.
+    pub fn delete_cookies(&self) -> Result<()> {
+        self.wait(self.client.delete_all_cookies())
+    }
+
     /// Sets the size of the page in pixels.
     pub fn resize(&self, width: u32, height: u32) -> Result<()> {
         let metrics =

@@ -135,7 +135,7 @@ pub enum Scenario {
     /// An attacker with the certificate of a member sends every kind of invalid message; others
     /// connect without one
     Hostile,
-    /// Rolling restarts with slow starts behind configs/nginx.conf, round robin and sticky
+    /// Events over TLS and rolling restarts behind configs/nginx.conf, round robin and sticky
     Nginx,
     /// The same behind configs/haproxy.cfg
     Haproxy,
@@ -222,7 +222,10 @@ impl Scenario {
             Self::HotSession => hot_session::hot_session_and_user(run),
             Self::Users => users::stay_signed_in(run),
             Self::Hostile => hostile::all_attacks(run),
-            Self::Nginx => recipes::rolling_restarts(run, &recipes::NGINX),
+            Self::Nginx => {
+                recipes::check_event_stream()?;
+                recipes::rolling_restarts(run, &recipes::NGINX)
+            }
             Self::Haproxy => recipes::rolling_restarts(run, &recipes::HAPROXY),
             Self::Kubernetes => recipes::kubernetes(run),
             Self::Applications => applications::applications(run),

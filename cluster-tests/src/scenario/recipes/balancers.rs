@@ -59,7 +59,7 @@ pub(in crate::scenario) const HAPROXY: Program = Program {
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Balancing {
+pub(super) enum Balancing {
     RoundRobin,
     Sticky,
 }
@@ -149,7 +149,7 @@ fn check_balancing(balancer: SocketAddr, balancing: Balancing) -> Result<()> {
 
 impl Program {
     /// The recipe, with the addresses of this test.
-    fn configuration(
+    pub(super) fn configuration(
         &self,
         balancing: Balancing,
         listen: SocketAddr,
@@ -178,7 +178,7 @@ impl Program {
 }
 
 /// One process, so that nothing survives when it is killed.
-fn nginx(site: &Path, folder: &Path) -> Result<Command> {
+pub(super) fn nginx(site: &Path, folder: &Path) -> Result<Command> {
     let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
     let temporary = temporary.map(|kind| format!("{kind}_temp_path {kind};")).concat();
     let main = format!(

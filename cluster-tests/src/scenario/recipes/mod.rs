@@ -3,6 +3,7 @@
 mod balancers;
 mod behind;
 mod control_plane;
+mod event_stream;
 mod kubelet;
 mod kubernetes;
 
@@ -11,6 +12,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 
 pub(super) use balancers::{HAPROXY, NGINX, rolling_restarts};
+pub(super) use event_stream::check_event_stream;
 pub(super) use kubernetes::kubernetes;
 
 use super::ScenarioRun;
