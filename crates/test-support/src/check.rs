@@ -404,6 +404,8 @@ impl RegisterModel {
         let falls_back =
             is_older && self.unknown_since.is_some_and(|since| history.may_have_lost(since, call));
         if falls_back {
+            // It returns with its node (promise P2).
+            self.unknown.extend(self.current.filter(|lost| self.at_risk.contains(lost)));
             self.current = value;
         }
         falls_back

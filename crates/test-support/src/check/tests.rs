@@ -199,6 +199,15 @@ fn only_a_disrupted_node_may_refuse_or_serve_an_ended_session() {
 }
 
 #[test]
+fn a_partially_acknowledged_write_may_return_with_its_node() {
+    let partial_set = (Op::Set { key: 0, value: 2 }, partially_written(None));
+    let mut steps = vec![login(1), partial_set, get(2), get(1), get(2)];
+    assert_eq!(kinds(&check_while_disrupted(&steps, &[1])), []);
+    steps.push(get(3));
+    assert_eq!(kinds(&check_while_disrupted(&steps, &[1])), [(PhantomValue, 1)]);
+}
+
+#[test]
 fn partially_acknowledged_writes_may_be_lost_only_with_their_node() {
     let begin = [login(1), increment(1), set(2)];
     let partial = [
