@@ -89,12 +89,22 @@ impl ReplicaStore {
         data: Data,
         expiry: OffsetDateTime,
     ) -> replica::Result<SessionId> {
-        if self.signs_in(&data) {
+        if self.signs_in(&data) && self.may_sign_in(&id, &data).await {
             self.delete_session(id).await?;
             return self.save_new(data, expiry).await;
         }
         self.save_session(id.clone(), Some(&data), expiry).await?;
         Ok(id)
+    }
+
+    /// After `clear`, a record does not show whether its user is new. It must not bring back a user
+    /// whose session has ended meanwhile.
+    async fn may_sign_in(&self, id: &SessionId, data: &Data) -> bool {
+        if origin(data).is_some() {
+            return true;
+        }
+        let session = self.replica.open_for_login(id.clone(), None).await;
+        session.exists() && session.user().map(|it| it.as_str().to_owned()) != self.user_of(data)
     }
 
     /// Sets the expiry after a request that has only read. If the session has ended meanwhile, the

@@ -8,9 +8,10 @@
 //! Set-Cookie: id.fallback=NEW|OLD
 //! ```
 //!
-//! The same holds for the first requests of a browser's pages, with an empty `OLD`.
+//! With [`ReplicaStore::with_spare_cookies`], the same holds for the first requests of a browser's
+//! pages, with an empty `OLD`.
 //!
-//! A request of another site may lack cookies that its browser has. So a login also sets `id.user`,
+//! A request of another site may lack cookies that its browser has. So a login then also sets `id.user`,
 //! which such requests do bring. It holds the handle of the session, which gives no access. While
 //! that session has a user, their new sessions go into the fallback too (decision 038).
 
@@ -55,6 +56,7 @@ pub(crate) struct SessionCookies {
     fallback_name: String,
     user_name: String,
     sender: Sender,
+    has_spare_cookies: bool,
     /// The value of the session cookie.
     sent: Option<String>,
     /// True if the request has a fallback, whether it counts or not.
@@ -70,6 +72,7 @@ pub(crate) struct SessionCookies {
 impl SessionCookies {
     /// Reads the values of the `Cookie` headers.
     pub(crate) fn new<'h>(
+        store: &ReplicaStore,
         name: &'static str,
         sender: Sender,
         headers: impl Iterator<Item = &'h [u8]>,
@@ -89,6 +92,7 @@ impl SessionCookies {
         Self {
             name,
             sender,
+            has_spare_cookies: store.has_spare_cookies,
             sent: sent.map(str::to_owned),
             has_fallback: fallback.is_some(),
             user: find(&user_name).and_then(|handle| handle.parse().ok()),
@@ -150,7 +154,10 @@ impl SessionCookies {
         let (new, attributes) = own.split_at(own.find(';').unwrap_or(own.len()));
         let may_be_late = observed.is_stale() || self.replaced_header.is_some();
         let may_get_user = self.sender == Sender::OwnPage || self.has_withheld_user;
-        let old = self.sent.as_deref().or_else(|| may_get_user.then_some(""));
+        let first = (self.has_spare_cookies && may_get_user).then_some("");
+        // The handler itself deletes the cookie of its session.
+        let is_removal = new.is_empty() && !observed.is_stale();
+        let old = self.sent.as_deref().or(first).filter(|_| !is_removal);
         if let Some(old) = old.filter(|_| may_be_late && !observed.changes_id) {
             let fallback = format!("{fallback_name}={new}{SEPARATOR}{old}{attributes}");
             return Vec::from_iter(observed.has_written.then_some(fallback));
@@ -159,7 +166,10 @@ impl SessionCookies {
         if self.has_fallback || self.may_be_withheld() {
             cookies.push(removal(fallback_name, attributes));
         }
-        match observed.signed_in.filter(|_| self.sender != Sender::Program) {
+        match observed
+            .signed_in
+            .filter(|_| self.has_spare_cookies && self.sender != Sender::Program)
+        {
             Some(handle) => {
                 cookies.push(format!("{user_name}={handle}{}", for_all_sites(attributes)));
             }

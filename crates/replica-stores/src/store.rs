@@ -34,6 +34,7 @@ const ACK_LEVEL: Ack = Ack::All;
 pub struct ReplicaStore {
     pub(crate) replica: Replica,
     user_entry: Option<&'static str>,
+    pub(crate) has_spare_cookies: bool,
     /// The latest sessions that this store has deleted and that had not ended before.
     deleted: Arc<Mutex<VecDeque<Deleted>>>,
     history: Arc<Mutex<SaveHistory>>,
@@ -59,6 +60,7 @@ impl ReplicaStore {
         Self {
             replica: replica.clone(),
             user_entry: None,
+            has_spare_cookies: false,
             deleted: Arc::default(),
             history: Arc::default(),
             has_deleted: Arc::default(),
@@ -75,6 +77,22 @@ impl ReplicaStore {
     #[must_use]
     pub fn with_user_entry(mut self, name: &'static str) -> Self {
         self.user_entry = Some(name);
+        self
+    }
+
+    /// Lets the layer of this store keep a user signed in when a request without the cookie starts a
+    /// session: a form of another site, or a script beside the login of a first visit. Such a
+    /// session goes into the cookie `id.fallback`, and a login also sets `id.user`.
+    ///
+    /// The libraries do not show what such a request means, so check these first:
+    ///
+    /// - The store knows your users, or you change the id at every login.
+    /// - No logout relies on replacing the cookie. From another site, `flush` or `clear` followed by
+    ///   an `insert` leaves the user signed in.
+    /// - Every route and service that reads the cookie has the layer of this store.
+    #[must_use]
+    pub const fn with_spare_cookies(mut self) -> Self {
+        self.has_spare_cookies = true;
         self
     }
 

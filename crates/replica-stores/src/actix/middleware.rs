@@ -31,7 +31,8 @@ impl ReplicaStore {
     /// - `purge` also ends the session to which a parallel `renew` has just moved the user.
     /// - A logout by `purge`, `clear` or removing the user's entry holds although another middleware
     ///   fails, the handler panics, or the request is cancelled.
-    /// - A browser's request without cookies, as from another site, does not sign its user out.
+    /// - With [`with_spare_cookies`](Self::with_spare_cookies), a browser's request without cookies
+    ///   does not sign its user out.
     /// - A login whose response reports a failure signs nobody in.
     /// - Caches show the pages of a session to nobody else, and not after the logout.
     /// - A session does not expire while a `POST`, `PUT`, `PATCH` or `DELETE` uses it.
@@ -86,7 +87,8 @@ where
         let activity = if request.method().is_safe() { Activity::Read } else { Activity::Write };
         let sender = Sender::of(|name| request.headers().get(name)?.to_str().ok());
         let headers = request.headers().get_all(COOKIE).map(HeaderValue::as_bytes);
-        let mut cookies = SessionCookies::new(self.settings.cookie_name, sender, headers);
+        let mut cookies =
+            SessionCookies::new(&self.settings.store, self.settings.cookie_name, sender, headers);
         if let Some(Ok(header)) = cookies.replaced_header.as_deref().map(HeaderValue::try_from) {
             request.headers_mut().insert(COOKIE, header);
         }

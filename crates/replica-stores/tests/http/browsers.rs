@@ -44,6 +44,21 @@ async fn a_request_of_another_site_signs_nobody_out() {
     }
 }
 
+/// Programs may rely on both.
+#[tokio::test]
+async fn by_default_each_new_session_is_in_the_session_cookie() {
+    let store = ReplicaStore::new(&Replica::local().await.unwrap()).with_user_entry("user");
+    for site in sites(&store, &Setup::new(Some(&store))).await {
+        let mut jar = Jar::default();
+        for path in ["/set:cart=book", LOGIN] {
+            post(&mut jar, &site, path).await;
+            assert!(jar.0.keys().eq(["id"]), "{jar:?}");
+        }
+        jar.come_from_another_site(&site, "POST", "/clear/set:flash=bye").await;
+        assert_eq!(post(&mut jar, &site, "/get:user/get:flash").await, "-bye");
+    }
+}
+
 #[tokio::test]
 async fn other_sites_cause_the_browser_to_send_a_cookie_that_gives_no_access() {
     for site in layered_sites().await {
@@ -86,7 +101,7 @@ async fn what_a_link_in_a_mail_stores_is_kept_unless_a_user_is_signed_in() {
 #[tokio::test]
 async fn a_login_from_another_site_replaces_the_previous_user() {
     let node = Replica::local().await.unwrap();
-    for store in [store(&node), ReplicaStore::new(&node)] {
+    for store in [store(&node), ReplicaStore::new(&node).with_spare_cookies()] {
         for site in sites(&store, &Setup::new(Some(&store))).await {
             for (before, method) in [(LOGIN, "POST"), ("/set:user=ada", "POST"), (LOGIN, "GET")] {
                 let mut jar = Jar::default();

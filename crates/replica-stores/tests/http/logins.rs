@@ -15,7 +15,7 @@ use crate::scripted::{Answer, Jar, Setup, Site};
 pub(crate) const LOGIN: &str = "/set:user=ada/renew";
 
 pub(crate) fn store(node: &Replica) -> ReplicaStore {
-    ReplicaStore::new(node).with_user_entry("user")
+    ReplicaStore::new(node).with_user_entry("user").with_spare_cookies()
 }
 
 /// A site of each library.
@@ -235,6 +235,18 @@ async fn a_logout_holds_although_its_request_fails() {
         }
         until_signed_out(&jar, site).await;
     }
+}
+
+#[tokio::test]
+async fn a_slow_request_that_keeps_only_the_user_undoes_no_logout() {
+    let node = Replica::local().await.unwrap();
+    let store = store(&node);
+    let [_, actix] = sites(&store, &Setup::new(Some(&store))).await;
+    let mut jar = Jar::after(&actix, LOGIN).await;
+    let slow = jar.request(&actix, "POST", "/wait/clear/set:user=ada");
+    let answer = during(&actix, slow, node.end_all("ada")).await;
+    jar.receive(answer);
+    assert_eq!(jar.ok(&actix, "/get:user").await, "-");
 }
 
 #[tokio::test]
