@@ -40,6 +40,14 @@ struct Owner {
     present: bool,
 }
 
+/// The owners of one slot in one layout, and in all layouts. A view has 4,096 slots, so the usual
+/// cases allocate nothing.
+type Owners = SmallVec<[Owner; 5]>;
+type OwnersByLayout = SmallVec<[Owners; 2]>;
+
+/// Indexes of the members of a layout.
+type Order = SmallVec<[usize; 8]>;
+
 /// The owners of one slot. Each write reads them several times, so the usual case has no further
 /// allocation: one layout, and up to three owners.
 #[derive(Clone, Debug, Default, Hash)]
@@ -239,13 +247,13 @@ impl Placement {
 impl SlotOwners {
     /// Slots with the same owners share them. In a small cluster there are few orders of the
     /// members, and these stay in the processor's cache.
-    fn of_slots(slots: impl Iterator<Item = Vec<Vec<Owner>>>) -> Arc<[Arc<Self>]> {
+    fn of_slots(slots: impl Iterator<Item = OwnersByLayout>) -> Arc<[Arc<Self>]> {
         let mut known = BTreeMap::new();
-        let new = |layouts: &Vec<Vec<Owner>>| Arc::new(Self::new(layouts.clone()));
+        let new = |layouts: &OwnersByLayout| Arc::new(Self::new(layouts.clone()));
         slots.map(|layouts| known.entry(layouts).or_insert_with_key(new).clone()).collect()
     }
 
-    fn new(layouts: Vec<Vec<Owner>>) -> Self {
+    fn new(layouts: OwnersByLayout) -> Self {
         let mut writers = SmallVec::new();
         let mut oldest_count = 0;
         for (age, owners) in layouts.iter().enumerate() {
@@ -289,7 +297,7 @@ impl<'a> Ranking<'a> {
         Self { members, zones, copies }
     }
 
-    fn owners(&self, slot: u16, present: &[Incarnation]) -> Vec<Owner> {
+    fn owners(&self, slot: u16, present: &[Incarnation]) -> Owners {
         let mut order = self.ranked(slot);
         if !self.zones.is_empty() {
             order = self.interleaved(&order);
@@ -306,9 +314,10 @@ impl<'a> Ranking<'a> {
     }
 
     /// Indexes of the members that may own `slot`, most preferred first.
-    fn ranked(&self, slot: u16) -> Vec<usize> {
+    fn ranked(&self, slot: u16) -> Order {
         let hash = |member: &Member| xxh3_64_with_seed(member.name.0.as_bytes(), u64::from(slot));
-        let mut order: Vec<(u64, usize)> = self.members.iter().map(hash).zip(0..).collect();
+        let mut order: SmallVec<[(u64, usize); 8]> =
+            self.members.iter().map(hash).zip(0..).collect();
         if self.zones.is_empty() && self.copies < order.len() {
             order.select_nth_unstable_by(self.copies, |a, b| b.cmp(a));
             order.truncate(self.copies);
@@ -319,7 +328,7 @@ impl<'a> Ranking<'a> {
 
     /// Sorts the members in turns: the best of each zone first, then the second of each, and so on.
     /// So every prefix covers as many zones as possible.
-    fn interleaved(&self, order: &[usize]) -> Vec<usize> {
+    fn interleaved(&self, order: &[usize]) -> Order {
         let mut taken = vec![0_usize; self.zones.len()];
         let mut turns: Vec<(usize, usize)> = order
             .iter()
