@@ -300,7 +300,7 @@ impl Cluster {
     }
 
     /// Kills several nodes at the same moment.
-    pub(crate) fn kill_together(&mut self, nodes: &[usize]) -> Result<()> {
+    pub fn kill_together(&mut self, nodes: &[usize]) -> Result<()> {
         nodes.iter().try_for_each(|node| self.process(*node)?.signal(Signal::KILL))?;
         nodes.iter().try_for_each(|node| self.kill(*node))
     }

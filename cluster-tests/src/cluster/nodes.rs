@@ -172,6 +172,7 @@ fn is_healthy(status: &Value, condition: impl Fn(&Value) -> bool) -> bool {
     let serves = status["health"].as_str().is_some_and(|health| health.starts_with("ok"));
     serves
         && status["is_in_transition"] == false
+        && status["restore"]["is_running"] != true
         && others.all(|name| {
             let peer = peers.iter().find(|peer| peer["name"] == name.as_str());
             peer.is_some_and(|peer| peer["reachable"] == true && condition(peer))

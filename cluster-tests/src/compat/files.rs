@@ -58,7 +58,29 @@ pub fn check(release: &Release, current: &NodeProgram) -> Result<String> {
             .and_then(|()| cookies.map_or(Ok(()), |cookies| check_sessions(&cluster, cookies)))
             .with_context(|| format!("after {signal:?}; the nodes said:\n{}", cluster.logs()))?;
     }
+    if release.traits.storage == Storage::SessionLog {
+        check_mixed_restore(&released, current)?;
+    }
     Ok(format!("the folders of {NODES} nodes start unchanged, after a stop and after a crash"))
+}
+
+/// All nodes go down in the middle of an upgrade: first together, then with the release as the last.
+fn check_mixed_restore(released: &NodeProgram, current: &NodeProgram) -> Result<()> {
+    for is_release_last in [false, true] {
+        let mut cluster = start(released, Storage::SessionLog)?;
+        let cookies = write_sessions(&cluster)?;
+        run_for(LOGGED_WITHIN);
+        if is_release_last {
+            cluster.terminate(&[0], TIMEOUT)?;
+        }
+        cluster.kill_together(&cluster.running())?;
+        cluster.set_program(0, current);
+        cluster.start_nodes(0..NODES)?;
+        cluster.wait_for_full_copies()?;
+        check_sessions(&cluster, cookies)
+            .with_context(|| format!("in a mixed cluster; the nodes said:\n{}", cluster.logs()))?;
+    }
+    Ok(())
 }
 
 /// Reads the `raft.redb` of node n1 of three, as release 0.1.0 left it after a stop and after a

@@ -49,6 +49,45 @@ fn the_number_of_copies_of_a_running_cluster_is_changed_and_nothing_is_lost() {
     assert!(status.contains("n3") && status.contains("voters") && status.contains("30 sessions"));
 }
 
+/// Tests rule spare-log (J9).
+#[test]
+fn after_a_crash_of_all_nodes_an_operator_restores_without_a_lost_disk() {
+    let mut cluster = Cluster::prepare(&program(), 3, Setup::default()).unwrap();
+    let logs = |cluster: &Cluster, node| cluster.path(&node_name(node)).join("logs");
+    for node in 0..3 {
+        let dir = logs(&cluster, node).display().to_string();
+        cluster.set_variables(node, [("REPLICA__PERSISTENCE__DIR", dir)]);
+    }
+    cluster.start_nodes(0..3).unwrap();
+    cluster.wait_for_full_copies().unwrap();
+    let mut clients = log_in(&cluster, 10);
+    // Only its time puts a write on the disks.
+    run_for(Duration::from_secs(2));
+    cluster.kill_together(&[0, 1, 2]).unwrap();
+    std::fs::remove_dir_all(logs(&cluster, 2)).unwrap();
+    cluster.start_nodes(0..3).unwrap();
+    cluster.wait_for_full_copies().unwrap();
+
+    let status = cluster.operate(2, &["status"]).unwrap();
+    assert!(status.contains("restore   waits for the logs of n3 for another"), "{status}");
+    assert!(
+        cluster.all(|it| it["members"].as_array().unwrap().iter().all(|m| m["has_log"] == true))
+    );
+    let mut ada = clients.pop().unwrap();
+    let mut old_cookies = Client::with_jar(ada.jar.clone());
+    assert_eq!(ada.get(cluster.http(0), "/count").unwrap().status, 503);
+    ada.get_ok(cluster.http(0), "/login?user=ada").unwrap();
+    let refusal = cluster.operate(0, &["members", "recover", "--yes"]).unwrap_err().to_string();
+    assert!(refusal.contains("the 20 sessions") && refusal.contains("restore --yes"), "{refusal}");
+    assert!(cluster.operate(0, &["restore"]).is_err(), "it only explains");
+
+    let output = cluster.operate(2, &["restore", "--yes"]).unwrap();
+    assert!(output.contains("restored, without the logs of n3"), "{output}");
+    clients.push(ada);
+    increment(&cluster, &mut clients, 2, 1);
+    assert_eq!(old_cookies.get(cluster.http(1), "/count").unwrap().status, 401);
+}
+
 /// Tests rule voters-decide (V14): three of four nodes vote, and the fourth must not propose
 /// cluster changes itself.
 #[test]

@@ -297,6 +297,7 @@ impl Nodes for &Cluster {
 
 fn check_status(own: &Status, all: &[Status]) -> Result<()> {
     ensure!(own.health.starts_with("ok") && !own.health.contains("cannot write"), "{}", own.health);
+    ensure!(own.restore.as_ref().is_none_or(|it| !it.is_running), "{:?}", own.restore);
     let names: BTreeSet<_> = all.iter().map(|status| &status.name).collect();
     let members: BTreeSet<_> = own.members.iter().map(|member| &member.name).collect();
     ensure!(members == names, "its members are {members:?}");

@@ -62,6 +62,15 @@ impl Users {
         Ok(())
     }
 
+    /// The same during a fault. A user whose request fails goes away.
+    pub(crate) fn try_to_sign_in(&mut self, cluster: &Cluster, node: usize, count: usize) {
+        for _ in 0..count {
+            if let Err(error) = self.sign_in(cluster, &[node], 1) {
+                tracing::info!("{error}");
+            }
+        }
+    }
+
     /// This many users log out on that node, or sign in again. Returns how many were told that it
     /// has worked: their old cookies must never work again.
     pub(crate) fn end(&mut self, cluster: &Cluster, node: usize, count: usize) -> usize {
@@ -108,7 +117,18 @@ impl Users {
         cluster.running().into_iter().try_for_each(|node| self.check_on(cluster, node))
     }
 
-    fn check_on(&self, cluster: &Cluster, node: usize) -> Result<()> {
+    /// While logs are awaited: users who must keep their sessions may get 503, but not 401.
+    pub(crate) fn check_none_is_signed_out(&self, cluster: &Cluster) -> Result<()> {
+        for User { name, jar, .. } in self.users.iter().filter(|it| it.expected == Expected::Alive)
+        {
+            let mut client = Client::with_jar(jar.clone());
+            let status = cluster.get(&mut client, cluster.any_running(), "/count")?.status;
+            ensure!(matches!(status, 200 | 503), "{name} gets {status} before all logs are back");
+        }
+        Ok(())
+    }
+
+    pub(crate) fn check_on(&self, cluster: &Cluster, node: usize) -> Result<()> {
         let began = Instant::now();
         let mut wrong = Vec::new();
         let mut client = Client::new();

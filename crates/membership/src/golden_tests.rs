@@ -14,7 +14,9 @@ use std::num::NonZeroU16;
 
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
 use openraft::{CommittedLeaderId, EntryPayload, Membership, StoredMembership};
-use protocol::persistence::{LogHistory, LogState, LogStatus, LoggedView};
+use protocol::persistence::{
+    KnownProcesses, LogHistory, LogReport, LogState, LogStatus, LoggedView, ProcessList, Unrestored,
+};
 use protocol::wire::WIRE_VERSION_MIN;
 use protocol::{CommandError, Copies, MembershipCommand, MembershipState, Rules};
 use serde::Serialize;
@@ -271,7 +273,35 @@ fn details() -> Vec<GoldenSample> {
         LogState::LeftBehind,
     ];
     let detailed = message_sample("message: detailed status", &message);
-    [detailed].into_iter().chain(states.map(with_log)).collect()
+    [detailed].into_iter().chain(states.map(with_log)).chain(logs(details)).collect()
+}
+
+/// The same for wire version 6.
+fn logs(details: NodeDetails) -> Vec<GoldenSample> {
+    let with_report = |unrestored| {
+        let log = Some(LogReport {
+            unrestored,
+            restoring: Some(session::Time(300)),
+            sessions: 12,
+            missing: [(7, "a".into())].into(),
+            waits_until: Some(session::Time(400)),
+            redundant_views: [15].into(),
+            is_established: false,
+            has_copies: true,
+            is_written: true,
+        });
+        let report = Box::new(crate::NodeReport { needed: [session::Incarnation(3)].into(), log });
+        let message = MembershipMessage::StatusWithReport(NodeStatus::default(), details, report);
+        message_sample("message: status with report", &message)
+    };
+    let mut processes = KnownProcesses::default();
+    processes.note_running(&[(7, "a".into())].into(), session::Time(300));
+    processes.settle(8, &"b".into(), session::Time(400));
+    let list = MembershipMessage::ProcessList(Box::new(ProcessList { view: (5, 9), processes }));
+    let levels =
+        [Unrestored::Nothing, Unrestored::Possible, Unrestored::Awaited, Unrestored::Needed];
+    let list = message_sample("message: process list", &list);
+    levels.map(with_report).into_iter().chain([list]).collect()
 }
 
 /// All samples, with numbered labels.

@@ -44,7 +44,7 @@ mod wire;
 pub use link::{RaftTransport, RaftTransportError, ResponseFuture};
 pub use message::{
     BootstrapState, ClusterSnapshot, FoundingCandidate, LogOffer, MembershipMessage, NodeDetails,
-    NodeStatus, SnapshotVersion,
+    NodeReport, NodeStatus, SnapshotVersion,
 };
 pub use proposal_client::ProposalClient;
 pub use raft_types::{CommandResult, RaftGroup, RaftId, RaftNode};

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::limits::{ABSENT_MAX, LAYOUTS_MAX};
-use protocol::persistence::LogStatus;
+use protocol::persistence::{LogReport, LogStatus, ProcessList};
 use protocol::{Copies, Layout, Member, MemberName, View, Zone};
 use serde::{Deserialize, Serialize};
 use session::Incarnation;
@@ -40,11 +40,25 @@ pub enum MembershipMessage {
     /// Replaces `NodeStatus` if the receiver supports wire version 5, whatever version the cluster
     /// uses: it concerns only these two nodes.
     DetailedStatus(NodeStatus, NodeDetails),
-    /// Replaces `DetailedStatus` while the sender has a log of sessions and no cluster.
+    /// The `DetailedStatus` of a node of wire version 5 that has a log of sessions and no cluster.
+    /// This release only receives it.
     StatusWithLog(NodeStatus, NodeDetails, Box<LogOffer>),
+    /// Replaces `DetailedStatus` if the receiver supports wire version 6.
+    StatusWithReport(NodeStatus, NodeDetails, Box<NodeReport>),
+    /// The processes that the sender's log knows, for a member that has reported a log.
+    ProcessList(Box<ProcessList>),
 }
 
-/// What a founder needs to make a node with a log one of its first members.
+/// The part of a status that wire version 6 adds.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeReport {
+    /// The leaving members on which its requests still depend.
+    pub needed: BTreeSet<Incarnation>,
+    /// `None` if it has no log of sessions.
+    pub log: Option<LogReport>,
+}
+
+/// What a founder of wire version 5 needs to make a node with a log one of its first members.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogOffer {
     /// The state of its log. The last start number is that of its process.

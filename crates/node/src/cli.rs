@@ -58,6 +58,8 @@ pub(crate) enum Command {
     /// Enable the features of a new release once all nodes run it. The old release can then no
     /// longer join
     Upgrade(OperateArgs),
+    /// After a stop of all nodes, restore the sessions although the log of a node is lost
+    Restore(RestoreArgs),
     /// Write a completion script for your shell to standard output
     Completions {
         /// The shell
@@ -161,6 +163,19 @@ pub(crate) struct ModeArgs {
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub(crate) backups: u64,
     /// How long to wait until all sessions have moved
+    #[arg(long, value_name = "SECONDS", default_value_t = 300)]
+    pub(crate) wait: u64,
+    #[command(flatten)]
+    pub(crate) operate: OperateArgs,
+}
+
+/// Arguments of `restore`.
+#[derive(Debug, Args)]
+pub(crate) struct RestoreArgs {
+    /// Restore; without this flag, only explain the consequences
+    #[arg(long)]
+    pub(crate) yes: bool,
+    /// How long to wait until all sessions are back
     #[arg(long, value_name = "SECONDS", default_value_t = 300)]
     pub(crate) wait: u64,
     #[command(flatten)]

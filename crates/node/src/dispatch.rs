@@ -20,6 +20,7 @@ pub(crate) fn dispatch(command: Command) -> Result<ExitCode> {
         Command::Mode(args) => operate::set_mode(&args),
         Command::Drain(args) => operate::drain(&args),
         Command::Upgrade(args) => operate::upgrade(&args),
+        Command::Restore(args) => operate::restore(&args),
         Command::Cert(command) => Ok(print(&cert(&command)?)),
         Command::Completions { shell } => {
             let mut script = Vec::new();

@@ -1,6 +1,8 @@
-//! Operator commands: `status`, `sessions`, `members`, `mode`, `drain`, `upgrade`. They connect to
-//! the QUIC port of a node with the secret of the cluster, or a certificate from `cert operator`.
+//! Operator commands: `status`, `sessions`, `members`, `mode`, `drain`, `upgrade`, `restore`. They
+//! connect to the QUIC port of a node with the secret of the cluster, or a certificate from `cert
+//! operator`.
 
+mod restore;
 mod sessions;
 
 use std::path::Path;
@@ -17,6 +19,7 @@ use transport::{ClusterName, Limits, Operator, OperatorIdentity, TlsPaths};
 
 use crate::cli::{MembersCommand, ModeArgs, OperateArgs};
 use crate::{Result, print_line, runtime};
+pub(crate) use restore::restore;
 pub(crate) use sessions::sessions;
 
 /// Polling interval while a change is in progress.
@@ -273,6 +276,10 @@ fn status_text(status: &Value) -> String {
             text(&status["bytes"])
         ),
     ];
+    if let Value::String(pending) = &status["pending_replication"] {
+        lines.push(format!("pending   {pending}"));
+    }
+    lines.extend(restore::restore_text(&status["restore"]).map(|it| format!("restore   {it}")));
     let network = &status["network"];
     if network["revocation_list"] != 0 {
         let (revoked, list) = (text(&network["revoked"]), text(&network["revocation_list"]));
@@ -310,7 +317,7 @@ fn upgrade_hint(status: &Value) -> String {
 
 fn members_table(status: &Value) -> String {
     let mut table =
-        format!("{:<12} {:<24} {:<10} {:<9} {}\n", "MEMBER", "ADDRESS", "ZONE", "REACHABLE", "LAG");
+        format!("{:<12} {:<24} {:<10} REACHABLE LOG LAG\n", "MEMBER", "ADDRESS", "ZONE");
     let peers = status["peers"].as_array().into_iter().flatten();
     let peers: Vec<&Value> = peers.collect();
     for member in status["members"].as_array().into_iter().flatten() {
@@ -326,9 +333,10 @@ fn members_table(status: &Value) -> String {
             format!("{} sessions, {} slots", number("lag_sessions"), number("lag_slots"))
         });
         let leaving = if member["leaving"] == true { " (leaving)" } else { "" };
+        let log = member["has_log"].as_bool().map_or("-", |has| if has { "yes" } else { "no" });
         let (name, address) = (text(&member["name"]), text(&member["address"]));
         let line = format!(
-            "{name:<12} {address:<24} {:<10} {reachable:<9} {lag}{leaving}",
+            "{name:<12} {address:<24} {:<10} {reachable:<9} {log:<3} {lag}{leaving}",
             text(&member["zone"])
         );
         table += line.trim_end();

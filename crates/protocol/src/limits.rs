@@ -291,6 +291,28 @@ pub const SYNC_WAIT_MS: u64 = 3_000;
 /// Start numbers that a log remembers. Other logs name only processes that ran last.
 pub const LOG_STARTS_MAX: usize = 64;
 
+/// Processes that a log remembers: four rollouts of the largest cluster within `persistence.max_age`.
+pub const KNOWN_PROCESSES_MAX: usize = 4_096;
+
+/// Stops whose sessions a node keeps set aside. Each may take as much room as its log, so the one
+/// that matters least goes.
+pub const STOPS_MAX: usize = 4;
+
+/// How often an idle node records that it still serves, in milliseconds.
+pub const SERVED_INTERVAL_MS: u64 = 60_000;
+
+/// Stops within this time of each other are restored together, in milliseconds. A crash loses as
+/// much.
+pub const LATER_STOP_MS: u64 = 1_000;
+
+/// How long a restore waits for a log that it does not need, in milliseconds. That log may have the
+/// last second of writes, and nodes that start together are there by then.
+pub const SPARE_WAIT_MS: u64 = 10_000;
+
+/// The pause after sessions that are set aside could not be read, in milliseconds. The cause may
+/// pass, as a lack of file descriptors does.
+pub const READ_RETRY_MS: u64 = 10_000;
+
 const _: () = assert!(FRAME_BYTES_MAX >= 16 * SESSION_BYTES_MAX);
 const _: () = assert!(BATCH_BYTES_MAX * 2 < FRAME_BYTES_MAX);
 const _: () = assert!(BATCHES_IN_FLIGHT_MAX < BATCHES_REMEMBERED_MAX);

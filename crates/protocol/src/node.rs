@@ -6,7 +6,7 @@ use session::{HybridClock, Incarnation, SessionKey, Slot, Time, VersionToken};
 
 use crate::commit::{ForwardedCommits, PendingCommits, UnprovenEnds};
 use crate::counters::Counters;
-use crate::event::{CommitOutcome, Event, OpenOutcome, Ticket};
+use crate::event::{Event, Ticket};
 use crate::handoff::CatchUp;
 use crate::lanes::{Lanes, is_barrier};
 use crate::limits::{ANSWERS_MAX, RECONNECT_GRACE_MS};
@@ -15,7 +15,7 @@ use crate::membership::{Copies, Layout, Member, Placement, View};
 use crate::memory::PeerPressure;
 use crate::message::{Commit, Envelope, Lane, Message};
 use crate::options::Options;
-use crate::persistence::Unsynced;
+use crate::persistence::{Unrestored, Unsynced};
 use crate::read::PendingReads;
 use crate::rejoin::Snapshot;
 use crate::repair::{ByteBudget, Repair};
@@ -85,6 +85,10 @@ pub struct Node {
     pub(crate) absent: BTreeMap<Incarnation, Time>,
     /// Until when another cluster may hold sessions that this one lacks (rule V16).
     pub(crate) other_cluster_until: Time,
+    /// What sessions that may yet return from a log mean for requests (rule J7).
+    pub(crate) unrestored: Unrestored,
+    /// True while the store may have restored sessions that their owners have not checked.
+    pub(crate) has_restored_copies: bool,
     /// Members of this process's previous cluster that have not followed it yet (rule V15).
     pub(crate) companions: Vec<Member>,
     pub(crate) unproven_ends: UnprovenEnds,
@@ -141,6 +145,8 @@ impl Node {
             lanes: Lanes::new(options.has_reliable_lanes),
             absent: snapshot.absent,
             other_cluster_until: snapshot.other_cluster_until,
+            unrestored: Unrestored::Nothing,
+            has_restored_copies: false,
             companions: Vec::new(),
             unproven_ends: UnprovenEnds::default(),
             returning: !snapshot.store.is_vacant(),
@@ -190,7 +196,7 @@ impl Node {
         let in_layout =
             |layout: &Layout| layout.members.iter().any(|member| member.incarnation == local);
         let settled = self.view.layouts.first().is_some_and(in_layout);
-        !self.removed && !self.view.is_restoring() && (settled || self.catch_up.has_reported_sync())
+        !self.removed && (settled || self.catch_up.has_reported_sync())
     }
 
     /// Number of members that this node still has to catch up with.
@@ -439,18 +445,12 @@ impl Node {
         deadline: Time,
         now: Time,
     ) {
-        if self.awaits_restore() {
-            return self.events.push_back(Event::Opened(ticket, OpenOutcome::Unavailable));
-        }
         self.start_open(ticket, key, token, deadline, now);
     }
 
     /// Executes the edits of one request, here or at another owner. [`Event::Committed`] answers,
     /// at the latest by `deadline` plus the timeout for acknowledgements.
     pub fn commit(&mut self, ticket: Ticket, commit: Commit, deadline: Time, now: Time) {
-        if self.awaits_restore() {
-            return self.events.push_back(Event::Committed(ticket, CommitOutcome::Unavailable));
-        }
         if self.store.log_journal().is_some() {
             self.unsynced.note_commit(ticket, &commit);
         }
@@ -484,13 +484,6 @@ impl Node {
     }
 
     // --- shared helpers ---
-
-    /// True while another member may hold the end of a session that is alive here.
-    // Rule restore-is-a-barrier (J7).
-    #[must_use]
-    pub fn awaits_restore(&self) -> bool {
-        self.view.is_restoring() && !self.options.rules.off(Rule::RestoreBarrier)
-    }
 
     pub(crate) fn is_reachable(&self, peer: Incarnation) -> bool {
         self.peers.contains(&peer) && self.is_connected(peer)

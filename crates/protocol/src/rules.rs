@@ -140,18 +140,22 @@ pub enum Rule {
     EndsSyncedFirst,
     /// J3: a view is on the disk before it is adopted.
     ViewsSyncedFirst,
-    /// J4: a node that joins a running cluster brings only the ends of its log.
-    OnlyEndsJoin,
-    /// J5: a log that the cluster has left behind is not restored.
-    LeftBehind,
-    /// J6: sessions are restored only if the logs of all last members are there.
-    AllLogs,
-    /// J6: an old log is not restored.
+    /// J4: a starting node brings only the ends of its log.
+    SetAsideAtStart,
+    /// J4: an old log counts as missing.
     LogsExpire,
-    /// J7: nobody serves until all have handed over their logs.
-    RestoreBarrier,
-    /// J7: a restore that loses a member begins again.
-    RestoreFails,
+    /// J5: a restore also needs the processes that other members know.
+    ListsMerged,
+    /// J6: sessions are restored only if no process that may have run longer is missing.
+    AllLogs,
+    /// J7: a session that may be in a log is unavailable, not absent.
+    LogsAwaited,
+    /// J7: its logout leaves a tombstone, also without a token.
+    LogoutOfUnrestored,
+    /// J9: a log whose logouts are on other disks is not needed.
+    SpareLog,
+    /// J10: the sessions of a later stop are restored first.
+    LaterStopsFirst,
     /// J8: what a node has taken over is on its disk before the former owners drop it.
     HandoverSyncedFirst,
     /// T6: the tombstone of a session with an expiry is kept beyond that time.
@@ -171,7 +175,7 @@ mod switched {
     impl Rule {
         /// Rules whose absence storms notice within 2,000 seeds, in the order of their declaration.
         /// Tests of this crate cover the others.
-        pub const ALL: [Self; 74] = [
+        pub const ALL: [Self; 76] = [
             Self::BaseCheck,
             Self::VectorToken,
             Self::DeadOnArrival,
@@ -235,12 +239,14 @@ mod switched {
             Self::FirstMemberWaits,
             Self::EndsSyncedFirst,
             Self::ViewsSyncedFirst,
-            Self::OnlyEndsJoin,
-            Self::LeftBehind,
-            Self::AllLogs,
+            Self::SetAsideAtStart,
             Self::LogsExpire,
-            Self::RestoreBarrier,
-            Self::RestoreFails,
+            Self::ListsMerged,
+            Self::AllLogs,
+            Self::LogsAwaited,
+            Self::LogoutOfUnrestored,
+            Self::SpareLog,
+            Self::LaterStopsFirst,
             Self::HandoverSyncedFirst,
             Self::TombstoneOutlastsExpiry,
             Self::FirstOwnerCreatesSole,
@@ -249,7 +255,7 @@ mod switched {
         ];
 
         /// The rules of merges, logs and named keys, which the storms of the protocol do not reach.
-        pub const OF_WHOLE_REPLICAS: [Self; 24] = [
+        pub const OF_WHOLE_REPLICAS: [Self; 26] = [
             Self::OtherClusterAwaited,
             Self::AbsentExpires,
             Self::LogoutOfUnknown,
@@ -263,12 +269,14 @@ mod switched {
             Self::FirstMemberWaits,
             Self::EndsSyncedFirst,
             Self::ViewsSyncedFirst,
-            Self::OnlyEndsJoin,
-            Self::LeftBehind,
-            Self::AllLogs,
+            Self::SetAsideAtStart,
             Self::LogsExpire,
-            Self::RestoreBarrier,
-            Self::RestoreFails,
+            Self::ListsMerged,
+            Self::AllLogs,
+            Self::LogsAwaited,
+            Self::LogoutOfUnrestored,
+            Self::SpareLog,
+            Self::LaterStopsFirst,
             Self::HandoverSyncedFirst,
             Self::TombstoneOutlastsExpiry,
             Self::FirstOwnerCreatesSole,

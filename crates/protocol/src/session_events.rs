@@ -87,14 +87,14 @@ impl Node {
         self.options.session_events = true;
     }
 
-    /// A session is new here. While this node is catching up, most of them are old.
+    /// A session is new here. While this node is catching up or logs return, most of them are old.
     pub(crate) fn note_created(&mut self, key: SessionKey, is_own: bool, now: Time) {
         let Some(session) = self.store.session(key).filter(|_| self.options.session_events) else {
             return;
         };
         let Timestamp { hlc, .. } = session.header.created;
         let is_recent = hlc.time().plus(EVENTS_HELD_MS) > self.clock_state.to_cluster(now);
-        if is_recent || self.is_authoritative_for(key) {
+        if is_recent || self.is_authoritative_for(key) && !self.awaits_logs() {
             self.note_event(SessionEvent::of(key, SessionChange::Created, session), is_own, now);
         }
     }

@@ -11,7 +11,7 @@ use crate::membership::Copies;
 use crate::message::{Batch, Envelope, Message};
 
 /// Latest wire version of this release. Any change to the golden bytes needs a new version.
-pub const WIRE_VERSION: u8 = 5;
+pub const WIRE_VERSION: u8 = 6;
 
 /// Oldest wire version of this release, so that it can run beside the previous release. Members use
 /// the older version until all of them support a later one and have agreed on it

@@ -51,7 +51,7 @@ pub use error::{
 };
 #[expect(deprecated, reason = "exported for the programs that still use them")]
 pub use former_names::{Kind, Name, Report, User};
-pub use persistence::PersistenceStatus;
+pub use persistence::{PersistenceStatus, RestoreStatus};
 pub use protocol::wire::WIRE_VERSION;
 pub use protocol::{Ack, AckReport};
 pub use replica::Replica;

@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 use transport::Operators;
 
 use crate::config::describe_copies;
+use crate::persistence::RestoreStatus;
 use crate::replica::{Replica, Shared};
 pub use explain::{Holding, describe_holdings};
 pub use sessions::{SLOTS, SessionCount, SessionRequest};
@@ -47,6 +48,9 @@ pub enum Request {
     /// Recover after the majority of the voters is lost permanently: this node founds a new Raft
     /// group with the members that it reaches.
     Recover,
+    /// Restore the sessions that are set aside although logs are missing. Logouts that only those
+    /// logs have are undone.
+    Restore,
     /// List, end, count or explain sessions.
     Sessions(SessionRequest),
 }
@@ -76,6 +80,7 @@ impl Request {
             }
             Self::Upgrade => "raise the wire version".to_owned(),
             Self::Recover => "recover the cluster".to_owned(),
+            Self::Restore => "restore the sessions without the missing logs".to_owned(),
         })
     }
 }
@@ -154,7 +159,28 @@ impl Replica {
                 }
                 None => Err(FIXED.to_owned()),
             },
+            Request::Restore => Ok(json!(self.restore_without_missing_logs().await?)),
         }
+    }
+
+    /// Restores the sessions that are set aside on all nodes, although logs are missing, as
+    /// `replica-node restore --yes` does. **Logouts that only those logs have are undone.** Returns
+    /// what was waiting; [`Status::restore`](crate::Status::restore) shows the progress.
+    ///
+    /// # Errors
+    /// One line that says why this node cannot do it.
+    pub async fn restore_without_missing_logs(&self) -> Result<Option<RestoreStatus>, String> {
+        let Shared { membership, driver, .. } = &*self.shared;
+        let waiting = match membership {
+            Some(membership) => membership.restore().await?,
+            None => {
+                let waiting = self.shared.progress().restore;
+                let now = driver.clock.cluster_time();
+                driver.log.iter().for_each(|log| log.give_up(&waiting.missing, now));
+                waiting
+            }
+        };
+        Ok(waiting.status(driver.clock.cluster_time()))
     }
 
     async fn decide(&self, command: MembershipCommand) -> Answer {
@@ -198,6 +224,7 @@ mod tests {
             Request::Upgrade,
             remove,
             Request::Recover,
+            Request::Restore,
         ] {
             assert_eq!(serde_json::from_slice::<Request>(&request.to_bytes()).unwrap(), request);
         }

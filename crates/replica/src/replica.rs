@@ -16,7 +16,7 @@ use crate::cluster::driver::{Driver, millis};
 use crate::cluster::membership_task::{EVENTS_MAX, LocalNode, MemberRecord, MembershipHandle};
 use crate::cluster::peers::{PeerDirectory, hash_of, member_name, name_in_use};
 use crate::cluster::tasks::{self, Fatal};
-use crate::config::{Config, ReplicationSection, WithoutMajority};
+use crate::config::{Config, ReplicationSection, WithoutAllLogs, WithoutMajority};
 use crate::error::{OpenError, StartError, StopError};
 use crate::limits::{
     CLOSE_TIMEOUT, FLUSH_POLL_INTERVAL, FLUSH_REPORT_INTERVAL, FLUSH_TIMEOUT, NAME_INTERVAL,
@@ -358,6 +358,7 @@ impl Replica {
         let left = self.leave().await;
         let flushed = self.flush().await;
         if let Some(membership) = &self.shared.membership {
+            membership.finish().await;
             membership.stop().await;
         }
         self.shared.driver.endpoint.shutdown(CLOSE_TIMEOUT).await;
@@ -494,6 +495,7 @@ async fn open_log(
         keys: keys.clone(),
         options: options.clone(),
         max_age_ms: millis(config.persistence().max_age),
+        restores_without_all: config.persistence().without_all_logs == WithoutAllLogs::Restore,
         is_alone: config.cluster().is_fixed(),
         now: clock.now(),
     };

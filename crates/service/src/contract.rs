@@ -43,8 +43,9 @@ pub(crate) fn routes(replica: &Replica) -> Router {
         .route("/items", get(items))
         .route("/logout", get(logout))
         .layer((MapResponseLayer::new(gone_to_unauthorized), SessionLayer::new(replica)));
-    let users = Router::new().route("/logout-user", get(logout_user)).with_state(replica.clone());
-    sessions.merge(users).route("/mem", get(memory::mem))
+    let others =
+        Router::new().route("/logout-user", get(logout_user)).route("/mem", get(memory::mem));
+    sessions.merge(others).with_state(replica.clone())
 }
 
 /// A session that ended during the request is reported like one that had ended before.
@@ -79,21 +80,24 @@ struct Pair {
 }
 
 async fn login(
+    State(replica): State<Replica>,
     LoginSession(session): LoginSession,
     Query(pairs): Query<Vec<(String, String)>>,
 ) -> Result<Response, Error> {
-    sign_in(&session, &pairs, SignIn::new())
+    sign_in(&replica, &session, &pairs, SignIn::new())
 }
 
 /// Like `login`, and the browser stays signed in.
 async fn remember(
+    State(replica): State<Replica>,
     LoginSession(session): LoginSession,
     Query(pairs): Query<Vec<(String, String)>>,
 ) -> Result<Response, Error> {
-    sign_in(&session, &pairs, SignIn::new().remember(REMEMBERED))
+    sign_in(&replica, &session, &pairs, SignIn::new().remember(REMEMBERED))
 }
 
 fn sign_in(
+    replica: &Replica,
     session: &Session,
     pairs: &[(String, String)],
     options: SignIn,
@@ -101,7 +105,11 @@ fn sign_in(
     let Some((_, user)) = pairs.iter().find(|(name, _)| name == "user") else {
         return Ok((StatusCode::BAD_REQUEST, "the user is missing: /login?user=U").into_response());
     };
-    session.sign_in_with(user, options.attributes(Attributes::Keep))?;
+    // A login waits for the data of its old session, but not for a log that may never return.
+    let waits_for_log = || replica.status().restore.is_some_and(|restore| restore.wait_s > 0);
+    let begins_anew = !session.is_available() && waits_for_log();
+    let options = if begins_anew { options } else { options.attributes(Attributes::Keep) };
+    session.sign_in_with(user, options)?;
     for (name, value) in pairs.iter().filter(|(name, _)| name != "user") {
         session.set(Register::<String>::named(name)?, value.clone())?;
     }

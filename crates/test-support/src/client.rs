@@ -47,6 +47,11 @@ impl CookieJar {
         self.0.retain(|name, _| name.ends_with("-refresh"));
     }
 
+    /// Forgets the version token, which clients of the stores never have.
+    pub fn forget_token(&mut self) {
+        self.0.retain(|name, _| !name.ends_with("-token"));
+    }
+
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -14,7 +14,7 @@ pub const CRASH_DETECTED_WITHIN: Duration = Duration::from_secs(6);
 /// `cluster.return_within`, as promise P1 names it.
 const RETURN_WITHIN_DEFAULT: Duration = Duration::from_secs(120);
 
-/// Nodes that have lost their cluster found one after this time at most (promise P7, rule J6).
+/// Nodes that have lost their cluster found one after this time at most (promise P7, rule G2).
 const RECOVERED_WITHIN: Duration = Duration::from_secs(10);
 
 /// For this long after a founding, unknown sessions get 503 (promise P1). Clusters that meet have

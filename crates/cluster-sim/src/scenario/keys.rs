@@ -8,7 +8,7 @@ use replica::keyspace::{Condition, Expiry, Key};
 use test_support::wait::{IsOver, in_background};
 
 use super::{SECOND, up_to};
-use crate::cluster::{Cluster, End, HEALS_WITHIN};
+use crate::cluster::{Cluster, End, HEALS_WITHIN, RETURN_WITHIN};
 use crate::network::Link;
 
 const KEYS: u8 = 16;
@@ -125,5 +125,25 @@ pub(super) fn delete_during_cut(cluster: &Cluster) -> Result<()> {
     cluster.partition(&[]);
     cluster.await_health(HEALS_WITHIN)?;
     ensure!(get(cluster, cluster.any_running(), 0)?.is_none(), "the deleted key is back");
+    Ok(())
+}
+
+/// Keys are deleted after the wait for a log, which then returns.
+// Tests rule unrestored-is-not-absent (J7).
+pub(super) fn delete_while_set_aside(cluster: &Cluster) -> Result<()> {
+    cluster.keep_logs();
+    cluster.form(3)?;
+    (0..3).try_for_each(|name| set(cluster, 0, name, 1, Condition::Always).map(drop))?;
+    sleep(SECOND);
+    cluster.end(&[0, 1, 2], End::PowerLoss)?;
+    cluster.form(2)?;
+    ensure!(get(cluster, 0, 2).is_err(), "a key that is set aside counts as absent");
+    sleep(RETURN_WITHIN);
+    set(cluster, 1, 1, 2, Condition::Always)?;
+    (0..2).try_for_each(|name| delete(cluster, cluster.any_running(), name).map(drop))?;
+    cluster.start(2)?;
+    cluster.await_health(HEALS_WITHIN)?;
+    let values = [get(cluster, 0, 0)?, get(cluster, 1, 1)?, get(cluster, 2, 2)?];
+    ensure!(values == [None, None, Some(1)], "two of three keys were deleted, and are {values:?}");
     Ok(())
 }

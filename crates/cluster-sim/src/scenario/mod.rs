@@ -5,6 +5,7 @@ mod keys;
 mod members;
 mod memory;
 mod merges;
+mod outages;
 mod required_acks;
 mod restores;
 mod slow_links;
@@ -64,6 +65,16 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "logs-too-old", run: restores::logs_are_too_old },
     Scenario { name: "restore-requests", run: restores::requests_during_restore },
     Scenario { name: "restore-crash", run: restores::crash_during_restore },
+    Scenario { name: "stop-during-cut", run: outages::stop_during_cut },
+    Scenario { name: "catch-up-crash", run: outages::crash_during_catch_up },
+    Scenario { name: "old-snapshot", run: outages::old_snapshot },
+    Scenario { name: "operator-decides", run: outages::operator_decides },
+    Scenario { name: "setting-decides", run: outages::setting_decides },
+    Scenario { name: "spare-log", run: outages::spare_log },
+    Scenario { name: "successor-lost", run: outages::successor_is_lost },
+    Scenario { name: "earlier-stop", run: outages::earlier_stop_is_faster },
+    Scenario { name: "wrong-clock-at-boot", run: outages::wrong_clock_at_boot },
+    Scenario { name: "keys-set-aside", run: keys::delete_while_set_aside },
     Scenario { name: "keys-owners-change", run: keys::owners_change },
     Scenario { name: "keys-locks", run: keys::locks },
     Scenario { name: "keys-suspected-owner", run: keys::suspected_owner },

@@ -77,7 +77,7 @@ pub(super) fn power_loss_after_handover(cluster: &Cluster) -> Result<()> {
     users.check(cluster)
 }
 
-// Tests rules only-ends-join (J4), all-logs-or-none (J6).
+// Tests rules set-aside-at-start (J4), all-ends-first (J6).
 pub(super) fn last_log_is_lost(cluster: &Cluster) -> Result<()> {
     let mut users = ends_in_second_log(cluster)?;
     users.allow_loss();
@@ -89,7 +89,6 @@ pub(super) fn last_log_is_lost(cluster: &Cluster) -> Result<()> {
 }
 
 /// Nobody needs the log of a node that had crashed long before the last one.
-// Tests rule left-behind (J5).
 pub(super) fn earlier_log_is_lost(cluster: &Cluster) -> Result<()> {
     let mut users = logged(cluster, 3)?;
     cluster.end(&[1, 2], End::PowerLoss)?;
@@ -114,12 +113,12 @@ pub(super) fn logs_are_too_old(cluster: &Cluster) -> Result<()> {
 fn begin_restore(cluster: &Cluster) -> Result<()> {
     cluster.network.set_link(Link { delay: SECOND / 50, ..Link::LAN });
     (0..2).try_for_each(|node| cluster.start(node))?;
-    let status = cluster.await_status(0, "it restores", |it| it.health.contains("restoring"))?;
+    let status = cluster.await_status(0, "it is a member", |it| it.incarnation != 0)?;
     ensure!(status.tombstones == 0, "the ends have already arrived");
     Ok(())
 }
 
-// Tests rule restore-is-a-barrier (J7).
+// Tests rule all-ends-first (J6).
 pub(super) fn requests_during_restore(cluster: &Cluster) -> Result<()> {
     // Only the third node has the end. It is slow, and may no longer own the session.
     let mut users = logged(cluster, 3)?;

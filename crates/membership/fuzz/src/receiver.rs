@@ -84,7 +84,8 @@ impl Receiver {
         match message {
             MembershipMessage::NodeStatus(status)
             | MembershipMessage::DetailedStatus(status, _)
-            | MembershipMessage::StatusWithLog(status, ..) => self.handle_status(status),
+            | MembershipMessage::StatusWithLog(status, ..)
+            | MembershipMessage::StatusWithReport(status, ..) => self.handle_status(status),
             MembershipMessage::ClusterSnapshot(snapshot) => {
                 let is_later = self.known.as_ref().is_none_or(|k| k.version() < snapshot.version());
                 if is_later && snapshot.is_well_formed() {
@@ -93,6 +94,7 @@ impl Receiver {
             }
             // Another target covers requests and responses.
             MembershipMessage::SnapshotRequest
+            | MembershipMessage::ProcessList(_)
             | MembershipMessage::Request { .. }
             | MembershipMessage::Response { .. } => {}
         }

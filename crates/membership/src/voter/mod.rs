@@ -25,7 +25,7 @@ use tokio::time::Instant;
 
 use crate::BoxFuture;
 use crate::link::RaftTransport;
-use crate::message::ClusterSnapshot;
+use crate::message::{ClusterSnapshot, SnapshotVersion};
 use crate::raft_types::{CommandResult, RaftGroup, RaftId, RaftNode};
 use crate::settings::RaftSettings;
 use crate::store::RaftStore;
@@ -179,6 +179,15 @@ impl Voter {
         }
         let cluster_snapshot = ClusterSnapshot { group: self.group(), view, voters, voters_index };
         cluster_snapshot.is_well_formed().then_some(cluster_snapshot)
+    }
+
+    /// The version that [`cluster_snapshot`](Self::cluster_snapshot) would have, without its cost.
+    #[must_use]
+    pub fn snapshot_version(&self) -> Option<SnapshotVersion> {
+        let metrics = self.shared.raft()?.metrics();
+        let voters_index = metrics.borrow().membership_config.log_id().map_or(0, |log| log.index);
+        let epoch = self.shared.views.borrow().epoch;
+        Some(SnapshotVersion { group: self.group(), epoch, voters_index })
     }
 
     /// Takes an accepted cluster snapshot. It tells this voter whose requests to accept and

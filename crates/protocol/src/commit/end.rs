@@ -9,6 +9,7 @@ use crate::event::CommitOutcome;
 use crate::limits::{UNPROVEN_ENDS_MAX, UNPROVEN_ENDS_WINDOW_MS};
 use crate::message::{Commit, Lifecycle};
 use crate::node::Node;
+use crate::persistence::Unrestored;
 use crate::rules::Rule;
 use crate::store::StateRef;
 
@@ -80,11 +81,15 @@ impl Node {
     }
 
     /// True if this commit ends a session although no known node has it. The token shows that it
-    /// has existed, and a cluster that is out of sight may hold it.
-    // Rule logout-outlasts-merge (D13).
+    /// has existed, and a cluster that is out of sight may hold it. Without a token, a log may.
+    // Rules logout-outlasts-merge (D13), unrestored-is-not-absent (J7).
     pub(super) fn ends_unknown_session(&self, commit: &Commit) -> bool {
+        if commit.context.is_empty() {
+            return is_logout(commit)
+                && self.unrestored >= Unrestored::Possible
+                && !self.options.rules.off(Rule::LogoutOfUnrestored);
+        }
         matches!(commit.lifecycle, Lifecycle::End(_))
-            && !commit.context.is_empty()
             && !self.has_many_tombstones()
             && !self.options.rules.off(Rule::LogoutOfUnknown)
     }

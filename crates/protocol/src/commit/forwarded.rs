@@ -196,6 +196,15 @@ impl ForwardedCommits {
         self.outgoing.remove(&number)
     }
 
+    /// True if edits were sent to that process, which has not answered.
+    pub(crate) fn awaits(&self, target: Incarnation) -> bool {
+        self.outgoing.values().any(|outgoing| outgoing.target == Some(target))
+    }
+
+    pub(crate) fn has_outgoing(&self) -> bool {
+        !self.outgoing.is_empty()
+    }
+
     pub(crate) fn numbers(&self) -> Vec<u64> {
         self.outgoing.keys().copied().collect()
     }

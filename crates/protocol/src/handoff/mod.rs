@@ -47,6 +47,24 @@ impl Node {
         HandoffProgress { owned, kept, sessions, waiting: self.pending_commits.len() }
     }
 
+    /// True if this node may still forward edits to that member, or waits for its answer to some.
+    /// If the member left now, their outcome would be unknown.
+    // Rule drain-then-leave (V12).
+    #[must_use]
+    pub fn depends_on(&self, member: Incarnation) -> bool {
+        let mut owners = self.view.layouts.iter().flat_map(|layout| &layout.members);
+        owners.any(|owner| owner.incarnation == Some(member))
+            || self.forwarded_commits.awaits(member)
+    }
+
+    /// True if no request waits, and the other members have all writes of this node.
+    #[must_use]
+    pub fn is_idle(&self) -> bool {
+        self.pending_reads.len() + self.pending_commits.len() == 0
+            && !self.forwarded_commits.has_outgoing()
+            && self.is_drained()
+    }
+
     /// A comparison with `peer` is complete, and all its answers were from `epoch` or later.
     pub(crate) fn compared_with(&mut self, peer: Incarnation, epoch: u64, now: Time) {
         let name = self.view.name_of(peer).cloned();

@@ -62,25 +62,6 @@ impl MembershipState {
         Self { view, wanted, synced: BTreeSet::new(), slots, rules }
     }
 
-    /// Makes these processes the first members of a cluster that has just begun. Their layout
-    /// follows an empty one, so the transition ends when all of them have handed over their data.
-    // Rule restore-is-a-barrier (J7).
-    pub fn begin_restore(&mut self, mut members: Vec<Member>) {
-        debug_assert!(
-            self.view.generation > 0 && self.view.layouts.is_empty(),
-            "it has just begun"
-        );
-        let copies = self.wanted;
-        let empty = Layout { epoch: self.view.epoch, copies, members: Vec::new() };
-        members.sort_by(|a, b| a.name.cmp(&b.name));
-        for member in &mut members {
-            self.view.epoch += 1;
-            member.incarnation = Some(Incarnation(self.view.epoch));
-        }
-        self.view.members.clone_from(&members);
-        self.view.layouts = vec![empty, Layout { epoch: self.view.epoch, copies, members }];
-    }
-
     /// The current view.
     #[must_use]
     pub const fn view(&self) -> &View {
@@ -352,10 +333,6 @@ impl MembershipState {
     // layouts. Only the removal of a member starts a third, because slots of the newest layout
     // would lack an owner.
     fn advance_transition(&mut self, index: u64) {
-        // The missing member may hold ends that the others lack. Rule restore-is-a-barrier (J7).
-        if self.view.is_failed_restore() {
-            return;
-        }
         let under_way = self.view.layouts.len() > 1;
         let broken = self.view.layouts.last().is_some_and(|newest| self.has_gap(newest));
         if under_way && !broken {

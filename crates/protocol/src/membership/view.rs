@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 use session::{Incarnation, Slot};
 use smol_str::SmolStr;
 
-use crate::rules::{Rule, Rules};
 use crate::wire::WIRE_VERSION;
 
 /// Name of a member, from its certificate; stable across restarts. Writes are identified by
@@ -245,20 +244,26 @@ impl View {
         new.filter_map(|member| member.incarnation).collect()
     }
 
-    /// True while the first members exchange what their logs hold. Nobody serves meanwhile.
-    // Rule restore-is-a-barrier (J7).
+    /// True while nodes of wire version 5 exchange what their logs hold. No other node may join.
     #[must_use]
     pub fn is_restoring(&self) -> bool {
         matches!(self.layouts.as_slice(), [oldest, _, ..] if oldest.members.is_empty())
     }
 
-    /// True if a restore has lost a member. It never ends; its members wait for all logs again.
-    #[must_use]
-    pub fn is_failed_restore(&self) -> bool {
-        let is_gone = |member: &Member| member.incarnation.is_none_or(|it| !self.contains(it));
-        self.is_restoring()
-            && self.layouts[1].members.iter().any(is_gone)
-            && !Rules::default().off(Rule::RestoreFails)
+    /// The only layout, if it has exactly the members. Owners then have all that any member brought.
+    pub(crate) fn stable_layout(&self) -> Option<&Layout> {
+        let [layout] = self.layouts.as_slice() else { return None };
+        let is_same = |(own, listed): (&Member, &Member)| {
+            !own.leaving && own.name == listed.name && own.incarnation == listed.incarnation
+        };
+        let has_members = layout.members.len() == self.members.len()
+            && self.members.iter().zip(&layout.members).all(is_same);
+        has_members.then_some(layout)
+    }
+
+    /// True if a slot has lost all authoritative owners after this epoch.
+    pub(crate) fn has_lost_slots_since(&self, epoch: u64) -> bool {
+        self.losses.values().any(|lost_in| *lost_in > epoch)
     }
 
     /// The next layout, if a transition is under way.

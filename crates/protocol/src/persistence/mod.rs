@@ -7,21 +7,26 @@
 //!    └── an end is not synced yet: its confirmation waits ◄──────────────────────┘
 //! ```
 //!
-//! A log cannot know of ends after its last write. So sessions are restored only from the nodes
-//! that ran last, and only if all their logs are there ([`Logs`]). Ends are taken from every log.
+//! A log cannot know of ends after its last write. So a starting node brings only the ends of its
+//! log, and sets the sessions aside. They return once the cluster has the ends of every process that
+//! may have run longer ([`OwnLog`]).
 
 mod history;
+mod own_log;
+mod processes;
+mod report;
 mod restore;
+mod stop;
 mod unsynced;
 
 use serde::{Deserialize, Serialize};
 use session::{Delta, SessionKey};
 
 pub use history::{LogHistory, LoggedView};
-pub use restore::{
-    DiscardReason, Founding, Leaderless, LogState, LogStatus, Logs, OwnLog, RestorePolicy,
-    may_follow,
-};
+pub use own_log::{FoundLog, ListId, LogSummary, Observed, OwnLog, RestorePolicy, Verdict};
+pub use processes::{KnownProcesses, ProcessList, Processes};
+pub use report::{LogReport, LogState, LogStatus, Unrestored};
+use stop::Stop;
 pub(crate) use unsynced::{Unsynced, is_exchange};
 
 /// The state of one key. The last record of a key in a log is the one that counts.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use session::{DeltaBody, Edit, EndReason, Incarnation};
 
+use super::Unrestored;
 use crate::event::{CommitOutcome, Event, OpenOutcome, Ticket};
 use crate::limits::{ANSWERS_MAX, REPLACEMENTS_MAX};
 use crate::message::{Commit, Lifecycle, Message};
@@ -128,7 +129,7 @@ impl Unsynced {
         &mut self,
         fresh: &mut VecDeque<Transmit>,
         journal: &mut Journal,
-        is_in_transition: bool,
+        takes_over: bool,
         rules: Rules,
     ) -> Option<Transmit> {
         while let Some(transmit) = fresh.pop_front() {
@@ -150,7 +151,7 @@ impl Unsynced {
                     Some(DeltaBody::Fragment(_)) | None => None,
                 },
                 Message::Compared { .. } => {
-                    if is_in_transition {
+                    if takes_over {
                         await_handover(journal, rules);
                     }
                     Some(WithoutDisk::Leaves)
@@ -194,9 +195,10 @@ impl Node {
     /// The next answer or request for a peer that need not wait for the log.
     pub(crate) fn poll_synced_transmit(&mut self) -> Option<Transmit> {
         let Some(journal) = self.store.log_journal() else { return self.transmits.pop_front() };
-        let is_in_transition = self.view.next_layout().is_some();
+        let takes_over =
+            self.view.next_layout().is_some() || self.unrestored >= Unrestored::Awaited;
         let rules = self.options.rules;
-        self.unsynced.poll_transmit(&mut self.transmits, journal, is_in_transition, rules)
+        self.unsynced.poll_transmit(&mut self.transmits, journal, takes_over, rules)
     }
 }
 

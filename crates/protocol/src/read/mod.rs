@@ -14,6 +14,7 @@ use crate::event::{Event, OpenOutcome, Ticket};
 use crate::liveness::ClockState;
 use crate::message::{Lane, Lifecycle, Message};
 use crate::node::Node;
+use crate::persistence::Unrestored;
 use crate::rules::Rule;
 use crate::store::StateRef;
 pub(crate) use pending::{PendingRead, PendingReads, Purpose};
@@ -48,7 +49,7 @@ impl Node {
         if let Some(opened) = self.open_locally(key, &required, may_expire, time) {
             let opened = self.unless_clock_unsure(opened, may_expire);
             if opened != OpenOutcome::Unavailable || self.clock_state != ClockState::Unknown {
-                return self.opened(ticket, opened);
+                return self.opened(ticket, self.unless_unrestored(opened, may_expire));
             }
         }
         let purpose = Purpose::Open(ticket);
@@ -111,8 +112,9 @@ impl Node {
     pub(crate) fn start_read(&mut self, mut read: PendingRead, now: Time) {
         self.counters.fetches += 1;
         self.retry_budget.earn();
-        if !self.owns(read.key) {
-            // This node may have owned it until now, and the new owners may lack this copy.
+        // This node may have owned it until now, and the new owners may lack this copy. But only an
+        // owner knows whether the user of a restored copy has signed out everywhere.
+        if !self.owns(read.key) && !self.has_restored_copies {
             read.request_copy = self.store.get(read.key).map(StateRef::to_state);
         }
         match self.pending_reads.add(read) {
@@ -368,7 +370,9 @@ impl Node {
         // Ranges and lists ask for a key without a session.
         let is_confirmed = opened != OpenOutcome::Unavailable;
         match read.purpose {
-            Purpose::Open(ticket) => self.opened(ticket, opened),
+            Purpose::Open(ticket) => {
+                self.opened(ticket, self.unless_unrestored(opened, read.may_expire));
+            }
             Purpose::Range(ticket, ref range) => {
                 let page = is_confirmed.then(|| self.combine_pages(&read, range, now));
                 self.counters.unavailable += u64::from(!is_confirmed);
@@ -390,6 +394,17 @@ impl Node {
     fn unless_clock_unsure(&self, opened: OpenOutcome, may_expire: Option<Time>) -> OpenOutcome {
         let may_be_wrong = self.has_clock_fault() && may_expire.is_some();
         if opened == OpenOutcome::NotFound && may_be_wrong {
+            OpenOutcome::Unavailable
+        } else {
+            opened
+        }
+    }
+
+    /// After a full stop, a session that no member has may be in a log, also without a token.
+    // Rule unrestored-is-not-absent (J7).
+    fn unless_unrestored(&self, opened: OpenOutcome, may_expire: Option<Time>) -> OpenOutcome {
+        let may_return = may_expire.is_none() && self.unrestored == Unrestored::Needed;
+        if may_return && opened == OpenOutcome::NotFound {
             OpenOutcome::Unavailable
         } else {
             opened

@@ -11,6 +11,7 @@ use crate::event::{Event, Ticket};
 use crate::limits::{RANGE_PAGE_BYTES_MAX, RANGE_PAGE_SESSIONS_MAX};
 use crate::message::{Lane, Message};
 use crate::node::Node;
+use crate::persistence::Unrestored;
 use crate::read::{PendingRead, Purpose};
 use crate::rules::Rule;
 use crate::store::StateRef;
@@ -47,7 +48,7 @@ impl Node {
     /// Other nodes understand the request only in wire version 5.
     // Rule range-reads (N5).
     pub fn read_range(&mut self, ticket: Ticket, range: KeyRange, deadline: Time, now: Time) {
-        if self.awaits_restore() || !self.store.holds(range.first.slot()) {
+        if !self.store.holds(range.first.slot()) {
             return self.events.push_back(Event::RangeRead(ticket, None));
         }
         // Nothing is ever stored under this key, so the read ends when its absence is confirmed.
@@ -63,9 +64,7 @@ impl Node {
     // Rule confirm-with-next-owner (N4).
     #[must_use]
     pub fn serves_alone(&self, key: SessionKey) -> bool {
-        self.is_authoritative_for(key)
-            && !self.awaits_restore()
-            && !self.may_have_lost_ownership(key.slot())
+        self.is_authoritative_for(key) && !self.may_have_lost_ownership(key.slot())
     }
 
     /// True if sessions that no owner has may exist in the slot of `key`.
@@ -77,7 +76,8 @@ impl Node {
             || self.may_lack_sessions(key.slot(), now)
     }
 
-    /// True if another cluster may hold sessions, or a removed process that was the last owner.
+    /// True if another cluster or a log may hold sessions, or a removed process that was the last
+    /// owner.
     // Rules wait-for-absent (V13), unknown-is-not-absent (V16).
     fn may_lack_sessions(&self, slot: Slot, now: Time) -> bool {
         let may_return_to = |lost_in: &u64| {
@@ -85,7 +85,9 @@ impl Node {
                 process.0 < *lost_in && now.since(*since) < self.options.return_within_ms
             })
         };
-        now < self.other_cluster_until || self.view.losses.get(&slot).is_some_and(may_return_to)
+        now < self.other_cluster_until
+            || self.unrestored == Unrestored::Needed
+            || self.view.losses.get(&slot).is_some_and(may_return_to)
     }
 
     /// The first page of the range in this node's store.

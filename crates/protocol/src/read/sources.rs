@@ -5,13 +5,14 @@ use session::{HybridTime, Incarnation, Slot, Time, VersionVector};
 use crate::event::OpenOutcome;
 use crate::limits::{EPOCHS_AHEAD_MAX, NEWCOMER_MS, RECONNECT_GRACE_MS};
 use crate::node::Node;
+use crate::persistence::Unrestored;
 use crate::read::PendingRead;
 use crate::rules::Rule;
 
 impl Node {
     /// Returns `opened`, unless an unreachable node may know better: a suspected member, a removed
-    /// process that may return, or another cluster.
-    // Rules wait-for-absent (V13), unknown-is-not-absent (V16).
+    /// process that may return, another cluster, or a log.
+    // Rules wait-for-absent (V13), unknown-is-not-absent (V16), unrestored-is-not-absent (J7).
     pub(crate) fn unless_absent_may_know(&self, opened: OpenOutcome, now: Time) -> OpenOutcome {
         let may_return = |since: &Time| now.since(*since) < self.options.return_within_ms;
         let is_silent =
@@ -19,18 +20,28 @@ impl Node {
         let is_awaited = self.absent.values().any(may_return) || self.peers.iter().any(is_silent);
         let is_elsewhere =
             now < self.other_cluster_until && !self.options.rules.off(Rule::OtherClusterAwaited);
-        if is_awaited || is_elsewhere { OpenOutcome::Unavailable } else { opened }
+        if is_awaited || is_elsewhere || self.awaits_logs() {
+            OpenOutcome::Unavailable
+        } else {
+            opened
+        }
+    }
+
+    pub(crate) fn awaits_logs(&self) -> bool {
+        self.unrestored >= Unrestored::Awaited && !self.options.rules.off(Rule::LogsAwaited)
     }
 
     /// True if one of these writers is absent since a recovery, and may still return. A recovery
     /// may keep only a minority, which lacks even writes with all their acknowledgements. So may
-    /// a cluster that is about to merge with another one.
+    /// a cluster that is about to merge with another one, or that waits for a log.
     // Rule report-lost-writes (K3).
     pub(crate) fn was_left_behind(&self, writers: &VersionVector, now: Time) -> bool {
         writers.iter().map(|(writer, _)| writer.process()).any(|process| {
             let may_return = |since: &Time| now.since(*since) < self.options.return_within_ms;
             let is_absent = self.absent.get(&process).is_some_and(may_return);
-            is_absent && process.0 < self.view.generation || now < self.other_cluster_until
+            is_absent && process.0 < self.view.generation
+                || now < self.other_cluster_until
+                || self.awaits_logs()
         })
     }
 

@@ -173,9 +173,8 @@ impl Store {
         true
     }
 
-    /// Drops the sessions of a slot, which are not restored, and keeps the ends. Returns the number
-    /// of sessions.
-    // Rule only-ends-join (J4).
+    /// Drops the sessions of a slot, and keeps the ends. Returns the number of sessions.
+    // Rule set-aside-at-start (J4).
     pub fn discard_sessions(&mut self, slot: Slot, now: Time) -> usize {
         let Some(index) = self.index(slot) else { return 0 };
         let keys: Vec<SessionKey> = self.slots[index].sessions.iter().map(|it| it.key).collect();
@@ -276,7 +275,7 @@ mod tests {
         assert!(is_complete(JOURNAL_KEYS_MAX));
     }
 
-    /// Tests rule only-ends-join (J4).
+    /// Tests rule set-aside-at-start (J4).
     #[test]
     fn a_discard_keeps_the_ends_in_a_form_that_peers_accept() {
         let mut store = logged();

@@ -1,8 +1,9 @@
 //! A node with a log confirms an end only when the end is on its disk.
 
 use protocol::limits::{SYNC_WAIT_MS, TICK_MS};
+use protocol::persistence::Unrestored;
 use protocol::{Ack, Commit, CommitOutcome, Lifecycle, OpenOutcome, REFRESH_TOKEN, Ticket};
-use session::{Edit, EndReason};
+use session::{Edit, EndReason, Time, VersionVector};
 
 use crate::support::{Net, key, name, set};
 
@@ -142,4 +143,38 @@ fn the_answer_to_a_logout_outlasts_the_removal_of_its_node() {
     assert!(!is_answered(&net, 0, logout));
     sync(&mut net, 0);
     net.done(0, logout);
+}
+
+/// Tests rule unrestored-is-not-absent (J7).
+#[test]
+fn without_a_token_a_session_is_unavailable_only_while_the_cluster_needs_the_logs() {
+    let mut net = Net::synced(1);
+    for (unrestored, opened) in [
+        (Unrestored::Needed, OpenOutcome::Unavailable),
+        (Unrestored::Awaited, OpenOutcome::NotFound),
+    ] {
+        net.node_mut(0).handle_unrestored(unrestored);
+        assert_eq!(net.open(0, key(1), None), opened);
+    }
+}
+
+/// Tests rule all-ends-first (J6).
+#[test]
+fn restored_sessions_reach_their_owners_unless_they_have_ended() {
+    for has_ended in [false, true] {
+        let (mut net, key) = Net::owned_by(3, 1, &[0]);
+        let session = net.node(0).store().extract(key, &VersionVector::new()).expect("it exists");
+        net.write(0, key, "blue");
+        if has_ended {
+            net.commit(0, net.end(0, key, Ack::All));
+        } else {
+            net.node_mut(0).store_mut().discard_sessions(key.slot(), Time(0));
+        }
+        let now = net.now;
+        net.drive(2, |node| node.restore_sessions(vec![session], now));
+        assert!(!net.node(2).has_spread_sessions());
+        net.run_ms(2_000);
+        assert!(net.node(2).has_spread_sessions());
+        assert_eq!(net.node(0).store().session(key).is_none(), has_ended);
+    }
 }

@@ -58,7 +58,7 @@ pub use ::protocol::Copies;
 pub use ::session::{SessionLimits, TokenKeys};
 pub use data_dir_error::{Corruption, OpenStoreError};
 pub use memory::Memory;
-pub use persistence::PersistenceSection;
+pub use persistence::{PersistenceSection, WithoutAllLogs};
 #[doc(hidden)]
 pub use replication::copies;
 #[doc(hidden)]
@@ -82,7 +82,7 @@ pub use units::local_address;
 pub use units::{Address, AddressError};
 
 use check::Checker;
-pub(crate) use replication::{describe_cluster, describe_copies};
+pub(crate) use replication::{describe_cluster, describe_copies, pending_replication};
 pub(crate) use section::Backups;
 use source::{Layers, Text};
 

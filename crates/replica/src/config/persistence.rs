@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use serde::Deserialize;
 use transport::NodeName;
 
 use super::Config;
@@ -22,6 +23,19 @@ pub struct PersistenceSection {
     pub dir: Option<PathBuf>,
     /// Sessions are not restored after a longer stop.
     pub max_age: Duration,
+    /// What happens if the log of a node that ran last does not return.
+    pub without_all_logs: WithoutAllLogs,
+}
+
+/// What becomes of the sessions if a log that may hold logouts stays missing after a full stop.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum WithoutAllLogs {
+    /// Users sign in again. The sessions stay on the disks until `max_age`, for an operator.
+    SetAside,
+    /// Restore them from the other logs. Logouts that only the missing log has are undone.
+    Restore,
 }
 
 pub(super) fn read(
@@ -39,7 +53,9 @@ pub(super) fn read(
     }
     // No session lives longer.
     let max_age = checker.duration("persistence.max_age", HOUR, SECOND..=30 * 24 * HOUR);
-    PersistenceSection { dir, max_age }
+    let without_all_logs =
+        checker.get("persistence.without_all_logs").unwrap_or(WithoutAllLogs::SetAside);
+    PersistenceSection { dir, max_age, without_all_logs }
 }
 
 impl Config {

@@ -1,8 +1,9 @@
 //! Reads `[replication]`, and translates between the mode and a number of copies.
 
+use std::collections::BTreeMap;
 use std::num::NonZeroU16;
 
-use protocol::{Ack, Copies};
+use protocol::{Ack, Copies, MemberName};
 use serde::Deserialize;
 
 use super::Config;
@@ -112,4 +113,22 @@ pub(crate) fn describe_cluster(view: &protocol::View) -> String {
         Some(layout) => format!("the cluster, with {}", describe_copies(layout.copies)),
         None => "the cluster".to_owned(),
     }
+}
+
+/// For the status: a change of the mode that is under way, or for which some members are configured.
+pub(crate) fn pending_replication<'a>(
+    view: &protocol::View,
+    configured: impl Iterator<Item = (&'a MemberName, Copies)>,
+) -> Option<String> {
+    let newest = view.layouts.last()?.copies;
+    if view.layouts.iter().any(|layout| layout.copies != newest) {
+        return Some(format!("sessions are moving for {}", describe_copies(newest)));
+    }
+    let mut names: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for (name, copies) in configured.filter(|(_, copies)| *copies != newest) {
+        names.entry(describe_copies(copies)).or_default().push(name.to_string());
+    }
+    let groups = names.iter().map(|(mode, names)| format!("{mode} on {}", names.join(", ")));
+    let groups = groups.collect::<Vec<_>>().join("; ");
+    (!names.is_empty()).then(|| format!("{groups}; it applies once all members have changed to it"))
 }

@@ -127,6 +127,9 @@ impl Keyspace {
         if lacked_memory {
             self.seal(key, entry).await?;
         }
+        if self.driver().may_restore_sessions() {
+            self.end_unrestored(key, entry.now).await?;
+        }
         if entry.exists() {
             self.announce("del", key);
         }

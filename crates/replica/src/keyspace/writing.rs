@@ -5,8 +5,8 @@ use std::time::Duration;
 use protocol::limits::EDITS_MAX;
 use protocol::{Ack, Commit, CommitOutcome, Lifecycle, SOLE};
 use session::{
-    ABSOLUTE_TIMEOUT_MS_MAX, AttributeName, Edit, EditError, EndReason, SessionId, SessionKey,
-    Time, VersionVector,
+    ABSOLUTE_TIMEOUT_MS_MAX, AttributeName, Edit, EditError, EndReason, SKEW_MS_MAX, SessionId,
+    SessionKey, Time, VersionVector,
 };
 use tokio::time::Instant;
 
@@ -239,6 +239,17 @@ impl Keyspace {
     pub(super) fn start_ending(&self, record: &Record) {
         let context = record.session.version.clone();
         self.driver().commit_detached(ending(record.key, context, EndReason::Forced));
+    }
+
+    /// Ends the records of a key that may yet return from a log. They are older than a restart, so a
+    /// record that another node creates at this moment stays.
+    // Rule unrestored-is-not-absent (J7).
+    pub(super) async fn end_unrestored(&self, key: Key<'_>, now: Time) -> Result<()> {
+        let commit = Commit {
+            lifecycle: Lifecycle::EndAll(now.minus(2 * SKEW_MS_MAX)),
+            ..ending(key.user().key(), VersionVector::new(), EndReason::Forced)
+        };
+        self.written(Box::pin(self.driver().commit(commit)).await).map(drop)
     }
 
     /// Ends records, in this order.

@@ -1,20 +1,21 @@
 //! What the records of a log contain, and how they are loaded.
 //!
-//! The first byte is the kind. The last history, time and state of each key count.
+//! The first byte is the kind. The last summary, time and state of each key count.
 //!
 //! ```text
-//! 0   a LogHistory
+//! 0   a LogHistory; only in format 1, in place of the summary
 //! 1   the Time at which the node last served
 //! 2   a shard: 1 byte | for each key of that shard:  length: 4 | LogRecord
+//! 3   a LogSummary
 //! ```
 
 use std::num::NonZeroUsize;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
-use protocol::persistence::{LogHistory, LogRecord};
+use protocol::persistence::{LogRecord, LogSummary};
 use protocol::{Options, Snapshot, codec};
 use serde::Serialize;
-use session::Time;
+use session::{Delta, Time};
 
 use super::file::{Reader, Unreadable};
 use crate::limits::SHARDS;
@@ -22,14 +23,15 @@ use crate::limits::SHARDS;
 const HISTORY: u8 = 0;
 const SERVED: u8 = 1;
 const STATES: u8 = 2;
+const SUMMARY: u8 = 3;
 
-const _: () = assert!(SHARDS == 16, "format 1 divides the keys into 16 shards");
+const _: () = assert!(SHARDS == 16, "the format divides the keys into 16 shards");
 
 /// Records that wait for each loading thread. Most are below 1 MiB.
 const QUEUED_RECORDS_MAX: usize = 16;
 
-pub(super) fn of_history(history: &LogHistory) -> Vec<u8> {
-    of_value(HISTORY, history)
+pub(super) fn of_summary(summary: &LogSummary) -> Vec<u8> {
+    of_value(SUMMARY, summary)
 }
 
 pub(super) fn of_served(served: Time) -> Vec<u8> {
@@ -56,7 +58,7 @@ pub(super) fn of_states(shard: usize, records: &[LogRecord]) -> Vec<u8> {
 
 /// Everything that a log holds.
 pub(super) struct Content {
-    pub(super) history: LogHistory,
+    pub(super) summary: LogSummary,
     pub(super) served: Time,
     pub(super) shards: Vec<Snapshot>,
 }
@@ -73,7 +75,11 @@ impl Content {
     pub(super) fn empty(options: &Options) -> Self {
         let shard = |shard| Snapshot::new(&Options { shard, ..options.clone() });
         let shards = (0..SHARDS).map(shard).collect();
-        Self { history: LogHistory::default(), served: Time(0), shards }
+        Self { summary: LogSummary::default(), served: Time(0), shards }
+    }
+
+    pub(super) fn sessions(&self) -> usize {
+        self.shards.iter().map(|shard| shard.store().sessions()).sum()
     }
 
     /// Reads a log to its end. The shards are built in parallel.
@@ -82,7 +88,7 @@ impl Content {
         options: &Options,
         now: Time,
     ) -> Result<Self, Unreadable> {
-        let Self { mut history, mut served, mut shards } = Self::empty(options);
+        let Self { mut summary, mut served, mut shards } = Self::empty(options);
         let cores = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
         let per_thread = shards.len().div_ceil(cores);
         std::thread::scope(|scope| {
@@ -98,7 +104,10 @@ impl Content {
                 let Some(content) = reader.next_record()? else { break };
                 let damaged = |_| Unreadable::Damaged(position);
                 match content.as_slice() {
-                    [HISTORY, value @ ..] => history = codec::decode(value).map_err(damaged)?,
+                    [HISTORY, value @ ..] => {
+                        summary = LogSummary::of_history(codec::decode(value).map_err(damaged)?);
+                    }
+                    [SUMMARY, value @ ..] => summary = codec::decode(value).map_err(damaged)?,
                     [SERVED, value @ ..] => served = codec::decode(value).map_err(damaged)?,
                     [STATES, shard, ..] if u16::from(*shard) < SHARDS => {
                         let shard = usize::from(*shard);
@@ -116,7 +125,7 @@ impl Content {
                 .into_iter()
                 .try_for_each(|thread| thread.join().expect("loading does not panic"))
         })?;
-        Ok(Self { history, served, shards })
+        Ok(Self { summary, served, shards })
     }
 }
 
@@ -131,11 +140,29 @@ fn load_all(
     Ok(())
 }
 
-fn load(shard: &mut Snapshot, mut states: &[u8], now: Time) -> Option<()> {
+fn load(shard: &mut Snapshot, states: &[u8], now: Time) -> Option<()> {
+    for_each_record(states, |record| shard.load(record, now).then_some(()))
+}
+
+/// The shard and the sessions of a record in a file that is set aside; `None` if it is damaged.
+pub(super) fn read_sessions(content: &[u8]) -> Option<(usize, Vec<Delta>)> {
+    let [STATES, shard, states @ ..] = content else { return None };
+    let mut sessions = Vec::new();
+    for_each_record(states, |record| match record {
+        LogRecord::Stored(session) => {
+            sessions.push(session);
+            Some(())
+        }
+        LogRecord::Dropped(_) => None,
+    })?;
+    (u16::from(*shard) < SHARDS).then_some((usize::from(*shard), sessions))
+}
+
+fn for_each_record(mut states: &[u8], mut take: impl FnMut(LogRecord) -> Option<()>) -> Option<()> {
     while !states.is_empty() {
         let (length, rest) = states.split_first_chunk()?;
         let (record, rest) = rest.split_at_checked(u32::from_be_bytes(*length) as usize)?;
-        shard.load(codec::decode(record).ok()?, now).then_some(())?;
+        take(codec::decode(record).ok()?)?;
         states = rest;
     }
     Some(())

@@ -1,21 +1,23 @@
 //! What the node asks of the thread that writes its log, and what that thread has done.
 
+use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
-use protocol::persistence::{DiscardReason, LogHistory, LogStatus, OwnLog, RestorePolicy};
-use protocol::{Rule, View};
-use session::{Slot, Time};
+use protocol::limits::SERVED_INTERVAL_MS;
+use protocol::persistence::{
+    ListId, LogReport, LogStatus, LogSummary, Observed, OwnLog, ProcessList, Processes,
+    RestorePolicy,
+};
+use protocol::{MemberName, Rule, View};
+use session::Time;
 
-use super::writer::{Scope, Writer};
+use super::file::Unreadable;
+use super::writer::{Restored, Scope, Writer};
 use super::{PersistenceStatus, Stores};
-use crate::limits::SHARDS;
 
 /// How often all changes are written. With the time for the sync, a crash loses a second at most.
 const FLUSH_INTERVAL: Duration = Duration::from_millis(750);
-
-/// How often an idle node records that it still serves, in milliseconds.
-const SERVED_INTERVAL_MS: u64 = 60_000;
 
 /// How long `/health` reports what was wrong with the log at the start.
 const NOTICE_TIME: Duration = Duration::from_secs(600);
@@ -28,16 +30,13 @@ const HANGS_AFTER: Duration = Duration::from_millis(protocol::limits::SYNC_WAIT_
 pub(crate) struct LogControl {
     state: Mutex<State>,
     changed: Condvar,
-    pub(crate) policy: RestorePolicy,
+    policy: RestorePolicy,
 }
 
 struct State {
     own: OwnLog,
-    /// The history on the disk, unless the disk has failed.
-    synced: LogHistory,
-    /// Set until the sessions are gone from the memory and the disk.
-    discard: Option<DiscardReason>,
-    is_serving: bool,
+    /// The summary on the disk, unless the disk has failed.
+    synced: LogSummary,
     wants_sync: bool,
     is_closing: bool,
     /// When the writing thread began its present step; `None` while it waits for work.
@@ -50,9 +49,7 @@ impl LogControl {
     pub(super) fn new(own: OwnLog, policy: RestorePolicy, notice: Option<String>) -> Self {
         let state = State {
             own,
-            synced: LogHistory::default(),
-            discard: None,
-            is_serving: false,
+            synced: LogSummary::default(),
             wants_sync: false,
             is_closing: false,
             busy_since: None,
@@ -62,8 +59,39 @@ impl LogControl {
         Self { state: Mutex::new(state), changed: Condvar::new(), policy }
     }
 
-    pub(crate) fn log_status(&self) -> LogStatus {
-        self.state.lock().own.status().clone()
+    /// For the other nodes, as of the last [`review`](Self::review).
+    pub(crate) fn report(&self) -> LogReport {
+        self.state.lock().report()
+    }
+
+    /// The epoch of the last logged view.
+    pub(crate) fn epoch(&self) -> Option<u64> {
+        self.state.lock().own.summary().history.view.as_ref().map(|view| view.epoch)
+    }
+
+    /// See [`OwnLog::brings_sessions`].
+    pub(crate) fn brings_sessions(&self) -> bool {
+        self.state.lock().own.brings_sessions()
+    }
+
+    /// See [`OwnLog::is_spreading`].
+    pub(crate) fn is_spreading(&self) -> bool {
+        self.state.lock().own.is_spreading()
+    }
+
+    /// See [`LogSummary::is_redundant`].
+    pub(crate) fn is_redundant(&self) -> bool {
+        self.state.lock().own.summary().is_redundant()
+    }
+
+    /// See [`OwnLog::list_id`].
+    pub(crate) fn list_id(&self) -> Option<ListId> {
+        self.state.lock().own.list_id()
+    }
+
+    /// See [`OwnLog::list`].
+    pub(crate) fn list(&self) -> Option<ProcessList> {
+        self.state.lock().own.list()
     }
 
     pub(crate) fn status(&self) -> PersistenceStatus {
@@ -83,42 +111,37 @@ impl LogControl {
         self.changed.notify_one();
     }
 
-    /// For a node without a cluster: gives up the sessions of the log if they do not count.
-    pub(crate) fn review(&self, others: &[&LogStatus], waited_ms: u64, now: Time) {
-        let mut state = self.state.lock();
-        if state.discard.is_none() {
-            state.discard = state.own.review(others, waited_ms, &self.policy, now);
-            self.changed.notify_one();
-        }
+    /// The next [`review`](Self::review) reads it.
+    pub(crate) fn handle_list(&self, peer: MemberName, list: ProcessList) {
+        self.state.lock().own.handle_list(peer, list);
     }
 
-    /// Gives up the sessions of the log. True once that is done, and this process may join.
-    // Rule only-ends-join (J4).
-    pub(crate) fn prepare_to_join(&self) -> bool {
+    /// See [`OwnLog::handle_released_log`].
+    pub(crate) fn handle_released_log(&self, peer: &MemberName, log: &LogStatus, now: Time) {
+        self.state.lock().own.handle_released_log(peer, log, now);
+    }
+
+    /// See [`OwnLog::give_up`].
+    pub(crate) fn give_up(&self, processes: &Processes, now: Time) {
+        self.state.lock().own.give_up(processes, now);
+    }
+
+    /// Takes the next steps of a restore, and returns the report.
+    pub(crate) fn review(&self, observed: &Observed<'_>) -> LogReport {
         let mut state = self.state.lock();
-        if state.own.status().waits() && !self.policy.rules.off(Rule::OnlyEndsJoin) {
-            state.discard.get_or_insert(DiscardReason::ClusterRuns);
+        state.own.review(observed);
+        if state.has_work() {
             self.changed.notify_one();
         }
-        state.discard.is_none()
+        state.report()
     }
 
     /// Logs a view. True once that is done or the disk hangs, and the shards may adopt it.
     // Rule views-synced-first (J3).
-    pub(crate) fn prepare_for(&self, view: &View) -> bool {
+    pub(crate) fn prepare_for(&self, view: &View, now: Time) -> bool {
         let mut state = self.state.lock();
-        if state.discard.is_some() {
-            return false;
-        }
-        let waited = state.own.status().waits();
-        state.own.handle_view(view);
-        let LogStatus { history, .. } = state.own.status();
-        let is_member = view.members.iter().any(|it| Some(&it.start) == history.starts.last());
-        let is_synced = *history == state.synced;
-        if waited && !state.own.status().waits() {
-            tracing::info!("the sessions in the log are restored");
-        }
-        state.is_serving = is_member && !view.is_restoring();
+        state.own.handle_view(view, now);
+        let is_synced = state.own.summary().history == state.synced.history;
         self.changed.notify_one();
         is_synced || state.is_busy_for(HANGS_AFTER) || self.policy.rules.off(Rule::ViewsSyncedFirst)
     }
@@ -158,36 +181,55 @@ impl LogControl {
             if is_closing {
                 return self.complete(&mut writer, stores);
             }
+            self.restore(&mut writer, stores);
             writer.plan_compaction();
             writer.compact(stores);
             self.publish(&writer);
         }
     }
 
+    /// Does one step of the restore, if there is one.
+    pub(super) fn restore(&self, writer: &mut Writer, stores: &impl Stores) {
+        let Some(id) = self.state.lock().own.sessions_to_read() else { return };
+        match writer.restore(id, stores) {
+            Ok(Restored::Some) => return,
+            Ok(Restored::None) => return self.state.lock().own.handle_interruption(),
+            Ok(Restored::All) => tracing::info!("the sessions in the log are restored"),
+            Err(why) => {
+                let notice = format!("some sessions are not restored: their file {why}");
+                tracing::error!("{notice}");
+                let mut state = self.state.lock();
+                state.notice = Some((notice, Instant::now()));
+                if matches!(why, Unreadable::Io(error) if error.kind() != ErrorKind::NotFound) {
+                    return state.own.handle_read_failure(stores.now());
+                }
+            }
+        }
+        // The file is about to be deleted.
+        self.write(writer, stores, Scope::AllAwaited);
+        self.state.lock().own.handle_read(id);
+        stores.handle_log_progress();
+    }
+
     /// Does what was asked for, and at least `scope`.
     pub(super) fn write(&self, writer: &mut Writer, stores: &impl Stores, scope: Scope) {
         let mut state = self.state.lock();
         state.wants_sync = false;
-        let history = state.own.status().history.clone();
-        let discard = state.discard.clone();
-        let is_asked = discard.is_some() || history != state.synced;
-        let (is_serving, is_closing) = (state.is_serving, state.is_closing);
+        let summary = Some(state.own.summary()).filter(|it| **it != state.synced).cloned();
+        let is_asked = summary.is_some();
+        let is_serving = state.own.is_member();
+        let is_closing = state.is_closing;
         drop(state);
-        let discarded = discard.as_ref().map_or(0, |_| discard_sessions(stores));
         let (before, now) = (writer.served(), stores.now());
         let is_old = now.0.abs_diff(before.0) >= SERVED_INTERVAL_MS.min(self.policy.max_age_ms / 4);
         let served = |has_changes: bool| match is_serving {
             true if has_changes || is_old || is_asked || is_closing => now,
             true | false => before,
         };
-        writer.flush(stores, if is_asked { Scope::AllAwaited } else { scope }, &history, served);
-        let mut state = self.state.lock();
-        state.synced = history;
-        if let Some(reason) = discard {
-            state.handle_discarded(&reason, discarded);
-        }
-        drop(state);
-        if is_asked {
+        let scope = if is_asked { Scope::AllAwaited } else { scope };
+        writer.flush(stores, scope, summary.as_ref(), served);
+        if let Some(summary) = summary {
+            self.state.lock().synced = summary;
             stores.handle_log_progress();
         }
     }
@@ -225,32 +267,11 @@ impl State {
     fn has_work(&self) -> bool {
         self.wants_sync
             || self.is_closing
-            || self.discard.is_some()
-            || self.own.status().history != self.synced
+            || self.own.sessions_to_read().is_some()
+            || *self.own.summary() != self.synced
     }
 
-    fn handle_discarded(&mut self, reason: &DiscardReason, sessions: usize) {
-        self.own.handle_discarded(reason);
-        self.discard = None;
-        let text = format!("the sessions in the log ({sessions}) are not restored: {reason}");
-        match reason {
-            DiscardReason::ClusterRuns | DiscardReason::LeftBehind => tracing::info!("{text}"),
-            // The other nodes may well be running.
-            DiscardReason::TooOld => tracing::warn!("{text}"),
-            DiscardReason::Missing(_) | DiscardReason::ClockBehind => {
-                tracing::error!("{text}");
-                self.notice = Some((text, Instant::now()));
-            }
-        }
+    fn report(&self) -> LogReport {
+        LogReport { is_written: self.status.bytes > 0, ..self.own.report().clone() }
     }
-}
-
-/// Returns their number.
-fn discard_sessions(stores: &impl Stores) -> usize {
-    let now = stores.now();
-    let discard = |slot: Slot| {
-        let shard = usize::from(slot.number() / (Slot::COUNT / SHARDS));
-        stores.with_store(shard, |store| store.discard_sessions(slot, now))
-    };
-    (0..Slot::COUNT).filter_map(Slot::new).map(discard).sum()
 }

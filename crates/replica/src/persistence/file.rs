@@ -21,7 +21,7 @@ use transport::Cipher;
 const MAGIC: &[u8; 12] = b"replica log\n";
 
 /// The format that this release writes. Every later release must read it: see `golden/`.
-pub(super) const FORMAT: u32 = 1;
+pub(super) const FORMAT: u32 = 2;
 
 const SALT_BYTES: usize = 32;
 
@@ -40,9 +40,7 @@ pub(super) enum Unreadable {
     Io(#[from] io::Error),
     #[error("is damaged at byte {0}; check the disk")]
     Damaged(u64),
-    #[error(
-        "has format {0}, and this release reads format {FORMAT}; run the release that wrote it"
-    )]
+    #[error("has format {0}, and this release reads up to {FORMAT}; run the release that wrote it")]
     Format(u32),
     #[error(
         "was written with another cluster's name or secret, or its header is damaged; when you \
@@ -105,7 +103,7 @@ impl Reader {
         let preamble: [u8; PREAMBLE_BYTES] = read_array(&mut file)?;
         let mut rest = preamble.strip_prefix(MAGIC).ok_or(Unreadable::Damaged(0))?;
         let format = u32::from_be_bytes(read_array(&mut rest)?);
-        if format != FORMAT {
+        if !(1..=FORMAT).contains(&format) {
             return Err(Unreadable::Format(format));
         }
         let mark = u64::from_be_bytes(read_array(&mut file)?);
@@ -186,9 +184,11 @@ impl LogFile {
         self.bytes
     }
 
-    /// True if its key comes from the token key that signs now.
-    pub(super) fn has_current_key(&self, keys: &TokenKeys) -> bool {
-        Seal::candidates(self.seal.preamble, keys).next().is_some_and(|it| it.key == self.seal.key)
+    /// True if it has the present format, and its key comes from the token key that signs now.
+    pub(super) fn is_current(&self, keys: &TokenKeys) -> bool {
+        let Seal { preamble, key, .. } = &self.seal;
+        preamble[MAGIC.len()..].starts_with(&FORMAT.to_be_bytes())
+            && Seal::candidates(*preamble, keys).next().is_some_and(|it| it.key == *key)
     }
 
     pub(super) fn append(&mut self, content: &[u8]) -> io::Result<()> {

@@ -6,10 +6,12 @@
 //! clock                      the time of the cluster, and of the machine
 //! sessions.log               the log
 //! sessions.new               its successor, during a compaction
-//! sessions.unreadable-TIME   a log that was set aside
+//! sessions.aside-ID          sessions that wait for the logs of other nodes
+//! sessions.unreadable-TIME   a log that could not be read
 //! ```
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
@@ -25,6 +27,7 @@ const NEW_KEY: &str = "key.new";
 const CLOCK: &str = "clock";
 const LOG: &str = "sessions.log";
 const NEW_LOG: &str = "sessions.new";
+const SET_ASIDE: &str = "sessions.aside-";
 
 const NOT_LOCKED: &str = "its folder cannot be locked";
 
@@ -151,6 +154,35 @@ impl Folder {
             // It is never read, and the next compaction overwrites it.
             let _ = fs::remove_file(self.path.join(NEW_LOG));
         }
+    }
+
+    pub(super) fn create_set_aside(&self, id: u64) -> io::Result<File> {
+        create(&self.set_aside_path(id))
+    }
+
+    pub(super) fn open_set_aside(&self, id: u64) -> io::Result<File> {
+        File::open(self.set_aside_path(id))
+    }
+
+    /// A file that stays is never read: the log does not list it.
+    pub(super) fn delete_set_aside_except(&self, ids: &BTreeSet<u64>) {
+        let kept: Vec<PathBuf> = ids.iter().map(|id| self.set_aside_path(*id)).collect();
+        let entries = fs::read_dir(&self.path).ok().filter(|_| self.is_locked());
+        for entry in entries.into_iter().flatten().flatten() {
+            let is_set_aside = entry.file_name().to_string_lossy().starts_with(SET_ASIDE);
+            if is_set_aside && !kept.contains(&entry.path()) {
+                let _ = fs::remove_file(entry.path());
+            }
+        }
+    }
+
+    fn set_aside_path(&self, id: u64) -> PathBuf {
+        self.path.join(format!("{SET_ASIDE}{id:016x}"))
+    }
+
+    /// Afterwards the names of its files survive a power loss.
+    pub(super) fn sync(&self) -> io::Result<()> {
+        sync_dir(&self.path)
     }
 
     /// Afterwards no process finds the log, also after a power loss.

@@ -5,7 +5,7 @@
 //!                                 │ one thread                 ▲
 //!                               Writer ◄────── changes ──── Stores
 //!                                 │
-//!                    content ─► LogFile in a Folder
+//!                    content ─► LogFile in a Folder, and the sessions that are SetAside
 //! ```
 //!
 //! The decisions are in [`protocol::persistence`].
@@ -14,6 +14,8 @@ mod content;
 mod control;
 mod file;
 mod folder;
+mod progress;
+mod set_aside;
 #[cfg(test)]
 mod tests;
 mod writer;
@@ -25,18 +27,22 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use protocol::persistence::{OwnLog, RestorePolicy};
+use protocol::clusters::LISTEN_MS;
+use protocol::persistence::{FoundLog, OwnLog, RestorePolicy, Verdict};
 use protocol::{Copies, Options, Snapshot, Store, View};
 use serde::Serialize;
-use session::{Time, TokenKeys};
+use session::{Delta, Slot, Time, TokenKeys};
 
 use crate::cluster::tasks::Fatal;
 use crate::error::StopError;
+use crate::limits::SHARDS;
 use crate::read_mostly::ReadMostly;
 use content::Content;
 pub(crate) use control::LogControl;
 use file::{Reader, Unreadable};
 pub(crate) use folder::{Folder, InUse};
+pub(crate) use progress::RestoreProgress;
+pub use progress::RestoreStatus;
 use writer::{Disk, Scope, Writer};
 
 /// A stop gives up on a write that has taken this long. Supervisors commonly kill after 30 s.
@@ -64,10 +70,13 @@ pub struct PersistenceStatus {
 pub(crate) trait Stores {
     fn with_store<T>(&self, shard: usize, call: impl FnOnce(&mut Store) -> T) -> T;
 
+    /// Merges sessions that were set aside. False if the shard is not running.
+    fn restore_sessions(&self, shard: usize, sessions: Vec<Delta>) -> bool;
+
     /// The cluster time.
     fn now(&self) -> Time;
 
-    /// A view is logged, or the sessions are discarded.
+    /// A view is logged, or sessions are restored.
     fn handle_log_progress(&self);
 }
 
@@ -77,9 +86,22 @@ struct Loading {
     now: Time,
 }
 
+impl Loading {
+    fn discard_sessions(&self) {
+        for slot in (0..Slot::COUNT).filter_map(Slot::new) {
+            let shard = usize::from(slot.number() / (Slot::COUNT / SHARDS));
+            self.with_store(shard, |store| store.discard_sessions(slot, self.now));
+        }
+    }
+}
+
 impl Stores for Loading {
     fn with_store<T>(&self, shard: usize, call: impl FnOnce(&mut Store) -> T) -> T {
         call(self.shards.borrow_mut()[shard].store_mut())
+    }
+
+    fn restore_sessions(&self, _: usize, _: Vec<Delta>) -> bool {
+        false
     }
 
     fn now(&self) -> Time {
@@ -96,9 +118,24 @@ pub(crate) struct LogSettings {
     /// Those of shard 0. The incarnation is the start number of this process.
     pub(crate) options: Options,
     pub(crate) max_age_ms: u64,
+    /// True if sessions are restored although logs are missing.
+    pub(crate) restores_without_all: bool,
     /// True if the configuration makes this node the only member.
     pub(crate) is_alone: bool,
     pub(crate) now: Time,
+}
+
+impl LogSettings {
+    fn policy(&self) -> RestorePolicy {
+        // Nodes that start together need a moment to find each other. No log comes to a fixed member.
+        let wait_ms = if self.is_alone { 0 } else { self.options.return_within_ms.max(LISTEN_MS) };
+        RestorePolicy {
+            max_age_ms: self.max_age_ms,
+            wait_ms,
+            restores_without_all: self.restores_without_all,
+            rules: self.options.rules,
+        }
+    }
 }
 
 /// A log that is loaded, and names this process as its writer.
@@ -110,35 +147,46 @@ pub(crate) struct OpenLog {
 impl OpenLog {
     /// Returns the log and its shards. Blocks. Whatever is wrong with the disk, the node can start.
     pub(crate) fn open(settings: LogSettings) -> (Self, Vec<Snapshot>) {
-        let LogSettings { folder, keys, options, max_age_ms, is_alone, now } = settings;
+        let policy = settings.policy();
+        let LogSettings { folder, keys, options, is_alone, now, .. } = settings;
         let token_keys = keys.read().clone();
         let Found { content, disk, notice } = find(&folder, &token_keys, &options, now);
-        let Content { history, served, mut shards } = content;
-        shards.iter_mut().for_each(|shard| shard.store_mut().keep_log());
+        let sessions = content.sessions() as u64;
+        let Content { summary, served, shards } = content;
         let (disk, failure) = match disk {
             Ok(disk) => (disk, None),
             Err(error) => (Disk::Stale, Some(error)),
         };
-        let is_new = !matches!(disk, Disk::Open(_));
         let mut writer = Writer::new(folder, keys, disk, served);
         failure.inspect(|error| writer.fail(error));
         let start = options.incarnation.0;
-        let Options { return_within_ms, rules, .. } = options;
-        let policy = RestorePolicy { max_age_ms, return_within_ms, rules };
-        let control = LogControl::new(OwnLog::new(history, served, start), policy, notice);
+        let found = FoundLog { summary, served, sessions };
+        let (own, verdict) = OwnLog::new(found, &options.name, start, policy, now);
         let stores = Loading { shards: RefCell::new(shards), now };
+        match verdict {
+            Verdict::Keep => {}
+            Verdict::SetAside(id) => writer.set_sessions_aside(id, &stores),
+            // The other nodes may well be running.
+            Verdict::TooOld => tracing::warn!(
+                "the sessions in the log ({sessions}) are not restored: the node was down for \
+                 longer than persistence.max_age"
+            ),
+        }
+        if verdict != Verdict::Keep {
+            stores.discard_sessions();
+        }
+        stores.shards.borrow_mut().iter_mut().for_each(|shard| shard.store_mut().keep_log());
+        if verdict != Verdict::Keep {
+            writer.replace_log(own.summary(), &stores);
+        }
+        let control = LogControl::new(own, policy, notice);
         if is_alone {
-            // No other log can arrive.
-            control.review(&[], u64::MAX, now);
-            control.write(&mut writer, &stores, Scope::All);
             let mut view = View::fixed([options.name], Copies::All);
             view.members.iter_mut().for_each(|member| member.start = start);
-            control.prepare_for(&view);
+            control.prepare_for(&view, now);
         }
         control.write(&mut writer, &stores, Scope::All);
-        if is_new {
-            control.complete(&mut writer, &stores);
-        }
+        control.complete(&mut writer, &stores);
         (Self { control: Arc::new(control), writer }, stores.shards.into_inner())
     }
 
@@ -230,8 +278,7 @@ fn find(folder: &Folder, keys: &TokenKeys, options: &Options, now: Time) -> Foun
             return Found { content, disk: Ok(Disk::Unread), notice: Some(notice) };
         }
     };
-    let sessions: usize = content.shards.iter().map(|shard| shard.store().sessions()).sum();
-    tracing::info!("read {sessions} sessions from {path:?} in {:.1?}", began.elapsed());
+    tracing::info!("read {} sessions from {path:?} in {:.1?}", content.sessions(), began.elapsed());
     let notice = Some(reader.torn_bytes()).filter(|bytes| *bytes > 0).map(|bytes| {
         format!(
             "{path:?} had a torn end of {bytes} bytes, as after a crash: the last second of writes \

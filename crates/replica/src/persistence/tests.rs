@@ -2,11 +2,11 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use protocol::persistence::LogState;
+use protocol::persistence::Observed;
 use protocol::{Digest, StateRef};
 use session::{
     AttributeName, Delta, DeltaBody, Edit, EndReason, HybridTime, Incarnation, Session,
@@ -22,8 +22,9 @@ const HOUR_MS: u64 = 3_600_000;
 const USER: &str = "ada.lovelace";
 const VALUE: &str = "a-secret-value";
 
-/// A log of format 1, written by [`story`] with token key 1. Never change it: add another file.
-const GOLDEN: &[u8] = include_bytes!("golden/format-1.bin");
+/// Logs of each format, written by [`story`] with token key 1. Never change one: add another file.
+const FORMAT_1: &[u8] = include_bytes!("golden/format-1.bin");
+const GOLDEN: &[u8] = include_bytes!("golden/format-2.bin");
 
 fn keys(bytes: &[u8]) -> TokenKeys {
     TokenKeys::new(bytes.iter().map(|byte| vec![*byte; 32]).collect(), b"shop").unwrap()
@@ -79,6 +80,7 @@ impl Process {
                 ..Options::new(Incarnation(getrandom::u64().unwrap() | 1 << 63), "n1".into())
             },
             max_age_ms: HOUR_MS,
+            restores_without_all: false,
             is_alone: true,
             now,
         });
@@ -104,6 +106,24 @@ impl Process {
 
     fn flush(&mut self, scope: Scope) {
         self.log.control.write(&mut self.log.writer, &self.stores, scope);
+    }
+
+    /// Restores what may be restored, and returns its keys.
+    fn restore(&mut self) -> Vec<SessionKey> {
+        let stores = Restoring(&self.stores, RefCell::default());
+        let OpenLog { control, writer } = &mut self.log;
+        for _ in 0..2 * SHARDS {
+            control.review(&Observed {
+                peers: BTreeMap::new(),
+                is_ready: true,
+                has_spread: true,
+                has_copies: false,
+                now: self.stores.now,
+            });
+            control.restore(writer, &stores);
+            control.write(writer, &stores, Scope::All);
+        }
+        stores.1.into_inner().into_iter().collect()
     }
 
     /// Returns true if the log is complete.
@@ -157,11 +177,34 @@ fn with_log(bytes: &[u8]) -> TempDir {
     dir
 }
 
-/// The contents of the logs that were set aside.
-fn set_aside(dir: &TempDir) -> Vec<Vec<u8>> {
+fn files_with(dir: &TempDir, prefix: &str) -> Vec<PathBuf> {
     let paths = fs::read_dir(dir.path().join("n1")).unwrap().map(|entry| entry.unwrap().path());
-    let aside = paths.filter(|path| path.to_string_lossy().contains("sessions.unreadable-"));
-    aside.map(|path| fs::read(path).unwrap()).collect()
+    paths.filter(|path| path.to_string_lossy().contains(prefix)).collect()
+}
+
+/// The contents of the logs that could not be read.
+fn unreadable(dir: &TempDir) -> Vec<Vec<u8>> {
+    files_with(dir, "sessions.unreadable-").iter().map(|path| fs::read(path).unwrap()).collect()
+}
+
+/// Stores whose shards take restored sessions, and only note their keys.
+struct Restoring<'a>(&'a Loading, RefCell<BTreeSet<SessionKey>>);
+
+impl Stores for Restoring<'_> {
+    fn with_store<T>(&self, shard: usize, call: impl FnOnce(&mut Store) -> T) -> T {
+        self.0.with_store(shard, call)
+    }
+
+    fn restore_sessions(&self, _: usize, sessions: Vec<Delta>) -> bool {
+        self.1.borrow_mut().extend(sessions.iter().map(|session| session.key));
+        true
+    }
+
+    fn now(&self) -> Time {
+        self.0.now
+    }
+
+    fn handle_log_progress(&self) {}
 }
 
 /// Tests rule log-whole-states (J1).
@@ -180,20 +223,25 @@ fn each_process_continues_where_the_last_one_crashed() {
 }
 
 #[test]
-fn the_golden_log_is_read_whole() {
+fn the_golden_logs_are_read_whole() {
     let written = TempDir::new().unwrap();
     drop(story(written.path()));
     if let Some(path) = std::env::var_os("REPLICA_NEW_GOLDEN_LOG") {
         fs::copy(log_path(&written), path).unwrap();
     }
-    assert_eq!(file::FORMAT, 1, "add a golden log for the new format, and keep this one");
-    let dir = with_log(GOLDEN);
-    let process = Process::start(dir.path());
-    assert_eq!(process.problem(), "");
-    assert!(process.has_ended(1) && !process.is_alive(4));
-    for (number, version) in [(2, 2), (3, 1)] {
-        let found = process.with_store_of(key(number), |store| store.session(key(number)).cloned());
-        assert_eq!(found, Some(session(version, VALUE)));
+    assert_eq!(file::FORMAT, 2, "add a golden log for the new format, and keep this one");
+    for dir in [FORMAT_1, GOLDEN].map(with_log) {
+        // The first process writes the log anew in the present format.
+        for process in std::iter::repeat_with(|| Process::start(dir.path())).take(2) {
+            assert_eq!(process.problem(), "");
+            assert!(process.has_ended(1) && !process.is_alive(4));
+            for (number, version) in [(2, 2), (3, 1)] {
+                let found =
+                    process.with_store_of(key(number), |it| it.session(key(number)).cloned());
+                assert_eq!(found, Some(session(version, VALUE)));
+            }
+            assert_eq!(fs::read(log_path(&dir)).unwrap()[..16], GOLDEN[..16]);
+        }
     }
     assert_eq!(fs::read(log_path(&written)).unwrap().len(), GOLDEN.len(), "new format?");
 }
@@ -251,7 +299,7 @@ fn a_torn_end_is_cut_off_and_the_log_continues() {
 fn a_log_that_cannot_be_read_is_set_aside_with_its_reason() {
     let changed = |at: usize, byte| [&GOLDEN[..at], &[byte], &GOLDEN[at + 1..]].concat();
     for (bytes, token_key, reason) in [
-        (changed(15, 2), 1, "has format 2, and this release reads format 1"),
+        (changed(15, 3), 1, "has format 3, and this release reads up to 2"),
         (changed(100, !GOLDEN[100]), 1, "is damaged at byte 72"),
         (GOLDEN.to_vec(), 2, "was written with another cluster's name or secret"),
         (Vec::new(), 1, "is damaged at byte 0"),
@@ -259,7 +307,7 @@ fn a_log_that_cannot_be_read_is_set_aside_with_its_reason() {
         let dir = with_log(&bytes);
         let mut process = Process::start_with(dir.path(), &[token_key], NOW);
         assert!(process.problem().contains(reason), "{}", process.problem());
-        assert_eq!(set_aside(&dir), [bytes]);
+        assert_eq!(unreadable(&dir), [bytes]);
         assert!(!process.is_alive(2) && process.log_out(2));
         drop(process);
         assert!(Process::start_with(dir.path(), &[token_key], NOW).has_ended(2));
@@ -290,17 +338,55 @@ fn a_log_survives_the_rotation_of_the_secret() {
     }
 }
 
-/// Tests rules only-ends-join (J4), all-logs-or-none (J6).
+/// Tests rule set-aside-at-start (J4).
 #[test]
-fn of_a_log_that_is_too_old_or_ahead_of_the_clock_only_the_ends_count() {
-    for now in [NOW.plus(HOUR_MS + 1), NOW.minus(60_000)] {
-        let dir = with_log(GOLDEN);
-        for now in [now, NOW] {
-            let process = Process::start_with(dir.path(), &[1], now);
-            assert!(process.has_ended(1) && !process.is_alive(2));
-            assert_eq!(process.log.control.log_status().state, LogState::Settled);
-        }
+fn of_a_log_that_is_too_old_only_the_ends_count() {
+    let dir = with_log(GOLDEN);
+    for now in [NOW.plus(HOUR_MS + 1), NOW] {
+        let mut process = Process::start_with(dir.path(), &[1], now);
+        assert!(process.has_ended(1) && !process.is_alive(2));
+        assert_eq!(process.restore(), []);
     }
+}
+
+/// Tests rules set-aside-at-start (J4), all-ends-first (J6).
+#[test]
+fn sessions_from_ahead_of_the_clock_are_set_aside_until_it_is_right() {
+    let dir = with_log(GOLDEN);
+    let mut process = Process::start_with(dir.path(), &[1], NOW.minus(60_000));
+    assert!(process.has_ended(1) && !process.is_alive(2));
+    assert_eq!(process.restore(), []);
+    drop(process);
+    let mut process = Process::start(dir.path());
+    assert_eq!(files_with(&dir, "sessions.aside-").len(), 1);
+    assert_eq!(process.restore(), [key(2), key(3)]);
+    assert_eq!(files_with(&dir, "sessions.aside-").len(), 0);
+}
+
+#[test]
+fn sessions_that_cannot_be_set_aside_on_the_disk_wait_in_memory() {
+    let dir = with_log(GOLDEN);
+    let early = NOW.minus(60_000);
+    drop(Process::start_with(dir.path(), &[1], early));
+    let [file] = &files_with(&dir, "sessions.aside-")[..] else { panic!("there is one file") };
+    // Not even root writes to a folder.
+    let dir = with_log(GOLDEN);
+    fs::create_dir(dir.path().join("n1").join(file.file_name().unwrap())).unwrap();
+    let mut process = Process::start_with(dir.path(), &[1], early);
+    process.stores.now = NOW;
+    assert_eq!(process.restore(), [key(2), key(3)]);
+}
+
+#[test]
+fn a_damaged_file_of_sessions_is_reported() {
+    let dir = with_log(GOLDEN);
+    drop(Process::start_with(dir.path(), &[1], NOW.minus(60_000)));
+    let file = files_with(&dir, "sessions.aside-").remove(0);
+    let bytes = fs::read(&file).unwrap();
+    fs::write(&file, &bytes[..bytes.len() - 1]).unwrap();
+    let mut process = Process::start(dir.path());
+    assert_eq!(process.restore(), [key(2)]);
+    assert!(process.problem().contains("their file is damaged"), "{}", process.problem());
 }
 
 /// Tests rule keep-tombstones (T3). If the log kept the deadline of the forgotten tombstone, the
@@ -394,7 +480,7 @@ fn a_compaction_keeps_up_with_writes_that_are_as_fast_as_its_usual_steps() {
     assert!(process.log.writer.status().compactions > 3);
 }
 
-/// A node that joins a running cluster discards its sessions, and then gets them again.
+/// A node may give up its slots, and then get them again.
 #[test]
 fn compactions_go_on_after_the_sessions_were_discarded_during_one() {
     let dir = TempDir::new().unwrap();

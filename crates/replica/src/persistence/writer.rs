@@ -8,11 +8,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use protocol::Store;
-use protocol::persistence::LogHistory;
+use protocol::persistence::LogSummary;
 use session::{Slot, Time, TokenKeys};
 
-use super::file::{LogFile, Loss};
+use super::file::{LogFile, Loss, Unreadable};
 use super::folder::Folder;
+use super::set_aside::SetAside;
 use super::{PersistenceStatus, Stores, content};
 use crate::limits::SHARDS;
 use crate::read_mostly::ReadMostly;
@@ -65,6 +66,15 @@ pub(super) enum Scope {
     AllAwaited,
 }
 
+/// The result of one step of a restore.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Restored {
+    /// This process is no member now.
+    None,
+    Some,
+    All,
+}
+
 struct Compaction {
     log: LogFile,
     next_slot: u16,
@@ -81,8 +91,9 @@ pub(super) struct Writer {
     keys: Arc<ReadMostly<TokenKeys>>,
     disk: Disk,
     compaction: Option<Compaction>,
+    set_aside: SetAside,
     /// What the log says, or would say.
-    history: LogHistory,
+    summary: LogSummary,
     served: Time,
     /// Memory of each store at its last flush.
     memory_bytes: [usize; SHARDS as usize],
@@ -106,7 +117,8 @@ impl Writer {
             keys,
             disk,
             compaction: None,
-            history: LogHistory::default(),
+            set_aside: SetAside::default(),
+            summary: LogSummary::default(),
             served,
             memory_bytes: [0; SHARDS as usize],
             density: DENSITY_GUESS,
@@ -144,14 +156,14 @@ impl Writer {
         PersistenceStatus { bytes, problem, ..self.counts.clone() }
     }
 
-    /// Writes and syncs changes, then tells the stores. `served` gives the time to record, and
+    /// Writes and syncs changes and a new `summary`, then tells the stores. `served` gives the time to record, and
     /// learns whether there were changes.
     // Rules log-whole-states (J1), ends-synced-first (J2), views-synced-first (J3).
     pub(super) fn flush(
         &mut self,
         stores: &impl Stores,
         scope: Scope,
-        history: &LogHistory,
+        summary: Option<&LogSummary>,
         served: impl FnOnce(bool) -> Time,
     ) {
         let mut is_awaited = scope == Scope::AllAwaited;
@@ -179,9 +191,9 @@ impl Writer {
             has_written = true;
         }
         // After the changes: a log with this view has what the members before it handed over.
-        if self.history != *history {
-            self.history.clone_from(history);
-            self.append(None, || content::of_history(history));
+        if let Some(summary) = summary.filter(|summary| **summary != self.summary) {
+            self.summary.clone_from(summary);
+            self.append(None, || content::of_summary(summary));
             has_written = true;
             is_awaited = true;
         }
@@ -195,6 +207,49 @@ impl Writer {
                 false => store.handle_log_stuck(),
             });
         }
+        if is_safe && summary.is_some() {
+            self.set_aside.keep_only(self.summary.set_aside().collect(), &self.folder);
+        }
+    }
+
+    /// Before the process starts: copies the sessions of the stores to the file with this id.
+    pub(super) fn set_sessions_aside(&mut self, id: u64, stores: &impl Stores) {
+        self.set_aside.write(id, &self.folder, &self.keys.read(), stores);
+    }
+
+    /// Before the process starts: replaces the log by one with this summary and the present content
+    /// of the stores. A crash meanwhile leaves the old one.
+    pub(super) fn replace_log(&mut self, summary: &LogSummary, stores: &impl Stores) {
+        self.summary.clone_from(summary);
+        let before = self.counts.compactions;
+        self.begin_compaction();
+        while self.is_compacting() {
+            self.compact(stores);
+        }
+        if self.counts.compactions == before && matches!(self.disk, Disk::Open(_)) {
+            self.disk = Disk::Stale;
+        }
+    }
+
+    /// Passes some of the sessions with this id to the shards.
+    pub(super) fn restore(
+        &mut self,
+        id: u64,
+        stores: &impl Stores,
+    ) -> Result<Restored, Unreadable> {
+        let next = self.set_aside.next(id, &self.folder, &self.keys.read());
+        let restored = next.map(|next| match next {
+            None => Restored::All,
+            Some((shard, sessions)) => match stores.restore_sessions(shard, sessions) {
+                true => Restored::Some,
+                false => Restored::None,
+            },
+        });
+        match restored {
+            Ok(Restored::Some) => self.set_aside.advance(id),
+            Ok(Restored::All | Restored::None) | Err(_) => self.set_aside.close(),
+        }
+        restored
     }
 
     /// A new log gets only the changes of a `shard` that it has begun to copy.
@@ -255,9 +310,9 @@ impl Writer {
         retired.is_ok()
     }
 
-    /// True unless the present log can be read with the first token key alone.
+    /// True unless the log has the present format, and can be read with the first token key alone.
     pub(super) fn needs_new_log(&self) -> bool {
-        !matches!(&self.disk, Disk::Open(log) if log.has_current_key(&self.keys.read()))
+        !matches!(&self.disk, Disk::Open(log) if log.is_current(&self.keys.read()))
     }
 
     fn all_memory_bytes(&self) -> usize {
@@ -320,7 +375,7 @@ impl Writer {
     fn switch_to(&mut self, Compaction { mut log, copied, memory_bytes, .. }: Compaction) {
         let complete = log
             .append(&content::of_served(self.served))
-            .and_then(|()| log.append(&content::of_history(&self.history)))
+            .and_then(|()| log.append(&content::of_summary(&self.summary)))
             .and_then(|()| log.sync(Loss::Harmful));
         if let Err(error) = complete {
             return self.abandon_compaction(&error);

@@ -27,6 +27,8 @@ use {
 pub(crate) struct BrowserToken {
     /// The valid token that the browser has.
     present: Option<RefreshToken>,
+    /// The token that the browser sent, if no node accepts it. It may yet return from a log.
+    refused: Option<RefreshToken>,
     /// The key of the token that the browser sent, if another request has just replaced it.
     pub(crate) replaced: Option<SessionKey>,
     /// True if the token has signed the visitor in, and the response must bring its successor.
@@ -171,7 +173,8 @@ impl BrowserToken {
         self.is_used = false;
         let had_answer = self.answer.is_some();
         let answer = self.answer.take().flatten().map(|(token, _)| token);
-        let tokens = self.present.take().into_iter().chain(answer);
+        let refused = self.refused.take().filter(|_| reason == EndReason::Logout);
+        let tokens = self.present.take().into_iter().chain(answer).chain(refused);
         let endings: Vec<_> = tokens.map(|token| replica.start_ending(&token, reason)).collect();
         if had_answer || !endings.is_empty() || self.replaced.is_some() {
             self.answer = Some(None);
@@ -227,7 +230,7 @@ impl Session {
                 }
             }
             Err(Error::Refresh(_)) => {
-                working.browser_token.present = None;
+                working.browser_token.refused = working.browser_token.present.take();
                 working.browser_token.answer = Some(None);
             }
             Err(Error::Commit(CommitError::TooManySessions)) => working.discard(),

@@ -7,7 +7,6 @@ use protocol::ClockState;
 
 use crate::cluster::clock::wrong_clock;
 use crate::cluster::driver::FULL;
-use crate::cluster::membership_task::MembershipHandle;
 use crate::cluster::peers::name_in_use;
 use crate::replica::Replica;
 
@@ -81,11 +80,7 @@ impl Replica {
         if let Some(reason) = name_in_use(&driver.endpoint.status()) {
             return Health::Unhealthy { reason };
         }
-        let progress =
-            self.shared.membership.as_ref().map(MembershipHandle::progress).unwrap_or_default();
-        if driver.peers.cluster().view.is_restoring() {
-            return Health::Starting { reason: "restoring the sessions from the logs".to_owned() };
-        }
+        let progress = self.shared.progress();
         if !driver.is_member() {
             let reason = progress.waits_for.unwrap_or_else(|| "joining the cluster".to_owned());
             return Health::Starting { reason };
@@ -116,8 +111,16 @@ impl Replica {
             let members = if behind == 1 { "member" } else { "members" };
             return Health::Starting { reason: format!("catching up with {behind} {members}") };
         }
+        if driver.holds_requests() {
+            let reason = match progress.restore.is_running {
+                true => "restoring the sessions from the logs",
+                false => "waiting for a second member",
+            };
+            return Health::Starting { reason: reason.to_owned() };
+        }
         let full = driver.is_full().then(|| FULL.to_owned());
         let log = driver.log.as_ref().and_then(|log| log.status().problem);
+        let log = progress.restore.problem().or(log);
         let worst = lockout.or(log).or(progress.stuck).or(progress.isolation).or(full);
         match worst.or_else(|| certificate.map(|problem| problem.to_string())) {
             Some(reason) => Health::Degraded { reason },

@@ -12,12 +12,12 @@ use serde::Serialize;
 use session::SessionId;
 
 use crate::cluster::driver::Driver;
-use crate::cluster::membership_task::MembershipHandle;
+use crate::cluster::membership_task::Progress;
 use crate::cluster::meters::MeterStatus;
 use crate::cluster::peers::{ClusterState, member_name};
-use crate::config::Backups;
-use crate::persistence::PersistenceStatus;
-use crate::replica::Replica;
+use crate::config::{Backups, pending_replication};
+use crate::persistence::{PersistenceStatus, RestoreProgress, RestoreStatus};
+use crate::replica::{Replica, Shared};
 use crate::status::network::NetworkStatus;
 
 /// The status of this node at one point in time.
@@ -50,6 +50,8 @@ pub struct Status {
     pub backups: Option<usize>,
     /// Backups that are possible: less than `backups` if there are too few members.
     pub backups_possible: Option<usize>,
+    /// A change of the mode that is under way, or that some members have in their configurations.
+    pub pending_replication: Option<String>,
     /// Wire version that all members use.
     pub protocol: u8,
     /// Latest wire version that all members support. `replica-node upgrade` switches to it.
@@ -92,6 +94,8 @@ pub struct Status {
     pub network: NetworkStatus,
     /// The log on disk; `None` without `persistence.dir`.
     pub persistence: Option<PersistenceStatus>,
+    /// Sessions that are not back from the logs yet; `None` if there are none.
+    pub restore: Option<RestoreStatus>,
 }
 
 /// A member of the view.
@@ -110,6 +114,8 @@ pub struct MemberStatus {
     pub leaving: bool,
     /// Latest wire version that its process supports.
     pub version: u8,
+    /// True if it writes a log of its sessions; `None` if it has not said, as earlier releases.
+    pub has_log: Option<bool>,
 }
 
 /// Another node, as seen from this one.
@@ -156,16 +162,27 @@ impl Replica {
                 *counters.entry(name).or_default() += count;
             }
         });
-        let progress =
-            self.shared.membership.as_ref().map(MembershipHandle::progress).unwrap_or_default();
+        let progress = self.shared.progress();
         let (view, local_health, clock_fault) = {
             let ClusterState { view, liveness, .. } = &*driver.peers.cluster();
             let clock_fault = matches!(liveness.clock(), ClockState::Wrong { .. });
             (view.clone(), liveness.local_health(), clock_fault)
         };
         let (backups, health) = (Backups::of(&view), self.health());
+        let own_name = member_name(&self.shared.name);
+        let has_log = |member: &Member| match progress.members.get(&member.name) {
+            Some(settings) => settings.has_log,
+            None if member.name == own_name => {
+                Some(driver.log.as_ref().is_some_and(|log| log.report().is_written))
+            }
+            None => None,
+        };
+        let configured =
+            progress.members.iter().filter_map(|(name, it)| Some((name, it.configured?)));
         Status {
-            members: view.members.iter().map(MemberStatus::of).collect(),
+            members: view.members.iter().map(|it| MemberStatus::of(it, has_log(it))).collect(),
+            pending_replication: pending_replication(&view, configured),
+            restore: progress.restore.status(driver.clock.cluster_time()),
             epoch: view.epoch,
             generation: view.generation,
             layouts: view.layouts.iter().map(|layout| layout.epoch).collect(),
@@ -213,8 +230,19 @@ impl Replica {
     }
 }
 
+impl Shared {
+    /// What the membership task has published. A fixed member has only its own log to report.
+    pub(crate) fn progress(&self) -> Progress {
+        if let Some(membership) = &self.membership {
+            return membership.progress();
+        }
+        let report = self.driver.log.as_ref().map(|log| log.report());
+        Progress { restore: RestoreProgress::of(&report), ..Progress::default() }
+    }
+}
+
 impl MemberStatus {
-    fn of(member: &Member) -> Self {
+    fn of(member: &Member, has_log: Option<bool>) -> Self {
         Self {
             name: member.name.to_string(),
             incarnation: member.incarnation.map(|incarnation| incarnation.0),
@@ -222,6 +250,7 @@ impl MemberStatus {
             zone: member.zone.0.to_string(),
             leaving: member.leaving,
             version: member.version,
+            has_log,
         }
     }
 }

@@ -262,8 +262,13 @@ async fn a_rolling_restart_with_other_copies_changes_the_cluster_at_its_end() {
         cluster.start_node(number).await;
         cluster.ready().await;
         all_visit(&cluster, &mut visitors).await;
+        if number == 1 {
+            let pending = || cluster.node(3).status().pending_replication.unwrap_or_default();
+            until("n3 names the change", || pending().contains("backups = 1 on n1;")).await;
+        }
     }
     until("there is one backup", || cluster.nodes().all(|it| it.status().backups == Some(1))).await;
+    until("nothing is pending", || cluster.node(3).status().pending_replication.is_none()).await;
     all_visit(&cluster, &mut visitors).await;
 }
 

@@ -208,7 +208,7 @@ fn several_fixed_members_cannot_have_logs() {
     assert!(error.contains("cannot be combined with several cluster.members"), "{error}");
 }
 
-/// Tests rules all-logs-or-none (J6), restore-is-a-barrier (J7).
+/// Tests rules all-ends-first (J6), unrestored-is-not-absent (J7).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_that_crash_together_wait_for_each_other() {
     let mut cluster = Cluster::agreed(3, &format!("{LOGS}{BACKUPS}")).await;
@@ -223,7 +223,7 @@ async fn nodes_that_crash_together_wait_for_each_other() {
     visitors.find_all(cluster.apps()).await;
 }
 
-/// Tests rules views-synced-first (J3), left-behind (J5).
+/// Tests rules views-synced-first (J3), set-aside-at-start (J4).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn after_stops_one_after_another_the_last_log_counts() {
     let mut cluster = Cluster::agreed(3, &format!("{LOGS}{BACKUPS}")).await;
@@ -240,7 +240,7 @@ async fn after_stops_one_after_another_the_last_log_counts() {
     visitors.find_all(cluster.apps()).await;
 }
 
-/// Tests rule all-logs-or-none (J6).
+/// Tests rule all-ends-first (J6).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_last_log_is_restored_however_long_it_has_waited_for_the_expected_nodes() {
     let mut cluster = Cluster::agreed(2, &format!("{LOGS}cluster.return_within = '2s'")).await;
@@ -249,14 +249,14 @@ async fn the_last_log_is_restored_however_long_it_has_waited_for_the_expected_no
     cluster.ready().await;
     cluster.stop(1).await;
     cluster.start_node(1).await;
-    // Longer than a founder waits for incomplete logs.
-    tokio::time::sleep(Duration::from_millis(2_500 + protocol::clusters::RECOVER_AFTER_MS)).await;
+    // Longer than a member waits for a log.
+    tokio::time::sleep(Duration::from_millis(2_500)).await;
     cluster.start_node(2).await;
     cluster.ready().await;
     visitors.find_all(cluster.apps()).await;
 }
 
-/// Tests rules only-ends-join (J4), all-logs-or-none (J6).
+/// Tests rules set-aside-at-start (J4), all-ends-first (J6).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_the_log_that_has_a_logout_nothing_is_restored() {
     let mut cluster = Cluster::agreed(2, &format!("{LOGS}cluster.return_within = '2s'")).await;

@@ -29,7 +29,7 @@ impl Driver {
         key: SessionKey,
         read: impl FnOnce(&Node) -> R,
     ) -> Option<R> {
-        if self.is_closed() || !self.peers.serves_keys() {
+        if self.is_closed() || self.holds_requests() || !self.peers.serves_keys() {
             return None;
         }
         let shards = self.shards.read();

@@ -68,7 +68,6 @@ impl Driver {
                 (self.peers.own_incarnation(&cluster.view), self.peers.own_incarnation(view));
             let is_leaving = |member: &Member| member.incarnation == before && member.leaving;
             let has_left = cluster.view.members.iter().any(is_leaving);
-            let ends_restore = cluster.view.is_restoring() && !view.is_restoring();
             cluster.adopt(view);
             if self.peers.protocol() != view.protocol {
                 tracing::debug!("members use wire version {} from now on", view.protocol);
@@ -83,12 +82,7 @@ impl Driver {
                     cluster.start_as(incarnation, now);
                     self.start_shards(incarnation, view, cluster.liveness.clock());
                 }
-                Some(_) => {
-                    self.call_all(|node, now| node.handle_view(view.clone(), now));
-                    if ends_restore {
-                        self.starts.send_modify(|starts| *starts += 1);
-                    }
-                }
+                Some(_) => self.call_all(|node, now| node.handle_view(view.clone(), now)),
                 None => {
                     if before.is_some() && has_left {
                         tracing::info!("this node has left the cluster");
@@ -98,18 +92,6 @@ impl Driver {
                     self.stop_shards(view);
                 }
             }
-            self.match_connections(cluster, now);
-        });
-        self.update_synced();
-    }
-
-    /// Ends the shards of a restore that has failed. Any view may follow.
-    pub(crate) fn forget_view(&self) {
-        self.with_cluster(|cluster, now| {
-            let (members, layouts) = (Vec::new(), Vec::new());
-            let last = View { epoch: u64::MAX, members, layouts, ..cluster.view.clone() };
-            self.stop_shards(&last);
-            cluster.adopt(&View { generation: 0, epoch: 0, ..last });
             self.match_connections(cluster, now);
         });
         self.update_synced();
@@ -128,9 +110,14 @@ impl Driver {
         *self.snapshots.lock() = snapshots.collect();
     }
 
-    /// True if this process is not a member and holds sessions that the others may lack.
-    pub(crate) fn has_sessions_to_return(&self) -> bool {
+    /// True if this process is not a member and holds sessions or ends that the others may lack.
+    pub(crate) fn has_data_to_return(&self) -> bool {
         self.snapshots.lock().iter().any(|snapshot| !snapshot.store().is_vacant())
+    }
+
+    /// True if this process is not a member and holds sessions, not only their ends.
+    pub(crate) fn has_sessions_to_return(&self) -> bool {
+        self.snapshots.lock().iter().any(|snapshot| snapshot.store().sessions() > 0)
     }
 
     /// Matches the connected processes with the members of the current view.
@@ -205,6 +192,20 @@ impl Driver {
         handed_over
     }
 
+    /// True if a request may still need an answer of that member.
+    pub(crate) fn depends_on(&self, member: Incarnation) -> bool {
+        let mut depends = false;
+        self.for_each_shard(|node| depends |= node.depends_on(member));
+        depends
+    }
+
+    /// True if no request waits, and the other members have all writes of this process.
+    pub(crate) fn is_idle(&self) -> bool {
+        let mut is_idle = self.is_member();
+        self.for_each_shard(|node| is_idle &= node.is_idle());
+        is_idle
+    }
+
     /// The epochs of current layouts with which all shards have caught up.
     pub(crate) fn synced_epochs(&self) -> Vec<u64> {
         let cluster = self.peers.cluster();
@@ -272,7 +273,7 @@ impl Driver {
         // Under the lock of the channel: another task may do the same, and must not overwrite a
         // newer result with an older one.
         self.synced.send_if_modified(|known| {
-            let mut synced = self.is_member();
+            let mut synced = self.is_member() && !self.holds_requests();
             self.for_each_shard(|node| synced &= node.is_synced());
             std::mem::replace(known, synced) != synced
         });

@@ -24,6 +24,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use protocol::limits::COMPACT_BYTES_MAX;
+use protocol::persistence::Unrestored;
 use protocol::wire::Frame;
 use protocol::{
     ClockState, Commit, CommitOutcome, Event, Lane, LivenessEvent, Node, OpenOutcome, Options,
@@ -60,6 +61,10 @@ pub(crate) struct Driver {
     snapshots: Mutex<Vec<SuspendedShard>>,
     /// Until when another cluster may hold sessions that this one lacks.
     other_cluster_until: Mutex<Time>,
+    /// What may yet return from the logs of all nodes in reach.
+    unrestored: Mutex<Unrestored>,
+    /// True while this process has never served, and its requests wait even if it is a member.
+    holds_requests: AtomicBool,
     /// The options of shard 0.
     options: Options,
     pub(crate) clock: Clock,
@@ -124,6 +129,8 @@ impl Driver {
             shards: ReadMostly::default(),
             snapshots: Mutex::new(snapshots),
             other_cluster_until: Mutex::default(),
+            unrestored: Mutex::default(),
+            holds_requests: AtomicBool::new(false),
             options,
             started: Instant::now(),
             clock,
@@ -152,6 +159,7 @@ impl Driver {
                 liveness.begin_clock_check(view.members.len(), driver.clock.now());
                 (view.clone(), liveness.clock())
             };
+            driver.review_fixed_log();
             driver.start_shards(driver.options.incarnation, &view, clock);
         }
         driver
@@ -172,12 +180,13 @@ impl Driver {
             };
             shard.node.handle_clock(clock);
             shard.node.handle_other_cluster(*self.other_cluster_until.lock());
+            shard.node.handle_unrestored(*self.unrestored.lock());
             Mutex::new(shard)
         };
         let shards = (0..SHARDS).map(shard).collect();
         *self.shards.write() = shards;
         self.report_sessions();
-        if !view.is_restoring() {
+        if !self.holds_requests() {
             self.starts.send_modify(|starts| *starts += 1);
         }
     }
@@ -309,7 +318,7 @@ impl Driver {
             if self.is_closed() {
                 return Pending::Closed;
             }
-            if shard.node.awaits_restore() {
+            if self.holds_requests() {
                 return Pending::NotAMember;
             }
             let now = self.clock.now();

@@ -1,5 +1,6 @@
 //! Requests while this process is not a member, or another cluster is near.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use session::{Incarnation, Time};
@@ -18,6 +19,27 @@ impl Driver {
             *self.other_cluster_until.lock() = until;
             self.call_all(|node, _| node.handle_other_cluster(until));
         });
+    }
+
+    /// Lets requests wait as if this process were no member yet, or lets them in. Without effect
+    /// once it has served.
+    // Rules first-member-waits (G10), unrestored-is-not-absent (J7).
+    pub(crate) fn hold_requests(&self, holds: bool) {
+        if self.has_joined() || self.holds_requests() == holds {
+            return;
+        }
+        // Shards start under the same lock.
+        self.with_cluster(|_, _| {
+            self.holds_requests.store(holds, Ordering::Relaxed);
+            if !holds && self.is_member() {
+                self.starts.send_modify(|starts| *starts += 1);
+            }
+        });
+        self.update_synced();
+    }
+
+    pub(crate) fn holds_requests(&self) -> bool {
+        self.holds_requests.load(Ordering::Relaxed)
     }
 
     /// An absent process whose entry the leader should drop.

@@ -60,6 +60,7 @@ impl Driver {
         });
         self.expire_suspended_requests();
         self.check_memory();
+        self.review_fixed_log();
     }
 
     /// The process of a connected member, and the round trip to it.

@@ -30,8 +30,7 @@ impl Driver {
             return;
         }
         // One founder with a wrong clock must not expire what all logs restore.
-        if sent > self.clock.now() && self.log.as_ref().is_some_and(|log| log.log_status().waits())
-        {
+        if sent > self.clock.now() && self.log.as_ref().is_some_and(|log| log.brings_sessions()) {
             return;
         }
         let link = self.endpoint.status().into_iter().find(|status| status.name == *peer);

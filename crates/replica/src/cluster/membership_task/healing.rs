@@ -9,7 +9,6 @@ use protocol::clusters::{
     ClusterPolicy, ClusterStep, RECOVER_AFTER_MS, ReachedNode, SeedAnswers, Surroundings,
     index_max, next_generation,
 };
-use protocol::persistence::Founding;
 use protocol::wire::{WIRE_VERSION, WIRE_VERSION_MIN};
 use protocol::{MemberName, MembershipCommand, MembershipState, Rule, Rules};
 use session::Incarnation;
@@ -66,7 +65,7 @@ impl MembershipTask {
         let count = |ms: u64, holds| if holds { ms + millis(TICK) } else { 0 };
         self.healing.stuck_ms = count(self.healing.stuck_ms, is_stuck);
         self.healing.outranked_ms = count(self.healing.outranked_ms, is_outranked);
-        self.doubt_missing_sessions(&reached);
+        self.doubt_missing_sessions();
     }
 
     /// True if this node leads its group, or reaches the leader.
@@ -78,17 +77,18 @@ impl MembershipTask {
     /// True if this node or a peer knows a snapshot above this node's log: one of a generation that
     /// has lost its leader, or a forged one. Only a higher generation brings that node back.
     fn is_overtaken(&self) -> bool {
-        let Some(logged) = self.raft.voter().and_then(|voter| voter.cluster_snapshot()) else {
+        let Some(logged) = self.raft.voter().and_then(|voter| voter.snapshot_version()) else {
             return false;
         };
         let reported = self.peers.reported_versions(Instant::now());
         let mut versions = reported.into_iter().map(|(_, it)| it).chain(self.known.version());
-        versions.any(|version| version > logged.version() && self.is_plausible(version))
+        versions.any(|version| version > logged && self.is_plausible(version))
     }
 
     // Rule unknown-is-not-absent (V16).
-    fn doubt_missing_sessions(&self, reached: &BTreeMap<MemberName, ReachedNode>) {
-        let own = self.known.generation();
+    pub(super) fn doubt_missing_sessions(&self) {
+        // Without a view, this node cannot tell its future cluster from another one.
+        let own @ Some(_) = self.known.generation() else { return };
         let may_hold_sessions = |(name, node): (&MemberName, &ReachedNode)| {
             let is_elsewhere = node.generation.is_some() && node.generation != own;
             self.peers.details(name).map_or(is_elsewhere, |details| {
@@ -97,7 +97,8 @@ impl MembershipTask {
                 details.has_founded_blindly || details.may_hold_sessions && is_outside
             })
         };
-        if self.healing.has_founded_blindly() || reached.iter().any(may_hold_sessions) {
+        if self.healing.has_founded_blindly() || self.reached_nodes().iter().any(may_hold_sessions)
+        {
             self.driver.expect_other_cluster(OTHER_CLUSTER_DOUBT);
         }
     }
@@ -117,7 +118,9 @@ impl MembershipTask {
                 leads: status.leads(),
                 has_leader: status.details.is_some_and(|details| details.has_leader),
                 is_member: is_trusted && status.details.is_none_or(|details| details.is_member),
-                takes_part: status.details.is_some(),
+                // It would wait for the log of this node, which takes part in no such restore.
+                takes_part: status.details.is_some()
+                    && self.peers.released_log(&name).is_none_or(|log| !log.waits()),
             };
             (!status.is_silent(now) || has_leader && is_trusted).then_some((name, node))
         });
@@ -149,7 +152,7 @@ impl MembershipTask {
             is_member: self.can_continue_view(),
             leads,
             stuck_ms: self.healing.stuck_ms.max(blocked_ms),
-            other_views: self.known.other_views().filter(|view| self.may_follow(view)).collect(),
+            other_views: self.known.other_views().filter(|view| !view.is_restoring()).collect(),
             outranked_ms: self.healing.outranked_ms,
             seeds: self.discovery.answers(&reached.keys().cloned().collect()),
             has_founding_majority: self.needs_majority()
@@ -187,7 +190,7 @@ impl MembershipTask {
             // The others refuse this process, so it would only serve beside them.
             _ if name_in_use(&self.driver.endpoint.status()).is_some() => {}
             ClusterStep::Found if self.departure.is_requested() && !self.joining.was_member() => {}
-            ClusterStep::Found if self.founding() == Founding::Wait => {}
+            ClusterStep::Found if self.awaits_released_founder() => {}
             ClusterStep::Found => {
                 self.require_majority_of(self.record.size().unwrap_or(self.config.expect));
                 self.found().await;
@@ -238,9 +241,6 @@ impl MembershipTask {
         let begin = self.local.replication.begin(generation, protocol.max(WIRE_VERSION_MIN));
         let mut state = MembershipState::new(RaftSettings::default().slots, Rules::default());
         state.apply(generation, &begin).expect("the state is new and the generation is not 0");
-        if self.founding() == Founding::Restore {
-            state.begin_restore(self.restoring_members());
-        }
         // All of `expect` may be there before each address has been asked for its name.
         let has_timed_out = self.healing.stuck_ms >= RECOVER_AFTER_MS;
         let answers = self.discovery.answers(&reached);
@@ -253,10 +253,19 @@ impl MembershipTask {
         self.lead_new_group(state).await;
     }
 
+    /// Recovers for an operator, even with a minority.
+    pub(super) async fn recover_by_hand(&mut self) -> Result<Vec<String>, String> {
+        if let Some(refusal) = self.refuse_recovery() {
+            return Err(refusal);
+        }
+        self.driver.majority.replace_cluster(0);
+        Ok(self.recover().await)
+    }
+
     /// Continues the view in a new Raft group, with the members that this node reaches. Returns
     /// their names. A node that is not a member founds a cluster.
     // Rules recover-without-leader (G2), larger-cluster-outbids (G5).
-    pub(super) async fn recover(&mut self) -> Vec<String> {
+    async fn recover(&mut self) -> Vec<String> {
         let name = self.local.member_name();
         let Some(view) = self.known.view().filter(|_| self.can_continue_view()) else {
             self.found().await;
@@ -287,9 +296,9 @@ impl MembershipTask {
         let reported = self.peers.reported_versions(Instant::now()).into_iter().map(|(_, it)| it);
         let versions = reported.filter(|it| self.is_plausible(*it)).chain(self.known.version());
         let highest = versions.map(|it| it.epoch.max(it.group.generation)).max().unwrap_or(0);
-        // The restored processes must be new writers.
-        let epoch_max = index_max(self.driver.clock.now());
-        let logged = self.with_logs(|logs| logs.epochs().filter(|it| *it <= epoch_max).max());
+        // The members are new writers of the sessions that their logs restore.
+        let logged = self.driver.log.as_ref().and_then(|log| log.epoch());
+        let logged = logged.filter(|epoch| *epoch <= index_max(self.driver.clock.now()));
         let highest = highest.max(logged.unwrap_or(0));
         // The start number is random too, and differs between nodes.
         let random = getrandom::u64().unwrap_or(self.local.start);

@@ -6,22 +6,22 @@ use std::time::Duration;
 use membership::{AccessDenied, ProposeError};
 use protocol::clusters::RECOVER_AFTER_MS;
 use protocol::wire::WIRE_VERSION;
-use protocol::{CommandError, MembershipCommand, Rule, Rules, View};
+use protocol::{CommandError, Layout, MembershipCommand, Rule, Rules, View};
 use smol_str::SmolStr;
 use tokio::time::Instant;
 
 use super::proposals::ProposalKind;
 use super::{LocalNode, MembershipTask};
 
-/// The first member waits this long for a node in reach to join. That takes a few round trips and a
-/// sync, unless the node cannot join at all.
+/// The first members wait this long for a second one to catch up. That takes a few round trips and
+/// syncs, unless the node cannot join at all, or has much to copy.
 const SECOND_MEMBER_WAIT: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
 pub(super) struct Joining {
     was_member: bool,
-    /// When a view first had this process as its only member.
-    first_member_since: Option<Instant>,
+    /// When this process first was a member.
+    member_since: Option<Instant>,
     /// Why the voters denied the last request to join.
     denied: Option<AccessDenied>,
     /// Why this node does not ask to join.
@@ -108,16 +108,22 @@ impl Joining {
 }
 
 impl MembershipTask {
-    /// True while this process would begin to serve alone, although another node is about to join.
-    /// Its writes would be confirmed without a copy.
-    // Rule first-member-waits (G10).
-    pub(super) fn awaits_second_member(&mut self) -> bool {
-        let is_alone = self.known.view().is_some_and(|view| view.members.len() == 1);
-        if self.joining.was_member || !is_alone || self.listed_incarnation().is_none() {
-            return false;
+    /// Lets the first requests in, unless they would be served better in a moment.
+    pub(super) fn admit_requests(&mut self) {
+        if self.driver.is_member() && !self.driver.has_joined() {
+            let holds = self.awaits_second_member() || self.restoring.holds_requests;
+            self.driver.hold_requests(holds);
         }
-        let since = self.joining.first_member_since.get_or_insert_with(Instant::now);
-        since.elapsed() < SECOND_MEMBER_WAIT
+    }
+
+    /// True while a single member has all sessions, although another node is about to take copies.
+    /// A crash of that member would lose a write, or keep it unavailable for seconds.
+    // Rule first-member-waits (G10).
+    fn awaits_second_member(&mut self) -> bool {
+        let since = self.joining.member_since.get_or_insert_with(Instant::now);
+        let owners = self.driver.peers.cluster().view.layouts.first().map(Layout::owners_per_slot);
+        owners == Some(1)
+            && since.elapsed() < SECOND_MEMBER_WAIT
             && !self.driver.connected_peers().is_empty()
             && !Rules::default().off(Rule::FirstMemberWaits)
     }
@@ -143,13 +149,11 @@ impl MembershipTask {
         }
         let Some(incarnation) = self.driver.own_incarnation() else {
             // A node that was removed before it had handed over its sessions joins again to do so.
-            let can_return =
-                self.driver.has_sessions_to_return() && !self.reached_nodes().is_empty();
+            let can_return = self.driver.has_data_to_return() && !self.reached_nodes().is_empty();
             if self.departure.is_requested() && !can_return {
                 self.departure.complete();
             } else if self.listed_incarnation().is_none()
                 && self.joining.may_join(&self.local, view)
-                && self.driver.log.as_ref().is_none_or(|log| log.prepare_to_join())
             {
                 self.propose(ProposalKind::Join, join(&self.local));
             }

@@ -1,6 +1,7 @@
 //! The latest snapshot of this node's cluster, and those of other clusters in sight.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use membership::{ClusterSnapshot, MembershipMessage, RaftGroup, SnapshotVersion};
@@ -12,6 +13,7 @@ use transport::NodeName;
 
 use super::MembershipTask;
 use crate::cluster::peers::{member_incarnation, member_name};
+use crate::persistence::LogControl;
 
 /// Delay between two rounds of requests for snapshots.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(200);
@@ -36,6 +38,11 @@ impl KnownCluster {
 
     pub(super) fn view(&self) -> Option<&View> {
         self.snapshot.as_ref().map(|snapshot| &snapshot.view)
+    }
+
+    /// True if the shards have the view.
+    pub(super) const fn is_passed_on(&self) -> bool {
+        self.is_passed_on
     }
 
     pub(super) fn group(&self) -> Option<RaftGroup> {
@@ -145,9 +152,8 @@ impl MembershipTask {
     /// Adopts the snapshot of this node's voter. A forged log may go beyond every generation that
     /// other nodes accept; the voter is then replaced by an empty one.
     pub(super) async fn adopt_logged_snapshot(&mut self) {
-        let Some(snapshot) = self.raft.voter().and_then(|voter| voter.cluster_snapshot()) else {
-            return;
-        };
+        let voter = self.raft.voter().filter(|it| it.snapshot_version() > self.known.version());
+        let Some(snapshot) = voter.and_then(|voter| voter.cluster_snapshot()) else { return };
         // This node's own generation may be a little ahead of the bound.
         let later = self.driver.clock.now().plus(RECOVER_AFTER_MS);
         if highest_index(snapshot.version()) <= index_max(later) {
@@ -186,26 +192,18 @@ impl MembershipTask {
         self.healing.handle_new_generation();
     }
 
-    /// This process is without a cluster again, as at its start.
-    pub(super) fn forget_cluster(&mut self) {
-        self.forget_group();
-        self.known.retired.extend(self.listed_incarnation());
-        self.known.snapshot = None;
-        self.known.others.clear();
-        self.driver.forget_view();
-    }
-
     /// Passes the known view to the shards, once it is in the log.
     // Rule views-synced-first (J3).
     pub(super) fn pass_view_on(&mut self) {
-        if self.awaits_second_member() {
-            return;
-        }
         let (Some(view), None) = (self.known.view(), self.retired_incarnation()) else { return };
-        let is_logged = || self.driver.log.as_ref().is_none_or(|log| log.prepare_for(view));
-        if self.known.is_passed_on || view.is_failed_restore() || !is_logged() {
+        let is_logged =
+            |log: &Arc<LogControl>| log.prepare_for(view, self.driver.clock.cluster_time());
+        if self.known.is_passed_on || !self.driver.log.as_ref().is_none_or(is_logged) {
             return;
         }
+        self.doubt_missing_sessions();
+        // The first requests wait until `admit_requests` has looked at this view.
+        self.driver.hold_requests(true);
         let before = self.driver.own_incarnation();
         self.driver.handle_view(view);
         if self.driver.is_member() {

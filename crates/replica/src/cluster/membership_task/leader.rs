@@ -25,7 +25,7 @@ const EXPIRE_ABSENT_VERSION: u8 = 5;
 impl MembershipTask {
     /// Does nothing unless this node leads.
     pub(super) fn lead(&mut self) {
-        if let Some(raft) = self.raft.status_as_leader() {
+        if let Some(raft) = self.raft.status_as_leader().cloned() {
             self.remove_failed_members(raft.term);
             self.change_voters(&raft);
             self.follow_configurations();

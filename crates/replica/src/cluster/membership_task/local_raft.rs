@@ -19,6 +19,8 @@ pub(super) struct LocalRaft {
     driver: Arc<Driver>,
     pub(super) rpc: Arc<RaftRpc>,
     voter: Option<Arc<Voter>>,
+    /// That of the voter at the last [`refresh`](Self::refresh). One step reads it many times.
+    status: Option<VoterStatus>,
     views: Option<watch::Receiver<Arc<View>>>,
     /// Separate from the quota of the queue: proposals that wait for a quorum must not keep the
     /// leader's status out.
@@ -31,6 +33,7 @@ impl LocalRaft {
             driver: driver.clone(),
             rpc: Arc::new(RaftRpc::new(driver)),
             voter: None,
+            status: None,
             views: None,
             requests: PeerQuota::default(),
         }
@@ -40,8 +43,12 @@ impl LocalRaft {
         self.voter.clone()
     }
 
-    pub(super) fn status(&self) -> Option<VoterStatus> {
-        self.voter.as_ref().map(|voter| voter.status())
+    pub(super) fn refresh(&mut self) {
+        self.status = self.voter.as_ref().map(|voter| voter.status());
+    }
+
+    pub(super) const fn status(&self) -> Option<&VoterStatus> {
+        self.status.as_ref()
     }
 
     pub(super) fn raft_id(&self) -> Option<RaftId> {
@@ -49,8 +56,8 @@ impl LocalRaft {
     }
 
     /// The Raft status, if this node leads.
-    pub(super) fn status_as_leader(&self) -> Option<RaftStatus> {
-        self.status()?.raft.filter(is_leading)
+    pub(super) fn status_as_leader(&self) -> Option<&RaftStatus> {
+        self.status()?.raft.as_ref().filter(|raft| is_leading(raft))
     }
 
     pub(super) fn leads(&self) -> bool {
@@ -103,6 +110,7 @@ impl LocalRaft {
             Ok(voter) => {
                 self.views = Some(voter.views());
                 self.voter = Some(Arc::new(voter));
+                self.refresh();
             }
             Err(error) => tracing::error!("this node cannot vote: {error}"),
         }
@@ -110,6 +118,7 @@ impl LocalRaft {
 
     pub(super) async fn stop(&mut self) {
         self.views = None;
+        self.status = None;
         if let Some(voter) = self.voter.take() {
             voter.stop().await;
         }

@@ -47,6 +47,7 @@ use transport::NodeName;
 use crate::cluster::driver::{Driver, MembershipEvent, millis};
 use crate::cluster::peers::member_name;
 use crate::config::{ClusterSection, ReplicationSection};
+use crate::persistence::RestoreProgress;
 use departure::Departure;
 use discovery::Discovery;
 use healing::Healing;
@@ -54,7 +55,7 @@ use joining::Joining;
 use known_cluster::KnownCluster;
 use local_raft::LocalRaft;
 pub(crate) use member_record::MemberRecord;
-use peer_statuses::PeerStatuses;
+use peer_statuses::{Addition, PeerStatuses};
 pub(crate) use progress::Progress;
 use progress::ProgressLog;
 use proposals::Proposals;
@@ -70,6 +71,8 @@ pub(crate) const EVENTS_MAX: usize = 4_096;
 
 /// Commands from within this process that wait for this task.
 const COMMANDS_MAX: usize = 64;
+
+const STOPPING: &str = "this node is stopping";
 
 /// This node, as it introduces itself to the cluster.
 #[derive(Clone, Debug)]
@@ -101,7 +104,11 @@ enum Command {
     Leave(oneshot::Sender<()>),
     Propose(MembershipCommand, oneshot::Sender<Result<u64, ProposeError>>),
     /// Found a new Raft group with the members that this node reaches; answered with their names.
-    Recover(oneshot::Sender<Vec<String>>),
+    Recover(oneshot::Sender<Result<Vec<String>, String>>),
+    /// Restore the sessions without the missing logs; answered with what was waiting.
+    Restore(oneshot::Sender<Result<RestoreProgress, String>>),
+    /// All writes are flushed; answered when the process may exit.
+    Finish(oneshot::Sender<()>),
     /// End the task; answered when Raft has stopped.
     Stop(oneshot::Sender<()>),
 }
@@ -168,6 +175,11 @@ impl MembershipHandle {
         self.send(Command::Leave).await;
     }
 
+    /// Tells the members that stop with this node that they have all its writes.
+    pub(crate) async fn finish(&self) {
+        self.send(Command::Finish).await;
+    }
+
     /// Ends the task.
     pub(crate) async fn stop(&self) {
         self.send(Command::Stop).await;
@@ -183,7 +195,12 @@ impl MembershipHandle {
     /// Founds a new Raft group with the members that this node reaches, at once and even if they
     /// are a minority. Returns their names.
     pub(crate) async fn recover(&self) -> Result<Vec<String>, String> {
-        self.send(Command::Recover).await.ok_or_else(|| "this node is stopping".to_owned())
+        self.send(Command::Recover).await.ok_or(STOPPING)?
+    }
+
+    /// Restores the sessions that are set aside, without the missing logs. Returns what was waiting.
+    pub(crate) async fn restore(&self) -> Result<RestoreProgress, String> {
+        self.send(Command::Restore).await.ok_or(STOPPING)?
     }
 
     /// Proposes a change of the membership to the leader.
@@ -228,6 +245,8 @@ impl MembershipTask {
     ) {
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        // The first status must have the report.
+        self.advance_restore();
         loop {
             tokio::select! {
                 event = events.recv() => {
@@ -243,10 +262,9 @@ impl MembershipTask {
                         let proposed = self.propose_to_leader(command);
                         tokio::spawn(async move { done.send(proposed.await) });
                     }
-                    Some(Command::Recover(done)) => {
-                        self.driver.majority.replace_cluster(0);
-                        let _ = done.send(self.recover().await);
-                    }
+                    Some(Command::Recover(done)) => _ = done.send(self.recover_by_hand().await),
+                    Some(Command::Restore(done)) => _ = done.send(self.give_up_missing_logs()),
+                    Some(Command::Finish(done)) => self.departure.finish(done),
                     Some(Command::Stop(done)) => {
                         self.raft.stop().await;
                         let _ = done.send(());
@@ -267,10 +285,12 @@ impl MembershipTask {
 
     /// Carries out every step that is possible now.
     async fn advance(&mut self) {
+        self.raft.refresh();
         self.adopt_logged_snapshot().await;
-        self.advance_restore().await;
         self.heal().await;
         self.pass_view_on();
+        self.advance_restore();
+        self.admit_requests();
         if let (Some(voter), Some(snapshot)) = (self.raft.voter(), self.known.snapshot()) {
             // A voter that was replaced while it was away learns of it in no other way.
             voter.observe(snapshot);
@@ -279,16 +299,18 @@ impl MembershipTask {
         self.advance_member();
         self.discovery.connect(&self.driver, self.known.other_views());
         self.broadcast_status();
+        self.send_lists();
+        self.advance_finish();
         self.publish_progress();
     }
 
     fn handle_tick(&mut self) {
+        self.raft.refresh();
         let unreachable = self.driver.unreachable_members();
         self.suspected.update(self.known.view(), unreachable, Instant::now());
         self.disconnect_silent_peers();
         self.lead();
         self.tick_healing();
-        self.tick_restore();
         self.peers.forget_silent(self.known.view());
     }
 
@@ -300,7 +322,8 @@ impl MembershipTask {
     fn handle_event(&mut self, event: MembershipEvent) -> bool {
         match event {
             MembershipEvent::Connected(peer) => {
-                self.send_status(&peer, self.own_status(), self.own_details());
+                self.restoring.handle_connected(&member_name(&peer));
+                self.send_status(&peer, self.own_status());
             }
             MembershipEvent::Disconnected(peer) => {
                 self.raft.rpc.handle_disconnected(&peer);
@@ -320,13 +343,22 @@ impl MembershipTask {
 
     fn handle_message(&mut self, peer: &NodeName, message: MembershipMessage) -> bool {
         match message {
-            MembershipMessage::NodeStatus(status) => self.handle_status(peer, status, None),
+            MembershipMessage::NodeStatus(status) => {
+                self.handle_status(peer, status, None, Addition::None);
+            }
             MembershipMessage::DetailedStatus(status, details) => {
-                self.handle_status(peer, status, Some(details));
+                self.handle_status(peer, status, Some(details), Addition::None);
             }
             MembershipMessage::StatusWithLog(status, details, offer) => {
-                self.handle_status(peer, status, Some(details));
-                self.peers.handle_offer(peer, *offer);
+                self.handle_status(peer, status, Some(details), Addition::ReleasedLog(offer.log));
+            }
+            MembershipMessage::StatusWithReport(status, details, report) => {
+                self.handle_status(peer, status, Some(details), Addition::Report(*report));
+            }
+            MembershipMessage::ProcessList(list) => {
+                if let Some(log) = &self.driver.log {
+                    log.handle_list(member_name(peer), *list);
+                }
             }
             MembershipMessage::ClusterSnapshot(snapshot) => self.handle_snapshot(peer, *snapshot),
             MembershipMessage::SnapshotRequest => {
@@ -350,7 +382,16 @@ impl MembershipTask {
         true
     }
 
-    fn handle_status(&mut self, peer: &NodeName, status: NodeStatus, details: Option<NodeDetails>) {
+    fn handle_status(
+        &mut self,
+        peer: &NodeName,
+        status: NodeStatus,
+        details: Option<NodeDetails>,
+        addition: Addition,
+    ) {
+        if matches!(addition, Addition::None) {
+            self.take_released_log(&member_name(peer));
+        }
         if status.leads && status.seen.map(|seen| seen.group) == self.known.group() {
             // The next leader needs to know it.
             self.last_unanimous = details.and_then(|it| it.last_unanimous).or(self.last_unanimous);
@@ -359,7 +400,7 @@ impl MembershipTask {
             let now_ms = self.now_ms();
             self.suspected.reports.handle_report(incarnation, status.suspects.clone(), now_ms);
         }
-        self.peers.handle_status(peer, status, details, Instant::now());
+        self.peers.handle_status(peer, status, details, addition, Instant::now());
     }
 
     /// Passes a request of a peer to the voter of this node.
@@ -377,12 +418,13 @@ impl MembershipTask {
     }
 
     /// True if a process of that name may not join yet, because its member has just failed. A
-    /// process that returns with its sessions has not crashed, and may join at once.
+    /// process that returns with its sessions, or with a log of them, may join at once.
     // Rules flapping-quarantine (D6), return-with-data (V11).
     fn is_quarantined(&self, name: &MemberName, start: u64) -> bool {
         let mut absent = self.known.view().into_iter().flat_map(|view| &view.absent);
         let returns = absent.any(|absent| absent.name == *name && absent.start == start)
-            || self.peers.details(name).is_some_and(|details| details.may_hold_sessions);
+            || self.peers.details(name).is_some_and(|details| details.may_hold_sessions)
+            || self.peers.log_report(name).is_some_and(|log| log.restoring.is_some());
         !returns && self.suspected.reports.wait_to_join(name, self.now_ms()).is_some()
     }
 

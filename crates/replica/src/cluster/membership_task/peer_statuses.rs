@@ -4,7 +4,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use membership::{BootstrapState, LogOffer, NodeDetails, NodeStatus, RaftGroup, SnapshotVersion};
+use membership::{BootstrapState, NodeDetails, NodeReport, NodeStatus, RaftGroup, SnapshotVersion};
+use protocol::persistence::{LogReport, LogStatus};
 use protocol::{MemberName, View};
 use tokio::time::Instant;
 use transport::NodeName;
@@ -27,8 +28,15 @@ pub(super) struct PeerStatus {
     pub(super) status: NodeStatus,
     /// `None` if it supports only wire version 4.
     pub(super) details: Option<NodeDetails>,
-    /// Only while it has a log and no cluster.
-    pub(super) offer: Option<LogOffer>,
+    addition: Addition,
+}
+
+/// What comes with a status, besides the details.
+pub(super) enum Addition {
+    None,
+    /// The peer speaks wire version 5, and has a log but no cluster.
+    ReleasedLog(LogStatus),
+    Report(NodeReport),
 }
 
 impl PeerStatus {
@@ -47,6 +55,14 @@ impl PeerStatus {
             BootstrapState::NotJoined { .. } => None,
         };
         self.group().or_else(on_disk).map(|group| group.generation)
+    }
+
+    /// `None` if it does not support wire version 6.
+    pub(super) const fn report(&self) -> Option<&NodeReport> {
+        match &self.addition {
+            Addition::Report(report) => Some(report),
+            Addition::None | Addition::ReleasedLog(_) => None,
+        }
     }
 
     pub(super) fn leads(&self) -> bool {
@@ -70,6 +86,22 @@ impl PeerStatuses {
         self.peers.get(name)?.details
     }
 
+    /// What that node says about its log, if it has one.
+    pub(super) fn log_report(&self, name: &MemberName) -> Option<&LogReport> {
+        self.peers.get(name)?.report()?.log.as_ref()
+    }
+
+    pub(super) fn released_log(&self, name: &MemberName) -> Option<&LogStatus> {
+        match &self.peers.get(name)?.addition {
+            Addition::ReleasedLog(log) => Some(log),
+            Addition::None | Addition::Report(_) => None,
+        }
+    }
+
+    pub(super) fn has_any_log(&self) -> bool {
+        self.peers.values().filter_map(PeerStatus::report).any(|report| report.log.is_some())
+    }
+
     /// The snapshot versions of the peers that are not silent. The latest report comes first.
     pub(super) fn reported_versions(&self, now: Instant) -> Vec<(&MemberName, SnapshotVersion)> {
         let mut peers: Vec<_> = self.peers.iter().filter(|(_, it)| !it.is_silent(now)).collect();
@@ -88,6 +120,7 @@ impl PeerStatuses {
         peer: &NodeName,
         status: NodeStatus,
         details: Option<NodeDetails>,
+        addition: Addition,
         now: Instant,
     ) {
         self.silent_ticks.remove(peer);
@@ -95,14 +128,7 @@ impl PeerStatuses {
         let before = self.peers.get(&name).filter(|before| !before.is_silent(now));
         let alive_since = before.map_or(now, |before| before.alive_since);
         self.peers
-            .insert(name, PeerStatus { received: now, alive_since, status, details, offer: None });
-    }
-
-    /// Completes the status that has just arrived.
-    pub(super) fn handle_offer(&mut self, peer: &NodeName, offer: LogOffer) {
-        if let Some(peer) = self.peers.get_mut(&member_name(peer)) {
-            peer.offer = Some(offer);
-        }
+            .insert(name, PeerStatus { received: now, alive_since, status, details, addition });
     }
 
     pub(super) fn handle_disconnected(&mut self, peer: &NodeName) {

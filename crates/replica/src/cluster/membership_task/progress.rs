@@ -1,9 +1,10 @@
 //! Publishes this node's progress in joining the cluster, for health and status.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use membership::ClusterSnapshot;
-use protocol::MemberName;
+use protocol::{Copies, Member, MemberName};
 use tokio::time::Instant;
 
 use super::MembershipTask;
@@ -11,6 +12,7 @@ use super::debounced::Debounced;
 use super::discovery::joined;
 use crate::config::Backups;
 use crate::limits::FIRST_JOIN_TIMEOUT;
+use crate::persistence::RestoreProgress;
 
 /// A member reports that no seed runs after this time. A restart of the seed, or a DNS name that
 /// lags behind a rollout, takes less.
@@ -31,6 +33,17 @@ pub(crate) struct Progress {
     pub(crate) isolation: Option<String>,
     /// Why Raft is not running on this node.
     pub(crate) problem: Option<String>,
+    pub(crate) restore: RestoreProgress,
+    /// What the members say about themselves.
+    pub(crate) members: BTreeMap<MemberName, MemberSettings>,
+}
+
+/// `None` stands for what a member has not said.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct MemberSettings {
+    pub(crate) has_log: Option<bool>,
+    /// The number of copies in its configuration.
+    pub(crate) configured: Option<Copies>,
 }
 
 /// What was logged of the progress.
@@ -46,6 +59,7 @@ pub(super) struct ProgressLog {
     /// When a node last answered at a seed.
     seed_seen: Option<Instant>,
     stuck: Debounced,
+    restore: Debounced,
 }
 
 impl ProgressLog {
@@ -78,6 +92,7 @@ impl MembershipTask {
             let problem = self.driver.endpoint.certificate_problem();
             problem.filter(|it| it.prevents_links()).map_or(symptom, |it| it.to_string())
         };
+        let members = known.into_iter().flat_map(|known| &known.view.members);
         let progress = Progress {
             waits_for: self.waits_for().map(cause),
             group: known.map(|it| format!("{}.{}", it.group.generation, it.group.founder)),
@@ -85,10 +100,20 @@ impl MembershipTask {
             leader: leader.or_else(reported_leader),
             stuck: known.and_then(|known| self.stuck(known)).map(cause),
             isolation: self.isolation(),
-            problem: status.and_then(|status| status.problem).map(|problem| problem.to_string()),
+            problem: status.and_then(|status| status.problem.as_ref()).map(ToString::to_string),
+            restore: self.restoring.progress.clone(),
+            members: members.map(|it| (it.name.clone(), self.settings_of(it))).collect(),
         };
         self.log_progress(&progress);
         self.progress.send_replace(progress);
+    }
+
+    fn settings_of(&self, member: &Member) -> MemberSettings {
+        let configured = match member.name == self.local.member_name() {
+            true => Some(self.local.replication.configured()),
+            false => self.peers.details(&member.name).map(|details| details.configured),
+        };
+        MemberSettings { has_log: self.has_log(&member.name), configured }
     }
 
     fn log_progress(&mut self, progress: &Progress) {
@@ -97,9 +122,12 @@ impl MembershipTask {
         let waits_for = progress.waits_for.clone().filter(|_| self.joining.blocker().is_none());
         let shortage = self.known.view().and_then(Backups::of).and_then(Backups::shortage);
         self.log.note_waiting(waits_for, now);
-        let ProgressLog { few_backups, isolation, stuck, .. } = &mut self.log;
-        let warnings =
-            [few_backups.update(shortage, now), isolation.update(progress.isolation.clone(), now)];
+        let ProgressLog { few_backups, isolation, stuck, restore, .. } = &mut self.log;
+        let warnings = [
+            few_backups.update(shortage, now),
+            isolation.update(progress.isolation.clone(), now),
+            restore.update(progress.restore.problem(), now),
+        ];
         warnings.into_iter().flatten().for_each(|text| tracing::warn!("{text}"));
         let was_stuck = stuck.is_logged();
         match stuck.update(progress.stuck.clone(), now) {
@@ -164,8 +192,6 @@ impl MembershipTask {
         Some(if reached.values().any(|node| node.generation.is_some()) {
             let remedy = if self.needs_majority() { RECOVER_BY_HAND } else { "" };
             format!("waiting for the cluster to elect a leader{missing}{remedy}")
-        } else if let Some(logs) = self.missing_logs() {
-            format!("{logs}{missing}")
         } else if self.needs_majority() && !self.has_founding_majority() {
             format!(
                 "waiting for nodes: {answered} are up, which is not known to be a \

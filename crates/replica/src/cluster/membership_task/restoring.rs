@@ -1,139 +1,163 @@
-//! Restores sessions from the logs after a full stop. The decisions are in
+//! Exchanges reports and lists of processes between the logs of the nodes. The decisions are in
 //! [`protocol::persistence`]; this part measures what they need and carries them out.
 
-use membership::LogOffer;
-use protocol::persistence::{Founding, Leaderless, LogStatus, Logs, RestorePolicy, may_follow};
-use protocol::wire::WIRE_VERSION;
-use protocol::{Member, MemberName, Rules, View};
-use smol_str::SmolStr;
+use std::collections::BTreeMap;
+use std::time::Duration;
 
-use super::discovery::joined;
-use super::{MembershipTask, TICK};
+use membership::MembershipMessage;
+use protocol::clusters::RECOVER_AFTER_MS;
+use protocol::persistence::{ListId, LogReport, Unrestored};
+use protocol::{Layout, Member, MemberName, View};
+use tokio::time::Instant;
+
+use super::MembershipTask;
 use crate::cluster::driver::millis;
+use crate::persistence::RestoreProgress;
+
+/// A member that has sessions to restore gets the list again after this time, in case it was dropped.
+const LIST_REPEAT_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(super) struct Restoring {
-    /// For how long this node, without a cluster, has seen incomplete logs. A sum of ticks.
-    waited_ms: u64,
+    /// That of this node; `None` without a log.
+    pub(super) report: Option<LogReport>,
+    /// The sum of the reports in reach.
+    pub(super) progress: RestoreProgress,
+    /// True while sessions that the cluster needs are about to return.
+    pub(super) holds_requests: bool,
+    /// The list that each member has got, and when.
+    sent: BTreeMap<MemberName, (ListId, Instant)>,
+}
+
+impl Restoring {
+    pub(super) fn handle_connected(&mut self, peer: &MemberName) {
+        self.sent.remove(peer);
+    }
 }
 
 impl MembershipTask {
-    /// What this node tells its peers while it has a log and no cluster.
-    pub(super) fn own_offer(&self) -> Option<LogOffer> {
-        Some(LogOffer {
-            log: self.own_log().filter(|_| self.known.view().is_none())?,
-            address: SmolStr::from(&self.local.address),
-            zone: self.local.zone.clone(),
-        })
-    }
-
-    fn own_log(&self) -> Option<LogStatus> {
-        self.driver.log.as_ref().map(|log| log.log_status())
-    }
-
-    /// The offers of the nodes in reach.
-    fn offers(&self) -> impl Iterator<Item = (MemberName, &LogOffer)> {
-        let offer = |name| self.peers.get(&name)?.offer.as_ref().map(|offer| (name, offer));
-        self.reached_nodes().into_keys().filter_map(offer)
-    }
-
-    fn policy(&self) -> RestorePolicy {
-        // A node without a log also waits for the others, but judges no age.
-        let return_within_ms = millis(self.config.return_within);
-        let without_log =
-            RestorePolicy { max_age_ms: 0, return_within_ms, rules: Rules::default() };
-        self.driver.log.as_ref().map_or(without_log, |log| log.policy)
-    }
-
-    /// Reads the logs in reach, with the one of this node.
-    pub(super) fn with_logs<T>(&self, read: impl FnOnce(Logs<'_>) -> T) -> T {
-        let own = self.own_log();
-        read(Logs::new(self.offers().map(|(_, offer)| &offer.log).chain(&own), &self.policy()))
-    }
-
-    pub(super) fn tick_restore(&mut self) {
-        let waits = self.known.view().is_none() && self.with_logs(|logs| logs.are_incomplete());
-        self.restoring.waited_ms = if waits { self.restoring.waited_ms + millis(TICK) } else { 0 };
-    }
-
-    /// Gives up a restore that has failed, or sessions that do not count.
-    // Rule restore-is-a-barrier (J7).
-    pub(super) async fn advance_restore(&mut self) {
-        if self.must_wait_again() {
-            tracing::warn!("a node has failed during the start; waiting for all logs again");
-            self.raft.stop().await;
-            self.forget_cluster();
+    /// Takes the next steps of this node's log, and tells the shards what all logs may yet bring.
+    pub(super) fn advance_restore(&mut self) {
+        if self.driver.log.is_none() && !self.peers.has_any_log() {
+            self.restoring.progress = RestoreProgress::default();
+            self.restoring.holds_requests = false;
+            return self.driver.expect_sessions(Unrestored::Nothing);
         }
-        if let (Some(log), None) = (&self.driver.log, self.known.view()) {
-            let others: Vec<&LogStatus> = self.offers().map(|(_, offer)| &offer.log).collect();
-            log.review(&others, self.restoring.waited_ms, self.driver.clock.now());
-        }
-    }
-
-    /// True if this node knows a view in which it will never serve, and logs can be restored.
-    fn must_wait_again(&self) -> bool {
-        let Some(view) = self.known.view() else { return false };
-        let stuck_ms = self.healing.stuck_ms();
-        let leaderless = Leaderless {
-            view,
-            stuck_ms,
-            was_member: self.joining.was_member(),
-            reaches_waiting_log: stuck_ms > 0 && self.offers().any(|(_, offer)| offer.log.waits()),
+        let reached = self.reached_nodes();
+        let peers: BTreeMap<MemberName, Option<&LogReport>> =
+            reached.keys().map(|name| (name.clone(), self.peers.log_report(name))).collect();
+        let own =
+            self.driver.review_log(peers.clone(), self.known.is_passed_on(), self.has_copies());
+        let is_established = own.as_ref().is_some_and(|own| own.is_established);
+        let level_of = |name: &MemberName, report: &LogReport| {
+            // Until it has the view, a node cannot tell that this cluster has its sessions.
+            let is_uninformed =
+                is_established && reached[name].generation != self.known.generation();
+            report.unrestored.min(if is_uninformed {
+                Unrestored::Awaited
+            } else {
+                Unrestored::Needed
+            })
         };
-        view.is_failed_restore() || leaderless.must_wait_again()
+        let levels = peers.iter().filter_map(|(name, report)| Some(level_of(name, (*report)?)));
+        let level = levels.chain(own.as_ref().map(|own| own.unrestored)).max().unwrap_or_default();
+        let reports = || peers.values().flatten().copied().chain(&own);
+        self.driver.expect_sessions(level);
+        self.restoring.holds_requests = reports().any(LogReport::holds_requests);
+        self.restoring.progress = RestoreProgress::of(reports());
+        self.restoring.report = own;
     }
 
-    /// How this node would found a cluster now.
-    pub(super) fn founding(&self) -> Founding {
-        match self.known.view() {
-            Some(_) => Founding::Empty,
-            None => self.with_logs(|logs| logs.founding(self.restoring.waited_ms)),
+    /// True if each logout that this node has confirmed, or will confirm, is on another node too.
+    // Rule spare-log (J9).
+    fn has_copies(&self) -> bool {
+        let Some(view) = self.known.view().filter(|view| has_two_owners(view)) else {
+            return false;
+        };
+        if self.departure.is_finishing() {
+            return self.driver.is_idle();
+        }
+        self.local.replication.ack_required && view.next_layout().is_none()
+    }
+
+    /// Call it after the status has left: a member must not restore before it has this report.
+    // Rule known-processes (J5).
+    pub(super) fn send_lists(&mut self) {
+        let Some((log, view)) = self.driver.log.as_ref().zip(self.known.view()) else { return };
+        let Some(id) = log.list_id().filter(|_| self.known.is_passed_on()) else { return };
+        let now = Instant::now();
+        let sent = &mut self.restoring.sent;
+        sent.retain(|_, (sent_id, _)| *sent_id == id);
+        for Member { name, .. } in &view.members {
+            let Some(report) = self.peers.log_report(name) else { continue };
+            let needs_list = report.restoring.is_some() || !report.missing.is_empty();
+            let is_due = sent
+                .get(name)
+                .is_none_or(|(_, at)| needs_list && now >= *at + LIST_REPEAT_INTERVAL);
+            if is_due
+                && let Ok(peer) = name.0.parse()
+                && let Some(list) = log.list()
+                && self.driver.send_message(&peer, &MembershipMessage::ProcessList(Box::new(list)))
+            {
+                sent.insert(name.clone(), (id, now));
+            }
         }
     }
 
-    /// The first members of a restore: this node, and all in reach that have a log.
-    pub(super) fn restoring_members(&self) -> Vec<Member> {
-        let member = |name, address, zone, start| Member {
-            address,
-            zone,
-            start,
-            version: WIRE_VERSION,
-            ..Member::without_process(name)
+    /// Restores the sessions without the logs that are missing. Returns what was waiting.
+    pub(super) fn give_up_missing_logs(&self) -> Result<RestoreProgress, String> {
+        let log = self.driver.log.as_ref().ok_or("it has no persistence.dir; ask another node")?;
+        log.give_up(&self.restoring.progress.missing, self.driver.clock.cluster_time());
+        Ok(self.restoring.progress.clone())
+    }
+
+    /// Why a recovery is the wrong step now, if it is.
+    pub(super) fn refuse_recovery(&self) -> Option<String> {
+        // Only an operator can get a minority going, and its sessions stay set aside.
+        let needs_operator = self.needs_majority() && !self.has_leader();
+        let progress = &self.restoring.progress;
+        let is_starting =
+            !self.driver.is_member() && self.started.elapsed() < self.config.return_within;
+        let waits = progress.waits_until.is_some() || is_starting;
+        (waits && !progress.missing.is_empty() && !needs_operator).then(|| progress.refusal())
+    }
+
+    /// True if that node, of wire version 5, can restore its sessions without this one's log. It
+    /// must found the cluster then: it deletes its sessions when it joins one.
+    pub(super) fn restores_without_this_node(&self, peer: &MemberName) -> bool {
+        let waiting = self.peers.released_log(peer).filter(|log| log.waits());
+        let members = waiting.and_then(|log| log.history.view.as_ref()).map(|view| &view.members);
+        members
+            .is_some_and(|members| members.values().all(|name| *name != self.local.member_name()))
+    }
+
+    /// True while such a node is in reach. It gives up after `cluster.return_within`.
+    pub(super) fn awaits_released_founder(&self) -> bool {
+        self.healing.stuck_ms() < millis(self.config.return_within) + 2 * RECOVER_AFTER_MS
+            && self.reached_nodes().keys().any(|name| self.restores_without_this_node(name))
+    }
+
+    /// That node, of wire version 5, may have just found a cluster. It brings the ends of its log.
+    pub(super) fn take_released_log(&self, peer: &MemberName) {
+        if let Some((own, theirs)) = self.driver.log.as_ref().zip(self.peers.released_log(peer)) {
+            own.handle_released_log(peer, theirs, self.driver.clock.cluster_time());
+        }
+    }
+
+    /// Whether a member writes a log; `None` if it does not say.
+    pub(super) fn has_log(&self, member: &MemberName) -> Option<bool> {
+        let log = match *member == self.local.member_name() {
+            true => &self.restoring.report,
+            false => &self.peers.get(member)?.report()?.log,
         };
-        let others = self.offers().filter_map(|(name, LogOffer { log, address, zone })| {
-            Some(member(name, address.clone(), zone.clone(), *log.history.starts.last()?))
-        });
-        let local = &self.local;
-        let address = SmolStr::from(&local.address);
-        others
-            .chain([member(local.member_name(), address, local.zone.clone(), local.start)])
-            .collect()
+        Some(log.as_ref().is_some_and(|log| log.is_written))
     }
+}
 
-    pub(super) fn may_follow(&self, other: &View) -> bool {
-        may_follow(other, self.known.view(), self.local.start, self.own_log().as_ref())
-    }
-
-    /// True if that peer has stopped with this cluster, is back, and waits for its end.
-    pub(super) fn awaits_full_stop(&self, peer: &MemberName) -> bool {
-        let log = self.peers.get(peer).and_then(|peer| peer.offer.as_ref()).map(|offer| &offer.log);
-        let start = log.and_then(|log| log.history.starts.last());
-        self.known
-            .view()
-            .zip(start)
-            .is_some_and(|(view, start)| !may_follow(view, None, *start, log))
-    }
-
-    /// Says whose logs this node waits for, if it does.
-    pub(super) fn missing_logs(&self) -> Option<String> {
-        let missing = self.with_logs(|logs| logs.any_waits().then(|| logs.missing()))?;
-        let limit = self.config.return_within;
-        (!missing.is_empty()).then(|| {
-            format!(
-                "waiting for the logs of {} to restore the sessions: start these nodes with their \
-                 persistence.dir, or users sign in again after {limit:?} (cluster.return_within)",
-                joined(missing)
-            )
-        })
-    }
+/// True if every slot has two owners in each layout.
+pub(super) fn has_two_owners(view: &View) -> bool {
+    let is_present = |member: &Member| member.incarnation.is_some_and(|it| view.contains(it));
+    let is_whole =
+        |layout: &Layout| layout.owners_per_slot() >= 2 && layout.members.iter().all(is_present);
+    view.layouts.iter().all(is_whole)
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use membership::{BootstrapState, MembershipMessage, NodeDetails, NodeStatus};
+use membership::{BootstrapState, MembershipMessage, NodeDetails, NodeReport, NodeStatus};
 use protocol::MemberName;
 use tokio::time::Instant;
 use transport::NodeName;
@@ -20,9 +20,20 @@ const REPEATS_PER_FULL_BROADCAST: u32 = 60;
 /// The first wire version with [`NodeDetails`].
 const DETAILS_VERSION: u8 = 5;
 
+/// The first wire version with a [`NodeReport`].
+const REPORT_VERSION: u8 = 6;
+
+/// All that this node says about itself.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct OwnStatus {
+    status: NodeStatus,
+    details: NodeDetails,
+    report: NodeReport,
+}
+
 #[derive(Default)]
 pub(super) struct StatusBroadcast {
-    last: Option<(NodeStatus, NodeDetails)>,
+    last: Option<OwnStatus>,
     sent: Option<Instant>,
     /// How often the same status was repeated.
     repeats: u32,
@@ -36,31 +47,34 @@ enum Recipients {
 
 impl StatusBroadcast {
     /// The recipients of the status; `None` if it is not due.
-    fn next(&mut self, status: &(NodeStatus, NodeDetails), now: Instant) -> Option<Recipients> {
-        let is_changed = self.last.as_ref() != Some(status);
+    fn next(&mut self, own: &OwnStatus, now: Instant) -> Option<Recipients> {
+        let is_changed = self.last.as_ref() != Some(own);
         if !is_changed && self.sent.is_some_and(|sent| now < sent + REPEAT_INTERVAL) {
             return None;
         }
         self.repeats = if is_changed { 0 } else { self.repeats.wrapping_add(1) };
-        self.last = Some(status.clone());
+        self.last = Some(own.clone());
         self.sent = Some(now);
-        let is_full = status.0.leads || self.repeats.is_multiple_of(REPEATS_PER_FULL_BROADCAST);
+        let is_full = own.status.leads || self.repeats.is_multiple_of(REPEATS_PER_FULL_BROADCAST);
         Some(if is_full { Recipients::AllPeers } else { Recipients::VotersAndNeighbours })
     }
 }
 
 impl MembershipTask {
-    pub(super) fn own_status(&self) -> NodeStatus {
+    pub(super) fn own_status(&self) -> OwnStatus {
         let directory = self.raft.raft_id().zip(self.raft.group().map(BootstrapState::Joined));
-        NodeStatus {
+        let status = NodeStatus {
             directory,
             seen: self.known.version(),
             suspects: self.suspected.get().clone(),
             leads: self.raft.leads(),
-        }
+        };
+        let report =
+            NodeReport { needed: self.needed_leavers(), log: self.restoring.report.clone() };
+        OwnStatus { status, details: self.own_details(), report }
     }
 
-    pub(super) fn own_details(&self) -> NodeDetails {
+    fn own_details(&self) -> NodeDetails {
         NodeDetails {
             configured: self.local.replication.configured(),
             last_unanimous: self.last_unanimous,
@@ -78,7 +92,7 @@ impl MembershipTask {
     /// Sends the status where it is due. What an idle node sends does not grow with the cluster.
     /// Without a leader all peers get it, because a recovery keeps only the nodes that send it.
     pub(super) fn broadcast_status(&mut self) {
-        let status = (self.own_status(), self.own_details());
+        let status = self.own_status();
         let Some(recipients) = self.broadcast.next(&status, Instant::now()) else { return };
         let mut peers = self.driver.connected_peers();
         if let (Recipients::VotersAndNeighbours, true) = (recipients, self.has_leader()) {
@@ -86,17 +100,22 @@ impl MembershipTask {
             peers.retain(|peer| !distant.contains(&member_name(peer)));
         }
         for peer in peers {
-            self.send_status(&peer, status.0.clone(), status.1);
+            self.send_status(&peer, status.clone());
         }
     }
 
-    pub(super) fn send_status(&self, peer: &NodeName, status: NodeStatus, details: NodeDetails) {
-        let message = if self.driver.peers.common_version(peer) < DETAILS_VERSION {
+    pub(super) fn send_status(&self, peer: &NodeName, own: OwnStatus) {
+        let OwnStatus { status, details, report } = own;
+        let version = self.driver.peers.common_version(peer);
+        // Without details, the peer does not wait for this node to found the cluster.
+        let lets_peer_found =
+            self.known.view().is_none() && self.restores_without_this_node(&member_name(peer));
+        let message = if version < DETAILS_VERSION || lets_peer_found {
             MembershipMessage::NodeStatus(status)
-        } else if let Some(offer) = self.own_offer() {
-            MembershipMessage::StatusWithLog(status, details, Box::new(offer))
-        } else {
+        } else if version < REPORT_VERSION {
             MembershipMessage::DetailedStatus(status, details)
+        } else {
+            MembershipMessage::StatusWithReport(status, details, Box::new(report))
         };
         self.driver.send_message(peer, &message);
     }

@@ -1,0 +1,64 @@
+//! `restore`, and what `status` says about sessions that are set aside.
+
+use std::process::ExitCode;
+
+use replica::operate::Request;
+use serde_json::Value;
+use tokio::time::Instant;
+
+use super::{POLL_INTERVAL, ask, comma_list, connect, run, text};
+use crate::cli::RestoreArgs;
+use crate::{Result, print_line};
+
+/// `restore`
+pub(crate) fn restore(args: &RestoreArgs) -> Result<ExitCode> {
+    run(connect(&args.operate, &args.operate.node), async |operator| {
+        let waiting = ask(operator, &Request::Status).await?["restore"].take();
+        let missing = comma_list(&waiting["missing_logs"]);
+        if missing.is_empty() {
+            print_line("no session waits for a missing log");
+            return Ok(ExitCode::SUCCESS);
+        }
+        if !args.yes {
+            print_line(&format!(
+                "{} copies of sessions wait for the logs of {missing}. This restores them without \
+                 these logs.\nLogouts that only these logs have are undone: such users are signed \
+                 in again, and so is\nanybody who has their cookies. All other logouts hold. To \
+                 continue, add --yes.",
+                text(&waiting["sessions"])
+            ));
+            return Ok(ExitCode::FAILURE);
+        }
+        ask(operator, &Request::Restore).await?;
+        let began = Instant::now();
+        while let Some(left) = restore_text(&ask(operator, &Request::Status).await?["restore"]) {
+            if began.elapsed().as_secs() >= args.wait {
+                return Err(format!(
+                    "the restore was accepted, but has not finished after {} s ({left}); follow \
+                     it with `replica-node status`",
+                    args.wait
+                )
+                .into());
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        print_line(&format!("the sessions are restored, without the logs of {missing}"));
+        Ok(ExitCode::SUCCESS)
+    })
+}
+
+/// Describes the field `restore` of a status; `None` if nothing is left to restore.
+pub(super) fn restore_text(restore: &Value) -> Option<String> {
+    restore.as_object()?;
+    let missing = comma_list(&restore["missing_logs"]);
+    let state = if restore["is_running"] == true {
+        "running".to_owned()
+    } else if missing.is_empty() {
+        "waits for a clock that is behind its log, or a disk that cannot be read".to_owned()
+    } else if restore["wait_s"] == 0 {
+        format!("needs the logs of {missing}, or `replica-node restore`")
+    } else {
+        format!("waits for the logs of {missing} for another {} s", text(&restore["wait_s"]))
+    };
+    Some(format!("{state}; {} copies of sessions are set aside", text(&restore["sessions"])))
+}

@@ -1,0 +1,280 @@
+//! Logs that stop, start and exchange their lists.
+
+use super::*;
+use crate::fixtures::{NOW, agreed};
+use crate::persistence::Unrestored;
+
+const HOUR_MS: u64 = 3_600_000;
+const WAIT_MS: u64 = 120_000;
+
+fn policy() -> RestorePolicy {
+    RestorePolicy {
+        max_age_ms: HOUR_MS,
+        wait_ms: WAIT_MS,
+        restores_without_all: false,
+        rules: Rules::default(),
+    }
+}
+
+fn name(start: u64) -> MemberName {
+    crate::fixtures::member(start).name
+}
+
+fn start_on(found: FoundLog, start: u64, now: Time) -> (OwnLog, Verdict) {
+    OwnLog::new(found, &name(start), start, policy(), now)
+}
+
+/// The process `start`, with a new log, has been a member of these views.
+fn running(start: u64, views: &[&[u64]]) -> OwnLog {
+    let found = FoundLog { summary: LogSummary::default(), served: Time(0), sessions: 0 };
+    let (mut log, _) = start_on(found, start, NOW);
+    for (epoch, members) in (10..).zip(views) {
+        log.handle_view(&agreed(epoch, &[members]), NOW);
+    }
+    log
+}
+
+fn found(log: &OwnLog) -> FoundLog {
+    FoundLog { summary: log.summary.clone(), served: NOW, sessions: 5 }
+}
+
+/// The next process of a node has a start number that is 100 higher.
+fn restart(log: &OwnLog) -> OwnLog {
+    start_on(found(log), log.start + 100, NOW).0
+}
+
+fn observed(now: Time) -> Observed<'static> {
+    Observed { peers: BTreeMap::new(), is_ready: true, has_spread: false, has_copies: false, now }
+}
+
+/// These processes are the members of a stable view, and exchange their reports and lists.
+fn meet(logs: &mut [&mut OwnLog], observed: &Observed<'_>) {
+    let starts: Vec<u64> = logs.iter().map(|log| log.start).collect();
+    let view = agreed(50 + starts.len() as u64, &[&starts]);
+    logs.iter_mut().for_each(|log| log.handle_view(&view, observed.now));
+    for _ in 0..3 {
+        let said = |log: &&mut OwnLog| {
+            let report = LogReport { is_written: true, ..log.report.clone() };
+            (log.start, report, log.list().expect("the view is stable"))
+        };
+        let all: Vec<_> = logs.iter().map(said).collect();
+        for log in logs.iter_mut() {
+            let mut observed = observed.clone();
+            for (start, report, list) in &all {
+                if *start != log.start {
+                    log.handle_list(name(*start), list.clone());
+                    observed.peers.insert(name(*start), Some(report));
+                }
+            }
+            log.review(&observed);
+        }
+    }
+}
+
+fn missing(log: &OwnLog) -> Vec<u64> {
+    log.report.missing.keys().copied().collect()
+}
+
+/// Tests rules set-aside-at-start (J4), all-ends-first (J6), unrestored-is-not-absent (J7).
+#[test]
+fn nodes_that_stopped_together_need_each_other_until_max_age() {
+    let [mut first, mut second] = [1, 2].map(|start| restart(&running(start, &[&[1, 2]])));
+    let mut alone_at = |ms| {
+        meet(&mut [&mut first], &observed(NOW.plus(ms)));
+        assert_eq!(first.sessions_to_read(), None);
+        (first.report.unrestored, missing(&first))
+    };
+    assert_eq!(alone_at(0), (Unrestored::Needed, vec![2]));
+    assert_eq!(alone_at(WAIT_MS - 1), (Unrestored::Needed, vec![2]));
+    assert_eq!(alone_at(WAIT_MS), (Unrestored::Possible, vec![2]));
+
+    let mut too_late = first.clone();
+    meet(&mut [&mut too_late], &observed(NOW.plus(HOUR_MS + 1)));
+    assert_eq!(too_late.summary.set_aside().count(), 0);
+
+    meet(&mut [&mut first, &mut second], &observed(NOW.plus(HOUR_MS)));
+    assert_eq!([first.sessions_to_read(), second.sessions_to_read()], [Some(1), Some(2)]);
+}
+
+/// Tests rule all-ends-first (J6).
+#[test]
+fn the_file_stays_until_the_owners_have_its_sessions() {
+    let [mut first, mut second] = [1, 2].map(|start| restart(&running(start, &[&[1, 2]])));
+    meet(&mut [&mut first, &mut second], &observed(NOW));
+    first.handle_read(1);
+    meet(&mut [&mut first, &mut second], &observed(NOW));
+    assert!(first.report.holds_requests() && first.summary.set_aside().eq([1]));
+    meet(&mut [&mut first, &mut second], &Observed { has_spread: true, ..observed(NOW) });
+    assert!(!first.report.holds_requests() && first.summary.stops.is_empty());
+    assert!(!first.report.is_established, "the second is still restoring");
+}
+
+/// Tests rule all-ends-first (J6).
+#[test]
+fn nothing_is_restored_while_a_member_hands_over_its_ends() {
+    let [mut first, mut second] = [1, 2].map(|start| restart(&running(start, &[&[1, 2]])));
+    meet(&mut [&mut first, &mut second], &observed(NOW));
+    first.handle_view(&agreed(60, &[&[101, 102], &[101, 102, 103]]), NOW);
+    first.review(&observed(NOW));
+    assert_eq!((first.sessions_to_read(), first.list()), (None, None));
+}
+
+/// Tests rule set-aside-at-start (J4).
+#[test]
+fn a_node_that_ran_alone_keeps_its_sessions_and_expects_those_it_has_just_lost() {
+    let log = running(1, &[&[1, 2], &[1]]);
+    let (mut alone, verdict) = start_on(found(&log), 101, NOW);
+    meet(&mut [&mut alone], &observed(NOW));
+    assert_eq!((verdict, alone.report.unrestored), (Verdict::Keep, Unrestored::Awaited));
+    assert_eq!(start_on(found(&log), 101, NOW.minus(1_000)).1, Verdict::SetAside(1));
+}
+
+/// Tests rule set-aside-at-start (J4).
+#[test]
+fn a_log_that_is_too_old_stands_for_no_process() {
+    let [first, second] = [1, 2].map(|start| running(start, &[&[1, 2]]));
+    let snapshot = FoundLog { served: NOW.minus(HOUR_MS + 1), ..found(&second) };
+    let (second, verdict) = start_on(snapshot, 102, NOW);
+    assert_eq!(verdict, Verdict::TooOld);
+    let mut first = restart(&first);
+    meet(&mut [&mut first, &mut restart(&second)], &observed(NOW));
+    assert_eq!((first.sessions_to_read(), missing(&first)), (None, vec![2]));
+}
+
+/// Tests rule set-aside-at-start (J4).
+#[test]
+fn a_crash_before_the_first_view_keeps_what_is_set_aside() {
+    let first = restart(&running(1, &[&[1, 2]]));
+    let (again, verdict) = start_on(FoundLog { sessions: 0, ..found(&first) }, 201, NOW);
+    assert!(verdict == Verdict::Keep && again.summary.set_aside().eq([1]));
+}
+
+/// Tests rule known-processes (J5).
+#[test]
+fn a_restore_needs_the_successors_of_its_members_but_not_their_predecessors() {
+    let mut first = restart(&running(1, &[&[1, 2, 9], &[1, 2]]));
+    let mut second = restart(&running(2, &[&[1, 2, 9], &[1, 2], &[2, 3]]));
+    meet(&mut [&mut first, &mut second], &observed(NOW));
+    meet(&mut [&mut first, &mut second], &observed(NOW.plus(WAIT_MS)));
+    assert_eq!((first.sessions_to_read(), missing(&first)), (None, vec![3]));
+
+    second.give_up(&second.report.missing.clone(), NOW);
+    meet(&mut [&mut first, &mut second], &observed(NOW.plus(WAIT_MS)));
+    assert_eq!(first.sessions_to_read(), Some(1));
+}
+
+/// Tests rule unrestored-is-not-absent (J7).
+#[test]
+fn nobody_waits_for_a_log_if_the_cluster_has_gone_on() {
+    let mut survivor = running(1, &[&[1, 2, 3], &[1]]);
+    let mut second = restart(&running(2, &[&[1, 2, 3]]));
+    meet(&mut [&mut survivor, &mut second], &observed(NOW));
+    assert_eq!((second.report.unrestored, missing(&second)), (Unrestored::Possible, vec![]));
+    assert!(second.sessions_to_read().is_none() && second.summary.set_aside().eq([2]));
+}
+
+/// Logs of a cluster of this size in which every logout has a copy.
+fn redundant<const N: usize>() -> [OwnLog; N] {
+    let mut logs: [OwnLog; N] = std::array::from_fn(|index| running(index as u64 + 1, &[]));
+    meet(&mut logs.each_mut(), &Observed { has_copies: true, ..observed(NOW) });
+    logs.map(|log| restart(&log))
+}
+
+/// Tests rule spare-log (J9).
+#[test]
+fn bound_spare_wait_ms() {
+    let [mut first, mut second, _] = redundant();
+    for (ms, restores) in [(0, None), (SPARE_WAIT_MS - 1, None), (SPARE_WAIT_MS, Some(1))] {
+        meet(&mut [&mut first, &mut second], &observed(NOW.plus(ms)));
+        assert_eq!(first.sessions_to_read(), restores);
+    }
+}
+
+/// Tests rule spare-log (J9).
+#[test]
+fn only_one_log_of_three_or_more_is_spare() {
+    let [of_two, _] = redundant();
+    let [of_three, ..] = redundant::<3>();
+    for mut log in [of_two, of_three] {
+        for ms in [0, WAIT_MS] {
+            meet(&mut [&mut log], &observed(NOW.plus(ms)));
+        }
+        assert_eq!(log.sessions_to_read(), None);
+    }
+}
+
+/// Tests rule spare-log (J9).
+#[test]
+fn no_log_is_spare_if_another_node_ran_longer_and_may_have_handed_its_ends_over() {
+    let mut logs = [1, 2, 3].map(|start| running(start, &[]));
+    meet(&mut logs.each_mut(), &Observed { has_copies: true, ..observed(NOW) });
+    let [first, mut second, mut third] = logs;
+    meet(&mut [&mut second, &mut third], &Observed { has_copies: true, ..observed(NOW) });
+    let [mut first, mut second] = [first, second].map(|log| restart(&log));
+    for ms in [0, WAIT_MS] {
+        meet(&mut [&mut first, &mut second], &observed(NOW.plus(ms)));
+    }
+    assert_eq!((first.sessions_to_read(), missing(&first)), (None, vec![3]));
+}
+
+#[test]
+fn bound_read_retry_ms() {
+    let [mut first, mut second] = [1, 2].map(|start| restart(&running(start, &[&[1, 2]])));
+    meet(&mut [&mut first, &mut second], &observed(NOW));
+    first.handle_read_failure(NOW);
+    for (ms, restores) in [(READ_RETRY_MS - 1, None), (READ_RETRY_MS, Some(1))] {
+        meet(&mut [&mut first, &mut second], &observed(NOW.plus(ms)));
+        assert_eq!(first.sessions_to_read(), restores);
+    }
+}
+
+/// Tests rule unrestored-is-not-absent (J7).
+#[test]
+fn a_node_that_cannot_join_does_not_keep_the_cluster_waiting() {
+    let mut log = restart(&running(1, &[&[1, 2]]));
+    log.handle_view(&agreed(50, &[&[7]]), NOW);
+    for (ms, unrestored) in [(WAIT_MS, Unrestored::Needed), (WAIT_MS + 1, Unrestored::Possible)] {
+        log.review(&Observed { is_ready: false, ..observed(NOW.plus(ms)) });
+        assert_eq!(log.report.unrestored, unrestored);
+    }
+}
+
+/// Tests rule later-stops-first (J10).
+#[test]
+fn bound_later_stop_ms() {
+    for (earlier_by, restores) in [(LATER_STOP_MS, Some(1)), (LATER_STOP_MS + 1, None)] {
+        let [first, second] = [1, 2].map(|start| running(start, &[&[1, 2]]));
+        let earlier = FoundLog { served: NOW.minus(earlier_by), ..found(&first) };
+        let (mut first, _) = start_on(earlier, 101, NOW);
+        let mut second = restart(&second);
+        second.review(&observed(NOW));
+        meet(&mut [&mut first, &mut second], &observed(NOW));
+        assert_eq!([first.sessions_to_read(), second.sessions_to_read()], [restores, Some(2)]);
+    }
+}
+
+#[test]
+fn bound_stops_max() {
+    let mut log = running(1, &[&[1, 2]]);
+    for sessions in [9, 8, 1, 7, 6] {
+        let start = log.start + 100;
+        (log, _) = start_on(FoundLog { sessions, ..found(&log) }, start, NOW);
+        log.handle_view(&agreed(start, &[&[2, start]]), NOW);
+    }
+    let kept: BTreeSet<u64> = log.summary.stops.iter().map(|stop| stop.sessions).collect();
+    assert_eq!((kept.len(), kept), (STOPS_MAX, [6, 7, 8, 9].into()));
+}
+
+#[test]
+fn a_node_of_wire_version_5_counts_with_the_log_that_it_has_described() {
+    for (state, restores) in [(LogState::Waiting, Some(1)), (LogState::TooOld, None)] {
+        let [mut first, second] = [1, 2].map(|start| restart(&running(start, &[&[1, 2]])));
+        let log = LogStatus { history: second.summary.history, state };
+        first.handle_released_log(&name(102), &log, NOW);
+        meet(&mut [&mut first], &observed(NOW));
+        assert_eq!(first.sessions_to_read(), None, "it has yet to bring its ends");
+        first.handle_view(&agreed(60, &[&[101, 102]]), NOW);
+        first.review(&Observed { peers: [(name(102), None)].into(), ..observed(NOW) });
+        assert_eq!(first.sessions_to_read(), restores);
+    }
+}

@@ -1,0 +1,105 @@
+//! A stop of this node: who may have run longer, and the sessions that wait for their logs.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+use session::Time;
+
+use super::{KnownProcesses, LoggedView, Processes};
+use crate::membership::View;
+
+/// What a log said when a new process took it over. Part of the format of logs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Stop {
+    /// The last view of the process that has stopped.
+    pub(super) view: LoggedView,
+    /// When that process last served.
+    pub(super) served: Time,
+    /// The unsettled processes that were no members any more.
+    outlived: BTreeSet<u64>,
+    /// Those among them that had only just gone. Their logs may have further sessions.
+    expected: Processes,
+    /// True if every logout of that view was on the disks of two members.
+    is_redundant: bool,
+    /// Sessions that are set aside.
+    pub(super) sessions: u64,
+    /// When this node began to wait for the other logs, as a member.
+    pub(super) waits_since: Option<Time>,
+    /// True once the cluster is known to have gone on without a loss. Nobody misses the sessions.
+    pub(super) is_superseded: bool,
+}
+
+impl Stop {
+    /// Processes that were last seen after `recent` are expected back.
+    pub(super) fn new(
+        view: LoggedView,
+        served: Time,
+        is_redundant: bool,
+        known: &KnownProcesses,
+        recent: Time,
+    ) -> Self {
+        let gone = || known.unsettled().filter(|(start, ..)| !view.members.contains_key(start));
+        let expected = gone().filter(|(.., seen)| *seen >= recent);
+        Self {
+            outlived: gone().map(|(start, ..)| start).collect(),
+            expected: expected.map(|(start, name, _)| (start, name.clone())).collect(),
+            view,
+            served,
+            is_redundant,
+            sessions: 0,
+            waits_since: None,
+            is_superseded: false,
+        }
+    }
+
+    /// Names the file of its sessions.
+    pub(super) const fn id(&self) -> u64 {
+        self.view.writer
+    }
+
+    /// The processes that may have ended its sessions, and whose ends the `members` lack.
+    // Rule all-ends-first (J6).
+    pub(super) fn missing(&self, known: &KnownProcesses, members: &Processes) -> Processes {
+        let mut missing = unsettled(&self.view.members, known, members);
+        if self.sessions > 0 {
+            let later = known.unsettled().filter(|(start, ..)| {
+                !self.outlived.contains(start) && !members.contains_key(start)
+            });
+            missing.extend(later.map(|(start, name, _)| (start, name.clone())));
+        }
+        missing
+    }
+
+    /// The processes whose logs may bring further sessions, although no restore needs them.
+    pub(super) fn expected(&self, known: &KnownProcesses, members: &Processes) -> Processes {
+        unsettled(&self.expected, known, members)
+    }
+
+    /// Identifies the members of its view, if each logout was on the disks of two of them.
+    pub(super) fn redundant_view(&self) -> Option<u64> {
+        // Start numbers are random.
+        self.is_redundant.then(|| self.view.members.keys().fold(0, |id, start| id ^ start))
+    }
+
+    /// True if the other logs have every logout of the `missing` processes. `alike` other nodes
+    /// have stopped in the same redundant view: one that ran longer may have handed its ends over.
+    /// They must be a majority, or two restores could each go without the other's logs.
+    // Rule spare-log (J9).
+    pub(super) fn can_spare(&self, missing: &Processes, alike: usize) -> bool {
+        let members = &self.view.members;
+        let is_one_member = missing.len() == 1 && missing.keys().all(|it| members.contains_key(it));
+        self.is_redundant && is_one_member && members.len() >= 3 && alike + 2 >= members.len()
+    }
+
+    /// True if a process of its view still runs in this one, and has lost no slot since.
+    pub(super) fn is_continued_by(&self, view: &View) -> bool {
+        view.members.iter().any(|member| self.view.members.contains_key(&member.start))
+            && !view.has_lost_slots_since(self.view.epoch)
+    }
+}
+
+fn unsettled(processes: &Processes, known: &KnownProcesses, members: &Processes) -> Processes {
+    let mut processes = processes.clone();
+    processes.retain(|start, _| !known.is_settled(*start) && !members.contains_key(start));
+    processes
+}
