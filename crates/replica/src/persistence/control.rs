@@ -243,7 +243,7 @@ impl LogControl {
             }
         }
         self.publish(writer);
-        !writer.needs_new_log()
+        writer.complete_set_aside() && !writer.needs_new_log()
     }
 
     fn publish(&self, writer: &Writer) {

@@ -164,6 +164,11 @@ impl Folder {
         File::open(self.set_aside_path(id))
     }
 
+    /// A file that stays is reported as damaged.
+    pub(super) fn delete_set_aside(&self, id: u64) {
+        let _ = fs::remove_file(self.set_aside_path(id));
+    }
+
     /// A file that stays is never read: the log does not list it.
     pub(super) fn delete_set_aside_except(&self, ids: &BTreeSet<u64>) {
         let kept: Vec<PathBuf> = ids.iter().map(|id| self.set_aside_path(*id)).collect();

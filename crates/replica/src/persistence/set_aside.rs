@@ -31,19 +31,25 @@ impl SetAside {
     /// Copies the sessions of the stores.
     // Rule set-aside-at-start (J4).
     pub(super) fn write(&mut self, id: u64, folder: &Folder, keys: &TokenKeys, from: &impl Stores) {
-        let write_file = || -> io::Result<()> {
-            let mut file = LogFile::create(folder.create_set_aside(id)?, keys)?;
-            records(from).try_for_each(|record| file.append(&record))?;
-            file.sync(Loss::Harmful)?;
-            folder.sync()
-        };
-        if let Err(error) = write_file() {
-            tracing::error!(
-                "cannot set the sessions aside ({error}), so they wait in memory and do not \
-                 survive another stop; give persistence.dir a writable disk with free space"
-            );
+        if write_file(id, folder, keys, records(from)).is_err() {
             self.in_memory.insert(id, records(from).collect());
         }
+    }
+
+    /// Offers the disk again what it did not take: a log without sessions leaves room for them.
+    /// False if some are still only in memory.
+    pub(super) fn write_again(&mut self, folder: &Folder, keys: &TokenKeys) -> bool {
+        self.in_memory.retain(|id, records| {
+            let written = write_file(*id, folder, keys, records.iter().cloned());
+            if let Err(error) = &written {
+                tracing::error!(
+                    "cannot set the sessions aside ({error}), so they wait in memory and do not \
+                     survive another stop; give persistence.dir a writable disk with free space"
+                );
+            }
+            written.is_err()
+        });
+        self.in_memory.is_empty()
     }
 
     /// The next sessions with this id, and their shard; `None` after the last.
@@ -93,6 +99,19 @@ impl SetAside {
         };
         Ok(&mut self.reading.insert((id, reader)).1)
     }
+}
+
+fn write_file(
+    id: u64,
+    folder: &Folder,
+    keys: &TokenKeys,
+    mut records: impl Iterator<Item = Vec<u8>>,
+) -> io::Result<()> {
+    let mut file = LogFile::create(folder.create_set_aside(id)?, keys)?;
+    let written = records.try_for_each(|record| file.append(&record));
+    let synced = written.and_then(|()| file.sync(Loss::Harmful)).and_then(|()| folder.sync());
+    // A part of the file would take the room that the log needs for its ends.
+    synced.inspect_err(|_| folder.delete_set_aside(id))
 }
 
 fn records(stores: &impl Stores) -> impl Iterator<Item = Vec<u8>> {

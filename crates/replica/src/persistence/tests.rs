@@ -363,16 +363,31 @@ fn sessions_from_ahead_of_the_clock_are_set_aside_until_it_is_right() {
     assert_eq!(files_with(&dir, "sessions.aside-").len(), 0);
 }
 
-#[test]
-fn sessions_that_cannot_be_set_aside_on_the_disk_wait_in_memory() {
+/// A process that could not write the file for its sessions, and what was in the way.
+fn with_sessions_in_memory() -> (TempDir, Process, PathBuf) {
     let dir = with_log(GOLDEN);
     let early = NOW.minus(60_000);
     drop(Process::start_with(dir.path(), &[1], early));
     let [file] = &files_with(&dir, "sessions.aside-")[..] else { panic!("there is one file") };
     // Not even root writes to a folder.
     let dir = with_log(GOLDEN);
-    fs::create_dir(dir.path().join("n1").join(file.file_name().unwrap())).unwrap();
-    let mut process = Process::start_with(dir.path(), &[1], early);
+    let obstacle = dir.path().join("n1").join(file.file_name().unwrap());
+    fs::create_dir(&obstacle).unwrap();
+    let process = Process::start_with(dir.path(), &[1], early);
+    (dir, process, obstacle)
+}
+
+#[test]
+fn sessions_that_wait_in_memory_are_written_at_a_stop() {
+    let (dir, process, obstacle) = with_sessions_in_memory();
+    fs::remove_dir(obstacle).unwrap();
+    assert!(process.stop());
+    assert_eq!(Process::start(dir.path()).restore(), [key(2), key(3)]);
+}
+
+#[test]
+fn sessions_that_cannot_be_set_aside_on_the_disk_wait_in_memory() {
+    let (_dir, mut process, _) = with_sessions_in_memory();
     process.stores.now = NOW;
     assert_eq!(process.restore(), [key(2), key(3)]);
 }

@@ -217,6 +217,11 @@ impl Writer {
         self.set_aside.write(id, &self.folder, &self.keys.read(), stores);
     }
 
+    /// See [`SetAside::write_again`].
+    pub(super) fn complete_set_aside(&mut self) -> bool {
+        self.set_aside.write_again(&self.folder, &self.keys.read())
+    }
+
     /// Before the process starts: replaces the log by one with this summary and the present content
     /// of the stores. A crash meanwhile leaves the old one.
     pub(super) fn replace_log(&mut self, summary: &LogSummary, stores: &impl Stores) {
