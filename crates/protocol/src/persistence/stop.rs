@@ -62,8 +62,10 @@ impl Stop {
     pub(super) fn missing(&self, known: &KnownProcesses, members: &Processes) -> Processes {
         let mut missing = unsettled(&self.view.members, known, members);
         if self.sessions > 0 {
-            let later = known.unsettled().filter(|(start, ..)| {
-                !self.outlived.contains(start) && !members.contains_key(start)
+            let later = known.unsettled().filter(|(start, _, seen)| {
+                // A removed process can return, and then outlive this one.
+                let is_outlived = self.outlived.contains(start) && *seen <= self.served;
+                !is_outlived && !members.contains_key(start)
             });
             missing.extend(later.map(|(start, name, _)| (start, name.clone())));
         }

@@ -163,6 +163,16 @@ fn a_restore_needs_the_successors_of_its_members_but_not_their_predecessors() {
     assert_eq!(first.sessions_to_read(), Some(1));
 }
 
+/// Tests rule all-ends-first (J6).
+#[test]
+fn a_restore_needs_a_removed_process_that_has_returned_after_the_stop() {
+    let mut first = restart(&running(1, &[&[1, 2, 3], &[1, 2]]));
+    let mut second = running(2, &[&[1, 2, 3], &[1, 2]]);
+    second.handle_view(&agreed(20, &[&[2, 3]]), NOW.plus(1));
+    meet(&mut [&mut first, &mut restart(&second)], &observed(NOW.plus(1)));
+    assert_eq!((first.sessions_to_read(), missing(&first)), (None, vec![3]));
+}
+
 /// Tests rule unrestored-is-not-absent (J7).
 #[test]
 fn nobody_waits_for_a_log_if_the_cluster_has_gone_on() {
