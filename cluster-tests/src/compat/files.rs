@@ -66,17 +66,21 @@ pub fn check(release: &Release, current: &NodeProgram) -> Result<String> {
 
 /// All nodes go down in the middle of an upgrade: first together, then with the release as the last.
 fn check_mixed_restore(released: &NodeProgram, current: &NodeProgram) -> Result<()> {
-    for is_release_last in [false, true] {
+    for (upgraded, is_release_last) in [(0, false), (0, true), (NODES - 1, true)] {
         let mut cluster = start(released, Storage::SessionLog)?;
         let cookies = write_sessions(&cluster)?;
+        let version = cluster.counter(0, "protocol")?;
         run_for(LOGGED_WITHIN);
         if is_release_last {
-            cluster.terminate(&[0], TIMEOUT)?;
+            cluster.terminate(&[upgraded], TIMEOUT)?;
         }
         cluster.kill_together(&cluster.running())?;
-        cluster.set_program(0, current);
+        cluster.set_program(upgraded, current);
         cluster.start_nodes(0..NODES)?;
         cluster.wait_for_full_copies()?;
+        wait_until("the cluster has its wire version again", || {
+            cluster.all(|status| status["protocol"] == version)
+        })?;
         check_sessions(&cluster, cookies)
             .with_context(|| format!("in a mixed cluster; the nodes said:\n{}", cluster.logs()))?;
     }

@@ -231,14 +231,18 @@ impl MembershipTask {
         self.adopt_snapshot(snapshot);
     }
 
+    /// The wire version for a new cluster with these peers.
+    pub(super) fn founding_version<'a>(&self, peers: impl Iterator<Item = &'a MemberName>) -> u8 {
+        let version_of = |name| self.peers.details(name).map(|it| it.founding_version);
+        let versions = peers.map(|name| version_of(name).unwrap_or(WIRE_VERSION_MIN));
+        versions.fold(self.record.founding_version(), u8::min).max(WIRE_VERSION_MIN)
+    }
+
     // Rule lowest-name-founds (G1).
     async fn found(&mut self) {
         let reached: BTreeSet<MemberName> = self.reached_nodes().into_keys().collect();
-        let version_of = |name| self.peers.details(name).map(|it| it.founding_version);
-        let versions = reached.iter().map(|name| version_of(name).unwrap_or(WIRE_VERSION_MIN));
-        let protocol = versions.fold(self.record.founding_version(), u8::min);
         let generation = self.next_generation();
-        let begin = self.local.replication.begin(generation, protocol.max(WIRE_VERSION_MIN));
+        let begin = self.local.replication.begin(generation, self.founding_version(reached.iter()));
         let mut state = MembershipState::new(RaftSettings::default().slots, Rules::default());
         state.apply(generation, &begin).expect("the state is new and the generation is not 0");
         // All of `expect` may be there before each address has been asked for its name.

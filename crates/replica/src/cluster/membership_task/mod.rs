@@ -24,6 +24,7 @@ mod known_cluster;
 mod leader;
 mod local_raft;
 mod member_record;
+mod mixed_restore;
 mod peer_statuses;
 mod progress;
 mod proposals;
@@ -156,12 +157,18 @@ impl MembershipHandle {
             restoring: Restoring::default(),
             record,
             last_unanimous: None,
+            hidden_version: None,
         };
         (Self { commands, progress }, task.run(events, received))
     }
 
     pub(crate) fn progress(&self) -> Progress {
         self.progress.borrow().clone()
+    }
+
+    /// True if a restore needs a log that is not there.
+    pub(crate) fn lacks_logs(&self) -> bool {
+        !self.progress.borrow().restore.missing.is_empty()
     }
 
     /// Begins to hand over the sessions of this node. It still serves them.
@@ -235,6 +242,8 @@ struct MembershipTask {
     record: MemberRecord,
     /// The number of copies that all members last had in their configurations.
     last_unanimous: Option<Copies>,
+    /// The wire version that a founder would have chosen if this node had not hidden its details.
+    hidden_version: Option<u8>,
 }
 
 impl MembershipTask {
@@ -297,6 +306,7 @@ impl MembershipTask {
         }
         self.request_newer_snapshots();
         self.advance_member();
+        self.correct_wire_version();
         self.discovery.connect(&self.driver, self.known.other_views());
         self.broadcast_status();
         self.send_lists();

@@ -32,6 +32,7 @@ pub(super) enum ProposalKind {
     ChangeVoters,
     Resize,
     ExpireAbsent,
+    SetProtocol,
 }
 
 #[derive(Default)]

@@ -5,13 +5,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use membership::MembershipMessage;
-use protocol::clusters::RECOVER_AFTER_MS;
 use protocol::persistence::{ListId, LogReport, Unrestored};
 use protocol::{Layout, Member, MemberName, View};
 use tokio::time::Instant;
 
 use super::MembershipTask;
-use crate::cluster::driver::millis;
 use crate::persistence::RestoreProgress;
 
 /// A member that has sessions to restore gets the list again after this time, in case it was dropped.
@@ -120,28 +118,6 @@ impl MembershipTask {
             !self.driver.is_member() && self.started.elapsed() < self.config.return_within;
         let waits = progress.waits_until.is_some() || is_starting;
         (waits && !progress.missing.is_empty() && !needs_operator).then(|| progress.refusal())
-    }
-
-    /// True if that node, of wire version 5, can restore its sessions without this one's log. It
-    /// must found the cluster then: it deletes its sessions when it joins one.
-    pub(super) fn restores_without_this_node(&self, peer: &MemberName) -> bool {
-        let waiting = self.peers.released_log(peer).filter(|log| log.waits());
-        let members = waiting.and_then(|log| log.history.view.as_ref()).map(|view| &view.members);
-        members
-            .is_some_and(|members| members.values().all(|name| *name != self.local.member_name()))
-    }
-
-    /// True while such a node is in reach. It gives up after `cluster.return_within`.
-    pub(super) fn awaits_released_founder(&self) -> bool {
-        self.healing.stuck_ms() < millis(self.config.return_within) + 2 * RECOVER_AFTER_MS
-            && self.reached_nodes().keys().any(|name| self.restores_without_this_node(name))
-    }
-
-    /// That node, of wire version 5, may have just found a cluster. It brings the ends of its log.
-    pub(super) fn take_released_log(&self, peer: &MemberName) {
-        if let Some((own, theirs)) = self.driver.log.as_ref().zip(self.peers.released_log(peer)) {
-            own.handle_released_log(peer, theirs, self.driver.clock.cluster_time());
-        }
     }
 
     /// Whether a member writes a log; `None` if it does not say.

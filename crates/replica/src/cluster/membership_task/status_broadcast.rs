@@ -107,10 +107,7 @@ impl MembershipTask {
     pub(super) fn send_status(&self, peer: &NodeName, own: OwnStatus) {
         let OwnStatus { status, details, report } = own;
         let version = self.driver.peers.common_version(peer);
-        // Without details, the peer does not wait for this node to found the cluster.
-        let lets_peer_found =
-            self.known.view().is_none() && self.restores_without_this_node(&member_name(peer));
-        let message = if version < DETAILS_VERSION || lets_peer_found {
+        let message = if version < DETAILS_VERSION || self.hides_details_from(&member_name(peer)) {
             MembershipMessage::NodeStatus(status)
         } else if version < REPORT_VERSION {
             MembershipMessage::DetailedStatus(status, details)
