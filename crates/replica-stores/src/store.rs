@@ -241,6 +241,11 @@ impl ReplicaStore {
         let session = self.replica.open(id.clone(), None).await?;
         let Some(expiry) = expiry_of(&session)? else {
             note_if_deleted_elsewhere(&session, &id);
+            // This request may be a logout, which the libraries pass on only for a loaded session.
+            if !session.exists() && session.ended().is_none() && self.replica.lacks_logs() {
+                session.sign_out();
+                session.save().await?;
+            }
             return Ok(None);
         };
         let mut data = changes::entries(&session)?;

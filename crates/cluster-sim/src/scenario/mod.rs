@@ -72,6 +72,8 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "setting-decides", run: outages::setting_decides },
     Scenario { name: "spare-log", run: outages::spare_log },
     Scenario { name: "successor-lost", run: outages::successor_is_lost },
+    Scenario { name: "removed-ran-last", run: outages::removed_node_ran_last },
+    Scenario { name: "late-log", run: outages::late_log },
     Scenario { name: "earlier-stop", run: outages::earlier_stop_is_faster },
     Scenario { name: "wrong-clock-at-boot", run: outages::wrong_clock_at_boot },
     Scenario { name: "keys-set-aside", run: keys::delete_while_set_aside },

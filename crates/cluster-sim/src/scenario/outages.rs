@@ -174,6 +174,49 @@ pub(super) fn successor_is_lost(cluster: &Cluster) -> Result<()> {
     users.check(cluster)
 }
 
+/// The first log has seen the removal of the node that took the last logouts, but not its return.
+// Tests rule all-ends-first (J6).
+pub(super) fn removed_node_ran_last(cluster: &Cluster) -> Result<()> {
+    let mut users = three_with_logs(cluster)?;
+    cluster.partition(&[2]);
+    cluster.await_health_of(&[0, 1], HEALS_WITHIN)?;
+    cluster.end(&[0], End::PowerLoss)?;
+    cluster.partition(&[]);
+    cluster.await_health(HEALS_WITHIN)?;
+    cluster.end(&[1], End::PowerLoss)?;
+    users.end_all_confirmed(cluster, 2, 10)?;
+    cluster.end(&[2], End::PowerLoss)?;
+    users.allow_loss();
+    cluster.form(2)?;
+    users.check(cluster)
+}
+
+/// A node returns after the wait. Meanwhile one user has visited, and another has revoked a device.
+// Tests rule unrestored-is-not-absent (J7).
+pub(super) fn late_log(cluster: &Cluster) -> Result<()> {
+    let users = three_with_logs(cluster)?;
+    let mut ada = Client::new();
+    cluster.get(&mut ada, 0, "/remember?user=ada")?;
+    ada.jar.close_browser();
+    let mut bob = Client::new();
+    cluster.get(&mut bob, 0, "/login?user=bob")?;
+    sleep(SECOND);
+    let device = cluster.call(0, async |app| app.replica.sessions_of("bob").await)??[0].handle;
+    cluster.end(&[0, 1, 2], End::PowerLoss)?;
+    cluster.form(2)?;
+    sleep(RETURN_WITHIN + SECOND);
+    let status = cluster.get(&mut ada, 0, "/count")?.status;
+    ensure!(status == 401, "a visitor gets {status} after the wait");
+    cluster.call(0, async move |app| app.replica.end_one("bob", device).await)??;
+
+    cluster.start(2)?;
+    cluster.await_health(HEALS_WITHIN)?;
+    let statuses =
+        [cluster.get(&mut ada, 0, "/count")?.status, cluster.get(&mut bob, 0, "/count")?.status];
+    ensure!(statuses == [200, 401], "the visitor and the revoked device get {statuses:?}");
+    users.check(cluster)
+}
+
 /// A log from an earlier stop must not answer a client that has no token to notice its age.
 // Tests rule later-stops-first (J10).
 pub(super) fn earlier_stop_is_faster(cluster: &Cluster) -> Result<()> {

@@ -9,6 +9,7 @@ mod axum_login;
 mod browsers;
 mod features;
 mod logins;
+mod restores;
 mod scripted;
 mod sequences;
 mod support;

@@ -5,6 +5,7 @@ use std::time::Duration;
 use session::{ABSOLUTE_TIMEOUT_MS_MAX, IdPrefix, SessionId};
 
 use crate::cluster::driver::millis;
+use crate::cluster::membership_task::MembershipHandle;
 use crate::error::Result;
 use crate::replica::Replica;
 use crate::session::Session;
@@ -34,6 +35,14 @@ impl Replica {
         working.next_id(|user| generate(self.shared.choose_prefix(user)));
         working.lifetime_ms_min = millis(lifetime).min(ABSOLUTE_TIMEOUT_MS_MAX);
         Ok(Session::new(self.clone(), working))
+    }
+
+    /// True if a session that no node has may yet return, because a log is missing after a stop of
+    /// all nodes.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn lacks_logs(&self) -> bool {
+        self.shared.membership.as_ref().is_some_and(MembershipHandle::lacks_logs)
     }
 
     /// For a logout with an id that a parallel request has replaced: ends the session that

@@ -171,12 +171,12 @@ impl BrowserToken {
         reason: EndReason,
     ) -> impl Future<Output = Result<(), CommitError>> + use<> {
         self.is_used = false;
-        let had_answer = self.answer.is_some();
+        let had_token = self.answer.is_some() || self.refused.is_some();
         let answer = self.answer.take().flatten().map(|(token, _)| token);
         let refused = self.refused.take().filter(|_| reason == EndReason::Logout);
         let tokens = self.present.take().into_iter().chain(answer).chain(refused);
         let endings: Vec<_> = tokens.map(|token| replica.start_ending(&token, reason)).collect();
-        if had_answer || !endings.is_empty() || self.replaced.is_some() {
+        if had_token || !endings.is_empty() || self.replaced.is_some() {
             self.answer = Some(None);
         }
         async {
@@ -231,7 +231,8 @@ impl Session {
             }
             Err(Error::Refresh(_)) => {
                 working.browser_token.refused = working.browser_token.present.take();
-                working.browser_token.answer = Some(None);
+                // Rule unrestored-is-not-absent (J7).
+                working.browser_token.answer = (!replica.lacks_logs()).then_some(None);
             }
             Err(Error::Commit(CommitError::TooManySessions)) => working.discard(),
             // The visitor must not be asked for a password only because a node does not answer.

@@ -162,7 +162,17 @@ impl Replica {
     pub async fn end_one(&self, user: &str, session: SessionHandle) -> Result<bool> {
         // Not the list, which hides a refresh token behind the session that it has just started.
         let is_known = self.open_one(user, session).await?.is_some();
-        Ok(is_known && self.end_key(session.0).await?.is_some())
+        if is_known {
+            return Ok(self.end_key(session.0).await?.is_some());
+        }
+        // Rule unrestored-is-not-absent (J7). Only the key says whose session that may be.
+        if self.lacks_logs()
+            && session.0.prefix() == self.user_name(user)?.key().prefix()
+            && self.shared.driver.open(session.0, None).await == OpenOutcome::NotFound
+        {
+            self.end_key(session.0).await?;
+        }
+        Ok(false)
     }
 
     /// Opens another session of a user, for example to change a role in it at once. `None` if the
