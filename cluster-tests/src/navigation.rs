@@ -67,9 +67,14 @@ impl Visitor {
     fn start(programs: &BrowserPrograms, runtime: &Runtime, same_site: &str) -> Result<Self> {
         let settings = format!("session.cookie.same_site = '{same_site}'");
         let replica = runtime.block_on(Replica::local_with(&settings))?;
+        let mut sessions = SessionLayer::new(&replica);
+        if same_site == "strict" {
+            // The link in a mail sets an attribute.
+            sessions = sessions.keep_user_across_sites();
+        }
         let listener = runtime.block_on(TcpListener::bind((OWN_HOST, 0)))?;
         let port = listener.local_addr()?.port();
-        runtime.spawn(axum::serve(listener, app(&replica)).into_future());
+        runtime.spawn(axum::serve(listener, app(sessions)).into_future());
         Ok(Self { browser: Browser::start(programs)?, port })
     }
 
@@ -181,7 +186,7 @@ impl Visitor {
     }
 }
 
-fn app(replica: &Replica) -> Router {
+fn app(sessions: SessionLayer) -> Router {
     let tab = async |State(both): State<Arc<Barrier>>, session: Session| {
         both.wait().await;
         page(session).await
@@ -218,7 +223,7 @@ fn app(replica: &Replica) -> Router {
         .route("/code", get(code))
         .route("/quick-login", post(async |session: Session| session.sign_in("ada")))
         .merge(late_writes())
-        .layer(SessionLayer::new(replica))
+        .layer(sessions)
         .with_state(Arc::new(Barrier::new(2)))
 }
 

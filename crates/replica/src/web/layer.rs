@@ -124,6 +124,18 @@ impl SessionLayer {
         self
     }
 
+    /// Keeps a user signed in when a request of another site, which lacks the cookies, sets
+    /// attributes. Those attributes are lost then. By default, their new session replaces the user's.
+    ///
+    /// A SAML or `form_post` callback that stores its result and redirects must then call
+    /// [`renew`](crate::Session::renew), or the next page sees the previous user. Of nested layers,
+    /// the outermost decides.
+    #[must_use]
+    pub fn keep_user_across_sites(mut self) -> Self {
+        Arc::make_mut(&mut self.settings).spare.keeps_user = true;
+        self
+    }
+
     /// Carries the session in this header instead of cookies, for API clients.
     ///
     /// A response has the header whenever its value changes. The client sends the latest value with

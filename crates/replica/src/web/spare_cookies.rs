@@ -23,7 +23,7 @@ const FORMS_MAX: usize = 16;
 /// Characters of its key that make the name of a form cookie unique: 36 bits.
 const FORM_NAME_CHARACTERS: usize = 6;
 
-/// The names of the spare cookies. No configured name and no namespace contains `~`.
+/// The settings of the spare cookies. No configured name and no namespace contains `~`.
 #[derive(Clone)]
 pub(super) struct SpareSettings {
     /// `ID.TOKEN` of the last sign-in.
@@ -37,6 +37,8 @@ pub(super) struct SpareSettings {
     form: String,
     /// Links of other sites must bring the form cookies, or nothing would limit their number.
     form_writer: CookieWriter,
+    /// True if a session with attributes can be a guest too.
+    pub(super) keeps_user: bool,
 }
 
 impl SpareSettings {
@@ -52,6 +54,7 @@ impl SpareSettings {
             guest: format!("{name}~guest"),
             form: format!("{name}~form-"),
             form_writer: CookieWriter::new(&for_forms),
+            keeps_user: false,
         }
     }
 }
@@ -162,16 +165,13 @@ impl<'r> SpareCookies<'r> {
     }
 
     /// True if the new `session` must leave alone the cookies that `SameSite` may have withheld. A
-    /// sign-in, a renewal and a sign-out are meant to replace them.
+    /// sign-in, a renewal and a sign-out are meant to replace them, and attributes may be the result
+    /// of a login.
     pub(super) fn is_guest(&self, session: &Session) -> bool {
-        let are_withheld = self.initiator == Initiator::CrossSite
-            && match self.same_site() {
-                SameSite::Strict => true,
-                SameSite::Lax => !self.is_method_safe,
-                SameSite::None => false,
-            };
+        let may_yield =
+            self.are_withheld() && (self.settings.keeps_user || session.names().is_empty());
         let working = session.working();
-        are_withheld
+        may_yield
             && !self.has_session_cookie()
             && working.user().is_none()
             && !working.has_new_id
@@ -221,12 +221,19 @@ impl<'r> SpareCookies<'r> {
 
     /// False if the browser may have a `~login` that `SameSite` has withheld.
     fn sees_login(&self) -> bool {
-        match self.initiator {
-            Initiator::SameOrigin | Initiator::SameSite => true,
-            // Over plain HTTP, a link on another site looks like a bookmark.
-            Initiator::Unknown => self.same_site() != SameSite::Strict,
-            Initiator::CrossSite => self.is_method_safe && self.same_site() == SameSite::Lax,
-        }
+        // Over plain HTTP, a link on another site looks like a bookmark.
+        let is_unsure =
+            self.initiator == Initiator::Unknown && self.same_site() == SameSite::Strict;
+        !is_unsure && !self.are_withheld()
+    }
+
+    fn are_withheld(&self) -> bool {
+        self.initiator == Initiator::CrossSite
+            && match self.same_site() {
+                SameSite::Strict => true,
+                SameSite::Lax => !self.is_method_safe,
+                SameSite::None => false,
+            }
     }
 
     fn same_site(&self) -> SameSite {

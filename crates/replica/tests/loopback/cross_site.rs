@@ -3,7 +3,7 @@
 use axum::Router;
 use axum::http::StatusCode;
 use replica::testing::Browser;
-use replica::{Replica, Session};
+use replica::{Replica, Session, SessionLayer};
 
 use crate::support::{
     BrowserExt as _, CROSS_SITE, SAME_ORIGIN, THEME, app, follow_strict_link, log_out_on_old_node,
@@ -39,6 +39,28 @@ async fn a_request_of_another_site_displaces_no_session_and_its_form_works() {
             let submit = request("GET", &format!("/submit?csrf={}", form.body()), &[SAME_ORIGIN]);
             assert_eq!(browser.send(&app, submit).await.status(), 200, "{header:?} {before}");
         }
+    }
+}
+
+#[tokio::test]
+async fn what_the_callback_of_an_identity_provider_stores_replaces_the_previous_user() {
+    let (_node, app) = node("").await;
+    let mut browser = visited(&app, "/login?user=ada").await;
+    let callback = request("POST", "/set?k=result&v=bob", &[CROSS_SITE]);
+    browser.store_cookies(&Browser::default().send(&app, callback).await);
+    assert_eq!(browser.ok(&app, "/get?k=result").await, "bob");
+    browser.ok(&app, "/renew").await;
+    assert_eq!(browser.ok(&app, "/whoami").await, "anonymous");
+}
+
+#[tokio::test]
+async fn with_same_site_none_writes_of_another_site_beside_a_login_sign_nobody_out() {
+    let (_node, app) = node("session.cookie = { same_site = 'none', secure = true }").await;
+    for method in ["GET", "POST"] {
+        let mut browser = visited(&app, "/login?user=ada").await;
+        let write = request(method, "/set?k=seen&v=1", &[CROSS_SITE]);
+        browser.store_cookies(&Browser::default().send(&app, write).await);
+        assert_eq!(browser.ok(&app, "/whoami").await, "ada", "{method}");
     }
 }
 
@@ -80,8 +102,11 @@ async fn writes_beside_the_login_after_an_expiry_leave_the_user_signed_in() {
 /// That logout names no session, so the one in `~login` lives on.
 #[tokio::test]
 async fn a_logout_from_another_site_holds_if_an_old_node_has_served_it() {
-    for settings in ["", STRICT] {
-        let (node, app) = node(settings).await;
+    for (settings, keeps_user) in [("", false), ("", true), (STRICT, false), (STRICT, true)] {
+        let (node, mut app) = node(settings).await;
+        if keeps_user {
+            app = app.layer(SessionLayer::new(&node).keep_user_across_sites());
+        }
         for message in [true, false] {
             for next in ["/whoami", "/incr", "/form", "/renew"] {
                 let mut browser = visited(&app, "/form").await;
@@ -112,7 +137,8 @@ async fn a_link_that_may_lack_strict_cookies_undoes_no_logout() {
 
 #[tokio::test]
 async fn what_a_link_in_a_mail_stores_is_kept_unless_a_user_is_signed_in() {
-    let (_node, app) = node(STRICT).await;
+    let (node, app) = node(STRICT).await;
+    let app = app.layer(SessionLayer::new(&node).keep_user_across_sites());
     for (before, code) in [("/whoami", "7"), ("/incr", "7"), ("/login?user=ada", "")] {
         let mut browser = visited(&app, before).await;
         follow_strict_link(&mut browser, &app, "/set?k=code&v=7").await;

@@ -168,13 +168,13 @@ fn app(node: &Replica) -> Router {
         .route("/logout/{csrf}/{user}/{flash}/{status}", get(logout))
         .route("/renew", get(async |session: Session| session.renew()))
         .route("/user", get(async |session: Session| user_of(&session)))
-        .layer(SessionLayer::new(node))
+        .layer(SessionLayer::new(node).keep_user_across_sites())
 }
 
 /// The application inside a second layer, whose middleware asks for the session too.
 fn nested_app(node: &Replica) -> Router {
     let middleware = map_request(async |_: LoginSession, request: Request| request);
-    app(node).layer(middleware).layer(SessionLayer::new(node))
+    app(node).layer(middleware).layer(SessionLayer::new(node).keep_user_across_sites())
 }
 
 #[derive(Clone, Default)]
