@@ -174,7 +174,7 @@ impl Session {
     fn sign_out_if_answered(&self) {
         let working = self.working();
         // A session that was opened by its handle has no id, and belongs to no response.
-        if !working.is_answered || working.id.is_none() {
+        if !working.is_answered || (working.key.is_some() && working.id.is_none()) {
             return;
         }
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };

@@ -14,7 +14,9 @@ use replica::{Replica, Session, SessionLayer};
 use tower::ServiceExt as _;
 
 use crate::log::Log;
-use crate::support::{BrowserExt as _, THEME, page, request, streamed, until_user_has, user_of};
+use crate::support::{
+    BrowserExt as _, THEME, app, page, request, streamed, until_user_has, user_of, visited,
+};
 
 #[tokio::test]
 async fn a_body_is_personal_only_if_it_can_ask_for_the_session() {
@@ -83,6 +85,49 @@ async fn a_sign_out_in_a_body_holds() {
         ada.ok(&page(&node, async move |request: Request| streamed(request, body)), "/").await;
         until_user_has(&node, "ada", left).await;
     }
+}
+
+#[tokio::test]
+async fn a_sign_out_in_a_body_holds_with_the_id_from_before_a_renewal() {
+    let node = Replica::local().await.unwrap();
+    let app = app(&node);
+    let body = |session: &Session| {
+        session.sign_out();
+        String::new()
+    };
+    let logout = page(&node, async move |request: Request| streamed(request, body));
+    for login in ["/login?user=ada", "/remember"] {
+        let mut old = visited(&app, login).await;
+        let mut renewed = old.clone();
+        renewed.ok(&app, "/renew").await;
+        old.ok(&logout, "/").await;
+        until_user_has(&node, "ada", 0).await;
+        assert_eq!(renewed.ok(&app, "/whoami").await, "nobody", "{login}");
+    }
+}
+
+#[tokio::test]
+async fn nested_layers_in_the_header_form_share_a_session_and_report_an_edit_in_a_body() {
+    let node = Replica::local().await.unwrap();
+    let log = Log::start();
+    let layer = SessionLayer::new(&node).session_header(HeaderName::from_static("x-session"));
+    let outer =
+        async |session: Session, request: Request| session.set(THEME, "light").map(|()| request);
+    let edit = |session: &Session| {
+        session.set(THEME, "dark").unwrap();
+        user_of(session)
+    };
+    let app = Router::new()
+        .route("/login", get(async |session: Session| session.sign_in("ada")))
+        .route("/", get(async move |request: Request| streamed(request, edit)))
+        .layer(layer.clone())
+        .layer(axum::middleware::map_request(outer))
+        .layer(layer);
+    let login = Browser::default().get(&app, "/login").await;
+    let header = ("x-session", login.headers()["x-session"].to_str().unwrap());
+    let answer = Browser::default().send(&app, request("GET", "/", &[header])).await;
+    assert_eq!(answer.body(), "ada");
+    assert_eq!(log.count("edits made after the response are lost"), 1);
 }
 
 #[tokio::test]
