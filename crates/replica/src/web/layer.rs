@@ -199,11 +199,11 @@ where
         if let Some(outer) = request_session.join_outer() {
             request.extensions_mut().insert(outer.clone());
             let handled = self.inner.call(request);
+            let settings = self.settings.clone();
             return Box::pin(async move {
                 let nested = NestedRequest::new(outer);
                 let response = handled.await?.into_response();
-                nested.finish(&response);
-                Ok(response)
+                Ok(nested.finish(&settings, response))
             });
         }
         request.extensions_mut().insert(request_session.clone());

@@ -313,8 +313,12 @@ impl RequestSession {
 
     /// The status that decides what is committed.
     fn status_of(&self, response: &Response) -> StatusCode {
+        let status = match response.extensions().get::<RenderedStatus>() {
+            Some(status) if status.after == response.status() => status.before,
+            _ => response.status(),
+        };
         let failure = self.0.grpc.as_ref().and_then(|_| grpc::failure(response.headers()));
-        failure.map_or_else(|| response.status(), |failure| failure.max(response.status()))
+        failure.map_or(status, |failure| failure.max(status))
     }
 
     /// An event stream ends with its session, and when the node has drained: it would keep the
@@ -355,11 +359,12 @@ impl RequestSession {
     }
 
     fn call_on_error(&self, error: &Error, mut response: Response) -> Response {
-        let Some((render, request)) = self.0.on_error.lock().take() else { return response };
+        let on_error = self.0.on_error.lock();
+        let Some((render, request)) = &*on_error else { return response };
         response.extensions_mut().remove::<Arc<Error>>();
         let names = [CACHE_CONTROL, RETRY_AFTER];
         let defaults = names.map(|name| (response.headers().get(&name).cloned(), name));
-        let mut rendered = render(error, &request, response);
+        let mut rendered = render(error, request, response);
         for (value, name) in defaults {
             if let Some(value) = value {
                 rendered.headers_mut().entry(name).or_insert(value);
@@ -519,9 +524,23 @@ impl NestedRequest {
         Self { request, status: StatusCode::INTERNAL_SERVER_ERROR }
     }
 
-    pub(super) fn finish(mut self, response: &Response) {
-        self.status = self.request.status_of(response);
+    /// A layer with its own `on_error` renders here, so that middleware further out gets that page.
+    pub(super) fn finish(mut self, settings: &Settings, mut response: Response) -> Response {
+        self.status = self.request.status_of(&response);
+        if settings.on_error.is_some() {
+            response = self.request.render(response);
+            let status = RenderedStatus { before: self.status, after: response.status() };
+            response.extensions_mut().insert(status);
+        }
+        response
     }
+}
+
+/// Response extension: the status of an inner `on_error` must not change what is committed.
+#[derive(Clone)]
+struct RenderedStatus {
+    before: StatusCode,
+    after: StatusCode,
 }
 
 impl Drop for NestedRequest {

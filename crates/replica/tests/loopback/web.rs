@@ -8,7 +8,7 @@ use axum::http::header::{
     ACCEPT, CACHE_CONTROL, CONTENT_TYPE, LOCATION, RETRY_AFTER, SET_COOKIE, VARY,
 };
 use axum::http::{HeaderName, HeaderValue, StatusCode};
-use axum::middleware::{Next, from_fn, map_request};
+use axum::middleware::{Next, from_fn, map_request, map_response};
 use axum::response::{Html, IntoResponse, Redirect, Response};
 use axum::routing::{get, post};
 use axum::{Form, Json, Router};
@@ -274,4 +274,23 @@ async fn a_middleware_between_two_layers_cannot_save_a_failed_login() {
         assert_eq!(Browser::default().get(&app, "/").await.status(), 303);
         assert_eq!(replica.sessions_of("ada").await.unwrap(), []);
     }
+}
+
+#[tokio::test]
+async fn a_middleware_between_two_layers_gets_the_error_page_of_the_inner_one() {
+    let replica = Replica::local().await.unwrap();
+    let refuse =
+        async |session: Session| session.add(COUNT, 1).and(Err::<(), _>(Error::NotSignedIn));
+    let protect = async |response: Response| ([("x-frame-options", "deny")], response);
+    let app = Router::new()
+        .route("/", get(refuse))
+        .layer(
+            SessionLayer::new(&replica).on_error(|_, _, _| StatusCode::BAD_GATEWAY.into_response()),
+        )
+        .layer(map_response(protect))
+        .layer(SessionLayer::new(&replica));
+    let answer = Browser::default().get(&app, "/").await;
+    assert_eq!(answer.status(), 502);
+    assert_eq!(answer.headers()["x-frame-options"], "deny");
+    assert!(answer.headers().contains_key(SET_COOKIE), "the status of the page drops no edit");
 }
