@@ -10,14 +10,11 @@ pub(crate) fn headers(
     observed: &Observed,
     has: impl Fn(&str) -> bool,
 ) -> Vec<(&'static str, &'static str)> {
-    let mut headers = Vec::new();
-    if observed.loaded.is_some() || observed.has_written {
-        headers.push(("vary", "Cookie"));
-        // The browser may keep static files.
-        let is_secret = observed.signed_in.is_some() && !has("last-modified");
-        if !has("cache-control") {
-            headers.push(("cache-control", if is_secret { "no-store" } else { "private" }));
-        }
+    // Also without a session: a cached redirect to the login page must not reach users.
+    let mut headers = vec![("vary", "Cookie")];
+    // Never `private`: a middleware further out may set `no-store` only if the header is absent.
+    if (observed.loaded.is_some() || observed.has_written) && !has("cache-control") {
+        headers.push(("cache-control", "no-store"));
     }
     let has_signed_out =
         (observed.is_logout || observed.loaded_user.is_some()) && observed.signed_in.is_none();

@@ -190,12 +190,12 @@ async fn no_cache_keeps_a_page_of_a_user() {
         for logout in ["/end", "/clear", "/remove:user"] {
             let mut jar = Jar::default();
             for (path, expected) in [
-                ("/", ["", "", ""]),
-                ("/set:cart=book", ["private", "Cookie", ""]),
+                ("/", ["", "Cookie", ""]),
+                ("/set:cart=book", ["no-store", "Cookie", ""]),
                 (LOGIN, ["no-store", "Cookie", ""]),
                 ("/renew", ["no-store", "Cookie", ""]),
                 ("/get:user", ["no-store", "Cookie", ""]),
-                (logout, ["private", "Cookie", "\"cache\""]),
+                (logout, ["no-store", "Cookie", "\"cache\""]),
             ] {
                 let answer = jar.request(&site, "GET", path).await;
                 assert_eq!(answer.caching, expected, "{path}");
