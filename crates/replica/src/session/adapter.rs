@@ -1,5 +1,6 @@
 //! Sessions for adapters to other session libraries.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use session::{ABSOLUTE_TIMEOUT_MS_MAX, IdPrefix, SessionId};
@@ -10,6 +11,10 @@ use crate::error::Result;
 use crate::replica::Replica;
 use crate::session::Session;
 use crate::session::sign_in::SignIn;
+
+tokio::task_local! {
+    pub(super) static HAS_CALLED_END_ALL: Cell<bool>;
+}
 
 impl Replica {
     /// Returns a new session for a program that has its own ids and timeouts. The first commit
@@ -53,6 +58,19 @@ impl Replica {
     #[doc(hidden)]
     pub async fn end_successor_of(&self, id: &SessionId) -> Result<()> {
         Ok(self.sign_out_successor(id.key(), |_| true).await?)
+    }
+
+    /// Runs a request in which [`has_called_end_all`](Self::has_called_end_all) works.
+    #[doc(hidden)]
+    pub fn watch_end_all<F: Future>(request: F) -> impl Future<Output = F::Output> {
+        HAS_CALLED_END_ALL.scope(Cell::new(false), request)
+    }
+
+    /// True if the present request has itself called [`end_all`](Self::end_all).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_called_end_all() -> bool {
+        HAS_CALLED_END_ALL.try_with(Cell::get).unwrap_or(false)
     }
 }
 

@@ -12,6 +12,7 @@ use session::{EndReason, SessionKey, Time, UserName, VersionVector};
 
 use crate::error::{CommitError, OpenError, Result};
 use crate::replica::Replica;
+use crate::session::adapter::HAS_CALLED_END_ALL;
 use crate::session::commit::{into_receipt, worst_report};
 use crate::session::key::{Codec as _, Json, Register};
 use crate::session::working_copy::WorkingCopy;
@@ -150,6 +151,7 @@ impl Replica {
     /// sessions may have ended. In any case, you can call it again.
     pub async fn end_all(&self, user: &str) -> Result<EndedAll> {
         let user = self.user_name(user)?;
+        let _ = HAS_CALLED_END_ALL.try_with(|has_called| has_called.set(true));
         let ended = self.list(&user).await.map_or(0, |sessions| sessions.len());
         let report = self.end_before(&user, Time(u64::MAX)).await?;
         Ok(EndedAll { ended, report })
