@@ -46,9 +46,10 @@ fn ending_of(
             // To store the entries, the library takes them out of the session.
             let is_cleared = move |session: &$library::Session| {
                 let observed = watched.observed();
+                let signs_out = |data| store.signs_out(&data, observed.loaded_user.as_deref());
                 observed.loaded.is_some()
                     && !observed.is_storing
-                    && session.entries().clone().into_data().is_ok_and(|it| store.signs_out(&it))
+                    && session.entries().clone().into_data().is_ok_and(signs_out)
             };
             Box::new(move || match session.status() {
                 Purged => Some(Ending::Purged),
@@ -104,7 +105,10 @@ impl ReplicaStore {
             return true;
         }
         let session = self.replica.open_for_login(id.clone(), None).await;
-        session.exists() && session.user().map(|it| it.as_str().to_owned()) != self.user_of(data)
+        let user = self.user_of(data);
+        let is_signed_in = session.user().map(|it| it.as_str().to_owned()) == user
+            && self.stored_user(&session).is_ok_and(|stored| stored == user);
+        session.exists() && !is_signed_in
     }
 
     /// Sets the expiry after a request that has only read. If the session has ended meanwhile, the

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use replica::{SessionHandle, SessionId};
+use replica::{Replica, SessionHandle, SessionId};
 
 use crate::ReplicaStore;
 
@@ -37,9 +37,13 @@ pub(crate) struct Observed {
     pub(crate) has_written: bool,
     /// The user of the loaded session.
     pub(crate) loaded_user: Option<String>,
+    /// The user of the record that the request has stored last.
+    pub(crate) saved_user: Option<String>,
+    /// True if the request has deleted its session, and found its user already signed out.
+    pub(crate) has_lost_user: bool,
     /// The session after the last call to the store, if a user is signed in there.
     pub(crate) signed_in: Option<SessionHandle>,
-    /// The session in which the request has signed another user in than the loaded one.
+    /// The session in which the request has signed in a user whom it had not loaded or saved.
     pub(crate) login: Option<SessionId>,
     /// True if the request has failed after its login. The browser must not get that cookie.
     pub(crate) is_login_undone: bool,
@@ -116,7 +120,7 @@ impl Request {
         let guard = LogoutOnDrop { store, request: self };
         let response = tokio::select! {
             biased;
-            response = self.scope(response) => response,
+            response = self.scope(Replica::watch_end_all(response)) => response,
             never = self.keep_alive(store), if activity == Activity::Write => match never {},
         };
         if let Some(logout) = guard.pending_logout() {

@@ -35,6 +35,7 @@ pub struct ReplicaStore {
     pub(crate) replica: Replica,
     user_entry: Option<&'static str>,
     pub(crate) has_spare_cookies: bool,
+    has_strict_logins: bool,
     /// The latest sessions that this store has deleted and that had not ended before.
     deleted: Arc<Mutex<VecDeque<Deleted>>>,
     history: Arc<Mutex<SaveHistory>>,
@@ -61,6 +62,7 @@ impl ReplicaStore {
             replica: replica.clone(),
             user_entry: None,
             has_spare_cookies: false,
+            has_strict_logins: false,
             deleted: Arc::default(),
             history: Arc::default(),
             has_deleted: Arc::default(),
@@ -96,6 +98,17 @@ impl ReplicaStore {
         self
     }
 
+    /// Lets the layer of this store undo a login at any 4xx, as it does at a 5xx, a 408 or a gRPC
+    /// error. The session from before the login ends too.
+    ///
+    /// Leave it off if a login may come with such a status: a 401 that asks for a second factor, or
+    /// an automatic login before a 404. With tower-sessions, you can `save` those logins instead.
+    #[must_use]
+    pub const fn with_strict_logins(mut self) -> Self {
+        self.has_strict_logins = true;
+        self
+    }
+
     /// Creates a session and returns its id. `generate_id` returns a random id that begins with the
     /// given bytes.
     pub(crate) async fn create_session(
@@ -111,12 +124,19 @@ impl ReplicaStore {
         let old = origin.and_then(|key| self.take_deleted(key));
         let remaining = old.as_ref().map_or(&[][..], |old| &old.names);
         let entries = changes::inherited(data, remaining, &self.history);
+        let user = self.user_of(&entries);
+        // After `clear`, the loaded user looks like a change, and would outlive a parallel logout.
+        if observe(|it| it.has_lost_user && it.loaded_user == user) == Some(true)
+            && user.is_some()
+            && !Replica::has_called_end_all()
+        {
+            return Err(CommitError::Gone(None).into());
+        }
         // Without its origin, the record was flushed: a logout, and then perhaps a message.
         if origin.is_none() && observe(|it| it.deleted == it.deleted_elsewhere) == Some(true) {
             self.finish_logout().await;
         }
         let lifetime = (expiry - OffsetDateTime::now_utc()).try_into().unwrap_or_default();
-        let user = self.user_of(&entries);
         if user.is_none() && self.has_deleted.load(Ordering::Relaxed) {
             self.warn_about_unknown_users();
         }
@@ -141,7 +161,9 @@ impl ReplicaStore {
             request.has_written = true;
             request.changes_id |= user.is_some();
             request.signed_in = session.handle().filter(|_| user.is_some());
-            request.login = (user.is_some() && user != request.loaded_user).then(|| id.clone());
+            let is_new = user != request.loaded_user && user != request.saved_user;
+            request.login = (user.is_some() && is_new).then(|| id.clone());
+            request.saved_user = user;
         });
         Ok(id)
     }
@@ -157,7 +179,8 @@ impl ReplicaStore {
         data: Option<&Data>,
         expiry: OffsetDateTime,
     ) -> Result<()> {
-        let signs_out = data.is_some_and(|data| self.signs_out(data));
+        let loaded_user = observe(|request| request.loaded_user.clone()).flatten();
+        let signs_out = data.is_some_and(|data| self.signs_out(data, loaded_user.as_deref()));
         observe(|request| {
             request.is_storing = true;
             request.pending_logout = signs_out.then(|| id.clone());
@@ -170,11 +193,12 @@ impl ReplicaStore {
             request.pending_logout = None;
             request.has_written |= written.is_ok();
             request.signed_in.take_if(|_| signs_out);
+            request.saved_user = data.filter(|_| written.is_ok()).and_then(|it| self.user_of(it));
         });
         if written.is_ok() {
             return written;
         }
-        if signs_out
+        if data.is_some_and(|data| self.is_cleared(data))
             && self.replica.open_for_login(id.clone(), None).await.ended()
                 == Some(EndReason::Logout)
         {
@@ -261,7 +285,7 @@ impl ReplicaStore {
     /// True if this session is alive, and has a user.
     pub(crate) async fn is_signed_in(&self, handle: SessionHandle) -> Result<bool> {
         let Some(session) = self.replica.open_by_handle(handle).await? else { return Ok(false) };
-        Ok(expiry_of(&session)?.is_some() && self.user_of(&changes::entries(&session)?).is_some())
+        Ok(expiry_of(&session)?.is_some() && self.stored_user(&session)?.is_some())
     }
 
     /// Ends a session on all nodes.
@@ -273,7 +297,12 @@ impl ReplicaStore {
         });
         let session = self.replica.open_for_login(id.clone(), None).await;
         // The `save` below completes even if the request is cancelled.
-        observe(|request| request.pending_logout = None);
+        observe(|request| {
+            request.pending_logout = None;
+            request.has_lost_user |= request.signed_in.is_some()
+                && session.is_available()
+                && self.stored_user(&session).is_ok_and(|user| user.is_none());
+        });
         self.has_deleted.store(true, Ordering::Relaxed);
         self.knows_about_users.fetch_or(session.is_signed_in(), Ordering::Relaxed);
         note_if_deleted_elsewhere(&session, &id);
@@ -321,14 +350,30 @@ impl ReplicaStore {
         user.inspect(|_| self.knows_about_users.store(true, Ordering::Relaxed))
     }
 
+    /// The user in the entries. Unlike [`Session::user`], it is gone after a logout by `clear`.
+    pub(crate) fn stored_user(&self, session: &Session) -> Result<Option<String>> {
+        Ok(self.user_of(&changes::entries(session)?))
+    }
+
+    /// True if a login must not outlive a response with this HTTP status.
+    pub(crate) const fn undoes_login_at(&self, status: u16) -> bool {
+        matches!(status, 408 | 500..) || (self.has_strict_logins && status >= 400)
+    }
+
     /// True if the request has put another user into this record. A session cannot change its user.
     pub(crate) fn signs_in(&self, data: &Data) -> bool {
         let user = self.user_of(data);
         user.is_some() && user != changes::loaded_data(data).and_then(|loaded| self.user_of(loaded))
     }
 
+    /// True if this record [is cleared](Self::is_cleared), and has not got its user back.
+    pub(crate) fn signs_out(&self, data: &Data, loaded_user: Option<&str>) -> bool {
+        self.is_cleared(data)
+            && (loaded_user.is_none() || self.user_of(data).as_deref() != loaded_user)
+    }
+
     /// True if the request has cleared this record, or removed its user.
-    pub(crate) fn signs_out(&self, data: &Data) -> bool {
+    pub(crate) fn is_cleared(&self, data: &Data) -> bool {
         changes::loaded_data(data)
             .is_none_or(|loaded| self.user_of(loaded).is_some() && self.user_of(data).is_none())
     }

@@ -5,7 +5,6 @@ use std::pin::Pin;
 
 use actix_web::Error;
 use actix_web::dev::{Service, ServiceRequest, ServiceResponse, Transform, forward_ready};
-use actix_web::http::StatusCode;
 use actix_web::http::header::{CACHE_CONTROL, COOKIE, HeaderName, HeaderValue, SET_COOKIE};
 
 use super::{Ending, ending_of};
@@ -33,7 +32,9 @@ impl ReplicaStore {
     ///   fails, the handler panics, or the request is cancelled.
     /// - With [`with_spare_cookies`](Self::with_spare_cookies), a browser's request without cookies
     ///   does not sign its user out.
-    /// - A login whose response reports a failure signs nobody in.
+    /// - A login whose response is a 5xx or 408 signs nobody in, if the store
+    ///   [knows the user](Self::with_user_entry). For any 4xx, see
+    ///   [`with_strict_logins`](Self::with_strict_logins).
     /// - Caches show the pages of a session to nobody else, and not after the logout.
     /// - A session does not expire while a `POST`, `PUT`, `PATCH` or `DELETE` uses it.
     #[must_use]
@@ -102,7 +103,8 @@ where
             if let Some(purge) = guard.unfinished_purge() {
                 purge.await;
             }
-            if !response.as_ref().is_ok_and(|it| it.status() < StatusCode::BAD_REQUEST) {
+            let status = response.as_ref().ok().map(|it| it.status().as_u16());
+            if status.is_none_or(|status| guard.store.undoes_login_at(status)) {
                 guard.request.undo_login(&guard.store).await;
             }
             let mut response = response?;

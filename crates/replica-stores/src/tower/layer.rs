@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use http::header::{CACHE_CONTROL, COOKIE, HeaderName, HeaderValue, SET_COOKIE};
-use http::{Method, Request as HttpRequest, Response, StatusCode};
+use http::{Method, Request as HttpRequest, Response};
 use tower::{Layer, Service};
 
 use super::{LibrarySession, session_of};
@@ -48,7 +48,9 @@ impl ReplicaStore {
     /// - A logout by `clear`, or by removing the user's entry, holds although the request fails.
     /// - With [`with_spare_cookies`](Self::with_spare_cookies), a browser's request without cookies
     ///   does not sign its user out.
-    /// - A login whose response reports a failure signs nobody in.
+    /// - A login whose response is a 5xx, 408 or gRPC error signs nobody in, if the store
+    ///   [knows the user](Self::with_user_entry). For any 4xx, see
+    ///   [`with_strict_logins`](Self::with_strict_logins).
     /// - Caches show the pages of a session to nobody else, and not after the logout.
     /// - A session does not expire while a `POST`, `PUT`, `PATCH` or `DELETE` uses it.
     ///
@@ -113,7 +115,7 @@ where
         Box::pin(async move {
             let mut response = request.run(&store, activity, response).await?;
             let grpc_status = response.headers().get("grpc-status");
-            if response.status() >= StatusCode::BAD_REQUEST
+            if store.undoes_login_at(response.status().as_u16())
                 || grpc_status.is_some_and(|it| it != "0")
             {
                 request.undo_login(&store).await;
@@ -210,7 +212,7 @@ impl Handled {
     /// tower-sessions saves nothing after a failure. If that would undo a logout, ends the session.
     async fn keep_sign_out(&self) {
         let Some((id, data)) = self.session.unsaved_record().await else { return };
-        if self.store.signs_out(&data) {
+        if self.store.is_cleared(&data) {
             self.store.delete_after_failure(id).await;
             self.store.finish_logout().await;
         }

@@ -3,19 +3,22 @@
 use std::io;
 use std::sync::Arc;
 
+use axum::Router;
+use axum::handler::Handler;
 use parking_lot::Mutex;
 use replica::Replica;
-use replica::testing::cluster;
+use replica::testing::{Browser, cluster};
 use replica_stores::ReplicaStore;
 use tokio::time::{Instant, interval, sleep};
 use tower_sessions::cookie::time::Duration;
+use tower_sessions::{Session, SessionManagerLayer};
 
 use crate::scripted::{Answer, Jar, Setup, Site};
 
 pub(crate) const LOGIN: &str = "/set:user=ada/renew";
 
 pub(crate) fn store(node: &Replica) -> ReplicaStore {
-    ReplicaStore::new(node).with_user_entry("user").with_spare_cookies()
+    ReplicaStore::new(node).with_user_entry("user").with_spare_cookies().with_strict_logins()
 }
 
 /// A site of each library.
@@ -26,6 +29,11 @@ pub(crate) async fn sites(store: &ReplicaStore, setup: &Setup) -> [Site; 2] {
 pub(crate) async fn layered_sites() -> [Site; 2] {
     let store = store(&Replica::local().await.unwrap());
     sites(&store, &Setup::new(Some(&store))).await
+}
+
+/// An application of tower-sessions with one handler.
+pub(crate) fn page<T: 'static>(store: &ReplicaStore, handler: impl Handler<T, ()>) -> Router {
+    Router::new().fallback(handler).layer(store.layer(SessionManagerLayer::new(store.clone())))
 }
 
 /// Runs `meanwhile` while the request `slow` is at its `wait`.
@@ -241,12 +249,67 @@ async fn a_logout_holds_although_its_request_fails() {
 async fn a_slow_request_that_keeps_only_the_user_undoes_no_logout() {
     let node = Replica::local().await.unwrap();
     let store = store(&node);
-    let [_, actix] = sites(&store, &Setup::new(Some(&store))).await;
-    let mut jar = Jar::after(&actix, LOGIN).await;
-    let slow = jar.request(&actix, "POST", "/wait/clear/set:user=ada");
-    let answer = during(&actix, slow, node.end_all("ada")).await;
-    jar.receive(answer);
-    assert_eq!(jar.ok(&actix, "/get:user").await, "-");
+    for site in sites(&store, &Setup::new(Some(&store))).await {
+        for path in ["/wait/clear/set:user=ada", "/wait/clear/set:user=ada/renew"] {
+            for logout in [None, Some("/end"), Some("/clear")] {
+                let mut jar = Jar::after(&site, LOGIN).await;
+                let slow = jar.request(&site, "POST", path);
+                let answer = match logout {
+                    Some(logout) => during(&site, slow, jar.ok(&site, logout)).await,
+                    None => during(&site, slow, node.end_all("ada")).await,
+                };
+                jar.receive(answer);
+                assert_eq!(jar.ok(&site, "/get:user").await, "-", "{path} {logout:?}");
+            }
+        }
+    }
+}
+
+/// As after a change of the password.
+#[tokio::test]
+async fn a_handler_can_end_all_sessions_and_sign_its_user_in_again() {
+    let node = Replica::local().await.unwrap();
+    let store = store(&node);
+    let replica = node.clone();
+    let change = async move |session: Session| {
+        replica.end_all("ada").await.unwrap();
+        session.flush().await.unwrap();
+        session.insert("user", "ada").await.unwrap();
+    };
+    let app = page(&store, change);
+    let mut browser = Browser::default();
+    for _ in 0..2 {
+        assert_eq!(browser.get(&app, "/").await.status(), 200);
+        assert_eq!(node.sessions_of("ada").await.unwrap().len(), 1);
+    }
+}
+
+#[tokio::test]
+async fn a_login_after_a_logout_by_clear_is_a_login_like_any_other() {
+    for site in layered_sites().await {
+        for (login, user) in [("/clear/set:user=ada/refuse", "-"), ("/clear/set:user=ada", "ada")] {
+            let mut jar = Jar::after(&site, LOGIN).await;
+            let mut copied = jar.clone();
+            jar.ok(&site, "/clear").await;
+            jar.get(&site, login).await;
+            assert_eq!(jar.ok(&site, "/get:user").await, user, "{login}");
+            assert_eq!(copied.ok(&site, "/get:user").await, "-", "{login}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn clearing_all_but_the_user_is_no_logout() {
+    for site in layered_sites().await {
+        let mut jar = Jar::default();
+        for path in [LOGIN, "/clear/set:user=ada"] {
+            let answer = jar.request_from("same-origin", &site, "POST", path).await;
+            assert_eq!(answer.caching, ["no-store", "Cookie", ""]);
+            jar.receive(answer);
+            assert!(jar.0.contains_key("id.user"));
+        }
+        assert_eq!(jar.ok(&site, "/get:user").await, "ada");
+    }
 }
 
 #[tokio::test]
@@ -278,17 +341,60 @@ async fn a_login_that_fails_signs_nobody_in() {
 }
 
 #[tokio::test]
+async fn by_default_a_login_holds_at_a_4xx_and_not_at_a_5xx() {
+    let store = ReplicaStore::new(&Replica::local().await.unwrap()).with_user_entry("user");
+    for site in sites(&store, &Setup::new(Some(&store))).await {
+        let mut jar = Jar::after(&site, "/set:cart=book").await;
+        jar.get(&site, "/set:user=ada/refuse").await;
+        assert_eq!(jar.ok(&site, "/get:user/get:cart").await, "adabook");
+        let mut jar = Jar::default();
+        jar.get(&site, "/set:user=ada/fail").await;
+        assert_eq!(jar.ok(&site, "/get:user").await, "-");
+    }
+}
+
+#[tokio::test]
+async fn a_login_that_the_handler_has_saved_holds_at_a_4xx() {
+    let [tower, _] = layered_sites().await;
+    for (before, entries) in [("/", "ada-"), ("/set:cart=book", "adabook")] {
+        for save in ["save", "renew/save", "save/renew"] {
+            let mut jar = Jar::after(&tower, before).await;
+            let mut old = jar.clone();
+            jar.get(&tower, &format!("/set:user=ada/{save}/refuse")).await;
+            assert_eq!(jar.ok(&tower, "/get:user/get:cart").await, entries, "{save}");
+            assert_eq!(old.ok(&tower, "/get:user").await, "-", "{save}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_failed_grpc_call_signs_nobody_in() {
+    let node = Replica::local().await.unwrap();
+    let store = ReplicaStore::new(&node).with_user_entry("user");
+    for (status, sessions) in [("7", 0), ("13", 0), ("16", 0), ("0", 1)] {
+        let login = async move |session: Session| {
+            session.insert("user", "ada").await.unwrap();
+            [("grpc-status", status)]
+        };
+        let mut client = Browser::default();
+        client.get(&page(&store, login), "/").await;
+        assert_eq!(client.cookies.len(), sessions, "{status}");
+        assert_eq!(node.sessions_of("ada").await.unwrap().len(), sessions, "{status}");
+    }
+}
+
+#[tokio::test]
 async fn two_layers_with_one_cookie_log_the_cause() {
     let log = Log::default();
     let _capturing = log.capture();
     let store = store(&Replica::local().await.unwrap());
     let layer = |name| {
-        let sessions = tower_sessions::SessionManagerLayer::new(store.clone()).with_name(name);
+        let sessions = SessionManagerLayer::new(store.clone()).with_name(name);
         store.layer(sessions).with_cookie_name(name)
     };
     for (inner, errors) in [("admin", 0), ("id", 1)] {
-        let app = axum::Router::new().layer(layer(inner)).layer(layer("id"));
-        replica::testing::Browser::default().get(&app, "/").await;
+        let app = Router::new().layer(layer(inner)).layer(layer("id"));
+        Browser::default().get(&app, "/").await;
         assert_eq!(log.count("two session layers"), errors);
     }
 }
