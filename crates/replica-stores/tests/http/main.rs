@@ -12,4 +12,5 @@ mod logins;
 mod restores;
 mod scripted;
 mod sequences;
+mod streams;
 mod support;
