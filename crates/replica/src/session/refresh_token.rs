@@ -222,7 +222,10 @@ impl Replica {
     /// A token has one successor, and rotates at most once every 30 seconds. If it is used again
     /// within that time, for example because two tabs used it at once or a response was lost, it
     /// gives the same successor. A later reuse suggests theft, so the token ends with all sessions
-    /// that it started. The client may store the answers to parallel calls in any order.
+    /// that it started.
+    ///
+    /// The client may store the answers to parallel calls in any order. So a token that an answer
+    /// repeated in the 30 seconds before its exchange stays valid until the next exchange.
     ///
     /// # Errors
     /// [`RefreshError`], or an error that says to try again.
