@@ -38,7 +38,7 @@ pub struct RefreshToken {
     key: SessionKey,
     secret: RefreshSecret,
     /// The signed version of its session, so that every node knows whether its copy is recent.
-    seen: String,
+    pub(super) seen: String,
 }
 
 impl RefreshToken {

@@ -110,7 +110,10 @@ impl Session {
         changes.edits.retain(|edit| !names_token(edit));
         let (Ok(key), Some(user)) = (key, &changes.user) else { return };
         let driver = self.driver();
-        if let OpenOutcome::Session { session, .. } = self.0.replica.load(key, None).await {
+        // A new token may not have reached this node yet.
+        let sent = self.working().browser_token.present.clone();
+        let seen = sent.and_then(|it| self.0.replica.shared.keys.read().verify(key, &it.seen).ok());
+        if let OpenOutcome::Session { session, .. } = self.0.replica.load(key, seen).await {
             let valid_ms = session.header.hard_deadline.since(driver.clock.cluster_time());
             let key = self.0.replica.shared.generate_id(Some(user)).key();
             changes.edits.push(link_to_token(key));
