@@ -54,6 +54,8 @@ impl Joining {
             Err(ProposeError::Denied(why)) if self.denied == Some(*why) => {}
             // Normal right after a founding. `/health` and the log say so if it lasts.
             Err(ProposeError::NoLeader) => {}
+            // It has joined, and the view is on its way.
+            Err(ProposeError::Refused { why: CommandError::NoChange, .. }) => {}
             Err(error) => {
                 if let ProposeError::Denied(why) = error {
                     self.denied = Some(*why);
