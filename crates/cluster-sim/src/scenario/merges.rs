@@ -7,7 +7,7 @@ use test_support::addresses::Nodes as _;
 use test_support::client::Client;
 
 use super::{SECOND, shuffled};
-use crate::cluster::{Cluster, HEALS_WITHIN};
+use crate::cluster::{Cluster, End, HEALS_WITHIN};
 use crate::network::Link;
 use crate::users::Users;
 
@@ -112,4 +112,23 @@ pub(super) fn logout_without_token(cluster: &Cluster) -> Result<()> {
     sleep(5 * SECOND);
     ensure!(!cluster.call(0, async move |app| app.replica.holds(&id))?, "the logout is undone");
     Ok(())
+}
+
+/// Once a removed node is back, nothing is left to wait for.
+// Tests rule unknown-is-not-absent (V16).
+pub(super) fn doubt_ends(cluster: &Cluster) -> Result<()> {
+    cluster.form(1)?;
+    let mut lost = Client::new();
+    cluster.get(&mut lost, 0, "/login?user=ada")?;
+    cluster.end(&[0], End::Sigkill)?;
+    cluster.form(3)?;
+    let users = Users::signed_in(cluster, 20)?;
+    cluster.partition(&[2]);
+    cluster.await_health_of(&[0, 1], HEALS_WITHIN)?;
+    (0..2).for_each(|node| cluster.network.delay_more((node, 2), SECOND / 5));
+    cluster.partition(&[]);
+    cluster.await_health(HEALS_WITHIN)?;
+    let status = cluster.get(&mut lost, 0, "/count")?.status;
+    ensure!(status == 401, "a lost session gets {status} from a healthy cluster");
+    users.check(cluster)
 }

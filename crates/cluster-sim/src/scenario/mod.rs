@@ -54,6 +54,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "holder-gone", run: members::holder_never_returns },
     Scenario { name: "one-founder", run: merges::one_founder },
     Scenario { name: "twins", run: merges::twins },
+    Scenario { name: "doubt-ends", run: merges::doubt_ends },
     Scenario { name: "larger-stays", run: merges::larger_cluster_stays },
     Scenario { name: "outdated-entry", run: merges::outdated_entry },
     Scenario { name: "logout-without-token", run: merges::logout_without_token },

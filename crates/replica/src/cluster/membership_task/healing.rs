@@ -23,9 +23,6 @@ use crate::config::WithoutMajority;
 /// visitors. They get "unavailable" for this time, and are not signed out.
 const BLIND_FOUNDING_DOUBT: Duration = Duration::from_secs(30);
 
-/// The same after another cluster was last in sight: its members join within this time.
-const OTHER_CLUSTER_DOUBT: Duration = Duration::from_secs(3);
-
 /// The times are sums of ticks, so they stand still while this process is paused.
 #[derive(Default)]
 pub(super) struct Healing {
@@ -83,24 +80,6 @@ impl MembershipTask {
         let reported = self.peers.reported_versions(Instant::now());
         let mut versions = reported.into_iter().map(|(_, it)| it).chain(self.known.version());
         versions.any(|version| version > logged && self.is_plausible(version))
-    }
-
-    // Rule unknown-is-not-absent (V16).
-    pub(super) fn doubt_missing_sessions(&self) {
-        // Without a view, this node cannot tell its future cluster from another one.
-        let own @ Some(_) = self.known.generation() else { return };
-        let may_hold_sessions = |(name, node): (&MemberName, &ReachedNode)| {
-            let is_elsewhere = node.generation.is_some() && node.generation != own;
-            self.peers.details(name).map_or(is_elsewhere, |details| {
-                // A peer that has just joined may know that before this node does.
-                let is_outside = is_elsewhere || !node.is_member && !details.is_member;
-                details.has_founded_blindly || details.may_hold_sessions && is_outside
-            })
-        };
-        if self.healing.has_founded_blindly() || self.reached_nodes().iter().any(may_hold_sessions)
-        {
-            self.driver.expect_other_cluster(OTHER_CLUSTER_DOUBT);
-        }
     }
 
     /// The connected nodes that send their status. While there is a leader, distant members send
@@ -250,7 +229,6 @@ impl MembershipTask {
         let answers = self.discovery.answers(&reached);
         if has_timed_out && matches!(answers, SeedAnswers::Silent | SeedAnswers::Some) {
             self.healing.founded_blindly = Some(Instant::now());
-            self.driver.expect_other_cluster(OTHER_CLUSTER_DOUBT);
         }
         tracing::info!("founding a cluster; {} other nodes are in reach", reached.len());
         self.last_unanimous = Some(self.local.replication.configured());

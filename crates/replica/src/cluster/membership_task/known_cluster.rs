@@ -201,6 +201,7 @@ impl MembershipTask {
         if self.known.is_passed_on || !self.driver.log.as_ref().is_none_or(is_logged) {
             return;
         }
+        let view = &view.clone();
         self.doubt_missing_sessions();
         // The first requests wait until `admit_requests` has looked at this view.
         self.driver.hold_requests(true);

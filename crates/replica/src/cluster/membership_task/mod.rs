@@ -25,6 +25,7 @@ mod leader;
 mod local_raft;
 mod member_record;
 mod mixed_restore;
+mod outsiders;
 mod peer_statuses;
 mod progress;
 mod proposals;
@@ -56,6 +57,7 @@ use joining::Joining;
 use known_cluster::KnownCluster;
 use local_raft::LocalRaft;
 pub(crate) use member_record::MemberRecord;
+use outsiders::Outsiders;
 use peer_statuses::{Addition, PeerStatuses};
 pub(crate) use progress::Progress;
 use progress::ProgressLog;
@@ -154,6 +156,7 @@ impl MembershipHandle {
             joining: Joining::default(),
             departure: Departure::default(),
             healing: Healing::default(),
+            outsiders: Outsiders::default(),
             restoring: Restoring::default(),
             record,
             last_unanimous: None,
@@ -238,6 +241,7 @@ struct MembershipTask {
     joining: Joining,
     departure: Departure,
     healing: Healing,
+    outsiders: Outsiders,
     restoring: Restoring,
     record: MemberRecord,
     /// The number of copies that all members last had in their configurations.
@@ -298,6 +302,7 @@ impl MembershipTask {
         self.adopt_logged_snapshot().await;
         self.heal().await;
         self.pass_view_on();
+        self.end_doubt();
         self.advance_restore();
         self.admit_requests();
         if let (Some(voter), Some(snapshot)) = (self.raft.voter(), self.known.snapshot()) {
