@@ -74,6 +74,17 @@ impl Users {
     /// This many users log out on that node, or sign in again. Returns how many were told that it
     /// has worked: their old cookies must never work again.
     pub(crate) fn end(&mut self, cluster: &Cluster, node: usize, count: usize) -> usize {
+        self.end_with_copies(cluster, node, count, 0)
+    }
+
+    /// The same before the loss of a disk: an end with fewer `acks` may be lost with it (P3).
+    pub(crate) fn end_with_copies(
+        &mut self,
+        cluster: &Cluster,
+        node: usize,
+        count: usize,
+        acks: u32,
+    ) -> usize {
         let mut confirmed = 0;
         for user in self.users.iter_mut().filter(|it| it.expected != Expected::Ended).take(count) {
             let action = if fastrand::bool() { "logout" } else { "login" };
@@ -82,7 +93,8 @@ impl Users {
             let result = response.map(|response| (response.status, response.ack()));
             tracing::info!("{path} on {}: {result:?}", node_name(node));
             // After 401 a user believes to be signed out too.
-            let is_confirmed = matches!(result, Ok((200 | 401, _)));
+            let is_confirmed =
+                matches!(result, Ok((200 | 401, ack)) if ack.is_none_or(|it| it.0 >= acks));
             user.expected = if is_confirmed { Expected::Ended } else { Expected::AliveOrLost };
             confirmed += usize::from(is_confirmed);
         }

@@ -28,6 +28,10 @@ use std::time::Duration;
 use crate::history::{Call, History, Op, Outcome, REGISTERS};
 use crate::program::node_name;
 
+/// A request that takes this long may read a partially acknowledged write, and commit after the
+/// removal of the only node that has it.
+const SLOW_REQUEST: Duration = Duration::from_millis(250);
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ViolationKind {
     /// A read returned less than the client had seen or written.
@@ -143,12 +147,11 @@ struct SessionModel {
 struct CounterModel {
     acknowledged: u64,
     unknown: u64,
-    /// When the first increment with unknown outcome was sent.
-    unknown_since: Option<Duration>,
+    risk: LossRisk,
     /// The highest value that the client has seen.
     seen: u64,
     /// The value after the last acknowledged increment. The copies that acknowledged it have all
-    /// earlier increments too.
+    /// earlier increments too, unless it was [slow](SLOW_REQUEST).
     durable: u64,
 }
 
@@ -159,11 +162,33 @@ struct RegisterModel {
     durable: Option<u64>,
     /// Later values that the client has seen, although too few copies may have them.
     at_risk: BTreeSet<u64>,
-    /// When the first write with unknown outcome was sent.
-    unknown_since: Option<Duration>,
+    risk: LossRisk,
     /// Values of writes with unknown outcome that the client has not seen.
     unknown: BTreeSet<u64>,
     overwritten: BTreeSet<u64>,
+}
+
+/// Whether the writes of one attribute that lack acknowledgements may be missing.
+#[derive(Default)]
+struct LossRisk {
+    /// When the first of them was sent.
+    since: Option<Duration>,
+    /// A login may have copied the session without them, so they do not return (promise P4).
+    is_lasting: bool,
+}
+
+impl LossRisk {
+    fn is_node_away(&self, call: &Call, history: &History) -> bool {
+        self.since.is_some_and(|since| history.may_have_lost(since, call))
+    }
+
+    fn applies(&self, call: &Call, history: &History) -> bool {
+        self.is_lasting || self.is_node_away(call, history)
+    }
+
+    fn note_login(&mut self, login: &Call, history: &History) {
+        self.is_lasting |= self.is_node_away(login, history);
+    }
 }
 
 impl ClientModel<'_> {
@@ -263,12 +288,12 @@ impl ClientModel<'_> {
             (Op::Login { .. } | Op::Logout, session) => *session = None,
             (Op::Increment, Some(session)) => {
                 session.counter.unknown += 1;
-                session.counter.unknown_since.get_or_insert(call.sent);
+                session.counter.risk.since.get_or_insert(call.sent);
             }
             (Op::Set { key, value }, Some(session)) => {
                 let register = &mut session.registers[key];
                 register.unknown.insert(value);
-                register.unknown_since.get_or_insert(call.sent);
+                register.risk.since.get_or_insert(call.sent);
             }
             _ => {}
         }
@@ -283,7 +308,10 @@ impl ClientModel<'_> {
             }
             Op::CountEnded => self.report(ViolationKind::Resurrection, 1, call, "no session"),
             Op::Login { value } if is_certain => {
-                self.session.get_or_insert_default().registers[0].write(value);
+                let session = self.session.get_or_insert_default();
+                session.counter.risk.note_login(call, self.history);
+                session.registers.iter_mut().for_each(|it| it.risk.note_login(call, self.history));
+                session.registers[0].write(value);
             }
             Op::Login { .. } | Op::Logout => self.session = None,
             Op::Get { .. } | Op::Set { .. } | Op::Increment | Op::Count | Op::FinalCount => {
@@ -317,7 +345,10 @@ impl ClientModel<'_> {
                 if is_certain {
                     counter.seen = counter.seen.max(value.min(counter.most() + 1));
                     counter.acknowledged += 1;
-                    counter.durable = counter.seen;
+                    let may_lack_earlier = call.answered - call.sent >= SLOW_REQUEST
+                        && counter.risk.is_node_away(call, self.history);
+                    counter.durable =
+                        if may_lack_earlier { counter.durable + 1 } else { counter.seen };
                 }
             }
             Op::Count => {
@@ -374,8 +405,7 @@ impl CounterModel {
     fn fall_back(&mut self, value: u64, own: u64, call: &Call, history: &History) -> bool {
         let durable = self.acknowledged.max(self.durable);
         let is_older = (durable + own..self.least() + own).contains(&value);
-        let falls_back =
-            is_older && self.unknown_since.is_some_and(|since| history.may_have_lost(since, call));
+        let falls_back = is_older && self.risk.applies(call, history);
         if falls_back {
             self.seen = value - own;
         }
@@ -389,6 +419,7 @@ impl RegisterModel {
         self.see(value);
         self.durable = Some(value);
         self.at_risk.clear();
+        self.risk.is_lasting = false;
     }
 
     fn see(&mut self, value: u64) {
@@ -401,8 +432,7 @@ impl RegisterModel {
     fn fall_back(&mut self, value: Option<u64>, call: &Call, history: &History) -> bool {
         let is_older = value != self.current
             && (value == self.durable || value.is_some_and(|value| self.at_risk.contains(&value)));
-        let falls_back =
-            is_older && self.unknown_since.is_some_and(|since| history.may_have_lost(since, call));
+        let falls_back = is_older && self.risk.applies(call, history);
         if falls_back {
             // It returns with its node (promise P2).
             self.unknown.extend(self.current.filter(|lost| self.at_risk.contains(lost)));

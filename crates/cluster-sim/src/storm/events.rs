@@ -117,9 +117,11 @@ fn end_sessions(round: &mut Round<'_>) {
 }
 
 /// Starts a node again, perhaps under a new name, at a new address, or with an empty disk.
-fn bring_back(round: &Round<'_>, node: usize) -> Result<()> {
+fn bring_back(round: &mut Round<'_>, node: usize) -> Result<()> {
+    let is_renamed = one_of([false, false, true]);
+    round.renamed.extend(is_renamed.then_some(node));
     round.cluster.host(node, |host| {
-        host.renames += one_of([0, 0, 1]);
+        host.renames += u8::from(is_renamed);
         host.moves += u8::from(round.setup.has_dns && fastrand::bool());
         if fastrand::u8(..4) == 0 {
             host.disk.clear();

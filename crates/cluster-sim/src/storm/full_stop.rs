@@ -72,7 +72,7 @@ pub(super) fn full_stop(round: &mut Round<'_>, conditions: &Conditions) -> Resul
     let group = if is_at_once { setup.nodes } else { 1 };
     for nodes in shuffled(cluster.running()).chunks(group) {
         let witness = if fate == Old { (unlucky + 1) % setup.nodes } else { nodes[0] };
-        round.users.end(cluster, witness, 2);
+        round.users.end_with_copies(cluster, witness, 2, (fate == Old).into());
         cluster.end(nodes, end)?;
         sleep(up_to(12 * SECOND));
     }

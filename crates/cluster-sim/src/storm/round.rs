@@ -30,6 +30,8 @@ pub(crate) struct Round<'a> {
     began: Instant,
     /// Only its faults.
     history: History,
+    /// Nodes that have returned under a new name. The others still wait for the old one.
+    pub(super) renamed: Vec<usize>,
 }
 
 impl<'a> Round<'a> {
@@ -40,7 +42,15 @@ impl<'a> Round<'a> {
             return_within: Some(RETURN_WITHIN),
             ..History::default()
         };
-        Self { cluster, setup, users, balancer, began: Instant::now(), history }
+        Self {
+            cluster,
+            setup,
+            users,
+            balancer,
+            began: Instant::now(),
+            history,
+            renamed: Vec::new(),
+        }
     }
 
     /// Clients send requests from before the event until after the cluster has healed.
@@ -69,7 +79,7 @@ impl<'a> Round<'a> {
         let mut violations = check(&history).violations;
         // The fewer nodes that are left of a full cluster must first evict (rule M1).
         violations.retain(|it| !(self.setup.is_memory_full && is_refused_as_full(&it.call)));
-        violations.retain(|it| !awaits_only_copy(it, &history));
+        violations.retain(|it| !awaits_only_copy(it, &history, &self.renamed));
         match violations.iter().min_by_key(|violation| violation.call.sent) {
             None => Ok(()),
             Some(first) => {
@@ -126,14 +136,20 @@ fn is_refused_as_full(call: &Call) -> bool {
     matches!(&call.outcome, Outcome::Refused { reason, .. } if reason.contains("sessions is full"))
 }
 
-/// True for the 503 that promise P1 names: a node that hung has the only copy of one of this client's
-/// writes, and is not back in the cluster yet.
-fn awaits_only_copy(Violation { client, call, .. }: &Violation, history: &History) -> bool {
+/// True for the 503 that promise P1 names: a member may have the only copy of one of this client's
+/// writes, and is not back yet. It hangs, or it has crashed and its name never returns.
+fn awaits_only_copy(violation: &Violation, history: &History, renamed: &[usize]) -> bool {
+    let Violation { client, call, .. } = violation;
     let has_only_copy = |write: &Call| {
+        let hangs =
+            history.was_down(write) && history.was_down(&Call { node: write.node, ..call.clone() });
+        let is_gone = history.downtimes.iter().any(|down| {
+            (write.sent..call.sent).contains(&down.from)
+                && down.nodes.iter().any(|node| renamed.contains(node))
+        });
         matches!(write.outcome, Outcome::Done { ack: Some((0, _)), .. })
             && (write.answered..write.answered + RETURN_WITHIN).contains(&call.sent)
-            && history.was_down(write)
-            && history.was_down(&Call { node: write.node, ..call.clone() })
+            && (hangs || is_gone)
     };
     matches!(call.outcome, Outcome::Refused { status: 503, .. })
         && history.clients[*client].iter().any(has_only_copy)

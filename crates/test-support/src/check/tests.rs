@@ -360,3 +360,25 @@ fn a_long_disruption_excuses_a_503_again_after_another_fault_and_while_it_heals(
     let loss = History { disruptions_recur: true, ..cut };
     assert_eq!(excused(loss), [true, true, true, true, false]);
 }
+
+#[test]
+fn a_login_keeps_a_partially_acknowledged_write_unless_its_node_is_away() {
+    let get = |value| (Op::Get { key: 1 }, returned(value));
+    let partial_set = (Op::Set { key: 1, value: 2 }, partially_written(None));
+    let steps = [login(1), partial_set, get(Some(2)), login(3), count(0), get(None)];
+    for (healed_ms, expected) in [(2, vec![(StaleRead, 1)]), (3, vec![])] {
+        let disruptions = fault(&[1], 0, healed_ms);
+        let history = History { disruptions, removed_nodes_keep_writes: true, ..history(&steps) };
+        assert_eq!(kinds(&check(&history)), expected);
+    }
+}
+
+#[test]
+fn a_slow_increment_stays_but_may_lack_a_partially_acknowledged_one() {
+    for (last, is_right) in [(1, true), (0, false)] {
+        let steps = [login(1), (Op::Increment, partially_written(1)), increment(2), count(last)];
+        let mut history = History { disruptions: fault(&[1], 0, 1_000), ..history(&steps) };
+        history.clients[0][2].answered += SLOW_REQUEST;
+        assert_eq!(check(&history).violations.is_empty(), is_right);
+    }
+}
