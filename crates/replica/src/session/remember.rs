@@ -235,7 +235,8 @@ impl Session {
             Err(Error::Refresh(_)) => {
                 working.browser_token.refused = working.browser_token.present.take();
                 // Rule unrestored-is-not-absent (J7).
-                working.browser_token.answer = (!replica.lacks_logs()).then_some(None);
+                working.browser_token.answer =
+                    (!self.driver().may_restore_sessions()).then_some(None);
             }
             Err(Error::Commit(CommitError::TooManySessions)) => working.discard(),
             // The visitor must not be asked for a password only because a node does not answer.

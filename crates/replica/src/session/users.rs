@@ -168,7 +168,7 @@ impl Replica {
             return Ok(self.end_key(session.0).await?.is_some());
         }
         // Rule unrestored-is-not-absent (J7). Only the key says whose session that may be.
-        if self.lacks_logs()
+        if self.shared.driver.may_restore_sessions()
             && session.0.prefix() == self.user_name(user)?.key().prefix()
             && self.shared.driver.open(session.0, None).await == OpenOutcome::NotFound
         {

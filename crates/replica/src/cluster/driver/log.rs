@@ -54,7 +54,6 @@ impl Driver {
     }
 
     /// True if sessions that no member has may yet return from a log.
-    #[cfg(feature = "keyspace")]
     pub(crate) fn may_restore_sessions(&self) -> bool {
         *self.unrestored.lock() > Unrestored::Nothing
     }
