@@ -69,6 +69,7 @@ pub use system::exposed_permissions;
 pub use tls::cipher::Cipher;
 #[cfg(feature = "issue")]
 pub use tls::cluster_secret::{ClusterSecret, SecretAuthority};
+pub use tls::credentials::install_default_provider;
 pub use tls::identity::{
     Holder, Identity, IdentityError, OperatorIdentity, PEM_BYTES_MAX, TlsFile, TlsPaths,
 };

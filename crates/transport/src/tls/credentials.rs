@@ -122,6 +122,12 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(default_provider())
 }
 
+/// Lets other TLS clients of a program use the provider of this crate. Without a default, they
+/// panic in a build with both providers. An earlier default stays.
+pub fn install_default_provider() {
+    let _ = default_provider().install_default();
+}
+
 /// The content of the files in [`TlsPaths`].
 pub(crate) struct PemFiles {
     pub(crate) ca: Vec<u8>,
