@@ -8,7 +8,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 readonly APPLICATIONS=cluster-tests/applications
 readonly TOOLS="${CARGO_TARGET_DIR:-$PWD/target}/tools"
 readonly PACKAGES=(
-    node-express node-redis nodejs php-cli php-redis redis-tools
+    node-express node-redis nodejs php-cli php-redis redis-server redis-tools
     ruby-railties ruby-redis-actionpack ruby-webrick
 )
 
@@ -34,4 +34,4 @@ fi
 debian "${PACKAGES[@]}"
 cargo build -q --locked --manifest-path "$APPLICATIONS/rust-apps/Cargo.toml" \
     --target-dir "$TOOLS/rust-apps"
-exec cargo x cluster --scenario applications "$@"
+exec cargo x cluster --scenario applications --scenario leave-redis "$@"

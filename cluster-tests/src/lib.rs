@@ -26,5 +26,5 @@ mod system_faults;
 pub mod webdriver;
 
 pub use test_support::{
-    addresses, balancer, check, client, history, load, ports, process, resp, wait,
+    addresses, balancer, check, client, history, load, ports, process, redis, resp, wait,
 };

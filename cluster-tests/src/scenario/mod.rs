@@ -17,6 +17,7 @@ mod idle;
 mod joins;
 mod large_cluster;
 mod large_sessions;
+mod leave_redis;
 mod load_surge;
 mod load_test;
 mod measurements;
@@ -144,14 +145,25 @@ pub enum Scenario {
     /// Applications in other languages keep their sessions in the Redis port, through a stop of all
     /// nodes and a crash
     Applications,
+    /// Flask and PHP switch from a Redis to the port under load, and back
+    LeaveRedis,
+    /// Benchmark: a million keys move from a Redis to the port, and back
+    MoveKeys,
 }
 
 impl Scenario {
     /// All scenarios except the flood, which takes as long as all others together, and those of
     /// `cargo x recipes` and `cargo x applications`, which need other programs.
     pub fn all() -> Vec<Self> {
-        let by_name =
-            [Self::Flood, Self::Nginx, Self::Haproxy, Self::Kubernetes, Self::Applications];
+        let by_name = [
+            Self::Flood,
+            Self::Nginx,
+            Self::Haproxy,
+            Self::Kubernetes,
+            Self::Applications,
+            Self::LeaveRedis,
+            Self::MoveKeys,
+        ];
         let all = Self::value_variants().iter().copied();
         all.filter(|scenario| !by_name.contains(scenario)).collect()
     }
@@ -229,6 +241,8 @@ impl Scenario {
             Self::Haproxy => recipes::rolling_restarts(run, &recipes::HAPROXY),
             Self::Kubernetes => recipes::kubernetes(run),
             Self::Applications => applications::applications(run),
+            Self::LeaveRedis => leave_redis::leave_redis(run),
+            Self::MoveKeys => leave_redis::move_keys(run),
         }
     }
 }
@@ -356,6 +370,7 @@ impl Settings {
             // The load only shows whether requests fail.
             Scenario::Operations | Scenario::Rollouts => Self { clients: 8, ..default },
             Scenario::Kubernetes => Self { clients: 8, sessions: 500, ..default },
+            Scenario::MoveKeys => Self { sessions: 1_000_000, ..default },
             Scenario::Surge => Self { fault: fault(20), ..default },
             Scenario::Flapping => Self { fault: fault(30), ..default },
             _ => default,

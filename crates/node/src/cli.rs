@@ -60,6 +60,11 @@ pub(crate) enum Command {
     Upgrade(OperateArgs),
     /// After a stop of all nodes, restore the sessions although the log of a node is lost
     Restore(RestoreArgs),
+    /// Take over the keys of the Redis in resp.move_from, and stop using it. Run it beside one node
+    MoveIn(crate::run::MoveInArgs),
+    /// Write all keys into the Redis in resp.move_from or resp.move_to, and pass all commands there.
+    /// Run it beside one node
+    MoveBack(crate::run::MoveBackArgs),
     /// Write a completion script for your shell to standard output
     Completions {
         /// The shell

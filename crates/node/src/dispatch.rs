@@ -21,6 +21,8 @@ pub(crate) fn dispatch(command: Command) -> Result<ExitCode> {
         Command::Drain(args) => operate::drain(&args),
         Command::Upgrade(args) => operate::upgrade(&args),
         Command::Restore(args) => operate::restore(&args),
+        Command::MoveIn(args) => run::move_in(&args),
+        Command::MoveBack(args) => run::move_back(&args),
         Command::Cert(command) => Ok(print(&cert(&command)?)),
         Command::Completions { shell } => {
             let mut script = Vec::new();

@@ -14,11 +14,14 @@ use crate::limits::{COMMAND_BYTES_MAX, STRANGER_COMMAND_BYTES_MAX};
 use crate::pipeline::{Job, Pipeline};
 use crate::server::Shared;
 use crate::subscriptions::Subscriptions;
+use crate::tie::{self, Call, Control};
 use crate::{execute, info};
 
 /// A request that was read, and has not begun.
 struct Waiting {
     command: Result<Command, CommandError>,
+    /// The request itself, if a Redis may have to run it.
+    request: Option<Request>,
     /// The memory that it takes.
     size: usize,
 }
@@ -46,6 +49,7 @@ pub(crate) struct Client {
     /// A command that waits for all earlier ones, or the rest of a transaction after `EXEC`.
     waiting: VecDeque<Waiting>,
     waiting_size: usize,
+    control: Control,
 }
 
 impl Client {
@@ -62,6 +66,7 @@ impl Client {
             transaction: None,
             waiting: VecDeque::new(),
             waiting_size: 0,
+            control: Control::default(),
             shared,
         }
     }
@@ -102,6 +107,15 @@ impl Client {
     /// Takes a request. Call it only while the client [has room](Self::has_room).
     pub(crate) fn handle_request(&mut self, request: Request) {
         let size = request.size() + size_of::<Waiting>();
+        if self.is_authenticated
+            && self.transaction.is_none()
+            && let Some(work) = self.control.handle(&self.shared, &request)
+        {
+            // No key has this database, so only these commands wait for each other.
+            let name = Some((u8::MAX, Bytes::new()));
+            return self.pipeline.submit(Job { name, size, protocol: self.protocol, work });
+        }
+        let original = self.shared.tie.is_some().then(|| request.clone());
         let command = Command::parse(request);
         if let Some(refusal) = self.refusal(&command) {
             return self.reply(&Reply::Error(refusal.into()));
@@ -109,7 +123,7 @@ impl Client {
         if let Some(name) = command.as_ref().err().and_then(CommandError::missing_command) {
             self.shared.metrics.count_unknown_command(name);
         }
-        let waiting = Waiting { command, size };
+        let waiting = Waiting { command, request: original, size };
         if let Some(transaction) = &mut self.transaction
             && !controls_transaction(&waiting.command)
         {
@@ -179,8 +193,11 @@ impl Client {
         matches!(waiting.command, Ok(Command::Key(..)) | Err(_)) || self.pipeline.is_idle()
     }
 
-    fn begin(&mut self, Waiting { command, size }: Waiting) {
+    fn begin(&mut self, Waiting { command, request, size }: Waiting) {
         let Self { database, protocol, .. } = *self;
+        let call = request.and_then(|request| {
+            Some(Call { database, protocol, request, command: command.clone().ok()? })
+        });
         let (name, work) = match command {
             Ok(Command::Key(name, KeyCommand::Get)) if self.answer_locally(&name) => return,
             Ok(Command::Key(name, command)) => {
@@ -196,6 +213,10 @@ impl Client {
             }
             Err(error) => return self.reply(&Reply::error(&error)),
         };
+        let work = match self.shared.tie.as_ref().zip(call) {
+            Some((tie, call)) => tie::route(self.shared.clone(), tie.clone(), call, work),
+            None => work,
+        };
         self.pipeline.submit(Job { name, size, protocol, work });
     }
 
@@ -206,7 +227,9 @@ impl Client {
         let answer = |output: &mut Vec<u8>| {
             shared.keyspace.get_local(key, |value| Reply::encode_string(value, *protocol, output))
         };
-        !pipeline.is_busy(key.database, name) && pipeline.reply_with(answer).is_some()
+        shared.tie.as_ref().is_none_or(|tie| tie.may_read_locally())
+            && !pipeline.is_busy(key.database, name)
+            && pipeline.reply_with(answer).is_some()
     }
 
     fn run(&mut self, command: ConnectionCommand) -> Vec<Reply> {

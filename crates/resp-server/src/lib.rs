@@ -10,6 +10,7 @@
 //! client         one client's state: AUTH, SELECT, MULTI; decides what a command does
 //! pipeline       runs commands for different names at once, and keeps the replies in order
 //! execute        commands for keys → calls of the keyspace → replies
+//! tie            passes commands to a Redis instead, and moves the keys from and to it
 //! subscriptions  channels and patterns
 //! info           the replies of HELLO, INFO and CONFIG GET
 //! budget         the limit for all buffers together
@@ -32,6 +33,8 @@ mod pipeline;
 mod server;
 mod subscriptions;
 mod system;
+mod tie;
 
 pub use listener::Listener;
 pub use server::Server;
+pub use tie::{Move, Side, Upstream, request_move};

@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use replica::Replica;
-use replica::keyspace::{Keyspace, KeyspaceStartError};
+use replica::keyspace::{Keyspace, KeyspaceStartError, Message};
 use resp::Pattern;
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
-use tokio::sync::watch;
+use tokio::sync::{broadcast, watch};
 use tokio::task::JoinSet;
 
 use crate::budget::Budget;
@@ -19,6 +19,7 @@ use crate::limits::CLOSE_TIMEOUT;
 use crate::listener::Listener;
 use crate::metrics::{Disconnect, Metrics};
 use crate::subscriptions::Subscribers;
+use crate::tie::{self, Side, Tie, Upstream};
 use crate::{connection, system};
 
 /// Open files that connections leave to the node: its log, its sockets, HTTP clients.
@@ -37,6 +38,8 @@ pub struct Server(pub(crate) Arc<Shared>);
 /// What all connections share.
 pub(crate) struct Shared {
     pub(crate) keyspace: Keyspace,
+    /// `None` without `resp.move_from` and `resp.move_to`.
+    pub(crate) tie: Option<Arc<Tie>>,
     /// `resp.discard`
     pub(crate) discarded: Patterns,
     pub(crate) password: Option<Password>,
@@ -47,16 +50,36 @@ pub(crate) struct Shared {
     connections_max: usize,
 }
 
+impl Shared {
+    /// The messages for subscribers from now on.
+    pub(crate) fn messages(&self) -> broadcast::Receiver<Message> {
+        self.tie.as_ref().map_or_else(|| self.keyspace.messages(), |tie| tie.messages())
+    }
+}
+
 impl Server {
     /// Prepares the port by the `[resp]` section of the node.
     ///
     /// # Errors
     /// The configuration of the node does not allow a port.
     pub fn start(replica: &Replica, password: Option<&str>) -> Result<Self, KeyspaceStartError> {
+        Self::start_with(replica, password, None)
+    }
+
+    /// Like [`start`](Self::start), with the Redis that keys move from or back to.
+    ///
+    /// # Errors
+    /// The configuration of the node does not allow a port.
+    pub fn start_with(
+        replica: &Replica,
+        password: Option<&str>,
+        upstream: Option<Upstream>,
+    ) -> Result<Self, KeyspaceStartError> {
         let section = replica.config().resp();
         let final_names = Patterns::new(&section.final_names);
         Ok(Self(Arc::new(Shared {
             keyspace: Keyspace::start(replica, move |name| final_names.matches(name))?,
+            tie: upstream.map(|upstream| Arc::new(Tie::new(replica, upstream))),
             discarded: Patterns::new(&section.discard),
             password: password.map(Password::new),
             budget: Budget::new(section.buffers_bytes_max),
@@ -74,15 +97,29 @@ impl Server {
         self.accept_until(listener, stop).boxed()
     }
 
+    /// Why the port cannot serve although its node may be healthy.
+    #[must_use]
+    pub fn problem(&self) -> Option<&'static str> {
+        let lacks_redis = self.0.tie.as_ref().is_some_and(|tie| tie.lacks_redis());
+        lacks_redis.then_some("cannot use the Redis that has the keys; see the log")
+    }
+
     /// The metrics of the port in the text format of Prometheus.
     #[must_use]
     pub fn metrics(&self) -> String {
         let Shared { metrics, budget, keyspace, .. } = &*self.0;
-        metrics.exposition(budget.used(), keyspace.counts())
+        let is_forwarding = self.0.tie.as_ref().is_some_and(|tie| tie.side() == Side::Redis);
+        format!(
+            "{}# HELP replica_resp_forwarding Redis port: 1 while it passes its commands to a \
+             Redis.\n# TYPE replica_resp_forwarding gauge\nreplica_resp_forwarding {}\n",
+            metrics.exposition(budget.used(), keyspace.counts()),
+            u8::from(is_forwarding)
+        )
     }
 
     async fn accept_until(self, listener: Listener, mut stop: BoxFuture<'static, ()>) {
         let shared = self.0;
+        let _tasks = shared.tie.as_ref().map(|tie| tie::follow(tie, &shared.keyspace));
         let (closing, closed) = watch::channel(false);
         let mut connections = JoinSet::new();
         let mut refusals = JoinSet::new();

@@ -75,7 +75,7 @@ impl Subscriptions {
             let error = format!("ERR a connection has at most {SUBSCRIPTIONS_MAX} subscriptions");
             return vec![Reply::error(&error)];
         }
-        self.messages.get_or_insert_with(|| self.shared.keyspace.messages());
+        self.messages.get_or_insert_with(|| self.shared.messages());
         let kind = if topic == Topic::Channel { "subscribe" } else { "psubscribe" };
         let mut replies = Vec::new();
         for name in names {

@@ -21,8 +21,8 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
-use axum::http::{HeaderName, HeaderValue};
-use axum::response::Response;
+use axum::http::{HeaderName, HeaderValue, StatusCode};
+use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
 use axum::{Json, Router};
 use futures_util::future::BoxFuture;
@@ -61,13 +61,15 @@ pub fn serve(
 
 /// Like [`serve`], for a node that runs beside an application: it serves `/health`, `/live` and
 /// `/metrics`, to which `more_metrics` adds. The example has no password and takes memory from the
-/// application's sessions, so it is served only if `is_open`.
+/// application's sessions, so it is served only if `is_open`. `/health` also fails while there is
+/// a `problem`.
 #[doc(hidden)]
 pub fn serve_sidecar(
     replica: Replica,
     listener: TcpListener,
     is_open: bool,
     more_metrics: Arc<dyn Fn() -> String + Send + Sync>,
+    problem: Arc<dyn Fn() -> Option<&'static str> + Send + Sync>,
     signal: BoxFuture<'static, ()>,
 ) -> BoxFuture<'static, io::Result<()>> {
     const HEADERS: [(HeaderName, &str); 2] =
@@ -76,7 +78,13 @@ pub fn serve_sidecar(
         let http = listener.local_addr()?;
         let node = replica.clone();
         let metrics = get(async move || (HEADERS, node.metrics() + &more_metrics()));
-        let mut routes = probes(&replica).route("/metrics", metrics);
+        let health = replica.health_routes().route_layer(MapResponseLayer::new(
+            move |response: Response| match problem().filter(|_| response.status().is_success()) {
+                Some(text) => (StatusCode::SERVICE_UNAVAILABLE, HEADERS, text).into_response(),
+                None => response,
+            },
+        ));
+        let mut routes = health.merge(replica.live_routes_at("/live")).route("/metrics", metrics);
         if is_open {
             if !http.ip().is_loopback() {
                 warn_beyond_loopback(http, is_open);

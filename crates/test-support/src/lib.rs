@@ -11,5 +11,6 @@ pub mod load;
 pub mod ports;
 pub mod process;
 pub mod program;
+pub mod redis;
 pub mod resp;
 pub mod wait;

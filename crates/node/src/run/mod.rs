@@ -4,6 +4,7 @@
 mod app;
 mod check;
 mod log;
+mod move_keys;
 mod open_files;
 mod resp;
 mod source;
@@ -23,6 +24,7 @@ use crate::{Result, client, print_line, runtime};
 use app::App;
 pub(crate) use app::HTTP_PORT;
 pub(crate) use check::check;
+pub(crate) use move_keys::{MoveBackArgs, MoveInArgs, move_back, move_in};
 use resp::RespPort;
 use source::{Loaded, Source};
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use replica::config::RespAddress;
 use replica::{Config, Replica};
-use resp_server::{Listener, Server};
+use resp_server::{Listener, Server, Upstream};
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
@@ -19,6 +19,7 @@ use crate::{Result, runtime};
 pub(super) struct RespPort {
     listener: Listener,
     password: Option<String>,
+    upstream: Option<Upstream>,
 }
 
 impl RespPort {
@@ -26,9 +27,10 @@ impl RespPort {
     pub(super) fn bind(source: Source<'_>, config: &Config) -> Result<Option<Self>> {
         let Some(address) = &config.resp().listen else { return Ok(None) };
         let password = check_settings(source, config)?;
+        let upstream = upstream(source, config)?;
         let listener = Listener::bind(address);
         let listener = listener.map_err(|error| cannot_listen(source, address, &error))?;
-        Ok(Some(Self { listener, password }))
+        Ok(Some(Self { listener, password, upstream }))
     }
 
     pub(super) fn address(&self) -> &RespAddress {
@@ -44,15 +46,21 @@ impl RespPort {
         app: &App,
         signal: Pin<Box<dyn Future<Output = ()> + Send>>,
     ) -> Result<()> {
-        let server = Server::start(replica, self.password.as_deref())?;
+        let address = self.address().clone();
+        let server = Server::start_with(replica, self.password.as_deref(), self.upstream)?;
         let (name, threads) = (replica.name(), Handle::current().metrics().num_workers());
-        tracing::info!("{name} serves Redis clients on {}; threads: {threads}", self.address());
+        tracing::info!("{name} serves Redis clients on {address}; threads: {threads}");
         let (stop, stopped) = oneshot::channel();
         let stopped = Box::pin(async { stopped.await.unwrap_or_default() });
         let port = tokio::spawn(server.clone().serve(self.listener, stopped));
+        let problem = Arc::new({
+            let server = server.clone();
+            move || server.problem()
+        });
         let metrics = Arc::new(move || server.metrics());
         let served =
-            service::serve_sidecar(replica.clone(), http, app.contract, metrics, signal).await;
+            service::serve_sidecar(replica.clone(), http, app.contract, metrics, problem, signal)
+                .await;
         // The task may have ended with a panic, which the next line reports.
         let _ = stop.send(());
         port.await?;
@@ -65,6 +73,9 @@ pub(super) fn check(source: Source<'_>, config: &Config) -> Result<Option<String
     let Some(address) = &config.resp().listen else { return Ok(None) };
     check_settings(source, config)?;
     let runtime = runtime(Builder::new_current_thread())?;
+    if let Some(upstream) = upstream(source, config)? {
+        runtime.block_on(upstream.check()).map_err(|problem| format!("{source}: {problem}"))?;
+    }
     match runtime.block_on(async { Listener::bind(address).map(drop) }) {
         Ok(()) => Ok(None),
         Err(error) if error.kind() == ErrorKind::AddrInUse => {
@@ -84,6 +95,12 @@ fn check_settings(source: Source<'_>, config: &Config) -> Result<Option<String>>
         .into());
     }
     Ok(config.resp_password()?)
+}
+
+fn upstream(source: Source<'_>, config: &Config) -> Result<Option<Upstream>> {
+    // For `rediss://`.
+    transport::install_default_provider();
+    Ok(Upstream::from_config(config).map_err(|problem| format!("{source}: {problem}"))?)
 }
 
 fn cannot_listen(source: Source<'_>, address: &RespAddress, error: &io::Error) -> String {

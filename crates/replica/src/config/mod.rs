@@ -31,6 +31,7 @@ mod node;
 mod persistence;
 mod replication;
 mod resp;
+mod resp_redis;
 mod secret;
 mod section;
 mod session;
@@ -63,6 +64,8 @@ pub use persistence::{PersistenceSection, WithoutAllLogs};
 pub use replication::copies;
 #[doc(hidden)]
 pub use resp::{RespAddress, RespSection};
+#[doc(hidden)]
+pub use resp_redis::RespRedis;
 pub use secret::generate_secret;
 pub use section::{
     AtMax, ClusterSection, CookieSection, LimitsSection, NodeSection, ReplicationSection, SameSite,

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use super::check::Checker;
 use super::error::{ConfigError, Fault};
+use super::resp_redis::{self, RespRedis};
 use super::units::local_address;
 use super::{Config, token_keys};
 
@@ -31,6 +32,8 @@ pub struct RespSection {
     pub listen: Option<RespAddress>,
     /// `None`: clients need no `AUTH`.
     pub password_file: Option<PathBuf>,
+    /// `resp.move_from` or `resp.move_to`
+    pub redis: Option<RespRedis>,
     /// `resp.final`: patterns of names that stay deleted.
     pub final_names: Vec<String>,
     /// Patterns of sets that store nothing.
@@ -68,6 +71,7 @@ pub(super) fn read(checker: &mut Checker<'_>) -> RespSection {
     RespSection {
         listen,
         password_file: checker.optional_path(PASSWORD_FILE),
+        redis: resp_redis::read(checker),
         final_names: checker.texts("resp.final").unwrap_or_default(),
         discard: checker.texts("resp.discard").unwrap_or_else(|| vec![DISCARD_DEFAULT.to_owned()]),
         connections_max: checker.count("resp.connections_max", 1..=100_000).unwrap_or(10_000),

@@ -10,6 +10,7 @@ use transport::{ClusterName, ClusterSecret, SecretAuthority};
 
 use super::check::Checker;
 use super::error::Fault;
+use super::resp_redis::{MOVE_FROM, MOVE_TO};
 use super::token_keys::{self, decode};
 
 pub(super) const SECRET: &str = "cluster.secret";
@@ -18,7 +19,7 @@ const RETIRED: &str = "cluster.retired_secrets";
 pub(super) const RETIRED_FILE: &str = "cluster.retired_secrets_file";
 
 /// The keys whose values are secrets.
-pub(super) const HIDDEN: [&str; 2] = [SECRET, RETIRED];
+pub(super) const HIDDEN: [&str; 4] = [SECRET, RETIRED, MOVE_FROM, MOVE_TO];
 
 /// Longest list of secrets. Each one adds to the cost of refusing a forged token or certificate.
 const SECRETS_MAX: usize = 8;

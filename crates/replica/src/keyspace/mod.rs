@@ -12,6 +12,7 @@ mod events;
 mod hashes;
 mod keys;
 mod limits;
+mod moving;
 mod reading;
 mod record;
 mod sets;

@@ -6,6 +6,7 @@ mod differential;
 mod fairness;
 mod lifecycle;
 mod limits;
+mod moving;
 mod races;
 mod spring;
 mod stores;

@@ -1,0 +1,35 @@
+//! What the port needs while its keys move from or to a Redis.
+
+use session::EndReason;
+
+use super::reading::Needs;
+use super::{Key, Keyspace, Result};
+
+impl Keyspace {
+    /// The string of a key in this cluster. Unlike [`get`](Self::get), it does not wait for
+    /// processes outside of it.
+    pub async fn peek(&self, key: Key<'_>) -> Result<Option<Vec<u8>>> {
+        let (entry, _) = self.look_up(key, Needs::AnyRecord).await?;
+        Ok(entry.string()?.map(<[u8]>::to_vec))
+    }
+
+    /// Removes the copy of a key. That is no logout: there is no event, and a final name stays open.
+    pub async fn discard(&self, key: Key<'_>) -> Result<()> {
+        let entry = self.entry_with(key, Needs::AllRecords).await?;
+        self.end_all(&entry.live, EndReason::Forced).await
+    }
+
+    /// Records the deletion of a final name elsewhere, so that writes to it are dropped.
+    pub async fn seal_if_final(&self, key: Key<'_>) -> Result<()> {
+        if !(self.0.is_final)(key.name) {
+            return Ok(());
+        }
+        let (entry, _) = self.look_up(key, Needs::AnyRecord).await?;
+        self.remove(key, &entry).await
+    }
+
+    /// True if the name is final and was deleted.
+    pub async fn is_sealed(&self, key: Key<'_>) -> Result<bool> {
+        Ok((self.0.is_final)(key.name) && self.look_up(key, Needs::AnyRecord).await?.0.is_sealed)
+    }
+}

@@ -1,0 +1,236 @@
+//! The command with which `replica-node move-in` and `move-back` run a move on their node.
+//!
+//! `REPLICA.MOVE` with pairs of an option and a value starts it, and without arguments waits for
+//! its next line. The move ends with the connection.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use redis::{Client, ConnectionAddr, IntoConnectionInfo as _, RedisConnectionInfo, RedisError};
+use replica::config::RespAddress;
+use resp::{DATABASES, NAME_BYTES_MAX, Reply, Request};
+use tokio::sync::{Mutex, mpsc};
+use tokio::time::timeout;
+
+use super::{Side, mover};
+use crate::server::Shared;
+
+const COMMAND: &str = "REPLICA.MOVE";
+
+/// How often a move reports its progress.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long one side of the connection waits for the other.
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Lines that wait for the client.
+const LINES_WAITING_MAX: usize = 16;
+
+/// What an operator asks for.
+#[derive(Clone, Debug)]
+pub struct Move {
+    /// The side that is to have the keys.
+    pub to: Side,
+    /// Only keys that match one of these; empty for all.
+    pub patterns: Vec<String>,
+    /// Only these databases; empty for all.
+    pub databases: Vec<u8>,
+    /// Members that need not take part.
+    pub ignored_nodes: Vec<String>,
+    /// Move in although other clients use the Redis.
+    pub ignores_clients: bool,
+    /// Move in although keys are too large.
+    pub accepts_loss: bool,
+    /// Move back although keys must be deleted in the Redis.
+    pub deletes_stale: bool,
+}
+
+/// Runs a move on the node with this port, and passes each line of its report to `print`.
+///
+/// # Errors
+/// What went wrong, and what to do.
+pub fn request_move(
+    address: &RespAddress,
+    password: Option<&str>,
+    request: &Move,
+    mut print: impl FnMut(&str),
+) -> Result<(), String> {
+    let explain = |error: RedisError| match (error.code(), error.detail()) {
+        (Some("MOVE"), Some(problem)) => problem.replace(" | ", "\n"),
+        _ => format!(
+            "cannot use the Redis port at {address}: {error}; run this command beside a node of \
+             this release, with its configuration"
+        ),
+    };
+    let mut connection = connect(address, password).map_err(explain)?;
+    let mut start = redis::cmd(COMMAND);
+    start.arg(request.to_pairs());
+    start.exec(&mut connection).map_err(explain)?;
+    let mut last = String::new();
+    loop {
+        let line: Option<String> = redis::cmd(COMMAND).query(&mut connection).map_err(explain)?;
+        let Some(line) = line else { return Ok(()) };
+        if line != last {
+            print(&line);
+        }
+        last = line;
+    }
+}
+
+fn connect(address: &RespAddress, password: Option<&str>) -> Result<redis::Connection, RedisError> {
+    let address = match address {
+        RespAddress::Tcp(address) => ConnectionAddr::Tcp(address.ip().to_string(), address.port()),
+        RespAddress::Unix(path) => ConnectionAddr::Unix(path.clone()),
+    };
+    let mut settings = RedisConnectionInfo::default();
+    if let Some(password) = password {
+        settings = settings.set_password(password);
+    }
+    let client = Client::open(address.into_connection_info()?.set_redis_settings(settings))?;
+    let connection = client.get_connection_with_timeout(SILENCE_TIMEOUT)?;
+    connection.set_read_timeout(Some(SILENCE_TIMEOUT))?;
+    Ok(connection)
+}
+
+impl Move {
+    /// A move of all keys, with all checks.
+    #[must_use]
+    pub const fn new(to: Side) -> Self {
+        Self {
+            to,
+            patterns: Vec::new(),
+            databases: Vec::new(),
+            ignored_nodes: Vec::new(),
+            ignores_clients: false,
+            accepts_loss: false,
+            deletes_stale: false,
+        }
+    }
+
+    fn to_pairs(&self) -> Vec<(&'static str, String)> {
+        let mut pairs = vec![
+            ("back", (self.to == Side::Redis).to_string()),
+            ("ignore-clients", self.ignores_clients.to_string()),
+            ("accept-loss", self.accepts_loss.to_string()),
+            ("delete-stale", self.deletes_stale.to_string()),
+        ];
+        pairs.extend(self.patterns.iter().map(|it| ("match", it.clone())));
+        pairs.extend(self.databases.iter().map(|it| ("database", it.to_string())));
+        pairs.extend(self.ignored_nodes.iter().map(|it| ("ignore-node", it.clone())));
+        pairs
+    }
+
+    fn from_pairs(arguments: &[Bytes]) -> Option<Self> {
+        let mut request = Self::new(Side::Cluster);
+        for pair in arguments.chunks(2) {
+            let value =
+                str::from_utf8(pair.get(1)?).ok().filter(|it| it.len() <= NAME_BYTES_MAX)?;
+            match &pair[0][..] {
+                b"back" if value.parse().ok()? => request.to = Side::Redis,
+                b"back" => {}
+                b"ignore-clients" => request.ignores_clients = value.parse().ok()?,
+                b"accept-loss" => request.accepts_loss = value.parse().ok()?,
+                b"delete-stale" => request.deletes_stale = value.parse().ok()?,
+                b"match" => request.patterns.push(value.to_owned()),
+                b"database" => {
+                    request.databases.push(value.parse().ok().filter(|it| *it < DATABASES)?);
+                }
+                b"ignore-node" => request.ignored_nodes.push(value.to_owned()),
+                _ => return None,
+            }
+        }
+        Some(request)
+    }
+}
+
+/// The move of one connection, if it has started one.
+#[derive(Default)]
+pub(crate) struct Control(Option<Arc<Mutex<mpsc::Receiver<Reply>>>>);
+
+impl Control {
+    /// The work for a request; `None` if it is another command.
+    pub(crate) fn handle(
+        &mut self,
+        shared: &Arc<Shared>,
+        request: &Request,
+    ) -> Option<BoxFuture<'static, Reply>> {
+        let (command, arguments) = request.arguments().split_first()?;
+        if !command.eq_ignore_ascii_case(COMMAND.as_bytes()) {
+            return None;
+        }
+        if let (Some(lines), []) = (self.0.clone(), arguments) {
+            return Some(
+                async move { lines.lock().await.recv().await.unwrap_or(Reply::Null) }.boxed(),
+            );
+        }
+        let reply = self.start(shared.clone(), arguments);
+        Some(async { reply }.boxed())
+    }
+
+    fn start(&mut self, shared: Arc<Shared>, arguments: &[Bytes]) -> Reply {
+        let Some(request) = Move::from_pairs(arguments).filter(|_| !arguments.is_empty()) else {
+            return failure(&format!(
+                "an option is not valid; a pattern has at most {NAME_BYTES_MAX} bytes, and a \
+                 database is below {DATABASES}"
+            ));
+        };
+        let Some(tie) = shared.tie.clone() else {
+            let setting = if request.to == Side::Cluster { "move_from" } else { "move_to" };
+            return failure(&format!(
+                "this node knows no Redis; restart all nodes with its URL in resp.{setting}"
+            ));
+        };
+        let (lines, received) = mpsc::channel(LINES_WAITING_MAX);
+        self.0 = Some(Arc::new(Mutex::new(received)));
+        tokio::spawn(async move {
+            let progress = Progress { lines, state: parking_lot::Mutex::new("starting".into()) };
+            match mover::run(&shared, &tie, &request, &progress).await {
+                Ok(result) => progress.print([result]).await,
+                Err(problem) => {
+                    tracing::warn!("a move has stopped: {}", problem.replace('\n', "; "));
+                    progress.send(failure(&problem)).await;
+                }
+            }
+        });
+        Reply::OK
+    }
+}
+
+/// An error reply has only one line.
+fn failure(problem: &str) -> Reply {
+    Reply::error(&format!("MOVE {}", problem.replace('\n', " | ")))
+}
+
+/// What a move tells its client.
+pub(super) struct Progress {
+    lines: mpsc::Sender<Reply>,
+    state: parking_lot::Mutex<String>,
+}
+
+impl Progress {
+    /// Says what the move is doing. The client sees it at the next report.
+    pub(super) fn set(&self, state: String) {
+        *self.state.lock() = state;
+    }
+
+    pub(super) async fn print(&self, lines: impl IntoIterator<Item = String>) {
+        for line in lines {
+            self.send(line.into_bytes().into()).await;
+        }
+    }
+
+    pub(super) async fn report_until_client_leaves(&self) {
+        while timeout(PROGRESS_INTERVAL, self.lines.closed()).await.is_err() {
+            // A client that does not read misses it.
+            let _ = self.lines.try_send(self.state.lock().clone().into_bytes().into());
+        }
+    }
+
+    async fn send(&self, reply: Reply) {
+        // The client may be gone.
+        let _ = self.lines.send_timeout(reply, SILENCE_TIMEOUT).await;
+    }
+}

@@ -1,0 +1,217 @@
+//! Runs a client's command on the side that has the keys.
+
+use std::slice;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use redis::{Cmd, Pipeline, Value};
+use replica::keyspace::Key;
+use resp::{Command, KeyCommand, KeyspaceCommand, Protocol, Reply, Request};
+use tokio::time::timeout;
+
+use super::upstream::ANSWER_TIMEOUT;
+use super::{Side, Tie, scripts};
+use crate::server::Shared;
+
+/// The status replies of the commands that the port has, besides `OK`.
+const STATUS_WORDS: [&str; 7] = ["none", "string", "hash", "set", "zset", "list", "stream"];
+
+/// A command for keys, as the client has sent it and as it was understood.
+pub(crate) struct Call {
+    pub(crate) database: u8,
+    pub(crate) protocol: Protocol,
+    pub(crate) request: Request,
+    pub(crate) command: Command,
+}
+
+/// `local` is the work that runs the command in the cluster.
+pub(crate) fn route(
+    shared: Arc<Shared>,
+    tie: Arc<Tie>,
+    call: Call,
+    local: BoxFuture<'static, Reply>,
+) -> BoxFuture<'static, Reply> {
+    async move {
+        run(&shared, &tie, &call, local).await.unwrap_or_else(|reason| {
+            // Never an empty reply, which would sign the user out.
+            shared.metrics.unavailable.fetch_add(1, Ordering::Relaxed);
+            Reply::error(&format!("TRYAGAIN {reason}"))
+        })
+    }
+    .boxed()
+}
+
+async fn run(
+    shared: &Shared,
+    tie: &Tie,
+    call: &Call,
+    local: BoxFuture<'static, Reply>,
+) -> Result<Reply, String> {
+    if !tie.state().is_known() {
+        let known = tie.wait_until(|tie| tie.state().is_known());
+        let known = timeout(ANSWER_TIMEOUT, known).await;
+        known.map_err(|_| "this node does not know yet who has the keys; try again")?;
+    }
+    let _running = tie.gate.read().await;
+    if matches!(call.command, Command::Keyspace(KeyspaceCommand::Clear))
+        && (tie.side() == Side::Redis || tie.state().is_moving)
+    {
+        return Ok(Reply::error(&"ERR FLUSHDB is refused until the keys have moved; use DEL"));
+    }
+    if tie.side() == Side::Redis {
+        if let Some(reply) = Box::pin(run_in_redis(shared, tie, call)).await? {
+            return Ok(reply);
+        }
+    } else if tie.state().is_in_doubt {
+        return Err(format!(
+            "{} has stopped answering at the end of a move, and may have the keys now",
+            tie.upstream.name()
+        ));
+    }
+    let reply = local.await;
+    if tie.state().is_moving && tie.side() == Side::Cluster {
+        tie.note_changes(call.changes());
+    }
+    Ok(reply)
+}
+
+/// `None` if the cluster must answer: it has the keys now, or the name is final and deleted.
+async fn run_in_redis(shared: &Shared, tie: &Tie, call: &Call) -> Result<Option<Reply>, String> {
+    let key = |name| Key { database: call.database, name };
+    // The markers of `resp.final` stay in the cluster. A logout must not fail for lack of one.
+    let deleted = call.deleted_names();
+    for name in deleted {
+        let _ = shared.keyspace.seal_if_final(key(name)).await;
+    }
+    let guarded = match &call.command {
+        Command::Key(name, _) if deleted.is_empty() => Some(key(name)),
+        Command::Key(..) | Command::Keyspace(_) | Command::Connection(_) => None,
+    };
+    let is_sealed = async || match guarded {
+        Some(key) => shared.keyspace.is_sealed(key).await == Ok(true),
+        None => false,
+    };
+    if is_sealed().await {
+        return Ok(None);
+    }
+    let mut command = Cmd::new();
+    for argument in call.request.arguments() {
+        command.arg(&argument[..]);
+    }
+    let reply = forward(tie, call, command).await?;
+    if let Some(key) = guarded
+        && !call.changed_names().is_empty()
+        && is_sealed().await
+    {
+        // The write may have arrived just after the deletion.
+        let mut delete = redis::cmd("DEL");
+        delete.arg(key.name);
+        forward(tie, call, delete).await?;
+    }
+    if let (Some(old_name), Some(Reply::Status("OK") | Reply::Integer(1))) =
+        (call.renamed_name(), &reply)
+    {
+        let _ = shared.keyspace.seal_if_final(key(old_name)).await;
+    }
+    Ok(reply)
+}
+
+/// `None` if the keys had moved before the command. Its effect in Redis no longer matters then.
+async fn forward(tie: &Tie, call: &Call, command: Cmd) -> Result<Option<Reply>, String> {
+    let mut transaction = Pipeline::new();
+    transaction.cmd("MULTI").add_command(scripts::note(&call.changes()));
+    transaction.add_command(command).cmd("EXEC");
+    let sent = tie.upstream.send(call.database, call.protocol, &transaction, ANSWER_TIMEOUT);
+    let outcome = sent.await.and_then(|mut replies| {
+        let executed = replies.pop();
+        // These say why Redis has refused the transaction.
+        replies.into_iter().try_for_each(|queued| tie.upstream.parse::<()>(queued))?;
+        let results = executed.and_then(|it| it.into_sequence().ok()).unwrap_or_default();
+        let mut results = results.into_iter();
+        tie.handle_turn(tie.upstream.parse(results.next().unwrap_or_default())?);
+        Ok(results.next().unwrap_or_default())
+    });
+    match tie.side() {
+        Side::Redis => outcome.map(|value| Some(reply(value))),
+        Side::Cluster => Ok(None),
+    }
+}
+
+impl Call {
+    fn changes(&self) -> Vec<Vec<u8>> {
+        self.changed_names().into_iter().map(|name| scripts::change(self.database, name)).collect()
+    }
+
+    /// The names that the command may change. One too many only costs a copy.
+    fn changed_names(&self) -> Vec<&Bytes> {
+        use KeyCommand::{Exists, Get, HashGet, HashGetAll, HashGetMany, SetMembers, TimeToLive};
+        match &self.command {
+            Command::Key(
+                _,
+                Get | Exists | HashGet(_) | HashGetMany(_) | HashGetAll | SetMembers
+                | TimeToLive(_),
+            )
+            | Command::Connection(_) => Vec::new(),
+            Command::Key(name, _) => vec![name],
+            Command::Keyspace(command) => match command {
+                KeyspaceCommand::Delete(names) => names.iter().collect(),
+                KeyspaceCommand::Rename(name, target)
+                | KeyspaceCommand::RenameIfAbsent(name, target) => vec![name, target],
+                KeyspaceCommand::Get(_)
+                | KeyspaceCommand::Exists(_)
+                | KeyspaceCommand::Keys(_)
+                | KeyspaceCommand::Scan(_)
+                | KeyspaceCommand::Size
+                | KeyspaceCommand::Clear
+                | KeyspaceCommand::Publish(..) => Vec::new(),
+            },
+        }
+    }
+
+    fn deleted_names(&self) -> &[Bytes] {
+        match &self.command {
+            Command::Key(name, KeyCommand::Delete | KeyCommand::GetAndDelete) => {
+                slice::from_ref(name)
+            }
+            Command::Keyspace(KeyspaceCommand::Delete(names)) => names,
+            Command::Key(..) | Command::Keyspace(_) | Command::Connection(_) => &[],
+        }
+    }
+
+    fn renamed_name(&self) -> Option<&Bytes> {
+        use KeyspaceCommand::{Rename, RenameIfAbsent};
+        match &self.command {
+            Command::Keyspace(Rename(name, target) | RenameIfAbsent(name, target)) => {
+                (name != target).then_some(name)
+            }
+            Command::Key(..) | Command::Keyspace(_) | Command::Connection(_) => None,
+        }
+    }
+}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "no command of the port has another reply")]
+fn reply(value: Value) -> Reply {
+    let list = |values: Vec<Value>| values.into_iter().map(reply).collect();
+    match value {
+        Value::Nil => Reply::Null,
+        Value::Okay => Reply::OK,
+        Value::Int(number) => Reply::Integer(number),
+        Value::BulkString(bytes) => bytes.into(),
+        Value::SimpleString(text) => match STATUS_WORDS.into_iter().find(|word| *word == text) {
+            Some(word) => Reply::Status(word),
+            None => text.into_bytes().into(),
+        },
+        Value::Array(values) => Reply::Array(list(values)),
+        Value::Set(values) => Reply::Set(list(values)),
+        Value::Map(pairs) => {
+            Reply::Map(pairs.into_iter().map(|(name, value)| (reply(name), reply(value))).collect())
+        }
+        Value::ServerError(error) => {
+            Reply::error(&format!("{} {}", error.code(), error.details().unwrap_or_default()))
+        }
+        _ => Reply::error(&"ERR the Redis has sent a kind of reply that the port cannot pass on"),
+    }
+}

@@ -1,0 +1,209 @@
+//! What a tie stores in database 0 of the Redis, and the scripts that read and change it.
+//!
+//! ```text
+//! replica-node:turn     the turn; absent before the first move
+//! replica-node:move     during a move: its id, and the last confirmation of each node
+//! replica-node:changed  during a move: keys to copy again, and "" so that a loss shows
+//! replica-node:hold     during a hold: its number
+//! ```
+//!
+//! All but the first expire unless the moving node renews them.
+
+use std::time::Duration;
+
+use redis::Cmd;
+
+/// Keys that begin like this never move.
+pub(super) const PREFIX: &[u8] = b"replica-node:";
+
+/// The code of the error for a move that Redis no longer knows.
+pub(super) const LOST: &str = "MOVELOST";
+
+/// A script with the names of the keys. Its `select` does not outlast it.
+macro_rules! script {
+    ($($body:expr),+) => {{
+        let mut command = redis::cmd("EVAL");
+        command.arg(concat!(
+            "local call, turn, move, changed, hold = redis.call, 'replica-node:turn', \
+             'replica-node:move', 'replica-node:changed', 'replica-node:hold' call('select', 0) ",
+            $($body),+
+        ));
+        command.arg(0);
+        command
+    }};
+}
+
+/// A script that fails unless the move with this id is running. Its arguments begin at 2.
+macro_rules! script_of_move {
+    ($id:expr, $body:literal) => {{
+        let mut command = script!(
+            "if call('hget', move, 'id') ~= ARGV[1] or call('exists', changed) == 0 then
+                return redis.error_reply('MOVELOST the move has ended')
+            end ",
+            $body
+        );
+        command.arg($id);
+        command
+    }};
+}
+
+/// How the set of changed keys names a key.
+pub(super) fn change(database: u8, name: &[u8]) -> Vec<u8> {
+    [&[database], name].concat()
+}
+
+/// Notes changed keys if a move is running. Returns the turn.
+pub(super) fn note(changes: &[Vec<u8>]) -> Cmd {
+    let mut command = script!(
+        "if #ARGV > 0 and call('exists', changed) == 1 then \
+            for i = 1, #ARGV do call('sadd', changed, ARGV[i]) end \
+        end \
+        return tonumber(call('get', turn) or 0)"
+    );
+    command.arg(changes);
+    command
+}
+
+/// Stores a node's confirmation and its changed keys if a move is running. Returns the turn, the id
+/// of the move and the number of the hold; the last two may be empty.
+pub(super) fn poll(node: &str, confirmation: &str, changes: &[Vec<u8>]) -> Cmd {
+    let mut command = script!(
+        "local now = tonumber(call('get', turn) or 0)
+        if call('exists', move, changed) < 2 then return {now, '', ''} end
+        for i = 3, #ARGV do call('sadd', changed, ARGV[i]) end
+        call('hset', move, 'node ' .. ARGV[1], ARGV[2])
+        return {now, call('hget', move, 'id'), call('get', hold) or ''}"
+    );
+    command.arg(node).arg(confirmation).arg(changes);
+    command
+}
+
+/// Begins a move. Returns false if another one is running, or Redis knows a later turn.
+pub(super) fn begin(id: &str, turn: u64, lease: Duration) -> Cmd {
+    let mut command = script!(
+        "local known, ours = tonumber(call('get', turn) or 0), tonumber(ARGV[2])
+        if call('exists', move) == 1 or known > ours then return 0 end
+        if known < ours then call('set', turn, ARGV[2]) end
+        call('del', changed, hold)
+        call('hset', move, 'id', ARGV[1])
+        call('sadd', changed, '')
+        call('pexpire', move, ARGV[3])
+        return call('pexpire', changed, ARGV[3])"
+    );
+    command.arg(id).arg(turn).arg(millis(lease));
+    command
+}
+
+pub(super) fn renew(id: &str, lease: Duration) -> Cmd {
+    let mut command =
+        script_of_move!(id, "call('pexpire', move, ARGV[2]) call('pexpire', changed, ARGV[2])");
+    command.arg(millis(lease));
+    command
+}
+
+/// Returns the confirmation of each of these nodes, which may be empty.
+pub(super) fn confirmations(id: &str, nodes: &[String]) -> Cmd {
+    let mut command = script_of_move!(
+        id,
+        "local all = {}
+        for i = 2, #ARGV do all[i - 1] = call('hget', move, 'node ' .. ARGV[i]) or '' end
+        return all"
+    );
+    command.arg(nodes);
+    command
+}
+
+/// Removes and returns up to `count` changed keys. Returns none only if there is none.
+pub(super) fn take_changes(id: &str, count: usize) -> Cmd {
+    let mut command = script_of_move!(
+        id,
+        "local taken = {}
+        for _, key in ipairs(call('srandmember', changed, ARGV[2])) do
+            if key ~= '' then call('srem', changed, key) taken[#taken + 1] = key end
+        end
+        return taken"
+    );
+    command.arg(count);
+    command
+}
+
+pub(super) fn begin_hold(id: &str, number: &str, length: Duration) -> Cmd {
+    let mut command = script_of_move!(id, "call('set', hold, ARGV[2], 'px', ARGV[3])");
+    command.arg(number).arg(millis(length));
+    command
+}
+
+/// Ends the move with a new turn. Returns false if the hold is over, or a changed key is left.
+pub(super) fn finish(id: &str, hold: &str, turn: u64) -> Cmd {
+    let mut command = script_of_move!(
+        id,
+        "if call('get', hold) ~= ARGV[2] or call('scard', changed) > 1 then return 0 end
+        call('set', turn, ARGV[3])
+        call('del', move, changed, hold)
+        return 1"
+    );
+    command.arg(hold).arg(turn);
+    command
+}
+
+/// Ends the move without a new turn.
+pub(super) fn abandon(id: &str) -> Cmd {
+    let mut command =
+        script!("if call('hget', move, 'id') == ARGV[1] then call('del', move, changed, hold) end");
+    command.arg(id);
+    command
+}
+
+/// Returns the type, the time to live and the items of each key. It returns no items of another
+/// type than those below, nor more than the limits allow.
+pub(super) fn read(database: u8, names: &[Vec<u8>], bytes_max: usize, items_max: usize) -> Cmd {
+    let mut command = script!(
+        "call('select', ARGV[1])
+        local bytes_max, items_max, keys = tonumber(ARGV[2]), tonumber(ARGV[3]), {}
+        for i = 4, #ARGV do
+            local name, items = ARGV[i], {}
+            local kind = call('type', name).ok
+            if kind == 'string' and call('strlen', name) <= bytes_max then
+                items = {call('get', name)}
+            elseif kind == 'hash' and call('hlen', name) <= items_max then
+                items = call('hgetall', name)
+            elseif kind == 'set' and call('scard', name) <= items_max then
+                items = call('smembers', name)
+            elseif kind == 'zset' and call('zcard', name) <= items_max then
+                items = call('zrange', name, 0, -1, 'withscores')
+            end
+            keys[i - 3] = {kind, call('pttl', name), items}
+        end
+        return keys"
+    );
+    command.arg(database).arg(bytes_max).arg(items_max).arg(names);
+    command
+}
+
+/// Replaces keys. For each, add its name, type, time to live, number of items, and the items, as
+/// [`read`] returns them. A key without items is deleted.
+pub(super) fn write(id: &str, database: u8) -> Cmd {
+    let mut command = script_of_move!(
+        id,
+        "call('select', ARGV[2])
+        local at = 3
+        while at <= #ARGV do
+            local name, kind, ttl, last = ARGV[at], ARGV[at + 1], ARGV[at + 2], at + 3 + ARGV[at + 3]
+            call('del', name)
+            for i = at + 4, last, (kind == 'hash' or kind == 'zset') and 2 or 1 do
+                if kind == 'string' then call('set', name, ARGV[i])
+                elseif kind == 'hash' then call('hset', name, ARGV[i], ARGV[i + 1])
+                elseif kind == 'set' then call('sadd', name, ARGV[i])
+                else call('zadd', name, ARGV[i + 1], ARGV[i]) end
+            end
+            if ttl ~= '-1' then call('pexpire', name, ttl) end
+            at = last + 1
+        end"
+    );
+    command.arg(database);
+    command
+}
+
+fn millis(duration: Duration) -> u64 {
+    duration.as_millis().try_into().unwrap_or(u64::MAX)
+}

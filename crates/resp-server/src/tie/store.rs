@@ -1,0 +1,240 @@
+//! Reads and writes whole keys, in the Redis or in the cluster.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use redis::Pipeline;
+use replica::keyspace::{self, Condition, DATABASES, Expiry, Key, Keyspace, KeyspaceError};
+use replica::keyspace::{Kind, Ttl};
+use resp::{ARGUMENTS_MAX, Protocol};
+use tokio::task::coop::consume_budget;
+
+use super::{Upstream, scripts};
+use crate::limits::COMMAND_BYTES_MAX;
+
+/// Keys in one request to Redis, which serves no other client meanwhile.
+pub(super) const BATCH_KEYS: usize = 256;
+
+/// Keys that are read or written in the cluster at once. Each write waits for the other nodes.
+const KEYS_AT_ONCE: usize = 32;
+
+/// Items of a hash or set in one write. Even, so that a field stays with its value.
+const ITEMS_AT_ONCE: usize = 512;
+
+/// How long Redis may take for a batch.
+const BATCH_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// What `TYPE` says about a missing key.
+pub(super) const ABSENT: &str = "none";
+
+/// The types that the cluster can hold.
+pub(super) const TYPES: [&str; 3] = ["string", "hash", "set"];
+
+/// A key as Redis describes it.
+pub(super) struct Content {
+    /// The reply of `TYPE`.
+    pub(super) kind: String,
+    /// -1 if it does not expire.
+    ttl_ms: i64,
+    /// The string, the members, or the fields with their values. Empty if it cannot be copied.
+    pub(super) items: Vec<Vec<u8>>,
+}
+
+impl Content {
+    pub(super) fn absent() -> Self {
+        Self { kind: ABSENT.to_owned(), ttl_ms: -1, items: Vec::new() }
+    }
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Store<'a> {
+    /// With the id of the move. Only a running move can write.
+    Redis(&'a Upstream, &'a str),
+    Cluster(&'a Keyspace),
+}
+
+impl Store<'_> {
+    /// The databases that may have keys, and how many, if that is known.
+    pub(super) async fn databases(self) -> Result<BTreeMap<u64, Option<u64>>, String> {
+        let Self::Redis(redis, _) = self else {
+            return Ok((0..DATABASES.into()).map(|database| (database, None)).collect());
+        };
+        let mut command = redis::cmd("INFO");
+        command.arg("keyspace");
+        let info: String = redis.ask(0, command, BATCH_TIMEOUT).await?;
+        let database = |line: &str| {
+            let (database, counts) = line.strip_prefix("db")?.split_once(":keys=")?;
+            Some((database.parse().ok()?, counts.split(',').next()?.parse().ok()))
+        };
+        Ok(info.lines().filter_map(database).collect())
+    }
+
+    /// The next cursor, which is 0 at the end, and some names.
+    pub(super) async fn scan(
+        self,
+        database: u8,
+        cursor: u64,
+    ) -> Result<(u64, Vec<Vec<u8>>), String> {
+        match self {
+            Self::Redis(redis, _) => {
+                let mut command = redis::cmd("SCAN");
+                command.arg(cursor).arg("COUNT").arg(BATCH_KEYS);
+                redis.ask(database, command, BATCH_TIMEOUT).await
+            }
+            Self::Cluster(keys) => {
+                let page = keys.scan(database, cursor, BATCH_KEYS).await.map_err(explain)?;
+                Ok((page.cursor, page.keys.into_iter().map(|(name, _)| name).collect()))
+            }
+        }
+    }
+
+    /// The reply of `TYPE` for each name.
+    pub(super) async fn types(
+        self,
+        database: u8,
+        names: &[Vec<u8>],
+    ) -> Result<Vec<String>, String> {
+        match self {
+            _ if names.is_empty() => Ok(Vec::new()),
+            Self::Redis(redis, _) => {
+                let mut commands = Pipeline::new();
+                for name in names {
+                    commands.cmd("TYPE").arg(name);
+                }
+                let types = redis.send(database, Protocol::Resp2, &commands, BATCH_TIMEOUT).await?;
+                types.into_iter().map(|kind| redis.parse(kind)).collect()
+            }
+            Self::Cluster(keys) => {
+                let kind = |at: usize| async move {
+                    let kind = keys.kind(Key { database, name: &names[at] }).await?;
+                    Ok(kind.map_or(ABSENT, type_name).to_owned())
+                };
+                for_each_key(names.len(), kind).await
+            }
+        }
+    }
+
+    pub(super) async fn read(
+        self,
+        database: u8,
+        names: &[Vec<u8>],
+    ) -> Result<Vec<Content>, String> {
+        match self {
+            Self::Redis(redis, _) => {
+                // No client could write more with one command.
+                let read = scripts::read(database, names, COMMAND_BYTES_MAX, ARGUMENTS_MAX);
+                let keys: Vec<(String, i64, Vec<Vec<u8>>)> =
+                    redis.ask(0, read, BATCH_TIMEOUT).await?;
+                let content = |(kind, ttl_ms, items)| Content { kind, ttl_ms, items };
+                Ok(keys.into_iter().map(content).collect())
+            }
+            Self::Cluster(keys) => {
+                for_each_key(names.len(), |at| read_key(keys, Key { database, name: &names[at] }))
+                    .await
+            }
+        }
+    }
+
+    /// Replaces keys, and deletes those without items. Returns for each whether it fits.
+    pub(super) async fn write(
+        self,
+        database: u8,
+        names: &[Vec<u8>],
+        contents: &[Content],
+    ) -> Result<Vec<bool>, String> {
+        match self {
+            Self::Redis(redis, id) => {
+                let mut write = scripts::write(id, database);
+                for (name, Content { kind, ttl_ms, items }) in names.iter().zip(contents) {
+                    write.arg(name).arg(kind).arg(ttl_ms).arg(items.len()).arg(items);
+                }
+                redis.ask::<()>(0, write, BATCH_TIMEOUT).await?;
+                Ok(vec![true; names.len()])
+            }
+            Self::Cluster(keys) => {
+                let write = |at: usize| async move {
+                    let key = Key { database, name: &names[at] };
+                    match write_key(keys, key, &contents[at]).await {
+                        // A part of a key, or its earlier value, would be worse than none.
+                        Err(KeyspaceError::TooLarge(_)) => keys.discard(key).await.map(|()| false),
+                        written => written.map(|()| true),
+                    }
+                };
+                for_each_key(names.len(), write).await
+            }
+        }
+    }
+}
+
+async fn for_each_key<T, F: Future<Output = keyspace::Result<T>>>(
+    count: usize,
+    work: impl Fn(usize) -> F,
+) -> Result<Vec<T>, String> {
+    let fairly = |at| {
+        let work = Box::pin(work(at));
+        async {
+            // On a node without peers, nothing else here waits.
+            consume_budget().await;
+            work.await
+        }
+    };
+    stream::iter(0..count).map(fairly).buffered(KEYS_AT_ONCE).try_collect().await.map_err(explain)
+}
+
+/// A key that changes between these steps is copied again.
+async fn read_key(keys: &Keyspace, key: Key<'_>) -> keyspace::Result<Content> {
+    let Some(kind) = keys.kind(key).await? else { return Ok(Content::absent()) };
+    let items = match kind {
+        Kind::String => keys.get(key).await.map(Vec::from_iter),
+        Kind::Hash => {
+            let pairs = keys.hash(key).await;
+            pairs.map(|pairs| pairs.into_iter().flat_map(<[_; 2]>::from).collect())
+        }
+        Kind::Set => keys.members(key).await,
+    };
+    let items = match items {
+        Err(KeyspaceError::WrongType) => Vec::new(),
+        items => items?,
+    };
+    let ttl_ms = match keys.ttl(key).await? {
+        Ttl::Never if !items.is_empty() => -1,
+        Ttl::Expires { in_ms, .. } if !items.is_empty() => in_ms.try_into().unwrap_or(i64::MAX),
+        Ttl::Absent | Ttl::Never | Ttl::Expires { .. } => return Ok(Content::absent()),
+    };
+    Ok(Content { kind: type_name(kind).to_owned(), ttl_ms, items })
+}
+
+/// No client reads the key meanwhile, so the steps need not be atomic.
+async fn write_key(keys: &Keyspace, key: Key<'_>, content: &Content) -> keyspace::Result<()> {
+    let items: Vec<&[u8]> = content.items.iter().map(Vec::as_slice).collect();
+    if items.is_empty() || content.ttl_ms == 0 {
+        return keys.discard(key).await;
+    }
+    let expiry = if content.ttl_ms < 0 { Expiry::Never } else { Expiry::InMs(content.ttl_ms) };
+    if content.kind == "string" {
+        return keys.set(key, items[0], expiry, Condition::Always).await.map(drop);
+    }
+    keys.discard(key).await?;
+    for part in items.chunks(ITEMS_AT_ONCE) {
+        let pairs = part.chunks_exact(2).map(|pair| (pair[0], pair[1]));
+        match content.kind.as_str() {
+            "hash" => keys.hash_set(key, &pairs.collect::<Vec<_>>()).await?,
+            _ => keys.add_members(key, part).await?,
+        };
+    }
+    keys.expire(key, expiry, Default::default()).await.map(drop)
+}
+
+const fn type_name(kind: Kind) -> &'static str {
+    match kind {
+        Kind::String => "string",
+        Kind::Hash => "hash",
+        Kind::Set => "set",
+    }
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]
+fn explain(error: KeyspaceError) -> String {
+    format!("the cluster cannot go on: {error}")
+}
