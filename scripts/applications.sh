@@ -9,6 +9,7 @@ readonly APPLICATIONS=cluster-tests/applications
 readonly TOOLS="${CARGO_TARGET_DIR:-$PWD/target}/tools"
 readonly PACKAGES=(
     node-express node-redis nodejs php-cli php-redis redis-server redis-tools
+    php-laravel-framework php-symfony-http-foundation php-symfony-lock
     ruby-railties ruby-redis-actionpack ruby-webrick
 )
 

@@ -29,6 +29,8 @@ pub enum Application {
     DjangoRedis,
     Php,
     PhpLocks,
+    Laravel,
+    Symfony,
     Rails,
     Express,
     TowerSessions,
@@ -80,16 +82,18 @@ impl Application {
             command.args(arguments).env("NODE_PATH", NODE_MODULES);
             command
         };
-        let php = |locks: &str| {
-            with("php".as_ref(), &["-d", locks, "-q", "-S", &http, &file("php_app.php")])
+        let php = |name: &str, setting: &str| {
+            with("php".as_ref(), &["-d", setting, "-q", "-S", &http, &file(name)])
         };
         let django = |backend| with(&python, &[&file("django_app.py"), backend]);
         match self {
             Self::Flask => with(&python, &[&file("flask_app.py")]),
             Self::Django => django("django.core.cache.backends.redis.RedisCache"),
             Self::DjangoRedis => django("django_redis.cache.RedisCache"),
-            Self::Php => php("redis.session.locking_enabled=0"),
-            Self::PhpLocks => php("redis.session.locking_enabled=1"),
+            Self::Php => php("php_app.php", "redis.session.locking_enabled=0"),
+            Self::PhpLocks => php("php_app.php", "redis.session.locking_enabled=1"),
+            Self::Laravel => php("laravel_app.php", "error_log=/dev/stderr"),
+            Self::Symfony => php("symfony_app.php", "error_log=/dev/stderr"),
             Self::Rails => with("ruby".as_ref(), &[&file("rails_app.rb")]),
             Self::Express => with("node".as_ref(), &[&file("express_app.js")]),
             Self::TowerSessions | Self::ActixSession => with(&rust, &[&self.name()]),

@@ -124,7 +124,8 @@ fn check_application(
     report.sessions += USERS as u64;
     report.writes += users.iter().map(|user| user.visits).sum::<u64>();
     // Each of its requests takes a lock and releases it.
-    let may_wait = application == Application::PhpLocks;
+    let may_wait =
+        matches!(application, Application::PhpLocks | Application::Laravel | Application::Symfony);
     ensure!(may_wait || longest < WAIT_MAX, "after the crash, a request waited {longest:?}");
     Ok(format!("the longest request around the crash took {} ms", longest.as_millis()))
 }

@@ -131,15 +131,18 @@ pub(crate) struct SessionsArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SessionsCommand {
-    /// List the sessions of a user, the latest first
+    /// List the sessions of a user, the latest first, or the keys of the Redis port
     List(UserArgs),
-    /// Sign a user out, on all nodes
+    /// Sign a user out, or delete keys of the Redis port, on all nodes
     End {
         #[command(flatten)]
         user: UserArgs,
         /// End only this session; `sessions list` shows the handles
         #[arg(long, value_name = "HANDLE", allow_hyphen_values = true)]
         handle: Option<String>,
+        /// Delete all keys that --keys selects
+        #[arg(long, conflicts_with_all = ["name", "handle"])]
+        yes: bool,
     },
     /// Count the sessions of the whole cluster
     Count,
@@ -147,12 +150,16 @@ pub(crate) enum SessionsCommand {
     Explain,
 }
 
-/// A user of an application.
+/// A user of an application, or keys of the Redis port.
 #[derive(Debug, Args)]
 pub(crate) struct UserArgs {
     /// The name with which the application has signed the user in
-    #[arg(long = "user", value_name = "NAME")]
-    pub(crate) name: String,
+    #[arg(long = "user", value_name = "NAME", required_unless_present = "keys")]
+    pub(crate) name: Option<String>,
+    /// Instead of a user: the keys of the Redis port, or those with a prefix such as sess:
+    #[arg(long, value_name = "PREFIX", num_args = 0..=1, default_missing_value = "")]
+    #[arg(conflicts_with_all = ["name", "namespace"])]
+    pub(crate) keys: Option<String>,
     /// The namespace of the application, if it uses one
     #[arg(long, value_name = "NAME")]
     pub(crate) namespace: Option<String>,

@@ -2,6 +2,7 @@
 //! connect to the QUIC port of a node with the secret of the cluster, or a certificate from `cert
 //! operator`.
 
+mod keys;
 mod restore;
 mod sessions;
 
@@ -287,6 +288,10 @@ fn status_text(status: &Value) -> String {
     }
     if let Value::String(problem) = &status["raft_problem"] {
         lines.push(format!("raft      {problem}"));
+    }
+    for refusal in status["resp_refusals"].as_array().into_iter().flatten() {
+        let [message, count, last] = ["message", "count", "last"].map(|key| text(&refusal[key]));
+        lines.push(format!("refused   {message} (count {count}, last at {last})"));
     }
     lines.push(members_table(status));
     lines.join("\n")

@@ -3,6 +3,8 @@
 //! status of a node, drain it, change the cluster, and list and end sessions.
 
 mod explain;
+#[cfg(feature = "keyspace")]
+mod keys;
 mod sessions;
 
 use std::sync::Weak;
@@ -18,7 +20,7 @@ use crate::config::describe_copies;
 use crate::persistence::RestoreStatus;
 use crate::replica::{Replica, Shared};
 pub use explain::{Holding, describe_holdings};
-pub use sessions::{SLOTS, SessionCount, SessionRequest};
+pub use sessions::{KeyPage, KeyRequest, SLOTS, SessionCount, SessionRequest};
 
 /// An operator request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -54,6 +54,9 @@ pub(crate) struct Shared {
     pub(crate) drain_requested: watch::Sender<bool>,
     /// True once `drain_on` has completed: the server is stopping.
     pub(crate) is_drained: watch::Sender<bool>,
+    #[cfg(feature = "keyspace")]
+    pub(crate) keyspace: crate::keyspace::inspection::KeyspaceLink,
+    pub(crate) resp_refusals: crate::status::refusals::Refusals,
     /// Logs the warning about cookies over plain HTTP only once.
     #[cfg(feature = "axum")]
     pub(crate) plain_http_warning: std::sync::Once,
@@ -167,6 +170,9 @@ impl Replica {
             is_draining: AtomicBool::new(false),
             drain_requested: watch::Sender::new(false),
             is_drained: watch::Sender::new(false),
+            #[cfg(feature = "keyspace")]
+            keyspace: Default::default(),
+            resp_refusals: Default::default(),
             #[cfg(feature = "axum")]
             plain_http_warning: std::sync::Once::new(),
             tasks: Mutex::new(tasks),

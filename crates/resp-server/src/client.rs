@@ -101,6 +101,9 @@ impl Client {
     }
 
     pub(crate) fn reply(&mut self, reply: &Reply) {
+        if let Reply::Error(text) = reply {
+            self.shared.metrics.count_error(text);
+        }
         self.pipeline.reply(reply, self.protocol);
     }
 

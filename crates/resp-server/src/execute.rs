@@ -22,10 +22,6 @@ const DELETES_AT_ONCE: usize = 64;
 /// Most keys that one step of a scan asks for. Other connections run between the steps.
 const PAGE_KEYS_MAX: usize = 1_000;
 
-/// A match takes up to the product of both lengths in steps. A hundred of this size take a few
-/// milliseconds; one of the largest takes about one.
-const QUICK_MATCH_STEPS_MAX: usize = 16 << 10;
-
 /// What an element of a reply takes in memory, besides its content.
 const ELEMENT_BYTES: usize = size_of::<Reply>();
 
@@ -61,7 +57,11 @@ pub(crate) fn for_keyspace(shared: Arc<Shared>, database: u8, command: KeyspaceC
 fn reply(shared: &Shared, outcome: Outcome) -> Reply {
     let text = match outcome {
         Ok(reply) => return reply,
-        // Never an empty reply, which would sign the user out.
+        // Never an empty reply, which would sign the user out. Clients repeat a command after this.
+        Err(Failure::Keyspace(error @ KeyspaceError::NotReady)) => {
+            shared.metrics.unavailable.fetch_add(1, Ordering::Relaxed);
+            format!("LOADING {error}")
+        }
         Err(Failure::Keyspace(error @ KeyspaceError::Unavailable)) => {
             shared.metrics.unavailable.fetch_add(1, Ordering::Relaxed);
             format!("TRYAGAIN {error}")
@@ -80,6 +80,7 @@ fn reply(shared: &Shared, outcome: Outcome) -> Reply {
         ),
         Err(Failure::BuffersFull) => EXHAUSTED.to_owned(),
     };
+    shared.metrics.count_error(&text);
     Reply::Error(text.into())
 }
 
@@ -102,7 +103,7 @@ async fn run_for_key(shared: &Shared, key: Key<'_>, command: KeyCommand) -> Outc
         KeyCommand::GetAndExpire(to) => keys.get_and_expire(key, set_expiry(to)).await?.into(),
         KeyCommand::GetAndDelete => keys.get_and_delete(key).await?.into(),
         KeyCommand::Append(value) => Reply::count(keys.append(key, &value).await?),
-        KeyCommand::DeleteIfEqual(value) => keys.delete_if_equal(key, &value).await?.into(),
+        KeyCommand::Script(script) => Box::pin(crate::scripts::run(keys, key, script)).await?,
 
         KeyCommand::Delete => keys.delete(key).await?.into(),
         KeyCommand::Exists => keys.kind(key).await?.is_some().into(),
@@ -213,6 +214,10 @@ async fn run_for_keyspace(shared: &Shared, database: u8, command: KeyspaceComman
             }
             Reply::OK
         }
+        KeyspaceCommand::ScriptLoad(digest) => digest.into_bytes().into(),
+        KeyspaceCommand::ScriptExists(known) => {
+            Reply::Array(known.into_iter().map(Reply::from).collect())
+        }
         KeyspaceCommand::Publish(channel, payload) => {
             keys.publish(&channel, &payload)?;
             Reply::count(shared.subscribers.count(&channel))
@@ -266,11 +271,8 @@ async fn scan(shared: &Shared, database: u8, scan: &Scan) -> Outcome {
     Ok(Reply::Array(vec![page.cursor.to_string().into_bytes().into(), found.into_array()]))
 }
 
-/// Other tasks run after about a hundred names, and before each name that may take long.
+/// Other tasks run after about a hundred names.
 async fn matches(pattern: &Pattern, name: &[u8]) -> bool {
-    if pattern.text().len() * name.len() > QUICK_MATCH_STEPS_MAX {
-        yield_now().await;
-    }
     consume_budget().await;
     pattern.matches(name)
 }
@@ -337,7 +339,7 @@ fn slices(strings: &[Bytes]) -> Vec<&[u8]> {
     strings.iter().map(AsRef::as_ref).collect()
 }
 
-fn pairs_of(pairs: &[(Bytes, Bytes)]) -> Vec<(&[u8], &[u8])> {
+pub(crate) fn pairs_of(pairs: &[(Bytes, Bytes)]) -> Vec<(&[u8], &[u8])> {
     pairs.iter().map(|(field, value)| (&field[..], &value[..])).collect()
 }
 
@@ -371,7 +373,7 @@ const fn condition(condition: resp::Condition) -> Condition {
     }
 }
 
-const fn set_expiry(option: SetExpiry) -> Expiry {
+pub(crate) const fn set_expiry(option: SetExpiry) -> Expiry {
     match option {
         SetExpiry::Remove => Expiry::Never,
         SetExpiry::Keep => Expiry::Keep,
@@ -379,7 +381,7 @@ const fn set_expiry(option: SetExpiry) -> Expiry {
     }
 }
 
-const fn expiry(time: resp::Expiry) -> Expiry {
+pub(crate) const fn expiry(time: resp::Expiry) -> Expiry {
     match time {
         resp::Expiry::After(time_ms) => Expiry::InMs(time_ms),
         resp::Expiry::At(time_ms) => Expiry::AtMs(time_ms),
@@ -390,19 +392,13 @@ const fn expiry(time: resp::Expiry) -> Expiry {
 mod tests {
     use super::*;
 
-    /// True if another task runs while a pattern of 128 bytes is matched with these names.
-    async fn lets_others_run(names: usize, name_bytes: usize) -> bool {
-        let (pattern, other) = (Pattern::new(vec![b'*'; 128]), tokio::spawn(async {}));
-        for _ in 0..names {
-            assert!(matches(&pattern, &vec![b'a'; name_bytes]).await);
-        }
-        other.is_finished()
-    }
-
     #[tokio::test]
-    async fn bound_quick_match_steps_max() {
-        assert!(!lets_others_run(1, QUICK_MATCH_STEPS_MAX / 128).await);
-        assert!(lets_others_run(1, QUICK_MATCH_STEPS_MAX / 128 + 1).await);
-        assert!(lets_others_run(PAGE_KEYS_MAX, 1).await);
+    async fn matching_a_page_lets_others_run() {
+        let pattern = Pattern::new("*");
+        let other = tokio::spawn(async {});
+        for _ in 0..PAGE_KEYS_MAX {
+            assert!(matches(&pattern, b"name").await);
+        }
+        assert!(other.is_finished());
     }
 }

@@ -1,5 +1,6 @@
 //! What the port says about itself. Clients decide by it which commands they send.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
@@ -37,7 +38,7 @@ pub(crate) fn info(shared: &Shared, wanted: &[Bytes]) -> Reply {
     let sections = [
         ("Server", server),
         ("Clients", format!("connected_clients:{clients}")),
-        ("Memory", "maxmemory_policy:noeviction".to_owned()),
+        ("Memory", memory(shared)),
         // A starting node holds commands, so clients need not wait themselves.
         ("Persistence", "loading:0".to_owned()),
         ("Stats", format!("total_commands_processed:{commands}")),
@@ -52,16 +53,30 @@ pub(crate) fn info(shared: &Shared, wanted: &[Bytes]) -> Reply {
     Reply::Text(sections.join("\r\n"))
 }
 
+/// `used_memory` counts what `maxmemory` limits: the keys and tombstones of this node.
+fn memory(shared: &Shared) -> String {
+    let status = shared.metrics.replica.status();
+    let field = |name: &str, bytes: usize| {
+        format!("{name}:{bytes}\r\n{name}_human:{:.2}M\r\n", bytes as f64 / f64::from(1 << 20))
+    };
+    let used = field("used_memory", status.bytes);
+    format!("{used}{}maxmemory_policy:noeviction", field("maxmemory", status.bytes_max))
+}
+
 /// The reply of `CONFIG GET`.
-pub(crate) fn settings(patterns: &[Pattern]) -> Reply {
+pub(crate) fn settings(patterns: &[Bytes]) -> Reply {
     let settings = [
         // Always on: Spring sets it only at its own start, and this node may restart.
         ("notify-keyspace-events", "gxE".to_owned()),
         ("databases", DATABASES.to_string()),
         ("maxmemory-policy", "noeviction".to_owned()),
     ];
-    let is_wanted = |name: &str| patterns.iter().any(|pattern| pattern.matches(name.as_bytes()));
-    let settings = settings.into_iter().filter(|(name, _)| is_wanted(name));
+    let mut wanted = BTreeSet::new();
+    for pattern in patterns.iter().map(|text| Pattern::new(text.to_ascii_lowercase())) {
+        let names = settings.iter().map(|(name, _)| *name);
+        wanted.extend(names.filter(|name| pattern.matches(name.as_bytes())));
+    }
+    let settings = settings.into_iter().filter(|(name, _)| wanted.contains(name));
     Reply::Map(
         settings.map(|(name, value)| (Reply::word(name), value.into_bytes().into())).collect(),
     )

@@ -11,10 +11,12 @@
 //! pipeline       runs commands for different names at once, and keeps the replies in order
 //! execute        commands for keys → calls of the keyspace → replies
 //! tie            passes commands to a Redis instead, and moves the keys from and to it
+//! scripts        what the known Lua scripts do
 //! subscriptions  channels and patterns
 //! info           the replies of HELLO, INFO and CONFIG GET
 //! budget         the limit for all buffers together
 //! metrics        counters for Prometheus
+//! refusals       what the log and the status say about each error
 //! system         what differs between operating systems
 //! ```
 //!
@@ -30,6 +32,8 @@ mod limits;
 mod listener;
 mod metrics;
 mod pipeline;
+mod refusals;
+mod scripts;
 mod server;
 mod subscriptions;
 mod system;

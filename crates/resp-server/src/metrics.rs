@@ -1,4 +1,4 @@
-//! Counters of the port, their text for Prometheus, and one log line for each kind of trouble.
+//! Counters of the port, and their text for Prometheus.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -7,17 +7,10 @@ use std::sync::Once;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
+use replica::Replica;
 use replica::keyspace::KeyspaceCounts;
 
-/// Commands of Redis that applications often need besides sessions. Only these become labels and
-/// log lines: any other word may be a session id or a password that was typed in the wrong place.
-const NAMED_COMMANDS: &str = "acl bgsave blmove blpop brpop brpoplpush bzpopmin client cluster \
-    config copy debug decr decrby dump eval evalsha fcall flushall function getrange hexpire \
-    hincrby hincrbyfloat hscan hsetnx incr incrby incrbyfloat lindex llen lmove lpop lpush lrange \
-    lrem ltrim memory monitor mset msetnx object pfadd pubsub readonly restore role rpop rpush \
-    save script sentinel setbit setrange sinter sort spop srandmember sscan sunion time touch \
-    unwatch wait watch xadd xread xreadgroup zadd zcard zincrby zrange zrangebyscore zrem \
-    zremrangebyscore zscore";
+use crate::refusals;
 
 /// Why the port has closed a connection.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,42 +36,67 @@ impl Disconnect {
     const fn explanation(self) -> &'static str {
         match self {
             Self::Protocol => "it sent too large a command, or no RESP; turn off TLS in the client",
-            Self::Buffers => "all buffers together have reached resp.buffers_bytes_max",
+            Self::Buffers => "all buffers together have reached resp.buffers_bytes_max; raise it",
             Self::NotReading => "it does not read its replies; check the application",
             Self::Connections => "resp.connections_max is reached; raise it, or use a smaller pool",
         }
     }
 }
 
-#[derive(Default)]
 pub(crate) struct Metrics {
+    /// Its status lists the refusals.
+    pub(crate) replica: Replica,
     pub(crate) connections: AtomicU64,
     pub(crate) commands: AtomicU64,
-    /// Replies `TRYAGAIN`.
+    /// Replies `LOADING` and `TRYAGAIN`.
     pub(crate) unavailable: AtomicU64,
     pub(crate) wrong_passwords: AtomicU64,
     /// Messages that a subscribed connection was too slow for.
     pub(crate) messages_missed: AtomicU64,
+    refused: AtomicU64,
     unknown_commands: Mutex<BTreeMap<&'static str, u64>>,
     disconnects: Mutex<BTreeMap<Disconnect, u64>>,
 }
 
 impl Metrics {
+    pub(crate) fn new(replica: &Replica) -> Self {
+        Self {
+            replica: replica.clone(),
+            connections: AtomicU64::default(),
+            commands: AtomicU64::default(),
+            unavailable: AtomicU64::default(),
+            wrong_passwords: AtomicU64::default(),
+            messages_missed: AtomicU64::default(),
+            refused: AtomicU64::default(),
+            unknown_commands: Mutex::default(),
+            disconnects: Mutex::default(),
+        }
+    }
+
     pub(crate) fn count_unknown_command(&self, name: &str) {
-        let label = NAMED_COMMANDS.split(' ').find(|known| *known == name).unwrap_or("other");
-        if count_is_first(&self.unknown_commands, label) {
-            tracing::warn!(
-                "refused a Redis command that the port does not have ({label}); it serves session \
-                 stores, so give caches and queues a Redis of their own"
-            );
+        let label = refusals::redis_command(name).unwrap_or("other");
+        *self.unknown_commands.lock().entry(label).or_default() += 1;
+        if let Some(message) = refusals::of_unknown_command(label) {
+            self.count_refusal(label, &message);
+        }
+    }
+
+    /// Counts an error that the port itself has worded.
+    pub(crate) fn count_error(&self, text: &str) {
+        if let Some((kind, message)) = refusals::of_error(text) {
+            self.count_refusal(&kind, &message);
         }
     }
 
     pub(crate) fn count_disconnect(&self, reason: Disconnect) {
-        if count_is_first(&self.disconnects, reason) {
-            let explanation = reason.explanation();
-            tracing::warn!("disconnected a Redis client: {explanation}; /metrics counts repeats");
-        }
+        *self.disconnects.lock().entry(reason).or_default() += 1;
+        let message = format!("a client, and closed its connection: {}", reason.explanation());
+        self.count_refusal(reason.label(), &message);
+    }
+
+    fn count_refusal(&self, kind: &str, message: &str) {
+        self.refused.fetch_add(1, Ordering::Relaxed);
+        self.replica.count_resp_refusal(kind, message);
     }
 
     pub(crate) fn report_accept_error(&self, error: &io::Error) {
@@ -93,7 +111,8 @@ impl Metrics {
             ("connections", "Open connections.", load(&self.connections)),
             ("buffers_bytes", "Memory in the buffers of connections.", buffers_bytes as u64),
             ("commands_total", "Commands received.", load(&self.commands)),
-            ("tryagain_total", "Commands answered with TRYAGAIN.", load(&self.unavailable)),
+            ("refusals_total", "Commands and clients that it refused.", load(&self.refused)),
+            ("tryagain_total", "Replies LOADING and TRYAGAIN.", load(&self.unavailable)),
             ("wrong_passwords_total", "Failed AUTH commands.", load(&self.wrong_passwords)),
             (
                 "writes_missing_an_owner_total",
@@ -127,11 +146,6 @@ impl Metrics {
         write_family(&mut text, "disconnects_total", "Connections that it closed.", disconnects);
         text
     }
-}
-
-/// Adds one to the count of `key`.
-fn count_is_first<K: Ord>(counts: &Mutex<BTreeMap<K, u64>>, key: K) -> bool {
-    *counts.lock().entry(key).and_modify(|count| *count += 1).or_insert(1) == 1
 }
 
 fn label(name: &str, value: &str) -> String {

@@ -77,14 +77,22 @@ impl Server {
     ) -> Result<Self, KeyspaceStartError> {
         let section = replica.config().resp();
         let final_names = Patterns::new(&section.final_names);
+        let keyspace = Keyspace::start(replica, move |name| final_names.matches(name))?;
+        let tie = upstream.map(|upstream| Arc::new(Tie::new(replica, upstream)));
+        if let Some(tie) = tie.as_ref().map(Arc::downgrade) {
+            // Otherwise a deletion might miss the side that has the keys.
+            keyspace.refuse_operators_unless(move || {
+                tie.upgrade().is_some_and(|tie| tie.may_read_locally())
+            });
+        }
         Ok(Self(Arc::new(Shared {
-            keyspace: Keyspace::start(replica, move |name| final_names.matches(name))?,
-            tie: upstream.map(|upstream| Arc::new(Tie::new(replica, upstream))),
+            keyspace,
+            tie,
             discarded: Patterns::new(&section.discard),
             password: password.map(Password::new),
             budget: Budget::new(section.buffers_bytes_max),
             subscribers: Subscribers::default(),
-            metrics: Metrics::default(),
+            metrics: Metrics::new(replica),
             started: Instant::now(),
             connections_max: possible_connections(section.connections_max),
         })))

@@ -1,6 +1,7 @@
 //! The channels and patterns of one connection, and their count over all connections.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,31 +16,38 @@ use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 use crate::limits::{MESSAGES_AT_ONCE_BYTES, SUBSCRIPTIONS_MAX};
 use crate::server::Shared;
 
-/// What a subscription takes in memory besides its name: an entry in two trees.
-const SUBSCRIPTION_BYTES: usize = 128;
+/// What a subscription takes in memory besides its name: an entry in two trees, and a pattern.
+const SUBSCRIPTION_BYTES: usize = 256;
 
-/// How many connections of this node have each subscription.
+/// How many connections of this node have each subscription, and the pattern that they share.
 #[derive(Default)]
-pub(crate) struct Subscribers(Mutex<BTreeMap<(Topic, Bytes), usize>>);
+pub(crate) struct Subscribers(Mutex<BTreeMap<Subscription, (Arc<Pattern>, usize)>>);
+
+/// Only that of [`Topic::Pattern`] ever uses its name as a pattern.
+type Subscription = (Topic, Bytes);
 
 impl Subscribers {
     /// The number of subscriptions that a message on `channel` reaches.
     pub(crate) fn count(&self, channel: &Bytes) -> usize {
         let counts = self.0.lock();
-        let patterns = counts.range((Topic::Pattern, Bytes::new())..);
-        let matching = patterns.filter(|((_, pattern), _)| matches(pattern, channel));
+        let patterns = counts.range((Topic::Pattern, Bytes::new())..).map(|(_, entry)| entry);
+        let matching = patterns.filter(|(pattern, _)| pattern.matches(channel));
         let exact = counts.get(&(Topic::Channel, channel.clone()));
-        matching.map(|(_, count)| count).chain(exact).sum()
+        matching.chain(exact).map(|(_, count)| count).sum()
     }
 
-    fn add(&self, subscription: (Topic, Bytes)) {
-        *self.0.lock().entry(subscription).or_default() += 1;
+    fn add(&self, (topic, name): Subscription) -> Arc<Pattern> {
+        let mut counts = self.0.lock();
+        let first = || (Arc::new(Pattern::new(name.clone())), 0);
+        let (pattern, count) = counts.entry((topic, name.clone())).or_insert_with(first);
+        *count += 1;
+        pattern.clone()
     }
 
-    fn remove(&self, subscription: &(Topic, Bytes)) {
+    fn remove(&self, subscription: &Subscription) {
         let mut counts = self.0.lock();
         match counts.get_mut(subscription) {
-            Some(count @ 2..) => *count -= 1,
+            Some((_, count @ 2..)) => *count -= 1,
             Some(_) | None => drop(counts.remove(subscription)),
         }
     }
@@ -48,7 +56,7 @@ impl Subscribers {
 /// The subscriptions of one connection.
 pub(crate) struct Subscriptions {
     shared: Arc<Shared>,
-    all: BTreeSet<(Topic, Bytes)>,
+    all: BTreeMap<Subscription, Arc<Pattern>>,
     size: usize,
     /// All messages of the cluster; `None` while there is no subscription.
     messages: Option<Receiver<Message>>,
@@ -56,7 +64,7 @@ pub(crate) struct Subscriptions {
 
 impl Subscriptions {
     pub(crate) fn new(shared: Arc<Shared>) -> Self {
-        Self { shared, all: BTreeSet::new(), size: 0, messages: None }
+        Self { shared, all: BTreeMap::new(), size: 0, messages: None }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -70,7 +78,7 @@ impl Subscriptions {
 
     /// Returns one reply for each name, or one error.
     pub(crate) fn subscribe(&mut self, topic: Topic, names: Vec<Bytes>) -> Vec<Reply> {
-        let new = names.iter().filter(|name| !self.all.contains(&(topic, (*name).clone())));
+        let new = names.iter().filter(|name| !self.all.contains_key(&(topic, (*name).clone())));
         if self.all.len() + new.count() > SUBSCRIPTIONS_MAX {
             let error = format!("ERR a connection has at most {SUBSCRIPTIONS_MAX} subscriptions");
             return vec![Reply::error(&error)];
@@ -79,9 +87,9 @@ impl Subscriptions {
         let kind = if topic == Topic::Channel { "subscribe" } else { "psubscribe" };
         let mut replies = Vec::new();
         for name in names {
-            if self.all.insert((topic, name.clone())) {
-                self.size += name.len() + SUBSCRIPTION_BYTES;
-                self.shared.subscribers.add((topic, name.clone()));
+            if let Entry::Vacant(new) = self.all.entry((topic, name.clone())) {
+                let pattern = new.insert(self.shared.subscribers.add((topic, name.clone())));
+                self.size += size_of_subscription(topic, pattern);
             }
             replies.push(self.confirmation(kind, Some(name)));
         }
@@ -91,14 +99,14 @@ impl Subscriptions {
     /// Without names, it ends all subscriptions of this kind. Returns at least one reply.
     pub(crate) fn unsubscribe(&mut self, topic: Topic, mut names: Vec<Bytes>) -> Vec<Reply> {
         if names.is_empty() {
-            let own = self.all.iter().filter(|(of, _)| *of == topic);
+            let own = self.all.keys().filter(|(of, _)| *of == topic);
             names.extend(own.map(|(_, name)| name.clone()));
         }
         let kind = if topic == Topic::Channel { "unsubscribe" } else { "punsubscribe" };
         let mut replies = Vec::new();
         for name in names {
-            if let Some(subscription) = self.all.take(&(topic, name.clone())) {
-                self.size -= name.len() + SUBSCRIPTION_BYTES;
+            if let Some((subscription, pattern)) = self.all.remove_entry(&(topic, name.clone())) {
+                self.size -= size_of_subscription(topic, &pattern);
                 self.shared.subscribers.remove(&subscription);
             }
             replies.push(self.confirmation(kind, Some(name)));
@@ -149,12 +157,12 @@ impl Subscriptions {
             Reply::Push([head, &tail].concat())
         };
         let mut pushes = Vec::new();
-        if self.all.contains(&(Topic::Channel, channel.clone())) {
+        if self.all.contains_key(&(Topic::Channel, channel.clone())) {
             pushes.push(push(&[Reply::word("message")]));
         }
-        for (_, pattern) in self.all.range((Topic::Pattern, Bytes::new())..) {
-            if matches(pattern, channel) {
-                pushes.push(push(&[Reply::word("pmessage"), Reply::Bulk(pattern.clone())]));
+        for ((_, text), pattern) in self.all.range((Topic::Pattern, Bytes::new())..) {
+            if pattern.matches(channel) {
+                pushes.push(push(&[Reply::word("pmessage"), Reply::Bulk(text.clone())]));
             }
         }
         pushes
@@ -167,14 +175,15 @@ impl Subscriptions {
 
 impl Drop for Subscriptions {
     fn drop(&mut self) {
-        for subscription in &self.all {
+        for subscription in self.all.keys() {
             self.shared.subscribers.remove(subscription);
         }
     }
 }
 
-fn matches(pattern: &Bytes, channel: &[u8]) -> bool {
-    Pattern::new(pattern.clone()).matches(channel)
+fn size_of_subscription(topic: Topic, name: &Pattern) -> usize {
+    let automaton = if topic == Topic::Pattern { name.automaton_bytes_max() } else { 0 };
+    SUBSCRIPTION_BYTES + name.text().len() + automaton
 }
 
 #[cfg(test)]

@@ -16,9 +16,9 @@ mod request;
 
 pub use command::{
     Command, CommandError, Condition, ConnectionCommand, Credentials, DATABASES, ExpireIf, Expiry,
-    KeyCommand, KeyspaceCommand, NAME_BYTES_MAX, Scan, SetExpiry, TimeUnit, Topic, UNLOCK_SCRIPT,
-    UNLOCK_SCRIPT_SHA1,
+    KeyCommand, KeyspaceCommand, NAME_BYTES_MAX, Scan, SetExpiry, TimeUnit, Topic,
 };
+pub use command::{LockStep, ReplyStyle, Script};
 pub use pattern::Pattern;
 pub use reply::{Protocol, Reply};
 pub use request::{ARGUMENTS_MAX, ProtocolError, Request, RequestParser};

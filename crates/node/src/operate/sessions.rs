@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use transport::{Limits, Operator, OperatorIdentity};
 
-use super::{ask, connect, identity, run, text};
+use super::{ask, connect, identity, keys, run, text};
 use crate::cli::{OperateArgs, SessionsCommand, UserArgs};
 use crate::{Result, print_line};
 
@@ -26,8 +26,18 @@ pub(crate) fn sessions(args: &OperateArgs, command: &SessionsCommand) -> Result<
     let cookies = if is_explain { read_input()? } else { String::new() };
     run(connect(args, &args.node), async |operator| {
         match command {
+            SessionsCommand::List(UserArgs { keys: Some(prefix), .. }) => {
+                keys::list(args, operator, prefix).await?;
+            }
+            SessionsCommand::End { user: UserArgs { keys: Some(prefix), .. }, handle, yes } => {
+                match handle {
+                    Some(handle) => keys::end_one(args, operator, prefix, handle).await?,
+                    None if *yes => keys::end_all(args, operator, prefix).await?,
+                    None => return Err(keys::UNCONFIRMED.into()),
+                }
+            }
             SessionsCommand::List(user) => list(args, operator, user).await?,
-            SessionsCommand::End { user, handle } => {
+            SessionsCommand::End { user, handle, .. } => {
                 end(args, operator, user, handle.clone()).await?;
             }
             SessionsCommand::Count => count(args, operator).await?,
@@ -39,7 +49,7 @@ pub(crate) fn sessions(args: &OperateArgs, command: &SessionsCommand) -> Result<
 
 async fn list(args: &OperateArgs, operator: &Operator, user: &UserArgs) -> Result<()> {
     let request =
-        SessionRequest::List { namespace: user.namespace.clone(), user: user.name.clone() };
+        SessionRequest::List { namespace: user.namespace.clone(), user: name_of(user).to_owned() };
     let sessions = ask(operator, &Request::Sessions(request)).await?;
     let row = |handle: &str, created: &str, last_access: &str, label: &str| {
         format!("{handle:<22}  {created:<20}  {last_access:<20}  {label}")
@@ -63,9 +73,12 @@ async fn end(
     user: &UserArgs,
     handle: Option<String>,
 ) -> Result<()> {
-    let (name, is_one) = (quoted(&user.name), handle.is_some());
-    let request =
-        SessionRequest::End { namespace: user.namespace.clone(), user: user.name.clone(), handle };
+    let (name, is_one) = (quoted(name_of(user)), handle.is_some());
+    let request = SessionRequest::End {
+        namespace: user.namespace.clone(),
+        user: name_of(user).to_owned(),
+        handle,
+    };
     let done = ask(operator, &Request::Sessions(request)).await?;
     let mut lines = vec![match done["ended"].as_u64().unwrap_or(0) {
         0 if is_one => {
@@ -86,11 +99,16 @@ async fn end(
     Ok(())
 }
 
+/// The command line has a name unless it has `--keys`.
+fn name_of(user: &UserArgs) -> &str {
+    user.name.as_deref().unwrap_or_default()
+}
+
 fn no_sessions(user: &UserArgs) -> String {
     format!(
         "{} has no sessions; the name must be exactly as the application signs it in, and so must \
-         --namespace",
-        quoted(&user.name)
+         --namespace. The Redis port knows no users: see its sessions with --keys",
+        quoted(name_of(user))
     )
 }
 
@@ -131,9 +149,15 @@ async fn count(args: &OperateArgs, operator: &Operator) -> Result<()> {
 }
 
 async fn explain(args: &OperateArgs, operator: &Operator, cookies: String) -> Result<()> {
-    let mut sessions =
-        ask(operator, &Request::Sessions(SessionRequest::Explain { cookies })).await?;
+    let request = Request::Sessions(SessionRequest::Explain { cookies });
+    let mut sessions = ask(operator, &request).await?;
     let (identity, others) = (identity(args)?, addresses(operator).await?);
+    let is_known = |sessions: &Value| items(sessions).iter().any(|it| it["state"] != "unknown");
+    // A node finds a key of the Redis port only among its own copies.
+    if !is_known(&sessions) && !ask(operator, &Request::Status).await?["backups"].is_null() {
+        let answers = ask_each(&identity, others.clone(), &request).await;
+        sessions = answers.into_values().flatten().find(is_known).unwrap_or(sessions);
+    }
     let mut lines = Vec::new();
     for session in sessions.as_array_mut().into_iter().flatten() {
         let request =
@@ -176,6 +200,12 @@ fn explanation(session: &Value) -> Vec<String> {
         if let Some(value) = session[key].as_str() {
             lines.push(format!("  {key:<10} {}", quoted(value)));
         }
+    }
+    if session["key"].is_object() {
+        let [kind, database, bytes, written] =
+            ["type", "database", "bytes", "last_write"].map(|key| text(&session["key"][key]));
+        lines.push(format!("  key        {kind} in database {database}, {bytes} bytes"));
+        lines.push(format!("  written    {written}"));
     }
     let times = [
         ("created", "created", ""),
@@ -262,11 +292,11 @@ async fn ask_at(identity: &OperatorIdentity, name: &str, at: &str, request: &Req
     answer
 }
 
-fn items(list: &Value) -> &[Value] {
+pub(super) fn items(list: &Value) -> &[Value] {
     list.as_array().map_or(&[], Vec::as_slice)
 }
 
-fn print(args: &OperateArgs, json: &Value, lines: &[String]) {
+pub(super) fn print(args: &OperateArgs, json: &Value, lines: &[String]) {
     print_line(&if args.json { ascii_json(json) } else { lines.join("\n") });
 }
 

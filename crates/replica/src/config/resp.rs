@@ -3,11 +3,12 @@
 use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use super::check::Checker;
 use super::error::{ConfigError, Fault};
 use super::resp_redis::{self, RespRedis};
-use super::units::local_address;
+use super::units::{MILLISECOND, MINUTE, local_address};
 use super::{Config, token_keys};
 
 pub(super) const LISTEN: &str = "resp.listen";
@@ -19,6 +20,9 @@ const UNIX: &str = "unix:";
 /// The sets by minute of Spring Session. They would grow with the number of sessions, and Spring
 /// reads them only to make Redis notice expiry.
 const DISCARD_DEFAULT: &str = "*:expirations:[0-9]*";
+
+/// redis-py, redis-rb and StackExchange.Redis give up after 5 s.
+const WAIT_MAX_DEFAULT: Duration = Duration::from_secs(4);
 
 /// `AUTH` must fit into what a client may send before it.
 const PASSWORD_BYTES_MAX: usize = 1 << 10;
@@ -38,6 +42,8 @@ pub struct RespSection {
     pub final_names: Vec<String>,
     /// Patterns of sets that store nothing.
     pub discard: Vec<String>,
+    /// How long a command waits until the node can tell the state of its key.
+    pub wait_max: Duration,
     /// Most open connections.
     pub connections_max: usize,
     /// Memory for the buffers of all connections together.
@@ -74,6 +80,7 @@ pub(super) fn read(checker: &mut Checker<'_>) -> RespSection {
         redis: resp_redis::read(checker),
         final_names: checker.texts("resp.final").unwrap_or_default(),
         discard: checker.texts("resp.discard").unwrap_or_else(|| vec![DISCARD_DEFAULT.to_owned()]),
+        wait_max: checker.duration("resp.wait_max", WAIT_MAX_DEFAULT, 100 * MILLISECOND..=MINUTE),
         connections_max: checker.count("resp.connections_max", 1..=100_000).unwrap_or(10_000),
         // The minimum has room for the largest command.
         buffers_bytes_max: checker

@@ -55,11 +55,7 @@ pub(super) const PAUSE_MIN: Duration = Duration::from_millis(1);
 /// A command gives up when its pause reaches this length, after about a second in total.
 pub(super) const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// How long a command waits for a key that a process outside of the cluster may hold. Clusters that
-/// meet need a few seconds to merge.
-pub(super) const DOUBT_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// How often it looks for the key meanwhile.
+/// How often a command looks for a key that a process outside of the cluster may hold.
 pub(super) const DOUBT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Slots that a scan reads at once.

@@ -10,8 +10,10 @@
 mod entry;
 mod events;
 mod hashes;
+pub(crate) mod inspection;
 mod keys;
 mod limits;
+mod locks;
 mod moving;
 mod reading;
 mod record;
@@ -28,6 +30,7 @@ use session::Time;
 
 pub use self::events::Message;
 pub use self::limits::{DATABASES, NAME_BYTES_MAX};
+pub use self::locks::SharedLock;
 use crate::cluster::clock::Clock;
 use crate::cluster::driver::Driver;
 use crate::replica::Replica;
@@ -154,7 +157,10 @@ pub struct KeyspaceCounts {
 /// Why a command failed. No message contains a name or a value.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyspaceError {
-    /// A node that may have the key does not answer. A write may have taken effect.
+    /// The state of the key is not known after `resp.wait_max`, so nothing was written to it.
+    #[error("this node is starting, or a node that may have this key does not answer; try again")]
+    NotReady,
+    /// A write was not confirmed. It may have taken effect.
     #[error("a node that may have this key does not answer; try again")]
     Unavailable,
     /// An owner has no memory left.
@@ -209,6 +215,7 @@ impl Keyspace {
             expired: AtomicU64::new(0),
             messages_dropped: AtomicU64::new(0),
         });
+        replica.shared.keyspace.connect(&inner);
         tokio::spawn(sweep::run(Arc::downgrade(&inner)));
         Ok(Self(inner))
     }

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use futures_util::future::try_join_all;
 use protocol::{KeyRange, NAMESPACE, OpenOutcome, RangePage};
 use session::{Session, SessionKey, Slot};
-use tokio::time::{Instant, sleep};
+use tokio::time::{sleep, timeout};
 
 use super::entry::Entry;
-use super::limits::{DOUBT_POLL_INTERVAL, DOUBT_TIMEOUT, SCAN_SLOTS_MAX};
+use super::limits::{DOUBT_POLL_INTERVAL, SCAN_SLOTS_MAX};
 use super::record::{self, Record};
 use super::{Key, Keyspace, KeyspaceError, Kind, Result, ScanPage};
 
@@ -32,22 +32,6 @@ impl Found {
     }
 }
 
-/// The pauses of a read while records may exist outside of the cluster, as just after a start.
-#[derive(Default)]
-struct Doubt {
-    until: Option<Instant>,
-}
-
-impl Doubt {
-    async fn pause(&mut self) -> Result<()> {
-        if Instant::now() >= *self.until.get_or_insert_with(|| Instant::now() + DOUBT_TIMEOUT) {
-            return Err(KeyspaceError::Unavailable);
-        }
-        sleep(DOUBT_POLL_INTERVAL).await;
-        Ok(())
-    }
-}
-
 impl Keyspace {
     /// The keys of whole slots from the slot `cursor` on, until there are at least `count`.
     pub async fn scan(&self, database: u8, cursor: u64, count: usize) -> Result<ScanPage> {
@@ -56,7 +40,8 @@ impl Keyspace {
         while next < Slot::COUNT && keys.len() < count.max(1) {
             let slots = next..Slot::COUNT.min(next + width);
             (next, width) = (slots.end, SCAN_SLOTS_MAX.min(2 * width));
-            let found = try_join_all(slots.map(|slot| self.keys_in(database, slot))).await?;
+            let found =
+                try_join_all(slots.map(|slot| self.in_time(self.keys_in(database, slot)))).await?;
             keys.extend(found.into_iter().flatten());
             // On an owner, nothing else in this loop waits.
             tokio::task::yield_now().await;
@@ -69,7 +54,6 @@ impl Keyspace {
         let range = KeyRange { first, last, namespace: record::namespace(database) };
         let is_wanted =
             |it: &Session| it.attributes.register(NAMESPACE) == Some(range.namespace.bytes());
-        let mut doubt = Doubt::default();
         let found = loop {
             let found = match self.find_locally(first, last, &is_wanted) {
                 Some(found) if !found.may_lack => found,
@@ -78,7 +62,7 @@ impl Keyspace {
             if !found.may_lack {
                 break found;
             }
-            doubt.pause().await?;
+            sleep(DOUBT_POLL_INTERVAL).await;
         };
         let mut by_name: BTreeMap<Vec<u8>, Vec<Record>> = BTreeMap::new();
         for record in found.records {
@@ -96,14 +80,23 @@ impl Keyspace {
     }
 
     pub(super) async fn entry_with(&self, key: Key<'_>, needs: Needs) -> Result<Entry> {
-        let mut doubt = Doubt::default();
-        loop {
-            let (entry, is_certain) = self.look_up(key, needs).await?;
-            if is_certain {
-                return Ok(entry);
+        self.in_time(async {
+            loop {
+                let (entry, is_certain) = self.look_up(key, needs).await?;
+                if is_certain {
+                    return Ok(entry);
+                }
+                Box::pin(sleep(DOUBT_POLL_INTERVAL)).await;
             }
-            Box::pin(doubt.pause()).await?;
-        }
+        })
+        .await
+    }
+
+    /// Gives up on a read before the client does. Every command begins with a read, so the write of
+    /// a client that has moved on does not begin late.
+    async fn in_time<T>(&self, read: impl Future<Output = Result<T>>) -> Result<T> {
+        let wait_max = self.0.replica.config().resp().wait_max;
+        timeout(wait_max, read).await.unwrap_or(Err(KeyspaceError::NotReady))
     }
 
     /// The state of a key in this cluster, and false if a needed record may exist outside.
@@ -115,7 +108,7 @@ impl Keyspace {
             Some(found) if found.meets(needs) => found,
             Some(_) | None => {
                 let namespace = record::namespace(key.database);
-                Box::pin(self.fetch(KeyRange { first, last, namespace })).await?
+                Box::pin(self.in_time(self.fetch(KeyRange { first, last, namespace }))).await?
             }
         };
         found.records.retain(|it| it.name() == key.name);
@@ -139,25 +132,36 @@ impl Keyspace {
         })
     }
 
-    /// The records in a range, from the nodes that may have some.
+    /// The records in a range, from the nodes that may have some. It tries until the node stops,
+    /// because some clients sign their user out after any error: call it [in time](Self::in_time).
+    async fn fetch(&self, range: KeyRange) -> Result<Found> {
+        loop {
+            match self.fetch_once(range.clone()).await {
+                Err(KeyspaceError::NotReady) if !self.driver().is_closed() => {}
+                fetched => return fetched,
+            }
+            sleep(DOUBT_POLL_INTERVAL).await;
+        }
+    }
+
     // Rule range-reads (N5).
-    async fn fetch(&self, mut range: KeyRange) -> Result<Found> {
+    async fn fetch_once(&self, mut range: KeyRange) -> Result<Found> {
         let driver = self.driver();
         if !driver.await_first_membership().await {
-            return Err(KeyspaceError::Unavailable);
+            return Err(KeyspaceError::NotReady);
         }
         if !driver.peers.serves_keys() {
             return Err(KeyspaceError::OldWireVersion);
         }
         let mut found = Found { records: Vec::new(), may_lack: false };
         loop {
-            let page = driver.read_range(&range).await.ok_or(KeyspaceError::Unavailable)?;
+            let page = driver.read_range(&range).await.ok_or(KeyspaceError::NotReady)?;
             let RangePage { mut sessions, unconfirmed, next, may_lack } = page;
             for key in unconfirmed {
                 match driver.open(key, None).await {
                     OpenOutcome::Session { session, .. } => sessions.push((key, *session)),
                     OpenOutcome::Ended(_) | OpenOutcome::NotFound => {}
-                    OpenOutcome::Unavailable => return Err(KeyspaceError::Unavailable),
+                    OpenOutcome::Unavailable => return Err(KeyspaceError::NotReady),
                 }
             }
             found.records.extend(sessions.into_iter().filter_map(|(key, it)| Record::new(key, it)));

@@ -10,6 +10,8 @@ use session::{EndReason, SKEW_MS_MAX, Session, SessionId, SessionKey, Time, Vers
 
 use super::Answer;
 use super::sessions::{date, store_expiry};
+#[cfg(feature = "keyspace")]
+use crate::keyspace::inspection::RecordSummary;
 use crate::replica::Replica;
 use crate::session::key::{Codec as _, Json};
 use crate::session::namespace::{Namespace, without_namespace};
@@ -67,6 +69,9 @@ struct Explanation {
     expires: Option<String>,
     /// The nodes that should hold it.
     owners: Vec<String>,
+    /// Only for a key of the Redis port.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key: Option<serde_json::Value>,
     #[serde(flatten)]
     details: Option<Details>,
 }
@@ -100,8 +105,13 @@ impl Replica {
         let pasted = split(text);
         let is_ours = |cookie: &&Pasted<'_>| cookie.name.starts_with(&self.cookie().name);
         let ours = pasted.iter().filter(is_ours);
+        let values: Vec<&str> = ours.chain(&pasted).map(|cookie| cookie.value).collect();
+        #[cfg(feature = "keyspace")]
+        let records = self.records_named_by(&values).await;
+        #[cfg(not(feature = "keyspace"))]
+        let records: Option<Vec<SessionKey>> = None;
         let mut keys = Vec::new();
-        for key in ours.chain(&pasted).flat_map(|cookie| keys_of(cookie.value)) {
+        for key in records.iter().flatten().copied().chain(values.into_iter().flat_map(keys_of)) {
             if keys.len() < CANDIDATES_MAX && !keys.contains(&key) {
                 keys.push(key);
             }
@@ -121,6 +131,16 @@ impl Replica {
             found.truncate(1);
         } else {
             found.retain(|it| it.state != "unknown");
+        }
+        if found.is_empty() && records.is_some() {
+            let why = "no key of the Redis port has this id: it was deleted, has expired, or was \
+                       lost. For an encrypted cookie, give the name of the key instead";
+            found.push(Explanation {
+                state: "unknown",
+                why,
+                token: "missing",
+                ..Default::default()
+            });
         }
         if found.is_empty() {
             return Err(format!(
@@ -151,6 +171,10 @@ impl Replica {
         };
         let (state, why) = match driver.open(key, token).await {
             OpenOutcome::Session { session, lost } => {
+                #[cfg(feature = "keyspace")]
+                if let Some(record) = RecordSummary::of(key, &session) {
+                    return explain_record(&record, driver.clock.cluster_time(), known);
+                }
                 let idle = session.last_access.plus(session.header.idle_ms);
                 let expires = idle.min(session.header.hard_deadline);
                 let in_store = store_expiry(&session);
@@ -210,6 +234,21 @@ impl Replica {
         });
         holding
     }
+}
+
+#[cfg(feature = "keyspace")]
+fn explain_record(record: &RecordSummary, now: Time, known: Explanation) -> Explanation {
+    if record.kind.is_none() {
+        let why = "the application or an operator deleted its key";
+        return Explanation { state: "ended", reason: Some("logout"), why, ..known };
+    }
+    let key = Some(super::keys::describe(record));
+    let known = Explanation { key, expires: Some(date_of(record.end)), ..known };
+    if record.end <= now {
+        let why = "it has reached the expiry that its session library set";
+        return Explanation { state: "expired", reason: Some("expired"), why, ..known };
+    }
+    Explanation { state: "alive", why: "the Redis port has its key", ..known }
 }
 
 /// Splits headers, a cookie file of curl, or a table that was copied from a browser.

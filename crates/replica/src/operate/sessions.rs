@@ -56,7 +56,40 @@ pub enum SessionRequest {
         /// The session.
         handle: String,
     },
+    /// Do something with keys of the Redis port.
+    Keys(KeyRequest),
 }
+
+/// An operator request about the keys of the Redis port.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+#[non_exhaustive]
+pub enum KeyRequest {
+    /// Describe the keys of a page, and return the next cursor.
+    List(KeyPage),
+    /// Delete the keys of a page, and return their number and the next cursor.
+    End(KeyPage),
+    /// Delete the key with this handle, if its name has this prefix.
+    EndOne {
+        /// As in [`KeyPage`].
+        prefix: String,
+        /// From a list or an explanation.
+        handle: String,
+    },
+}
+
+/// A part of the keys of the Redis port.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct KeyPage {
+    /// How their names begin. It is empty or ends with a colon.
+    pub prefix: String,
+    /// 0, or the cursor of the last answer. That is `null` after the last page.
+    pub cursor: u64,
+}
+
+/// The answer to a [`KeyRequest`] on a node that serves no keys.
+pub(super) const NO_PORT: &str = "this node has no Redis port; choose another one with --node";
 
 impl fmt::Debug for SessionRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -120,6 +153,10 @@ impl Replica {
             }
             SessionRequest::Explain { cookies } => self.explain(&cookies).await,
             SessionRequest::Inspect { handle } => Ok(json!(self.holding(parse_handle(&handle)?))),
+            #[cfg(feature = "keyspace")]
+            SessionRequest::Keys(request) => self.execute_for_keys(request, who).await,
+            #[cfg(not(feature = "keyspace"))]
+            SessionRequest::Keys(_) => Err(NO_PORT.to_owned()),
         }
     }
 
@@ -140,7 +177,7 @@ impl Replica {
     }
 }
 
-fn parse_handle(text: &str) -> Result<SessionHandle, String> {
+pub(super) fn parse_handle(text: &str) -> Result<SessionHandle, String> {
     text.parse().map_err(|error| format!("{error}; `sessions list` shows the handles"))
 }
 

@@ -4,6 +4,7 @@
 pub(crate) mod health;
 pub(crate) mod metrics;
 pub(crate) mod network;
+pub(crate) mod refusals;
 
 use std::collections::BTreeMap;
 
@@ -19,6 +20,7 @@ use crate::config::{Backups, pending_replication};
 use crate::persistence::{PersistenceStatus, RestoreProgress, RestoreStatus};
 use crate::replica::{Replica, Shared};
 use crate::status::network::NetworkStatus;
+use crate::status::refusals::RefusalStatus;
 
 /// The status of this node at one point in time.
 #[derive(Clone, Debug, Serialize)]
@@ -96,6 +98,8 @@ pub struct Status {
     pub persistence: Option<PersistenceStatus>,
     /// Sessions that are not back from the logs yet; `None` if there are none.
     pub restore: Option<RestoreStatus>,
+    /// What the Redis port of `replica-node` has refused, the latest first.
+    pub resp_refusals: Vec<RefusalStatus>,
 }
 
 /// A member of the view.
@@ -214,6 +218,7 @@ impl Replica {
             meters: driver.meters.snapshot(),
             network: NetworkStatus::of(&driver.endpoint.counters()),
             persistence: driver.log.as_ref().map(|log| log.status()),
+            resp_refusals: self.shared.resp_refusals.status(),
         }
     }
 

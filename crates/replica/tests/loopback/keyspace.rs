@@ -88,7 +88,7 @@ async fn a_key_whose_owners_are_gone_is_not_absent() {
     cluster.crash(2);
     cluster.crash(3);
     while cluster.node(1).status().members.len() > 1 {
-        assert_eq!(keys.get(key(&name)).await, Err(KeyspaceError::Unavailable));
+        assert_eq!(keys.get(key(&name)).await, Err(KeyspaceError::NotReady));
     }
     let add_and_list = async {
         // It waits until the loss of the slot is accepted.
@@ -102,9 +102,9 @@ async fn a_key_whose_owners_are_gone_is_not_absent() {
     };
     let (read, scanned, members) =
         tokio::join!(keys.get(key(&name)), keys.scan(0, 0, usize::MAX), add_and_list);
-    assert_eq!(members, Err(KeyspaceError::Unavailable), "a part of a set is not the set");
-    assert_eq!(read, Err(KeyspaceError::Unavailable));
-    assert_eq!(scanned.err(), Some(KeyspaceError::Unavailable));
+    assert_eq!(members, Err(KeyspaceError::NotReady), "a part of a set is not the set");
+    assert_eq!(read, Err(KeyspaceError::NotReady));
+    assert_eq!(scanned.err(), Some(KeyspaceError::NotReady));
     assert_eq!(set(&keys, &name, b"new").await, Ok(true));
     assert_eq!(keys.get(key(&name)).await, Ok(Some(b"new".to_vec())));
 }

@@ -38,6 +38,8 @@ pub(crate) fn route(
         run(&shared, &tie, &call, local).await.unwrap_or_else(|reason| {
             // Never an empty reply, which would sign the user out.
             shared.metrics.unavailable.fetch_add(1, Ordering::Relaxed);
+            // The reason may quote Redis, and Redis may quote an argument.
+            shared.metrics.count_error("TRYAGAIN the Redis of the move does not answer");
             Reply::error(&format!("TRYAGAIN {reason}"))
         })
     }
@@ -59,7 +61,9 @@ async fn run(
     if matches!(call.command, Command::Keyspace(KeyspaceCommand::Clear))
         && (tie.side() == Side::Redis || tie.state().is_moving)
     {
-        return Ok(Reply::error(&"ERR FLUSHDB is refused until the keys have moved; use DEL"));
+        let refusal = "ERR FLUSHDB is refused until the keys have moved; use DEL";
+        shared.metrics.count_error(refusal);
+        return Ok(Reply::error(&refusal));
     }
     if tie.side() == Side::Redis {
         if let Some(reply) = Box::pin(run_in_redis(shared, tie, call)).await? {
@@ -166,6 +170,8 @@ impl Call {
                 | KeyspaceCommand::Scan(_)
                 | KeyspaceCommand::Size
                 | KeyspaceCommand::Clear
+                | KeyspaceCommand::ScriptLoad(_)
+                | KeyspaceCommand::ScriptExists(_)
                 | KeyspaceCommand::Publish(..) => Vec::new(),
             },
         }

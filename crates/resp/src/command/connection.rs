@@ -2,7 +2,7 @@
 
 use super::arguments::{Arguments, integer, name};
 use super::{Command, CommandError, ConnectionCommand, Credentials, DATABASES, Parser, Topic};
-use crate::{Pattern, Protocol};
+use crate::Protocol;
 
 type Parsed = Result<Command, CommandError>;
 
@@ -95,11 +95,7 @@ fn client(arguments: &mut Arguments) -> Parsed {
 fn config(arguments: &mut Arguments) -> Parsed {
     let subcommand = arguments.subcommand()?;
     Ok(Command::Connection(match subcommand.as_bytes() {
-        b"get" => {
-            let names = arguments.names()?.into_iter();
-            let patterns = names.map(|name| Pattern::new(name.to_ascii_lowercase()));
-            ConnectionCommand::ConfigGet(patterns.collect())
-        }
+        b"get" => ConnectionCommand::ConfigGet(arguments.names()?),
         b"set" => {
             let [setting, _value] = arguments.exactly()?;
             if !setting.eq_ignore_ascii_case(b"notify-keyspace-events") {

@@ -11,10 +11,10 @@ pub enum CommandError {
     /// The command, and the subcommand in the form of [`UnknownCommand`](Self::UnknownCommand).
     #[error("ERR unknown subcommand '{1}' of '{0}'")]
     UnknownSubcommand(&'static str, String),
-    /// `EVAL` with another script than the known one.
-    #[error("ERR unknown script in 'eval'; this port has no Lua, only phpredis's unlock script")]
-    UnknownScript,
-    /// `EVALSHA` with another script than the known one.
+    /// The SHA-1 of an unknown script in `EVAL` or `SCRIPT LOAD`.
+    #[error("ERR unknown script {0}; this port has no Lua, only the scripts of common locks")]
+    UnknownScript(String),
+    /// `EVALSHA` with an unknown script. Symfony compares the whole text.
     #[error("NOSCRIPT No matching script. Please use EVAL.")]
     UnknownScriptHash,
     /// The command has too few or too many arguments.
@@ -63,7 +63,7 @@ impl CommandError {
         match self {
             Self::UnknownCommand(name) => Some(name),
             Self::UnknownSubcommand(command, _) => Some(command),
-            Self::UnknownScript => Some("eval"),
+            Self::UnknownScript(_) => Some("eval"),
             Self::UnknownScriptHash => Some("evalsha"),
             Self::Arity(_)
             | Self::MissingValue(_)

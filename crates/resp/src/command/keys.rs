@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::arguments::{Arguments, integer, name};
 use super::{
     Command, CommandError, Condition, ExpireIf, Expiry, KeyCommand, KeyspaceCommand, Parser, Scan,
-    SetExpiry, TimeUnit, UNLOCK_SCRIPT, UNLOCK_SCRIPT_SHA1,
+    SetExpiry, TimeUnit,
 };
 use crate::Pattern;
 use TimeUnit::{Milliseconds, Seconds};
@@ -38,8 +38,6 @@ pub(super) fn parser(command: &[u8]) -> Option<Parser> {
         b"getdel" => |it| Ok(Key(it.name()?, One::GetAndDelete)),
         b"setnx" => |it| Ok(Key(it.name()?, One::SetIfAbsent(it.required()?))),
         b"append" => |it| Ok(Key(it.name()?, One::Append(it.required()?))),
-        b"eval" => eval,
-        b"evalsha" => eval_by_hash,
 
         b"del" | b"unlink" => |it| one_or_many(it, One::Delete, Many::Delete),
         b"exists" => |it| one_or_many(it, One::Exists, Many::Exists),
@@ -230,28 +228,6 @@ fn expiry(
     let overflows = |expiry: &Expiry| matches!(expiry, Expiry::After(ms) if *ms > AFTER_MS_MAX);
     let expiry = time_ms.map(kind).filter(|expiry| !overflows(expiry));
     expiry.ok_or_else(|| CommandError::ExpireTime(arguments.command_name()))
-}
-
-fn eval(arguments: &mut Arguments) -> Parsed {
-    if arguments.required()? != UNLOCK_SCRIPT {
-        return Err(CommandError::UnknownScript);
-    }
-    unlock(arguments)
-}
-
-fn eval_by_hash(arguments: &mut Arguments) -> Parsed {
-    if !arguments.required()?.eq_ignore_ascii_case(UNLOCK_SCRIPT_SHA1.as_bytes()) {
-        return Err(CommandError::UnknownScriptHash);
-    }
-    unlock(arguments)
-}
-
-fn unlock(arguments: &mut Arguments) -> Parsed {
-    let [keys, key, value] = arguments.exactly()?;
-    if integer(&keys)? != 1 {
-        return Err(CommandError::Syntax);
-    }
-    Ok(Command::Key(name(key)?, KeyCommand::DeleteIfEqual(value)))
 }
 
 fn scan(arguments: &mut Arguments) -> Parsed {

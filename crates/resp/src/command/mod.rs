@@ -4,12 +4,14 @@ mod arguments;
 mod connection;
 mod error;
 mod keys;
+mod scripts;
 
 use bytes::Bytes;
 
 use crate::{Pattern, Protocol, Request};
 use arguments::Arguments;
 pub use error::CommandError;
+pub use scripts::{LockStep, ReplyStyle, Script};
 
 /// Longest name of a key, channel or client, and longest pattern. Session stores need about 100
 /// bytes. It also bounds the time that one pattern takes for one name.
@@ -17,13 +19,6 @@ pub const NAME_BYTES_MAX: usize = 1 << 10;
 
 /// The number of databases, as in Redis.
 pub const DATABASES: u8 = 16;
-
-/// The only known script. phpredis releases the lock of a session with it.
-pub const UNLOCK_SCRIPT: &str = "if redis.call(\"get\",KEYS[1]) == ARGV[1] then return \
-                                 redis.call(\"del\",KEYS[1]) else return 0 end";
-
-/// The name of [`UNLOCK_SCRIPT`] in `EVALSHA`.
-pub const UNLOCK_SCRIPT_SHA1: &str = "b70c2384248f88e6b75b9f89241a180f856ad852";
 
 /// A command, by what it concerns. That decides which commands may run at the same time. There is
 /// no `Debug`, because names and values are secrets.
@@ -56,8 +51,8 @@ pub enum KeyCommand {
     SetIfAbsent(Bytes),
     /// `APPEND`
     Append(Bytes),
-    /// [`UNLOCK_SCRIPT`]: deletes the key if it has this value.
-    DeleteIfEqual(Bytes),
+    /// `EVAL` or `EVALSHA` with a known script.
+    Script(Script),
     /// `DEL` or `UNLINK` with one name.
     Delete,
     /// `EXISTS` with one name.
@@ -127,6 +122,10 @@ pub enum KeyspaceCommand {
     Clear,
     /// `PUBLISH`: the channel and the message.
     Publish(Bytes, Bytes),
+    /// `SCRIPT LOAD`, with the digest of a known script. A Redis that has the keys needs it.
+    ScriptLoad(String),
+    /// `SCRIPT EXISTS`: whether each script is known.
+    ScriptExists(Vec<bool>),
 }
 
 /// A command that needs no keys.
@@ -165,8 +164,8 @@ pub enum ConnectionCommand {
     Commands,
     /// `INFO`, with the names of sections.
     Info(Vec<Bytes>),
-    /// `CONFIG GET`
-    ConfigGet(Vec<Pattern>),
+    /// `CONFIG GET`, with patterns.
+    ConfigGet(Vec<Bytes>),
     /// `CONFIG SET notify-keyspace-events`
     SetKeyspaceEvents,
     /// `MULTI`
@@ -274,6 +273,7 @@ impl Command {
         let mut arguments = Arguments::new(request);
         let parse = keys::parser(arguments.command());
         let parse = parse.or_else(|| connection::parser(arguments.command()));
+        let parse = parse.or_else(|| scripts::parser(arguments.command()));
         let command = parse.ok_or_else(|| arguments.unknown_command())?(&mut arguments)?;
         arguments.finish()?;
         Ok(command)

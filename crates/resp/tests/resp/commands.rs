@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use resp::{
     Command, CommandError, Condition, Expiry, KeyCommand, KeyspaceCommand, NAME_BYTES_MAX,
-    Protocol, Reply, RequestParser, SetExpiry, UNLOCK_SCRIPT, UNLOCK_SCRIPT_SHA1,
+    Protocol, Reply, RequestParser, SetExpiry,
 };
 
 fn parse_words<'a>(words: impl IntoIterator<Item = &'a str>) -> Result<Command, CommandError> {
@@ -91,9 +91,26 @@ fn a_name_has_a_limit() {
 }
 
 #[test]
-fn the_unlock_script_is_known_by_its_text_and_its_hash() {
-    let unlock = Ok(Command::Key("lock".into(), KeyCommand::DeleteIfEqual("mine".into())));
-    assert!(parse_words(["EVAL", UNLOCK_SCRIPT, "1", "lock", "mine"]) == unlock);
-    assert!(parse_words(["EVALSHA", UNLOCK_SCRIPT_SHA1, "1", "lock", "mine"]) == unlock);
-    assert!(parse_words(["EVAL", "return 1", "0"]) == Err(CommandError::UnknownScript));
+fn an_unknown_script_is_named_by_its_digest() {
+    // The digest of "abc" is a test vector of FIPS 180.
+    let unknown = CommandError::UnknownScript("a9993e364706816aba3e25717850c26c9cd0d89d".into());
+    for line in ["EVAL abc 0", "SCRIPT LOAD abc"] {
+        assert!(parse(line) == Err(unknown.clone()), "{line}");
+    }
+}
+
+#[test]
+fn a_known_script_refuses_arguments_that_its_library_would_not_send() {
+    const OBTAIN: &str = "EVALSHA EB0C00D98F6F33B4262419A509002884540F30BE";
+    for (arguments, expected) in [
+        ("1 lock token 5 1000", ""),
+        ("2 a b token 5 1000", "ERR Unsupported option: this port has no scripts for several keys"),
+        ("1 lock token 5", "ERR wrong number of arguments"),
+        ("1 lock token 0 1000", "ERR value is not an integer or out of range"),
+        ("1 lock token 6 1000", "ERR value is not an integer or out of range"),
+        ("1 lock token 5 0", "ERR invalid expire time"),
+    ] {
+        let text = error(&format!("{OBTAIN} {arguments}"));
+        assert!(text.starts_with(expected) && text.is_empty() == expected.is_empty(), "{text}");
+    }
 }

@@ -8,7 +8,7 @@ use test_support::process::{self, Process, Signal};
 use test_support::resp::{Reply, RespClient};
 use test_support::wait::{wait_for, wait_until};
 
-use super::support::{Node, cluster_commands, command, expect, start_all};
+use super::support::{Node, cluster_commands, command, expect, start_all, wait_until_connected};
 use crate::support::{exit_code, program, refused};
 
 #[test]
@@ -51,7 +51,7 @@ fn check_names_the_port_and_what_contradicts_it() {
 
 #[test]
 fn a_starting_node_holds_commands_until_it_has_joined() {
-    let mut commands = cluster_commands(2, "all-to-all", &[]);
+    let mut commands = cluster_commands(2, "all-to-all", &[("REPLICA__RESP__WAIT_MAX", "1m")]);
     let address = free_tcp_ports(1).unwrap()[0];
     let early = commands[0].env("REPLICA__RESP__LISTEN", address.to_string());
     let _early = Process::start(early).unwrap();
@@ -64,9 +64,24 @@ fn a_starting_node_holds_commands_until_it_has_joined() {
     drop(late);
 }
 
+/// Without the limit, the node would hold the command until it has joined.
 #[test]
-fn a_node_that_cannot_answer_says_tryagain() {
-    let mut commands = cluster_commands(2, "all-to-all", &[]);
+fn a_write_that_has_waited_too_long_gets_loading_and_never_happens() {
+    let mut commands = cluster_commands(2, "all-to-all", &[("REPLICA__RESP__WAIT_MAX", "100ms")]);
+    let address = free_tcp_ports(1).unwrap()[0];
+    let early = commands[0].env("REPLICA__RESP__LISTEN", address.to_string());
+    let early = Process::start(early).unwrap();
+    let mut client = wait_for("it listens", || RespClient::connect(address).ok()).unwrap();
+    expect(&mut client, &[("SET a 1", "-LOADING"), ("GET a", "-LOADING"), ("KEYS *", "-LOADING")]);
+    let nodes = [Node::start(&mut commands[1]), Node::when_ready(early)];
+    wait_until_connected(&nodes);
+    let read = || Some(client.run("GET a").unwrap()).filter(|reply| !reply.is_error("LOADING"));
+    assert_eq!(wait_for("it answers", read).unwrap(), Reply::Null);
+}
+
+#[test]
+fn a_node_that_stops_answers_its_held_commands_with_loading() {
+    let mut commands = cluster_commands(2, "all-to-all", &[("REPLICA__RESP__WAIT_MAX", "1m")]);
     let address = free_tcp_ports(1).unwrap()[0];
     let lonely = commands[0].env("REPLICA__RESP__LISTEN", address.to_string());
     let lonely = Process::start(lonely).unwrap();
@@ -88,7 +103,7 @@ fn a_node_that_cannot_answer_says_tryagain() {
     lonely.signal(Signal::TERM).unwrap();
     for (client, line) in clients.iter_mut().zip(lines) {
         let reply = client.read().unwrap();
-        assert!(reply.is_error("TRYAGAIN"), "{line}: {reply}");
+        assert!(reply.is_error("LOADING"), "{line}: {reply}");
     }
 }
 

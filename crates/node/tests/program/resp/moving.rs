@@ -91,6 +91,12 @@ fn until_the_move_both_sides_see_the_same_keys_and_messages() {
     expect(&mut old, &[("SET sess:1 ada", "OK"), ("SET sess:2 bob", "OK"), ("DEL sess:2", "1")]);
     expect(&mut new, &[("MGET sess:1 sess:2", "[ada nil]"), ("DEL sess:1", "1")]);
     expect(&mut old, &[("GET sess:1", "nil"), ("SET lock token", "OK")]);
+    // Symfony compares the error, and then loads its script.
+    let digest = "b70c2384248f88e6b75b9f89241a180f856ad852";
+    let unlock = format!("EVALSHA {digest} 1 lock other");
+    expect(&mut new, &[(&unlock, "-NOSCRIPT No matching script. Please use EVAL.")]);
+    assert_eq!(new.call(["SCRIPT", "LOAD", UNLOCK]).unwrap(), Reply::bulk(digest));
+    expect(&mut new, &[(&unlock, "0")]);
     assert_eq!(new.call(["EVAL", UNLOCK, "1", "lock", "token"]).unwrap(), Reply::Integer(1));
     expect(
         &mut new,

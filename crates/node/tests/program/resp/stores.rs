@@ -86,8 +86,8 @@ fn replay_hand_written_store(nodes: &[Node]) {
     );
 }
 
-fn replay_all(mode: &str) {
-    let nodes = start_all(&mut cluster_commands(3, mode, &[]));
+fn replay_all(mode: &str, variables: &[(&str, &str)]) {
+    let nodes = start_all(&mut cluster_commands(3, mode, variables));
     let mut listeners: Vec<RespClient> = nodes.iter().map(spring::listen).collect();
     replay_connect_redis(&nodes);
     replay_hand_written_store(&nodes);
@@ -97,12 +97,13 @@ fn replay_all(mode: &str) {
 
 #[test]
 fn replayed_stores_work_with_copies_everywhere() {
-    replay_all(MODES[0]);
+    // The recipe of the manual.
+    replay_all(MODES[0], &[("REPLICA__RESP__FINAL", "spring:session:sessions:*")]);
 }
 
 #[test]
 fn replayed_stores_work_with_backups() {
-    replay_all(MODES[1]);
+    replay_all(MODES[1], &[]);
 }
 
 /// Prints the longest wait; see it with `--nocapture`.
