@@ -94,6 +94,29 @@ pub(crate) fn sync_dir(path: &Path) -> io::Result<()> {
     if cfg!(unix) { File::open(path)?.sync_all() } else { Ok(()) }
 }
 
+/// True if only this machine can write to the volume, so that every process sees its file locks.
+#[cfg(target_os = "linux")]
+pub(crate) fn is_local_volume(path: &Path) -> bool {
+    /// See `man 2 statfs`.
+    const LOCAL_TYPES: [u32; 7] = [
+        0x0000_ef53, // ext2 to ext4
+        0x5846_5342, // XFS
+        0x9123_683e, // Btrfs
+        0x2fc1_2fc1, // ZFS
+        0xf2f5_2010, // F2FS
+        0x0102_1994, // tmpfs
+        0x794c_7630, // overlayfs
+    ];
+    // The type of this field differs between processors.
+    rustix::fs::statfs(path).is_ok_and(|volume| LOCAL_TYPES.contains(&(volume.f_type as u32)))
+}
+
+/// Other systems rely on file locks alone.
+#[cfg(not(target_os = "linux"))]
+pub(crate) const fn is_local_volume(_: &Path) -> bool {
+    true
+}
+
 /// A request to stop this process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StopSignal {
@@ -161,6 +184,13 @@ mod tests {
         let before = uptime();
         std::thread::sleep(pause);
         assert!(uptime() >= before + pause);
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn only_known_file_systems_count_as_local() {
+        assert!(is_local_volume(Path::new("/dev/shm")));
+        assert!(!is_local_volume(Path::new("/proc")));
     }
 
     #[test]

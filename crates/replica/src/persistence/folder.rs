@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! lock                       empty
+//! owner                      on a network volume: the claim of the running process
 //! key                        the key of a node without a secret
 //! clock                      the time of the cluster, and of the machine
 //! sessions.log               the log
@@ -19,9 +20,11 @@ use std::time::{Duration, Instant, SystemTime};
 
 use transport::NodeName;
 
-use crate::system::{private_dir, private_file, sync_dir};
+use super::claim::{ABANDONED_AFTER, Claim};
+use crate::system::{is_local_volume, private_dir, private_file, sync_dir};
 
 const LOCK: &str = "lock";
+const OWNER: &str = "owner";
 const KEY: &str = "key";
 const NEW_KEY: &str = "key.new";
 const CLOCK: &str = "clock";
@@ -30,6 +33,7 @@ const NEW_LOG: &str = "sessions.new";
 const SET_ASIDE: &str = "sessions.aside-";
 
 const NOT_LOCKED: &str = "its folder cannot be locked";
+const IN_USE: &str = "another process uses its folder; stop one of the two";
 
 /// How long a process waits for its predecessor to end, for example after a rebuild.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(3);
@@ -39,12 +43,35 @@ const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub(crate) struct Folder {
     path: PathBuf,
     name: NodeName,
+    volume: Volume,
     /// `None` while the folder cannot be created or locked. Its files are then left alone.
-    lock: Option<File>,
+    lock: Option<Lock>,
     /// No log is written until this is in its file: the next process could not read it.
     unsaved_key: Option<[u8; 32]>,
     /// True while the log has lost its name, and a power loss could still undo that.
     is_retiring: bool,
+}
+
+struct Lock {
+    /// Only on a volume that other machines may use.
+    claim: Option<Claim>,
+    _file: File,
+}
+
+/// How a volume keeps processes apart. Tests have others than [`Volume::SYSTEM`].
+#[derive(Clone, Copy)]
+struct Volume {
+    try_lock: fn(&File) -> Result<(), TryLockError>,
+    is_local: fn(&Path) -> bool,
+    abandoned_after: Duration,
+}
+
+impl Volume {
+    const SYSTEM: Self = Self {
+        try_lock: File::try_lock,
+        is_local: is_local_volume,
+        abandoned_after: ABANDONED_AFTER,
+    };
 }
 
 /// Another process has the folder.
@@ -65,6 +92,14 @@ impl Folder {
         Ok(folder)
     }
 
+    /// The folder of `n1` on a volume where no process sees the locks of another.
+    #[cfg(test)]
+    pub(super) fn without_shared_locks(dir: &Path, abandoned_after: Duration) -> io::Result<Self> {
+        let mut folder = Self::unlocked(dir, "n1".parse().expect("it is a name"));
+        folder.volume = Volume { try_lock: |_| Ok(()), is_local: |_| false, abandoned_after };
+        folder.lock().map(|()| folder)
+    }
+
     /// For a node that may have any name: the free folder that was written last. Blocks.
     pub(crate) fn latest_free(dir: &Path) -> Option<Self> {
         let candidate = |entry: fs::DirEntry| {
@@ -79,7 +114,14 @@ impl Folder {
 
     fn unlocked(dir: &Path, name: NodeName) -> Self {
         let path = dir.join(name.as_str());
-        Self { path, name, lock: None, unsaved_key: None, is_retiring: false }
+        Self {
+            path,
+            name,
+            volume: Volume::SYSTEM,
+            lock: None,
+            unsaved_key: None,
+            is_retiring: false,
+        }
     }
 
     pub(crate) const fn name(&self) -> &NodeName {
@@ -88,63 +130,97 @@ impl Folder {
 
     /// `None` unless this process has the folder.
     pub(crate) fn clock_path(&self) -> Option<PathBuf> {
-        self.is_locked().then(|| self.path.join(CLOCK))
+        self.lock.is_some().then(|| self.path.join(CLOCK))
     }
 
     pub(super) fn log_path(&self) -> PathBuf {
         self.path.join(LOG)
     }
 
-    pub(super) const fn is_locked(&self) -> bool {
-        self.lock.is_some()
+    /// On a network volume, this reads a file.
+    pub(super) fn is_locked(&self) -> bool {
+        self.lock.as_ref().is_some_and(|lock| lock.claim.as_ref().is_none_or(Claim::is_held))
+    }
+
+    /// Fails unless this process has the folder. A sync before that check reaches the next process.
+    pub(super) fn check_lock(&self) -> io::Result<()> {
+        match self.lock {
+            None => Err(io::Error::other(NOT_LOCKED)),
+            Some(_) if self.is_locked() => Ok(()),
+            Some(_) => Err(io::Error::other(IN_USE)),
+        }
     }
 
     /// Creates and locks the folder, unless that is done.
     pub(super) fn lock(&mut self) -> io::Result<()> {
-        self.lock_with(File::try_lock)
-    }
-
-    fn lock_with(&mut self, try_lock: fn(&File) -> Result<(), TryLockError>) -> io::Result<()> {
         if self.is_locked() {
             return Ok(());
         }
+        self.lock = None;
         create_private_dir(&self.path, sync_dir)?;
         let path = self.path.join(LOCK);
         // On a read-only disk, the log can still be read.
         let file = create(&path).or_else(|error| File::open(&path).map_err(|_| error))?;
-        try_lock(&file).map_err(|error| match error {
+        (self.volume.try_lock)(&file).map_err(|error| match error {
             TryLockError::Error(error) => {
                 io::Error::other(format!("the volume must support file locks: {error}"))
             }
-            TryLockError::WouldBlock => ErrorKind::WouldBlock.into(),
+            TryLockError::WouldBlock => io::Error::new(ErrorKind::WouldBlock, IN_USE),
         })?;
-        self.lock = Some(file);
+        self.lock = Some(Lock { claim: self.claim()?, _file: file });
         self.delete_new();
         Ok(())
     }
 
-    /// `None` if there is no log.
-    pub(super) fn open_to_read(&self) -> io::Result<Option<File>> {
-        match unless_missing(File::open(self.log_path()))? {
-            Some(_) if !self.is_locked() => Err(io::Error::other(NOT_LOCKED)),
-            log => Ok(log),
+    fn claim(&self) -> io::Result<Option<Claim>> {
+        if (self.volume.is_local)(&self.path) {
+            return Ok(None);
+        }
+        let path = self.path.join(OWNER);
+        match Claim::take(path.clone(), self.volume.abandoned_after) {
+            Ok(claim) => Ok(Some(claim)),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                Err(io::Error::new(ErrorKind::WouldBlock, IN_USE))
+            }
+            // A disk that is full or read-only must not cost the sessions in the log.
+            Err(error) => {
+                tracing::warn!(
+                    "cannot write {path:?} ({error}), so only a file lock keeps other machines out \
+                     of this folder; give persistence.dir a writable disk with free space, and \
+                     restart this node"
+                );
+                Ok(None)
+            }
         }
     }
 
+    /// `None` if there is no log.
+    pub(super) fn open_to_read(&self) -> io::Result<Option<File>> {
+        let Some(log) = unless_missing(File::open(self.log_path()))? else { return Ok(None) };
+        self.check_lock().map(|()| Some(log))
+    }
+
     pub(super) fn open_to_write(&self) -> io::Result<File> {
+        let claim = self.lock.as_ref().and_then(|lock| lock.claim.as_ref());
+        if claim.is_some_and(Claim::is_taken_over) {
+            // The previous owner may wake up. It then writes to a file that has no name.
+            let mut copy = create(&self.path.join(NEW_LOG))?;
+            io::copy(&mut File::open(self.log_path())?, &mut copy)?;
+            copy.sync_all()?;
+            self.switch_to_new()?;
+        }
         OpenOptions::new().write(true).open(self.log_path())
     }
 
     pub(super) fn create_new(&mut self) -> io::Result<File> {
-        if !self.is_locked() {
-            return Err(io::Error::other(NOT_LOCKED));
-        }
+        self.check_lock()?;
         self.save_key()?;
         create(&self.path.join(NEW_LOG))
     }
 
     /// The new log replaces the present one.
     pub(super) fn switch_to_new(&self) -> io::Result<()> {
+        self.check_lock()?;
         fs::rename(self.path.join(NEW_LOG), self.log_path())?;
         sync_dir(&self.path)
     }
@@ -214,9 +290,7 @@ impl Folder {
         let log = self.log_path();
         // A read-only disk refuses even to delete what does not exist.
         if unless_missing(fs::symlink_metadata(&log))?.is_some() {
-            if !self.is_locked() {
-                return Err(io::Error::other(NOT_LOCKED));
-            }
+            self.check_lock()?;
             retire(&log)?;
             self.is_retiring = true;
         }
@@ -258,7 +332,7 @@ impl Folder {
     }
 }
 
-fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+pub(super) fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
             Ok(None)
@@ -303,9 +377,45 @@ mod tests {
     fn a_volume_without_locks_gets_no_log_and_is_named() {
         let dir = tempfile::tempdir().unwrap();
         let mut folder = Folder::unlocked(dir.path(), "n1".parse().unwrap());
-        let locked = folder.lock_with(|_| Err(TryLockError::Error(ErrorKind::Unsupported.into())));
-        assert!(locked.unwrap_err().to_string().contains("must support file locks"));
+        folder.volume.try_lock = |_| Err(TryLockError::Error(ErrorKind::Unsupported.into()));
+        assert!(folder.lock().unwrap_err().to_string().contains("must support file locks"));
         assert!(folder.create_new().is_err());
+    }
+
+    /// Longer than any test, so that a busy machine makes no claim look abandoned.
+    const NEVER: Duration = Duration::from_secs(3_600);
+
+    #[test]
+    fn without_shared_locks_a_folder_is_in_use_until_its_owner_frees_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = || Folder::without_shared_locks(dir.path(), NEVER);
+        let first = open().unwrap();
+        assert_eq!(open().err().map(|error| error.kind()), Some(ErrorKind::WouldBlock));
+        assert!(first.is_locked());
+        drop(first);
+        assert!(open().unwrap().is_locked());
+    }
+
+    #[test]
+    fn the_claim_of_a_crashed_process_is_taken_over_by_one_of_several() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir(dir.path().join("n1")).unwrap();
+        fs::write(dir.path().join("n1").join(OWNER), [7; 24]).unwrap();
+        let open = || Folder::without_shared_locks(dir.path(), Duration::from_millis(500));
+        let folders = std::thread::scope(|scope| {
+            [(); 3].map(|()| scope.spawn(open)).map(|thread| thread.join().unwrap())
+        });
+        assert_eq!(folders.iter().flatten().filter(|folder| folder.is_locked()).count(), 1);
+    }
+
+    #[test]
+    fn a_claim_that_cannot_be_written_costs_no_log() {
+        let dir = tempfile::tempdir().unwrap();
+        // Not even root writes to a folder.
+        fs::create_dir_all(dir.path().join("n1").join(OWNER)).unwrap();
+        let folder = Folder::without_shared_locks(dir.path(), NEVER).unwrap();
+        fs::write(folder.log_path(), "sessions").unwrap();
+        assert!(folder.open_to_read().unwrap().is_some());
     }
 
     /// Tests rule ends-synced-first (J2).

@@ -10,6 +10,7 @@
 //!
 //! The decisions are in [`protocol::persistence`].
 
+mod claim;
 mod content;
 mod control;
 mod file;

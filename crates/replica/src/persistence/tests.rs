@@ -72,8 +72,12 @@ impl Process {
     }
 
     fn start_with(dir: &Path, token_keys: &[u8], now: Time) -> Self {
+        Self::start_in(Folder::of(dir, "n1".parse().unwrap()).unwrap(), token_keys, now)
+    }
+
+    fn start_in(folder: Folder, token_keys: &[u8], now: Time) -> Self {
         let (log, shards) = OpenLog::open(LogSettings {
-            folder: Folder::of(dir, "n1".parse().unwrap()).unwrap(),
+            folder,
             keys: Arc::new(ReadMostly::new(keys(token_keys))),
             options: Options {
                 shards: SHARDS,
@@ -564,4 +568,27 @@ fn nodes_that_share_a_volume_take_the_latest_free_folder() {
     fs::create_dir(dir.path().join("other")).unwrap();
     let taken: Vec<Folder> = std::iter::from_fn(|| Folder::latest_free(dir.path())).collect();
     assert_eq!(taken.iter().map(|it| it.name().as_str()).collect::<Vec<_>>(), ["new", "old"]);
+}
+
+/// The second process does not wait for a renewal, so the first looks paused to it.
+#[test]
+fn a_process_whose_folder_was_taken_over_leaves_the_log_alone_and_confirms_no_logout() {
+    let dir = with_log(GOLDEN);
+    let start = || {
+        let folder = Folder::without_shared_locks(dir.path(), Duration::ZERO).unwrap();
+        Process::start_in(folder, &[1], NOW)
+    };
+    let mut paused = start();
+    assert!(paused.log_out(2));
+    let next = start();
+    assert!(next.has_ended(2) && next.is_alive(3));
+    let log = fs::read(log_path(&dir)).unwrap();
+
+    assert!(!paused.log_out(3));
+    assert!(paused.problem().contains("another process uses its folder"), "{}", paused.problem());
+    drop(paused);
+    assert_eq!(fs::read(log_path(&dir)).unwrap(), log);
+    next.write(5, 1, VALUE);
+    assert!(next.stop());
+    assert!(start().is_alive(5));
 }

@@ -278,7 +278,7 @@ impl Writer {
 
     fn sync(&mut self, loss: Loss) {
         let Disk::Open(log) = &mut self.disk else { return };
-        match log.sync(loss) {
+        match log.sync(loss).and_then(|()| self.folder.check_lock()) {
             Ok(()) => self.counts.syncs += 1,
             Err(error) => self.fail(&error),
         }
