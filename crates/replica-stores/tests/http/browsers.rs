@@ -8,7 +8,7 @@ use replica_stores::ReplicaStore;
 use tower_sessions::cookie::time::Duration;
 use tower_sessions::{Session, SessionManagerLayer};
 
-use crate::logins::{LOGIN, layered_sites, sites, store};
+use crate::logins::{LOGIN, all_layered_sites, default_store, layered_sites, sites, store};
 use crate::scripted::{Jar, Setup, Site};
 
 async fn post(jar: &mut Jar, site: &Site, path: &str) -> String {
@@ -47,7 +47,7 @@ async fn a_request_of_another_site_signs_nobody_out() {
 /// Programs may rely on both.
 #[tokio::test]
 async fn by_default_each_new_session_is_in_the_session_cookie() {
-    let store = ReplicaStore::new(&Replica::local().await.unwrap()).with_user_entry("user");
+    let store = default_store(&Replica::local().await.unwrap());
     for site in sites(&store, &Setup::new(Some(&store))).await {
         let mut jar = Jar::default();
         for path in ["/set:cart=book", LOGIN] {
@@ -116,12 +116,15 @@ async fn a_login_from_another_site_replaces_the_previous_user() {
 
 #[tokio::test]
 async fn a_purge_from_another_site_deletes_all_cookies() {
-    let [_, actix] = layered_sites().await;
-    let mut jar = Jar::default();
-    post(&mut jar, &actix, LOGIN).await;
-    jar.come_from_another_site(&actix, "POST", "/set:paid=1").await;
-    jar.come_from_another_site(&actix, "POST", "/end").await;
-    assert_eq!(jar, Jar::default());
+    let node = Replica::local().await.unwrap();
+    for store in [default_store(&node), store(&node)] {
+        let [_, actix] = sites(&store, &Setup::new(Some(&store))).await;
+        let mut jar = Jar::default();
+        post(&mut jar, &actix, LOGIN).await;
+        jar.come_from_another_site(&actix, "POST", "/set:paid=1").await;
+        jar.come_from_another_site(&actix, "POST", "/end").await;
+        assert_eq!(jar, Jar::default());
+    }
 }
 
 /// This version deletes only a cookie that it has seen.
@@ -186,7 +189,7 @@ async fn no_shared_cache_stores_a_session_cookie_of_actix() {
 
 #[tokio::test]
 async fn no_cache_keeps_a_page_of_a_user() {
-    for site in layered_sites().await {
+    for site in all_layered_sites(&Replica::local().await.unwrap()).await {
         for logout in ["/end", "/clear", "/remove:user"] {
             let mut jar = Jar::default();
             for (path, expected) in [

@@ -1,10 +1,12 @@
 //! In both libraries, a logout holds and a login is not lost.
 
 use std::io;
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
 use axum::Router;
 use axum::handler::Handler;
+use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use replica::Replica;
 use replica::testing::{Browser, cluster};
@@ -17,8 +19,13 @@ use crate::scripted::{Answer, Jar, Setup, Site};
 
 pub(crate) const LOGIN: &str = "/set:user=ada/renew";
 
+pub(crate) fn default_store(node: &Replica) -> ReplicaStore {
+    ReplicaStore::new(node).with_user_entry("user")
+}
+
+/// With the protections that an application must ask for.
 pub(crate) fn store(node: &Replica) -> ReplicaStore {
-    ReplicaStore::new(node).with_user_entry("user").with_spare_cookies().with_strict_logins()
+    default_store(node).with_spare_cookies().with_strict_logins()
 }
 
 /// A site of each library.
@@ -29,6 +36,15 @@ pub(crate) async fn sites(store: &ReplicaStore, setup: &Setup) -> [Site; 2] {
 pub(crate) async fn layered_sites() -> [Site; 2] {
     let store = store(&Replica::local().await.unwrap());
     sites(&store, &Setup::new(Some(&store))).await
+}
+
+/// For what must hold by default too: tower-sessions and actix-session with each kind of store.
+pub(crate) async fn all_layered_sites(node: &Replica) -> Vec<Site> {
+    let mut all = Vec::new();
+    for store in [default_store(node), store(node)] {
+        all.extend(sites(&store, &Setup::new(Some(&store))).await);
+    }
+    all
 }
 
 /// An application of tower-sessions with one handler.
@@ -57,7 +73,7 @@ async fn until_signed_out(jar: &Jar, site: &Site) {
 
 #[tokio::test]
 async fn a_request_with_the_cookie_from_before_a_login_leaves_the_browser_signed_in() {
-    for site in layered_sites().await {
+    for site in all_layered_sites(&Replica::local().await.unwrap()).await {
         for late in ["/", "/get:cart", "/set:theme=dark"] {
             let mut jar = Jar::after(&site, "/set:cart=book").await;
             let mut old = jar.clone();
@@ -147,7 +163,7 @@ async fn a_page_that_removes_a_message_with_the_cookie_from_before_a_new_id_ends
 
 #[tokio::test]
 async fn a_planted_id_does_not_sign_out_after_the_login() {
-    for site in layered_sites().await {
+    for site in all_layered_sites(&Replica::local().await.unwrap()).await {
         for planted in ["/set:cart=book", "/set:user=eve/renew"] {
             let mut planted = Jar::after(&site, planted).await;
             let mut victim = planted.clone();
@@ -214,7 +230,7 @@ async fn a_logout_with_the_cookie_from_before_a_new_id_signs_the_browser_out() {
 
 #[tokio::test]
 async fn a_browser_that_lost_the_response_to_its_login_can_sign_in_at_once() {
-    for site in layered_sites().await {
+    for site in all_layered_sites(&Replica::local().await.unwrap()).await {
         let mut jar = Jar::after(&site, "/set:csrf=1").await;
         jar.clone().ok(&site, LOGIN).await;
         jar.ok(&site, "/set:csrf=2").await;
@@ -227,9 +243,10 @@ async fn a_browser_that_lost_the_response_to_its_login_can_sign_in_at_once() {
 
 #[tokio::test]
 async fn a_logout_holds_although_its_request_fails() {
-    let [tower, actix] = layered_sites().await;
-    let cases = ["end", "clear", "remove:user"].map(|logout| [(&tower, logout), (&actix, logout)]);
-    for (site, logout) in cases.into_iter().flatten() {
+    let sites = all_layered_sites(&Replica::local().await.unwrap()).await;
+    let cases =
+        sites.iter().map(|site| ["end", "clear", "remove:user"].map(|logout| (site, logout)));
+    for (site, logout) in cases.flatten() {
         let jar = Jar::after(site, LOGIN).await;
         assert_eq!(jar.clone().get(site, "/set:theme=dark/fail").await.0, 500);
         assert_eq!(jar.clone().ok(site, "/get:user").await, "ada", "a failure alone ends nothing");
@@ -242,14 +259,18 @@ async fn a_logout_holds_although_its_request_fails() {
             () = site.gate.has_arrived.notified() => {}
         }
         until_signed_out(&jar, site).await;
+
+        let jar = Jar::after(site, LOGIN).await;
+        let path = format!("/{logout}/panic");
+        assert!(AssertUnwindSafe(jar.request(site, "POST", &path)).catch_unwind().await.is_err());
+        until_signed_out(&jar, site).await;
     }
 }
 
 #[tokio::test]
 async fn a_slow_request_that_keeps_only_the_user_undoes_no_logout() {
     let node = Replica::local().await.unwrap();
-    let store = store(&node);
-    for site in sites(&store, &Setup::new(Some(&store))).await {
+    for site in all_layered_sites(&node).await {
         for path in ["/wait/clear/set:user=ada", "/wait/clear/set:user=ada/renew"] {
             for logout in [None, Some("/end"), Some("/clear")] {
                 let mut jar = Jar::after(&site, LOGIN).await;
@@ -314,7 +335,7 @@ async fn clearing_all_but_the_user_is_no_logout() {
 
 #[tokio::test]
 async fn a_logout_holds_although_the_store_refuses_its_record() {
-    for site in layered_sites().await {
+    for site in all_layered_sites(&Replica::local().await.unwrap()).await {
         let mut jar = Jar::after(&site, LOGIN).await;
         assert_eq!(jar.get(&site, "/remove:user/set:replica.expiry=x").await.0, 500);
         assert_eq!(jar.ok(&site, "/get:user").await, "-");
@@ -342,7 +363,7 @@ async fn a_login_that_fails_signs_nobody_in() {
 
 #[tokio::test]
 async fn by_default_a_login_holds_at_a_4xx_and_not_at_a_5xx() {
-    let store = ReplicaStore::new(&Replica::local().await.unwrap()).with_user_entry("user");
+    let store = default_store(&Replica::local().await.unwrap());
     for site in sites(&store, &Setup::new(Some(&store))).await {
         let mut jar = Jar::after(&site, "/set:cart=book").await;
         jar.get(&site, "/set:user=ada/refuse").await;
@@ -370,7 +391,7 @@ async fn a_login_that_the_handler_has_saved_holds_at_a_4xx() {
 #[tokio::test]
 async fn a_failed_grpc_call_signs_nobody_in() {
     let node = Replica::local().await.unwrap();
-    let store = ReplicaStore::new(&node).with_user_entry("user");
+    let store = default_store(&node);
     for (status, sessions) in [("7", 0), ("13", 0), ("16", 0), ("0", 1)] {
         let login = async move |session: Session| {
             session.insert("user", "ada").await.unwrap();
@@ -469,10 +490,8 @@ async fn clear_works_with_the_cookie_of_an_expired_session() {
 #[tokio::test]
 async fn each_login_gets_a_new_id_under_its_own_user() {
     let node = Replica::local().await.unwrap();
-    let store = store(&node);
-    let [tower, actix] = sites(&store, &Setup::new(Some(&store))).await;
-    let [_, plain_actix] = sites(&store, &Setup::new(None)).await;
-    for site in [tower, actix, plain_actix] {
+    let [_, plain_actix] = sites(&default_store(&node), &Setup::new(None)).await;
+    for site in all_layered_sites(&node).await.into_iter().chain([plain_actix]) {
         let mut jar = Jar::after(&site, "/set:cart=book").await;
         for user in ["ada", "bob"] {
             let mut old = jar.clone();

@@ -184,6 +184,7 @@ async fn tower_handler(
             "guard" if !session.is_empty().await => Ok(()),
             "guard" => return Err((StatusCode::UNAUTHORIZED, String::new())),
             "refuse" => return Err((StatusCode::FORBIDDEN, String::new())),
+            "panic" => panic!("the handler panics"),
             "fail" => return Err((StatusCode::INTERNAL_SERVER_ERROR, String::new())),
             other => {
                 match other {
@@ -228,6 +229,7 @@ async fn actix_handler(
                 response.insert_header(("cache-control", "public"));
             }
             "refuse" => return Err(actix_web::error::ErrorForbidden("")),
+            "panic" => panic!("the handler panics"),
             "fail" => return Err(actix_web::error::ErrorInternalServerError("")),
             _ => panic!("unknown operation {verb}"),
         }

@@ -5,14 +5,14 @@ use futures_util::stream;
 use replica::Replica;
 use replica::testing::Browser;
 
-use crate::logins::{page, store};
+use crate::logins::{default_store, page};
 
 #[tokio::test]
 async fn a_body_of_tower_sessions_is_personal_and_its_flush_holds() {
     use tower_sessions::Session;
 
     let node = Replica::local().await.unwrap();
-    let store = store(&node);
+    let store = default_store(&node);
     let login = async |session: Session| session.insert("user", "ada").await.unwrap();
     let logout = async |session: Session| {
         Body::from_stream(stream::once(async move {
@@ -36,7 +36,7 @@ async fn a_body_of_actix_session_is_personal_and_finds_no_entries() {
     use actix_web::test::{TestRequest, call_service, init_service, read_body};
     use actix_web::{App, HttpResponse, cookie::Key, web};
 
-    let store = store(&Replica::local().await.unwrap());
+    let store = default_store(&Replica::local().await.unwrap());
     let login = async |session: Session| session.insert("user", "ada").map(|()| "");
     let user = async |session: Session| {
         HttpResponse::Ok().streaming(stream::once(async move {

@@ -1,7 +1,7 @@
 //! A model of what users expect from the web layer. Browsers with several tabs take random steps on
 //! three nodes, while responses are lost or late and time passes (promises P3, P5, P12). Other sites
 //! post forms and have links, with `SameSite=Lax` or `Strict`. Pages pass a shared cache, and stay in a
-//! private one.
+//! private one. Half of the runs have the default layer, and half `keep_user_across_sites`.
 //!
 //! `PROPTEST_RNG_SEED` chooses other runs, and `PROPTEST_CASES` more of them.
 
@@ -136,7 +136,12 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-fn app(node: &Replica) -> Router {
+fn layer(node: &Replica, keeps_user: bool) -> SessionLayer {
+    let layer = SessionLayer::new(node);
+    if keeps_user { layer.keep_user_across_sites() } else { layer }
+}
+
+fn app(sessions: SessionLayer) -> Router {
     type Form = Path<(String, String, bool, u16)>;
     let status = |code| Ok::<_, Error>(StatusCode::from_u16(code).unwrap());
     let login = async move |LoginSession(session), Path((csrf, user, remember, code)): Form| {
@@ -161,6 +166,7 @@ fn app(node: &Replica) -> Router {
         .route("/link/{code}", get(link))
         .route("/code", get(code))
         .route("/form", get(form).post(form))
+        .route("/bare-form", post(async |session: Session| session.csrf_token()))
         .route("/single-logout", post(async |session: Session| session.sign_out()))
         .route("/stream", get(async |request: Request| streamed(request, user_of)))
         .route("/send/{csrf}", get(send))
@@ -168,13 +174,13 @@ fn app(node: &Replica) -> Router {
         .route("/logout/{csrf}/{user}/{flash}/{status}", get(logout))
         .route("/renew", get(async |session: Session| session.renew()))
         .route("/user", get(async |session: Session| user_of(&session)))
-        .layer(SessionLayer::new(node).keep_user_across_sites())
+        .layer(sessions)
 }
 
 /// The application inside a second layer, whose middleware asks for the session too.
-fn nested_app(node: &Replica) -> Router {
+fn nested_app(sessions: SessionLayer) -> Router {
     let middleware = map_request(async |_: LoginSession, request: Request| request);
-    app(node).layer(middleware).layer(SessionLayer::new(node).keep_user_across_sites())
+    app(sessions.clone()).layer(middleware).layer(sessions)
 }
 
 #[derive(Clone, Default)]
@@ -196,6 +202,8 @@ struct SignedIn {
 struct Visitor {
     name: String,
     is_strict: bool,
+    /// True with `keep_user_across_sites`.
+    keeps_user: bool,
     browser: Browser,
     tabs: [Tab; TABS],
     /// Responses on their way, and whether each belongs to a sign-in.
@@ -271,7 +279,9 @@ impl Visitor {
             }
             Step::Back => return self.look(app, Delivery::AtOnce).await,
             Step::CrossSitePost => {
-                let csrf = self.post_from_another_site(app, "/form").await;
+                // By default, a session with attributes is meant to replace that of the user.
+                let path = if self.keeps_user { "/form" } else { "/bare-form" };
+                let csrf = self.post_from_another_site(app, path).await;
                 let answer = self.get(app, &format!("/send/{csrf}"), Delivery::AtOnce).await;
                 let is_excused = self.signed_in.is_none() && self.has_missed_cookies;
                 ensure(answer.status() == 200 || is_excused, "the form after a payment fails")?;
@@ -317,14 +327,19 @@ impl Visitor {
         } else {
             self.browser.send(app, request("GET", &path, &[CROSS_SITE])).await;
         }
+        if self.is_strict && !self.keeps_user {
+            self.signed_in = None;
+            self.before_sign_in = None;
+        }
         let answer = self.get(app, "/code", Delivery::AtOnce).await;
-        let is_excused = self.has_missed_cookies || (self.is_strict && self.may_be_signed_in);
+        let user_wins = self.may_be_signed_in && (self.keeps_user || self.may_be_remembered);
+        let is_excused = self.has_missed_cookies || (self.is_strict && user_wins);
         ensure(*answer.body() == code || is_excused, "the session of a link was lost")
     }
 
     async fn first_visit(&mut self, app: &Router, tab: usize, fetches: usize) -> Checked {
-        let Self { name, is_strict, shared_copy, history, .. } = std::mem::take(self);
-        *self = Self { name, is_strict, shared_copy, history, ..Self::default() };
+        let Self { name, is_strict, keeps_user, shared_copy, history, .. } = std::mem::take(self);
+        *self = Self { name, is_strict, keeps_user, shared_copy, history, ..Self::default() };
         for tab in 0..TABS {
             let answer = Browser::default().get(app, "/form").await;
             self.receive(&answer);
@@ -503,16 +518,18 @@ async fn advance_clocks(nodes: &[Replica], seconds: u64) {
 }
 
 /// Returns the history of each visitor who was let down.
-async fn run(same_site: &str, steps: Vec<(usize, usize, Step)>) -> Vec<String> {
+async fn run(same_site: &str, keeps_user: bool, steps: Vec<(usize, usize, Step)>) -> Vec<String> {
     let settings = format!("session.cookie = {{ secure = false, same_site = '{same_site}' }}");
     let cluster = Cluster::start_with(&settings).await;
     let nodes = [1, 2, 3].map(|number| cluster.node(number).clone());
-    let apps = [app(&nodes[0]), app(&nodes[1]), nested_app(&nodes[2])];
+    let [first, second, third] = nodes.each_ref().map(|node| layer(node, keeps_user));
+    let apps = [app(first), app(second), nested_app(third)];
     let proxy = Rc::default();
     let visitor = |number| {
         Some(Visitor {
             name: format!("user{number}"),
             is_strict: same_site == "strict",
+            keeps_user,
             shared_copy: Rc::clone(&proxy),
             ..Visitor::default()
         })
@@ -549,11 +566,12 @@ fn a_logout_holds_and_a_login_works_whatever_browsers_do() {
     }
     println!("seed: {:?}", config.rng_seed);
     let steps = prop::collection::vec((0..BROWSERS, 0..3usize, step()), STEPS);
-    let runs = (select(&["lax", "strict"][..]), steps);
-    let outcome = TestRunner::new(config).run(&runs, |(same_site, steps)| {
+    let runs = (select(&["lax", "strict"][..]), any::<bool>(), steps);
+    let outcome = TestRunner::new(config).run(&runs, |(same_site, keeps_user, steps)| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        let failures = runtime.block_on(run(same_site, steps));
-        prop_assert!(failures.is_empty(), "SameSite={}\n{}", same_site, failures.join("\n\n"));
+        let failures = runtime.block_on(run(same_site, keeps_user, steps));
+        let setup = format!("SameSite={same_site}, keeps the user: {keeps_user}");
+        prop_assert!(failures.is_empty(), "{}\n{}", setup, failures.join("\n\n"));
         Ok(())
     });
     // The histories say more than the steps of all browsers.

@@ -256,3 +256,15 @@ async fn a_browser_that_stores_the_earlier_of_two_refreshes_last_stays_signed_in
         }
     }
 }
+
+#[tokio::test]
+async fn a_logout_of_an_access_token_outlives_a_restart_without_a_log() {
+    let node = Replica::local().await.unwrap();
+    let token = node.create_refresh_token("ada", MONTH, "phone").await.unwrap();
+    let issued = SystemTime::now();
+    assert!(!node.is_signed_out("ada", token.handle(), issued).await.unwrap());
+    node.end_refresh_token(&token.secret()).await.unwrap();
+    node.stop().await.unwrap();
+    let restarted = Replica::local().await.unwrap();
+    assert!(restarted.is_signed_out("ada", token.handle(), issued).await.unwrap());
+}
