@@ -6,6 +6,7 @@ use std::process::Command;
 use test_support::client::Client;
 use test_support::ports::free_udp_ports;
 use test_support::process::{self, Process, Signal};
+use test_support::wait::wait_for;
 
 use super::support::{exit_code, program, refused, run_ok, start, wait_until_ready};
 
@@ -51,6 +52,27 @@ fn three_nodes_share_sessions_and_show_their_secret_nowhere() {
         texts.extend(node.error_lines());
     }
     assert_eq!(texts.iter().find(|text| text.contains(&secret[..16])), None);
+}
+
+#[test]
+fn the_status_shows_who_has_a_log_and_a_pending_change_of_mode() {
+    let secret = new_secret();
+    let seeds = free_udp_ports(2).unwrap();
+    let logs = tempfile::tempdir().unwrap();
+    let mut first = node(&secret, &[], seeds[0]);
+    first.env("REPLICA__NODE__NAME", "n1").env("REPLICA__PERSISTENCE__DIR", logs.path());
+    let _first = start(&mut first);
+    let mut second = node(&secret, &seeds, seeds[1]);
+    second.env("REPLICA__NODE__NAME", "n2").env("REPLICA__REPLICATION__MODE", "primary-backup");
+    let _second = start(&mut second);
+    let printed = wait_for("the status has a pending change", || {
+        process::run(&mut status(&secret, seeds[0])).ok().filter(|it| it.contains("\npending "))
+    })
+    .unwrap();
+    assert!(printed.contains(" on n2; it applies once all members have changed"), "{printed}");
+    for columns in ["REACHABLE LOG", "self      yes", "yes       no "] {
+        assert!(printed.contains(columns), "{columns} in {printed}");
+    }
 }
 
 #[test]
