@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Follows README.md like a new user: creates a project outside of this workspace, copies the program,
-# and runs the commands as they are printed, on free ports. If a step fails, prints the logs and exits
-# with an error.
+# Follows README.md and the guide like a new user: creates a project outside of this workspace, copies
+# their code, and runs the commands as they are printed, on free ports. If a step fails, prints the
+# logs and exits with an error.
 # With --only-build, it ends after the build.
 # shellcheck source=/dev/null
 set -euo pipefail
@@ -36,7 +36,7 @@ block() {
         /^```/ { on = !on; lines = ""; next }
         { lines = lines $0 "\n" }
         END { exit !found }
-    ' "$repo/$1" | sed -E "s/127\.0\.0\.1:(808|700)/127.0.0.1:$ports/g" ||
+    ' "$repo/$1" | sed -E "s/(127\.0\.0\.1:|--port )(808|700)/\1$ports/g; s/:6379/:${ports}8/g" ||
         fail "$1 has no block with: $2"
 }
 
@@ -44,6 +44,25 @@ block() {
 follow() {
     block README.md "$1" >"$work/commands"
     source "$work/commands"
+}
+
+# add_dependencies PAGE TEXT: runs the commands of that block with this clone instead of a copy from
+# the network, so that uncommitted changes count.
+add_dependencies() {
+    local commands
+    commands=$(block "$1" "$2")
+    source <(echo "${commands/--git REPOSITORY replica-sessions/--path \"\$repo\"/crates/replica}")
+}
+
+# Prints each Rust block of the guide as a module with public items, such as `attributes_2`.
+guide_modules() {
+    awk '
+        !on && /^#+ / { name = tolower($0); sub(/^#+ /, "", name); gsub(/ /, "_", name); number = 0 }
+        /^```rust/ { on = 1; printf "mod %s_%d {\n", name, ++number; next }
+        /^```/ && on { on = 0; print "}" }
+        on && /^(async fn|fn|const|struct) / { printf "pub " }
+        on { print }
+    ' "$repo/docs/guide.md"
 }
 
 # Prints all digits but the last of ten free ports, below the range that the system assigns.
@@ -114,20 +133,57 @@ three_nodes() {
     expect_clean_end "${nodes[1]}"
 }
 
+flask_beside_a_node() {
+    echo "== Flask"
+    mkdir "$work/python"
+    pushd "$work/python" >/dev/null
+    block README.md 'import Flask' >app.py
+    # One line after another, because the last two do not end.
+    local commands processes=()
+    mapfile -t commands <<<"$(block README.md 'flask run')"
+    bash -c "${commands[0]}" >"$work/pip.log" 2>&1
+    for command in "${commands[@]:1}"; do
+        PATH="$programs:$PATH" REPLICA__APP__HTTP=127.0.0.1:${ports}7 \
+            bash -c "exec env ${command% &}" >>"$work/flask.log" 2>&1 &
+        processes+=($!)
+    done
+    wait_for "the node serves" visit 7 /health
+    wait_for "Flask serves" visit 0 /
+    expect "the second visit" "Visit 2." "$(visit 0 /)"
+    kill "${processes[@]}"
+    expect_clean_end "${processes[0]}"
+    wait "${processes[1]}" || true
+    popd >/dev/null
+}
+
+cd "$repo"
+programs=$(realpath -m "${CARGO_TARGET_DIR:-target}/debug")
+# The tests of the workspace build replica-node too, so after them this does nothing.
+[[ ${1:-} == --only-build ]] || cargo test --quiet --workspace --test program --no-run
+
 echo "== a project in an empty folder"
 cd "$work"
 ports=$(free_ports)
 # A separate target folder, because the profiles of the workspace do not apply to this project. It is
 # inside the workspace's folder, so that the next run can reuse it.
 export CARGO_TERM_QUIET=true CARGO_PROFILE_DEV_DEBUG=0 CARGO_TARGET_DIR="$repo/target/embed"
-commands=$(block README.md "--git REPOSITORY replica-sessions")
-# This clone instead of a copy from the network, so that uncommitted changes count.
-source <(echo "${commands/--git REPOSITORY replica-sessions/--path \"\$repo\"/crates/replica}")
+add_dependencies README.md "--git REPOSITORY replica-sessions"
 ln -s "$CARGO_TARGET_DIR" target
 block docs/recipes.md metrics_routes >metrics.rs
 block README.md 'fn main' | sed '/println!/r metrics.rs' >src/main.rs
+add_dependencies docs/guide.md "cargo add serde"
+add_dependencies docs/guide.md "--features testing"
 cargo build
+mkdir tests
+guide_modules | cat "$repo/scripts/guide_tests.rs" - >tests/guide.rs
+cargo test --test guide --no-run
 [[ ${1:-} != --only-build ]] || exit 0
+
+echo "== the guide"
+DEMO_PASSWORD=$(openssl rand -hex 8) timeout $((10 * PATIENCE_SECONDS)) \
+    cargo test --test guide -- --nocapture >"$work/guide.log" 2>&1
+grep -q "ada signed in" "$work/guide.log" || fail "the guide's audit prints no sign-in"
+grep "^test result" "$work/guide.log"
 
 echo "== alone, with metrics and with settings that it does not read"
 echo 'replication.ack = "all"' >node.toml
@@ -144,6 +200,7 @@ expect_clean_end $!
 
 # No balancer has to notice a stop.
 export REPLICA__NODE__DRAIN_GRACE=0s
+flask_beside_a_node
 three_nodes all-to-all
 follow REPLICA__REPLICATION__MODE
 three_nodes primary-backup

@@ -1,0 +1,232 @@
+//! Runs the code of the guide in a new user's project. `embed.sh` appends each block of the guide
+//! as a module, named by its heading and its number there.
+
+// A function of the guide that no test calls is an error.
+#![deny(dead_code, unused_imports)]
+
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::extract::Request;
+use axum::handler::Handler;
+use axum::routing::get;
+use axum::{Form, Router};
+use replica::testing::{Browser, cluster};
+use replica::{AuthUser, Replica, Session, SessionLayer};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+async fn node() -> Replica {
+    Replica::local().await.unwrap()
+}
+
+/// An application with one handler.
+fn page<T: 'static>(node: &Replica, handler: impl Handler<T, Replica>) -> Router {
+    Router::new().fallback(handler).layer(SessionLayer::new(node)).with_state(node.clone())
+}
+
+async fn name(AuthUser(user): AuthUser) -> String {
+    user.as_str().to_owned()
+}
+
+async fn is_signed_in(browser: &mut Browser, node: &Replica) -> bool {
+    browser.get(&page(node, name), "/").await.status() == 200
+}
+
+async fn signed_in(node: &Replica) -> Session {
+    let session = node.new_session();
+    session.sign_in("ada").unwrap();
+    session.save().await.unwrap();
+    session
+}
+
+fn with_header(method: &str, path: &str, name: &str, value: &str) -> Request {
+    Request::builder().method(method).uri(path).header(name, value).body(Body::empty()).unwrap()
+}
+
+#[tokio::test]
+async fn a_cart_fills_and_empties() {
+    let node = node().await;
+    let mut browser = Browser::default();
+    let answer = browser.get(&page(&node, attributes_1::shop), "/").await;
+    assert_eq!(answer.body(), "1 articles, theme light");
+    browser.get(&page(&node, attributes_1::check_out), "/").await;
+    let count =
+        async |session: Session| session.items(attributes_1::CART).unwrap().len().to_string();
+    assert_eq!(browser.get(&page(&node, count), "/").await.body(), "0");
+}
+
+#[tokio::test]
+async fn parallel_purchases_both_count() {
+    let node = node().await;
+    let mut first = Browser::signed_in(&node, "ada").await.unwrap();
+    let mut second = first.clone();
+    let buy = page(&node, attributes_2::buy);
+    tokio::join!(first.get(&buy, "/"), second.get(&buy, "/"));
+    let credit =
+        async |session: Session| format!("{:?}", session.get(attributes_2::CREDIT).unwrap());
+    assert_eq!(first.get(&page(&node, credit), "/").await.body(), "Some(86)");
+}
+
+#[tokio::test]
+async fn an_order_waits_for_all_nodes() {
+    let nodes: [Replica; 3] = cluster().await.unwrap();
+    let answer = Browser::default().get(&page(&nodes[0], commits_1::order), "/").await;
+    assert!(answer.body().ends_with(" of 2 other nodes have the order"), "{answer:?}");
+}
+
+#[tokio::test]
+async fn a_value_of_the_previous_deploy_is_read() {
+    let node = node().await;
+    let old = async |session: Session| {
+        let theme = std::collections::BTreeMap::from([("theme".to_owned(), "dark".to_owned())]);
+        let key = replica::Register::<std::collections::BTreeMap<String, String>>::new("settings");
+        session.set(key, theme)
+    };
+    let mut browser = Browser::default();
+    browser.get(&page(&node, old), "/").await;
+    let new = page(&node, values_that_change_between_deploys_1::appearance);
+    assert_eq!(browser.get(&new, "/").await.body(), "dark");
+}
+
+#[tokio::test]
+async fn only_the_right_password_signs_in_and_only_an_own_page_signs_out() {
+    let app = sign_in_and_out_1::app(&node().await);
+    let mut browser = Browser::default();
+    let right = std::env::var("DEMO_PASSWORD").unwrap();
+    for (password, status) in [("wrong", 401), (right.as_str(), 303)] {
+        let form = Form([("user", "ada"), ("password", password)]);
+        assert_eq!(browser.post(&app, "/login", form).await.status(), status);
+    }
+    let forged = with_header("POST", "/logout", "sec-fetch-site", "cross-site");
+    assert_eq!(browser.send(&app, forged).await.status(), 403);
+    assert_eq!(browser.get(&app, "/account").await.body(), "Hello, ada.");
+    browser.post(&app, "/logout", "").await;
+    assert_eq!(browser.get(&app, "/account").await.status(), 401);
+}
+
+#[tokio::test]
+async fn a_form_needs_its_token() {
+    let node = node().await;
+    let mut browser = Browser::default();
+    let form = browser.get(&page(&node, tokens_1::form), "/").await.into_body();
+    let right = form.split('\'').nth(1).unwrap();
+    for (token, status) in [("wrong", 403), (right, 200)] {
+        let form = Form([("csrf", token), ("theme", "dark")]);
+        assert_eq!(browser.post(&page(&node, tokens_1::save), "/", form).await.status(), status);
+    }
+}
+
+#[tokio::test]
+async fn a_sign_in_chooses_how_long_it_lasts() {
+    let node = node().await;
+    let short = async |session: Session| timeouts_1::sign_in_administrator(&session, "root");
+    let long = async |session: Session| stay_signed_in_1::sign_in_for_a_month(&session, "ada");
+    let mut administrator = Browser::default();
+    administrator.get(&page(&node, short), "/").await;
+    let mut ada = Browser::default();
+    ada.get(&page(&node, long), "/").await;
+    assert!(is_signed_in(&mut administrator, &node).await);
+    node.advance_clock(10 * MINUTE);
+    assert!(!is_signed_in(&mut administrator, &node).await);
+    node.advance_clock(7 * 24 * 60 * MINUTE);
+    assert!(is_signed_in(&mut ada, &node).await);
+}
+
+#[tokio::test]
+async fn devices_are_listed_and_signed_out() {
+    let node = node().await;
+    let mut ada = Browser::signed_in(&node, "ada").await.unwrap();
+    let phone = signed_in(&node).await.handle().unwrap();
+    signed_in(&node).await;
+    let list = page(&node, devices_1::devices);
+    assert_eq!(ada.get(&list, "/").await.body().lines().count(), 3);
+    assert!(devices_1::sign_out_device(&node, "ada", phone).await.unwrap());
+    assert_eq!(ada.get(&list, "/").await.body().lines().count(), 2);
+    ada.get(&page(&node, devices_1::after_password_change), "/").await;
+    assert_eq!(ada.get(&list, "/").await.body().lines().count(), 1);
+    devices_1::ban(&node, "ada").await.unwrap();
+    assert!(!is_signed_in(&mut ada, &node).await);
+}
+
+/// `embed.sh` looks for the line that this prints.
+#[tokio::test]
+async fn a_sign_in_is_printed() {
+    let node = node().await;
+    events_1::audit(&node);
+    let mut events = node.events();
+    signed_in(&node).await;
+    assert_eq!(events.next().await.unwrap().user.unwrap().as_str(), "ada");
+    node.stop().await.unwrap();
+}
+
+#[tokio::test]
+async fn connections_end_with_their_session() {
+    let node = node().await;
+    let session = signed_in(&node).await;
+    let mut browser = Browser::with_session(&session);
+    let app = websockets_and_event_streams_1::app(&node);
+    let socket = websockets_and_event_streams_1::until_logout(session, std::future::pending());
+    let (poll, (), _) =
+        tokio::join!(biased; browser.get(&app, "/news"), socket, node.end_all("ada"));
+    assert_eq!(poll.status(), 410);
+}
+
+#[tokio::test]
+async fn a_header_carries_the_session() {
+    let app = Router::new()
+        .route("/login", get(async |session: Session| session.sign_in("ada")))
+        .route("/", get(name))
+        .layer(apis_1::api_layer(&node().await));
+    let login = Browser::default().get(&app, "/login").await;
+    let request =
+        with_header("GET", "/", "x-session", login.headers()["x-session"].to_str().unwrap());
+    assert_eq!(Browser::default().send(&app, request).await.body(), "ada");
+}
+
+#[tokio::test]
+async fn a_browser_is_led_to_the_login_page_and_a_script_is_not() {
+    let app = Router::new().fallback(name).layer(error_pages_1::layer(&node().await));
+    let request = with_header("GET", "/account", "accept", "text/html");
+    let answer = Browser::default().send(&app, request).await;
+    assert!(answer.headers()["location"].to_str().unwrap().starts_with("/login?next="));
+    assert_eq!(Browser::default().get(&app, "/account").await.status(), 401);
+}
+
+#[tokio::test]
+async fn a_user_of_the_shop_is_no_administrator() {
+    let node = node().await;
+    let routes = Router::new().route("/name", get(name));
+    let app = several_applications_1::app(&node, routes.clone(), routes);
+    let mut ada = Browser::signed_in(&node, "ada").await.unwrap();
+    assert_eq!(ada.get(&app, "/name").await.body(), "ada");
+    assert_eq!(ada.get(&app, "/admin/name").await.status(), 401);
+}
+
+#[tokio::test]
+async fn a_job_writes_to_its_session() {
+    let node = node().await;
+    let session = signed_in(&node).await;
+    background_jobs_1::finish(node.clone(), session.id().unwrap(), session.token()).await.unwrap();
+    let session = node.open(session.id().unwrap(), None).await.unwrap();
+    assert_eq!(session.get(background_jobs_1::REPORT).unwrap().unwrap(), "done");
+}
+
+#[tokio::test]
+async fn an_own_server_is_healthy_and_stops_at_sigterm() {
+    let node = Replica::local_with("node.drain_grace = '0s'").await.unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+    let visit = async {
+        client.write_all(b"GET /health HTTP/1.0\r\n\r\n").await.unwrap();
+        let mut answer = String::new();
+        client.read_to_string(&mut answer).await.unwrap();
+        assert!(answer.contains(" 200 OK"), "{answer}");
+        let kill = format!("kill -TERM {}", std::process::id());
+        assert!(std::process::Command::new("sh").args(["-c", &kill]).status().unwrap().success());
+    };
+    let (served, ()) = tokio::join!(your_own_server_1::run(node, listener, Router::new()), visit);
+    served.unwrap();
+}
