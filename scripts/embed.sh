@@ -36,7 +36,7 @@ block() {
         /^```/ { on = !on; lines = ""; next }
         { lines = lines $0 "\n" }
         END { exit !found }
-    ' "$repo/$1" | sed -E "s/(127\.0\.0\.1:|--port )(808|700)/\1$ports/g; s/:6379/:${ports}8/g" ||
+    ' "$repo/$1" | sed -E "s/6379/${ports}8/g; s/(127\.0\.0\.1:|--port )(808|700)/\1$ports/g" ||
         fail "$1 has no block with: $2"
 }
 
