@@ -3,7 +3,6 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::str::FromStr;
-use std::sync::LazyLock;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
@@ -18,12 +17,9 @@ const DEMO_NODES_MAX: u8 = 9;
 
 pub(crate) const PROGRAM: &str = "replica-node";
 
-static VERSION: LazyLock<String> =
-    LazyLock::new(|| format!("{} (wire {})", env!("CARGO_PKG_VERSION"), replica::WIRE_VERSION));
-
 /// Replicated sessions for web services
 #[derive(Debug, Parser)]
-#[command(name = PROGRAM, version = VERSION.as_str(), about, propagate_version = true)]
+#[command(name = PROGRAM, version, about, propagate_version = true)]
 pub(crate) struct Cli {
     #[command(subcommand)]
     pub(crate) command: Command,

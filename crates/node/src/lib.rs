@@ -9,6 +9,7 @@
 //! demo      a local cluster: processes, a web page, a load balancer
 //! operate   operator commands over the QUIC port
 //! client    HTTP requests to a node
+//! version   the text of `--version`
 //! ```
 
 mod cert;
@@ -18,11 +19,11 @@ mod demo;
 mod dispatch;
 mod operate;
 mod run;
+mod version;
 
 use std::io::{self, Write as _};
 use std::process::ExitCode;
 
-use clap::Parser as _;
 use tokio::runtime::{Builder, Runtime};
 
 /// Errors are only printed, so they are messages: what happened, then what to do.
@@ -32,7 +33,13 @@ type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 /// per line, with exit status 1. Invalid arguments cause status 2.
 #[must_use]
 pub fn main() -> ExitCode {
-    dispatch::dispatch(cli::Cli::parse().command).unwrap_or_else(|failure| {
+    main_of_commit(None)
+}
+
+/// Like [`main`], for a program that knows the commit of its source.
+#[must_use]
+pub fn main_of_commit(commit: Option<&str>) -> ExitCode {
+    dispatch::dispatch(version::parse_arguments(commit).command).unwrap_or_else(|failure| {
         for line in failure.to_string().lines() {
             eprintln!("error: {line}");
         }
