@@ -1,18 +1,21 @@
-# An image of replica-node, to run beside an application. In a clone of this repository:
+# An image with only replica-node, to run beside an application. In a clone of this repository:
 #
 #   git archive HEAD | docker build -f configs/node.Dockerfile -t replica-node:1 -
 
-# Both need the same C library.
 ARG BUILD_IMAGE=rust:1-bookworm
-ARG RUN_IMAGE=debian:bookworm-slim
+# The program is static, so any image will do. Choose another one if you want a shell.
+ARG RUN_IMAGE=scratch
 
 FROM ${BUILD_IMAGE} AS build
+# `release` compiles sooner, and serves fewer requests.
+ARG PROFILE=dist
 WORKDIR /src
 COPY . .
-RUN cargo build --profile dist --locked -p replica-node
+RUN sh scripts/packaging/static.sh "$PROFILE" /replica-node
 
+# `cargo x dist` builds its image with this stage too.
 FROM ${RUN_IMAGE}
-COPY --from=build /src/target/dist/replica-node /usr/local/bin/replica-node
+COPY --from=build /replica-node /usr/local/bin/replica-node
 USER 65532:65532
 ENTRYPOINT ["/usr/local/bin/replica-node"]
 CMD ["run"]

@@ -6,7 +6,7 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-readonly RECIPES=(prometheus systemd nginx haproxy docker kubernetes)
+readonly RECIPES=(prometheus systemd nginx haproxy docker sidecar install kubernetes)
 readonly TOOLS="${CARGO_TARGET_DIR:-$PWD/target}/tools"
 export PATH="$PATH:/usr/sbin"
 
@@ -49,13 +49,41 @@ check_haproxy() {
 }
 
 # One mode with each version of Compose. Version 1 does not start with later Python libraries.
-check_docker() {
-    local test=(cargo x compose test --scenario recipe)
-    debian docker docker.io && debian haproxy haproxy &&
+with_both_composes() {
+    local test=(cargo x compose test "$@")
+    debian docker docker.io &&
         conda compose-1 docker-compose=1 'docker-py<7' 'requests<2.32' 'urllib3<2' &&
         conda compose-2 docker-compose=2 &&
         CI=true PATH="$TOOLS/compose-1/bin:$PATH" "${test[@]}" --mode all-to-all &&
         CI=true PATH="$TOOLS/compose-2/bin:$PATH" "${test[@]}" --mode primary-backup
+}
+
+check_docker() {
+    debian haproxy haproxy && with_both_composes --scenario recipe
+}
+
+check_sidecar() {
+    debian busybox busybox && debian redis-cli redis-tools &&
+        with_both_composes --scenario sidecar-socket --scenario sidecar-tcp
+}
+
+# Debian 11, with resolvers of a desktop, which a static program must not load.
+import_old_debian() {
+    local root=$TOOLS/old-debian as_root=()
+    docker image inspect replica-old-debian >/dev/null 2>&1 && return
+    ((EUID == 0)) || as_root=(sudo)
+    "${as_root[@]}" debootstrap --variant=minbase --include=libnss-mdns,libnss-myhostname \
+        bullseye "$root" >/dev/null &&
+        "${as_root[@]}" tar -cC "$root" . | docker import - replica-old-debian &&
+        "${as_root[@]}" rm -rf --one-file-system "$root"
+}
+
+check_install() {
+    debian docker docker.io && debian debootstrap debootstrap && debian musl-ldd musl &&
+        import_old_debian &&
+        tar -chC / "lib/ld-musl-$(uname -m).so.1" | docker import - replica-only-musl &&
+        CI=true cargo x compose test --scenario install \
+            --system replica-old-debian --system replica-only-musl
 }
 
 check_kubernetes() {

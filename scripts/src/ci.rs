@@ -113,7 +113,6 @@ fn shellcheck(workspace: &Workspace) -> Result<Outcome> {
     Ok(passed_if(status(workspace.command("shellcheck", &[]).args(scripts.lines()))?.success()))
 }
 
-/// The only Python files are applications that tests run.
 fn ruff(workspace: &Workspace) -> Result<Outcome> {
     if !workspace.answers("ruff", &["--version"]) {
         return Ok(missing("ruff is not installed: `pip install ruff`"));

@@ -23,7 +23,7 @@ enum Program {
     Script(&'static str),
 }
 
-const TABLE: [Passthrough; 15] = [
+const TABLE: [Passthrough; 16] = [
     (
         "simulate",
         "Whole replicas in simulated time: [SCENARIO] [--mode M] --seeds N | --seed S [--trace]",
@@ -77,7 +77,8 @@ const TABLE: [Passthrough; 15] = [
     ),
     (
         "recipes",
-        "Runs the files of configs/: [nginx] [haproxy] [docker] [kubernetes] [systemd] [prometheus]",
+        "Runs the files of configs/: [nginx] [haproxy] [docker] [sidecar] [install] [kubernetes] \
+         [systemd] [prometheus]",
         Program::Script("scripts/recipes.sh"),
     ),
     (
@@ -89,6 +90,11 @@ const TABLE: [Passthrough; 15] = [
         "systems",
         "Type-checks the published crates for macOS and Windows",
         Program::Script("scripts/systems.sh"),
+    ),
+    (
+        "dist",
+        "Builds the static program, its image and its wheel: [--profile NAME] [--out DIR]",
+        Program::Script("scripts/dist.sh"),
     ),
     (
         "embed",

@@ -9,7 +9,8 @@ use anyhow::Result;
 use clap::{Args, Parser, Subcommand, ValueEnum as _};
 use cluster_tests::cluster::{Nodes as _, node_name};
 use cluster_tests::compose::{
-    BuildFolders, ContainerScenario, Containers, Engine, build_image, project_prefix,
+    BuildFolders, ContainerScenario, Containers, Engine, InstallOptions, build_image,
+    project_prefix,
 };
 use cluster_tests::node_program::{NodeProgram, main_or_node};
 use cluster_tests::scenario::{Mode, Options, ScenarioRun, Settings, StatusLine, print_table};
@@ -53,7 +54,7 @@ struct UpArgs {
 
 #[derive(Args)]
 struct TestArgs {
-    /// Run all scenarios, not only `login` and `scale`
+    /// Run all scenarios, not only `login`, `scale` and `down-up`
     #[arg(long, conflicts_with = "scenarios")]
     full: bool,
     /// Run only this scenario; can be given more than once
@@ -62,6 +63,8 @@ struct TestArgs {
     /// Run only in this mode
     #[arg(long)]
     mode: Option<Mode>,
+    #[command(flatten)]
+    install: InstallOptions,
 }
 
 fn main() -> ExitCode {
@@ -125,18 +128,20 @@ fn run_scenarios(engine: &Engine, folders: &BuildFolders, args: &TestArgs) -> Re
         [] => &[ContainerScenario::Login, ContainerScenario::Scale, ContainerScenario::DownUp],
         chosen => chosen,
     };
-    if scenarios != [ContainerScenario::Recipe] {
+    if scenarios.iter().any(|scenario| scenario.needs_test_image()) {
         status.during("building the image", || build_image(engine, folders))?;
     }
     let mut reports = Vec::new();
     for scenario in scenarios {
-        for mode in [Mode::AllToAll, Mode::PrimaryBackup] {
-            if args.mode.is_some_and(|only| only != mode) {
-                continue;
-            }
+        let modes = match args.mode {
+            Some(only) => vec![only],
+            None if scenario.depends_on_mode() => vec![Mode::AllToAll, Mode::PrimaryBackup],
+            None => vec![Mode::AllToAll],
+        };
+        for mode in modes {
             let settings = &Settings::new(mode, &Options::default());
             let run = ScenarioRun { name: scenario.name(), program, settings, status };
-            reports.push(run.report(|run| scenario.run(run, engine, folders)));
+            reports.push(run.report(|run| scenario.run(run, engine, folders, &args.install)));
         }
     }
     println!("{}", engine.versions);

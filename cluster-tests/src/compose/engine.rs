@@ -12,7 +12,7 @@ use crate::process;
 use crate::wait::wait_for_within;
 
 /// Label of everything that `compose.yaml` creates, so that `down` finds it.
-const LABEL: &str = "replica.compose=yes";
+pub(super) const LABEL: &str = "replica.compose=yes";
 
 /// Time limit of a command. Stopping a node takes as long as its drain.
 const TIMEOUT_S: &str = "180";
@@ -87,6 +87,12 @@ impl Engine {
         let mut client = Client::new().with_timeout(Duration::from_secs(3));
         let poll = || client.get_ok(http, "/health").is_ok().then_some(http);
         wait_for_within(&format!("{container} serves"), START_TIMEOUT, POLL_INTERVAL, poll)
+    }
+
+    /// The last lines that a container has written to standard error, for error messages.
+    pub(super) fn logs(&self, container: &str) -> String {
+        let script = r#"docker logs --tail 40 "$0" 2>&1"#;
+        run(&["sh", "-c", script, container], &[]).unwrap_or_default()
     }
 
     /// Blocks new commands, waits for running ones, and removes everything with `name` in its name.

@@ -1,5 +1,7 @@
 //! Builds the container image: the node and the balancer from this source, and what they need.
 
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -12,8 +14,8 @@ use crate::process;
 /// The name in `compose.yaml`.
 const IMAGE: &str = "replica-node:compose";
 
-/// Only for the final linking, so that the libraries of other builds can be reused.
-const STATIC: [&str; 5] = ["--", "-C", "target-feature=+crt-static", "-C", "strip=symbols"];
+/// The profile of cargo for every static node, so that all tests share one build.
+pub(super) const PROFILE: &str = "dev";
 
 /// The user of the containers if root starts them.
 const USER_INSTEAD_OF_ROOT: u32 = 65532;
@@ -44,6 +46,21 @@ impl BuildFolders {
     pub(super) fn output(&self, name: &str) -> PathBuf {
         self.all_output().join(name)
     }
+
+    /// A file of the repository, by its path from the root.
+    pub(super) fn source(&self, path: &str) -> PathBuf {
+        self.package.join("..").join(path)
+    }
+
+    /// A command for a script of the repository that starts cargo.
+    pub(super) fn script(&self, path: &str) -> Command {
+        let mut script = Command::new(self.source(path));
+        for (name, _) in cargo().get_envs().filter(|(_, value)| value.is_none()) {
+            script.env_remove(name);
+        }
+        script.env("CARGO_TARGET_DIR", &self.target);
+        script
+    }
 }
 
 /// The user of the nodes: the current user, who owns the keys, but never root.
@@ -57,7 +74,7 @@ pub fn build_image(engine: &Engine, folders: &BuildFolders) -> Result<()> {
     // Empty: the image needs only its owner.
     std::fs::create_dir_all(context.join("data"))?;
     let root = context.join("root");
-    copy(&compile_node(folders)?, &root.join("replica-node"))?;
+    compile_node(folders, &root)?;
     copy_with_libraries(&compile_balancer(folders)?, &root, "balancer")?;
     let file = folders.package.join("Dockerfile");
     let (file, context) = (path_text(&file)?, path_text(&context)?);
@@ -66,10 +83,12 @@ pub fn build_image(engine: &Engine, folders: &BuildFolders) -> Result<()> {
     engine.remove_old_images()
 }
 
-/// A static program, without the features of the tests.
-fn compile_node(folders: &BuildFolders) -> Result<PathBuf> {
-    let arguments = ["rustc", "-q", "-p", "replica-node", "--bin", "replica-node"];
-    compile(folders, "replica-node", &[&arguments[..], &STATIC].concat())
+/// Puts a static `replica-node`, without the features of the tests, into a folder.
+pub(super) fn compile_node(folders: &BuildFolders, folder: &Path) -> Result<()> {
+    std::fs::create_dir_all(folder)?;
+    let mut script = folders.script("scripts/packaging/static.sh");
+    script.arg(PROFILE).arg(folder.join("replica-node"));
+    process::run(&mut script).context("cannot build replica-node").map(drop)
 }
 
 /// As the tests build it. A static balancer would need another build of most dependencies.
@@ -97,11 +116,29 @@ fn compile(folders: &BuildFolders, program: &str, arguments: &[&str]) -> Result<
 /// Copies a program to `name` in the root folder of an image, with the libraries that it loads.
 pub(super) fn copy_with_libraries(program: &Path, root: &Path, name: &str) -> Result<()> {
     copy(program, &root.join(name))?;
-    let libraries = process::run(Command::new("ldd").arg(program))?;
+    // It fails for a static program, which loads none.
+    let libraries = Command::new("ldd").arg(program).output().context("cannot start ldd")?;
+    let libraries = String::from_utf8(libraries.stdout)?;
     for library in libraries.split_whitespace().filter_map(|word| word.strip_prefix('/')) {
         copy(&Path::new("/").join(library), &root.join(library))?;
     }
     Ok(())
+}
+
+/// Copies programs of this machine to `bin` in the root folder of an image.
+pub(super) fn copy_installed(programs: &[&str], root: &Path) -> Result<()> {
+    for program in programs {
+        let found = process::run(Command::new("sh").args(["-c", r#"command -v "$0""#, program]))
+            .with_context(|| format!("no {program}; `cargo x recipes` installs it"))?;
+        copy_with_libraries(Path::new(found.trim()), root, &format!("bin/{program}"))?;
+    }
+    Ok(())
+}
+
+pub(super) fn write_script(path: &Path, text: &str) -> Result<()> {
+    std::fs::create_dir_all(path.parent().context("a file has no folder")?)?;
+    std::fs::write(path, text)?;
+    Ok(std::fs::set_permissions(path, Permissions::from_mode(0o755))?)
 }
 
 pub(super) fn copy(from: &Path, to: &Path) -> Result<()> {

@@ -11,10 +11,14 @@ mod containers;
 mod down_up;
 mod engine;
 mod image;
+mod install;
 mod login;
+mod node_dockerfile;
 mod recipe;
 mod scale;
 mod scaled_service;
+mod scope;
+mod sidecar;
 
 use std::time::Instant;
 
@@ -24,6 +28,7 @@ use clap::ValueEnum;
 pub use containers::Containers;
 pub use engine::Engine;
 pub use image::{BuildFolders, build_image};
+pub use install::InstallOptions;
 
 use crate::cluster::node_name;
 use crate::scenario::{LoadTest, Role, ScenarioReport, ScenarioRun, change_mode, restart_each};
@@ -55,6 +60,13 @@ pub enum ContainerScenario {
     /// The files of configs/docker build the program of the README, which is scaled from 3 to 5 and
     /// 2 containers behind HAProxy
     Recipe,
+    /// The archive, the wheel and the image of `cargo x dist` are installed, and serve sessions
+    Install,
+    /// configs/node.Dockerfile builds the image of configs/sidecar/socket.yaml; sessions survive
+    /// restarts of applications and nodes
+    SidecarSocket,
+    /// The same with configs/sidecar/tcp.yaml
+    SidecarTcp,
 }
 
 impl ContainerScenario {
@@ -63,11 +75,22 @@ impl ContainerScenario {
         self.to_possible_value().map_or_else(String::new, |value| value.get_name().to_owned())
     }
 
+    /// False if it runs files for users, which bring their own images.
+    pub const fn needs_test_image(self) -> bool {
+        !matches!(self, Self::Recipe) && self.depends_on_mode()
+    }
+
+    /// False if a run in one mode shows everything.
+    pub const fn depends_on_mode(self) -> bool {
+        !matches!(self, Self::Install | Self::SidecarSocket | Self::SidecarTcp)
+    }
+
     pub fn run(
         self,
         run: &ScenarioRun<'_>,
         engine: &Engine,
         folders: &BuildFolders,
+        options: &InstallOptions,
     ) -> Result<ScenarioReport> {
         let start = |nodes| {
             let mut containers =
@@ -79,6 +102,9 @@ impl ContainerScenario {
             Self::Login => login::login(run, &mut start(FOUNDERS)?),
             Self::Scale => scale::scale(run, engine, folders),
             Self::Recipe => recipe::scale_under_load(run, engine, folders),
+            Self::Install => install::install(run, engine, folders, options),
+            Self::SidecarSocket => sidecar::restart(run, engine, folders, &sidecar::SOCKET),
+            Self::SidecarTcp => sidecar::restart(run, engine, folders, &sidecar::TCP),
             Self::DownUp => down_up::down_up(run, &mut start(FOUNDERS)?),
             Self::Kill => run.under_load(&mut start(NODES_MAX)?, None, kill),
             Self::Cut => run.under_load(&mut start(NODES_MAX)?, None, cut),

@@ -6,18 +6,18 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::net::SocketAddr;
-use std::os::unix::fs::PermissionsExt as _;
-use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use tempfile::TempDir;
 
 use super::engine::Engine;
-use super::image::{BuildFolders, compile_example, copy, copy_with_libraries, path_text};
+use super::image::{
+    BuildFolders, compile_example, copy, copy_installed, copy_with_libraries, path_text,
+    write_script,
+};
+use super::scope::Scope;
 use crate::client::Client;
-use crate::process;
 use crate::scenario::{ScenarioReport, ScenarioRun, recipe};
 use crate::wait::{IsOver, in_background, wait_for_within};
 
@@ -49,10 +49,10 @@ networks:
     labels: {replica.compose: "yes"}
 "#;
 
-/// A user's package with the files of the recipe. Dropping this removes its containers and images.
+/// A user's package with the files of the recipe.
 struct Project<'e> {
     engine: &'e Engine,
-    name: String,
+    scope: Scope<'e>,
     folder: TempDir,
     mode: &'static str,
 }
@@ -62,9 +62,9 @@ pub(super) fn scale_under_load(
     engine: &Engine,
     folders: &BuildFolders,
 ) -> Result<ScenarioReport> {
-    let name = super::new_project_name();
+    let scope = Scope::new(engine);
     let project =
-        Project { engine, name, folder: tempfile::tempdir()?, mode: run.settings.mode.name() };
+        Project { engine, scope, folder: tempfile::tempdir()?, mode: run.settings.mode.name() };
     run.status.step("building the images");
     project.create(run.program.run(["secret"])?.trim(), folders)?;
     project.scale(SIZES[0])?;
@@ -117,19 +117,12 @@ impl Project<'_> {
         let context = tempfile::tempdir()?;
         let root = context.path().join("root");
         let service = compile_example(folders, "counter")?;
-        for program in ["sh", "cp", "mkdir", "haproxy"] {
-            let found =
-                process::run(Command::new("sh").args(["-c", r#"command -v "$0""#, program]))
-                    .with_context(|| format!("no {program}; `cargo x recipes` installs it"))?;
-            copy_with_libraries(Path::new(found.trim()), &root, &format!("bin/{program}"))?;
-        }
+        copy_installed(&["sh", "cp", "mkdir", "haproxy"], &root)?;
         copy_with_libraries(&service, &root, "my-service")?;
         // Only the image for the build gets the program.
         let tools = context.path().join("tools");
-        fs::create_dir_all(tools.join("bin"))?;
+        write_script(&tools.join("bin/cargo"), CARGO)?;
         fs::rename(root.join("my-service"), tools.join("my-service"))?;
-        fs::write(tools.join("bin/cargo"), CARGO)?;
-        fs::set_permissions(tools.join("bin/cargo"), fs::Permissions::from_mode(0o755))?;
         let stages = "FROM scratch AS run\nLABEL replica.compose=yes\nCOPY root /\n\
                       FROM run AS build\nCOPY tools /\n";
         fs::write(context.path().join("Dockerfile"), stages)?;
@@ -141,7 +134,7 @@ impl Project<'_> {
     }
 
     fn image(&self, stage: &str) -> String {
-        format!("{}-base:{stage}", self.name)
+        self.scope.name_of(&format!("base:{stage}"))
     }
 
     fn scale(&self, size: usize) -> Result<()> {
@@ -168,7 +161,7 @@ impl Project<'_> {
     fn compose(&self, args: &[&str]) -> Result<String> {
         let [file, labels] =
             ["compose.yaml", "override.yaml"].map(|it| self.folder.path().join(it));
-        let project = ["-p", &self.name, "-f", path_text(&file)?, "-f", path_text(&labels)?];
+        let project = ["-p", self.scope.name(), "-f", path_text(&file)?, "-f", path_text(&labels)?];
         let variables = [
             ("BUILD_IMAGE", self.image("build")),
             ("RUN_IMAGE", self.image("run")),
@@ -181,23 +174,5 @@ impl Project<'_> {
 
     fn logs(&self) -> String {
         self.compose(&["logs", "--no-color", "--tail", "40"]).unwrap_or_default()
-    }
-
-    fn remove(&self) -> Result<()> {
-        self.engine.remove(&self.name)?;
-        let ours = format!("reference={}*", self.name);
-        let list = ["images", "--filter", &ours, "--format", "{{.Repository}}:{{.Tag}}"];
-        for image in self.engine.docker(&list)?.lines() {
-            self.engine.docker(&["image", "rm", image])?;
-        }
-        self.engine.remove_old_images()
-    }
-}
-
-impl Drop for Project<'_> {
-    fn drop(&mut self) {
-        if let Err(error) = self.remove() {
-            eprintln!("{error:#}\n`cargo x compose down` removes the containers");
-        }
     }
 }

@@ -1,0 +1,43 @@
+# Two instances of an application in any language, each with its own node. The session store of
+# each is the Unix socket /run/replica/resp.sock. Any container can restart without the others.
+#
+#   echo "REPLICA_SECRET=$(openssl rand -hex 32)" > .env    # keep it out of git
+#   printf 'NODE_IMAGE=replica-node:1\nAPP_IMAGE=my-app\nAPP_GROUP=33\n' >> .env
+#   docker compose -f socket.yaml up -d
+#
+# Your balancer finds the applications at app1 and app2, and checks /health at node1:7001 and
+# node2:7001.
+
+x-node: &node
+  image: "${NODE_IMAGE:?set it to the image of replica-node}"
+  # The socket admits only this user and this group.
+  user: "65532:${APP_GROUP:?set it to the number of the group that your application runs in}"
+  environment:
+    REPLICA__CLUSTER__SECRET: "${REPLICA_SECRET:?set it to the output of: openssl rand -hex 32}"
+    REPLICA__CLUSTER__SEEDS: "node1,node2"
+    REPLICA__RESP__LISTEN: "unix:/run/replica/resp.sock"
+    REPLICA__APP__HTTP: "0.0.0.0:7001"
+  # Sessions may take half of it.
+  mem_limit: 1g
+  read_only: true
+  restart: unless-stopped
+  # The default of 10 s leaves little time to hand over many sessions.
+  stop_grace_period: 2m
+
+x-app: &app
+  image: "${APP_IMAGE:?set it to the image of your application}"
+  restart: unless-stopped
+
+# In memory, and writable for the node's user.
+x-socket: &socket
+  driver_opts: {type: tmpfs, device: tmpfs, o: "uid=65532,mode=755"}
+
+services:
+  node1: {<<: *node, volumes: ["socket1:/run/replica"]}
+  node2: {<<: *node, volumes: ["socket2:/run/replica"]}
+  app1: {<<: *app, volumes: ["socket1:/run/replica"], depends_on: [node1]}
+  app2: {<<: *app, volumes: ["socket2:/run/replica"], depends_on: [node2]}
+
+volumes:
+  socket1: *socket
+  socket2: *socket

@@ -1,0 +1,48 @@
+# Like socket.yaml, for clients that need TCP: the session store is at 127.0.0.1:6379.
+#
+#   echo "REPLICA_SECRET=$(openssl rand -hex 32)" > .env    # keep it out of git
+#   printf 'NODE_IMAGE=replica-node:1\nAPP_IMAGE=my-app\n' >> .env
+#   docker compose -f tcp.yaml up -d
+#
+# Your balancer finds the applications at pod1 and pod2, and checks /health at their port 7001.
+#
+# A container loses its network when the owner of that network restarts. So the owner is neither the
+# node nor the application, but an idle container, as in a pod of Kubernetes. If you restart a pod,
+# restart its node and its application afterwards. After a reboot, Docker may start them before
+# their pod and give up, so run `up -d` at each boot.
+
+x-pod: &pod
+  image: "${POD_IMAGE:-busybox:stable}"
+  command: ["sleep", "infinity"]
+  # Passes SIGTERM on.
+  init: true
+  user: "65532:65532"
+  read_only: true
+  restart: unless-stopped
+
+x-node: &node
+  image: "${NODE_IMAGE:?set it to the image of replica-node}"
+  environment:
+    REPLICA__CLUSTER__SECRET: "${REPLICA_SECRET:?set it to the output of: openssl rand -hex 32}"
+    REPLICA__CLUSTER__SEEDS: "pod1,pod2"
+    REPLICA__RESP__LISTEN: "127.0.0.1:6379"
+    REPLICA__APP__HTTP: "0.0.0.0:7001"
+  # Sessions may take half of it.
+  mem_limit: 1g
+  read_only: true
+  restart: unless-stopped
+  # The default of 10 s leaves little time to hand over many sessions.
+  stop_grace_period: 2m
+
+x-app: &app
+  image: "${APP_IMAGE:?set it to the image of your application}"
+  restart: unless-stopped
+
+services:
+  # `ports` and `networks` belong here.
+  pod1: *pod
+  pod2: *pod
+  node1: {<<: *node, network_mode: "service:pod1"}
+  node2: {<<: *node, network_mode: "service:pod2"}
+  app1: {<<: *app, network_mode: "service:pod1", depends_on: [node1]}
+  app2: {<<: *app, network_mode: "service:pod2", depends_on: [node2]}

@@ -1,0 +1,49 @@
+"""Prints the licences of the crates in `replica-node`, which must accompany a copy of the program."""
+
+import json
+import subprocess
+import sys
+from collections import defaultdict
+from pathlib import Path
+
+INTRODUCTION = """\
+replica-node contains the standard library of Rust (MIT OR Apache-2.0), the crates below, and the
+GNU C Library (LGPL-2.1-or-later, https://www.gnu.org/software/libc/). To link it with another
+version of that library, run scripts/packaging/static.sh in the source of replica-node.
+"""
+
+FILE_PREFIXES = ("LICENSE", "LICENCE", "COPYING", "COPYRIGHT", "NOTICE")
+
+
+def cargo(arguments: str) -> str:
+    return subprocess.check_output(["cargo", *arguments.split(), "--locked"], encoding="utf-8")
+
+
+def crates_by_licence() -> dict[str, list[str]]:
+    """Maps each text of a licence to the crates that have it."""
+    tree = cargo("tree -p replica-node --edges normal,no-proc-macro --prefix none")
+    linked = {" ".join(line.split()[:2]) for line in tree.splitlines()}
+    host = subprocess.check_output(["rustc", "--print", "host-tuple"], encoding="utf-8")
+    metadata = json.loads(cargo(f"metadata --format-version 1 --filter-platform {host}"))
+    crates = defaultdict(list)
+    for package in metadata["packages"]:
+        name = f"{package['name']} v{package['version']}"
+        # Our own crates have no source.
+        if name not in linked or package["source"] is None:
+            continue
+        # Also in folders, where a crate keeps the C code of others.
+        paths = sorted(Path(package["manifest_path"]).parent.rglob("*"))
+        files = [it for it in paths if it.name.upper().startswith(FILE_PREFIXES) and it.is_file()]
+        texts = [file.read_text(encoding="utf-8", errors="replace").strip() for file in files]
+        for text in dict.fromkeys(texts or [f"Licensed under {package['license']}."]):
+            crates[text].append(name)
+    return crates
+
+
+def main() -> None:
+    sections = [f"{', '.join(names)}:\n\n{text}\n" for text, names in crates_by_licence().items()]
+    sys.stdout.buffer.write(f"\n{'-' * 80}\n".join([INTRODUCTION, *sections]).encode())
+
+
+if __name__ == "__main__":
+    main()
