@@ -1,9 +1,12 @@
 //! What the port needs while its keys move from or to a Redis.
 
-use session::EndReason;
+use std::collections::BTreeSet;
 
-use super::reading::Needs;
-use super::{Key, Keyspace, Result};
+use session::{EndReason, Slot};
+use tokio::task::coop::consume_budget;
+
+use super::reading::{Needs, slot_keys};
+use super::{DATABASES, Key, Keyspace, Result};
 
 impl Keyspace {
     /// The string of a key in this cluster. Unlike [`get`](Self::get), it does not wait for
@@ -11,6 +14,27 @@ impl Keyspace {
     pub async fn peek(&self, key: Key<'_>) -> Result<Option<Vec<u8>>> {
         let (entry, _) = self.look_up(key, Needs::AnyRecord).await?;
         Ok(entry.string()?.map(<[u8]>::to_vec))
+    }
+
+    /// The databases that may have keys. One pass here saves a scan of each empty one, unless other
+    /// nodes must be asked.
+    pub async fn used_databases(&self) -> BTreeSet<u8> {
+        let driver = self.driver();
+        let mut used = BTreeSet::new();
+        for slot in 0..Slot::COUNT {
+            let keys = slot_keys(slot);
+            let first = *keys.start();
+            let is_complete = driver.read_own_copies(first, |node| {
+                let records = node.store().sessions_in(keys).filter_map(|(_, it)| Key::of(it));
+                used.extend(records.map(|key| key.database).filter(|it| *it < DATABASES));
+                !node.expects_sessions(first, driver.clock.now())
+            });
+            if is_complete != Some(true) {
+                return (0..DATABASES).collect();
+            }
+            consume_budget().await;
+        }
+        used
     }
 
     /// Removes the copy of a key. That is no logout: there is no event, and a final name stays open.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use redis::Pipeline;
-use replica::keyspace::{self, Condition, DATABASES, Expiry, Key, Keyspace, KeyspaceError};
+use replica::keyspace::{self, Condition, Expiry, Key, Keyspace, KeyspaceError};
 use replica::keyspace::{Kind, Ttl};
 use resp::{ARGUMENTS_MAX, Protocol};
 use tokio::task::coop::consume_budget;
@@ -17,7 +17,7 @@ use crate::limits::COMMAND_BYTES_MAX;
 pub(super) const BATCH_KEYS: usize = 256;
 
 /// Keys that are read or written in the cluster at once. Each write waits for the other nodes.
-const KEYS_AT_ONCE: usize = 32;
+const KEYS_AT_ONCE: usize = 128;
 
 /// Items of a hash or set in one write. Even, so that a field stays with its value.
 const ITEMS_AT_ONCE: usize = 512;
@@ -57,8 +57,12 @@ pub(super) enum Store<'a> {
 impl Store<'_> {
     /// The databases that may have keys, and how many, if that is known.
     pub(super) async fn databases(self) -> Result<BTreeMap<u64, Option<u64>>, String> {
-        let Self::Redis(redis, _) = self else {
-            return Ok((0..DATABASES.into()).map(|database| (database, None)).collect());
+        let redis = match self {
+            Self::Redis(redis, _) => redis,
+            Self::Cluster(keys) => {
+                let used = keys.used_databases().await;
+                return Ok(used.into_iter().map(|database| (database.into(), None)).collect());
+            }
         };
         let mut command = redis::cmd("INFO");
         command.arg("keyspace");

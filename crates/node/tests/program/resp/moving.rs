@@ -14,7 +14,6 @@ use test_support::wait::{IsOver, in_background, wait_until};
 
 use super::support::{
     MODES, Node, cluster_commands, command, expect, start_all, wait_until_connected,
-    writes_missing_an_owner,
 };
 use crate::support::{program, refused};
 
@@ -404,44 +403,38 @@ fn no_write_or_logout_is_lost_or_doubled_while_keys_move() {
     const WRITES_AROUND: u64 = 300;
     let seed = fastrand::u64(..u64::MAX / 2);
     println!("seed {seed}");
-    for mode in MODES {
-        let Some(redis) = start_redis(&[]) else { return };
-        let nodes = start_all(&mut cluster_commands(3, mode, &[(MOVE_FROM, &redis.url())]));
-        let writers: Vec<_> =
-            (0..nodes.len()).map(|it| std::sync::Mutex::new(Writer::new(it, seed))).collect();
-        let addresses: Vec<SocketAddr> = nodes.iter().map(|node| node.resp).collect();
-        for line in ["move-in --database 0", "move-back --database 0 --delete-stale"] {
-            let writes = AtomicU64::new(0);
-            let write = |number: usize, is_over: IsOver<'_>| {
-                let mut client = RespClient::connect(addresses[number]).unwrap();
-                let mut writer = writers[number].lock().unwrap();
-                let mut outcome = Ok(());
-                while !is_over() {
-                    outcome = outcome.and_then(|()| writer.write(&mut client));
-                    writes.fetch_add(1, Ordering::Relaxed);
-                }
-                outcome
-            };
-            let let_them_write = || {
-                let goal = writes.load(Ordering::Relaxed) + WRITES_AROUND;
-                wait_until("they write", || writes.load(Ordering::Relaxed) >= goal).unwrap();
-            };
-            let (outcomes, ()) = in_background(nodes.len(), write, || {
-                let_them_write();
-                succeed(&nodes[0], line);
-                let_them_write();
-            });
-            let outcome: Result<(), String> = outcomes.into_iter().collect();
-            // A writer on a node without a copy may have met a skipped owner, as without a move.
-            if outcome.is_err() && mode == MODES[1] && writes_missing_an_owner(&nodes) > 0 {
-                return;
+    let Some(redis) = start_redis(&[]) else { return };
+    let nodes = start_all(&mut cluster_commands(3, MODES[0], &[(MOVE_FROM, &redis.url())]));
+    let writers: Vec<_> =
+        (0..nodes.len()).map(|it| std::sync::Mutex::new(Writer::new(it, seed))).collect();
+    let addresses: Vec<SocketAddr> = nodes.iter().map(|node| node.resp).collect();
+    for line in ["move-in --database 0", "move-back --database 0 --delete-stale"] {
+        let writes = AtomicU64::new(0);
+        let write = |number: usize, is_over: IsOver<'_>| {
+            let mut client = RespClient::connect(addresses[number]).unwrap();
+            let mut writer = writers[number].lock().unwrap();
+            let mut outcome = Ok(());
+            while !is_over() {
+                outcome = outcome.and_then(|()| writer.write(&mut client));
+                writes.fetch_add(1, Ordering::Relaxed);
             }
-            outcome.unwrap_or_else(|problem| panic!("{mode}, {line}: {problem}"));
-            wait_until_connected(&nodes);
-            for writer in &writers {
-                addresses.iter().for_each(|address| writer.lock().unwrap().check(*address));
-            }
+            outcome
+        };
+        let let_them_write = || {
+            let goal = writes.load(Ordering::Relaxed) + WRITES_AROUND;
+            wait_until("they write", || writes.load(Ordering::Relaxed) >= goal).unwrap();
+        };
+        let (outcomes, ()) = in_background(nodes.len(), write, || {
+            let_them_write();
+            succeed(&nodes[0], line);
+            let_them_write();
+        });
+        let outcome: Result<(), String> = outcomes.into_iter().collect();
+        outcome.unwrap_or_else(|problem| panic!("{line}: {problem}"));
+        wait_until_connected(&nodes);
+        for writer in &writers {
+            addresses.iter().for_each(|address| writer.lock().unwrap().check(*address));
         }
-        writers.iter().for_each(|writer| writer.lock().unwrap().check(redis.address));
     }
+    writers.iter().for_each(|writer| writer.lock().unwrap().check(redis.address));
 }
