@@ -254,6 +254,39 @@ fn after_the_move_a_node_with_the_old_setting_never_goes_back_to_redis() {
 }
 
 #[test]
+fn a_command_that_reaches_redis_after_the_move_runs_in_the_cluster() {
+    let Some(redis) = start_redis(&[]) else { return };
+    let node = Node::alone(&[(MOVE_FROM, &redis.url())]);
+    let mut client = node.client();
+    expect(&mut client, &[("SET sess:1 stale", "OK")]);
+    // The last step of a move that has not waited for this node.
+    expect_at(redis.address, &[("INCR replica-node:turn", "1")]);
+    expect(&mut client, &[("APPEND sess:1 ada", "3"), ("GET sess:1", "ada")]);
+}
+
+#[test]
+fn a_node_that_misses_the_end_of_a_move_back_serves_nothing() {
+    let Some(mut redis) = start_redis(&[]) else { return };
+    let node = Node::alone(&[(MOVE_TO, &redis.url())]);
+    let mut client = node.client();
+    expect(&mut client, &[("SET sess:1 ada", "OK")]);
+    // The hold of a move that another node runs.
+    let mut old = redis.client().unwrap();
+    expect(&mut old, &[("SET replica-node:hold 1", "OK"), ("SADD replica-node:changed ", "1")]);
+    expect(&mut old, &[("HSET replica-node:move id other", "1")]);
+    let is_holding =
+        || old.run("HVALS replica-node:move").unwrap().to_string().contains("other/1/");
+    wait_until("the node has confirmed the hold", is_holding).unwrap();
+    redis.process.kill().unwrap();
+    assert_has(&client.run("GET sess:1").unwrap().to_string(), &["may have the keys now"]);
+    assert_eq!(health(&node), 503);
+
+    let _without_a_move = Redis::start_at(redis.address, &[]).unwrap();
+    wait_until("the node is healthy", || health(&node) == 200).unwrap();
+    expect(&mut client, &[("GET sess:1", "ada")]);
+}
+
+#[test]
 fn a_cluster_that_never_had_a_redis_moves_to_one() {
     let Some(redis) = start_redis(&[]) else { return };
     let node = Node::alone(&[(MOVE_TO, &redis.url())]);
