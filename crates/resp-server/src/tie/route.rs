@@ -27,6 +27,13 @@ pub(crate) struct Call {
     pub(crate) command: Command,
 }
 
+/// Why a command has no reply.
+enum Failure {
+    NotRun(String),
+    /// It may have run in Redis.
+    Unanswered(String),
+}
+
 /// `local` is the work that runs the command in the cluster.
 pub(crate) fn route(
     shared: Arc<Shared>,
@@ -35,12 +42,19 @@ pub(crate) fn route(
     local: BoxFuture<'static, Reply>,
 ) -> BoxFuture<'static, Reply> {
     async move {
-        run(&shared, &tie, &call, local).await.unwrap_or_else(|reason| {
+        run(&shared, &tie, &call, local).await.unwrap_or_else(|failure| {
+            let (code, reason) = match failure {
+                Failure::Unanswered(reason) if !call.changed_names().is_empty() => {
+                    ("TRYAGAIN", reason)
+                }
+                // Clients repeat the command after this.
+                Failure::NotRun(reason) | Failure::Unanswered(reason) => ("LOADING", reason),
+            };
             // Never an empty reply, which would sign the user out.
             shared.metrics.unavailable.fetch_add(1, Ordering::Relaxed);
             // The reason may quote Redis, and Redis may quote an argument.
-            shared.metrics.count_error("TRYAGAIN the Redis of the move does not answer");
-            Reply::error(&format!("TRYAGAIN {reason}"))
+            shared.metrics.count_error(&format!("{code} the Redis of the move does not answer"));
+            Reply::error(&format!("{code} {reason}"))
         })
     }
     .boxed()
@@ -51,11 +65,12 @@ async fn run(
     tie: &Tie,
     call: &Call,
     local: BoxFuture<'static, Reply>,
-) -> Result<Reply, String> {
+) -> Result<Reply, Failure> {
     if !tie.state().is_known() {
         let known = tie.wait_until(|tie| tie.state().is_known());
         let known = timeout(ANSWER_TIMEOUT, known).await;
-        known.map_err(|_| "this node does not know yet who has the keys; try again")?;
+        let reason = "this node does not know yet who has the keys; try again";
+        known.map_err(|_| Failure::NotRun(reason.to_owned()))?;
     }
     let _running = tie.gate.read().await;
     if matches!(call.command, Command::Keyspace(KeyspaceCommand::Clear))
@@ -66,14 +81,15 @@ async fn run(
         return Ok(Reply::error(&refusal));
     }
     if tie.side() == Side::Redis {
-        if let Some(reply) = Box::pin(run_in_redis(shared, tie, call)).await? {
+        let forwarded = Box::pin(run_in_redis(shared, tie, call)).await;
+        if let Some(reply) = forwarded.map_err(Failure::Unanswered)? {
             return Ok(reply);
         }
     } else if tie.state().is_in_doubt {
-        return Err(format!(
+        return Err(Failure::NotRun(format!(
             "{} has stopped answering at the end of a move, and may have the keys now",
             tie.upstream.name()
-        ));
+        )));
     }
     let reply = local.await;
     if tie.state().is_moving && tie.side() == Side::Cluster {

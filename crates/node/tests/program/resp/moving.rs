@@ -345,9 +345,7 @@ fn while_redis_is_down_commands_fail_and_no_key_is_called_absent() {
     let mut client = node.client();
     expect(&mut client, &[("SET sess:1 ada", "OK")]);
     redis.process.kill().unwrap();
-    for command in ["GET sess:1", "DEL sess:1"] {
-        assert!(client.run(command).unwrap().is_error(""), "{command}");
-    }
+    expect(&mut client, &[("GET sess:1", "-LOADING"), ("DEL sess:1", "-TRYAGAIN")]);
     let redis = Redis::start_at(redis.address, &[]).unwrap();
     expect_at(redis.address, &[("SET sess:1 bob", "OK")]);
     expect(&mut client, &[("GET sess:1", "bob")]);
