@@ -1,6 +1,6 @@
 //! Limits of the protocol, each with its unit and its reason.
 
-use session::{SESSION_BYTES_MAX, SKEW_MS_MAX};
+use session::{RECORD_BYTES_MAX, SESSION_BYTES_MAX, SKEW_MS_MAX};
 
 /// Size of one frame in bytes. It fits sixteen sessions of maximum size. A longer frame is refused
 /// before anything is allocated.
@@ -314,6 +314,7 @@ pub const SPARE_WAIT_MS: u64 = 10_000;
 pub const READ_RETRY_MS: u64 = 10_000;
 
 const _: () = assert!(FRAME_BYTES_MAX >= 16 * SESSION_BYTES_MAX);
+const _: () = assert!(FRAME_BYTES_MAX > RECORD_BYTES_MAX + 16 * BATCH_BYTES_MAX);
 const _: () = assert!(BATCH_BYTES_MAX * 2 < FRAME_BYTES_MAX);
 const _: () = assert!(BATCHES_IN_FLIGHT_MAX < BATCHES_REMEMBERED_MAX);
 const _: () = assert!(RETRANSMIT_MS_MIN > TICK_MS && RETRANSMIT_MS_MAX >= RETRANSMIT_MS_MIN);

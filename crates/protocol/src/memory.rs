@@ -77,7 +77,7 @@ impl Node {
         reason: EndReason,
         now: Time,
     ) -> Tombstone {
-        let tombstone = session.end(reason);
+        let tombstone = Tombstone { deadline: session.header.tombstone_deadline(now), reason };
         let kept_until = if reason == EndReason::Evicted {
             now.plus(EVICTED_KEPT_MS)
         } else if let Some(expiry) = expires_at(session) {

@@ -15,8 +15,8 @@ use crate::attribute_ref::{AttributeRef, ValueRef};
 use crate::name::check as check_name;
 use crate::packing::{NO_BASE, Packer, Unpacker};
 use crate::{
-    Attribute, AttributeName, HybridTime, Incarnation, OVERFLOW, Timestamp, UnsortedEntries,
-    VersionVector,
+    Attribute, AttributeName, HybridTime, Incarnation, OVERFLOW, OrSet, PnCounter, Timestamp,
+    UnsortedEntries, VersionVector,
 };
 
 /// A map sorted by name, in one allocation. Most sessions have few and small attributes, and a tree
@@ -214,6 +214,21 @@ impl AttributeMap {
             ValueRef::Register(value) => Some(value),
             ValueRef::Absent | ValueRef::Counter(_) | ValueRef::Set(_) => None,
         }
+    }
+
+    /// The elements of a set, sorted and borrowed. None for another kind of attribute.
+    pub fn elements<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        let entry = self.entries().find(|entry| entry.name == name.as_bytes());
+        let set = entry.and_then(|entry| AttributeRef::packed_set(entry.content));
+        set.into_iter().flat_map(OrSet::packed_elements)
+    }
+
+    /// The counters, sorted by name. No other attribute is copied.
+    pub fn counters(&self) -> impl Iterator<Item = (AttributeName, PnCounter)> + '_ {
+        self.views().filter_map(|(name, attribute)| match attribute.content {
+            ValueRef::Counter(counter) => Some((AttributeName::unpack(name), counter.into_owned())),
+            ValueRef::Absent | ValueRef::Set(_) | ValueRef::Register(_) => None,
+        })
     }
 
     /// True if there is an attribute with this name.

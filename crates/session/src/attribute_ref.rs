@@ -147,6 +147,11 @@ impl<'a> AttributeRef<'a> {
         unpack_kind_and_since(&mut packed.clone()).0 == AttributeKind::Absent as u8
     }
 
+    /// The content of a packed attribute, if it is a set.
+    pub(crate) fn packed_set(mut packed: Unpacker<'a>) -> Option<Unpacker<'a>> {
+        (unpack_kind_and_since(&mut packed).0 == SET).then_some(packed)
+    }
+
     /// Reads up to the end.
     #[inline]
     pub(crate) fn unpack(mut packed: Unpacker<'a>) -> Self {

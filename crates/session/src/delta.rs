@@ -2,7 +2,6 @@
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::limits::ABSOLUTE_TIMEOUT_MS_MAX;
 use crate::{AttributeMap, Session, SessionHeader, SessionKey, Time, Tombstone, VersionVector};
 
 /// A change of one session. Local writes, replication, repair and fetched copies all arrive as
@@ -144,14 +143,13 @@ impl SessionFragment {
     /// False if no correct peer can have sent it. A merge would break an invariant.
     ///
     /// Well-formed means: `version` covers every timestamp (I-COV); each attribute was written; a
-    /// whole session has its header; no session lives longer than [`ABSOLUTE_TIMEOUT_MS_MAX`].
+    /// whole session has its header; its [lifetime](SessionHeader::has_valid_lifetime) is valid.
     /// `base` may exceed `version`, because it is the *receiver's* version.
     // Rules merge-needs-base (R3), hard-deadline (T1).
     #[must_use]
     pub fn is_well_formed(&self) -> bool {
         let is_valid = |header: &SessionHeader| {
-            self.version.covers(header.created)
-                && header.hard_deadline.since(header.created.hlc.time()) <= ABSOLUTE_TIMEOUT_MS_MAX
+            self.version.covers(header.created) && header.has_valid_lifetime()
         };
         (self.header.is_some() || !self.base.is_empty())
             && self.header.as_ref().is_none_or(is_valid)

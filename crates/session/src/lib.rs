@@ -58,14 +58,15 @@ pub use edit::{Edit, EditError};
 pub use expiry::{purge_after, touch_granularity_ms};
 pub use id::{IdPrefix, Incarnation, ParseIdError, SessionId, SessionKey, Slot};
 pub use limits::{
-    ABSOLUTE_TIMEOUT_MS_MAX, ATTRIBUTES_MAX, NAME_BYTES_MAX, SESSION_BYTES_MAX, SKEW_MS_MAX,
-    SessionLimits, TOKEN_ENTRIES_MAX, USER_NAME_BYTES_MAX,
+    ABSOLUTE_TIMEOUT_MS_MAX, ATTRIBUTES_MAX, NAME_BYTES_MAX, RECORD_ATTRIBUTES_MAX,
+    RECORD_BYTES_MAX, RECORD_LIFE_MS_MAX, SESSION_BYTES_MAX, SKEW_MS_MAX, SessionLimits,
+    TOKEN_ENTRIES_MAX, USER_NAME_BYTES_MAX,
 };
 pub use name::{AttributeName, NameError, UserName};
 pub use overflow::OVERFLOW;
 pub use refresh_token::{RefreshSecret, RefreshVerdict, StoredRefreshToken};
 pub use set::OrSet;
-pub use state::{EndReason, Session, SessionHeader, SessionState, Tombstone};
+pub use state::{EndReason, RECORD_USER_PREFIX, Session, SessionHeader, SessionState, Tombstone};
 pub use time::Time;
 pub use timestamp::{HybridTime, Timestamp};
 pub use token::{TokenError, TokenKeys, VersionToken};

@@ -23,6 +23,17 @@ pub const ATTRIBUTES_MAX: usize = 320;
 /// Size of a session in bytes, as counted by [`crate::Session::size_bytes`].
 pub const SESSION_BYTES_MAX: usize = 256 * 1024;
 
+/// Longest life of a [record](crate::SessionHeader::is_record), in milliseconds: a hundred years,
+/// because a named key need not expire. More than [`ABSOLUTE_TIMEOUT_MS_MAX`] needs wire version 6.
+pub const RECORD_LIFE_MS_MAX: u64 = 36_525 * 24 * 3_600_000;
+
+/// Attributes of a record. Spring Session keeps a field for every name that a session ever had.
+/// Each edit searches them all, so far more would delay the other requests of a shard.
+pub const RECORD_ATTRIBUTES_MAX: usize = 8_192;
+
+/// Size of a record in bytes: the largest key, and room for its name and its version.
+pub const RECORD_BYTES_MAX: usize = 2 * 1024 * 1024 + SESSION_BYTES_MAX;
+
 /// Length of an attribute's name, and in wire version 4 of a user's name, in bytes.
 pub const NAME_BYTES_MAX: usize = 128;
 
@@ -41,6 +52,25 @@ pub struct SessionLimits {
     pub attributes_max: usize,
     /// At most [`SESSION_BYTES_MAX`].
     pub session_bytes_max: usize,
+}
+
+impl SessionLimits {
+    /// The limits of a [record](crate::SessionHeader::is_record). They are higher, unless the
+    /// configuration has lowered these.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn for_records(self) -> Self {
+        Self {
+            attributes_max: match self.attributes_max {
+                ATTRIBUTES_MAX => RECORD_ATTRIBUTES_MAX,
+                lowered => lowered,
+            },
+            session_bytes_max: match self.session_bytes_max {
+                SESSION_BYTES_MAX => RECORD_BYTES_MAX,
+                lowered => lowered,
+            },
+        }
+    }
 }
 
 impl Default for SessionLimits {

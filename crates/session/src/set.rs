@@ -180,6 +180,17 @@ impl OrSet {
         }
     }
 
+    /// The elements of a packed set. Unlike [`unpack`](Self::unpack), this allocates nothing.
+    pub(crate) fn packed_elements(mut packed: Unpacker<'_>) -> impl Iterator<Item = &[u8]> {
+        (0..packed.number()).map(move |_| {
+            let element = packed.slice();
+            for _ in 0..packed.number() {
+                packed.timestamp();
+            }
+            element
+        })
+    }
+
     /// Reads up to the end.
     pub(crate) fn unpack(mut packed: Unpacker<'_>) -> Self {
         let count = packed.number();

@@ -5,11 +5,14 @@ use std::cmp::Reverse;
 use serde::{Deserialize, Serialize};
 
 use crate::expiry::idle_deadline;
-use crate::limits::{ABSOLUTE_TIMEOUT_MS_MAX, CLOCK_ERROR_MS_MAX};
+use crate::limits::{ABSOLUTE_TIMEOUT_MS_MAX, CLOCK_ERROR_MS_MAX, RECORD_LIFE_MS_MAX};
 use crate::{
     Attribute, AttributeMap, AttributeName, AttributeValue, Edit, SessionKey, Time, Timestamp,
     UserName, VersionVector, purge_after, touch_granularity_ms,
 };
+
+/// How the user of a record begins: as for a namespace ".", so no application has such a user.
+pub const RECORD_USER_PREFIX: &str = "\0.\0";
 
 /// What is fixed when a session is created.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -22,6 +25,33 @@ pub struct SessionHeader {
     pub idle_ms: u64,
     /// The signed-in user. A login creates a new session (rule D2).
     pub user: Option<UserName>,
+}
+
+impl SessionHeader {
+    /// True if the session is a record: it stores a named key of the Redis port, or a part of one.
+    #[must_use]
+    pub fn is_record(&self) -> bool {
+        self.user.as_ref().is_some_and(|user| user.as_str().starts_with(RECORD_USER_PREFIX))
+    }
+
+    /// False if the hard deadline is further from the creation than any such session can live.
+    // Rule hard-deadline (T1).
+    #[must_use]
+    pub fn has_valid_lifetime(&self) -> bool {
+        let life_ms = self.hard_deadline.since(self.created.hlc.time());
+        life_ms <= ABSOLUTE_TIMEOUT_MS_MAX || (self.is_record() && life_ms <= RECORD_LIFE_MS_MAX)
+    }
+
+    /// The deadline of the tombstone if the session ends at `ended`. No tombstone is kept for
+    /// longer than [`ABSOLUTE_TIMEOUT_MS_MAX`], although a record may live longer.
+    // Rule keep-tombstones (T3).
+    #[must_use]
+    pub fn tombstone_deadline(&self, ended: Time) -> Time {
+        match self.is_record() {
+            true => self.hard_deadline.min(ended.plus(ABSOLUTE_TIMEOUT_MS_MAX)),
+            false => self.hard_deadline,
+        }
+    }
 }
 
 /// Why a session ended. When two tombstones merge, the smaller reason wins: what a person did comes
@@ -187,7 +217,8 @@ impl Session {
         128 + self.attributes.size_bytes() + user + self.version.size_bytes()
     }
 
-    /// Its tombstone if it ends for `reason`.
+    /// Its tombstone if it ends for `reason`. That of a record needs an earlier
+    /// [deadline](SessionHeader::tombstone_deadline).
     #[must_use]
     pub const fn end(&self, reason: EndReason) -> Tombstone {
         Tombstone { deadline: self.header.hard_deadline, reason }
@@ -246,8 +277,9 @@ impl Session {
     /// The tombstone for this session and a different one with the same key.
     #[must_use]
     pub fn conflict_with(&self, other: &SessionHeader) -> Tombstone {
+        let deadline = |it: &SessionHeader| it.tombstone_deadline(it.created.hlc.time());
         Tombstone {
-            deadline: self.header.hard_deadline.max(other.hard_deadline),
+            deadline: deadline(&self.header).max(deadline(other)),
             reason: EndReason::Conflict,
         }
     }
@@ -280,6 +312,24 @@ mod tests {
         assert_eq!(a.clone().join(b.clone().join(end.clone())), end);
         let conflict = Tombstone { deadline: Time(30), reason: EndReason::Conflict };
         assert_eq!(a.join(b), SessionState::Ended(conflict));
+    }
+
+    /// Tests rules hard-deadline (T1) and keep-tombstones (T3).
+    #[test]
+    fn only_a_record_outlives_30_days_and_its_tombstone_does_not() {
+        let header = |user: &str, life_ms| SessionHeader {
+            created: Timestamp { hlc: HybridTime::at(Time(5)), incarnation: Incarnation(1) },
+            hard_deadline: Time(5).plus(life_ms),
+            idle_ms: life_ms,
+            user: UserName::new(user).ok(),
+        };
+        assert!(header("ada", ABSOLUTE_TIMEOUT_MS_MAX).has_valid_lifetime());
+        assert!(!header("ada", ABSOLUTE_TIMEOUT_MS_MAX + 1).has_valid_lifetime());
+        assert!(!header(RECORD_USER_PREFIX, RECORD_LIFE_MS_MAX + 1).has_valid_lifetime());
+        let record = header(RECORD_USER_PREFIX, RECORD_LIFE_MS_MAX);
+        assert!(record.has_valid_lifetime());
+        assert_eq!(record.tombstone_deadline(Time(9)), Time(9 + ABSOLUTE_TIMEOUT_MS_MAX));
+        assert!(Session::new(record.clone()).conflict_with(&record).is_well_formed(Time(5)));
     }
 
     #[test]

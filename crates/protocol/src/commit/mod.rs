@@ -11,9 +11,8 @@ mod required;
 use std::collections::BTreeMap;
 
 use session::{
-    ABSOLUTE_TIMEOUT_MS_MAX, Delta, DeltaBody, EditError, EndReason, HybridClock, HybridTime,
-    Incarnation, Session, SessionFragment, SessionHeader, SessionKey, SessionLimits, Time,
-    Timestamp, VersionVector,
+    Delta, DeltaBody, EditError, EndReason, HybridClock, HybridTime, Incarnation, Session,
+    SessionFragment, SessionHeader, SessionKey, SessionLimits, Time, Timestamp, VersionVector,
 };
 
 use crate::event::{Ack, AckReport, CommitOutcome, CommitReceipt, Event, OpenOutcome, Ticket};
@@ -229,7 +228,7 @@ impl Node {
         let stamp = self.next_stamp(commit.key, session.header.created.hlc, now);
         let limits = self.limits_for(&session, left);
         match session.make_delta(commit.key, &commit.edits, &commit.context, stamp, &limits) {
-            Err(error) => return self.answer(requester, self.refusal(error, &limits)),
+            Err(error) => return self.answer(requester, self.refusal(&session, error, &limits)),
             Ok(None) if session.header.created.incarnation == self.options.incarnation => {}
             Ok(None) => session.version.insert(stamp),
             Ok(Some(delta)) => {
@@ -275,7 +274,7 @@ impl Node {
         };
         let limits = self.limits_for(session, self.growth_left(key.slot(), false, now));
         let delta = match session.make_delta(key, &commit.edits, context, stamp, &limits) {
-            Err(error) => return self.answer(requester, self.refusal(error, &limits)),
+            Err(error) => return self.answer(requester, self.refusal(session, error, &limits)),
             #[cfg(feature = "mutants")]
             Ok(Some(delta)) if rules.off(Rule::FirstAddition) => {
                 crate::mutants::open_with_stamp(delta, session, stamp)
@@ -322,17 +321,27 @@ impl Node {
     // Rule memory-pressure (M1).
     fn limits_for(&self, session: &Session, left: usize) -> SessionLimits {
         let session_bytes_max = session.size_bytes().saturating_add(left);
-        let limits = self.options.limits;
+        let limits = self.configured_limits(session);
         SessionLimits {
             session_bytes_max: limits.session_bytes_max.min(session_bytes_max),
             ..limits
         }
     }
 
+    fn configured_limits(&self, session: &Session) -> SessionLimits {
+        let limits = self.options.limits;
+        if session.header.is_record() { limits.for_records() } else { limits }
+    }
+
     /// The answer to edits that were refused under `limits`.
     // Rule memory-pressure (M1).
-    fn refusal(&self, error: EditError, limits: &SessionLimits) -> CommitOutcome {
-        let configured = self.options.limits.session_bytes_max;
+    fn refusal(
+        &self,
+        session: &Session,
+        error: EditError,
+        limits: &SessionLimits,
+    ) -> CommitOutcome {
+        let configured = self.configured_limits(session).session_bytes_max;
         let fits = |bytes| limits.session_bytes_max < configured && bytes <= configured as u64;
         if matches!(error, EditError::TooLarge { bytes, .. } if fits(bytes)) {
             return CommitOutcome::Full;
@@ -480,7 +489,7 @@ pub(crate) fn read_for_commit(
 pub(crate) fn may_begin(header: &SessionHeader, now: Time) -> bool {
     let created = header.created.hlc.time();
     !HybridClock::is_skewed(created, now)
-        && header.hard_deadline <= created.plus(ABSOLUTE_TIMEOUT_MS_MAX)
+        && header.has_valid_lifetime()
         && header.hard_deadline > now
 }
 

@@ -165,7 +165,8 @@ impl Node {
             ended.map(|(key, session)| (self.device_of(key), &session.header)).collect();
         let sessions = self.store.sessions_of(user);
         let held = sessions.filter(|(key, _)| devices.contains_key(&self.device_of(*key)));
-        let held = held.map(|(key, it)| (key, it.header.hard_deadline, is_over(it)));
+        let held = held
+            .map(|(key, it)| (key, it.header.tombstone_deadline(all.signed_out_at()), is_over(it)));
         let missing = devices.iter().filter(|(token, _)| self.store.get(**token).is_none());
         let missing = missing.map(|(token, header)| (*token, latest_token_deadline(header), false));
         for (key, deadline, is_over) in held.chain(missing).collect::<Vec<_>>() {
@@ -207,8 +208,8 @@ impl Node {
         let token = started_by(attributes)
             .filter(|token| token.prefix() == user.key().prefix())
             .filter(|_| !self.options.rules.off(Rule::RefreshTokenEnds));
-        let reason = all.or_else(|| token.and_then(ended))?.reason;
-        Some(Tombstone { deadline: header.hard_deadline, reason })
+        let cause = all.or_else(|| token.and_then(ended))?;
+        Some(Tombstone { deadline: header.tombstone_deadline(cause.signed_out_at()), ..cause })
     }
 
     /// Stores the end of an arriving session that its user has already ended.

@@ -89,14 +89,15 @@ impl Node {
             let body = DeltaBody::End(Tombstone { deadline, reason });
             Delta { key, body }
         };
+        let deadline = |it: &SessionHeader| it.tombstone_deadline(it.created.hlc.time());
         let same_prefix = self.store.sessions_with_prefix(key);
         let started = same_prefix.filter(|(_, other)| started_by(&other.attributes) == Some(token));
-        let started = started.map(|(key, other)| end(key, other.header.hard_deadline));
+        let started = started.map(|(key, other)| end(key, deadline(&other.header)));
         let mut ends: Vec<Delta> = started.filter(|delta| delta.key != key).collect();
         if let Some((header, _)) = session.filter(|_| token != key) {
             match self.store.get(token) {
                 Some(StateRef::Alive(token_session)) => {
-                    ends.push(end(token, token_session.header.hard_deadline));
+                    ends.push(end(token, deadline(&token_session.header)));
                 }
                 Some(StateRef::Ended(_)) => {}
                 None => ends.push(end(token, latest_token_deadline(header))),
