@@ -1,6 +1,6 @@
 //! Runs the commands for keys on the keyspace, and words the results as Redis does.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -15,6 +15,7 @@ use tokio::task::yield_now;
 use crate::budget::{EXHAUSTED, Share};
 use crate::limits::BUFFERED_BYTES_MAX;
 use crate::server::Shared;
+use crate::sorted_sets;
 
 /// How many keys of one command are deleted at the same time. Each waits for the other nodes.
 const DELETES_AT_ONCE: usize = 64;
@@ -73,8 +74,18 @@ fn reply(shared: &Shared, outcome: Outcome) -> Reply {
         // Spring Session matches this text.
         Err(Failure::Keyspace(KeyspaceError::NoSuchKey)) => "ERR no such key".to_owned(),
         Err(Failure::Keyspace(
-            error @ (KeyspaceError::TooLarge(_) | KeyspaceError::OldWireVersion),
+            error @ (KeyspaceError::TooLarge(_)
+            | KeyspaceError::OldWireVersion
+            | KeyspaceError::NeedsUpgrade(_)
+            | KeyspaceError::NotAnInteger
+            | KeyspaceError::NotAFloat
+            | KeyspaceError::Overflow),
         )) => format!("ERR {error}"),
+        // Clients repeat a command after some other codes, and the addition would count twice.
+        Err(Failure::Keyspace(error @ KeyspaceError::Uncertain)) => {
+            shared.metrics.unavailable.fetch_add(1, Ordering::Relaxed);
+            format!("ERR {error}")
+        }
         Err(Failure::ReplyTooLarge) => format!(
             "ERR the reply would exceed {BUFFERED_BYTES_MAX} bytes; use SCAN, or fewer names"
         ),
@@ -124,12 +135,11 @@ async fn run_for_key(shared: &Shared, key: Key<'_>, command: KeyCommand) -> Outc
         KeyCommand::HashContains(field) => field_value(keys, key, &field).await?.is_some().into(),
         KeyCommand::HashGetMany(fields) => {
             // A field may be named many times, so the reply can be far larger than the hash.
-            let hash = keys.hash(key).await?;
+            let hash: BTreeMap<_, _> = keys.hash(key).await?.into_iter().collect();
             let mut values = Elements::new(shared);
             for field in fields {
                 consume_budget().await;
-                let value = hash.iter().find(|(name, _)| field == *name);
-                values.push(value.map(|(_, value)| value.clone()))?;
+                values.push(hash.get(&field[..]).cloned())?;
             }
             values.into_array()
         }
@@ -162,6 +172,14 @@ async fn run_for_key(shared: &Shared, key: Key<'_>, command: KeyCommand) -> Outc
             keys.members(key).await?.iter().any(|other| member == *other).into()
         }
         KeyCommand::SetLength => Reply::count(keys.members(key).await?.len()),
+
+        KeyCommand::AddInteger(field, amount) => {
+            Reply::Integer(Box::pin(keys.add_integer(key, field.as_deref(), amount)).await?)
+        }
+        KeyCommand::AddDecimal(field, amount) => {
+            Box::pin(keys.add_decimal(key, field.as_deref(), &amount)).await?.into()
+        }
+        KeyCommand::SortedSet(command) => Box::pin(sorted_sets::run(shared, key, command)).await?,
     })
 }
 
@@ -335,7 +353,7 @@ async fn field_value(
     Ok(keys.hash_values(key, &[field]).await?.pop().flatten())
 }
 
-fn slices(strings: &[Bytes]) -> Vec<&[u8]> {
+pub(crate) fn slices(strings: &[Bytes]) -> Vec<&[u8]> {
     strings.iter().map(AsRef::as_ref).collect()
 }
 
@@ -357,15 +375,16 @@ fn time(ttl: Ttl, unit: TimeUnit, pick: fn(u64, u64) -> u64) -> Reply {
     Reply::Integer(i64::try_from(time).unwrap_or(i64::MAX))
 }
 
-const fn kind_name(kind: Kind) -> &'static str {
+pub(crate) const fn kind_name(kind: Kind) -> &'static str {
     match kind {
         Kind::String => "string",
         Kind::Hash => "hash",
         Kind::Set => "set",
+        Kind::SortedSet => "zset",
     }
 }
 
-const fn condition(condition: resp::Condition) -> Condition {
+pub(crate) const fn condition(condition: resp::Condition) -> Condition {
     match condition {
         resp::Condition::Always => Condition::Always,
         resp::Condition::IfAbsent => Condition::IfAbsent,

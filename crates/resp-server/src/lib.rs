@@ -35,6 +35,7 @@ mod pipeline;
 mod refusals;
 mod scripts;
 mod server;
+mod sorted_sets;
 mod subscriptions;
 mod system;
 mod tie;

@@ -46,7 +46,7 @@ const UNREPORTED: [&str; 8] = [
 const CORRECT_THE_CALL: &str = "Redis refuses this too, so correct the call in the application";
 
 /// Beginnings of errors that name no remedy themselves. Each row is one kind.
-const REMEDIES: [(&str, &str); 19] = [
+const REMEDIES: [(&str, &str); 20] = [
     ("LOADING", "if this lasts, see `/health`; for patient clients, raise resp.wait_max"),
     ("TRYAGAIN", "the write may have taken effect; if this lasts, see `/health`"),
     ("NOAUTH", "give the client the password in resp.password_file"),
@@ -62,6 +62,7 @@ const REMEDIES: [(&str, &str); 19] = [
     ("ERR syntax error", "check the options; the port has those of Redis 7.0"),
     ("ERR wrong number", CORRECT_THE_CALL),
     ("ERR value is not", CORRECT_THE_CALL),
+    ("ERR increment", CORRECT_THE_CALL),
     ("ERR invalid", CORRECT_THE_CALL),
     ("ERR MULTI", CORRECT_THE_CALL),
     ("ERR EXEC", CORRECT_THE_CALL),

@@ -19,6 +19,7 @@ pub use command::{
     KeyCommand, KeyspaceCommand, NAME_BYTES_MAX, Scan, SetExpiry, TimeUnit, Topic,
 };
 pub use command::{LockStep, ReplyStyle, Script};
+pub use command::{Score, ScoreOptions, ScoreRange, Selection, SortedSetCommand};
 pub use pattern::Pattern;
 pub use reply::{Protocol, Reply};
 pub use request::{ARGUMENTS_MAX, ProtocolError, Request, RequestParser};

@@ -4,6 +4,8 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 
+use crate::Score;
+
 /// The version of the protocol. A client changes it with `HELLO`.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub enum Protocol {
@@ -23,6 +25,8 @@ pub enum Reply {
     Error(Cow<'static, str>),
     /// A number.
     Integer(i64),
+    /// The score of a member.
+    Score(Score),
     /// A string of any bytes.
     Bulk(Bytes),
     /// Lines for people to read.
@@ -33,6 +37,8 @@ pub enum Reply {
     Array(Vec<Self>),
     /// Pairs of a name and a value.
     Map(Vec<(Self, Self)>),
+    /// An ordered list of members, each with its score.
+    Scored(Vec<(Bytes, Score)>),
     /// An unordered list.
     Set(Vec<Self>),
     /// A message about a subscription.
@@ -70,6 +76,17 @@ impl Reply {
             Self::Integer(number) => {
                 output.extend_from_slice(if *number < 0 { b":-" } else { b":" });
                 write_digits(number.unsigned_abs(), output);
+            }
+            Self::Score(score) => write_score(*score, protocol, output),
+            Self::Scored(members) => {
+                write_length(b'*', members.len() * if is_resp3 { 1 } else { 2 }, output);
+                for (member, score) in members {
+                    if is_resp3 {
+                        write_length(b'*', 2, output);
+                    }
+                    write_string(b'$', member, output);
+                    write_score(*score, protocol, output);
+                }
             }
             Self::Bulk(bytes) => write_string(b'$', bytes, output),
             Self::Text(text) if is_resp3 => {
@@ -132,6 +149,13 @@ fn write_line(mark: u8, text: &str, output: &mut Vec<u8>) {
     output.push(mark);
     output.extend(text.bytes().map(|byte| if byte.is_ascii_control() { b' ' } else { byte }));
     output.extend_from_slice(b"\r\n");
+}
+
+fn write_score(score: Score, protocol: Protocol, output: &mut Vec<u8>) {
+    match protocol {
+        Protocol::Resp2 => write_string(b'$', score.to_string().as_bytes(), output),
+        Protocol::Resp3 => write_line(b',', &score.to_string(), output),
+    }
 }
 
 fn write_string(mark: u8, bytes: &[u8], output: &mut Vec<u8>) {

@@ -12,6 +12,7 @@ use crate::wait::TIMEOUT;
 /// A reply in RESP2 or RESP3.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reply {
+    /// Also a number with a fraction.
     Status(String),
     Error(String),
     Integer(i64),
@@ -128,6 +129,7 @@ impl<S: Read + Write> RespClient<S> {
             ("-", text) => Reply::Error(text.to_owned()),
             (":", number) => Reply::Integer(number.parse()?),
             ("_", "") | ("$" | "*", "-1") => Reply::Null,
+            (",", number) => Reply::Status(number.to_owned()),
             ("$", length) => Reply::bulk(self.read_string(length.parse()?)?),
             ("=", length) => Reply::bulk(&self.read_string(length.parse()?)?["txt:".len()..]),
             ("*", length) => Reply::Array(self.read_list(length.parse()?)?),

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::net::SocketAddr;
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -24,6 +25,15 @@ const DISCARD_DEFAULT: &str = "*:expirations:[0-9]*";
 /// redis-py, redis-rb and StackExchange.Redis give up after 5 s.
 const WAIT_MAX_DEFAULT: Duration = Duration::from_secs(4);
 
+/// A key travels in one frame, with room to spare.
+const KEY_BYTES: RangeInclusive<u64> = 16 << 10..=2 << 20;
+
+/// 1 MiB of data, and the names of its fields. Three nodes that each write as much to one hash at
+/// the same time do not exceed a frame.
+const KEY_BYTES_DEFAULT: usize = 1_280 << 10;
+
+const _: () = assert!(*KEY_BYTES.end() < session::RECORD_BYTES_MAX as u64);
+
 /// `AUTH` must fit into what a client may send before it.
 const PASSWORD_BYTES_MAX: usize = 1 << 10;
 
@@ -40,7 +50,7 @@ pub struct RespSection {
     pub redis: Option<RespRedis>,
     /// `resp.final`: patterns of names that stay deleted.
     pub final_names: Vec<String>,
-    /// Patterns of sets that store nothing.
+    /// Patterns of sets and sorted sets that store nothing.
     pub discard: Vec<String>,
     /// How long a command waits until the node can tell the state of its key.
     pub wait_max: Duration,
@@ -48,6 +58,8 @@ pub struct RespSection {
     pub connections_max: usize,
     /// Memory for the buffers of all connections together.
     pub buffers_bytes_max: usize,
+    /// Size of a string, of a hash, or of one member of a set.
+    pub key_bytes_max: usize,
 }
 
 /// Where the Redis port listens. Only this machine can reach it.
@@ -86,6 +98,7 @@ pub(super) fn read(checker: &mut Checker<'_>) -> RespSection {
         buffers_bytes_max: checker
             .size("resp.buffers_bytes_max", 32 << 20..=2 << 30)
             .unwrap_or(256 << 20),
+        key_bytes_max: checker.size("resp.key_bytes_max", KEY_BYTES).unwrap_or(KEY_BYTES_DEFAULT),
     }
 }
 

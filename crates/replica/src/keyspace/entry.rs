@@ -3,10 +3,11 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use session::{AttributeName, AttributeValue, EncodedValue, Time};
+use session::{AttributeName, AttributeValue, Edit, Time};
 
 use super::limits::EMPTY_REUSED_MS;
 use super::record::{self, NEVER, Record, Role, VALUE};
+use super::tally::{self, Tallies};
 use super::{KeyspaceError, Kind, Result};
 
 /// The state of a name at one time. Each list has the newest record first.
@@ -24,6 +25,8 @@ pub(super) struct Entry {
     pub(super) has_expired: bool,
     /// The cluster time of this state.
     pub(super) now: Time,
+    /// The string, if something was added to it since it was written.
+    sum: Option<Vec<u8>>,
 }
 
 impl Entry {
@@ -56,6 +59,12 @@ impl Entry {
             }
         }
         entry.has_expired &= entry.live.is_empty();
+        if let Some(latest) = latest_string(&entry.live)
+            && entry.live.iter().any(|it| tally::is_in_string(&it.session))
+        {
+            let written = latest.session.attributes.register(VALUE.as_str());
+            entry.sum = Tallies::of_key(&entry.live).sum(&VALUE, written);
+        }
         entry
     }
 
@@ -88,10 +97,11 @@ impl Entry {
 
     pub(super) fn string(&self) -> Result<Option<&[u8]>> {
         self.expect(Kind::String)?;
-        Ok(self.leading().map(|it| record::string(&it.session)))
+        Ok(self.sum.as_deref().or_else(|| self.leading().map(|it| record::string(&it.session))))
     }
 
-    /// The latest content of each register of a hash, with or without a field.
+    /// The latest content of each register of a hash, with or without a field. That of a field
+    /// includes what was added to it.
     pub(super) fn registers(&self) -> Result<BTreeMap<AttributeName, AttributeValue>> {
         self.expect(Kind::Hash)?;
         let mut latest: BTreeMap<AttributeName, (&Record, AttributeValue)> = BTreeMap::new();
@@ -103,16 +113,31 @@ impl Entry {
                 }
             }
         }
-        Ok(latest.into_iter().map(|(name, (_, content))| (name, content)).collect())
+        let tallies = Tallies::of_key(&self.live);
+        let with_sum = |name: &AttributeName, content: &AttributeValue| {
+            let (field, value) =
+                record::read_field(name, content).filter(|_| !tallies.is_empty())?;
+            let sum = tallies.sum(name, Some(value))?;
+            let Edit::SetRegister(_, content) = record::write_field(field, &sum) else {
+                return None;
+            };
+            Some(AttributeValue::Register(content))
+        };
+        let registers = latest.into_iter().map(|(name, (_, content))| {
+            let content = with_sum(&name, &content).unwrap_or(content);
+            (name, content)
+        });
+        Ok(registers.collect())
     }
 
-    pub(super) fn members(&self) -> Result<BTreeSet<EncodedValue>> {
+    pub(super) fn members(&self) -> Result<BTreeSet<&[u8]>> {
         self.expect(Kind::Set)?;
-        let mut all = BTreeSet::new();
-        for record in &self.live {
-            all.extend(record::members(&record.session).iter().cloned());
-        }
-        Ok(all)
+        Ok(self.elements().collect())
+    }
+
+    /// The elements of a set or sorted set. Several records may have the same one.
+    pub(super) fn elements(&self) -> impl Iterator<Item = &[u8]> {
+        self.live.iter().flat_map(|it| record::elements(&it.session))
     }
 
     /// An empty record that can take fields or members.

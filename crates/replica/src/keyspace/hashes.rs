@@ -2,12 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use session::{AttributeKind, AttributeName, Edit};
+use session::{AttributeKind, AttributeName, AttributeValue, Edit};
 
-use super::limits::EDIT_BYTES_MAX;
+use super::entry::Entry;
+use super::limits::{EDIT_BYTES_MAX, FIELDS_AT_ONCE, FIELDS_MAX};
 use super::record::{field_register, read_field, write_field};
+use super::tally::Tallies;
 use super::writing::Restarts;
 use super::{Key, Keyspace, KeyspaceError, Kind, Result};
+
+/// What a register takes in a session, besides its name and its content.
+const REGISTER_BYTES: usize = 24;
 
 impl Keyspace {
     /// All fields with their values.
@@ -47,14 +52,73 @@ impl Keyspace {
             let entry = self.entry_to_write(key).await?;
             let registers = entry.registers()?;
             let new = edits.iter().filter(|edit| !registers.contains_key(edit.name())).count();
-            if entry.is_sealed
-                || edits.is_empty()
-                || self.add((key, Kind::Hash), &entry, entry.live.first(), edits.clone()).await?
-            {
+            self.check_growth(&entry, &registers, &edits)?;
+            if entry.is_sealed || self.write_fields(key, entry, &edits).await? {
                 return Ok(new);
             }
             restarts.pause().await?;
         }
+    }
+
+    /// Fails if these writes of fields would make a hash grow beyond a limit.
+    pub(super) fn check_growth(
+        &self,
+        entry: &Entry,
+        registers: &BTreeMap<AttributeName, AttributeValue>,
+        writes: &[Edit],
+    ) -> Result<()> {
+        let mut new_fields = 0;
+        let mut added_bytes = 0;
+        let mut freed_bytes = 0;
+        for write in writes {
+            let Edit::SetRegister(name, content) = write else { continue };
+            added_bytes += content.bytes().len();
+            if let Some(AttributeValue::Register(held)) = registers.get(name) {
+                freed_bytes += held.bytes().len();
+            } else {
+                new_fields += 1;
+                added_bytes += REGISTER_BYTES + name.as_str().len();
+            }
+        }
+        let fields = registers.iter().filter(|(name, it)| read_field(name, it).is_some());
+        if new_fields > 0 && fields.count() + new_fields > FIELDS_MAX {
+            return Err(KeyspaceError::TooLarge(format!(
+                "the hash has too many fields: the limit is {FIELDS_MAX}; use fewer names"
+            )));
+        }
+        if added_bytes <= freed_bytes {
+            return Ok(());
+        }
+        let held: usize = entry.live.iter().map(|it| it.session.size_bytes()).sum();
+        self.check_bytes(held + added_bytes - freed_bytes)
+    }
+
+    /// Writes fields to the newest record, and forgets what was added to them. False if a record
+    /// has ended.
+    async fn write_fields(&self, key: Key<'_>, mut entry: Entry, writes: &[Edit]) -> Result<bool> {
+        for (index, writes) in writes.chunks(FIELDS_AT_ONCE).enumerate() {
+            if index > 0 {
+                entry = Box::pin(self.entry_to_write(key)).await?;
+                entry.expect(Kind::Hash)?;
+            }
+            let clearing = |record| {
+                let tallies = Tallies::of(record);
+                writes.iter().flat_map(|it| tallies.clear(it.name())).collect::<Vec<_>>()
+            };
+            let record = entry.live.first();
+            let mut edits = clearing(record.or_else(|| entry.reusable(Kind::Hash)));
+            edits.extend_from_slice(writes);
+            if !self.add((key, Kind::Hash), &entry, record, edits).await? {
+                return Ok(false);
+            }
+            for older in entry.live.iter().skip(1) {
+                let edits = clearing(Some(older));
+                if !edits.is_empty() {
+                    Box::pin(self.edit(older, edits)).await?;
+                }
+            }
+        }
+        Ok(true)
     }
 
     /// Removes fields, and returns how many existed.
@@ -68,8 +132,11 @@ impl Keyspace {
             let has = |name: &&AttributeName| {
                 record.session.content(name).kind() != AttributeKind::Absent
             };
-            let edits: Vec<Edit> = removed.iter().filter(has).cloned().map(Edit::Remove).collect();
-            if !edits.is_empty() {
+            let held: Vec<&AttributeName> = removed.iter().filter(has).collect();
+            let tallies = Tallies::of([record]);
+            for names in held.chunks(FIELDS_AT_ONCE) {
+                let mut edits: Vec<Edit> = names.iter().flat_map(|it| tallies.clear(it)).collect();
+                edits.extend(names.iter().map(|name| Edit::Remove((*name).clone())));
                 self.edit(record, edits).await?;
             }
         }

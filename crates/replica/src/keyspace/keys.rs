@@ -1,12 +1,14 @@
 //! Commands for keys of any kind: expiry, deletion and renaming.
 
-use session::{Edit, EndReason};
+use session::{Edit, EndReason, SessionKey, VersionVector};
 
 use super::entry::Entry;
-use super::limits::FINAL_MS;
-use super::record::{self, MEMBERS, NEVER, Role, VALUE};
+use super::limits::{FIELDS_AT_ONCE, FINAL_MS};
+use super::record::{self, NEVER, Role, VALUE};
 use super::writing::{NewRecord, Restarts};
-use super::{Condition, ExpireIf, Expiry, Key, Keyspace, KeyspaceError, Kind, Result, Ttl};
+use super::{
+    Condition, ExpireIf, Expiry, Key, Keyspace, KeyspaceError, Kind, Result, Ttl, elements,
+};
 use crate::limits::COMMIT_TIMEOUT;
 
 impl Keyspace {
@@ -22,9 +24,10 @@ impl Keyspace {
             None => Ttl::Absent,
             Some(record) if record.expiry() == NEVER => Ttl::Never,
             Some(record) => {
-                let at_ms =
-                    record.end().0.saturating_add_signed(self.driver().clock.wall_jump_ms());
-                Ttl::Expires { in_ms: record.end().since(entry.now), at_ms }
+                // After the upgrade, the sweep prolongs a record that would end earlier.
+                let end = if self.is_upgraded() { record.expiry() } else { record.end() };
+                let at_ms = end.0.saturating_add_signed(self.driver().clock.wall_jump_ms());
+                Ttl::Expires { in_ms: end.since(entry.now), at_ms }
             }
         })
     }
@@ -73,8 +76,10 @@ impl Keyspace {
             if !condition.holds(&replaced) {
                 return Ok(false);
             }
-            let (role, expiry, content) = (Role::Data(kind), source.expiry(), copy(&source, kind)?);
-            let new = NewRecord { key: target, role, expiry, content };
+            let (role, expiry) = (Role::Data(kind), source.expiry());
+            let parts = copy(&source, kind)?.into_iter();
+            let mut parts = parts.map(|content| NewRecord { key: target, role, expiry, content });
+            let Some(new) = parts.next() else { return Err(KeyspaceError::NoSuchKey) };
             let created = match condition {
                 Condition::IfAbsent if !replaced.is_sealed => {
                     self.create_sole(new, &replaced).await?
@@ -83,7 +88,14 @@ impl Keyspace {
                     self.create_within(&new, COMMIT_TIMEOUT).await?
                 }
             };
-            let Some((created, version)) = created else { return Ok(false) };
+            let Some(first) = created else { return Ok(false) };
+            let mut created = vec![first];
+            for part in parts {
+                match Box::pin(self.create_within(&part, COMMIT_TIMEOUT)).await {
+                    Ok(further) => created.extend(further),
+                    Err(error) => return Box::pin(self.end_copy(created)).await.and(Err(error)),
+                }
+            }
             let newest = &source.live[0];
             if self.end(newest.key, newest.session.version.clone(), EndReason::Rotated).await? {
                 self.seal(key, &source).await?;
@@ -92,9 +104,16 @@ impl Keyspace {
                 return Ok(true);
             }
             // The copy must not outlive a logout.
-            self.end(created, version, EndReason::Forced).await?;
+            self.end_copy(created).await?;
             restarts.pause().await?;
         }
+    }
+
+    async fn end_copy(&self, records: Vec<(SessionKey, VersionVector)>) -> Result<()> {
+        for (key, version) in records {
+            self.end(key, version, EndReason::Forced).await?;
+        }
+        Ok(())
     }
 
     /// Gives all records of a key an expiry, or deletes the key if that has passed. False if one
@@ -105,7 +124,7 @@ impl Keyspace {
         entry: &Entry,
         expiry: Expiry,
     ) -> Result<bool> {
-        let expiry = expiry.resolve(entry.expiry(), entry.now, &self.driver().clock);
+        let expiry = self.expiry_time(expiry, entry.expiry(), entry.now);
         if expiry <= entry.now {
             return self.remove(key, entry).await.map(|()| true);
         }
@@ -166,15 +185,19 @@ impl Condition {
     }
 }
 
-/// The edits that put the value of a key into a new record.
-fn copy(entry: &Entry, kind: Kind) -> Result<Vec<Edit>> {
+/// The edits that put the value of a key into new records: one list for each.
+pub(super) fn copy(entry: &Entry, kind: Kind) -> Result<Vec<Vec<Edit>>> {
     Ok(match kind {
-        Kind::String => vec![Edit::SetRegister(VALUE, entry.string()?.unwrap_or_default().into())],
-        Kind::Set => entry.members()?.into_iter().map(|it| Edit::Insert(MEMBERS, it)).collect(),
+        Kind::String => {
+            vec![vec![Edit::SetRegister(VALUE, entry.string()?.unwrap_or_default().into())]]
+        }
+        Kind::Set | Kind::SortedSet => elements::parts(entry.elements()),
         Kind::Hash => {
             let registers = entry.registers()?;
             let fields = registers.iter().filter_map(|(name, it)| record::read_field(name, it));
-            fields.map(|(field, value)| record::write_field(field, value)).collect()
+            let edits: Vec<Edit> = fields.map(|it| record::write_field(it.0, it.1)).collect();
+            // A copy has no counters, so four times as many fields fit into one commit.
+            edits.chunks(4 * FIELDS_AT_ONCE).map(<[Edit]>::to_vec).collect()
         }
     })
 }

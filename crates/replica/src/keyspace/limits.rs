@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use protocol::limits::{FORWARD_RETRY_MS, FRAME_BYTES_MAX, STALLED_MS};
-use session::{ABSOLUTE_TIMEOUT_MS_MAX, SESSION_BYTES_MAX};
+use protocol::limits::{EDITS_MAX, FORWARD_RETRY_MS, FRAME_BYTES_MAX, STALLED_MS};
+use session::{ABSOLUTE_TIMEOUT_MS_MAX, RECORD_ATTRIBUTES_MAX, RECORD_BYTES_MAX};
 
 use crate::limits::COMMIT_TIMEOUT;
 
@@ -16,14 +16,39 @@ pub const DATABASES: u8 = 16;
 /// Length of a name in bytes. Session stores use about a hundred.
 pub const NAME_BYTES_MAX: usize = 1_024;
 
-/// Life of a record of a set, in milliseconds. The sweep ends it before its hard deadline.
+/// The first wire version with lasting records: those that live as long as their key.
+pub(super) const LASTING_KEYS_VERSION: u8 = 6;
+
+/// Fields of a hash. The other attributes of a record are for its own use.
+pub(super) const FIELDS_MAX: usize = 8_000;
+
+/// Fields that one commit writes or removes. Each may take three more edits, for its counters.
+pub(super) const FIELDS_AT_ONCE: usize = 1_000;
+
+/// A record of this many bytes takes no further member, because each change sends all its members.
+/// That is about 200 session ids.
+pub(super) const PART_BYTES: usize = 16 << 10;
+
+/// Bytes of all records of a set or sorted set: about 200,000 session ids. Each command reads them.
+pub(super) const SET_BYTES_MAX: usize = 16 << 20;
+
+/// Locks for additions. Keys that share one wait for each other, which is rare with so many.
+pub(super) const ADDITION_LOCKS: usize = 1_024;
+
+/// A record that is not lasting hands its content on this many milliseconds before its life ends.
+/// Most keys have expired by then, and a week outlasts any outage.
+pub(super) const MOVED_BEFORE_MS: u64 = 7 * DAY_MS;
+
+/// Life of a record of a set that is not lasting, in milliseconds. The sweep ends it before its
+/// hard deadline.
 pub(super) const SET_LIFE_MS: u64 = ABSOLUTE_TIMEOUT_MS_MAX - MINUTE_MS;
 
-/// Life of any other record, in milliseconds. An index outlives the keys that it names.
+/// Life of any other record that is not lasting, in milliseconds. An index outlives the keys that
+/// it names.
 pub(super) const LIFE_MS: u64 = ABSOLUTE_TIMEOUT_MS_MAX - DAY_MS;
 
-/// At this age in milliseconds, a record takes no new string and no new member: they go to a new
-/// record, which has its whole life ahead.
+/// At this age in milliseconds, a record that is not lasting takes no new string and no new member:
+/// they go to a new record, which has its whole life ahead.
 pub(super) const FRESH_MS: u64 = SET_LIFE_MS - LIFE_MS;
 
 /// How long writes to a final name are dropped after its deletion, in milliseconds. No request
@@ -39,7 +64,7 @@ pub(super) const EMPTY_REUSED_MS: u64 = 30_000;
 pub(super) const EXPIRY_FOLLOWS_MS: u64 = MINUTE_MS;
 
 /// Bytes of the edits of one write. More cannot fit into a record, and might not fit into a frame.
-pub(super) const EDIT_BYTES_MAX: usize = 2 * SESSION_BYTES_MAX;
+pub(super) const EDIT_BYTES_MAX: usize = RECORD_BYTES_MAX;
 
 /// Bytes of a published message with its channel. Spring publishes the attributes of a new session.
 pub(super) const MESSAGE_BYTES_MAX: usize = 64 * 1024;
@@ -76,5 +101,8 @@ pub(super) const SWEEP_KEYS_MAX: usize = 64;
 
 const _: () = assert!(FIRST_ATTEMPT.as_millis() > (FORWARD_RETRY_MS + STALLED_MS) as u128);
 const _: () = assert!(EMPTY_REUSED_MS as u128 > 2 * COMMIT_TIMEOUT.as_millis());
-const _: () = assert!(2 * EDIT_BYTES_MAX < FRAME_BYTES_MAX);
+const _: () = assert!(EDIT_BYTES_MAX < FRAME_BYTES_MAX / 4 * 3);
+const _: () =
+    assert!(4 * FIELDS_AT_ONCE + 16 < EDITS_MAX && FIELDS_MAX + 16 < RECORD_ATTRIBUTES_MAX);
+const _: () = assert!(PART_BYTES / 16 + 16 < EDITS_MAX);
 const _: () = assert!(session::Slot::COUNT.is_multiple_of(SWEEP_STEPS));

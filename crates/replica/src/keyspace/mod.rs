@@ -1,4 +1,5 @@
-//! Named keys with strings, hashes and sets, for the Redis port of `replica-node`. Not a stable API.
+//! Named keys with strings, hashes, sets and sorted sets, for the Redis port of `replica-node`. Not
+//! a stable API.
 //!
 //! The hash of a name is a *user*, and the data is in *records*: sessions of that user with random
 //! keys. So one slot has all records of a name, and a deleted name can be used again at once.
@@ -7,6 +8,8 @@
 //! A read is ready at its first poll on an owner. Poll a write to its end: some have several steps.
 //! Rare steps are boxed, because every command allocates and moves its whole future.
 
+mod additions;
+mod elements;
 mod entry;
 mod events;
 mod hashes;
@@ -15,22 +18,28 @@ mod keys;
 mod limits;
 mod locks;
 mod moving;
+mod number;
 mod reading;
 mod record;
 mod sets;
+mod sorted_sets;
 mod strings;
 mod sweep;
+mod tally;
+mod upgrade;
 mod writing;
 
 use std::fmt;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Once};
 
 use session::Time;
+use tokio::sync::Mutex;
 
 pub use self::events::Message;
 pub use self::limits::{DATABASES, NAME_BYTES_MAX};
 pub use self::locks::SharedLock;
+pub use self::sorted_sets::{ScoreCounts, ScoreIf};
 use crate::cluster::clock::Clock;
 use crate::cluster::driver::Driver;
 use crate::replica::Replica;
@@ -42,6 +51,10 @@ pub struct Keyspace(Arc<Inner>);
 struct Inner {
     replica: Replica,
     is_final: Box<NameFilter>,
+    /// An addition holds one of these, chosen by its key, from its read until its acknowledgements.
+    additions: Vec<Mutex<()>>,
+    has_seen_lasting: AtomicBool,
+    short_life_warning: Once,
     writes_missing_an_owner: AtomicU64,
     writes_dropped_as_final: AtomicU64,
     expired: AtomicU64,
@@ -68,12 +81,14 @@ pub enum Kind {
     Hash,
     /// Members.
     Set,
+    /// Members with scores.
+    SortedSet,
 }
 
-/// When a key is to expire. A time in the past deletes it, and one beyond its life is shortened.
+/// When a key is to expire. A time in the past deletes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Expiry {
-    /// At the end of its life.
+    /// Not at all.
     Never,
     /// As before.
     Keep,
@@ -183,6 +198,24 @@ pub enum KeyspaceError {
         "the cluster still uses wire version 4; upgrade all nodes, then run `replica-node upgrade`"
     )]
     OldWireVersion,
+    /// Members may run a release that cannot read what the command would write.
+    #[error(
+        "{0} need wire version 6; upgrade all nodes, then run `replica-node upgrade`, or start all \
+         of cluster.members"
+    )]
+    NeedsUpgrade(&'static str),
+    /// An addition was not confirmed. Unlike other writes, it is not safe to repeat.
+    #[error("a node did not confirm the addition, which may or may not count; read the value")]
+    Uncertain,
+    /// The value to which an integer is added is none.
+    #[error("value is not an integer or out of range")]
+    NotAnInteger,
+    /// A value or an amount is no decimal number, or has more than 21 digits before its point.
+    #[error("value is not a valid float")]
+    NotAFloat,
+    /// A sum is out of range.
+    #[error("increment or decrement would overflow")]
+    Overflow,
 }
 
 /// The result of a command.
@@ -210,6 +243,9 @@ impl Keyspace {
         let inner = Arc::new(Inner {
             replica: replica.clone(),
             is_final: Box::new(is_final),
+            additions: (0..limits::ADDITION_LOCKS).map(|_| Mutex::new(())).collect(),
+            has_seen_lasting: AtomicBool::new(false),
+            short_life_warning: Once::new(),
             writes_missing_an_owner: AtomicU64::new(0),
             writes_dropped_as_final: AtomicU64::new(0),
             expired: AtomicU64::new(0),

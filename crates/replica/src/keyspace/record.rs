@@ -6,18 +6,19 @@
 //! replica.expires-at  the latest expiry that it ever had · the present one, if that is earlier
 //! k                   its kind · the name
 //! v                   a string
-//! p                   the key of the record whose string it continues
-//! m                   the members of a set
+//! p                   the key of the record whose content it continues
+//! m                   the members of a set; in a sorted set, each is followed by its score
 //! f<field>            the value of a field
 //! h<hash of a field>  length of the field · field · value, if the field is no valid name
+//! n<digit><register>  counters with what was added to a string or a field
 //! ```
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use protocol::{EXPIRES_AT, NAMESPACE, StateRef, Store};
 use session::{
-    AttributeKind, AttributeName, AttributeValue, Edit, EncodedValue, EndReason, OrSet, Session,
-    SessionKey, Time, Timestamp, UserName,
+    ABSOLUTE_TIMEOUT_MS_MAX, AttributeKind, AttributeName, AttributeValue, Edit, EncodedValue,
+    EndReason, RECORD_USER_PREFIX, Session, SessionKey, Time, Timestamp, UserName,
 };
 use sha2::{Digest as _, Sha256};
 
@@ -34,8 +35,7 @@ pub(super) const MEMBERS: AttributeName = AttributeName::from_static("m");
 
 const NAMESPACE_PREFIX: &str = "resp.";
 
-/// As for a namespace ".", so no application has such a user.
-const USER_PREFIX: &[u8; 3] = b"\0.\0";
+const USER_PREFIX: &[u8] = RECORD_USER_PREFIX.as_bytes();
 
 /// Bytes of the hash in a user. Its 23 characters need no allocation.
 const USER_HASH_BYTES: usize = 15;
@@ -50,14 +50,20 @@ pub(super) enum Role {
 }
 
 impl Role {
-    const ALL: [Self; 4] =
-        [Self::Data(Kind::String), Self::Data(Kind::Hash), Self::Data(Kind::Set), Self::Marker];
+    const ALL: [Self; 5] = [
+        Self::Data(Kind::String),
+        Self::Data(Kind::Hash),
+        Self::Data(Kind::Set),
+        Self::Data(Kind::SortedSet),
+        Self::Marker,
+    ];
 
     const fn tag(self) -> u8 {
         match self {
             Self::Data(Kind::String) => b'v',
             Self::Data(Kind::Hash) => b'h',
             Self::Data(Kind::Set) => b's',
+            Self::Data(Kind::SortedSet) => b'z',
             Self::Marker => b'x',
         }
     }
@@ -102,8 +108,7 @@ pub(super) fn namespace(database: u8) -> EncodedValue {
 
 /// The role and the name of a record; `None` for another session.
 pub(super) fn identity(session: &Session) -> Option<(Role, &[u8])> {
-    let user = session.header.user.as_ref()?;
-    if !user.as_str().as_bytes().starts_with(USER_PREFIX) {
+    if !session.header.is_record() {
         return None;
     }
     let (tag, name) = session.attributes.register(IDENTITY)?.split_first()?;
@@ -111,28 +116,42 @@ pub(super) fn identity(session: &Session) -> Option<(Role, &[u8])> {
 }
 
 /// The expiry that a record was given.
-fn expiry(session: &Session) -> Time {
+pub(super) fn expiry(session: &Session) -> Time {
     let time = session.attributes.register(EXPIRES_AT).and_then(<[u8]>::last_chunk);
     time.map_or(NEVER, |time| Time(u64::from_be_bytes(*time)))
 }
 
-/// When a record expires, or its life is over.
-pub(super) fn end_of(session: &Session, role: Role) -> Time {
-    let life_ms = if role == Role::Data(Kind::Set) { SET_LIFE_MS } else { LIFE_MS };
-    expiry(session).min(session.header.created.hlc.time().plus(life_ms))
+/// True if a record lives as long as its key. Those from before wire version 6 do not.
+pub(super) const fn is_lasting(session: &Session) -> bool {
+    let header = &session.header;
+    header.hard_deadline.since(header.created.hlc.time()) > ABSOLUTE_TIMEOUT_MS_MAX
 }
 
-/// The string in a record.
+/// When the life of a record is over, whatever its expiry.
+pub(super) fn life_end(session: &Session, role: Role) -> Time {
+    if is_lasting(session) {
+        return session.header.hard_deadline;
+    }
+    let life_ms = if role == Role::Data(Kind::Set) { SET_LIFE_MS } else { LIFE_MS };
+    session.header.created.hlc.time().plus(life_ms)
+}
+
+/// When a record expires, or its life is over.
+pub(super) fn end_of(session: &Session, role: Role) -> Time {
+    expiry(session).min(life_end(session, role))
+}
+
+/// The string that was written to a record, without later additions.
 pub(super) fn string(session: &Session) -> &[u8] {
     session.attributes.register(VALUE.as_str()).unwrap_or_default()
 }
 
-/// The record that was too old for the string of this one.
+/// The record that was too old for the content of this one.
 pub(super) fn predecessor(session: &Session) -> Option<SessionKey> {
     session.attributes.register(PREDECESSOR.as_str())?.try_into().ok().map(SessionKey)
 }
 
-/// True if a record continues a string that was deleted. It does not count, and the sweep ends it.
+/// True if a record continues a key that was deleted. It does not count, and the sweep ends it.
 pub(super) fn continues_deleted(session: &Session, store: &Store) -> bool {
     let predecessor = predecessor(session).and_then(|key| store.get(key));
     matches!(predecessor, Some(StateRef::Ended(end)) if end.reason == EndReason::Logout)
@@ -142,7 +161,7 @@ pub(super) fn continues_deleted(session: &Session, store: &Store) -> bool {
 pub(super) fn is_empty(session: &Session, role: Role) -> bool {
     match role {
         Role::Data(Kind::String) | Role::Marker => false,
-        Role::Data(Kind::Set) => members(session).iter().len() == 0,
+        Role::Data(Kind::Set | Kind::SortedSet) => elements(session).next().is_none(),
         Role::Data(Kind::Hash) => {
             // Most hashes have a field as their first attribute, and `present` copies all.
             let mut named = session.attributes.iter();
@@ -152,14 +171,9 @@ pub(super) fn is_empty(session: &Session, role: Role) -> bool {
     }
 }
 
-/// The members in a record.
-pub(super) fn members(session: &Session) -> OrSet {
-    match session.content(&MEMBERS) {
-        AttributeValue::Set(set) => set,
-        AttributeValue::Absent | AttributeValue::Counter(_) | AttributeValue::Register(_) => {
-            OrSet::default()
-        }
-    }
+/// The elements in a record of a set or sorted set.
+pub(super) fn elements(session: &Session) -> impl Iterator<Item = &[u8]> {
+    session.attributes.elements(MEMBERS.as_str())
 }
 
 /// The register of a field.
@@ -228,7 +242,7 @@ impl Record {
 
     /// True if it may take a new string or new members.
     pub(super) const fn is_fresh(&self, now: Time) -> bool {
-        now.since(self.created()) < FRESH_MS
+        is_lasting(&self.session) || now.since(self.created()) < FRESH_MS
     }
 
     /// The expiry that it was given.

@@ -5,6 +5,7 @@ use session::{Edit, EndReason, Session, SessionKey, Time};
 
 use super::entry::Entry;
 use super::record::{self, PREDECESSOR, Record, Role, VALUE};
+use super::tally::{self, Tallies};
 use super::writing::{NewRecord, Restarts, editing};
 use super::{Condition, Expiry, Key, Keyspace, Kind, Result, SetOutcome};
 
@@ -21,8 +22,8 @@ impl Keyspace {
         })
     }
 
-    /// Calls `read` under the lock of a shard, for a name whose only record is a string, or that
-    /// certainly has no record. Unlike an [`Entry`], this allocates nothing.
+    /// Calls `read` under the lock of a shard, for a name whose only record is a string without
+    /// additions, or that certainly has no record. Unlike an [`Entry`], this allocates nothing.
     fn with_only_string<R>(
         &self,
         key: Key<'_>,
@@ -36,7 +37,10 @@ impl Keyspace {
             let mut records =
                 records.filter(|(_, it)| !record::continues_deleted(it, node.store()));
             match (records.next(), records.next()) {
-                (Some(only), None) if record::identity(only.1) == Some((STRING, key.name)) => {
+                (Some(only), None)
+                    if record::identity(only.1) == Some((STRING, key.name))
+                        && !tally::is_in_string(only.1) =>
+                {
                     Some(read(Some(only)))
                 }
                 (None, _) if !node.expects_sessions(user_key, driver.clock.now()) => {
@@ -61,6 +65,7 @@ impl Keyspace {
         condition: Condition,
     ) -> Result<bool> {
         if condition != Condition::IfAbsent
+            && self.check_bytes(value.len()).is_ok()
             && let Some(commit) = self.overwriting(key, value, expiry)
             && self.commit_edits(commit).await?
         {
@@ -75,7 +80,7 @@ impl Keyspace {
         let only = self.with_only_string(key, |only| only.map(|(key, it)| (key, it.clone())));
         let ((key, session), now) = (only??, self.now());
         let record = Record { key, session, role: STRING };
-        let expiry = expiry.resolve(record.expiry(), now, &self.driver().clock);
+        let expiry = self.expiry_time(expiry, record.expiry(), now);
         let lives_on = now < record.end() && now < expiry && record.is_fresh(now);
         lives_on.then(|| editing(&record, string_edits(&record, value, expiry, now)))
     }
@@ -183,7 +188,8 @@ impl Keyspace {
         expiry: Expiry,
         condition: Condition,
     ) -> Result<bool> {
-        let expiry: Time = expiry.resolve(entry.expiry(), entry.now, &self.driver().clock);
+        self.check_bytes(value.len())?;
+        let expiry = self.expiry_time(expiry, entry.expiry(), entry.now);
         if entry.is_sealed {
             return Ok(true);
         }
@@ -196,7 +202,9 @@ impl Keyspace {
         let kept = newest.filter(|it| it.is_fresh(entry.now) || condition == Condition::IfPresent);
         match kept {
             Some(record) => {
-                if !self.edit(record, string_edits(record, value, expiry, entry.now)).await? {
+                let mut edits = string_edits(record, value, expiry, entry.now);
+                edits.extend(Tallies::of([record]).clear(&VALUE));
+                if !self.edit(record, edits).await? {
                     return Ok(false);
                 }
             }
@@ -212,10 +220,11 @@ impl Keyspace {
             }
         }
         let replaced = &entry.live[usize::from(kept.is_some())..];
-        match newest {
+        if newest.is_some() && !replaced.iter().any(|it| tally::is_in_string(&it.session)) {
             // The latest string counts anyway, and an end waits long for a node that has crashed.
-            Some(_) => replaced.iter().for_each(|record| self.start_ending(record)),
-            None => self.end_all(replaced, EndReason::Forced).await?,
+            replaced.iter().for_each(|record| self.start_ending(record));
+        } else {
+            self.end_all(replaced, EndReason::Forced).await?;
         }
         Ok(true)
     }

@@ -1,5 +1,6 @@
 //! Removes expired keys and empty records. Reads ignore them already; this frees their memory and
-//! announces their expiry. It also ends strings whose deletion has arrived late.
+//! announces their expiry. It also ends keys whose deletion has arrived late, and prolongs those
+//! that would end before their expiry.
 
 use std::collections::BTreeSet;
 use std::sync::Weak;
@@ -14,7 +15,7 @@ use super::limits::{
 };
 use super::reading::{Needs, slot_keys};
 use super::record::Record;
-use super::{Inner, Key, Keyspace, Result, record};
+use super::{Inner, Key, Keyspace, Result, record, upgrade};
 use crate::cluster::driver::millis;
 
 /// Sweeps until the keyspace is dropped or the node stops.
@@ -48,9 +49,9 @@ pub(super) async fn run(inner: Weak<Inner>) {
 /// What this node should end.
 #[derive(Default)]
 struct Due {
-    /// Records that continue a string which was deleted, as beyond a partition.
+    /// Records that continue a key which was deleted, as beyond a partition.
     deleted: Vec<Record>,
-    /// Databases and names with records that have expired or are empty.
+    /// Databases and names with records that have expired, are empty, or must be prolonged.
     keys: BTreeSet<(u8, Vec<u8>)>,
 }
 
@@ -67,9 +68,10 @@ impl Keyspace {
             // A node whose clock is behind may just have extended the key.
             let grace_ms = if is_first { SKEW_MS_MAX } else { 2 * millis(SWEEP_INTERVAL) };
             for (key, session) in node.store().sessions_in(keys.clone()) {
+                self.note_record(session);
                 if record::continues_deleted(session, node.store()) {
                     due.deleted.extend(Record::new(key, session.clone()));
-                } else if is_clock_right && is_due(session, now.minus(grace_ms), is_thorough) {
+                } else if is_clock_right && self.is_due(session, now.minus(grace_ms), is_thorough) {
                     due.keys.extend(Key::of(session).map(|it| (it.database, it.name.to_vec())));
                 }
             }
@@ -79,19 +81,21 @@ impl Keyspace {
     async fn clean(&self, key: Key<'_>) -> Result<()> {
         let mut entry = self.bury(key, self.look_up(key, Needs::AnyRecord).await?.0).await?;
         entry.empty.retain(|it| is_abandoned(&it.session, entry.now));
-        self.end_all(&entry.empty, EndReason::Expired).await
+        self.end_all(&entry.empty, EndReason::Expired).await?;
+        Box::pin(self.prolong(key, &entry)).await
+    }
+
+    /// True for a record that has expired, that is empty for good, or that must be prolonged.
+    fn is_due(&self, session: &Session, now: Time, is_thorough: bool) -> bool {
+        let Some((role, _)) = record::identity(session) else { return false };
+        record::end_of(session, role) <= now
+            || (is_thorough && is_abandoned(session, now) && record::is_empty(session, role))
+            || (upgrade::ends_early(session, role, now) && self.is_upgraded())
     }
 }
 
 fn is_first_owner(node: &Node, key: SessionKey) -> bool {
     node.owners(key).first() == Some(&node.incarnation())
-}
-
-/// True for a record that has expired, or that is empty for good.
-fn is_due(session: &Session, now: Time, is_thorough: bool) -> bool {
-    let Some((role, _)) = record::identity(session) else { return false };
-    record::end_of(session, role) <= now
-        || (is_thorough && is_abandoned(session, now) && record::is_empty(session, role))
 }
 
 /// True if no addition can be on its way to the record, should it be empty.

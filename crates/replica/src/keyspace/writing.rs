@@ -5,8 +5,8 @@ use std::time::Duration;
 use protocol::limits::EDITS_MAX;
 use protocol::{Ack, Commit, CommitOutcome, Lifecycle, SOLE};
 use session::{
-    ABSOLUTE_TIMEOUT_MS_MAX, AttributeName, Edit, EditError, EndReason, SKEW_MS_MAX, SessionId,
-    SessionKey, Time, VersionVector,
+    ABSOLUTE_TIMEOUT_MS_MAX, AttributeName, Edit, EditError, EndReason, RECORD_LIFE_MS_MAX,
+    SKEW_MS_MAX, SessionId, SessionKey, Time, VersionVector,
 };
 use tokio::time::Instant;
 
@@ -80,8 +80,11 @@ impl Keyspace {
         Ok(entry)
     }
 
-    /// Creates a record. If an attempt seems to fail, there may be two.
+    /// Creates a record. If an attempt seems to fail, there may be two, unless it adds.
     pub(super) async fn create(&self, new: NewRecord<'_>) -> Result<()> {
+        if adds(&new.content) {
+            return self.create_within(&new, COMMIT_TIMEOUT).await.map(drop);
+        }
         match self.create_within(&new, FIRST_ATTEMPT).await {
             Err(KeyspaceError::Unavailable) => self.create_within(&new, COMMIT_TIMEOUT).await,
             created => created,
@@ -158,11 +161,12 @@ impl Keyspace {
         let mut edits = new.key.first_edits(new.role, new.expiry);
         edits.extend_from_slice(&new.content);
         check_size(&edits)?;
+        let life_ms = if self.is_upgraded() { RECORD_LIFE_MS_MAX } else { ABSOLUTE_TIMEOUT_MS_MAX };
         let creation = Creation {
             user: Some(new.key.user()),
-            absolute_ms: ABSOLUTE_TIMEOUT_MS_MAX,
+            absolute_ms: life_ms,
             deadline: None,
-            idle_ms: ABSOLUTE_TIMEOUT_MS_MAX,
+            idle_ms: life_ms,
             replaces: None,
         };
         let (_, outcome) =
@@ -170,11 +174,14 @@ impl Keyspace {
         if outcome == CommitOutcome::TooManySessions {
             return Ok(None);
         }
+        if outcome == CommitOutcome::Unknown && adds(&edits) {
+            return Err(KeyspaceError::Uncertain);
+        }
         // If it is gone, another command has seen and ended it already.
         Ok(Some((key, self.written(outcome)?.unwrap_or_default())))
     }
 
-    /// Edits a record; false if it has ended. The edits must be safe to repeat.
+    /// Edits a record; false if it has ended. The edits may be repeated, unless one adds.
     pub(super) async fn edit(&self, record: &Record, edits: Vec<Edit>) -> Result<bool> {
         self.commit_edits(editing(record, edits)).await
     }
@@ -182,6 +189,13 @@ impl Keyspace {
     /// The same for a commit from [`editing`].
     pub(super) async fn commit_edits(&self, commit: Commit) -> Result<bool> {
         check_size(&commit.edits)?;
+        if adds(&commit.edits) {
+            let outcome = Box::pin(self.driver().commit(commit)).await;
+            if outcome == CommitOutcome::Unknown {
+                return Err(KeyspaceError::Uncertain);
+            }
+            return Ok(self.written(outcome)?.is_some());
+        }
         let outcome = self.driver().commit_within(commit.clone(), FIRST_ATTEMPT).await;
         let version = match self.written(outcome) {
             Err(KeyspaceError::Unavailable) => {
@@ -209,8 +223,11 @@ impl Keyspace {
             content.extend(record.write_expiry(entry.expiry(), entry.now));
         }
         // Removed fields must not use up the names. Rule overflow-registers (A6).
-        if let Some(edit) = record.session.begin_overflow(&self.0.replica.config().session().limits)
-        {
+        let mut limits = self.0.replica.config().session().limits;
+        if self.is_upgraded() {
+            limits = limits.for_records();
+        }
+        if let Some(edit) = record.session.begin_overflow(&limits) {
             content.insert(0, edit);
         }
         self.edit(record, content).await
@@ -289,6 +306,11 @@ const fn ending(key: SessionKey, context: VersionVector, reason: EndReason) -> C
     Commit { key, lifecycle: Lifecycle::End(reason), context, edits: Vec::new(), level: Ack::All }
 }
 
+/// True if these edits would count twice if they were repeated.
+fn adds(edits: &[Edit]) -> bool {
+    edits.iter().any(|edit| matches!(edit, Edit::Add(..)))
+}
+
 /// An owner would take larger edits for a violation of the protocol.
 fn check_size(edits: &[Edit]) -> Result<()> {
     if edits.len() <= EDITS_MAX
@@ -297,8 +319,7 @@ fn check_size(edits: &[Edit]) -> Result<()> {
         return Ok(());
     }
     Err(KeyspaceError::TooLarge(format!(
-        "the value is too large for a session: a key holds at most {} bytes",
-        session::SESSION_BYTES_MAX
+        "the value is too large: one write has at most {EDIT_BYTES_MAX} bytes"
     )))
 }
 
@@ -310,9 +331,8 @@ fn refusal(error: &EditError) -> KeyspaceError {
         EditError::TooManyAttributes { max } => KeyspaceError::TooLarge(format!(
             "the hash has too many fields for a session: the limit is about {max}"
         )),
-        EditError::Kind { .. } | EditError::Changed(_) | EditError::Overflow(_) => {
-            KeyspaceError::WrongType
-        }
+        EditError::Overflow(_) => KeyspaceError::Overflow,
+        EditError::Kind { .. } | EditError::Changed(_) => KeyspaceError::WrongType,
     }
 }
 

@@ -1,8 +1,9 @@
 //! The keys of the Redis port: through changes of members, at their limits, and beside sessions.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
-use replica::keyspace::{Condition, Expiry, Key, Keyspace, KeyspaceError, Kind, Ttl};
+use replica::keyspace::{Condition, Expiry, Key, Keyspace, KeyspaceError, Kind, ScoreIf, Ttl};
 use replica::{Replica, SessionEventKind};
 
 use crate::cluster::{Cluster, Members};
@@ -124,6 +125,10 @@ async fn the_keys_of_two_clusters_merge() {
         set(&keys, &own, own.as_bytes()).await.unwrap();
         set(&keys, "both", own.as_bytes()).await.unwrap();
         keys.add_members(key("set"), &[own.as_bytes()]).await.unwrap();
+        for _ in 0..number {
+            keys.add_integer(key("count"), None, 1).await.unwrap();
+            keys.add_decimal(key("counts"), Some(b"field"), b"0.1").await.unwrap();
+        }
         sides.push(keys);
     }
     cluster.addresses = addresses;
@@ -133,6 +138,8 @@ async fn the_keys_of_two_clusters_merge() {
         find_all(keys, &["n1".to_owned(), "n2".to_owned()].into()).await;
         assert_eq!(keys.get(key("both")).await, Ok(Some(b"n2".to_vec())));
         assert_eq!(keys.members(key("set")).await.unwrap(), [b"n1", b"n2"]);
+        assert_eq!(keys.get(key("count")).await, Ok(Some(b"3".to_vec())));
+        assert_eq!(keys.hash(key("counts")).await.unwrap(), [(b"field".into(), b"0.3".into())]);
     }
     assert_eq!(sides[0].remove_members(key("set"), &[b"n2"]).await, Ok(1));
     assert_eq!(sides[1].members(key("set")).await.unwrap(), [b"n1"]);
@@ -171,29 +178,26 @@ async fn values_beyond_the_limits_are_refused_and_change_nothing() {
     let keys = keyspace(&node);
     let is_too_large = |error| matches!(error, Some(KeyspaceError::TooLarge(_)));
     set(&keys, "a", &[1; 250_000]).await.unwrap();
-    for size in [270_000, 8 << 20] {
+    for size in [(1_280 << 10) + 1, 8 << 20] {
         assert!(is_too_large(set(&keys, "a", &vec![2; size]).await.err()));
     }
     assert_eq!(keys.get(key("a")).await, Ok(Some(vec![1; 250_000])));
     assert!(is_too_large(set(&keys, &"n".repeat(1_025), b"").await.err()));
     assert!(is_too_large(keys.publish(b"", &[0; 65_537]).err()));
-    let texts: Vec<String> = (0..5_000).map(|number| number.to_string()).collect();
+    let texts: Vec<String> = (0..8_001).map(|number| number.to_string()).collect();
     let many: Vec<&[u8]> = texts.iter().map(String::as_bytes).collect();
-    assert!(is_too_large(keys.add_members(key("set"), &many).await.err()));
     let pairs: Vec<(&[u8], &[u8])> = many.iter().map(|field| (*field, *field)).collect();
-    assert!(is_too_large(keys.hash_set(key("hash"), &pairs[..400]).await.err()));
+    assert!(is_too_large(keys.hash_set(key("hash"), &pairs).await.err()));
     assert_eq!(keys.hash_set(key("hash"), &pairs[..1]).await, Ok(1));
     // Removed fields do not count.
-    for pair in &pairs[1..400] {
-        assert_eq!(keys.hash_set(key("hash"), &[*pair]).await, Ok(1));
-        assert_eq!(keys.hash_remove(key("hash"), &[pair.0]).await, Ok(1));
+    for round in 0..18 {
+        let names: Vec<String> = (0..500).map(|number| format!("{round}.{number}")).collect();
+        let names: Vec<&[u8]> = names.iter().map(String::as_bytes).collect();
+        let pairs: Vec<_> = names.iter().map(|name| (*name, *name)).collect();
+        assert_eq!(keys.hash_set(key("hash"), &pairs).await, Ok(500));
+        assert_eq!(keys.hash_remove(key("hash"), &names).await, Ok(500));
     }
     assert_eq!(keys.hash(key("hash")).await.unwrap(), [(b"0".to_vec(), b"0".to_vec())]);
-
-    let day_ms = 86_400_000;
-    keys.set(key("long"), b"", Expiry::InMs(31 * day_ms), Condition::Always).await.unwrap();
-    let Ok(Ttl::Expires { in_ms, .. }) = keys.ttl(key("long")).await else { panic!("no expiry") };
-    assert_eq!(in_ms.div_ceil(day_ms.unsigned_abs()), 29);
 
     set(&keys, "final:1", b"").await.unwrap();
     let mut refused = 0;
@@ -202,10 +206,97 @@ async fn values_beyond_the_limits_are_refused_and_change_nothing() {
         refused += usize::from(outcome == Err(KeyspaceError::Full));
     }
     assert!(refused > 200, "{refused}");
-    assert_eq!(keys.kind(key("long")).await, Ok(Some(Kind::String)), "nothing is evicted");
+    assert_eq!(keys.kind(key("a")).await, Ok(Some(Kind::String)), "nothing is evicted");
     assert_eq!(keys.delete(key("final:1")).await, Ok(true));
     assert_eq!(set(&keys, "final:1", b"").await, Ok(true));
     assert_eq!(keys.kind(key("final:1")).await, Ok(None));
+}
+
+#[tokio::test]
+async fn a_lowered_limit_of_sessions_or_frames_applies_to_keys() {
+    for (setting, bytes) in [
+        ("session.session_bytes_max = '64KiB'", 64 << 10),
+        ("limits.frame_bytes_max = '1MiB'", 513 << 10),
+    ] {
+        let keys = keyspace(&Replica::local_with(setting).await.unwrap());
+        assert_eq!(set(&keys, "a", &vec![0; bytes - 2_000]).await, Ok(true));
+        let refused = set(&keys, "a", &vec![0; bytes]).await;
+        assert!(matches!(refused, Err(KeyspaceError::TooLarge(_))), "{setting}");
+    }
+}
+
+#[tokio::test]
+async fn large_hashes_and_sets_are_changed_and_renamed_whole() {
+    let node = Replica::local().await.unwrap();
+    let keys = keyspace(&node);
+    let texts: Vec<String> = (0..8_000).map(|number| format!("{number:04}")).collect();
+    let many: Vec<&[u8]> = texts.iter().map(String::as_bytes).collect();
+    let pairs: Vec<_> = many.iter().map(|it| (*it, *it)).collect();
+    let scores =
+        |shift: f64| many.iter().zip(0..).map(move |(it, at)| (*it, f64::from(at) + shift));
+    assert_eq!(keys.hash_set(key("hash"), &pairs).await, Ok(8_000));
+    assert_eq!(keys.add_members(key("set"), &many).await, Ok(8_000));
+    for (shift, expected) in [(0.0, (8_000, 0)), (-0.5, (0, 8_000))] {
+        let scores = Vec::from_iter(scores(shift));
+        let counts = keys.set_scores(key("sorted"), &scores, ScoreIf::ALWAYS).await.unwrap();
+        assert_eq!((counts.added, counts.changed), expected);
+    }
+    for name in ["hash", "set", "sorted"] {
+        let target = name.to_uppercase();
+        keys.rename(key(name), target.as_bytes(), Condition::Always).await.unwrap();
+        assert_eq!(keys.kind(key(name)).await, Ok(None));
+    }
+    assert!(
+        keys.hash(key("HASH")).await.unwrap().iter().map(|it| (&it.0[..], &it.1[..])).eq(pairs)
+    );
+    assert!(keys.members(key("SET")).await.unwrap() == many);
+    let sorted = keys.scores(key("SORTED")).await.unwrap();
+    assert!(sorted.iter().map(|it| (&it.0[..], it.1)).eq(scores(-0.5)));
+    assert_eq!(keys.hash_remove(key("HASH"), &many).await, Ok(8_000));
+    assert_eq!(keys.remove_members(key("SET"), &many).await, Ok(8_000));
+    assert_eq!(keys.remove_by_score(key("SORTED"), |_| true).await, Ok(8_000));
+    assert_eq!(scan(&keys).await, BTreeSet::new());
+
+    let mut added = 0;
+    while keys.add_members(key("full"), &[&vec![added; 1 << 20]]).await.is_ok() {
+        added += 1;
+    }
+    assert_eq!(added, 15, "a set holds 16 MiB");
+}
+
+/// The clocks jump, so nothing can be renewed on the way.
+#[tokio::test]
+async fn a_key_lives_as_long_as_was_asked() {
+    const DAY_MS: u64 = 86_400_000;
+    for days in [30, 31, 400, 3_650] {
+        let node = Replica::local().await.unwrap();
+        let keys = keyspace(&node);
+        let expiry = Expiry::InMs((days * DAY_MS).cast_signed());
+        keys.set(key("string"), b"ada", expiry, Condition::Always).await.unwrap();
+        keys.hash_set(key("hash"), &[(b"user", b"ada")]).await.unwrap();
+        keys.expire(key("hash"), expiry, Default::default()).await.unwrap();
+        keys.add_members(key("index"), &[b"ada"]).await.unwrap();
+        let Ok(Ttl::Expires { in_ms, .. }) = keys.ttl(key("hash")).await else { panic!("none") };
+        assert_eq!(in_ms.div_ceil(DAY_MS), days);
+        node.advance_clock(Duration::from_millis(days * DAY_MS - DAY_MS / 24));
+        assert_eq!(scan(&keys).await, ["hash", "index", "string"].map(String::from).into());
+        node.advance_clock(Duration::from_millis(DAY_MS / 24));
+        assert_eq!(scan(&keys).await, ["index".to_owned()].into());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_large_and_lasting_key_reaches_a_new_node_and_is_deleted_everywhere() {
+    let mut cluster = Cluster::start_with("resp.key_bytes_max = '2MiB'").await;
+    let keys = keyspace(cluster.node(1));
+    let value = vec![7; 2 << 20];
+    assert_eq!(set(&keys, "large", &value).await, Ok(true));
+    cluster.restart(2).await;
+    cluster.settled().await;
+    until("all have it", || cluster.nodes().all(|it| it.status().sessions == 1)).await;
+    assert!(keyspace(cluster.node(2)).get(key("large")).await == Ok(Some(value)));
+    assert_eq!(keys.delete(key("large")).await, Ok(true));
+    until("all accept its end", || cluster.nodes().all(|it| it.status().sessions == 0)).await;
 }
 
 #[tokio::test]
@@ -238,5 +329,10 @@ async fn commands_fail_without_required_acks() {
         let written = keys.set(key(name), b"value", Expiry::Never, condition).await;
         assert_eq!(written, Err(KeyspaceError::Unavailable), "{name}");
         assert_eq!(keys.get(key(name)).await, Ok(Some(b"value".to_vec())), "it is not undone");
+    }
+    // The first one creates its key, and the second one edits it.
+    for sum in ["1", "2"] {
+        assert_eq!(keys.add_integer(key("count"), None, 1).await, Err(KeyspaceError::Uncertain));
+        assert_eq!(keys.get(key("count")).await, Ok(Some(sum.into())), "it is not repeated");
     }
 }

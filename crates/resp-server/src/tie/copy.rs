@@ -169,7 +169,7 @@ impl<'a> Copier<'a> {
         }
         let mut contents = self.source.read(database, names).await?;
         for (name, content) in names.iter().zip(&mut contents) {
-            if content.kind == "set" && self.discarded.matches(name) {
+            if matches!(&*content.kind, "set" | "zset") && self.discarded.matches(name) {
                 *content = Content::absent();
             } else if !TYPES.contains(&&*content.kind) {
                 content.items.clear();

@@ -9,7 +9,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use redis::{Cmd, Pipeline, Value};
 use replica::keyspace::Key;
-use resp::{Command, KeyCommand, KeyspaceCommand, Protocol, Reply, Request};
+use resp::{Command, KeyCommand, KeyspaceCommand, Protocol, Reply, Request, Score};
 use tokio::time::timeout;
 
 use super::upstream::ANSWER_TIMEOUT;
@@ -121,7 +121,15 @@ async fn run_in_redis(shared: &Shared, tie: &Tie, call: &Call) -> Result<Option<
     for argument in call.request.arguments() {
         command.arg(&argument[..]);
     }
-    let reply = forward(tie, call, command).await?;
+    let reply = match forward(tie, call, command).await {
+        // A client would repeat the command after the usual error, and it could count twice.
+        Err(reason) if call.adds() => {
+            shared.metrics.unavailable.fetch_add(1, Ordering::Relaxed);
+            let text = format!("ERR the addition may or may not count: {reason}");
+            return Ok(Some(Reply::error(&text)));
+        }
+        reply => reply?,
+    };
     if let Some(key) = guarded
         && !call.changed_names().is_empty()
         && is_sealed().await
@@ -193,6 +201,11 @@ impl Call {
         }
     }
 
+    fn adds(&self) -> bool {
+        use KeyCommand::{AddDecimal, AddInteger};
+        matches!(self.command, Command::Key(_, AddInteger(..) | AddDecimal(..)))
+    }
+
     fn deleted_names(&self) -> &[Bytes] {
         match &self.command {
             Command::Key(name, KeyCommand::Delete | KeyCommand::GetAndDelete) => {
@@ -221,6 +234,7 @@ fn reply(value: Value) -> Reply {
         Value::Nil => Reply::Null,
         Value::Okay => Reply::OK,
         Value::Int(number) => Reply::Integer(number),
+        Value::Double(number) => Reply::Score(Score(number)),
         Value::BulkString(bytes) => bytes.into(),
         Value::SimpleString(text) => match STATUS_WORDS.into_iter().find(|word| *word == text) {
             Some(word) => Reply::Status(word),

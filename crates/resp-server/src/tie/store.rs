@@ -6,11 +6,12 @@ use std::time::Duration;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use redis::Pipeline;
 use replica::keyspace::{self, Condition, Expiry, Key, Keyspace, KeyspaceError};
-use replica::keyspace::{Kind, Ttl};
-use resp::{ARGUMENTS_MAX, Protocol};
+use replica::keyspace::{Kind, ScoreIf, Ttl};
+use resp::{ARGUMENTS_MAX, Protocol, Score};
 use tokio::task::coop::consume_budget;
 
 use super::{Upstream, scripts};
+use crate::execute::kind_name;
 use crate::limits::COMMAND_BYTES_MAX;
 
 /// Keys in one request to Redis, which serves no other client meanwhile.
@@ -29,7 +30,7 @@ const BATCH_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) const ABSENT: &str = "none";
 
 /// The types that the cluster can hold.
-pub(super) const TYPES: [&str; 3] = ["string", "hash", "set"];
+pub(super) const TYPES: [&str; 4] = ["string", "hash", "set", "zset"];
 
 /// A key as Redis describes it.
 pub(super) struct Content {
@@ -37,7 +38,8 @@ pub(super) struct Content {
     pub(super) kind: String,
     /// -1 if it does not expire.
     ttl_ms: i64,
-    /// The string, the members, or the fields with their values. Empty if it cannot be copied.
+    /// The string, the members, the fields with their values, or the members with their scores.
+    /// Empty if it cannot be copied.
     pub(super) items: Vec<Vec<u8>>,
 }
 
@@ -112,7 +114,7 @@ impl Store<'_> {
             Self::Cluster(keys) => {
                 let kind = |at: usize| async move {
                     let kind = keys.kind(Key { database, name: &names[at] }).await?;
-                    Ok(kind.map_or(ABSENT, type_name).to_owned())
+                    Ok(kind.map_or(ABSENT, kind_name).to_owned())
                 };
                 for_each_key(names.len(), kind).await
             }
@@ -196,6 +198,10 @@ async fn read_key(keys: &Keyspace, key: Key<'_>) -> keyspace::Result<Content> {
             pairs.map(|pairs| pairs.into_iter().flat_map(<[_; 2]>::from).collect())
         }
         Kind::Set => keys.members(key).await,
+        Kind::SortedSet => {
+            let as_items = |(member, score)| [member, Score(score).to_string().into_bytes()];
+            keys.scores(key).await.map(|scores| scores.into_iter().flat_map(as_items).collect())
+        }
     };
     let items = match items {
         Err(KeyspaceError::WrongType) => Vec::new(),
@@ -206,7 +212,7 @@ async fn read_key(keys: &Keyspace, key: Key<'_>) -> keyspace::Result<Content> {
         Ttl::Expires { in_ms, .. } if !items.is_empty() => in_ms.try_into().unwrap_or(i64::MAX),
         Ttl::Absent | Ttl::Never | Ttl::Expires { .. } => return Ok(Content::absent()),
     };
-    Ok(Content { kind: type_name(kind).to_owned(), ttl_ms, items })
+    Ok(Content { kind: kind_name(kind).to_owned(), ttl_ms, items })
 }
 
 /// No client reads the key meanwhile, so the steps need not be atomic.
@@ -224,18 +230,16 @@ async fn write_key(keys: &Keyspace, key: Key<'_>, content: &Content) -> keyspace
         let pairs = part.chunks_exact(2).map(|pair| (pair[0], pair[1]));
         match content.kind.as_str() {
             "hash" => keys.hash_set(key, &pairs.collect::<Vec<_>>()).await?,
+            "zset" => {
+                let scored = |(member, score)| Some((member, Score::parse(score).ok()?.0));
+                let scores = pairs.map(scored).collect::<Option<Vec<_>>>();
+                let scores = scores.ok_or(KeyspaceError::NotAFloat)?;
+                keys.set_scores(key, &scores, ScoreIf::ALWAYS).await?.added
+            }
             _ => keys.add_members(key, part).await?,
         };
     }
     keys.expire(key, expiry, Default::default()).await.map(drop)
-}
-
-const fn type_name(kind: Kind) -> &'static str {
-    match kind {
-        Kind::String => "string",
-        Kind::Hash => "hash",
-        Kind::Set => "set",
-    }
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]

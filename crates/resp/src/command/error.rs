@@ -32,6 +32,9 @@ pub enum CommandError {
     /// An argument must be a number of 64 bits.
     #[error("ERR value is not an integer or out of range")]
     NotAnInteger,
+    /// A score is no number.
+    #[error("ERR value is not a valid float")]
+    NotAFloat,
     /// A time is too large, or not positive in a command that writes a value.
     #[error("ERR invalid expire time in '{0}' command")]
     ExpireTime(String),
@@ -70,6 +73,7 @@ impl CommandError {
             | Self::Syntax
             | Self::Unsupported(_)
             | Self::NotAnInteger
+            | Self::NotAFloat
             | Self::ExpireTime(_)
             | Self::Cursor
             | Self::Database

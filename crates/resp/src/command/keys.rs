@@ -75,9 +75,28 @@ pub(super) fn parser(command: &[u8]) -> Option<Parser> {
         b"smembers" => |it| Ok(Key(it.name()?, One::SetMembers)),
         b"sismember" => |it| Ok(Key(it.name()?, One::SetContains(it.required()?))),
         b"scard" => |it| Ok(Key(it.name()?, One::SetLength)),
-        _ => return None,
+
+        b"incr" => |it| Ok(Key(it.name()?, One::AddInteger(None, 1))),
+        b"decr" => |it| Ok(Key(it.name()?, One::AddInteger(None, -1))),
+        b"incrby" => |it| add_integer(it, Some),
+        b"decrby" => |it| add_integer(it, i64::checked_neg),
+        b"incrbyfloat" => |it| Ok(Key(it.name()?, One::AddDecimal(None, it.required()?))),
+        b"hincrby" => |it| {
+            let [key, field, amount] = it.exactly()?;
+            Ok(Key(name(key)?, One::AddInteger(Some(field), integer(&amount)?)))
+        },
+        b"hincrbyfloat" => {
+            |it| Ok(Key(it.name()?, One::AddDecimal(Some(it.required()?), it.required()?)))
+        }
+        _ => return super::sorted_sets::parser(command),
     };
     Some(parser)
+}
+
+fn add_integer(arguments: &mut Arguments, signed: fn(i64) -> Option<i64>) -> Parsed {
+    let [key, amount] = arguments.exactly()?;
+    let amount = signed(integer(&amount)?).ok_or(CommandError::NotAnInteger)?;
+    Ok(Command::Key(name(key)?, KeyCommand::AddInteger(None, amount)))
 }
 
 fn one_or_many(

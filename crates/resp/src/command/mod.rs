@@ -5,6 +5,7 @@ mod connection;
 mod error;
 mod keys;
 mod scripts;
+mod sorted_sets;
 
 use bytes::Bytes;
 
@@ -12,6 +13,7 @@ use crate::{Pattern, Protocol, Request};
 use arguments::Arguments;
 pub use error::CommandError;
 pub use scripts::{LockStep, ReplyStyle, Script};
+pub use sorted_sets::{Score, ScoreOptions, ScoreRange, Selection, SortedSetCommand};
 
 /// Longest name of a key, channel or client, and longest pattern. Session stores need about 100
 /// bytes. It also bounds the time that one pattern takes for one name.
@@ -97,6 +99,12 @@ pub enum KeyCommand {
     SetContains(Bytes),
     /// `SCARD`
     SetLength,
+    /// `INCR`, `INCRBY`, `DECR`, `DECRBY`; with a field, `HINCRBY`.
+    AddInteger(Option<Bytes>, i64),
+    /// `INCRBYFLOAT`; with a field, `HINCRBYFLOAT`. The amount is not checked yet.
+    AddDecimal(Option<Bytes>, Bytes),
+    /// `ZADD` and its relatives.
+    SortedSet(SortedSetCommand),
 }
 
 /// A command for several keys, or for the whole cluster.

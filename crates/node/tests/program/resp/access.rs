@@ -107,7 +107,7 @@ fn beside_a_redis_port_http_serves_only_probes_and_metrics() {
 fn names_and_values_reach_no_log_and_no_metric() {
     let mut node = Node::alone(&[("RUST_LOG", "trace"), ("REPLICA__RESP__FINAL", "*")]);
     let mut client = node.client();
-    let too_large = format!("SET hidden:4 {}", "x".repeat(1 << 20));
+    let too_large = format!("SET hidden:4 {}", "x".repeat(2 << 20));
     for line in [
         "SET hidden:1 hidden PX 1",
         "HSET hidden:2 hidden hidden",

@@ -116,7 +116,7 @@ fn a_transaction_runs_its_commands_at_exec_or_not_at_all() {
             ("EXEC", "[OK -ERR syntax error PONG [1 nil] 1]"),
             ("MULTI", "OK"),
             ("DEL a", "QUEUED"),
-            ("INCR a", "-ERR unknown command 'incr'"),
+            ("LPOP a", "-ERR unknown command 'lpop'"),
             ("EXEC", "-EXECABORT"),
             ("MULTI", "OK"),
             ("DEL a", "QUEUED"),
@@ -126,6 +126,70 @@ fn a_transaction_runs_its_commands_at_exec_or_not_at_all() {
             ("GET a", "1"),
         ],
     );
+}
+
+#[test]
+fn additions_are_exact_up_to_their_limits() {
+    let node = Node::alone(&[]);
+    let mut client = node.client();
+    let highest = i64::MAX.to_string();
+    // More than the totals of a counter can hold.
+    for _ in 0..4 {
+        expect(
+            &mut client,
+            &[
+                (&format!("INCRBY a {highest}"), &highest),
+                ("INCR a", "-ERR increment or decrement would overflow"),
+                (&format!("DECRBY a {highest}"), "0"),
+                (&format!("HINCRBY h f {highest}"), &highest),
+                (&format!("HINCRBY h f -{highest}"), "0"),
+            ],
+        );
+    }
+    expect(
+        &mut client,
+        &[
+            (&format!("SET a -{highest}"), "OK"),
+            (&format!("INCRBY a {highest}"), "0"),
+            (&format!("INCRBY a {highest}"), &highest),
+            ("GET a", &highest),
+            (&format!("DECRBY b {}", i64::MIN), "-ERR"),
+            ("INCRBYFLOAT b 0.1", "0.1"),
+            ("INCRBYFLOAT b 0.2", "0.3"),
+            ("INCR b", "-ERR value is not an integer"),
+            ("INCRBYFLOAT b inf", "-ERR value is not a valid float"),
+            ("INCRBYFLOAT b 0.7", "1"),
+            ("APPEND b 0", "2"),
+            ("INCR b", "11"),
+            ("ZADD z nan a", "-ERR value is not a valid float"),
+            ("ZADD z INCR 1 a", "-ERR Unsupported option"),
+            ("ZADD z 0.1 a -0 b 1e300 c", "3"),
+            ("ZRANGE z 0 -1 WITHSCORES", "[b 0 a 0.1 c 1e300]"),
+        ],
+    );
+}
+
+#[test]
+fn the_limit_of_a_key_is_configured_and_named() {
+    let value = |bytes| "x".repeat(bytes);
+    for (variables, max) in
+        [(&[][..], 1_280 << 10), (&[("REPLICA__RESP__KEY_BYTES_MAX", "2MiB")], 2 << 20)]
+    {
+        let node = Node::alone(variables);
+        let mut client = node.client();
+        assert_eq!(client.call(["SET", "a", &value(max)]).unwrap(), Reply::ok());
+        assert_eq!(client.call(["HSET", "b", "f", &value(1 << 20)]).unwrap(), Reply::Integer(1));
+        for refused in [
+            &["SET", "a", &value(max + 1)][..],
+            &["APPEND", "a", "x"],
+            &["HSET", "b", "g", &value(1 << 20)],
+            &["SADD", "c", &value(max + 1)],
+        ] {
+            let reply = client.call(refused).unwrap().to_string();
+            assert!(reply.ends_with("raise resp.key_bytes_max"), "{}: {reply}", refused[0]);
+        }
+        expect(&mut client, &[("STRLEN a", &max.to_string()), ("HLEN b", "1"), ("EXISTS c", "0")]);
+    }
 }
 
 #[test]
@@ -154,7 +218,12 @@ fn subscribers_get_messages_in_both_versions() {
 fn discarded_sets_store_nothing_and_final_names_stay_deleted() {
     let node = Node::alone(&[("REPLICA__RESP__FINAL", "sess:*, session:*")]);
     let mut client = node.client();
-    expect(&mut client, &[("SADD spring:session:expirations:17 a", "0"), ("DBSIZE", "0")]);
+    let discarded = [
+        ("SADD spring:session:expirations:17 a", "0"),
+        ("ZADD spring:session:expirations:18 1 a", "0"),
+    ];
+    expect(&mut client, &discarded);
+    expect(&mut client, &[("DBSIZE", "0")]);
     for (name, after) in
         [("sess:1", Reply::Null), ("session:1", Reply::Null), ("x", Reply::bulk("late"))]
     {

@@ -16,19 +16,30 @@ use super::support::{
     MODES, cluster_commands, start_all, wait_until_connected, writes_missing_an_owner,
 };
 
-const COMMANDS: u64 = 800;
+const COMMANDS: u64 = 1_200;
 
 const UNLOCK: &str = r#"if redis.call("get",KEYS[1]) == ARGV[1] then return redis.call("del",KEYS[1]) else return 0 end"#;
 
 /// Each kind of value is mostly under two of these names.
-const NAMES: [&[u8]; 8] =
-    [b"sess:1", b"sess:2", b"hash:1", b"hash\xff\0\r\n", b"set:1", b"set:*", b"", &[b'n'; 1_024]];
+const NAMES: [&[u8]; 10] = [
+    b"sess:1",
+    b"sess:2",
+    b"hash:1",
+    b"hash\xff\0\r\n",
+    b"set:1",
+    b"set:*",
+    b"zset:1",
+    b"zset:2",
+    b"",
+    &[b'n'; 1_024],
+];
 
 /// Values, fields and members.
 const WORDS: [&[u8]; 7] = [b"", b"a", b"b", b"7", "é".as_bytes(), b"\xff\0\r\n", &[b'w'; 200]];
 
 /// Commands with their weight. `$k` is a name of the command's kind, `$w` a word, `$s` and `$ms`
-/// are durations, `$at` and `$msat` times. `a|b` is one of both, and nothing is left out.
+/// are durations, `$at` and `$msat` times, `$i` an integer, `$f` a fraction, `$z` a score and `$b`
+/// a bound of scores. `a|b` is one of both, and nothing is left out.
 const STRINGS: &[(u32, &str)] = &[
     (6, "GET $k"),
     (4, "SET $k $w |NX|XX |GET |KEEPTTL"),
@@ -38,7 +49,13 @@ const STRINGS: &[(u32, &str)] = &[
     (1, "SET $k $w |GET PXAT $msat"),
     (1, "SETEX $k $s $w"),
     (1, "PSETEX $k $ms $w"),
-    (2, "SETNX|GETSET|APPEND $k $w"),
+    (2, "SETNX|GETSET $k $w"),
+    // Another digit could make a fraction that Redis does not store exactly.
+    (1, "APPEND $k $text"),
+    (5, "SET $k $i |KEEPTTL"),
+    (5, "INCR|DECR $k"),
+    (5, "INCRBY|DECRBY $k $i"),
+    (3, "INCRBYFLOAT $k $i|$f"),
     (2, "STRLEN|GETDEL|GETEX $k"),
     (1, "GETEX $k PERSIST"),
     // Redis looks at the key before it refuses a time.
@@ -55,6 +72,9 @@ const HASHES: &[(u32, &str)] = &[
     (2, "HGET|HEXISTS $k $w"),
     (1, "HMGET $k $w $w $w"),
     (4, "HDEL $k $w |$w |$w"),
+    (2, "HSET $k $w $i"),
+    (6, "HINCRBY $k $w $i"),
+    (3, "HINCRBYFLOAT $k $w $i|$f"),
 ];
 
 const SETS: &[(u32, &str)] = &[
@@ -63,6 +83,26 @@ const SETS: &[(u32, &str)] = &[
     (4, "SMEMBERS|SMEMBERS|SCARD $k"),
     (1, "SISMEMBER $k $w"),
 ];
+
+const SORTED_SETS: &[(u32, &str)] = &[
+    (4, "ZADD $k $z $w $z $w $z $w"),
+    (5, "ZADD $k ||NX|XX ||GT|LT |CH $z $w"),
+    (1, "ZADD $k |XX |GT|LT |ch $z $w $z $w"),
+    (3, "ZREM $k $w |$w |$w"),
+    (1, "ZREMRANGEBYSCORE $k $b $b"),
+    (2, "ZSCORE $k $w"),
+    (1, "ZCARD $k"),
+    (1, "ZCOUNT $k $b $b"),
+    (2, "ZRANGE|ZREVRANGE $k $i $i |WITHSCORES"),
+    (2, "ZRANGE $k 0 -1 |REV WITHSCORES"),
+    (1, "ZRANGE $k $b $b BYSCORE |REV |WITHSCORES"),
+    (2, "ZRANGEBYSCORE|ZREVRANGEBYSCORE $k $b $b |WITHSCORES"),
+    (1, "ZRANGEBYSCORE $k -inf $b LIMIT $i $i"),
+    (1, "ZREVRANGEBYSCORE $k +inf $b LIMIT 0|1 $i |WITHSCORES"),
+];
+
+/// Every version of Redis prints these alike.
+const SCORES: [&str; 8] = ["-inf", "-1.5", "0", "1", "1.0", "2.25", "1.798500000123E12", "+inf"];
 
 const ANY: &[(u32, &str)] = &[
     (20, "DEL|UNLINK $k |$k"),
@@ -86,8 +126,8 @@ struct Commands {
 
 impl Commands {
     fn draw(&mut self) -> Vec<Vec<u8>> {
-        let kind = self.rng.usize(..4);
-        let table = [STRINGS, HASHES, SETS, ANY][kind];
+        let kind = self.rng.usize(..5);
+        let table = [STRINGS, HASHES, SETS, SORTED_SETS, ANY][kind];
         let weighted = table.iter().flat_map(|(weight, text)| (0..*weight).map(move |_| *text));
         let template = self.rng.choice(weighted.collect::<Vec<_>>()).unwrap();
         let mut command = Vec::new();
@@ -107,18 +147,26 @@ impl Commands {
 
     fn argument(&mut self, word: &str, kind: usize) -> Vec<u8> {
         // No key expires during a run, unless at once. Absolute times are far from relative ones,
-        // so that `GT` and `LT` do not depend on the clock.
+        // so that `GT` and `LT` do not depend on the clock. Most are beyond 30 days.
         let hours = self.rng.i64(100..110);
         let is_past = self.rng.u8(..8) == 0;
-        let relative = if is_past { self.rng.i64(-1..=0) } else { (hours + 100) * 3_600 };
+        let relative = if is_past { self.rng.i64(-1..=0) } else { (hours + 1_000) * 3_600 };
         let absolute =
-            self.began + 3_600 * if is_past { -1 } else { hours + 200 * self.rng.i64(0..=1) };
+            self.began + 3_600 * if is_past { -1 } else { hours + 2_000 * self.rng.i64(0..=1) };
         match word {
-            "$k" if kind < 3 && self.rng.u8(..6) > 0 => {
+            "$k" if kind < 4 && self.rng.u8(..6) > 0 => {
                 NAMES[2 * kind + self.rng.usize(..2)].into()
             }
             "$k" => self.rng.choice(NAMES).unwrap().into(),
             "$w" => self.rng.choice(WORDS).unwrap().into(),
+            "$text" => self.rng.choice(WORDS).filter(|it| *it != b"7").unwrap_or_default().into(),
+            "$i" => self.rng.i64(-4..=4).to_string().into(),
+            "$f" => self.rng.choice(["0.5", "-1.25", "2.0", "75e-2"]).unwrap().into(),
+            "$z" => self.rng.choice(SCORES).unwrap().into(),
+            "$b" => [self.rng.choice(["", "("]), self.rng.choice(SCORES)]
+                .map(Option::unwrap)
+                .concat()
+                .into(),
             "$s" => relative.to_string().into(),
             "$ms" => (relative * 1_000).to_string().into(),
             "$at" => absolute.to_string().into(),

@@ -134,7 +134,12 @@ fn with_persistence_the_keys_of_a_node_alone_survive_its_restart() {
     let variables = [("REPLICA__PERSISTENCE__DIR", folder.path().to_str().unwrap())];
     let mut node = Node::alone(&variables);
     expect(&mut node.client(), &[("SET a 1 EX 999", "OK"), ("SET b 2", "OK"), ("DEL b", "1")]);
+    let large = format!("SET large {} EX 9999999", "x".repeat(1 << 20));
+    expect(&mut node.client(), &[(&large, "OK"), ("INCR c", "1"), ("ZADD d 2 member", "1")]);
     node.process.signal(Signal::TERM).unwrap();
     assert_eq!(exit_code(&mut node.process), Some(0));
-    expect(&mut Node::alone(&variables).client(), &[("MGET a b", "[1 nil]")]);
+    expect(
+        &mut Node::alone(&variables).client(),
+        &[("MGET a b c", "[1 nil 1]"), ("STRLEN large", "1048576"), ("ZSCORE d member", "2")],
+    );
 }

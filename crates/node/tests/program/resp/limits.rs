@@ -37,7 +37,7 @@ fn too_large_a_name_reply_transaction_or_subscription_is_only_an_error() {
         &mut node.client(),
         &[
             (&format!("GET {}", "n".repeat(1_025)), "-ERR a name or pattern is longer than 1024"),
-            (&format!("SET a {}", "x".repeat(MIB)), "-ERR"),
+            (&format!("SET a {}", "x".repeat(2 * MIB)), "-ERR"),
             (&format!("SET a {}", "x".repeat(VALUE_BYTES)), "OK"),
             (&format!("MGET{}", " a".repeat(100)), "-ERR the reply would exceed"),
             (&format!("SUBSCRIBE{channels}"), "-ERR a connection has at most 1024"),

@@ -114,6 +114,7 @@ fn until_the_move_both_sides_see_the_same_keys_and_messages() {
     assert_eq!(new.run("TYPE h").unwrap(), Reply::Status("hash".to_owned()));
     new.run("HELLO 3").unwrap();
     expect(&mut new, &[("HGETALL h", "{user=eve}"), ("SMEMBERS s", "~[1]"), ("GET x", "nil")]);
+    expect(&mut new, &[("ZADD z 1.5 a", "1"), ("ZRANGE z 0 0 WITHSCORES", "[[a 1.5]]")]);
     expect(&mut old, &[("DBSIZE", "0"), ("SELECT 3", "OK"), ("HGET h user", "eve")]);
     assert_eq!(node.metric(FORWARDING), 1);
 
@@ -144,13 +145,14 @@ fn keys_move_in_and_back_with_their_times_and_logouts() {
             ("HSET sess:hash user ada theme dark", "2"),
             ("EXPIRE sess:hash 3600", "1"),
             ("SADD sess:set 1 2", "2"),
+            ("ZADD sess:sorted 0.1 a -inf b", "2"),
         ],
     );
     let node = Node::alone(&[(MOVE_FROM, &redis.url())]);
     let report = succeed(&node, "move-in --match sess:*");
     let left = ["1 list \"sess:jobs:*\" in database 0", "1 string \"cache:*\"", "in database 20"];
     assert_has(&report, &left);
-    assert_has(&report, &["moved 5 keys"]);
+    assert_has(&report, &["moved 6 keys"]);
     assert!(!report.contains("secret"), "{report}");
     assert_has(&succeed(&node, "move-in"), &["nothing to move"]);
     assert_eq!(node.metric(FORWARDING), 0);
@@ -160,7 +162,8 @@ fn keys_move_in_and_back_with_their_times_and_logouts() {
     expect(&mut new, &[("TTL sess:secret2", "-1"), ("GET sess:empty", ""), ("DBSIZE", "3")]);
     expect(&mut new, &[("DEL sess:secret2", "1"), ("SET sess:new kim", "OK"), ("SELECT 15", "OK")]);
     expect(&mut new, &[("HGETALL sess:hash", "[theme dark user ada]"), ("SREM sess:set 1", "1")]);
-    expect(&mut new, &[("HDEL sess:hash theme", "1")]);
+    expect(&mut new, &[("HDEL sess:hash theme", "1"), ("INCRBY sess:count 7", "7")]);
+    expect(&mut new, &[("ZSCORE sess:sorted a", "0.1"), ("ZADD sess:sorted 2.5 a", "0")]);
     assert_lives_an_hour(&mut new, "sess:hash");
 
     let refusal = fail(&node, "move-back");
@@ -169,7 +172,7 @@ fn keys_move_in_and_back_with_their_times_and_logouts() {
     let mut old = redis.client().unwrap();
     expect(&mut old, &[("MGET sess:secret2 sess:new", "[bob nil]")]);
     let report = succeed(&node, "move-back --delete-stale --match sess:*");
-    assert_has(&report, &["moved 5 keys and deleted 1 stale"]);
+    assert_has(&report, &["moved 7 keys and deleted 1 stale"]);
     assert_lives_an_hour(&mut old, "sess:secret1");
     expect(&mut old, &[("MGET sess:secret2 sess:new cache:secret3", "[nil kim page]")]);
     expect(
@@ -177,6 +180,8 @@ fn keys_move_in_and_back_with_their_times_and_logouts() {
         &[("LLEN sess:jobs:secret4", "1"), ("TTL sess:new", "-1"), ("SELECT 15", "OK")],
     );
     expect(&mut old, &[("HGETALL sess:hash", "[user ada]"), ("SMEMBERS sess:set", "[2]")]);
+    expect(&mut old, &[("ZRANGE sess:sorted 0 -1 WITHSCORES", "[b -inf a 2.5]")]);
+    expect(&mut old, &[("GET sess:count", "7")]);
     assert_lives_an_hour(&mut old, "sess:hash");
     expect(&mut old, &[("DEL sess:hash", "1")]);
     expect(&mut new, &[("EXISTS sess:hash", "0")]);

@@ -1,6 +1,7 @@
 //! Commands for one name that reach several nodes at once.
 
 use test_support::resp::{Reply, RespClient};
+use test_support::wait::wait_until;
 
 use super::support::{MODES, Node, cluster_commands, start_all, writes_missing_an_owner};
 
@@ -70,6 +71,37 @@ fn first_writes_all_count(race: &mut Race) -> Result<(), String> {
     race.expect_everywhere("EXISTS set# hash# string#", "0")
 }
 
+/// The first additions create the key, each on its own node.
+fn additions_all_count(race: &mut Race) -> Result<(), String> {
+    let replies = race.at_once(["INCR count#"; 3]);
+    check(replies.contains(&"1".to_owned()), "the first one sets the expiry", &replies)?;
+    race.at_once(["EXPIRE count# 999", "INCRBY count# 10", "DECR count#"]);
+    race.expect_everywhere("GET count#", "12")?;
+    race.at_once(["INCRBYFLOAT count# 0.1"; 3]);
+    race.expect_everywhere("GET count#", "12.3")?;
+    race.at_once(["SET count# 5"]);
+    race.at_once(["INCR count#"; 3]);
+    race.expect_everywhere("GET count#", "8")?;
+    race.at_once(["HINCRBY counts# a 1", "HINCRBY counts# a 2", "HINCRBY counts# b 4"]);
+    race.at_once(["HINCRBYFLOAT counts# a 0.5", "HINCRBY counts# c 1", "HINCRBY counts# c 1"]);
+    race.expect_everywhere("HVALS counts#", "[2 3.5 4]")?;
+    race.at_once(["HSET counts# a 7", "HDEL counts# b"]);
+    race.at_once(["HINCRBY counts# b 1"]);
+    race.expect_everywhere("HVALS counts#", "[1 2 7]")
+}
+
+fn a_member_has_one_score(race: &mut Race) -> Result<(), String> {
+    race.at_once(["ZADD scores# 1 a", "ZADD scores# 2 a", "ZADD scores# 3 b"]);
+    race.expect_everywhere("ZCARD scores#", "2")?;
+    race.at_once(["ZADD scores# 4 a", "ZADD scores# 5 a", "ZREM scores# b"]);
+    let [score] = race.at_once(["ZSCORE scores# a"]);
+    race.expect_everywhere("ZRANGE scores# 0 -1 WITHSCORES", &format!("[{score} a]"))?;
+    race.at_once(["ZADD scores# 0 a"]);
+    race.expect_everywhere("ZSCORE scores# a", "0")?;
+    race.at_once(["ZREM scores# a", "ZADD scores# 1 c"]);
+    race.expect_everywhere("ZRANGE scores# 0 -1", "[c]")
+}
+
 fn nothing_but_a_creation_undoes_a_deletion(race: &mut Race) -> Result<(), String> {
     race.at_once(["SET touched# a EX 999"]);
     race.at_once(["DEL touched#", "EXPIRE touched# 9999", "SET touched# b XX"]);
@@ -117,12 +149,65 @@ fn commands_that_race_end_as_if_one_had_been_first() {
             race.round = round;
             let outcome = one_of_three_gets_a_lock(&mut race)
                 .and_then(|()| first_writes_all_count(&mut race))
+                .and_then(|()| additions_all_count(&mut race))
+                .and_then(|()| a_member_has_one_score(&mut race))
                 .and_then(|()| nothing_but_a_creation_undoes_a_deletion(&mut race))
                 .and_then(|()| a_renaming_wins_or_leaves_nothing(&mut race))
                 .and_then(|()| a_slow_request_does_not_undo_a_final_logout(&mut race));
             // The promises hold while no node is starved for 250 ms.
             let before = std::mem::replace(&mut missed, writes_missing_an_owner(&nodes));
             assert!(outcome.is_ok() || missed > before, "{mode}, round {round}: {outcome:?}");
+        }
+    }
+}
+
+/// The commands of Laravel's `RateLimiter` for a failed login; false if it is throttled. Its script
+/// for `add` acts as `SET NX`.
+fn attempt_login(client: &mut RespClient) -> bool {
+    let mut run = |command: &str| client.run(command).unwrap().to_string();
+    if run("GET login").parse().is_ok_and(|count: u32| count >= 5) && run("GET timer") != "nil" {
+        return false;
+    }
+    run("SET timer 1 NX EX 600");
+    let is_added = run("SET login 0 NX EX 600") == "OK";
+    if run("INCRBY login 1") == "1" && !is_added {
+        run("SETEX login 600 1");
+    }
+    true
+}
+
+/// The replies to `INCR` of four connections to each node, sorted.
+fn count_on_all(nodes: &[Node], each: usize) -> Vec<i64> {
+    let count = |node: &Node| {
+        let mut client = node.client();
+        let replies = (0..each).map(|_| client.run("INCR hits").unwrap().to_string());
+        replies.map(|reply| reply.parse::<i64>().expect(&reply)).collect::<Vec<_>>()
+    };
+    let mut replies: Vec<i64> = std::thread::scope(|scope| {
+        let clients = nodes.iter().flat_map(|node| [node; 4]);
+        let threads: Vec<_> = clients.map(|node| scope.spawn(move || count(node))).collect();
+        threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
+    });
+    replies.sort_unstable();
+    replies
+}
+
+#[test]
+fn a_limit_is_passed_by_at_most_one_for_each_other_node() {
+    assert_eq!(count_on_all(&[Node::alone(&[])], 50), Vec::from_iter(1..=200));
+    for mode in MODES {
+        let nodes = start_all(&mut cluster_commands(3, mode, &[]));
+        let mut clients: Vec<_> = nodes.iter().map(Node::client).collect();
+        let logins = (0..20).filter(|attempt| attempt_login(&mut clients[attempt % 3])).count();
+        let replies = count_on_all(&nodes, 50);
+        let has_total = |it: &mut RespClient| it.run("GET hits").unwrap() == Reply::bulk("600");
+        wait_until("all additions count", || clients.iter_mut().all(has_total)).unwrap();
+        // So many more than a limit got a reply within it.
+        let excess: Vec<i64> = replies.iter().zip(1..).map(|(reply, rank)| rank - reply).collect();
+        println!("{mode}: {logins} logins; a limit was passed by {:?}", excess.iter().max());
+        if writes_missing_an_owner(&nodes) == 0 {
+            assert_eq!(logins, 5, "{mode}");
+            assert!(excess.iter().all(|it| (0..=2).contains(it)), "{mode}: {replies:?}");
         }
     }
 }

@@ -214,3 +214,53 @@ pub fn replay_indexed(nodes: &[Node], listeners: &mut [RespClient]) {
     assert_eq!(b.run(&format!("SMEMBERS {}", minute())), Reply::Set(Vec::new()));
     b.run(&format!("DEL {}", minute()));
 }
+
+/// The sorted set of the expiration store, and the index of the repository for WebFlux.
+pub fn replay_sorted_expirations(nodes: &[Node]) {
+    let [mut a, mut b, mut c] = [0, 1, 2].map(|index| Instance::connect(&nodes[index]));
+    let (expirations, index) = (key("expirations"), key("index:PRINCIPAL_NAME_INDEX_NAME:eve"));
+    let save = |instance: &mut Instance, id: &str, expiry: &str| {
+        instance.write(id, &[(USER, "eve")]);
+        if instance.run(&format!("SMEMBERS {}:idx", key(id))) == Reply::Set(Vec::new()) {
+            instance.run(&format!("SADD {index} {id}"));
+            instance.run(&format!("SADD {}:idx {index}", key(id)));
+        }
+        instance.run(&format!("ZADD {expirations} {expiry} {id}"))
+    };
+    // Java prints large numbers with an exponent.
+    for (id, expiry) in [("tab", "1.7E12"), ("tv", "1.700000000001E12"), ("watch", "1.7E12")] {
+        assert_eq!(save(&mut a, id, expiry), Reply::Integer(1));
+    }
+    assert_eq!(save(&mut b, "watch", "1.9E12"), Reply::Integer(0));
+    let expired = format!("ZREVRANGEBYSCORE {expirations} 1.8E12 0.0 LIMIT 0 100");
+    assert_eq!(c.run(&expired).to_string(), "[tv tab]");
+    b.run(&format!("DEL {}", key("tv")));
+    b.run(&format!("SREM {index} tv"));
+    b.run(&format!("DEL {}:idx", key("tv")));
+    assert_eq!(b.run(&format!("ZREM {expirations} tv")), Reply::Integer(1));
+    assert_eq!(a.run(&expired).to_string(), "[tab]");
+    assert_eq!(c.run(&format!("SCARD {index}")), Reply::Integer(2));
+}
+
+/// A large session with many names, and a user with many sessions.
+pub fn replay_large(nodes: &[Node]) {
+    let mut instances = [0, 1, 2].map(|index| Instance::connect(&nodes[index]));
+    let cart = "x".repeat(300_000);
+    // Spring removes an attribute with an empty value, so its field stays.
+    for number in 0..40 {
+        let names: Vec<String> = (0..10).map(|it| format!("sessionAttr:{number}.{it}")).collect();
+        let changes: Vec<_> = names.iter().map(|name| (name.as_str(), "")).collect();
+        instances[number % 3].save("wizard", &changes);
+    }
+    instances[0].save("wizard", &[(CART, &cart)]);
+    instances[1].run(&format!("RENAME {} {}", key("wizard"), key("buyer")));
+    let session = instances[2].load("buyer");
+    assert!(session.len() == 402 && session[CART] == cart);
+
+    let [a, b, c] = &mut instances;
+    let ids: String = (0..4_500).map(|number| format!(" {number:043}")).collect();
+    assert_eq!(a.run(&format!("SADD {INDEX}robot{ids}")), Reply::Integer(4_500));
+    assert_eq!(b.run(&format!("SADD {INDEX}robot {:043} new", 7)), Reply::Integer(1));
+    assert_eq!(c.run(&format!("SREM {INDEX}robot {:043}", 4_000)), Reply::Integer(1));
+    assert_eq!(a.run(&format!("SCARD {INDEX}robot")), Reply::Integer(4_500));
+}

@@ -93,6 +93,8 @@ fn replay_all(mode: &str, variables: &[(&str, &str)]) {
     replay_hand_written_store(&nodes);
     spring::replay_plain(&nodes);
     spring::replay_indexed(&nodes, &mut listeners);
+    spring::replay_sorted_expirations(&nodes);
+    spring::replay_large(&nodes);
 }
 
 #[test]

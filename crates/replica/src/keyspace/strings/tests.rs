@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::*;
 use crate::Replica;
-use crate::keyspace::limits::{FRESH_MS, SWEEP_INTERVAL};
+use crate::keyspace::limits::{FRESH_MS, LASTING_KEYS_VERSION, SWEEP_INTERVAL};
 
 const KEY: Key<'_> = Key { database: 0, name: b"session:1" };
 
@@ -14,6 +14,7 @@ const KEY: Key<'_> = Key { database: 0, name: b"session:1" };
 async fn old_string() -> Keyspace {
     let node = Replica::local().await.unwrap();
     let keys = Keyspace::start(&node, |_| false).unwrap();
+    keys.driver().peers.set_protocol(LASTING_KEYS_VERSION - 1);
     set(&keys).await;
     node.advance_clock(Duration::from_millis(FRESH_MS));
     keys
@@ -66,6 +67,7 @@ async fn a_string_that_is_set_after_its_deletion_has_no_predecessor() {
 async fn only_a_fresh_string_that_lives_on_is_overwritten_directly() {
     let node = Replica::local().await.unwrap();
     let keys = Keyspace::start(&node, |_| false).unwrap();
+    keys.driver().peers.set_protocol(LASTING_KEYS_VERSION - 1);
     let is_direct = |expiry| keys.overwriting(KEY, b"bob", expiry).is_some();
     assert!(!is_direct(Expiry::Never), "it does not exist");
     keys.hash_set(KEY, &[(b"user", b"ada")]).await.unwrap();
