@@ -36,6 +36,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "join-2-mbit", run: slow_links::join_at_2_mbit },
     Scenario { name: "join-10-mbit", run: slow_links::join_at_10_mbit },
     Scenario { name: "join-128-kbit", run: slow_links::join_at_128_kbit },
+    Scenario { name: "join-reordered", run: slow_links::join_with_reordering },
     Scenario { name: "write-burst", run: slow_links::write_burst },
     Scenario { name: "write-far", run: slow_links::write_far },
     Scenario { name: "required-acks", run: required_acks::cut_and_shrink },

@@ -29,12 +29,33 @@ pub(super) fn join_at_128_kbit(cluster: &Cluster) -> Result<()> {
     join(cluster, 20_000, 128_000, 250)
 }
 
-/// A node joins in twice the time that the data needs, with at most this percentage of its bytes.
+/// A fast link between two regions, on which datagrams overtake each other. None is lost.
+pub(super) fn join_with_reordering(cluster: &Cluster) -> Result<()> {
+    /// What the window of one stream allows at this round trip.
+    const USABLE_BITS_PER_SECOND: u64 = 20_000_000;
+    const SESSIONS: usize = 50_000;
+    let jitter = Duration::from_micros(fastrand::u64(300..2_000));
+    let link = Link { delay: SECOND / 20, jitter, ..Link::LAN };
+    join_over(cluster, link, SESSIONS, USABLE_BITS_PER_SECOND, 150)
+}
+
 fn join(cluster: &Cluster, sessions: usize, bits_per_second: u64, percent_max: u64) -> Result<()> {
+    let delay = Duration::from_millis(fastrand::u64(1..20));
+    let link = Link { bits_per_second, delay, ..Link::LAN };
+    join_over(cluster, link, sessions, bits_per_second, percent_max)
+}
+
+/// A node joins in twice the time that the data needs, with at most this percentage of its bytes.
+fn join_over(
+    cluster: &Cluster,
+    link: Link,
+    sessions: usize,
+    bits_per_second: u64,
+    percent_max: u64,
+) -> Result<()> {
     cluster.form(1)?;
     visit(cluster, 0, sessions, VALUE_BYTES)?;
-    let delay = Duration::from_millis(fastrand::u64(1..20));
-    cluster.network.set_link(Link { bits_per_second, delay, ..Link::LAN });
+    cluster.network.set_link(link);
     let data = SESSION_BYTES * sessions as u64;
     let needed = Duration::from_millis(8_000 * data / bits_per_second);
 

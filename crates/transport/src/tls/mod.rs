@@ -37,7 +37,8 @@ use crate::error::TlsErrorKind;
 use crate::limits::{
     ACK_DELAY_MAX, CONNECTION_WINDOW_BYTES, DATAGRAM_BYTES_MAX, INCOMING_BYTES_MAX,
     INCOMING_BYTES_TOTAL_MAX, INCOMING_MAX, INITIAL_RTT, INITIAL_WINDOW_BYTES, Limits,
-    MTU_SEARCH_INTERVAL, STREAM_WINDOW_BYTES, STREAMS_MAX, UNACKNOWLEDGED_PACKETS_MAX,
+    MTU_SEARCH_INTERVAL, REORDERED_PACKETS_MAX, STREAM_WINDOW_BYTES, STREAMS_MAX,
+    UNACKNOWLEDGED_PACKETS_MAX,
 };
 use crate::name::{ClusterName, NodeName};
 use crate::tls::credentials::{Credentials, provider};
@@ -203,6 +204,7 @@ fn transport(limits: &Limits) -> Result<Arc<TransportConfig>, TlsErrorKind> {
         .max_idle_timeout(Some(IdleTimeout::try_from(limits.idle_timeout)?))
         .keep_alive_interval(Some(limits.keep_alive_interval))
         .ack_frequency_config(Some(acks))
+        .packet_threshold(REORDERED_PACKETS_MAX)
         .mtu_discovery_config(Some(mtu))
         .congestion_controller_factory(Arc::new(congestion))
         .initial_rtt(INITIAL_RTT);
