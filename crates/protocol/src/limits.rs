@@ -216,6 +216,10 @@ pub const EVICTED_KEPT_MS: u64 = 60_000;
 /// milliseconds: as after an eviction, every owner that answers has it by then (rule T6).
 pub const EXPIRED_KEPT_MS: u64 = EVICTED_KEPT_MS;
 
+/// How long the tombstone of a named key without an expiry is kept while there are too many, in
+/// milliseconds. Such a key has no idle timeout, and a lock leaves a tombstone at each release.
+pub const RECORD_KEPT_MS: u64 = 30 * 60_000;
+
 /// Percentage of the memory limit that tombstones may use. Above it, new tombstones are kept only
 /// for the idle timeout (rule T3), so that most of the memory remains for sessions.
 pub const TOMBSTONES_PERCENT: usize = 25;

@@ -7,7 +7,7 @@ use session::{EndReason, Incarnation, Session, SessionKey, Slot, Time, Tombstone
 
 use crate::limits::{
     EVICT_ABOVE_PERCENT, EVICT_PER_TICK_MAX, EVICT_SEARCH_MAX, EVICTED_KEPT_MS, EXPIRED_KEPT_MS,
-    MEMORY_PRESSURE_VALID_MS, RESERVED_ABOVE_PERCENT, TOMBSTONES_PERCENT,
+    MEMORY_PRESSURE_VALID_MS, RECORD_KEPT_MS, RESERVED_ABOVE_PERCENT, TOMBSTONES_PERCENT,
 };
 use crate::message::MemoryPressure;
 use crate::node::Node;
@@ -84,11 +84,13 @@ impl Node {
             // Rule tombstone-until-expiry (T6).
             let is_off = self.options.rules.off(Rule::TombstoneOutlastsExpiry);
             if is_off { now } else { expiry.max(now) }.plus(EXPIRED_KEPT_MS)
-        } else if self.has_many_tombstones() {
+        } else if !self.has_many_tombstones() {
+            return tombstone;
+        } else if session.header.is_record() {
+            now.plus(RECORD_KEPT_MS)
+        } else {
             // By then, every copy that was not used since has been dropped.
             purge_after(&session.header, now)
-        } else {
-            return tombstone;
         };
         Tombstone { deadline: tombstone.deadline.min(kept_until), ..tombstone }
     }

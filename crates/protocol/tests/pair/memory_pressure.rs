@@ -1,7 +1,8 @@
 //! Owners with different memory limits.
 
-use protocol::limits::{EVICTED_KEPT_MS, MEMORY_PRESSURE_VALID_MS, TICK_MS};
-use protocol::{Ack, AckReport, Commit, CommitOutcome, Options};
+use protocol::limits::{EVICTED_KEPT_MS, MEMORY_PRESSURE_VALID_MS, RECORD_KEPT_MS, TICK_MS};
+use protocol::{Ack, AckReport, Commit, CommitOutcome, Options, StateRef};
+use session::{RECORD_LIFE_MS_MAX, RECORD_USER_PREFIX};
 
 use crate::support::{IDLE_MS, Net, key, key_in, set, user};
 
@@ -199,6 +200,25 @@ fn a_short_lived_tombstone_outlasts_idle_copies() {
         assert_eq!((net.session(0, key(0)), net.session(1, key(0))), (None, None), "{cut_ms}");
         assert_eq!(net.has_ended(0, key(0)), cut_ms < IDLE_MS, "{cut_ms}");
     }
+}
+
+/// Tests rule keep-tombstones (T3): locks without an expiry do not fill the memory.
+#[test]
+fn bound_record_kept_ms() {
+    let mut net = Net::synced_with(2, |options| options.bytes_max = 40_000);
+    fill_with_tombstones(&mut net);
+    let creation = net.creation_with(1, key(0), Vec::new(), |header| {
+        header.user = Some(user(RECORD_USER_PREFIX));
+        header.hard_deadline = header.created.hlc.time().plus(RECORD_LIFE_MS_MAX);
+        header.idle_ms = RECORD_LIFE_MS_MAX;
+    });
+    net.commit(1, creation);
+    let ended = net.now;
+    net.log_out(1, key(0), Ack::Local);
+    let Some(StateRef::Ended(tombstone)) = net.node(1).store().get(key(0)) else {
+        panic!("it has ended");
+    };
+    assert_eq!(tombstone.deadline, ended.plus(RECORD_KEPT_MS));
 }
 
 /// Tests rules keep-tombstones (T3) and writer-edition (E4): an evicted session that returns after
