@@ -50,11 +50,15 @@ impl Keyspace {
         entry: &Entry,
         elements: &[&[u8]],
     ) -> Result<bool> {
-        let mut parts = parts(elements.iter().copied()).into_iter();
-        let Some(first) = parts.next() else { return Ok(true) };
+        let mut parts = parts(elements.iter().copied()).into_iter().peekable();
+        // Large elements of several nodes could together exceed a frame, so they share no record.
+        let is_small =
+            |part: &Vec<Edit>| part.iter().map(Edit::size_bytes).sum::<usize>() <= PART_BYTES;
         let has_room =
             |it: &&Record| it.is_fresh(entry.now) && it.session.size_bytes() < PART_BYTES;
-        if !self.add((key, kind), entry, entry.live.iter().find(has_room), first).await? {
+        if let Some(first) = parts.next_if(is_small)
+            && !self.add((key, kind), entry, entry.live.iter().find(has_room), first).await?
+        {
             return Ok(false);
         }
         for content in parts {
@@ -84,5 +88,27 @@ impl Keyspace {
             self.announce("del", key);
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use session::RECORD_BYTES_MAX;
+
+    use super::*;
+    use crate::Replica;
+
+    #[tokio::test]
+    async fn large_members_that_are_added_at_once_all_fit() {
+        let keys = Keyspace::start(&Replica::local().await.unwrap(), |_| false).unwrap();
+        let key = Key { database: 0, name: b"set" };
+        keys.add_members(key, &[b"small"]).await.unwrap();
+        let seen_by_all = keys.entry(key).await.unwrap();
+        for byte in 0..4 {
+            let member = vec![byte; RECORD_BYTES_MAX / 2];
+            let added = keys.insert_elements((key, Kind::Set), &seen_by_all, &[&member]).await;
+            assert_eq!(added, Ok(true));
+        }
+        assert_eq!(keys.members(key).await.unwrap().len(), 5);
     }
 }

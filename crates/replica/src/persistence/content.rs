@@ -15,7 +15,7 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use protocol::persistence::{LogRecord, LogSummary};
 use protocol::{Options, Snapshot, codec};
 use serde::Serialize;
-use session::{Delta, Time};
+use session::{Delta, RECORD_BYTES_MAX, Time};
 
 use super::file::{Reader, Unreadable};
 use crate::limits::SHARDS;
@@ -162,8 +162,45 @@ fn for_each_record(mut states: &[u8], mut take: impl FnMut(LogRecord) -> Option<
     while !states.is_empty() {
         let (length, rest) = states.split_first_chunk()?;
         let (record, rest) = rest.split_at_checked(u32::from_be_bytes(*length) as usize)?;
-        take(codec::decode(record).ok()?)?;
+        match codec::decode(record) {
+            Ok(record) => take(record)?,
+            // Only concurrent writes add up to this size. It must not cost all other sessions.
+            Err(_) if record.len() > RECORD_BYTES_MAX => tracing::warn!(
+                "a session in the log has grown to {} bytes, which cannot be loaded, so its last \
+                 writes are lost; store less, or lower resp.key_bytes_max",
+                record.len()
+            ),
+            Err(_) => return None,
+        }
         states = rest;
     }
     Some(())
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::limits::FRAME_BYTES_MAX;
+    use session::{
+        Attribute, AttributeName, AttributeValue, HybridTime, Incarnation, Session, SessionHeader,
+        SessionKey, Timestamp, VersionVector,
+    };
+
+    use super::*;
+
+    fn session_of(bytes: usize) -> Delta {
+        let created = Timestamp { hlc: HybridTime(1), incarnation: Incarnation(1) };
+        let header = SessionHeader { created, hard_deadline: Time(9), idle_ms: 9, user: None };
+        let mut session = Session::new(header);
+        let content = AttributeValue::Register(vec![7; bytes].into());
+        let attribute = Attribute { since: Some(created), content };
+        session.attributes.insert(&AttributeName::from_static("value"), &attribute);
+        session.extract(SessionKey([0; 16]), &VersionVector::new())
+    }
+
+    #[test]
+    fn a_session_that_has_outgrown_a_frame_costs_no_other_session() {
+        let records = [1, FRAME_BYTES_MAX, 2].map(session_of).map(LogRecord::Stored);
+        let read = read_sessions(&of_states(0, &records));
+        assert_eq!(read, Some((0, vec![session_of(1), session_of(2)])));
+    }
 }
