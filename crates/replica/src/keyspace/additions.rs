@@ -3,7 +3,7 @@
 //! A node makes one addition to a key at a time, and waits for all owners. So the sum that it
 //! answers lacks at most one addition of each other node.
 
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout_at};
 
 use super::entry::Entry;
 use super::limits::ADDITION_LOCKS;
@@ -73,12 +73,16 @@ impl Keyspace {
         amount: Amount,
     ) -> Result<Number> {
         let lock = usize::from(key.user().key().slot().number()) % ADDITION_LOCKS;
-        let wait_max = self.0.replica.config().resp().wait_max;
-        let turn = timeout(wait_max, self.0.additions[lock].lock()).await;
+        let until = Instant::now() + self.0.replica.config().resp().wait_max;
+        let turn = timeout_at(until, self.0.additions[lock].lock()).await;
         let _turn = turn.map_err(|_| KeyspaceError::NotReady)?;
         let mut restarts = Restarts::new();
         loop {
             let entry = self.entry_to_write(key).await?;
+            // The client may have given up and repeated the command, which would count twice.
+            if Instant::now() > until {
+                return Err(KeyspaceError::NotReady);
+            }
             self.require_upgrade("additions")?;
             let value = value_of(&entry, field)?;
             let sum = amount.added_to(value.as_deref())?;

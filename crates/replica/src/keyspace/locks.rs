@@ -67,19 +67,21 @@ impl Keyspace {
 impl SharedLock<'_> {
     /// Takes the lock alone; false if anybody else holds it. The only reader may do so too.
     pub async fn write(&self, time_ms: u64) -> Result<bool> {
-        match self.writer().await? {
+        let is_renewed = match self.writer().await? {
             Writer::Other => return Ok(false),
-            Writer::Own if self.renew_writer(time_ms).await? => return Ok(true),
-            Writer::Own | Writer::Nobody => {}
-        }
-        if self.has_other_readers().await?
-            || !self.keys.set(self.writer, self.token, after(time_ms), Condition::IfAbsent).await?
-        {
+            Writer::Own => self.renew_writer(time_ms).await?,
+            Writer::Nobody => false,
+        };
+        if !is_renewed && !self.add_writer(time_ms).await? {
             return Ok(false);
         }
+        // Also after a renewal: an earlier attempt may have failed before it looked.
         let has_other_readers = self.has_other_readers().await;
         if has_other_readers != Ok(false) {
-            self.remove_writer().await?;
+            // A writer that renews may really hold the lock, and that reader is about to yield.
+            if !is_renewed {
+                self.remove_writer().await?;
+            }
             return has_other_readers.map(|_| false);
         }
         self.remove_reader().await?;
@@ -133,6 +135,13 @@ impl SharedLock<'_> {
             Ok(Some(_)) | Err(KeyspaceError::WrongType) => Ok(Writer::Other),
             Err(error) => Err(error),
         }
+    }
+
+    async fn add_writer(&self, time_ms: u64) -> Result<bool> {
+        if self.has_other_readers().await? {
+            return Ok(false);
+        }
+        self.keys.set(self.writer, self.token, after(time_ms), Condition::IfAbsent).await
     }
 
     async fn renew_writer(&self, time_ms: u64) -> Result<bool> {
@@ -198,4 +207,25 @@ impl SharedLock<'_> {
 
 fn after(time_ms: u64) -> Expiry {
     Expiry::InMs(time_ms.try_into().unwrap_or(i64::MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Replica;
+
+    #[tokio::test]
+    async fn a_writer_that_tries_again_after_an_error_still_yields_to_a_reader() {
+        const HOUR_MS: u64 = 3_600_000;
+        let keys = Keyspace::start(&Replica::local().await.unwrap(), |_| false).unwrap();
+        let key = Key { database: 0, name: b"lock" };
+        let reader = keys.shared_lock(key, b"reader");
+        assert_eq!(reader.read(HOUR_MS).await, Ok(true));
+        // What the failed attempt has left.
+        keys.set(key, b"writer", after(HOUR_MS), Condition::IfAbsent).await.unwrap();
+        let writer = keys.shared_lock(key, b"writer");
+        assert_eq!(writer.write(HOUR_MS).await, Ok(false));
+        assert_eq!(reader.release().await, Ok(true));
+        assert_eq!(writer.write(HOUR_MS).await, Ok(true));
+    }
 }
