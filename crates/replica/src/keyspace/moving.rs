@@ -7,8 +7,18 @@ use tokio::task::coop::consume_budget;
 
 use super::reading::{Needs, slot_keys};
 use super::{DATABASES, Key, Keyspace, Result};
+use crate::Replica;
 
 impl Keyspace {
+    /// Tells this cluster from others, also after it has lost all data. It follows from the key
+    /// that signs tokens. `None` for a single node, which may have a new key at each start.
+    #[must_use]
+    pub fn cluster_mark(replica: &Replica) -> Option<u64> {
+        let is_alone = replica.config().cluster().members.len() == 1;
+        let derived = replica.shared.keys.read().derive("mark of the cluster");
+        derived.first_chunk().filter(|_| !is_alone).map(|bytes| u64::from_be_bytes(*bytes))
+    }
+
     /// The string of a key in this cluster. Unlike [`get`](Self::get), it does not wait for
     /// processes outside of it.
     pub async fn peek(&self, key: Key<'_>) -> Result<Option<Vec<u8>>> {

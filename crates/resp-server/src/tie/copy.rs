@@ -216,7 +216,7 @@ impl<'a> Copier<'a> {
 
     fn is_selected(&self, database: u8, name: &[u8]) -> bool {
         self.selected_database(database.into()).is_some()
-            && !name.starts_with(scripts::PREFIX)
+            && !name.starts_with(scripts::PREFIX.as_bytes())
             && (self.patterns.is_empty() || self.patterns.iter().any(|it| it.matches(name)))
     }
 }
@@ -229,7 +229,7 @@ impl Pages<'_> {
         if cursor == 0 {
             self.databases.pop();
         }
-        names.retain(|name| !name.starts_with(scripts::PREFIX));
+        names.retain(|name| !name.starts_with(scripts::PREFIX.as_bytes()));
         Ok(Some((database, names)))
     }
 }

@@ -95,7 +95,7 @@ impl Follower<'_> {
     async fn poll(&self) -> Result<Step, String> {
         let tie = self.tie;
         let (changes, confirmation) = self.take_report();
-        let poll = scripts::poll(tie.replica.name(), &confirmation, &changes);
+        let poll = scripts::poll(&tie.upstream.prefix, tie.replica.name(), &confirmation, &changes);
         let polled = tie.upstream.ask(0, poll, ANSWER_TIMEOUT).await;
         let (turn, id, hold) = polled.inspect_err(|_| tie.note_changes(changes))?;
         tie.handle_turn(turn);
@@ -187,8 +187,9 @@ async fn warn_of_earlier_move(tie: &Tie) {
     if Side::in_turn(tie.state().reported_turn) == Side::Cluster {
         tracing::warn!(
             "the keys of {} have moved in before, so this node does not use them; if they are still \
-             up to date, as after a rehearsal, run `INCR replica-node:turn` there once",
-            tie.upstream.name()
+             up to date, as after a rehearsal, run `INCR {}turn` there once",
+            tie.upstream.name(),
+            tie.upstream.prefix
         );
     }
 }

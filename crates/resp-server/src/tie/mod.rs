@@ -40,7 +40,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use replica::Replica;
-use replica::keyspace::Message;
+use replica::keyspace::{Keyspace, Message};
 use tokio::sync::{RwLock, broadcast, watch};
 
 pub(crate) use control::Control;
@@ -100,7 +100,10 @@ struct State {
 }
 
 impl Tie {
-    pub(crate) fn new(replica: &Replica, upstream: Upstream) -> Self {
+    pub(crate) fn new(replica: &Replica, mut upstream: Upstream) -> Self {
+        if let Some(mark) = Keyspace::cluster_mark(replica) {
+            upstream.prefix = format!("{}{mark:016x}:", scripts::PREFIX);
+        }
         Self {
             upstream,
             replica: replica.clone(),

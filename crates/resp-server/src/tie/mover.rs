@@ -68,7 +68,7 @@ pub(super) async fn run(
     };
     if outcome.is_err() {
         // Otherwise the lease ends it.
-        let _ = mover.ask::<()>(scripts::abandon(&mover.id)).await;
+        let _ = mover.ask::<()>(scripts::abandon(mover.prefix(), &mover.id)).await;
     }
     outcome
 }
@@ -164,7 +164,7 @@ impl Mover<'_> {
                 return Ok(None);
             }
             let lease_end = Instant::now() + LEASE;
-            if self.ask(scripts::begin(&self.id, turn, LEASE)).await? {
+            if self.ask(scripts::begin(self.prefix(), &self.id, turn, LEASE)).await? {
                 return Ok(Some((turn, lease_end)));
             }
             self.progress.set("waiting for another move to end".to_owned());
@@ -179,7 +179,7 @@ impl Mover<'_> {
             let next_end = Instant::now() + LEASE;
             let renew = async {
                 sleep(LEASE / 10).await;
-                self.ask::<()>(scripts::renew(&self.id, LEASE)).await
+                self.ask::<()>(scripts::renew(self.prefix(), &self.id, LEASE)).await
             };
             match timeout_at(end, renew).await {
                 Ok(Ok(())) => end = next_end,
@@ -211,7 +211,7 @@ impl Mover<'_> {
             }
             let hold = number.to_string();
             let end = Instant::now() + HOLD;
-            self.ask::<()>(scripts::begin_hold(&self.id, &hold, HOLD)).await?;
+            self.ask::<()>(scripts::begin_hold(self.prefix(), &self.id, &hold, HOLD)).await?;
             let at_last = match self.confirmations(&hold, end).await? {
                 Ok(confirmations) => confirmations,
                 Err(silent) => {
@@ -237,7 +237,7 @@ impl Mover<'_> {
     }
 
     async fn finish(&self, hold: &str, turn: u64) -> Result<bool, String> {
-        let finished = self.ask(scripts::finish(&self.id, hold, turn)).await;
+        let finished = self.ask(scripts::finish(self.prefix(), &self.id, hold, turn)).await;
         finished.map_err(|problem| format!("{problem}\nthe keys may have moved; repeat to see"))
     }
 
@@ -245,7 +245,7 @@ impl Mover<'_> {
     async fn copy_changes(&self, copier: &mut Copier<'_>, few: usize) -> Result<(), String> {
         for _ in 0..BATCHES_MAX {
             let changes: Vec<Vec<u8>> =
-                self.ask(scripts::take_changes(&self.id, BATCH_KEYS)).await?;
+                self.ask(scripts::take_changes(self.prefix(), &self.id, BATCH_KEYS)).await?;
             copier.copy_changes(&changes).await?;
             if changes.len() < few {
                 break;
@@ -290,7 +290,8 @@ impl Mover<'_> {
         loop {
             let members = self.tie.replica.status().members.into_iter().map(|it| it.name);
             let members: Vec<String> = members.filter(|name| !self.is_ignored(name)).collect();
-            let texts: Vec<String> = self.ask(scripts::confirmations(&self.id, &members)).await?;
+            let texts: Vec<String> =
+                self.ask(scripts::confirmations(self.prefix(), &self.id, &members)).await?;
             let mut confirmed = Confirmations::new();
             let mut silent = Vec::new();
             for (member, text) in members.into_iter().zip(&texts) {
@@ -307,6 +308,10 @@ impl Mover<'_> {
             }
             sleep(STEP_INTERVAL).await;
         }
+    }
+
+    fn prefix(&self) -> &str {
+        &self.tie.upstream.prefix
     }
 
     fn is_ignored(&self, node: &str) -> bool {

@@ -150,7 +150,7 @@ async fn run_in_redis(shared: &Shared, tie: &Tie, call: &Call) -> Result<Option<
 /// `None` if the keys had moved before the command. Its effect in Redis no longer matters then.
 async fn forward(tie: &Tie, call: &Call, command: Cmd) -> Result<Option<Reply>, String> {
     let mut transaction = Pipeline::new();
-    transaction.cmd("MULTI").add_command(scripts::note(&call.changes()));
+    transaction.cmd("MULTI").add_command(scripts::note(&tie.upstream.prefix, &call.changes()));
     transaction.add_command(command).cmd("EXEC");
     let sent = tie.upstream.send(call.database, call.protocol, &transaction, ANSWER_TIMEOUT);
     let outcome = sent.await.and_then(|mut replies| {

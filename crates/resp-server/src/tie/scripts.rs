@@ -7,36 +7,38 @@
 //! replica-node:hold     during a hold: its number
 //! ```
 //!
-//! All but the first expire unless the moving node renews them.
+//! All but the first expire unless the moving node renews them. A cluster puts its mark after
+//! `replica-node:`, because the applications of several clusters may share a Redis.
 
 use std::time::Duration;
 
 use redis::Cmd;
 
 /// Keys that begin like this never move.
-pub(super) const PREFIX: &[u8] = b"replica-node:";
+pub(super) const PREFIX: &str = "replica-node:";
 
 /// The code of the error for a move that Redis no longer knows.
 pub(super) const LOST: &str = "MOVELOST";
 
 /// A script with the names of the keys. Its `select` does not outlast it.
 macro_rules! script {
-    ($($body:expr),+) => {{
+    ($prefix:expr, $($body:expr),+) => {{
         let mut command = redis::cmd("EVAL");
         command.arg(concat!(
-            "local call, turn, move, changed, hold = redis.call, 'replica-node:turn', \
-             'replica-node:move', 'replica-node:changed', 'replica-node:hold' call('select', 0) ",
+            "local call, turn, move, changed, hold = redis.call, KEYS[1] .. 'turn', \
+             KEYS[1] .. 'move', KEYS[1] .. 'changed', KEYS[1] .. 'hold' call('select', 0) ",
             $($body),+
         ));
-        command.arg(0);
+        command.arg(1).arg($prefix);
         command
     }};
 }
 
 /// A script that fails unless the move with this id is running. Its arguments begin at 2.
 macro_rules! script_of_move {
-    ($id:expr, $body:literal) => {{
+    ($prefix:expr, $id:expr, $body:literal) => {{
         let mut command = script!(
+            $prefix,
             "if call('hget', move, 'id') ~= ARGV[1] or call('exists', changed) == 0 then
                 return redis.error_reply('MOVELOST the move has ended')
             end ",
@@ -53,8 +55,9 @@ pub(super) fn change(database: u8, name: &[u8]) -> Vec<u8> {
 }
 
 /// Notes changed keys if a move is running. Returns the turn.
-pub(super) fn note(changes: &[Vec<u8>]) -> Cmd {
+pub(super) fn note(prefix: &str, changes: &[Vec<u8>]) -> Cmd {
     let mut command = script!(
+        prefix,
         "if #ARGV > 0 and call('exists', changed) == 1 then \
             for i = 1, #ARGV do call('sadd', changed, ARGV[i]) end \
         end \
@@ -66,8 +69,9 @@ pub(super) fn note(changes: &[Vec<u8>]) -> Cmd {
 
 /// Stores a node's confirmation and its changed keys if a move is running. Returns the turn, the id
 /// of the move and the number of the hold; the last two may be empty.
-pub(super) fn poll(node: &str, confirmation: &str, changes: &[Vec<u8>]) -> Cmd {
+pub(super) fn poll(prefix: &str, node: &str, confirmation: &str, changes: &[Vec<u8>]) -> Cmd {
     let mut command = script!(
+        prefix,
         "local now = tonumber(call('get', turn) or 0)
         if call('exists', move, changed) < 2 then return {now, '', ''} end
         for i = 3, #ARGV do call('sadd', changed, ARGV[i]) end
@@ -79,8 +83,9 @@ pub(super) fn poll(node: &str, confirmation: &str, changes: &[Vec<u8>]) -> Cmd {
 }
 
 /// Begins a move. Returns false if another one is running, or Redis knows a later turn.
-pub(super) fn begin(id: &str, turn: u64, lease: Duration) -> Cmd {
+pub(super) fn begin(prefix: &str, id: &str, turn: u64, lease: Duration) -> Cmd {
     let mut command = script!(
+        prefix,
         "local known, ours = tonumber(call('get', turn) or 0), tonumber(ARGV[2])
         if call('exists', move) == 1 or known > ours then return 0 end
         if known < ours then call('set', turn, ARGV[2]) end
@@ -94,16 +99,20 @@ pub(super) fn begin(id: &str, turn: u64, lease: Duration) -> Cmd {
     command
 }
 
-pub(super) fn renew(id: &str, lease: Duration) -> Cmd {
-    let mut command =
-        script_of_move!(id, "call('pexpire', move, ARGV[2]) call('pexpire', changed, ARGV[2])");
+pub(super) fn renew(prefix: &str, id: &str, lease: Duration) -> Cmd {
+    let mut command = script_of_move!(
+        prefix,
+        id,
+        "call('pexpire', move, ARGV[2]) call('pexpire', changed, ARGV[2])"
+    );
     command.arg(millis(lease));
     command
 }
 
 /// Returns the confirmation of each of these nodes, which may be empty.
-pub(super) fn confirmations(id: &str, nodes: &[String]) -> Cmd {
+pub(super) fn confirmations(prefix: &str, id: &str, nodes: &[String]) -> Cmd {
     let mut command = script_of_move!(
+        prefix,
         id,
         "local all = {}
         for i = 2, #ARGV do all[i - 1] = call('hget', move, 'node ' .. ARGV[i]) or '' end
@@ -114,8 +123,9 @@ pub(super) fn confirmations(id: &str, nodes: &[String]) -> Cmd {
 }
 
 /// Removes and returns up to `count` changed keys. Returns none only if there is none.
-pub(super) fn take_changes(id: &str, count: usize) -> Cmd {
+pub(super) fn take_changes(prefix: &str, id: &str, count: usize) -> Cmd {
     let mut command = script_of_move!(
+        prefix,
         id,
         "local taken = {}
         for _, key in ipairs(call('srandmember', changed, ARGV[2])) do
@@ -127,15 +137,16 @@ pub(super) fn take_changes(id: &str, count: usize) -> Cmd {
     command
 }
 
-pub(super) fn begin_hold(id: &str, number: &str, length: Duration) -> Cmd {
-    let mut command = script_of_move!(id, "call('set', hold, ARGV[2], 'px', ARGV[3])");
+pub(super) fn begin_hold(prefix: &str, id: &str, number: &str, length: Duration) -> Cmd {
+    let mut command = script_of_move!(prefix, id, "call('set', hold, ARGV[2], 'px', ARGV[3])");
     command.arg(number).arg(millis(length));
     command
 }
 
 /// Ends the move with a new turn. Returns false if the hold is over, or a changed key is left.
-pub(super) fn finish(id: &str, hold: &str, turn: u64) -> Cmd {
+pub(super) fn finish(prefix: &str, id: &str, hold: &str, turn: u64) -> Cmd {
     let mut command = script_of_move!(
+        prefix,
         id,
         "if call('get', hold) ~= ARGV[2] or call('scard', changed) > 1 then return 0 end
         call('set', turn, ARGV[3])
@@ -147,17 +158,26 @@ pub(super) fn finish(id: &str, hold: &str, turn: u64) -> Cmd {
 }
 
 /// Ends the move without a new turn.
-pub(super) fn abandon(id: &str) -> Cmd {
-    let mut command =
-        script!("if call('hget', move, 'id') == ARGV[1] then call('del', move, changed, hold) end");
+pub(super) fn abandon(prefix: &str, id: &str) -> Cmd {
+    let mut command = script!(
+        prefix,
+        "if call('hget', move, 'id') == ARGV[1] then call('del', move, changed, hold) end"
+    );
     command.arg(id);
     command
 }
 
 /// Returns the type, the time to live and the items of each key. It returns no items of another
 /// type than those below, nor more than the limits allow.
-pub(super) fn read(database: u8, names: &[Vec<u8>], bytes_max: usize, items_max: usize) -> Cmd {
+pub(super) fn read(
+    prefix: &str,
+    database: u8,
+    names: &[Vec<u8>],
+    bytes_max: usize,
+    items_max: usize,
+) -> Cmd {
     let mut command = script!(
+        prefix,
         "call('select', ARGV[1])
         local bytes_max, items_max, keys = tonumber(ARGV[2]), tonumber(ARGV[3]), {}
         for i = 4, #ARGV do
@@ -182,8 +202,9 @@ pub(super) fn read(database: u8, names: &[Vec<u8>], bytes_max: usize, items_max:
 
 /// Replaces keys. For each, add its name, type, time to live, number of items, and the items, as
 /// [`read`] returns them. A key without items is deleted.
-pub(super) fn write(id: &str, database: u8) -> Cmd {
+pub(super) fn write(prefix: &str, id: &str, database: u8) -> Cmd {
     let mut command = script_of_move!(
+        prefix,
         id,
         "call('select', ARGV[2])
         local at = 3

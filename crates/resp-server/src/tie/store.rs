@@ -129,7 +129,8 @@ impl Store<'_> {
         match self {
             Self::Redis(redis, _) => {
                 // No client could write more with one command.
-                let read = scripts::read(database, names, COMMAND_BYTES_MAX, ARGUMENTS_MAX);
+                let read =
+                    scripts::read(&redis.prefix, database, names, COMMAND_BYTES_MAX, ARGUMENTS_MAX);
                 let keys: Vec<(String, i64, Vec<Vec<u8>>)> =
                     redis.ask(0, read, BATCH_TIMEOUT).await?;
                 let content = |(kind, ttl_ms, items)| Content { kind, ttl_ms, items };
@@ -151,7 +152,7 @@ impl Store<'_> {
     ) -> Result<Vec<bool>, String> {
         match self {
             Self::Redis(redis, id) => {
-                let mut write = scripts::write(id, database);
+                let mut write = scripts::write(&redis.prefix, id, database);
                 for (name, Content { kind, ttl_ms, items }) in names.iter().zip(contents) {
                     write.arg(name).arg(kind).arg(ttl_ms).arg(items.len()).arg(items);
                 }

@@ -28,6 +28,8 @@ pub struct Upstream {
     pub(super) setting: &'static str,
     /// The turn until a side reports a later one.
     pub(super) first_turn: u64,
+    /// How the names of our own keys in this Redis begin.
+    pub(super) prefix: String,
     info: ConnectionInfo,
     /// For each database, one connection in RESP2 and one in RESP3. All clients share them.
     connections: [[Mutex<Option<MultiplexedConnection>>; 2]; DATABASES as usize],
@@ -60,6 +62,7 @@ impl Upstream {
         Ok(Self {
             setting,
             first_turn: u64::from(side == Side::Cluster),
+            prefix: super::scripts::PREFIX.to_owned(),
             info: info.set_tcp_settings(TcpSettings::default().set_nodelay(true)),
             connections: array::from_fn(|_| Default::default()),
         })
@@ -78,7 +81,7 @@ impl Upstream {
         } else if info.contains("role:slave") {
             "it is a replica; name its primary"
         } else {
-            return self.ask(0, super::scripts::note(&[]), ANSWER_TIMEOUT).await;
+            return self.ask(0, super::scripts::note(&self.prefix, &[]), ANSWER_TIMEOUT).await;
         };
         Err(format!("cannot use {}: {lacks}", self.name()))
     }

@@ -15,7 +15,7 @@ use test_support::wait::{IsOver, in_background, wait_until};
 use super::support::{
     MODES, Node, cluster_commands, command, expect, start_all, wait_until_connected,
 };
-use crate::support::{program, refused};
+use crate::support::{program, refused, run_ok};
 
 const MOVE_FROM: &str = "REPLICA__RESP__MOVE_FROM";
 const MOVE_TO: &str = "REPLICA__RESP__MOVE_TO";
@@ -234,16 +234,23 @@ fn a_move_waits_for_every_node_and_ends_with_its_command() {
 fn after_the_move_a_node_with_the_old_setting_never_goes_back_to_redis() {
     let Some(mut redis) = start_redis(&[]) else { return };
     let url = redis.url();
-    let mut commands = cluster_commands(3, MODES[0], &[(MOVE_FROM, &url)]);
+    let secret = run_ok(["secret"]);
+    let variables = [(MOVE_FROM, url.as_str()), ("REPLICA__CLUSTER__SECRET", secret.trim())];
+    let mut commands = cluster_commands(3, MODES[0], &variables);
     let mut nodes = start_all(&mut commands);
     expect(&mut nodes[0].client(), &[("SET sess:1 ada", "OK"), ("SET sess:2 bob", "OK")]);
     succeed(&nodes[0], "move-in --database 0");
     expect(&mut nodes[1].client(), &[("DEL sess:2", "1")]);
 
     // The cluster is lost, so only Redis knows of the move.
-    let alone = Node::alone(&[(MOVE_FROM, &url)]);
+    let alone = start_all(&mut cluster_commands(1, MODES[0], &variables)).remove(0);
     expect(&mut alone.client(), &[("GET sess:2", "nil")]);
     alone.process.wait_for_error("have moved in before").unwrap();
+
+    // Another application on that Redis has not moved.
+    let other = start_all(&mut cluster_commands(1, MODES[0], &[(MOVE_FROM, &url)])).remove(0);
+    expect(&mut other.client(), &[("GET sess:2", "bob")]);
+    drop(other);
 
     // Only the cluster knows of it.
     redis.process.kill().unwrap();
