@@ -17,7 +17,8 @@ use super::{Expiry, Key, Keyspace, KeyspaceError, Kind, Result, elements};
 
 impl Keyspace {
     /// True if all members can read lasting records.
-    pub(super) fn is_upgraded(&self) -> bool {
+    #[must_use]
+    pub fn is_upgraded(&self) -> bool {
         self.driver().peers.protocol() >= LASTING_KEYS_VERSION
             || self.0.has_seen_lasting.load(Ordering::Relaxed)
     }

@@ -82,6 +82,11 @@ impl Mover<'_> {
             return Ok(format!("nothing to move: {}", self.result()));
         }
         tie.upstream.check().await?;
+        if request.to == Side::Cluster && !shared.keyspace.is_upgraded() {
+            return Err("the cluster cannot hold all kinds of keys yet; upgrade all nodes, run \
+                        `replica-node upgrade`, and repeat"
+                .to_owned());
+        }
         let redis = Store::Redis(&tie.upstream, &self.id);
         let cluster = Store::Cluster(&shared.keyspace);
         let mut copier = match request.to {
@@ -206,6 +211,10 @@ impl Mover<'_> {
         for number in 1..=HOLDS_MAX {
             self.copy_changes(copier, BATCH_KEYS / 2).await?;
             self.refuse_loss(copier).await?;
+            // An instance may have connected during the copy.
+            if self.request.to == Side::Cluster && !self.request.ignores_clients {
+                self.refuse_other_clients().await?;
+            }
             if !self.catch_up(Instant::now() + NODES_TIMEOUT).await {
                 return Err("a node lacks keys; see `replica-node status`, and repeat".to_owned());
             }

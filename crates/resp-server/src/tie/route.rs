@@ -153,19 +153,24 @@ async fn forward(tie: &Tie, call: &Call, command: Cmd) -> Result<Option<Reply>, 
     transaction.cmd("MULTI").add_command(scripts::note(&tie.upstream.prefix, &call.changes()));
     transaction.add_command(command).cmd("EXEC");
     let sent = tie.upstream.send(call.database, call.protocol, &transaction, ANSWER_TIMEOUT);
+    let mut was_too_late = false;
     let outcome = sent.await.and_then(|mut replies| {
         let executed = replies.pop();
         // These say why Redis has refused the transaction.
         replies.into_iter().try_for_each(|queued| tie.upstream.parse::<()>(queued))?;
         let results = executed.and_then(|it| it.into_sequence().ok()).unwrap_or_default();
         let mut results = results.into_iter();
-        tie.handle_turn(tie.upstream.parse(results.next().unwrap_or_default())?);
+        let turn = tie.upstream.parse(results.next().unwrap_or_default())?;
+        was_too_late = Side::in_turn(turn) == Side::Cluster;
+        tie.handle_turn(turn);
         Ok(results.next().unwrap_or_default())
     });
-    match tie.side() {
-        Side::Redis => outcome.map(|value| Some(reply(value))),
-        Side::Cluster => Ok(None),
+    // An addition that ran before the move was copied, and must not run again.
+    let may_repeat = was_too_late || !call.adds();
+    if tie.side() == Side::Cluster && may_repeat {
+        return Ok(None);
     }
+    outcome.map(|value| Some(reply(value)))
 }
 
 impl Call {
