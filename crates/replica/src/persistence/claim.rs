@@ -66,7 +66,13 @@ impl Claim {
 
     /// Reads the file. If this is true, the next owner finds all that was synced before.
     pub(super) fn is_held(&self) -> bool {
-        fs::read(&self.path).is_ok_and(|content| content.starts_with(&self.token))
+        match fs::read(&self.path) {
+            Ok(content) => content.starts_with(&self.token),
+            // Other errors, such as too many open files, say nothing about the owner.
+            Err(error) => {
+                !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::StaleNetworkFileHandle)
+            }
+        }
     }
 }
 

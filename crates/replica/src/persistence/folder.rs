@@ -156,7 +156,10 @@ impl Folder {
         if self.is_locked() {
             return Ok(());
         }
-        self.lock = None;
+        // The files now belong to the process that has taken over, even after it has ended.
+        if self.lock.is_some() {
+            return Err(io::Error::new(ErrorKind::WouldBlock, IN_USE));
+        }
         create_private_dir(&self.path, sync_dir)?;
         let path = self.path.join(LOCK);
         // On a read-only disk, the log can still be read.
