@@ -60,10 +60,14 @@ pub(crate) const MTU_SEARCH_INTERVAL: Duration = Duration::from_secs(60 * 60);
 /// wait for [`ACK_DELAY_MAX`].
 pub(crate) const INITIAL_WINDOW_BYTES: u64 = 8 * DATAGRAM_BYTES_MAX as u64;
 
-/// A packet counts as lost when this many later ones have arrived, or when it is an eighth of a round
-/// trip late. With QUIC's usual 3, a jitter of 0.3 ms on a fast link looks like constant loss, and
-/// the congestion window stays at its minimum. A quinn receiver drops packets that are later still.
+/// A packet counts as lost when this many later ones have arrived. With QUIC's usual 3, a jitter of
+/// 0.3 ms on a fast link looks like constant loss, and the congestion window stays at its minimum.
+/// A quinn receiver drops packets that are later still.
 pub(crate) const REORDERED_PACKETS_MAX: u32 = 128;
+
+/// A packet that was overtaken also counts as lost this many round trips after it was sent. The
+/// usual 9/8 is too short: a peer that waits for its own congestion window acknowledges late.
+pub(crate) const LOST_AFTER_ROUND_TRIPS: f32 = 1.5;
 
 /// Bytes read from a stream at once.
 pub(crate) const READ_CHUNK_BYTES: usize = 64 * 1024;

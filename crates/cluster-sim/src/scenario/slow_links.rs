@@ -31,8 +31,9 @@ pub(super) fn join_at_128_kbit(cluster: &Cluster) -> Result<()> {
 
 /// A fast link between two regions, on which datagrams overtake each other. None is lost.
 pub(super) fn join_with_reordering(cluster: &Cluster) -> Result<()> {
-    /// What the window of one stream allows at this round trip.
-    const USABLE_BITS_PER_SECOND: u64 = 20_000_000;
+    /// Half of what the window of one stream allows. quinn drops a packet that overtakes the
+    /// handshake, and the congestion window then grows slowly.
+    const USABLE_BITS_PER_SECOND: u64 = 10_000_000;
     const SESSIONS: usize = 50_000;
     let jitter = Duration::from_micros(fastrand::u64(300..2_000));
     let link = Link { delay: SECOND / 20, jitter, ..Link::LAN };

@@ -36,9 +36,9 @@ use crate::endpoint::identify::AnyNode;
 use crate::error::TlsErrorKind;
 use crate::limits::{
     ACK_DELAY_MAX, CONNECTION_WINDOW_BYTES, DATAGRAM_BYTES_MAX, INCOMING_BYTES_MAX,
-    INCOMING_BYTES_TOTAL_MAX, INCOMING_MAX, INITIAL_RTT, INITIAL_WINDOW_BYTES, Limits,
-    MTU_SEARCH_INTERVAL, REORDERED_PACKETS_MAX, STREAM_WINDOW_BYTES, STREAMS_MAX,
-    UNACKNOWLEDGED_PACKETS_MAX,
+    INCOMING_BYTES_TOTAL_MAX, INCOMING_MAX, INITIAL_RTT, INITIAL_WINDOW_BYTES,
+    LOST_AFTER_ROUND_TRIPS, Limits, MTU_SEARCH_INTERVAL, REORDERED_PACKETS_MAX,
+    STREAM_WINDOW_BYTES, STREAMS_MAX, UNACKNOWLEDGED_PACKETS_MAX,
 };
 use crate::name::{ClusterName, NodeName};
 use crate::tls::credentials::{Credentials, provider};
@@ -205,6 +205,7 @@ fn transport(limits: &Limits) -> Result<Arc<TransportConfig>, TlsErrorKind> {
         .keep_alive_interval(Some(limits.keep_alive_interval))
         .ack_frequency_config(Some(acks))
         .packet_threshold(REORDERED_PACKETS_MAX)
+        .time_threshold(LOST_AFTER_ROUND_TRIPS)
         .mtu_discovery_config(Some(mtu))
         .congestion_controller_factory(Arc::new(congestion))
         .initial_rtt(INITIAL_RTT);
