@@ -61,7 +61,7 @@ impl RecordSummary {
     }
 }
 
-/// The key of which a session is a record.
+/// The key that a record belongs to.
 pub(crate) fn key_of(session: &Session) -> Option<Key<'_>> {
     Key::of(session)
 }

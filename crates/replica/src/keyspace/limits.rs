@@ -32,7 +32,7 @@ pub(super) const PART_BYTES: usize = 16 << 10;
 /// Bytes of all records of a set or sorted set: about 200,000 session ids. Each command reads them.
 pub(super) const SET_BYTES_MAX: usize = 16 << 20;
 
-/// Locks for additions. Keys that share one wait for each other, which is rare with so many.
+/// Locks for additions. Keys that share a lock wait for each other, so there are many locks.
 pub(super) const ADDITION_LOCKS: usize = 1_024;
 
 /// A record that is not lasting hands its content on this many milliseconds before its life ends.

@@ -163,7 +163,7 @@ impl SharedLock<'_> {
         Ok(fields.map(|(token, text)| (token, time(&text).unwrap_or_default())).collect())
     }
 
-    /// When this token stops being a reader; long ago if it is none.
+    /// When this token stops being a reader; time 0 if it is not a reader.
     async fn reader_end(&self) -> Result<Time> {
         Ok(self.readers().await?.remove(self.token).unwrap_or_default())
     }

@@ -207,7 +207,7 @@ pub enum KeyspaceError {
     /// An addition was not confirmed. Unlike other writes, it is not safe to repeat.
     #[error("a node did not confirm the addition, which may or may not count; read the value")]
     Uncertain,
-    /// The value to which an integer is added is none.
+    /// The stored value is not an integer.
     #[error("value is not an integer or out of range")]
     NotAnInteger,
     /// A value or an amount is no decimal number, or has more than 21 digits before its point.

@@ -202,7 +202,7 @@ fn a_limit_is_passed_by_at_most_one_for_each_other_node() {
         let replies = count_on_all(&nodes, 50);
         let has_total = |it: &mut RespClient| it.run("GET hits").unwrap() == Reply::bulk("600");
         wait_until("all additions count", || clients.iter_mut().all(has_total)).unwrap();
-        // So many more than a limit got a reply within it.
+        // How many additions passed a limit that should have stopped them.
         let excess: Vec<i64> = replies.iter().zip(1..).map(|(reply, rank)| rank - reply).collect();
         println!("{mode}: {logins} logins; a limit was passed by {:?}", excess.iter().max());
         if writes_missing_an_owner(&nodes) == 0 {
