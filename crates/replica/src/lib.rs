@@ -15,6 +15,7 @@
 mod cluster;
 pub mod config;
 mod error;
+mod fatal;
 mod former_names;
 #[cfg(feature = "keyspace")]
 #[doc(hidden)]
@@ -22,6 +23,7 @@ pub mod keyspace;
 pub mod limits;
 #[cfg(feature = "local")]
 mod local;
+mod machine;
 #[doc(hidden)]
 pub mod operate;
 mod persistence;

@@ -15,13 +15,15 @@ use crate::cluster::clock::{Clock, ClockRecord};
 use crate::cluster::driver::{Driver, millis};
 use crate::cluster::membership_task::{EVENTS_MAX, LocalNode, MemberRecord, MembershipHandle};
 use crate::cluster::peers::{PeerDirectory, hash_of, member_name, name_in_use};
-use crate::cluster::tasks::{self, Fatal};
+use crate::cluster::tasks;
 use crate::config::{Config, ReplicationSection, WithoutAllLogs, WithoutMajority};
 use crate::error::{OpenError, StartError, StopError};
+use crate::fatal::Fatal;
 use crate::limits::{
     CLOSE_TIMEOUT, FLUSH_POLL_INTERVAL, FLUSH_REPORT_INTERVAL, FLUSH_TIMEOUT, NAME_INTERVAL,
     READERS, SHARDS, STRANGERS_MAX,
 };
+use crate::machine;
 use crate::operate;
 use crate::persistence::{Folder, LogSettings, LogThread, OpenLog};
 use crate::read_mostly::ReadMostly;
@@ -77,11 +79,11 @@ impl Replica {
     /// Outside of a tokio runtime with time and I/O enabled.
     pub async fn start(mut config: Config) -> Result<Self, StartError> {
         let mut secrets = Secrets::load(&config)?;
-        let folder = config.claim_folder(secrets.identity.name()).await?;
+        let folder = machine::claim_folder(&mut config, secrets.identity.name()).await?;
         if folder.as_ref().is_some_and(|folder| folder.name() != secrets.identity.name()) {
             secrets.identity = config.identity()?;
         }
-        let host = config.find_own_host().await;
+        let host = machine::find_own_host(&config).await;
         Self::start_at(host.as_deref(), config, secrets, folder).await
     }
 
@@ -90,7 +92,7 @@ impl Replica {
         mut config: Config,
         mut secrets: Secrets,
     ) -> Result<Self, StartError> {
-        let mut folder = config.claim_folder(secrets.identity.name()).await?;
+        let mut folder = machine::claim_folder(&mut config, secrets.identity.name()).await?;
         if let Some(folder) = &mut folder {
             let key = folder.lasting_key(secrets.keys.derive("lasting")).to_vec();
             let keys = TokenKeys::new(vec![key], config.cluster().name.as_str().as_bytes());
@@ -111,7 +113,7 @@ impl Replica {
         }
         let cluster = config.cluster();
         let Secrets { identity, revocation, key_file, keys } = secrets;
-        config.create_data_dir()?;
+        machine::create_data_dir(&config)?;
         let clock = Clock::new();
         let clock_path = folder.as_ref().and_then(Folder::clock_path);
         if let Some(path) = &clock_path {
@@ -126,7 +128,7 @@ impl Replica {
             endpoint_config(&config, identity, revocation, &peers),
             READERS,
         );
-        let (endpoint, events) = started.map_err(|error| config.refused_start(error))?;
+        let (endpoint, events) = started.map_err(|error| machine::start_error(&config, error))?;
         let (membership_events, received) =
             (!cluster.is_fixed()).then(|| mpsc::channel(EVENTS_MAX)).unzip();
         let start = peers.hello().incarnation.0;

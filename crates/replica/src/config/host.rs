@@ -13,7 +13,7 @@ const HOST_BYTES_MAX: usize = transport::NAME_BYTES_MAX - 1 - 2 * SUFFIX_BYTES;
 const SUFFIX_BYTES: usize = 4;
 
 /// The host name, if the system reveals it.
-pub(super) fn name() -> Option<String> {
+pub(crate) fn name() -> Option<String> {
     let name = system::host_name().or_else(|| std::env::var("HOSTNAME").ok());
     Some(name?.trim().to_owned()).filter(|name| !name.is_empty())
 }

@@ -16,10 +16,10 @@
 //! `replication.mode` is a word that stands for a number of copies. Only this module knows the
 //! word; all others use the number.
 
-mod advertise;
 mod check;
 mod cluster;
 mod cookie;
+mod credentials;
 mod data_dir_error;
 mod error;
 mod host;
@@ -36,7 +36,6 @@ mod secret;
 mod section;
 mod session;
 mod source;
-mod start;
 mod strict;
 mod token_keys;
 mod units;
@@ -57,6 +56,8 @@ pub use error::{ConfigError, Fault, Problem};
 // The types in `Fault`.
 pub use ::protocol::Copies;
 pub use ::session::{SessionLimits, TokenKeys};
+#[doc(hidden)]
+pub use credentials::operator_from_env;
 pub use data_dir_error::{Corruption, OpenStoreError};
 pub use memory::Memory;
 pub use persistence::{PersistenceSection, WithoutAllLogs};
@@ -71,8 +72,6 @@ pub use section::{
     AtMax, ClusterSection, CookieSection, LimitsSection, NodeSection, ReplicationSection, SameSite,
     SessionSection, WithoutMajority,
 };
-#[doc(hidden)]
-pub use start::operator_from_env;
 pub use token_keys::TokenKeyFile;
 #[doc(hidden)]
 pub use token_keys::generate_token_key;
@@ -85,6 +84,7 @@ pub use units::local_address;
 pub use units::{Address, AddressError};
 
 use check::Checker;
+pub(crate) use host::name as host_name;
 pub(crate) use replication::{describe_cluster, describe_copies, pending_replication};
 pub(crate) use section::Backups;
 use source::{Layers, Text};
@@ -290,6 +290,17 @@ impl Config {
     #[must_use]
     pub fn node(&self) -> &NodeSection {
         &self.node
+    }
+
+    /// Names a node whose name is arbitrary.
+    pub(crate) fn adopt_name(&mut self, name: NodeName) {
+        debug_assert!(self.has_arbitrary_name());
+        self.node.name = Some(name);
+    }
+
+    /// True if the node may issue its certificate for any name.
+    pub(crate) fn has_arbitrary_name(&self) -> bool {
+        self.has_secret() && self.node.name.is_none()
     }
 
     /// `[cluster]`

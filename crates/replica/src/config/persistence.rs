@@ -1,17 +1,15 @@
-//! Reads `[persistence]`, and takes this node's folder in it.
+//! Reads `[persistence]`.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use serde::Deserialize;
-use transport::NodeName;
 
 use super::Config;
 use super::check::Checker;
-use super::error::{ConfigError, Fault};
+use super::error::Fault;
 use super::section::ClusterSection;
 use super::units::{HOUR, SECOND};
-use crate::persistence::{Folder, InUse};
 
 const DIR: &str = "persistence.dir";
 
@@ -63,27 +61,5 @@ impl Config {
     #[must_use]
     pub fn persistence(&self) -> &PersistenceSection {
         &self.persistence
-    }
-
-    /// Locks the folder of the node `name`, if there is to be one. A node whose name is arbitrary
-    /// prefers a folder that exists, and takes its name: so it gets its slots back.
-    pub(crate) async fn claim_folder(
-        &mut self,
-        name: &NodeName,
-    ) -> Result<Option<Folder>, ConfigError> {
-        let Some(dir) = self.persistence.dir.clone() else { return Ok(None) };
-        let (name, is_arbitrary) = (name.clone(), self.has_secret() && self.node.name.is_none());
-        let claim = move || match is_arbitrary.then(|| Folder::latest_free(&dir)).flatten() {
-            Some(folder) => Ok(folder),
-            None => Folder::of(&dir, name),
-        };
-        let claimed = tokio::task::spawn_blocking(claim).await.expect("it does not panic");
-        let folder = claimed.map_err(|InUse| {
-            ConfigError::from(self.layers.problem(DIR, self.layers.shown(DIR), Fault::FolderInUse))
-        })?;
-        if is_arbitrary {
-            self.node.name = Some(folder.name().clone());
-        }
-        Ok(Some(folder))
     }
 }

@@ -34,8 +34,8 @@ use protocol::{Copies, Options, Snapshot, Store, View};
 use serde::Serialize;
 use session::{Delta, Slot, Time, TokenKeys};
 
-use crate::cluster::tasks::Fatal;
 use crate::error::StopError;
+use crate::fatal::Fatal;
 use crate::limits::SHARDS;
 use crate::read_mostly::ReadMostly;
 use content::Content;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::{Address, Config, host, node};
+use crate::config::{Address, Config, host_name};
 
 /// A name server that does not answer delays the start by at most twice this time.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -18,38 +18,37 @@ struct Route {
     seed: IpAddr,
 }
 
-impl Config {
-    /// The host to advertise for a node that listens on all addresses: the source of the route to a
-    /// seed, else the address of the host name. `None` if the configuration decides the address.
-    pub(crate) async fn find_own_host(&self) -> Option<String> {
-        if let Err(error) = node::check_advertise(&self.layers) {
-            tracing::warn!("ignoring a setting: {error}");
-        }
-        let listen = self.node.listen.ip();
-        if self.node.advertise.is_some() || self.cluster.is_fixed() || !listen.is_unspecified() {
-            return None;
-        }
-        let is_served = |address: &SocketAddr| listen.is_ipv6() || address.is_ipv4();
-        let mut lookups: JoinSet<_> =
-            self.cluster.seeds.iter().cloned().map(resolve_seed).collect();
-        let mut routes = Vec::new();
-        while let Some(Ok(addresses)) = lookups.join_next().await {
-            routes.extend(addresses.into_iter().filter(is_served).filter_map(route));
-        }
-        if let Some(source) = best_source(&routes) {
-            return Some(as_host(source));
-        }
-        let name = host::name().unwrap_or_else(|| "localhost".to_owned());
-        let mut addresses = resolve(&name, 0).await.into_iter().filter(is_served);
-        if let Some(address) = addresses.find(|address| is_public(address.ip())) {
-            return Some(as_host(address.ip()));
-        }
-        tracing::warn!(
-            "neither a seed nor the host name shows this node's address, so it advertises {name:?}; \
-             set node.advertise if other nodes cannot resolve that"
-        );
-        Some(name)
+/// The host to advertise for a node that listens on all addresses: the source of the route to a
+/// seed, else the address of the host name. `None` if the configuration decides the address.
+pub(crate) async fn find_own_host(config: &Config) -> Option<String> {
+    if let Err(error) = config.check_advertise() {
+        tracing::warn!("ignoring a setting: {error}");
     }
+    let listen = config.node().listen.ip();
+    if config.node().advertise.is_some() || config.cluster().is_fixed() || !listen.is_unspecified()
+    {
+        return None;
+    }
+    let is_served = |address: &SocketAddr| listen.is_ipv6() || address.is_ipv4();
+    let mut lookups: JoinSet<_> =
+        config.cluster().seeds.iter().cloned().map(resolve_seed).collect();
+    let mut routes = Vec::new();
+    while let Some(Ok(addresses)) = lookups.join_next().await {
+        routes.extend(addresses.into_iter().filter(is_served).filter_map(route));
+    }
+    if let Some(source) = best_source(&routes) {
+        return Some(as_host(source));
+    }
+    let name = host_name().unwrap_or_else(|| "localhost".to_owned());
+    let mut addresses = resolve(&name, 0).await.into_iter().filter(is_served);
+    if let Some(address) = addresses.find(|address| is_public(address.ip())) {
+        return Some(as_host(address.ip()));
+    }
+    tracing::warn!(
+        "neither a seed nor the host name shows this node's address, so it advertises {name:?}; \
+         set node.advertise if other nodes cannot resolve that"
+    );
+    Some(name)
 }
 
 /// Many systems resolve their own name to loopback. That says nothing about where the others are,
@@ -126,7 +125,7 @@ mod tests {
             let text =
                 format!("cluster = {{ name = \"a\", seeds = \"127.0.0.1\" }}\n[node]\n{node}");
             let config = Config::from_toml(&text, "").unwrap();
-            assert_eq!(config.find_own_host().await.as_deref(), host, "{node}");
+            assert_eq!(find_own_host(&config).await.as_deref(), host, "{node}");
         }
     }
 }

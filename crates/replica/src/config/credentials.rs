@@ -1,10 +1,7 @@
-//! Startup checks of this machine and of the files that the configuration names.
+//! Reads and checks the certificates and keys that the configuration names.
 //! Problems are reported like all others, at the key to correct.
 
 use std::fmt::Display;
-use std::io::ErrorKind;
-use std::net::{Ipv4Addr, Ipv6Addr, UdpSocket};
-use std::path::Path;
 
 use protocol::Copies;
 use session::TokenKeys;
@@ -17,8 +14,7 @@ use super::error::{ConfigError, Fault};
 use super::secret::{self, Secrets};
 use super::source::Layers;
 use super::token_keys::{self, TokenKeyFile};
-use super::{Config, OpenStoreError, WithoutMajority, host, node};
-use crate::error::StartError;
+use super::{Config, WithoutMajority, host, node};
 
 const TLS_CERT: &str = "tls.cert";
 
@@ -63,55 +59,6 @@ impl Config {
     /// Same as [`TokenKeyFile::open`].
     pub fn token_keys(&self) -> Result<TokenKeys, ConfigError> {
         Ok(self.open_token_keys()?.1)
-    }
-
-    /// Tries what a start needs besides the identity and the token keys, and undoes it. Returns a
-    /// warning if the port is in use: the node itself may have it.
-    ///
-    /// # Errors
-    /// The errors of a start, and what a node would start with but suffer from: an expired
-    /// authority, a wildcard in `node.advertise`, or a `persistence.dir` that it cannot create.
-    #[doc(hidden)]
-    pub fn try_start(&self, identity: &Identity) -> Result<Option<String>, StartError> {
-        identity.check_authority().map_err(|error| self.refused_identity(error))?;
-        node::check_advertise(&self.layers)?;
-        if let Some(folder) = &self.node.data_dir {
-            try_folder(folder, || self.create_data_dir())?;
-        }
-        if let Some(dir) = &self.persistence.dir {
-            let folder = dir.join(identity.name().as_str());
-            try_folder(&folder, || std::fs::create_dir_all(&folder)).map_err(|error| {
-                let expected = format!("a folder that this node can write to: {error}");
-                self.refused("persistence.dir", format!("{dir:?}"), Fault::Type { expected })
-            })?;
-        }
-        let address = self.node.listen;
-        let bound = UdpSocket::bind(address).or_else(|error| {
-            // Like the endpoint on a system without IPv6.
-            if address.ip() == Ipv6Addr::UNSPECIFIED && error.kind() != ErrorKind::AddrInUse {
-                return UdpSocket::bind((Ipv4Addr::UNSPECIFIED, address.port()));
-            }
-            Err(error)
-        });
-        match bound {
-            Ok(_) => Ok(None),
-            Err(error) if error.kind() == ErrorKind::AddrInUse => {
-                Ok(Some(format!("UDP {address} is in use")))
-            }
-            Err(source) => {
-                Err(self.refused_start(transport::StartError::Listen { address, source }))
-            }
-        }
-    }
-
-    /// Creates `node.data_dir`, if it is set and the members are not fixed.
-    pub(crate) fn create_data_dir(&self) -> Result<(), ConfigError> {
-        let directory = self.node.data_dir.as_ref().filter(|_| !self.cluster.is_fixed());
-        let Some(directory) = directory else { return Ok(()) };
-        std::fs::create_dir_all(directory).map_err(|source| {
-            let error = OpenStoreError::Io { file: directory.clone(), source };
-            self.refused("node.data_dir", format!("{directory:?}"), Fault::DataDir(error))
-        })
     }
 
     /// The keys, and the file to reload if they come from one.
@@ -176,36 +123,20 @@ impl Config {
         self.refused(key, format!("{path:?}"), Fault::Identity(Box::new(error)))
     }
 
-    /// Converts the start error of the endpoint. It becomes a configuration error if a key can fix
-    /// it.
-    pub(crate) fn refused_start(&self, error: transport::StartError) -> StartError {
-        use transport::StartError as Transport;
-        let (key, default) = match &error {
-            Transport::InUse { .. } | Transport::Listen { .. } => {
-                ("node.listen", format!("\"{}\"", self.node.listen))
-            }
-            Transport::Tls(_) => (TLS_CERT, format!("{:?}", self.tls.cert)),
-            Transport::Hello { .. } | Transport::Random(_) => return StartError::Transport(error),
-        };
-        StartError::Config(self.refused(key, default, Fault::Start(error)))
+    /// Fails if the certificate of the authority has expired.
+    pub(crate) fn check_authority(&self, identity: &Identity) -> Result<(), ConfigError> {
+        identity.check_authority().map_err(|error| self.refused_identity(error))
     }
 
-    /// `default` is shown if the key is not set.
-    fn refused(&self, key: &str, default: impl Display, fault: Fault) -> ConfigError {
+    /// Fails if `node.advertise` is a wildcard, which a node ignores.
+    pub(crate) fn check_advertise(&self) -> Result<(), ConfigError> {
+        node::check_advertise(&self.layers)
+    }
+
+    /// Blames a key for a fault. `default` is shown if the key is not set.
+    pub(crate) fn refused(&self, key: &str, default: impl Display, fault: Fault) -> ConfigError {
         self.layers.problem(key, Some(self.layers.shown_or(key, default)), fault).into()
     }
-}
-
-/// Runs `create`, and removes the folders that it has added on the way to `folder`.
-fn try_folder<E>(folder: &Path, create: impl FnOnce() -> Result<(), E>) -> Result<(), E> {
-    let missing: Vec<&Path> =
-        folder.ancestors().take_while(|it| it.symlink_metadata().is_err()).collect();
-    let created = create();
-    for folder in missing {
-        // Fails if it was not created, or if a node has written into it meanwhile.
-        let _ = std::fs::remove_dir(folder);
-    }
-    created
 }
 
 /// Issues the identity of an operator with the secret in the environment; `None` if there is none.
