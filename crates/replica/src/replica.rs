@@ -57,7 +57,7 @@ pub(crate) struct Shared {
     /// True once `drain_on` has completed: the server is stopping.
     pub(crate) is_drained: watch::Sender<bool>,
     #[cfg(feature = "keyspace")]
-    pub(crate) keyspace: crate::keyspace::inspection::KeyspaceLink,
+    pub(crate) keyspace: crate::keyspace::KeyspaceLink,
     pub(crate) resp_refusals: crate::status::refusals::Refusals,
     /// Logs the warning about cookies over plain HTTP only once.
     #[cfg(feature = "axum")]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use replica::keyspace::Key;
+use keyspace::Key;
 use resp::{
     Command, CommandError, ConnectionCommand, Credentials, KeyCommand, Protocol, Reply, Request,
 };

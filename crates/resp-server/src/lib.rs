@@ -1,5 +1,5 @@
 //! The Redis port of `replica-node`. The crate `resp` reads and writes the protocol, and
-//! `replica::keyspace` keeps the keys.
+//! the crate `keyspace` keeps the keys.
 //!
 //! It is a separate crate so that release builds need not optimise the commands of `replica-node`.
 //!

@@ -6,9 +6,9 @@ use std::io;
 use std::sync::Once;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use keyspace::KeyspaceCounts;
 use parking_lot::Mutex;
 use replica::Replica;
-use replica::keyspace::KeyspaceCounts;
 
 use crate::refusals;
 

@@ -1,6 +1,7 @@
 //! Does what the known Lua scripts do, and gives their replies.
 
-use replica::keyspace::{Condition, ExpireIf, Expiry, Key, Keyspace, Result, Ttl};
+use keyspace::{Condition, ExpireIf, Expiry, Key, Result, Ttl};
+use replica::keyspace::Keyspace;
 use resp::{LockStep, Reply, ReplyStyle, Script};
 
 use crate::execute::{expiry, pairs_of, set_expiry};

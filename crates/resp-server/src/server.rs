@@ -6,8 +6,9 @@ use std::time::{Duration, Instant};
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
+use keyspace::{KeyspaceStartError, Message};
 use replica::Replica;
-use replica::keyspace::{Keyspace, KeyspaceStartError, Message};
+use replica::keyspace::{Keyspace, refuse_operators_unless};
 use resp::Pattern;
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
@@ -81,7 +82,7 @@ impl Server {
         let tie = upstream.map(|upstream| Arc::new(Tie::new(replica, upstream)));
         if let Some(tie) = tie.as_ref().map(Arc::downgrade) {
             // Otherwise a deletion might miss the side that has the keys.
-            keyspace.refuse_operators_unless(move || {
+            refuse_operators_unless(replica, move || {
                 tie.upgrade().is_some_and(|tie| tie.may_read_locally())
             });
         }

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use replica::keyspace::{Key, Result, ScoreIf};
+use keyspace::{Key, Result, ScoreIf};
 use resp::{Reply, Score, Selection, SortedSetCommand};
 
 use crate::execute::{condition, slices};

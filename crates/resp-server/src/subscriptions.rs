@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use keyspace::Message;
 use parking_lot::Mutex;
-use replica::keyspace::Message;
 use resp::{Pattern, Reply, Topic};
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::{RecvError, TryRecvError};
@@ -123,7 +123,8 @@ impl Subscriptions {
     /// Waits for a message that is subscribed, and returns it once for each subscription. Further
     /// messages that have arrived come with it: one write for each would fall behind a publisher.
     pub(crate) async fn next(&mut self) -> Vec<Reply> {
-        let (mut pushes, mut bytes) = (Vec::new(), 0);
+        let mut pushes = Vec::new();
+        let mut bytes = 0;
         while bytes < MESSAGES_AT_ONCE_BYTES {
             let Some(messages) = &mut self.messages else { return pending().await };
             // The caller may cancel this future, so it must not wait while it holds messages.

@@ -8,18 +8,19 @@ use super::tree::{File, Tree};
 
 /// Each crate of the workspace with the workspace crates that it may use, including tests and
 /// builds. Add a new edge in a separate commit that explains it.
-const EDGES: [(&str, &[&str]); 21] = [
+const EDGES: [(&str, &[&str]); 22] = [
     ("session", &[]),
     ("protocol", &["session"]),
     ("transport", &[]),
     ("membership", &["session", "protocol"]),
     ("sim", &["session", "protocol"]),
-    ("replica", &["session", "protocol", "membership", "transport", "test-support"]),
+    ("keyspace", &["session", "protocol"]),
+    ("replica", &["session", "protocol", "membership", "transport", "keyspace", "test-support"]),
     ("replica-stores", &["replica", "session-conformance"]),
     ("session-conformance", &[]),
     ("races", &["replica", "replica-stores", "session-conformance"]),
     ("resp", &[]),
-    ("resp-server", &["replica", "resp"]),
+    ("resp-server", &["keyspace", "replica", "resp"]),
     ("service", &["replica"]),
     ("node", &["replica", "resp-server", "service", "transport", "test-support"]),
     (
@@ -37,13 +38,14 @@ const EDGES: [(&str, &[&str]); 21] = [
 
 /// Folders of crates whose names were taken on crates.io, or are too general for it, and the names of
 /// their packages. The libraries are named as the folders.
-const PACKAGES: [(&str, &str); 11] = [
+const PACKAGES: [(&str, &str); 12] = [
     ("session", "replica-session"),
     ("protocol", "replica-protocol"),
     ("transport", "replica-transport"),
     ("membership", "replica-membership"),
     ("replica", "replica-sessions"),
     ("sim", "replica-sim"),
+    ("keyspace", "replica-keyspace"),
     ("resp", "replica-resp"),
     ("resp-server", "replica-resp-server"),
     ("service", "replica-service"),

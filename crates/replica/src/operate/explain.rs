@@ -3,6 +3,8 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+#[cfg(feature = "keyspace")]
+use keyspace::RecordSummary;
 use protocol::{LABEL, NAMESPACE, OpenOutcome, REFRESH_TOKEN, StateRef};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -10,8 +12,6 @@ use session::{EndReason, SKEW_MS_MAX, Session, SessionId, SessionKey, Time, Vers
 
 use super::Answer;
 use super::sessions::{date, store_expiry};
-#[cfg(feature = "keyspace")]
-use crate::keyspace::inspection::RecordSummary;
 use crate::replica::Replica;
 use crate::session::key::{Codec as _, Json};
 use crate::session::namespace::{Namespace, without_namespace};

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use keyspace::{DATABASES, Key, KeyspaceError, RecordSummary};
 use protocol::{OpenOutcome, StateRef};
 use serde_json::{Value, json};
 use session::{SessionKey, Slot};
@@ -13,8 +14,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::Answer;
 use super::sessions::{KeyPage, KeyRequest, NO_PORT, date, parse_handle};
-use crate::keyspace::inspection::{RecordSummary, key_of};
-use crate::keyspace::{DATABASES, Key, Keyspace, KeyspaceError};
+use crate::keyspace::Keyspace;
 use crate::replica::Replica;
 use crate::session::system_time;
 use crate::session::users::SessionHandle;
@@ -69,7 +69,7 @@ impl Replica {
         SessionHandle(record): SessionHandle,
     ) -> Result<Value, KeyspaceError> {
         let is_ended = match self.shared.driver.open(record, None).await {
-            OpenOutcome::Session { session, .. } => match key_of(&session) {
+            OpenOutcome::Session { session, .. } => match Key::of(&session) {
                 Some(key) if key.name.starts_with(prefix.as_bytes()) => keys.delete(key).await?,
                 Some(_) | None => false,
             },
@@ -96,7 +96,7 @@ impl Replica {
             driver.for_each_shard(|node| {
                 for (record, state) in node.store().iter() {
                     let StateRef::Alive(session) = state else { continue };
-                    found.extend(key_of(session).is_some_and(&is_named).then_some(record));
+                    found.extend(Key::of(session).is_some_and(&is_named).then_some(record));
                 }
             });
             found

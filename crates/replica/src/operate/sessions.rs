@@ -145,7 +145,8 @@ impl Replica {
                 let driver = self.shared.driver.clone();
                 // It reads every session.
                 let counted = tokio::task::spawn_blocking(move || {
-                    let (now, mut counts) = (driver.clock.cluster_time(), BTreeMap::new());
+                    let now = driver.clock.cluster_time();
+                    let mut counts = BTreeMap::new();
                     driver.for_each_shard(|node| counts.extend(count(node, now)));
                     json!(counts)
                 });

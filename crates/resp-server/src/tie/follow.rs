@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
-use replica::keyspace::{self, Condition, DATABASES, Expiry, Key, Keyspace, Message};
+use keyspace::{Condition, DATABASES, Expiry, Key, Message};
+use replica::keyspace::Keyspace;
 use tokio::sync::RwLockWriteGuard;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::task::JoinSet;

@@ -38,9 +38,10 @@ mod upstream;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use keyspace::{MESSAGES_WAITING_MAX, Message};
 use parking_lot::Mutex;
 use replica::Replica;
-use replica::keyspace::{Keyspace, Message};
+use replica::keyspace::cluster_mark;
 use tokio::sync::{RwLock, broadcast, watch};
 
 pub(crate) use control::Control;
@@ -48,9 +49,6 @@ pub use control::{Move, request_move};
 pub(crate) use follow::follow;
 pub(crate) use route::{Call, route};
 pub use upstream::Upstream;
-
-/// Messages that wait until the subscribers take them, as without a tie.
-const MESSAGES_WAITING_MAX: usize = 4_096;
 
 /// Most changed keys that wait for Redis during a move back: about 25 MB of usual names. Beyond it
 /// the move fails, and the commands do not.
@@ -101,7 +99,7 @@ struct State {
 
 impl Tie {
     pub(crate) fn new(replica: &Replica, mut upstream: Upstream) -> Self {
-        if let Some(mark) = Keyspace::cluster_mark(replica) {
+        if let Some(mark) = cluster_mark(replica) {
             upstream.prefix = format!("{}{mark:016x}:", scripts::PREFIX);
         }
         Self {

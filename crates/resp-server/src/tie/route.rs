@@ -7,8 +7,8 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
+use keyspace::Key;
 use redis::{Cmd, Pipeline, Value};
-use replica::keyspace::Key;
 use resp::{Command, KeyCommand, KeyspaceCommand, Protocol, Reply, Request, Score};
 use tokio::time::timeout;
 

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use keyspace::{Condition, Expiry, Key, KeyspaceError};
+use keyspace::{Kind, ScoreIf, Ttl};
 use redis::Pipeline;
-use replica::keyspace::{self, Condition, Expiry, Key, Keyspace, KeyspaceError};
-use replica::keyspace::{Kind, ScoreIf, Ttl};
+use replica::keyspace::Keyspace;
 use resp::{ARGUMENTS_MAX, Protocol, Score};
 use tokio::task::coop::consume_budget;
 

@@ -1,6 +1,7 @@
 //! What the keyspace needs beyond single sessions: ranges, and messages to all members.
 
 use bytes::Bytes;
+use keyspace::{MESSAGES_WAITING_MAX, Message};
 use protocol::wire::{Frame, KEYS_VERSION, Publication};
 use protocol::{Event, KeyRange, Node, RangePage};
 use session::SessionKey;
@@ -9,18 +10,6 @@ use tokio::sync::broadcast;
 use super::shard::Pending;
 use super::{Driver, millis, shard_of};
 use crate::limits::OPEN_TIMEOUT;
-
-/// Messages that wait until the subscribers take them. Most are names of about 100 bytes.
-const MESSAGES_WAITING_MAX: usize = 4_096;
-
-/// A published message, or an event of a key.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Message {
-    /// Its channel.
-    pub channel: Bytes,
-    /// Its content.
-    pub payload: Bytes,
-}
 
 impl Driver {
     /// Calls `read` under the lock of a shard, if this node may serve the slot of `key` alone.
@@ -69,7 +58,8 @@ impl Driver {
     pub(crate) fn publish(&self, channel: &[u8], payload: &[u8]) -> u64 {
         let publication = Publication { channel: channel.into(), payload: payload.into() };
         self.deliver(&publication);
-        let (frame, mut dropped) = (Frame::Publication(publication), 0);
+        let frame = Frame::Publication(publication);
+        let mut dropped = 0;
         for peer in self.peers.members() {
             // A flood of messages must not delay writes.
             let is_sent = self.peers.version_for(&peer) >= KEYS_VERSION

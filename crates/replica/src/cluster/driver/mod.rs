@@ -35,8 +35,6 @@ use tokio::sync::{OwnedSemaphorePermit, broadcast, mpsc, watch};
 use transport::{Endpoint, NodeName, SendError};
 
 pub(crate) use self::create::Creation;
-#[cfg(feature = "keyspace")]
-pub use self::keys::Message;
 pub(crate) use self::pause_recovery::PAUSE_MIN;
 use self::pause_recovery::PauseRecovery;
 pub(crate) use self::session_events::Report;
@@ -96,7 +94,7 @@ pub(crate) struct Driver {
     session_events: OnceLock<broadcast::Sender<Report>>,
     /// Empty until the keyspace asks for messages.
     #[cfg(feature = "keyspace")]
-    messages: OnceLock<broadcast::Sender<Message>>,
+    messages: OnceLock<broadcast::Sender<keyspace::Message>>,
     /// True from when memory for sessions runs out until enough is free again.
     is_full: AtomicBool,
 }

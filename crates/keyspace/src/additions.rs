@@ -1,0 +1,146 @@
+//! Commands that add to the number in a string or in a field of a hash.
+//!
+//! A node makes one addition to a key at a time, and waits for all owners. So the sum that it
+//! answers lacks at most one addition of each other node.
+
+use tokio::time::{Instant, timeout_at};
+
+use crate::entry::Entry;
+use crate::limits::ADDITION_LOCKS;
+use crate::number::Number;
+use crate::record::{VALUE, field_register, read_field, write_field};
+use crate::writing::Restarts;
+use crate::{Condition, Expiry, Host, Key, Keyspace, KeyspaceError, Kind, Result, tally};
+
+/// What is added. It decides which values count as numbers.
+#[derive(Clone, Copy)]
+enum Amount {
+    Integer(i64),
+    Decimal(Number),
+}
+
+impl Amount {
+    fn number(self) -> Number {
+        match self {
+            Self::Integer(integer) => integer.into(),
+            Self::Decimal(number) => number,
+        }
+    }
+
+    fn added_to(self, value: Option<&[u8]>) -> Result<Number> {
+        let value = value.unwrap_or(b"0");
+        let sum = match self {
+            Self::Integer(_) => {
+                let held = Number::parse_integer(value).ok_or(KeyspaceError::NotAnInteger)?;
+                held.checked_add(self.number()).filter(|sum| sum.to_integer().is_some())
+            }
+            Self::Decimal(number) => {
+                Number::parse(value).ok_or(KeyspaceError::NotAFloat)?.checked_add(number)
+            }
+        };
+        sum.ok_or(KeyspaceError::Overflow)
+    }
+}
+
+impl<H: Host> Keyspace<H> {
+    /// Adds to a string, or to the `field` of a hash, and returns the sum. What does not exist
+    /// counts as 0. Only [`KeyspaceError::Uncertain`] leaves open whether the amount was added.
+    pub async fn add_integer(
+        &self,
+        key: Key<'_>,
+        field: Option<&[u8]>,
+        amount: i64,
+    ) -> Result<i64> {
+        let sum = self.add_amount(key, field, Amount::Integer(amount)).await?;
+        sum.to_integer().ok_or(KeyspaceError::Overflow)
+    }
+
+    /// The same for numbers with a fraction, which come and go as text.
+    pub async fn add_decimal(
+        &self,
+        key: Key<'_>,
+        field: Option<&[u8]>,
+        amount: &[u8],
+    ) -> Result<Vec<u8>> {
+        let amount = Amount::Decimal(Number::parse(amount).ok_or(KeyspaceError::NotAFloat)?);
+        Ok(self.add_amount(key, field, amount).await?.to_string().into_bytes())
+    }
+
+    async fn add_amount(
+        &self,
+        key: Key<'_>,
+        field: Option<&[u8]>,
+        amount: Amount,
+    ) -> Result<Number> {
+        let lock = usize::from(key.user().key().slot().number()) % ADDITION_LOCKS;
+        let until = Instant::now() + self.0.settings.wait_max;
+        let turn = timeout_at(until, self.0.additions[lock].lock()).await;
+        let _turn = turn.map_err(|_| KeyspaceError::NotReady)?;
+        let mut restarts = Restarts::new();
+        loop {
+            let entry = self.entry_to_write(key).await?;
+            // The client may have given up and repeated the command, which would count twice.
+            if Instant::now() > until {
+                return Err(KeyspaceError::NotReady);
+            }
+            self.require_upgrade("additions")?;
+            let value = value_of(&entry, field)?;
+            let sum = amount.added_to(value.as_deref())?;
+            if entry.is_sealed {
+                return Ok(sum);
+            }
+            match self.add_to_tally(key, &entry, field, value.is_some(), amount.number()).await {
+                Ok(true) => return Ok(sum),
+                Ok(false) => restarts.pause().await?,
+                Err(KeyspaceError::Overflow) => {
+                    return Box::pin(self.write_sum(key, field, sum)).await.map(|()| sum);
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// False if the record has ended.
+    async fn add_to_tally(
+        &self,
+        key: Key<'_>,
+        entry: &Entry,
+        field: Option<&[u8]>,
+        exists: bool,
+        amount: Number,
+    ) -> Result<bool> {
+        let register = field.map_or(VALUE, field_register);
+        let record = entry.leading();
+        let mut edits = tally::add(record, &register, amount).ok_or(KeyspaceError::Overflow)?;
+        let Some(field) = field else {
+            // A new string gets no value, so a concurrent `SET` counts as the earlier command.
+            return self.add((key, Kind::String), entry, record, edits).await;
+        };
+        if !exists {
+            edits.push(write_field(field, b"0"));
+            self.check_growth(entry, &entry.registers()?, &edits[edits.len() - 1..])?;
+        }
+        self.add((key, Kind::Hash), entry, record, edits).await
+    }
+
+    /// Makes room in the counters, after amounts of about 2^63 in total. Like any write, this
+    /// replaces concurrent additions.
+    async fn write_sum(&self, key: Key<'_>, field: Option<&[u8]>, sum: Number) -> Result<()> {
+        let sum = sum.to_string().into_bytes();
+        let written = match field {
+            Some(field) => self.hash_set(key, &[(field, &sum)]).await.map(drop),
+            None => self.set(key, &sum, Expiry::Keep, Condition::Always).await.map(drop),
+        };
+        match written {
+            Err(KeyspaceError::Unavailable) => Err(KeyspaceError::Uncertain),
+            written => written,
+        }
+    }
+}
+
+fn value_of(entry: &Entry, field: Option<&[u8]>) -> Result<Option<Vec<u8>>> {
+    let Some(field) = field else { return Ok(entry.string()?.map(<[u8]>::to_vec)) };
+    let registers = entry.registers()?;
+    let register = registers.get_key_value(&field_register(field));
+    Ok(register.and_then(|(name, it)| read_field(name, it)).map(|(_, value)| value.to_vec()))
+}

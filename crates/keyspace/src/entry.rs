@@ -1,0 +1,159 @@
+//! What the records of one name mean together. Concurrent creations leave several.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use session::{AttributeName, AttributeValue, Edit, Time};
+
+use crate::limits::EMPTY_REUSED_MS;
+use crate::record::{self, NEVER, Record, Role, VALUE};
+use crate::tally::{self, Tallies};
+use crate::{KeyspaceError, Kind, Result};
+
+/// The state of a name at one time. Each list has the newest record first.
+#[derive(Debug, Default)]
+pub(crate) struct Entry {
+    /// The records that make up the value, all of one kind. None if the key does not exist.
+    pub(crate) live: Vec<Record>,
+    /// Hashes without fields and sets without members. An addition may be on its way to them.
+    pub(crate) empty: Vec<Record>,
+    /// Records that will never count again. Markers come last: they must end last.
+    pub(crate) dead: Vec<Record>,
+    /// True if the name is final and was deleted.
+    pub(crate) is_sealed: bool,
+    /// True if the key has expired, and its records have yet to be ended.
+    pub(crate) has_expired: bool,
+    /// The cluster time of this state.
+    pub(crate) now: Time,
+    /// The string, if something was added to it since it was written.
+    sum: Option<Vec<u8>>,
+}
+
+impl Entry {
+    pub(crate) fn new(mut records: Vec<Record>, now: Time) -> Self {
+        records.sort_unstable_by_key(|it| {
+            (it.role == Role::Marker, Reverse(it.session.header.created))
+        });
+        let markers = records.iter().filter(|it| it.role == Role::Marker);
+        let sealed_until = markers.map(Record::end).max().unwrap_or_default();
+        // An earlier string must not appear again when the one that replaced it expires.
+        let has_string_expired = latest_string(&records).is_some_and(|it| it.end() <= now);
+        let mut entry = Self { is_sealed: now < sealed_until, now, ..Self::default() };
+        for record in records {
+            let is_expired = record.end() <= now
+                || (has_string_expired && record.role == Role::Data(Kind::String));
+            let is_empty = record::is_empty(&record.session, record.role);
+            match record.role {
+                Role::Marker if !is_expired => {}
+                Role::Marker => entry.dead.push(record),
+                Role::Data(_) if record.created() < sealed_until => entry.dead.push(record),
+                Role::Data(_) if is_expired => {
+                    entry.has_expired |= !is_empty;
+                    entry.dead.push(record);
+                }
+                Role::Data(_) if is_empty => entry.empty.push(record),
+                Role::Data(kind) if entry.kind().is_none_or(|it| it == kind) => {
+                    entry.live.push(record);
+                }
+                Role::Data(_) => entry.dead.push(record),
+            }
+        }
+        entry.has_expired &= entry.live.is_empty();
+        if let Some(latest) = latest_string(&entry.live)
+            && entry.live.iter().any(|it| tally::is_in_string(&it.session))
+        {
+            let written = latest.session.attributes.register(VALUE.as_str());
+            entry.sum = Tallies::of_key(&entry.live).sum(&VALUE, written);
+        }
+        entry
+    }
+
+    /// What the key holds; `None` if it does not exist.
+    pub(crate) fn kind(&self) -> Option<Kind> {
+        match self.live.first()?.role {
+            Role::Data(kind) => Some(kind),
+            Role::Marker => None,
+        }
+    }
+
+    pub(crate) const fn exists(&self) -> bool {
+        !self.live.is_empty()
+    }
+
+    /// Fails if the key holds another kind of value.
+    pub(crate) fn expect(&self, kind: Kind) -> Result<()> {
+        if self.kind().is_none_or(|it| it == kind) { Ok(()) } else { Err(KeyspaceError::WrongType) }
+    }
+
+    /// The record whose expiry is the key's.
+    pub(crate) fn leading(&self) -> Option<&Record> {
+        latest_string(&self.live).or_else(|| self.live.first())
+    }
+
+    /// The expiry that the key was given.
+    pub(crate) fn expiry(&self) -> Time {
+        self.leading().map_or(NEVER, Record::expiry)
+    }
+
+    pub(crate) fn string(&self) -> Result<Option<&[u8]>> {
+        self.expect(Kind::String)?;
+        Ok(self.sum.as_deref().or_else(|| self.leading().map(|it| record::string(&it.session))))
+    }
+
+    /// The latest content of each register of a hash, with or without a field. That of a field
+    /// includes what was added to it.
+    pub(crate) fn registers(&self) -> Result<BTreeMap<AttributeName, AttributeValue>> {
+        self.expect(Kind::Hash)?;
+        let mut latest: BTreeMap<AttributeName, (&Record, AttributeValue)> = BTreeMap::new();
+        for record in &self.live {
+            for (name, content) in record.session.present() {
+                let held = latest.get(&name);
+                if held.is_none_or(|(other, _)| other.stamp_of(&name) < record.stamp_of(&name)) {
+                    latest.insert(name, (record, content));
+                }
+            }
+        }
+        let tallies = Tallies::of_key(&self.live);
+        let with_sum = |name: &AttributeName, content: &AttributeValue| {
+            let (field, value) =
+                record::read_field(name, content).filter(|_| !tallies.is_empty())?;
+            let sum = tallies.sum(name, Some(value))?;
+            let Edit::SetRegister(_, content) = record::write_field(field, &sum) else {
+                return None;
+            };
+            Some(AttributeValue::Register(content))
+        };
+        let registers = latest.into_iter().map(|(name, (_, content))| {
+            let content = with_sum(&name, &content).unwrap_or(content);
+            (name, content)
+        });
+        Ok(registers.collect())
+    }
+
+    pub(crate) fn members(&self) -> Result<BTreeSet<&[u8]>> {
+        self.expect(Kind::Set)?;
+        Ok(self.elements().collect())
+    }
+
+    /// The elements of a set or sorted set. Several records may have the same one.
+    pub(crate) fn elements(&self) -> impl Iterator<Item = &[u8]> {
+        self.live.iter().flat_map(|it| record::elements(&it.session))
+    }
+
+    /// An empty record that can take fields or members.
+    pub(crate) fn reusable(&self, kind: Kind) -> Option<&Record> {
+        let is_recent = |it: &Record| self.now.since(it.last_write()) < EMPTY_REUSED_MS;
+        self.empty
+            .iter()
+            .find(|it| it.role == Role::Data(kind) && it.is_fresh(self.now) && is_recent(it))
+    }
+}
+
+/// Of the records with a string, the one that was written last.
+fn latest_string(records: &[Record]) -> Option<&Record> {
+    let strings = records.iter().filter(|it| it.role == Role::Data(Kind::String));
+    strings.max_by(|a, b| a.stamp_of(&VALUE).cmp(&b.stamp_of(&VALUE)))
+}
+
+#[cfg(test)]
+mod tests;

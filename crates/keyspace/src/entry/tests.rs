@@ -1,0 +1,136 @@
+//! Tests of what several records mean together, at any time of their lives.
+
+use protocol::EXPIRES_AT;
+use session::{
+    ABSOLUTE_TIMEOUT_MS_MAX, DeltaBody, Edit, HybridTime, Incarnation, Session, SessionHeader,
+    SessionKey, SessionLimits, Timestamp,
+};
+
+use super::*;
+use crate::Key;
+use crate::limits::{EXPIRY_FOLLOWS_MS, FINAL_MS, FRESH_MS, LIFE_MS, SET_LIFE_MS};
+use crate::record::{MEMBERS, read_field, write_field};
+
+const KEY: Key<'_> = Key { database: 3, name: b"session:1" };
+
+fn stamp(ms: u64) -> Timestamp {
+    Timestamp { hlc: HybridTime::at(Time(ms)), incarnation: Incarnation(1) }
+}
+
+fn written(mut record: Record, ms: u64, edits: &[Edit]) -> Record {
+    let (session, limits) = (&record.session, SessionLimits::default());
+    let delta = session.make_delta(record.key, edits, &session.version, stamp(ms), &limits);
+    let DeltaBody::Fragment(change) = delta.unwrap().unwrap().body else { unreachable!() };
+    record.session.merge_unchecked(&change);
+    record
+}
+
+fn record(role: Role, created_ms: u64, expiry: Time, content: &[Edit]) -> Record {
+    let header = SessionHeader {
+        created: stamp(created_ms),
+        hard_deadline: Time(created_ms + ABSOLUTE_TIMEOUT_MS_MAX),
+        idle_ms: ABSOLUTE_TIMEOUT_MS_MAX,
+        user: Some(KEY.user()),
+    };
+    let key = SessionKey(u128::from(created_ms).to_be_bytes());
+    let edits = [&KEY.first_edits(role, expiry), content].concat();
+    written(Record { key, session: Session::new(header), role }, created_ms + 1, &edits)
+}
+
+fn string(created_ms: u64, expiry: Time, value: &str) -> Record {
+    record(Role::Data(Kind::String), created_ms, expiry, &[Edit::SetRegister(VALUE, value.into())])
+}
+
+fn set(created_ms: u64, member: &str) -> Record {
+    record(Role::Data(Kind::Set), created_ms, NEVER, &[Edit::Insert(MEMBERS, member.into())])
+}
+
+fn at(ms: u64, records: &[&Record]) -> Entry {
+    Entry::new(records.iter().copied().cloned().collect(), Time(ms))
+}
+
+#[test]
+fn a_record_names_its_key() {
+    let record = string(10, NEVER, "a");
+    let key = Key::of(&record.session).unwrap();
+    assert_eq!((key.database, key.name), (KEY.database, KEY.name));
+    assert_ne!(KEY.user(), Key { database: 4, ..KEY }.user());
+    assert!(!format!("{KEY:?} {record:?}").contains("session:1"));
+}
+
+#[test]
+fn the_string_that_was_written_last_counts_with_its_expiry() {
+    let (older, newer) = (string(10, NEVER, "a"), string(20, Time(100), "b"));
+    assert_eq!(at(99, &[&older, &newer]).string(), Ok(Some(&b"b"[..])));
+    let expired = at(100, &[&older, &newer]);
+    assert!(!expired.exists() && expired.has_expired && expired.dead.len() == 2);
+    let older = written(older, 30, &[Edit::SetRegister(VALUE, "c".into())]);
+    let entry = at(100, &[&newer, &older]);
+    assert_eq!(
+        (entry.string(), entry.expiry(), entry.has_expired),
+        (Ok(Some(&b"c"[..])), NEVER, false)
+    );
+}
+
+#[test]
+fn hashes_merge_by_field_and_hide_an_older_kind() {
+    let long = [0xff; 200];
+    let hash = |ms, edits: &[Edit]| record(Role::Data(Kind::Hash), ms, NEVER, edits);
+    let older = hash(10, &[write_field(b"a", b"1"), write_field(&long, b"2")]);
+    let older = written(older, 30, &[write_field(b"", b"3")]);
+    let newer = hash(20, &[write_field(b"a", b"4"), write_field(b"", b"5")]);
+    let entry = at(40, &[&string(5, NEVER, "x"), &older, &newer]);
+    let registers = entry.registers().unwrap();
+    let fields: Vec<_> = registers.iter().filter_map(|(name, it)| read_field(name, it)).collect();
+    assert_eq!(fields, [(&b""[..], &b"3"[..]), (b"a", b"4"), (&long, b"2")]);
+    assert_eq!((entry.dead.len(), entry.string()), (1, Err(KeyspaceError::WrongType)));
+}
+
+#[test]
+fn bound_life_ms_and_set_life_ms() {
+    let (value, index) = (string(FRESH_MS, NEVER, "a"), set(1, "a"));
+    assert!(index.is_fresh(Time(FRESH_MS)) && !index.is_fresh(Time(FRESH_MS + 1)));
+    assert!(at(FRESH_MS + LIFE_MS - 1, &[&value]).exists());
+    assert!(at(FRESH_MS + LIFE_MS, &[&value]).has_expired);
+    let later = set(2 * FRESH_MS, "b");
+    assert_eq!(at(FRESH_MS + LIFE_MS, &[&index, &later]).members().unwrap().len(), 2);
+    let entry = at(1 + SET_LIFE_MS, &[&index, &later]);
+    assert!(entry.members().unwrap().len() == 1 && !entry.has_expired);
+}
+
+#[test]
+fn bound_empty_reused_ms() {
+    let emptied = written(set(10, "a"), 20, &[Edit::RemoveElement(MEMBERS, "a".into())]);
+    let entry = at(19 + EMPTY_REUSED_MS, &[&emptied]);
+    assert!(!entry.exists() && entry.reusable(Kind::Hash).is_none());
+    assert!(entry.reusable(Kind::Set).is_some());
+    assert!(at(20 + EMPTY_REUSED_MS, &[&emptied]).reusable(Kind::Set).is_none());
+}
+
+#[test]
+fn bound_final_ms() {
+    let marker = record(Role::Marker, 20, Time(20 + FINAL_MS), &[]);
+    let slow = string(30, NEVER, "a");
+    let entry = at(19 + FINAL_MS, &[&marker, &slow]);
+    assert!(entry.is_sealed && !entry.exists());
+    let entry = at(20 + FINAL_MS, &[&marker, &slow]);
+    assert!(!entry.is_sealed && !entry.exists() && !entry.has_expired);
+    assert_eq!(entry.dead.iter().map(|it| it.key).collect::<Vec<_>>(), [slow.key, marker.key]);
+    assert!(at(30 + FINAL_MS, &[&marker, &string(21 + FINAL_MS, NEVER, "b")]).exists());
+}
+
+/// Tests rule tombstone-until-expiry (T6).
+#[test]
+fn bound_expiry_follows_ms() {
+    let expire = |record: Record, now_ms, expiry| {
+        let edit = record.write_expiry(Time(expiry), Time(now_ms)).unwrap();
+        let record = written(record, now_ms, &[edit]);
+        assert_eq!(record.expiry(), Time(expiry));
+        let latest = record.session.attributes.register(EXPIRES_AT).unwrap().first_chunk().unwrap();
+        (u64::from_be_bytes(*latest), record)
+    };
+    let (latest, record) = expire(string(0, NEVER, "a"), EXPIRY_FOLLOWS_MS - 1, 900_000);
+    assert_eq!(latest, 900_000);
+    assert_eq!(expire(record, 70_000, 80_000).0, 900_000, "a copy may still have the later one");
+    assert_eq!(expire(string(0, NEVER, "a"), EXPIRY_FOLLOWS_MS, 900_000).0, NEVER.0);
+}

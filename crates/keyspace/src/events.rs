@@ -1,0 +1,47 @@
+//! Messages to the subscribers on all members: published ones, and events of keys.
+
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use tokio::sync::broadcast::Receiver;
+
+use crate::limits::MESSAGE_BYTES_MAX;
+use crate::{Host, Key, Keyspace, KeyspaceError, Result};
+
+/// A published message, or an event of a key.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Message {
+    /// Its channel.
+    pub channel: Bytes,
+    /// Its content.
+    pub payload: Bytes,
+}
+
+impl<H: Host> Keyspace<H> {
+    /// Sends a message to every member, including this one, at most once.
+    pub fn publish(&self, channel: &[u8], payload: &[u8]) -> Result<()> {
+        if channel.len() + payload.len() > MESSAGE_BYTES_MAX {
+            let why = format!("a message and its channel may have {MESSAGE_BYTES_MAX} bytes");
+            return Err(KeyspaceError::TooLarge(why));
+        }
+        self.send(channel, payload);
+        Ok(())
+    }
+
+    /// The messages of all members from now on. Deletions and expiries come on the channels
+    /// `__keyevent@N__:del` and `__keyevent@N__:expired`, with the name as payload.
+    #[must_use]
+    pub fn messages(&self) -> Receiver<Message> {
+        self.host().subscribe()
+    }
+
+    /// Publishes an event of a key.
+    pub(crate) fn announce(&self, event: &str, key: Key<'_>) {
+        self.send(format!("__keyevent@{}__:{event}", key.database).as_bytes(), key.name);
+    }
+
+    fn send(&self, channel: &[u8], payload: &[u8]) {
+        let dropped = self.host().publish(channel, payload);
+        self.0.messages_dropped.fetch_add(dropped, Ordering::Relaxed);
+    }
+}

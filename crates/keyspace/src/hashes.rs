@@ -1,0 +1,149 @@
+//! Commands for hashes. Each field is a register, so concurrent writes of different fields all stay.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use session::{AttributeKind, AttributeName, AttributeValue, Edit};
+
+use crate::entry::Entry;
+use crate::limits::{EDIT_BYTES_MAX, FIELDS_AT_ONCE, FIELDS_MAX};
+use crate::record::{field_register, read_field, write_field};
+use crate::tally::Tallies;
+use crate::writing::Restarts;
+use crate::{Host, Key, Keyspace, KeyspaceError, Kind, Result};
+
+/// What a register takes in a session, besides its name and its content.
+const REGISTER_BYTES: usize = 24;
+
+impl<H: Host> Keyspace<H> {
+    /// All fields with their values.
+    pub async fn hash(&self, key: Key<'_>) -> Result<Vec<(Vec<u8>, Vec<u8>)>> {
+        let registers = self.entry(key).await?.registers()?;
+        let fields = registers.iter().filter_map(|(name, content)| read_field(name, content));
+        Ok(fields.map(|(field, value)| (field.to_vec(), value.to_vec())).collect())
+    }
+
+    /// The values of these fields.
+    pub async fn hash_values(
+        &self,
+        key: Key<'_>,
+        fields: &[&[u8]],
+    ) -> Result<Vec<Option<Vec<u8>>>> {
+        let registers = self.entry(key).await?.registers()?;
+        let value_of = |field: &&[u8]| {
+            let (name, content) = registers.get_key_value(&field_register(field))?;
+            Some(read_field(name, content)?.1)
+        };
+        let values: Vec<Option<&[u8]>> = fields.iter().map(value_of).collect();
+        // A command that repeats a field must not multiply a large value.
+        if values.iter().flatten().map(|it| it.len()).sum::<usize>() > EDIT_BYTES_MAX {
+            let why = "the reply would be too large; name each field once";
+            return Err(KeyspaceError::TooLarge(why.to_owned()));
+        }
+        Ok(values.into_iter().map(|value| value.map(<[u8]>::to_vec)).collect())
+    }
+
+    /// Writes fields, and returns how many are new.
+    pub async fn hash_set(&self, key: Key<'_>, pairs: &[(&[u8], &[u8])]) -> Result<usize> {
+        let last: BTreeMap<&[u8], &[u8]> = pairs.iter().copied().collect();
+        let edits: Vec<Edit> =
+            last.iter().map(|(field, value)| write_field(field, value)).collect();
+        let mut restarts = Restarts::new();
+        loop {
+            let entry = self.entry_to_write(key).await?;
+            let registers = entry.registers()?;
+            let new = edits.iter().filter(|edit| !registers.contains_key(edit.name())).count();
+            self.check_growth(&entry, &registers, &edits)?;
+            if entry.is_sealed || self.write_fields(key, entry, &edits).await? {
+                return Ok(new);
+            }
+            restarts.pause().await?;
+        }
+    }
+
+    /// Fails if these writes of fields would make a hash grow beyond a limit.
+    pub(crate) fn check_growth(
+        &self,
+        entry: &Entry,
+        registers: &BTreeMap<AttributeName, AttributeValue>,
+        writes: &[Edit],
+    ) -> Result<()> {
+        let mut new_fields = 0;
+        let mut added_bytes = 0;
+        let mut freed_bytes = 0;
+        for write in writes {
+            let Edit::SetRegister(name, content) = write else { continue };
+            added_bytes += content.bytes().len();
+            if let Some(AttributeValue::Register(held)) = registers.get(name) {
+                freed_bytes += held.bytes().len();
+            } else {
+                new_fields += 1;
+                added_bytes += REGISTER_BYTES + name.as_str().len();
+            }
+        }
+        let fields = registers.iter().filter(|(name, it)| read_field(name, it).is_some());
+        if new_fields > 0 && fields.count() + new_fields > FIELDS_MAX {
+            return Err(KeyspaceError::TooLarge(format!(
+                "the hash has too many fields: the limit is {FIELDS_MAX}; use fewer names"
+            )));
+        }
+        if added_bytes <= freed_bytes {
+            return Ok(());
+        }
+        let held: usize = entry.live.iter().map(|it| it.session.size_bytes()).sum();
+        self.check_bytes(held + added_bytes - freed_bytes)
+    }
+
+    /// Writes fields to the newest record, and forgets what was added to them. False if a record
+    /// has ended.
+    async fn write_fields(&self, key: Key<'_>, mut entry: Entry, writes: &[Edit]) -> Result<bool> {
+        for (index, writes) in writes.chunks(FIELDS_AT_ONCE).enumerate() {
+            if index > 0 {
+                entry = Box::pin(self.entry_to_write(key)).await?;
+                entry.expect(Kind::Hash)?;
+            }
+            let clearing = |record| {
+                let tallies = Tallies::of(record);
+                writes.iter().flat_map(|it| tallies.clear(it.name())).collect::<Vec<_>>()
+            };
+            let record = entry.live.first();
+            let mut edits = clearing(record.or_else(|| entry.reusable(Kind::Hash)));
+            edits.extend_from_slice(writes);
+            if !self.add((key, Kind::Hash), &entry, record, edits).await? {
+                return Ok(false);
+            }
+            for older in entry.live.iter().skip(1) {
+                let edits = clearing(Some(older));
+                if !edits.is_empty() {
+                    Box::pin(self.edit(older, edits)).await?;
+                }
+            }
+        }
+        Ok(true)
+    }
+
+    /// Removes fields, and returns how many existed.
+    pub async fn hash_remove(&self, key: Key<'_>, fields: &[&[u8]]) -> Result<usize> {
+        let entry = self.entry_to_change(key).await?;
+        let mut left = entry.registers()?;
+        let names = fields.iter().map(|field| field_register(field));
+        let removed: BTreeSet<AttributeName> =
+            names.filter(|it| left.remove(it).is_some()).collect();
+        for record in &entry.live {
+            let has = |name: &&AttributeName| {
+                record.session.content(name).kind() != AttributeKind::Absent
+            };
+            let held: Vec<&AttributeName> = removed.iter().filter(has).collect();
+            let tallies = Tallies::of([record]);
+            for names in held.chunks(FIELDS_AT_ONCE) {
+                let mut edits: Vec<Edit> = names.iter().flat_map(|it| tallies.clear(it)).collect();
+                edits.extend(names.iter().map(|name| Edit::Remove((*name).clone())));
+                self.edit(record, edits).await?;
+            }
+        }
+        if entry.exists() && !left.iter().any(|(name, content)| read_field(name, content).is_some())
+        {
+            self.announce("del", key);
+        }
+        Ok(removed.len())
+    }
+}

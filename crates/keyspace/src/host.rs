@@ -1,0 +1,98 @@
+//! What the keyspace needs from the node that it runs on.
+
+use std::time::Duration;
+
+use protocol::{Commit, CommitOutcome, KeyRange, Node, OpenOutcome, RangePage};
+use session::{Edit, SessionKey, SessionLimits, Time, UserName};
+use tokio::sync::broadcast::Receiver;
+
+use crate::{Message, Result, WeakKeyspace};
+
+/// A handle of a running node, which stores and replicates sessions. `replica` implements it.
+pub trait Host: Clone + Send + Sync + 'static {
+    /// The part of its configuration that concerns keys. It never changes.
+    fn settings(&self) -> Settings;
+
+    /// Lets the operators of the node reach the keyspace that has started on it.
+    fn register(&self, keyspace: WeakKeyspace<Self>);
+
+    /// The time of this process, which a [`Node`] takes.
+    fn local_time(&self) -> Time;
+
+    /// The time of the cluster, by which keys expire.
+    fn cluster_time(&self) -> Time;
+
+    /// How far the wall clock has jumped ahead of the cluster time, in milliseconds.
+    fn wall_jump_ms(&self) -> i64;
+
+    /// The wire version that every member is known to support.
+    fn wire_version(&self) -> u8;
+
+    /// True once the node has stopped.
+    fn is_closed(&self) -> bool;
+
+    /// True while sessions may yet return from a log.
+    fn may_restore_sessions(&self) -> bool;
+
+    /// Calls `read` under the lock of a shard, if this node may serve the slot of `key` alone.
+    fn read_own_copies<R>(&self, key: SessionKey, read: impl FnOnce(&Node) -> R) -> Option<R>;
+
+    /// The first page of a range, from the nodes that may have a part of it.
+    fn read_range(&self, range: &KeyRange) -> impl Future<Output = Result<RangePage>> + Send;
+
+    /// Reads one session.
+    fn read_session(&self, key: SessionKey) -> impl Future<Output = OpenOutcome> + Send;
+
+    /// Creates a session, and waits for all owners. `timeout` limits the search for an owner.
+    fn create_session(
+        &self,
+        new: NewSession<'_>,
+        timeout: Duration,
+    ) -> impl Future<Output = CommitOutcome> + Send;
+
+    /// Edits or ends a session. `timeout` limits the search for an owner.
+    fn commit(
+        &self,
+        commit: Commit,
+        timeout: Duration,
+    ) -> impl Future<Output = CommitOutcome> + Send;
+
+    /// Starts a commit, and ignores its outcome.
+    fn commit_detached(&self, commit: Commit);
+
+    /// Sends a message to all members, and returns how many of them miss it for sure.
+    fn publish(&self, channel: &[u8], payload: &[u8]) -> u64;
+
+    /// The messages of all members from now on.
+    fn subscribe(&self) -> Receiver<Message>;
+}
+
+/// The settings of a [`Host`].
+#[derive(Clone, Copy, Debug)]
+pub struct Settings {
+    /// `resp.wait_max`
+    pub wait_max: Duration,
+    /// `resp.key_bytes_max`
+    pub key_bytes_max: usize,
+    /// `limits.frame_bytes_max`
+    pub frame_bytes_max: usize,
+    /// `replication.ack_required`
+    pub ack_required: bool,
+    /// `session.attributes_max` and `session.session_bytes_max`
+    pub session_limits: SessionLimits,
+    /// True if `session.max_per_user` is set.
+    pub has_user_limit: bool,
+}
+
+/// A session that is about to begin.
+#[derive(Debug)]
+pub struct NewSession<'a> {
+    /// Its key.
+    pub key: SessionKey,
+    /// Its user.
+    pub user: UserName,
+    /// Its absolute and its idle timeout, in milliseconds.
+    pub life_ms: u64,
+    /// Its first edits.
+    pub edits: &'a [Edit],
+}

@@ -1,0 +1,205 @@
+//! Commands for keys of any kind: expiry, deletion and renaming.
+
+use session::{Edit, EndReason, SessionKey, VersionVector};
+
+use crate::entry::Entry;
+use crate::limits::{COMMIT_TIMEOUT, FIELDS_AT_ONCE, FINAL_MS};
+use crate::record::{self, NEVER, Role, VALUE};
+use crate::writing::{NewRecord, Restarts};
+use crate::{
+    Condition, ExpireIf, Expiry, Host, Key, Keyspace, KeyspaceError, Kind, Result, Ttl, elements,
+};
+
+impl<H: Host> Keyspace<H> {
+    /// What a key holds; `None` if it does not exist.
+    pub async fn kind(&self, key: Key<'_>) -> Result<Option<Kind>> {
+        Ok(self.entry(key).await?.kind())
+    }
+
+    /// When a key expires.
+    pub async fn ttl(&self, key: Key<'_>) -> Result<Ttl> {
+        let entry = self.entry(key).await?;
+        Ok(match entry.leading() {
+            None => Ttl::Absent,
+            Some(record) if record.expiry() == NEVER => Ttl::Never,
+            Some(record) => {
+                // After the upgrade, the sweep prolongs a record that would end earlier.
+                let end = if self.is_upgraded() { record.expiry() } else { record.end() };
+                let at_ms = end.0.saturating_add_signed(self.host().wall_jump_ms());
+                Ttl::Expires { in_ms: end.since(entry.now), at_ms }
+            }
+        })
+    }
+
+    /// Deletes a key; false if it does not exist.
+    pub async fn delete(&self, key: Key<'_>) -> Result<bool> {
+        let entry = self.entry_to_change(key).await?;
+        self.remove(key, &entry).await?;
+        Ok(entry.exists())
+    }
+
+    /// Changes the expiry of a key; false if it does not exist, a condition does not hold, or it is
+    /// to lose an expiry that it does not have.
+    pub async fn expire(&self, key: Key<'_>, expiry: Expiry, only: ExpireIf) -> Result<bool> {
+        let mut restarts = Restarts::new();
+        loop {
+            let entry = self.entry_to_change(key).await?;
+            let before = entry.expiry();
+            let after = expiry.resolve(before, entry.now, self.host());
+            let is_refused = (only.nx && before != NEVER)
+                || ((only.xx || after == NEVER) && before == NEVER)
+                || (only.gt && after <= before)
+                || (only.lt && after >= before);
+            if !entry.exists() || is_refused {
+                return Ok(false);
+            }
+            if self.write_expiry(key, &entry, expiry).await? {
+                return Ok(true);
+            }
+            restarts.pause().await?;
+        }
+    }
+
+    /// Moves a value and its expiry to another name; false if the condition for that name does not
+    /// hold.
+    // Rule login-rotates-id (D2).
+    pub async fn rename(&self, key: Key<'_>, target: &[u8], condition: Condition) -> Result<bool> {
+        let target = Key { name: target, ..key };
+        let mut restarts = Restarts::new();
+        loop {
+            let source = self.entry_to_change(key).await?;
+            let Some(kind) = source.kind() else { return Err(KeyspaceError::NoSuchKey) };
+            if target.name == key.name {
+                return Ok(condition != Condition::IfAbsent);
+            }
+            let replaced = self.entry_to_write(target).await?;
+            if !condition.holds(&replaced) {
+                return Ok(false);
+            }
+            let role = Role::Data(kind);
+            let expiry = source.expiry();
+            let parts = copy(&source, kind)?.into_iter();
+            let mut parts = parts.map(|content| NewRecord { key: target, role, expiry, content });
+            let Some(new) = parts.next() else { return Err(KeyspaceError::NoSuchKey) };
+            let created = match condition {
+                Condition::IfAbsent if !replaced.is_sealed => {
+                    self.create_sole(new, &replaced).await?
+                }
+                Condition::Always | Condition::IfAbsent | Condition::IfPresent => {
+                    self.create_within(&new, COMMIT_TIMEOUT).await?
+                }
+            };
+            let Some(first) = created else { return Ok(false) };
+            let mut created = vec![first];
+            for part in parts {
+                match Box::pin(self.create_within(&part, COMMIT_TIMEOUT)).await {
+                    Ok(further) => created.extend(further),
+                    Err(error) => return Box::pin(self.end_copy(created)).await.and(Err(error)),
+                }
+            }
+            let newest = &source.live[0];
+            if self.end(newest.key, newest.session.version.clone(), EndReason::Rotated).await? {
+                self.seal(key, &source).await?;
+                self.end_all(&source.live[1..], EndReason::Forced).await?;
+                self.end_all(&replaced.live, EndReason::Forced).await?;
+                return Ok(true);
+            }
+            // The copy must not outlive a logout.
+            self.end_copy(created).await?;
+            restarts.pause().await?;
+        }
+    }
+
+    async fn end_copy(&self, records: Vec<(SessionKey, VersionVector)>) -> Result<()> {
+        for (key, version) in records {
+            self.end(key, version, EndReason::Forced).await?;
+        }
+        Ok(())
+    }
+
+    /// Gives all records of a key an expiry, or deletes the key if that has passed. False if one
+    /// has ended.
+    pub(crate) async fn write_expiry(
+        &self,
+        key: Key<'_>,
+        entry: &Entry,
+        expiry: Expiry,
+    ) -> Result<bool> {
+        let expiry = self.expiry_time(expiry, entry.expiry(), entry.now);
+        if expiry <= entry.now {
+            return self.remove(key, entry).await.map(|()| true);
+        }
+        for record in &entry.live {
+            if let Some(edit) = record.write_expiry(expiry, entry.now)
+                && !self.edit(record, vec![edit]).await?
+            {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Ends the records of a key, and announces its deletion.
+    pub(crate) async fn remove(&self, key: Key<'_>, entry: &Entry) -> Result<()> {
+        // A write that finds the records gone must find the marker.
+        let lacked_memory = !self.seal(key, entry).await?;
+        self.end_all(&entry.live, EndReason::Logout).await?;
+        if lacked_memory {
+            self.seal(key, entry).await?;
+        }
+        if self.host().may_restore_sessions() {
+            self.end_unrestored(key, entry.now).await?;
+        }
+        if entry.exists() {
+            self.announce("del", key);
+        }
+        // Beyond a partition, a predecessor may have another successor. The sweep ends that.
+        for record in &entry.live {
+            if let Some(predecessor) = record::predecessor(&record.session) {
+                self.end(predecessor, record.session.version.clone(), EndReason::Logout).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Creates the marker of a final name; false if there is no room for it.
+    async fn seal(&self, key: Key<'_>, entry: &Entry) -> Result<bool> {
+        if entry.is_sealed || !(self.0.is_final)(key.name) {
+            return Ok(true);
+        }
+        let expiry = entry.now.plus(FINAL_MS);
+        match self.create(NewRecord { key, role: Role::Marker, expiry, content: Vec::new() }).await
+        {
+            // A logout works even if memory is full. No key can have a name that is too long.
+            Err(KeyspaceError::Full | KeyspaceError::TooLarge(_)) => Ok(false),
+            created => created.map(|()| true),
+        }
+    }
+}
+
+impl Condition {
+    pub(crate) const fn holds(self, entry: &Entry) -> bool {
+        match self {
+            Self::Always => true,
+            Self::IfAbsent => !entry.exists(),
+            Self::IfPresent => entry.exists(),
+        }
+    }
+}
+
+/// The edits that put the value of a key into new records: one list for each.
+pub(crate) fn copy(entry: &Entry, kind: Kind) -> Result<Vec<Vec<Edit>>> {
+    Ok(match kind {
+        Kind::String => {
+            vec![vec![Edit::SetRegister(VALUE, entry.string()?.unwrap_or_default().into())]]
+        }
+        Kind::Set | Kind::SortedSet => elements::parts(entry.elements()),
+        Kind::Hash => {
+            let registers = entry.registers()?;
+            let fields = registers.iter().filter_map(|(name, it)| record::read_field(name, it));
+            let edits: Vec<Edit> = fields.map(|it| record::write_field(it.0, it.1)).collect();
+            // A copy has no counters, so four times as many fields fit into one commit.
+            edits.chunks(4 * FIELDS_AT_ONCE).map(<[Edit]>::to_vec).collect()
+        }
+    })
+}

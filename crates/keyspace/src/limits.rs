@@ -1,0 +1,112 @@
+//! The limits of keys, with units and reasons.
+
+use std::time::Duration;
+
+use protocol::limits::{EDITS_MAX, FORWARD_RETRY_MS, FRAME_BYTES_MAX, STALLED_MS};
+use session::{ABSOLUTE_TIMEOUT_MS_MAX, RECORD_ATTRIBUTES_MAX, RECORD_BYTES_MAX};
+
+const MINUTE_MS: u64 = 60_000;
+const DAY_MS: u64 = 24 * 60 * MINUTE_MS;
+
+/// Number of databases, as in Redis.
+pub const DATABASES: u8 = 16;
+
+/// Length of a name in bytes. Session stores use about a hundred.
+pub const NAME_BYTES_MAX: usize = 1_024;
+
+/// The first wire version with lasting records: those that live as long as their key.
+pub(crate) const LASTING_KEYS_VERSION: u8 = 6;
+
+/// Fields of a hash. The other attributes of a record are for its own use.
+pub(crate) const FIELDS_MAX: usize = 8_000;
+
+/// Fields that one commit writes or removes. Each may take three more edits, for its counters.
+pub(crate) const FIELDS_AT_ONCE: usize = 1_000;
+
+/// A record of this many bytes takes no further member, because each change sends all its members.
+/// That is about 200 session ids.
+pub(crate) const PART_BYTES: usize = 16 << 10;
+
+/// Bytes of all records of a set or sorted set: about 200,000 session ids. Each command reads them.
+pub(crate) const SET_BYTES_MAX: usize = 16 << 20;
+
+/// Locks for additions. Keys that share a lock wait for each other, so there are many locks.
+pub(crate) const ADDITION_LOCKS: usize = 1_024;
+
+/// A record that is not lasting hands its content on this many milliseconds before its life ends.
+/// Most keys have expired by then, and a week outlasts any outage.
+pub(crate) const MOVED_BEFORE_MS: u64 = 7 * DAY_MS;
+
+/// Life of a record of a set that is not lasting, in milliseconds. The sweep ends it before its
+/// hard deadline.
+pub(crate) const SET_LIFE_MS: u64 = ABSOLUTE_TIMEOUT_MS_MAX - MINUTE_MS;
+
+/// Life of any other record that is not lasting, in milliseconds. An index outlives the keys that
+/// it names.
+pub(crate) const LIFE_MS: u64 = ABSOLUTE_TIMEOUT_MS_MAX - DAY_MS;
+
+/// At this age in milliseconds, a record that is not lasting takes no new string and no new member:
+/// they go to a new record, which has its whole life ahead.
+pub(crate) const FRESH_MS: u64 = SET_LIFE_MS - LIFE_MS;
+
+/// How long writes to a final name are dropped after its deletion, in milliseconds. No request
+/// runs longer.
+pub(crate) const FINAL_MS: u64 = 10 * MINUTE_MS;
+
+/// A record without content is used again for this many milliseconds after its last write, and
+/// ended after twice as long. So its end meets no addition that is still on its way.
+pub(crate) const EMPTY_REUSED_MS: u64 = 30_000;
+
+/// A record without an expiry is taken to be waiting for one for this many milliseconds after its
+/// creation. Stores write a hash first, and its expiry next.
+pub(crate) const EXPIRY_FOLLOWS_MS: u64 = MINUTE_MS;
+
+/// Bytes of the edits of one write. More cannot fit into a record, and might not fit into a frame.
+pub(crate) const EDIT_BYTES_MAX: usize = RECORD_BYTES_MAX;
+
+/// Bytes of a published message with its channel. Spring publishes the attributes of a new session.
+pub(crate) const MESSAGE_BYTES_MAX: usize = 64 * 1024;
+
+/// Messages that wait until the subscribers take them. Most are names of about 100 bytes.
+pub const MESSAGES_WAITING_MAX: usize = 4_096;
+
+/// Time for the first attempt of a write that can be repeated. The owner to which it was forwarded
+/// may have crashed, and drops it after this time if it was only slow (rule B5).
+pub(crate) const FIRST_ATTEMPT: Duration = Duration::from_millis(600);
+
+/// Time for the last or only attempt of a write to find an owner, as for the commit of a request.
+pub(crate) const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// First pause before a command starts again because its record has ended. Each further one is
+/// twice as long.
+pub(crate) const PAUSE_MIN: Duration = Duration::from_millis(1);
+
+/// A command gives up when its pause reaches this length, after about a second in total.
+pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// How often a command looks for a key that a process outside of the cluster may hold.
+pub(crate) const DOUBT_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Slots that a scan reads at once.
+pub(crate) const SCAN_SLOTS_MAX: u16 = 64;
+
+/// The sweep visits every slot once in this time.
+pub(crate) const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Steps of one sweep. Short steps keep it from delaying requests.
+pub(crate) const SWEEP_STEPS: u16 = 64;
+
+/// One in this many sweeps is thorough: it also looks for empty records, and into slots whose first
+/// owner is another node, which may have failed or may serve no keys.
+pub(crate) const THOROUGH_SWEEP_EVERY: u64 = 6;
+
+/// Keys that the sweep removes at once.
+pub(crate) const SWEEP_KEYS_MAX: usize = 64;
+
+const _: () = assert!(FIRST_ATTEMPT.as_millis() > (FORWARD_RETRY_MS + STALLED_MS) as u128);
+const _: () = assert!(EMPTY_REUSED_MS as u128 > 2 * COMMIT_TIMEOUT.as_millis());
+const _: () = assert!(EDIT_BYTES_MAX < FRAME_BYTES_MAX / 4 * 3);
+const _: () =
+    assert!(4 * FIELDS_AT_ONCE + 16 < EDITS_MAX && FIELDS_MAX + 16 < RECORD_ATTRIBUTES_MAX);
+const _: () = assert!(PART_BYTES / 16 + 16 < EDITS_MAX);
+const _: () = assert!(session::Slot::COUNT.is_multiple_of(SWEEP_STEPS));

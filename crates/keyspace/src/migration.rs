@@ -1,0 +1,58 @@
+//! What the port needs while its keys move from or to a Redis.
+
+use std::collections::BTreeSet;
+
+use session::{EndReason, Slot};
+use tokio::task::coop::consume_budget;
+
+use crate::reading::{Needs, slot_keys};
+use crate::{DATABASES, Host, Key, Keyspace, Result};
+
+impl<H: Host> Keyspace<H> {
+    /// The string of a key in this cluster. Unlike [`get`](Self::get), it does not wait for
+    /// processes outside of it.
+    pub async fn peek(&self, key: Key<'_>) -> Result<Option<Vec<u8>>> {
+        let (entry, _) = self.look_up(key, Needs::AnyRecord).await?;
+        Ok(entry.string()?.map(<[u8]>::to_vec))
+    }
+
+    /// The databases that may have keys. One pass here saves a scan of each empty one, unless other
+    /// nodes must be asked.
+    pub async fn used_databases(&self) -> BTreeSet<u8> {
+        let mut used = BTreeSet::new();
+        for slot in 0..Slot::COUNT {
+            let keys = slot_keys(slot);
+            let first = *keys.start();
+            let is_complete = self.host().read_own_copies(first, |node| {
+                let records = node.store().sessions_in(keys).filter_map(|(_, it)| Key::of(it));
+                used.extend(records.map(|key| key.database).filter(|it| *it < DATABASES));
+                !node.expects_sessions(first, self.host().local_time())
+            });
+            if is_complete != Some(true) {
+                return (0..DATABASES).collect();
+            }
+            consume_budget().await;
+        }
+        used
+    }
+
+    /// Removes the copy of a key. That is no logout: there is no event, and a final name stays open.
+    pub async fn discard(&self, key: Key<'_>) -> Result<()> {
+        let entry = self.entry_with(key, Needs::AllRecords).await?;
+        self.end_all(&entry.live, EndReason::Forced).await
+    }
+
+    /// Records the deletion of a final name elsewhere, so that writes to it are dropped.
+    pub async fn seal_if_final(&self, key: Key<'_>) -> Result<()> {
+        if !(self.0.is_final)(key.name) {
+            return Ok(());
+        }
+        let (entry, _) = self.look_up(key, Needs::AnyRecord).await?;
+        self.remove(key, &entry).await
+    }
+
+    /// True if the name is final and was deleted.
+    pub async fn is_sealed(&self, key: Key<'_>) -> Result<bool> {
+        Ok((self.0.is_final)(key.name) && self.look_up(key, Needs::AnyRecord).await?.0.is_sealed)
+    }
+}

@@ -1,0 +1,244 @@
+//! Commands for strings.
+
+use protocol::Commit;
+use session::{Edit, EndReason, Session, SessionKey, Time};
+
+use crate::entry::Entry;
+use crate::record::{self, PREDECESSOR, Record, Role, VALUE};
+use crate::tally::{self, Tallies};
+use crate::writing::{NewRecord, Restarts, editing};
+use crate::{Condition, Expiry, Host, Key, Keyspace, Kind, Result, SetOutcome};
+
+const STRING: Role = Role::Data(Kind::String);
+
+impl<H: Host> Keyspace<H> {
+    /// Passes a string to `reply` if this node can tell it at once. Otherwise returns `None`: call
+    /// [`get`](Self::get) then. `reply` runs under the lock of a shard, and should only copy.
+    pub fn get_local<R>(&self, key: Key<'_>, reply: impl FnOnce(Option<&[u8]>) -> R) -> Option<R> {
+        let now = self.now();
+        self.with_only_string(key, |only| {
+            let live = only.filter(|(_, it)| now < record::end_of(it, STRING));
+            reply(live.map(|(_, it)| record::string(it)))
+        })
+    }
+
+    /// Calls `read` under the lock of a shard, for a name whose only record is a string without
+    /// additions, or that certainly has no record. Unlike an [`Entry`], this allocates nothing.
+    fn with_only_string<R>(
+        &self,
+        key: Key<'_>,
+        read: impl FnOnce(Option<(SessionKey, &Session)>) -> R,
+    ) -> Option<R> {
+        let user = key.user();
+        let user_key = user.key();
+        self.host().read_own_copies(user_key, |node| {
+            let sessions = node.store().sessions_in(user_key.prefix_range());
+            let records = sessions.filter(|(_, it)| it.header.user.as_ref() == Some(&user));
+            let mut records =
+                records.filter(|(_, it)| !record::continues_deleted(it, node.store()));
+            match (records.next(), records.next()) {
+                (Some(only), None)
+                    if record::identity(only.1) == Some((STRING, key.name))
+                        && !tally::is_in_string(only.1) =>
+                {
+                    Some(read(Some(only)))
+                }
+                (None, _) if !node.expects_sessions(user_key, self.host().local_time()) => {
+                    Some(read(None))
+                }
+                (Some(_) | None, _) => None,
+            }
+        })?
+    }
+
+    /// The string of a key.
+    pub async fn get(&self, key: Key<'_>) -> Result<Option<Vec<u8>>> {
+        Ok(self.entry(key).await?.string()?.map(<[u8]>::to_vec))
+    }
+
+    /// Replaces whatever a key holds by a string; false if the condition does not hold.
+    pub async fn set(
+        &self,
+        key: Key<'_>,
+        value: &[u8],
+        expiry: Expiry,
+        condition: Condition,
+    ) -> Result<bool> {
+        if condition != Condition::IfAbsent
+            && self.check_bytes(value.len()).is_ok()
+            && let Some(commit) = self.overwriting(key, value, expiry)
+            && self.commit_edits(commit).await?
+        {
+            return Ok(true);
+        }
+        Box::pin(self.set_by_entry(key, value, expiry, condition)).await
+    }
+
+    /// The commit for the usual `SET`: the key lives on in its only record. It is the one that
+    /// [`replace`](Self::replace) would make.
+    fn overwriting(&self, key: Key<'_>, value: &[u8], expiry: Expiry) -> Option<Commit> {
+        let only = self.with_only_string(key, |only| only.map(|(key, it)| (key, it.clone())));
+        let (key, session) = only??;
+        let now = self.now();
+        let record = Record { key, session, role: STRING };
+        let expiry = self.expiry_time(expiry, record.expiry(), now);
+        let lives_on = now < record.end() && now < expiry && record.is_fresh(now);
+        lives_on.then(|| editing(&record, string_edits(&record, value, expiry, now)))
+    }
+
+    async fn set_by_entry(
+        &self,
+        key: Key<'_>,
+        value: &[u8],
+        expiry: Expiry,
+        condition: Condition,
+    ) -> Result<bool> {
+        let mut restarts = Restarts::new();
+        loop {
+            let entry = self.entry_for(key, condition).await?;
+            if !condition.holds(&entry) {
+                return Ok(false);
+            }
+            let is_written = self.replace(key, &entry, value, expiry, condition).await?;
+            if is_written || condition == Condition::IfAbsent {
+                return Ok(is_written);
+            }
+            restarts.pause().await?;
+        }
+    }
+
+    /// Like [`set`](Self::set), but returns the string before, and fails for another kind.
+    pub async fn get_and_set(
+        &self,
+        key: Key<'_>,
+        value: &[u8],
+        expiry: Expiry,
+        condition: Condition,
+    ) -> Result<SetOutcome> {
+        let mut restarts = Restarts::new();
+        loop {
+            let entry = self.entry_to_change(key).await?;
+            let previous = entry.string()?.map(<[u8]>::to_vec);
+            let is_written = condition.holds(&entry);
+            if !is_written || self.replace(key, &entry, value, expiry, condition).await? {
+                return Ok(SetOutcome { is_written, previous });
+            }
+            restarts.pause().await?;
+        }
+    }
+
+    /// Returns a string, and changes its expiry.
+    pub async fn get_and_expire(&self, key: Key<'_>, expiry: Expiry) -> Result<Option<Vec<u8>>> {
+        let mut restarts = Restarts::new();
+        loop {
+            let entry = self.entry_to_change(key).await?;
+            let Some(value) = entry.string()? else { return Ok(None) };
+            if expiry == Expiry::Keep || self.write_expiry(key, &entry, expiry).await? {
+                return Ok(Some(value.to_vec()));
+            }
+            restarts.pause().await?;
+        }
+    }
+
+    /// Returns a string, and deletes it.
+    pub async fn get_and_delete(&self, key: Key<'_>) -> Result<Option<Vec<u8>>> {
+        let entry = self.entry_to_change(key).await?;
+        let value = entry.string()?.map(<[u8]>::to_vec);
+        self.remove(key, &entry).await?;
+        Ok(value)
+    }
+
+    /// Deletes a key if it holds this string.
+    pub async fn delete_if_equal(&self, key: Key<'_>, value: &[u8]) -> Result<bool> {
+        let entry = self.entry_to_change(key).await?;
+        let is_equal = entry.string()? == Some(value);
+        if is_equal {
+            self.remove(key, &entry).await?;
+        }
+        Ok(is_equal)
+    }
+
+    /// Appends to a string and returns its new length. Of concurrent appends, one may be lost.
+    pub async fn append(&self, key: Key<'_>, value: &[u8]) -> Result<usize> {
+        let mut restarts = Restarts::new();
+        loop {
+            let entry = self.entry_to_write(key).await?;
+            let whole = [entry.string()?.unwrap_or_default(), value].concat();
+            let condition = if entry.exists() { Condition::IfPresent } else { Condition::Always };
+            let is_unchanged = value.is_empty() && entry.exists();
+            if is_unchanged || self.replace(key, &entry, &whole, Expiry::Keep, condition).await? {
+                return Ok(whole.len());
+            }
+            restarts.pause().await?;
+        }
+    }
+
+    async fn entry_for(&self, key: Key<'_>, condition: Condition) -> Result<Entry> {
+        match condition {
+            Condition::Always | Condition::IfAbsent => self.entry_to_write(key).await,
+            Condition::IfPresent => self.entry_to_change(key).await,
+        }
+    }
+
+    /// Writes a string in place of `entry`; false if another command has come between.
+    async fn replace(
+        &self,
+        key: Key<'_>,
+        entry: &Entry,
+        value: &[u8],
+        expiry: Expiry,
+        condition: Condition,
+    ) -> Result<bool> {
+        self.check_bytes(value.len())?;
+        let expiry = self.expiry_time(expiry, entry.expiry(), entry.now);
+        if entry.is_sealed {
+            return Ok(true);
+        }
+        if expiry <= entry.now {
+            return Box::pin(self.remove(key, entry)).await.map(|()| true);
+        }
+        // All writers keep the newest record, so that two of them never end each other's. Only an
+        // edit fails if the key was just deleted (rule D4).
+        let newest = entry.live.first().filter(|it| it.role == STRING);
+        let kept = newest.filter(|it| it.is_fresh(entry.now) || condition == Condition::IfPresent);
+        match kept {
+            Some(record) => {
+                let mut edits = string_edits(record, value, expiry, entry.now);
+                edits.extend(Tallies::of([record]).clear(&VALUE));
+                if !self.edit(record, edits).await? {
+                    return Ok(false);
+                }
+            }
+            None => {
+                let mut content = vec![Edit::SetRegister(VALUE, value.into())];
+                let predecessor = newest.map(|it| it.key.0.as_slice().into());
+                content.extend(predecessor.map(|key| Edit::SetRegister(PREDECESSOR, key)));
+                let new = NewRecord { key, role: STRING, expiry, content };
+                if condition == Condition::IfAbsent {
+                    return Ok(Box::pin(self.create_sole(new, entry)).await?.is_some());
+                }
+                Box::pin(self.create(new)).await?;
+            }
+        }
+        let replaced = &entry.live[usize::from(kept.is_some())..];
+        if newest.is_some() && !replaced.iter().any(|it| tally::is_in_string(&it.session)) {
+            // The latest string counts anyway, and an end waits long for a node that has crashed.
+            replaced.iter().for_each(|record| self.start_ending(record));
+        } else {
+            self.end_all(replaced, EndReason::Forced).await?;
+        }
+        Ok(true)
+    }
+}
+
+/// The edits that give a record this string and this expiry.
+fn string_edits(record: &Record, value: &[u8], expiry: Time, now: Time) -> Vec<Edit> {
+    let value = Edit::SetRegister(VALUE, value.into());
+    match record.write_expiry(expiry, now) {
+        Some(expiry) => vec![value, expiry],
+        None => vec![value],
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,96 @@
+//! Which record a string is written to, also from an entry that is out of date.
+
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::time::Duration;
+
+use super::*;
+use crate::limits::{FRESH_MS, LASTING_KEYS_VERSION};
+use crate::test_host::{Keyspace, TestHost};
+
+const KEY: Key<'_> = Key { database: 0, name: b"session:1" };
+
+/// A string whose next write begins a new record.
+async fn old_string() -> Keyspace {
+    let node = TestHost::new();
+    let keys = node.keyspace();
+    keys.host().set_wire_version(LASTING_KEYS_VERSION - 1);
+    set(&keys).await;
+    node.advance_clock(Duration::from_millis(FRESH_MS));
+    keys
+}
+
+async fn set(keys: &Keyspace) {
+    assert_eq!(keys.set(KEY, b"ada", Expiry::Never, Condition::Always).await, Ok(true));
+}
+
+#[tokio::test]
+async fn a_deletion_wins_over_a_new_record_of_the_same_string() {
+    let check = async |is_renewed_on_both_sides| {
+        let keys = old_string().await;
+        let other_side = keys.entry(KEY).await.unwrap();
+        if is_renewed_on_both_sides {
+            set(&keys).await;
+        }
+        assert_eq!(keys.delete(KEY).await, Ok(true));
+        keys.replace(KEY, &other_side, b"ada", Expiry::Never, Condition::Always).await.unwrap();
+        assert_eq!(keys.get(KEY).await, Ok(None));
+        assert_eq!(keys.get_local(KEY, |value| value.is_none()), Some(true));
+        set(&keys).await;
+        keys.host().until_swept(|node| node.store().sessions() <= 1).await;
+        assert_eq!(keys.get(KEY).await, Ok(Some(b"ada".to_vec())), "a later write stays");
+    };
+    tokio::join!(check(false), check(true));
+}
+
+#[tokio::test]
+async fn a_string_that_is_set_after_its_deletion_has_no_predecessor() {
+    let keys = old_string().await;
+    let predecessors = async || {
+        let live = keys.entry(KEY).await.unwrap().live;
+        live.iter().map(|it| record::predecessor(&it.session).is_some()).collect::<Vec<_>>()
+    };
+    set(&keys).await;
+    assert_eq!(predecessors().await, [true]);
+    assert_eq!(keys.delete(KEY).await, Ok(true));
+    set(&keys).await;
+    assert_eq!(predecessors().await, [false]);
+}
+
+/// Everything else needs the whole entry.
+#[tokio::test]
+async fn only_a_fresh_string_that_lives_on_is_overwritten_directly() {
+    let node = TestHost::new();
+    let keys = node.keyspace();
+    keys.host().set_wire_version(LASTING_KEYS_VERSION - 1);
+    let is_direct = |expiry| keys.overwriting(KEY, b"bob", expiry).is_some();
+    assert!(!is_direct(Expiry::Never), "it does not exist");
+    keys.hash_set(KEY, &[(b"user", b"ada")]).await.unwrap();
+    assert!(!is_direct(Expiry::Never), "it is a hash");
+    set(&keys).await;
+    assert!(is_direct(Expiry::Never) && is_direct(Expiry::Keep));
+    assert!(!is_direct(Expiry::InMs(0)), "this deletes it");
+    keys.set(KEY, b"ada", Expiry::InMs(60_000), Condition::Always).await.unwrap();
+    node.advance_clock(Duration::from_secs(60));
+    assert!(!is_direct(Expiry::Never), "it has expired");
+    set(&keys).await;
+    node.advance_clock(Duration::from_millis(FRESH_MS));
+    assert!(!is_direct(Expiry::Never), "it needs a new record");
+}
+
+#[tokio::test]
+async fn a_final_name_is_not_overwritten_directly_after_its_deletion() {
+    let node = TestHost::new();
+    let keys = Keyspace::start(&node, |_| true).unwrap();
+    // The marker of the deletion comes before or after the string, at random.
+    for number in 0..20_u8 {
+        let key = Key { database: 0, name: &[number] };
+        keys.set(key, b"ada", Expiry::Never, Condition::Always).await.unwrap();
+        assert_eq!(keys.delete(key).await, Ok(true));
+        // As from a node that has not heard of the deletion.
+        let content = vec![Edit::SetRegister(VALUE, b"ada"[..].into())];
+        let expiry = keys.now().plus(60_000);
+        keys.create(NewRecord { key, role: STRING, expiry, content }).await.unwrap();
+        assert!(keys.overwriting(key, b"bob", Expiry::Never).is_none());
+    }
+}

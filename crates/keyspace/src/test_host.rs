@@ -1,0 +1,166 @@
+//! A node without peers, whose clock and wire version a test sets.
+
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use protocol::wire::WIRE_VERSION;
+use protocol::{
+    Ack, Commit, CommitOutcome, Copies, Event, KeyRange, Lifecycle, MemberName, Node, OpenOutcome,
+    Options, RangePage, Ticket, View,
+};
+use session::{Incarnation, SessionHeader, SessionKey, SessionLimits, Time, VersionVector};
+use tokio::sync::broadcast::{Receiver, Sender};
+
+use crate::limits::SWEEP_INTERVAL;
+use crate::{Host, Message, NewSession, Result, Settings, WeakKeyspace};
+
+pub(crate) type Keyspace = crate::Keyspace<TestHost>;
+
+#[derive(Clone)]
+pub(crate) struct TestHost {
+    node: Arc<Mutex<Node>>,
+    now: Arc<Mutex<Time>>,
+    wire_version: Arc<Mutex<u8>>,
+}
+
+impl TestHost {
+    pub(crate) const WAIT_MAX: Duration = Duration::from_millis(200);
+
+    pub(crate) fn new() -> Self {
+        let now = Time(1_800_000_000_000);
+        let name = MemberName("a".into());
+        let incarnation = Incarnation::of_start(now, 0);
+        let mut view = View::fixed([name.clone()], Copies::All);
+        view.started(&name, incarnation);
+        let mut node = Node::new(Options::new(incarnation, name), view, now);
+        node.handle_tick(now);
+        Self {
+            node: Arc::new(node.into()),
+            now: Arc::new(now.into()),
+            wire_version: Arc::new(WIRE_VERSION.into()),
+        }
+    }
+
+    /// Starts a keyspace without final names.
+    pub(crate) fn keyspace(&self) -> Keyspace {
+        Keyspace::start(self, |_| false).unwrap()
+    }
+
+    pub(crate) fn advance_clock(&self, by: Duration) {
+        self.now.lock().0 += u64::try_from(by.as_millis()).unwrap();
+    }
+
+    pub(crate) fn set_wire_version(&self, version: u8) {
+        *self.wire_version.lock() = version;
+    }
+
+    pub(crate) fn with_node<R>(&self, call: impl FnOnce(&mut Node, Time) -> R) -> R {
+        call(&mut self.node.lock(), self.local_time())
+    }
+
+    /// Waits until the sweep has brought the node to a state.
+    pub(crate) async fn until_swept(&self, is_done: impl Fn(&Node) -> bool) {
+        let swept = async {
+            while !self.with_node(|node, _| is_done(node)) {
+                tokio::time::sleep(SWEEP_INTERVAL / 100).await;
+            }
+        };
+        tokio::time::timeout(10 * SWEEP_INTERVAL, swept).await.unwrap();
+    }
+
+    /// Without peers, a node answers at once.
+    fn execute(&self, commit: Commit) -> CommitOutcome {
+        self.with_node(|node, now| {
+            node.commit(Ticket(0), commit, now.plus(1_000), now);
+            loop {
+                if let Event::Committed(_, outcome) = node.poll_event().unwrap() {
+                    return outcome;
+                }
+            }
+        })
+    }
+}
+
+impl Host for TestHost {
+    fn settings(&self) -> Settings {
+        Settings {
+            wait_max: Self::WAIT_MAX,
+            key_bytes_max: 2 << 20,
+            frame_bytes_max: protocol::limits::FRAME_BYTES_MAX,
+            ack_required: false,
+            session_limits: SessionLimits::default(),
+            has_user_limit: false,
+        }
+    }
+
+    fn register(&self, _: WeakKeyspace<Self>) {}
+
+    fn local_time(&self) -> Time {
+        *self.now.lock()
+    }
+
+    fn cluster_time(&self) -> Time {
+        *self.now.lock()
+    }
+
+    fn wall_jump_ms(&self) -> i64 {
+        0
+    }
+
+    fn wire_version(&self) -> u8 {
+        *self.wire_version.lock()
+    }
+
+    fn is_closed(&self) -> bool {
+        false
+    }
+
+    fn may_restore_sessions(&self) -> bool {
+        false
+    }
+
+    fn read_own_copies<R>(&self, key: SessionKey, read: impl FnOnce(&Node) -> R) -> Option<R> {
+        self.with_node(|node, _| node.serves_alone(key).then(|| read(node)))
+    }
+
+    async fn read_range(&self, _: &KeyRange) -> Result<RangePage> {
+        unreachable!("this node has all copies")
+    }
+
+    async fn read_session(&self, _: SessionKey) -> OpenOutcome {
+        unreachable!("this node has all copies")
+    }
+
+    async fn create_session(&self, new: NewSession<'_>, _: Duration) -> CommitOutcome {
+        let created = self.with_node(Node::next_timestamp);
+        let hard_deadline = created.hlc.time().plus(new.life_ms);
+        let header =
+            SessionHeader { created, hard_deadline, idle_ms: new.life_ms, user: Some(new.user) };
+        self.execute(Commit {
+            key: new.key,
+            lifecycle: Lifecycle::Create(header),
+            context: VersionVector::new(),
+            edits: new.edits.to_vec(),
+            level: Ack::All,
+        })
+    }
+
+    async fn commit(&self, commit: Commit, _: Duration) -> CommitOutcome {
+        self.execute(commit)
+    }
+
+    fn commit_detached(&self, commit: Commit) {
+        self.execute(commit);
+    }
+
+    fn publish(&self, _: &[u8], _: &[u8]) -> u64 {
+        0
+    }
+
+    fn subscribe(&self) -> Receiver<Message> {
+        Sender::new(1).subscribe()
+    }
+}

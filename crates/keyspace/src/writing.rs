@@ -1,0 +1,352 @@
+//! Creating, editing and ending records. Each write waits for all owners.
+
+use std::time::Duration;
+
+use protocol::limits::EDITS_MAX;
+use protocol::{Ack, Commit, CommitOutcome, Lifecycle, SOLE};
+use session::{
+    ABSOLUTE_TIMEOUT_MS_MAX, AttributeName, Edit, EditError, EndReason, RECORD_LIFE_MS_MAX,
+    SKEW_MS_MAX, SessionId, SessionKey, Time, VersionVector,
+};
+use tokio::time::Instant;
+
+use crate::entry::Entry;
+use crate::limits::{
+    COMMIT_TIMEOUT, DOUBT_POLL_INTERVAL, EDIT_BYTES_MAX, FIRST_ATTEMPT, NAME_BYTES_MAX, PAUSE_MAX,
+    PAUSE_MIN,
+};
+use crate::reading::Needs;
+use crate::record::{Record, Role};
+use crate::{Host, Key, Keyspace, KeyspaceError, Kind, NewSession, Result, count};
+
+/// The pauses of a command that starts again because one of its records has ended.
+pub(crate) struct Restarts(Duration);
+
+impl Restarts {
+    pub(crate) const fn new() -> Self {
+        Self(PAUSE_MIN)
+    }
+
+    pub(crate) async fn pause(&mut self) -> Result<()> {
+        if self.0 >= PAUSE_MAX {
+            return Err(KeyspaceError::Unavailable);
+        }
+        tokio::time::sleep(self.0).await;
+        self.0 *= 2;
+        Ok(())
+    }
+}
+
+/// A record that is about to begin.
+pub(crate) struct NewRecord<'a> {
+    pub(crate) key: Key<'a>,
+    pub(crate) role: Role,
+    pub(crate) expiry: Time,
+    pub(crate) content: Vec<Edit>,
+}
+
+impl NewRecord<'_> {
+    /// A key in the slot of its name.
+    fn random_key(&self) -> SessionKey {
+        let mut random = [0; _];
+        getrandom::fill(&mut random).expect("the system provides random bytes");
+        SessionId::from_random(random).with_prefix(self.key.user().key().prefix()).key()
+    }
+}
+
+impl<H: Host> Keyspace<H> {
+    /// The state of a key for a write that needs to know whether it exists.
+    pub(crate) async fn entry_to_change(&self, key: Key<'_>) -> Result<Entry> {
+        self.bury(key, self.entry(key).await?).await
+    }
+
+    /// The state of a key for a write that creates it if necessary. If the key exists outside of
+    /// this cluster, the records merge later.
+    pub(crate) async fn entry_to_write(&self, key: Key<'_>) -> Result<Entry> {
+        let (entry, _) = self.look_up(key, Needs::AnyRecord).await?;
+        if entry.is_sealed {
+            count(&self.0.writes_dropped_as_final);
+        }
+        self.bury(key, entry).await
+    }
+
+    /// Ends the dead records of an entry, and announces its expiry.
+    pub(crate) async fn bury(&self, key: Key<'_>, mut entry: Entry) -> Result<Entry> {
+        self.end_all(&std::mem::take(&mut entry.dead), EndReason::Expired).await?;
+        if std::mem::take(&mut entry.has_expired) {
+            count(&self.0.expired);
+            self.announce("expired", key);
+        }
+        Ok(entry)
+    }
+
+    /// Creates a record. If an attempt seems to fail, there may be two, unless it adds.
+    pub(crate) async fn create(&self, new: NewRecord<'_>) -> Result<()> {
+        if adds(&new.content) {
+            return self.create_within(&new, COMMIT_TIMEOUT).await.map(drop);
+        }
+        match self.create_within(&new, FIRST_ATTEMPT).await {
+            Err(KeyspaceError::Unavailable) => self.create_within(&new, COMMIT_TIMEOUT).await,
+            created => created,
+        }?;
+        Ok(())
+    }
+
+    /// Creates a record unless the name has one, and returns its key and version.
+    // Rule sole-session (D14).
+    pub(crate) async fn create_sole(
+        &self,
+        mut new: NewRecord<'_>,
+        entry: &Entry,
+    ) -> Result<Option<(SessionKey, VersionVector)>> {
+        self.end_all(&entry.empty, EndReason::Expired).await?;
+        new.content.push(Edit::SetRegister(AttributeName::from_static(SOLE), "".into()));
+        let first = new.random_key();
+        match self.create_as(first, &new, FIRST_ATTEMPT).await {
+            // It may have been forwarded to an owner that has crashed.
+            Err(KeyspaceError::Unavailable) => Box::pin(self.create_sole_again(&new, first)).await,
+            created => created,
+        }
+    }
+
+    /// The second attempt. It is also refused if the attempt with the key `first` has taken effect.
+    async fn create_sole_again(
+        &self,
+        new: &NewRecord<'_>,
+        first: SessionKey,
+    ) -> Result<Option<(SessionKey, VersionVector)>> {
+        let until = Instant::now() + COMMIT_TIMEOUT;
+        while Instant::now() < until {
+            if let Some(created) = self.create_within(new, COMMIT_TIMEOUT).await? {
+                return Ok(Some(created));
+            }
+            let (entry, _) = self.look_up(new.key, Needs::AnyRecord).await?;
+            if entry.exists() {
+                let own = entry.live.iter().find(|record| record.key == first);
+                if let Some(own) = own
+                    && self.0.settings.ack_required
+                {
+                    // The first attempt may have failed for lack of acknowledgements.
+                    // Rule required-acks (C2).
+                    self.edit(own, Vec::new()).await?;
+                }
+                return Ok(own.map(|own| (first, own.session.version.clone())));
+            }
+            // The crashed owner may have sent the record that is in the way to only some of the
+            // others. They compare their copies once it is suspected.
+            tokio::time::sleep(DOUBT_POLL_INTERVAL).await;
+        }
+        Err(KeyspaceError::Unavailable)
+    }
+
+    /// The key and the version of the new record; `None` if it was to be sole and is not.
+    pub(crate) async fn create_within(
+        &self,
+        new: &NewRecord<'_>,
+        timeout: Duration,
+    ) -> Result<Option<(SessionKey, VersionVector)>> {
+        self.create_as(new.random_key(), new, timeout).await
+    }
+
+    /// The same with this key for the record.
+    async fn create_as(
+        &self,
+        key: SessionKey,
+        new: &NewRecord<'_>,
+        timeout: Duration,
+    ) -> Result<Option<(SessionKey, VersionVector)>> {
+        if new.key.name.len() > NAME_BYTES_MAX {
+            return Err(KeyspaceError::TooLarge(format!("a name may have {NAME_BYTES_MAX} bytes")));
+        }
+        let mut edits = new.key.first_edits(new.role, new.expiry);
+        edits.extend_from_slice(&new.content);
+        check_size(&edits)?;
+        let life_ms = if self.is_upgraded() { RECORD_LIFE_MS_MAX } else { ABSOLUTE_TIMEOUT_MS_MAX };
+        let session = NewSession { key, user: new.key.user(), life_ms, edits: &edits };
+        let outcome = Box::pin(self.host().create_session(session, timeout)).await;
+        if outcome == CommitOutcome::TooManySessions {
+            return Ok(None);
+        }
+        if outcome == CommitOutcome::Unknown && adds(&edits) {
+            return Err(KeyspaceError::Uncertain);
+        }
+        // If it is gone, another command has seen and ended it already.
+        Ok(Some((key, self.written(outcome)?.unwrap_or_default())))
+    }
+
+    /// Edits a record; false if it has ended. The edits may be repeated, unless one adds.
+    pub(crate) async fn edit(&self, record: &Record, edits: Vec<Edit>) -> Result<bool> {
+        self.commit_edits(editing(record, edits)).await
+    }
+
+    /// The same for a commit from [`editing`].
+    pub(crate) async fn commit_edits(&self, commit: Commit) -> Result<bool> {
+        check_size(&commit.edits)?;
+        if adds(&commit.edits) {
+            let outcome = Box::pin(self.host().commit(commit, COMMIT_TIMEOUT)).await;
+            if outcome == CommitOutcome::Unknown {
+                return Err(KeyspaceError::Uncertain);
+            }
+            return Ok(self.written(outcome)?.is_some());
+        }
+        let outcome = self.host().commit(commit.clone(), FIRST_ATTEMPT).await;
+        let version = match self.written(outcome) {
+            Err(KeyspaceError::Unavailable) => {
+                self.written(Box::pin(self.host().commit(commit, COMMIT_TIMEOUT)).await)
+            }
+            written => written,
+        };
+        Ok(version?.is_some())
+    }
+
+    /// Adds fields or members to `record`, else to an empty record or a new one, which gets the
+    /// expiry of the key. False if the record has ended.
+    pub(crate) async fn add(
+        &self,
+        (key, kind): (Key<'_>, Kind),
+        entry: &Entry,
+        record: Option<&Record>,
+        mut content: Vec<Edit>,
+    ) -> Result<bool> {
+        let Some(record) = record.or_else(|| entry.reusable(kind)) else {
+            let new = NewRecord { key, role: Role::Data(kind), expiry: entry.expiry(), content };
+            return self.create(new).await.map(|()| true);
+        };
+        if record.expiry() != entry.expiry() {
+            content.extend(record.write_expiry(entry.expiry(), entry.now));
+        }
+        // Removed fields must not use up the names. Rule overflow-registers (A6).
+        let mut limits = self.0.settings.session_limits;
+        if self.is_upgraded() {
+            limits = limits.for_records();
+        }
+        if let Some(edit) = record.session.begin_overflow(&limits) {
+            content.insert(0, edit);
+        }
+        self.edit(record, content).await
+    }
+
+    /// Ends a record; false if the reason is `Rotated` and it has ended before.
+    pub(crate) async fn end(
+        &self,
+        key: SessionKey,
+        context: VersionVector,
+        reason: EndReason,
+    ) -> Result<bool> {
+        let commit = ending(key, context, reason);
+        let version = match self.written(self.host().commit(commit.clone(), COMMIT_TIMEOUT).await) {
+            // It may have been forwarded to an owner that has crashed. A repeated rotation would
+            // take the first one for that of another command.
+            Err(KeyspaceError::Unavailable) if reason != EndReason::Rotated => {
+                self.written(self.host().commit(commit, COMMIT_TIMEOUT).await)
+            }
+            written => written,
+        };
+        Ok(version?.is_some())
+    }
+
+    /// Ends a record that no longer counts, without waiting. If that fails, the next write does it.
+    pub(crate) fn start_ending(&self, record: &Record) {
+        let context = record.session.version.clone();
+        self.host().commit_detached(ending(record.key, context, EndReason::Forced));
+    }
+
+    /// Ends the records of a key that may yet return from a log. They are older than a restart, so a
+    /// record that another node creates at this moment stays.
+    // Rule unrestored-is-not-absent (J7).
+    pub(crate) async fn end_unrestored(&self, key: Key<'_>, now: Time) -> Result<()> {
+        let commit = Commit {
+            lifecycle: Lifecycle::EndAll(now.minus(2 * SKEW_MS_MAX)),
+            ..ending(key.user().key(), VersionVector::new(), EndReason::Forced)
+        };
+        self.written(Box::pin(self.host().commit(commit, COMMIT_TIMEOUT)).await).map(drop)
+    }
+
+    /// Ends records, in this order.
+    pub(crate) async fn end_all(&self, records: &[Record], reason: EndReason) -> Result<()> {
+        for record in records {
+            Box::pin(self.end(record.key, record.session.version.clone(), reason)).await?;
+        }
+        Ok(())
+    }
+
+    /// The version after a commit; `None` if the record has ended.
+    fn written(&self, outcome: CommitOutcome) -> Result<Option<VersionVector>> {
+        match outcome {
+            CommitOutcome::Done(receipt) => {
+                if !receipt.report.is_reached() {
+                    count(&self.0.writes_missing_an_owner);
+                }
+                Ok(Some(receipt.version))
+            }
+            CommitOutcome::Gone => Ok(None),
+            CommitOutcome::Full => Err(KeyspaceError::Full),
+            CommitOutcome::Refused(error) => Err(refusal(&error)),
+            CommitOutcome::Unavailable
+            | CommitOutcome::Unknown
+            | CommitOutcome::TooManySessions
+            | CommitOutcome::Sessions(_) => Err(KeyspaceError::Unavailable),
+        }
+    }
+}
+
+pub(crate) fn editing(record: &Record, edits: Vec<Edit>) -> Commit {
+    let context = record.session.version.clone();
+    Commit { key: record.key, lifecycle: Lifecycle::Keep, context, edits, level: Ack::All }
+}
+
+const fn ending(key: SessionKey, context: VersionVector, reason: EndReason) -> Commit {
+    Commit { key, lifecycle: Lifecycle::End(reason), context, edits: Vec::new(), level: Ack::All }
+}
+
+/// True if these edits would count twice if they were repeated.
+fn adds(edits: &[Edit]) -> bool {
+    edits.iter().any(|edit| matches!(edit, Edit::Add(..)))
+}
+
+/// An owner would take larger edits for a violation of the protocol.
+fn check_size(edits: &[Edit]) -> Result<()> {
+    if edits.len() <= EDITS_MAX
+        && edits.iter().map(Edit::size_bytes).sum::<usize>() <= EDIT_BYTES_MAX
+    {
+        return Ok(());
+    }
+    Err(KeyspaceError::TooLarge(format!(
+        "the value is too large: one write has at most {EDIT_BYTES_MAX} bytes"
+    )))
+}
+
+fn refusal(error: &EditError) -> KeyspaceError {
+    match error {
+        EditError::TooLarge { bytes, max } => KeyspaceError::TooLarge(format!(
+            "the value is too large for a session: the key would take {bytes} bytes, and the limit is {max}"
+        )),
+        EditError::TooManyAttributes { max } => KeyspaceError::TooLarge(format!(
+            "the hash has too many fields for a session: the limit is about {max}"
+        )),
+        EditError::Overflow(_) => KeyspaceError::Overflow,
+        EditError::Kind { .. } | EditError::Changed(_) => KeyspaceError::WrongType,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_host::TestHost;
+
+    #[tokio::test]
+    async fn a_second_attempt_tells_its_own_first_one_from_a_rival() {
+        let keys = TestHost::new().keyspace();
+        let new = NewRecord {
+            key: Key { database: 0, name: b"lock" },
+            role: Role::Data(Kind::String),
+            expiry: Time(u64::MAX),
+            content: vec![Edit::SetRegister(AttributeName::from_static(SOLE), "".into())],
+        };
+        let lost = new.random_key();
+        let winner = keys.create_sole_again(&new, lost).await.unwrap().unwrap();
+        assert_ne!(winner.0, lost);
+        assert_eq!(keys.create_sole_again(&new, lost).await, Ok(None));
+        assert_eq!(keys.create_sole_again(&new, winner.0).await, Ok(Some(winner)));
+    }
+}
