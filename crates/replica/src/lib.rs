@@ -32,6 +32,7 @@ mod replica;
 mod secrets;
 mod session;
 mod signal;
+mod start;
 mod status;
 mod system;
 #[cfg(feature = "testing")]

@@ -3,8 +3,9 @@
 use std::net::SocketAddr;
 
 use crate::config::Config;
+use crate::error::StartError;
+use crate::replica::Replica;
 use crate::secrets::Secrets;
-use crate::{Replica, StartError};
 
 impl Replica {
     /// Starts a standalone node that keeps its sessions in memory. It needs no certificate, no

@@ -6,8 +6,8 @@ use session::TokenKeys;
 use transport::issue::{Ca, Validity};
 use transport::{Identity, RevocationPaths};
 
-use crate::StartError;
 use crate::config::{Config, TokenKeyFile};
+use crate::error::StartError;
 
 /// Validity of certificates that are not renewed while the process runs.
 #[cfg(feature = "local")]
@@ -25,7 +25,8 @@ pub(crate) struct Secrets {
 impl Secrets {
     /// Derives them from the secret, or reads the files that the configuration names.
     pub(crate) fn load(config: &Config) -> Result<Self, StartError> {
-        let (identity, revocation) = (config.identity()?, config.revocation());
+        let identity = config.identity()?;
+        let revocation = config.revocation();
         let (key_file, keys) = config.open_token_keys()?;
         Ok(Self { identity, revocation, key_file, keys })
     }
@@ -34,7 +35,8 @@ impl Secrets {
     /// node can join.
     #[cfg(feature = "local")]
     pub(crate) fn generate(config: &Config) -> Result<Vec<Self>, StartError> {
-        let (cluster, validity) = (config.cluster(), Validity::days(LIFETIME_DAYS));
+        let cluster = config.cluster();
+        let validity = Validity::days(LIFETIME_DAYS);
         let ca = Ca::create(&cluster.name, validity).map_err(StartError::Certificate)?;
         let mut key = vec![0; 32];
         getrandom::fill(&mut key).map_err(StartError::Random)?;

@@ -50,8 +50,10 @@ use cookie::time::OffsetDateTime;
 use tower::Service;
 
 use crate::config::Config;
+use crate::error::StartError;
+use crate::replica::Replica;
 use crate::secrets::Secrets;
-use crate::{Replica, Session, StartError};
+use crate::session::Session;
 
 /// How often a new cluster is checked for readiness.
 const READY_INTERVAL: Duration = Duration::from_millis(5);

@@ -18,7 +18,7 @@ use tokio::net::TcpStream;
 use tokio::sync::{Notify, watch};
 
 use super::listener::Unread;
-use crate::Session;
+use crate::session::Session;
 
 /// Extension of a response with status 101: the session that the handler used.
 #[derive(Clone)]

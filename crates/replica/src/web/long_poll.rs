@@ -4,7 +4,8 @@ use axum::extract::Request;
 use axum::middleware::Next;
 use axum::response::Response;
 
-use crate::{Result, Session};
+use crate::error::Result;
+use crate::session::Session;
 
 /// Middleware for routes that wait for updates. If the session ends meanwhile, on any node, the
 /// handler is dropped and the response is 410. These requests [do not

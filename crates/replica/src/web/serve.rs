@@ -21,7 +21,9 @@ use tower::{ServiceExt as _, service_fn};
 use super::connection::Socket;
 use super::listener::ConnectionListener;
 use super::{event_stream, health};
-use crate::{Replica, ServeError, shutdown_signal};
+use crate::error::ServeError;
+use crate::replica::Replica;
+use crate::signal::shutdown_signal;
 
 /// How long open requests may take during the shutdown. Downloads may never end.
 const REQUESTS_TIMEOUT: Duration = Duration::from_secs(15);

@@ -1,0 +1,269 @@
+//! Starts a node: builds its parts in order, and runs their tasks.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use parking_lot::Mutex;
+use protocol::{Options, Rules, Snapshot};
+use session::{Incarnation, TokenKeys};
+use tokio::sync::{mpsc, watch};
+use transport::{Endpoint, EndpointConfig, Identity, NodeName, PeerAddress, RevocationPaths};
+
+use crate::cluster::clock::{Clock, ClockRecord};
+use crate::cluster::driver::{Driver, millis};
+use crate::cluster::membership_task::{EVENTS_MAX, LocalNode, MemberRecord, MembershipHandle};
+use crate::cluster::peers::{PeerDirectory, hash_of, member_name};
+use crate::cluster::tasks;
+use crate::config::{Config, ReplicationSection, WithoutAllLogs, WithoutMajority};
+use crate::error::StartError;
+use crate::fatal::Fatal;
+use crate::limits::{READERS, SHARDS, STRANGERS_MAX};
+use crate::machine;
+use crate::operate;
+use crate::persistence::{Folder, LogSettings, OpenLog};
+use crate::read_mostly::ReadMostly;
+use crate::replica::{Replica, Shared};
+use crate::secrets::Secrets;
+use crate::session::namespace::Applications;
+
+impl Replica {
+    /// Starts this node. It finds the other nodes, joins their cluster or founds a new one with
+    /// them, and catches up. Requests wait until the node is a member, but only in its first 15 s.
+    /// [`ready`](Self::ready) completes when it serves every session without help.
+    ///
+    /// # Errors
+    /// [`StartError`] prints one line per problem, with its remedy.
+    ///
+    /// # Panics
+    /// Outside of a tokio runtime with time and I/O enabled.
+    pub async fn start(mut config: Config) -> Result<Self, StartError> {
+        let mut secrets = Secrets::load(&config)?;
+        let folder = machine::claim_folder(&mut config, secrets.identity.name()).await?;
+        if folder.as_ref().is_some_and(|folder| folder.name() != secrets.identity.name()) {
+            secrets.identity = config.identity()?;
+        }
+        let host = machine::find_own_host(&config).await;
+        Self::start_at(host.as_deref(), config, secrets, folder).await
+    }
+
+    #[cfg(feature = "local")]
+    pub(crate) async fn start_with(
+        mut config: Config,
+        mut secrets: Secrets,
+    ) -> Result<Self, StartError> {
+        let mut folder = machine::claim_folder(&mut config, secrets.identity.name()).await?;
+        if let Some(folder) = &mut folder {
+            let key = folder.lasting_key(secrets.keys.derive("lasting")).to_vec();
+            let keys = TokenKeys::new(vec![key], config.cluster().name.as_str().as_bytes());
+            secrets.keys = keys.expect("there is a key");
+        }
+        Self::start_at(None, config, secrets, folder).await
+    }
+
+    /// `host` is advertised instead of the address of the socket.
+    async fn start_at(
+        host: Option<&str>,
+        config: Config,
+        secrets: Secrets,
+        folder: Option<Folder>,
+    ) -> Result<Self, StartError> {
+        for warning in config.warnings() {
+            tracing::warn!("{warning}");
+        }
+        let cluster = config.cluster();
+        let Secrets { identity, revocation, key_file, keys } = secrets;
+        machine::create_data_dir(&config)?;
+        let clock = Clock::new();
+        let clock_path = folder.as_ref().and_then(Folder::clock_path);
+        if let Some(path) = &clock_path {
+            ClockRecord::resume(path, &clock).await;
+        }
+        let name = identity.name().clone();
+        let peers = peers(&config, &name, &clock)?;
+        let options = options(&config, &name, peers.hello().incarnation)?;
+        let keys = Arc::new(ReadMostly::new(keys));
+        let (log, snapshots) = open_log(folder, &config, &keys, &options, &clock).await.unzip();
+        let started = Endpoint::start_parallel(
+            endpoint_config(&config, identity, revocation, &peers),
+            READERS,
+        );
+        let (endpoint, events) = started.map_err(|error| machine::start_error(&config, error))?;
+        let (membership_events, received) =
+            (!cluster.is_fixed()).then(|| mpsc::channel(EVENTS_MAX)).unzip();
+        let start = peers.hello().incarnation.0;
+        let loaded = log.as_ref().map(|log| log.control.clone()).zip(snapshots);
+        let driver = Arc::new(Driver::new(
+            options,
+            peers,
+            clock,
+            endpoint,
+            membership_events,
+            cluster,
+            loaded,
+        ));
+        let fatal = Fatal::new();
+        let log = log.map(|log| log.follow(driver.clone(), fatal.clone()));
+        let every = config.node().reload_interval;
+        let mut tasks = tasks::start(&driver, events, keys.clone(), key_file, every, &fatal);
+        if let Some(path) = clock_path {
+            let driver = driver.clone();
+            let task = async move { ClockRecord::maintain(path, &driver.clock).await };
+            tasks.spawn(fatal.on_panic(task));
+        }
+        let membership = received.map(|received| {
+            let local = local_node(&config, host, &name, &driver, start);
+            let needs_majority = cluster.without_majority == WithoutMajority::Refuse;
+            let data_dir = config.node().data_dir.as_deref();
+            let record = MemberRecord::open(data_dir, &member_name(&name), needs_majority);
+            let (membership, task) =
+                MembershipHandle::new(&driver, local, config.cluster(), record, received);
+            tasks.spawn(fatal.on_panic(task));
+            membership
+        });
+        let shared = Shared {
+            driver,
+            membership,
+            config,
+            name,
+            keys,
+            applications: Applications::default(),
+            fatal: fatal.subscribe(),
+            is_draining: AtomicBool::new(false),
+            drain_requested: watch::Sender::new(false),
+            is_drained: watch::Sender::new(false),
+            #[cfg(feature = "keyspace")]
+            keyspace: Default::default(),
+            resp_refusals: Default::default(),
+            #[cfg(feature = "axum")]
+            plain_http_warning: std::sync::Once::new(),
+            tasks: Mutex::new(tasks),
+            log,
+        };
+        let shared = Arc::new(shared);
+        if let Some(operators) = shared.driver.endpoint.operators() {
+            // The task ends with the endpoint.
+            tokio::spawn(operate::serve(Arc::downgrade(&shared), operators));
+        }
+        Ok(Self::of(shared))
+    }
+}
+
+/// The peers, as far as the configuration names them.
+fn peers(config: &Config, name: &NodeName, clock: &Clock) -> Result<PeerDirectory, StartError> {
+    let cluster = config.cluster();
+    if !cluster.is_fixed() {
+        // 0 means "no process".
+        let start = getrandom::u64().map_err(StartError::Random)?.max(1);
+        return Ok(PeerDirectory::joining(name, start, &cluster.name));
+    }
+    let members: Vec<NodeName> = cluster.members.keys().cloned().collect();
+    let index = members.iter().take_while(|member| *member != name).count();
+    let index = u16::try_from(index).unwrap_or(u16::MAX);
+    let incarnation = Incarnation::of_start(clock.now(), index);
+    let ReplicationSection { copies, .. } = *config.replication();
+    Ok(PeerDirectory::fixed(name, incarnation, &cluster.name, &members, copies))
+}
+
+/// Loads the log in `folder`, if there is to be one.
+async fn open_log(
+    folder: Option<Folder>,
+    config: &Config,
+    keys: &Arc<ReadMostly<TokenKeys>>,
+    options: &Options,
+    clock: &Clock,
+) -> Option<(OpenLog, Vec<Snapshot>)> {
+    let settings = LogSettings {
+        folder: folder?,
+        keys: keys.clone(),
+        options: options.clone(),
+        max_age_ms: millis(config.persistence().max_age),
+        restores_without_all: config.persistence().without_all_logs == WithoutAllLogs::Restore,
+        is_alone: config.cluster().is_fixed(),
+        now: clock.now(),
+    };
+    let opened = tokio::task::spawn_blocking(move || OpenLog::open(settings));
+    Some(opened.await.expect("opening a log does not panic"))
+}
+
+/// This process as it introduces itself to the cluster.
+fn local_node(
+    config: &Config,
+    host: Option<&str>,
+    name: &NodeName,
+    driver: &Driver,
+    start: u64,
+) -> LocalNode {
+    let node = config.node();
+    let bound = driver.endpoint.local_addr();
+    let found =
+        || host.map_or_else(|| bound.to_string(), |host| format!("{host}:{}", bound.port()));
+    LocalNode {
+        name: name.clone(),
+        address: node.advertise.as_ref().map_or_else(found, ToString::to_string),
+        zone: node.zone.as_deref().unwrap_or_default().into(),
+        start,
+        replication: config.replication().clone(),
+    }
+}
+
+/// Options of the first shard.
+fn options(
+    config: &Config,
+    name: &NodeName,
+    incarnation: Incarnation,
+) -> Result<Options, StartError> {
+    let limits = config.limits();
+    let members: Vec<NodeName> = config.cluster().members.keys().cloned().collect();
+    let shards = usize::from(SHARDS);
+    let memory = usize::try_from(limits.memory.bytes()).unwrap_or(usize::MAX);
+    Ok(Options {
+        incarnation,
+        name: name.as_str().into(),
+        shard: 0,
+        shards: SHARDS,
+        digest_seed: hash_of(&config.cluster().name, &members, "digests"),
+        jitter_seed: getrandom::u64().map_err(StartError::Random)?,
+        outbox_sessions_max: limits.outbox_sessions_max.div_ceil(shards),
+        repair_interval_ms: millis(limits.repair_interval),
+        repair_bytes_per_second: limits.repair_bytes_per_second.div_ceil(u64::from(SHARDS)),
+        has_reliable_lanes: true,
+        required_ack: config.replication().required_ack(),
+        ack_timeout_ms: millis(config.replication().ack_timeout),
+        return_within_ms: millis(config.cluster().return_within),
+        bytes_max: memory / shards,
+        user_limit: config.session().user_limit(),
+        session_events: false,
+        limits: config.session().limits,
+        rules: Rules::default(),
+    })
+}
+
+fn endpoint_config(
+    config: &Config,
+    identity: Identity,
+    revocation: RevocationPaths,
+    peers: &PeerDirectory,
+) -> EndpointConfig {
+    let members = config.cluster().members.iter();
+    let members = members
+        .map(|(name, address)| PeerAddress { name: name.clone(), address: address.to_string() });
+    let limits = config.limits();
+    EndpointConfig {
+        listen: config.node().listen,
+        identity,
+        hello: peers.hello().encode().into(),
+        peers: members.collect(),
+        strangers_max: if config.cluster().is_fixed() { 0 } else { STRANGERS_MAX },
+        limits: transport::Limits {
+            frame_bytes_max: limits.frame_bytes_max,
+            lane_queue_bytes_max: limits.lane_queue_bytes_max,
+            lane_inbox_bytes_max: limits.lane_inbox_bytes_max,
+            handshakes_max: limits.handshakes_max,
+            handshakes_before_retry: limits.handshakes_before_retry,
+            connections_max: limits.connections_max,
+            ..transport::Limits::default()
+        },
+        revocation,
+        reload_interval: config.node().reload_interval,
+    }
+}
