@@ -11,10 +11,10 @@ use transport::{Endpoint, EndpointConfig, Identity, NodeName, PeerAddress, Revoc
 
 use crate::cluster::clock::{Clock, ClockRecord};
 use crate::cluster::driver::{Driver, millis};
-use crate::cluster::membership_task::{EVENTS_MAX, LocalNode, MemberRecord, MembershipHandle};
+use crate::cluster::membership_task::{EVENTS_MAX, LocalNode, MembershipHandle};
 use crate::cluster::peers::{PeerDirectory, hash_of, member_name};
 use crate::cluster::tasks;
-use crate::config::{Config, ReplicationSection, WithoutAllLogs, WithoutMajority};
+use crate::config::{Config, ReplicationSection, WithoutAllLogs};
 use crate::error::StartError;
 use crate::fatal::Fatal;
 use crate::limits::{READERS, SHARDS, STRANGERS_MAX};
@@ -112,11 +112,9 @@ impl Replica {
         }
         let membership = received.map(|received| {
             let local = local_node(&config, host, &name, &driver, start);
-            let needs_majority = cluster.without_majority == WithoutMajority::Refuse;
             let data_dir = config.node().data_dir.as_deref();
-            let record = MemberRecord::open(data_dir, &member_name(&name), needs_majority);
             let (membership, task) =
-                MembershipHandle::new(&driver, local, config.cluster(), record, received);
+                MembershipHandle::new(&driver, local, config.cluster(), data_dir, received);
             tasks.spawn(fatal.on_panic(task));
             membership
         });
@@ -198,7 +196,7 @@ fn local_node(
     let found =
         || host.map_or_else(|| bound.to_string(), |host| format!("{host}:{}", bound.port()));
     LocalNode {
-        name: name.clone(),
+        name: member_name(name),
         address: node.advertise.as_ref().map_or_else(found, ToString::to_string),
         zone: node.zone.as_deref().unwrap_or_default().into(),
         start,

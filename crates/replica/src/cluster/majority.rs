@@ -55,22 +55,13 @@ impl Majority {
         Self { choice, lost: Mutex::new(None), former_members: AtomicUsize::new(0) }
     }
 
-    pub(crate) fn former_members(&self) -> usize {
+    fn former_members(&self) -> usize {
         self.former_members.load(Ordering::Relaxed)
     }
 
     /// Counts this number of members until the view has a majority of them.
     pub(crate) fn replace_cluster(&self, members: usize) {
         self.former_members.store(members, Ordering::Relaxed);
-    }
-
-    /// True if a view of this size is a majority of the former members. These no longer count then.
-    pub(crate) fn is_complete(&self, members: usize) -> bool {
-        let is_complete = 2 * members > self.former_members();
-        if is_complete {
-            self.replace_cluster(0);
-        }
-        is_complete
     }
 
     /// Why this node refuses writes; `None` if it accepts them.
@@ -154,14 +145,6 @@ mod tests {
             assert!(reach(members, members).is_majority());
         }
         assert!(!reach(1, 2).is_majority() && reach(2, 3).is_majority());
-    }
-
-    #[test]
-    fn former_members_count_until_most_of_their_number_have_joined() {
-        let majority = Majority::new(WithoutMajority::Refuse);
-        majority.replace_cluster(4);
-        assert!(!majority.is_complete(2) && majority.former_members() == 4);
-        assert!(majority.is_complete(3) && majority.is_complete(1));
     }
 
     #[test]

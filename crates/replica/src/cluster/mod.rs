@@ -5,6 +5,7 @@ pub(crate) mod clock;
 pub(crate) mod driver;
 pub(crate) mod histogram;
 pub(crate) mod majority;
+pub(crate) mod membership_machine;
 pub(crate) mod membership_task;
 pub(crate) mod meters;
 mod peer_quota;

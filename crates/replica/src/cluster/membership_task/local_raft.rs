@@ -2,25 +2,29 @@
 //! gives it a vote.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use membership::voters::VoterChange;
 use membership::{
-    MembershipMessage, RaftGroup, RaftId, RaftSettings, RaftStatus, RaftStore, RequestSender,
-    Voter, VoterResponse, VoterStatus,
+    ClusterSnapshot, MembershipMessage, ProposalClient, ProposeError, RaftSettings, RaftStore,
+    RequestSender, SnapshotVersion, Voter, VoterResponse,
 };
-use protocol::View;
+use protocol::{MembershipCommand, View};
 use tokio::sync::watch;
 use transport::NodeName;
 
 use super::raft_rpc::RaftRpc;
 use crate::cluster::driver::Driver;
+use crate::cluster::membership_machine::{LocalVoter, Route};
 use crate::cluster::peer_quota::PeerQuota;
+
+/// A proposal without an answer fails after this time.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) struct LocalRaft {
     driver: Arc<Driver>,
     pub(super) rpc: Arc<RaftRpc>,
     voter: Option<Arc<Voter>>,
-    /// That of the voter at the last [`refresh`](Self::refresh). One step reads it many times.
-    status: Option<VoterStatus>,
     views: Option<watch::Receiver<Arc<View>>>,
     /// Separate from the quota of the queue: proposals that wait for a quorum must not keep the
     /// leader's status out.
@@ -33,39 +37,62 @@ impl LocalRaft {
             driver: driver.clone(),
             rpc: Arc::new(RaftRpc::new(driver)),
             voter: None,
-            status: None,
             views: None,
             requests: PeerQuota::default(),
         }
     }
 
-    pub(super) fn voter(&self) -> Option<Arc<Voter>> {
-        self.voter.clone()
+    pub(super) fn state(&self) -> Option<LocalVoter> {
+        let voter = self.voter.as_ref()?;
+        let version = voter.snapshot_version();
+        Some(LocalVoter { group: voter.group(), status: voter.status(), version })
     }
 
-    pub(super) fn refresh(&mut self) {
-        self.status = self.voter.as_ref().map(|voter| voter.status());
+    /// The snapshot that the voter's log yields, if it is newer than `known`.
+    pub(super) fn snapshot_after(&self, known: Option<SnapshotVersion>) -> Option<ClusterSnapshot> {
+        self.voter.as_ref().filter(|voter| voter.snapshot_version() > known)?.cluster_snapshot()
     }
 
-    pub(super) const fn status(&self) -> Option<&VoterStatus> {
-        self.status.as_ref()
+    /// Shows the voter the known snapshot. If it was replaced while it was away, it learns of that
+    /// in no other way.
+    pub(super) fn observe(&self, known: &ClusterSnapshot) {
+        if let Some(voter) = &self.voter {
+            voter.observe(known);
+        }
     }
 
-    pub(super) fn raft_id(&self) -> Option<RaftId> {
-        self.status().map(|status| status.raft_id)
+    pub(super) fn propose(
+        &self,
+        route: Option<Route>,
+        command: MembershipCommand,
+    ) -> impl Future<Output = Result<u64, ProposeError>> + Send + use<> {
+        let voter = self.voter.clone().filter(|_| route == Some(Route::OwnVoter));
+        let rpc = self.rpc.clone();
+        async move {
+            match (voter, route) {
+                (Some(voter), _) => voter.propose(command, ANSWER_TIMEOUT).await,
+                (None, Some(Route::Voters(group, voters))) => {
+                    ProposalClient::new(rpc, group).propose(&voters, &command, ANSWER_TIMEOUT).await
+                }
+                (None, Some(Route::OwnVoter) | None) => Err(ProposeError::NoLeader),
+            }
+        }
     }
 
-    /// The Raft status, if this node leads.
-    pub(super) fn status_as_leader(&self) -> Option<&RaftStatus> {
-        self.status()?.raft.as_ref().filter(|raft| is_leading(raft))
-    }
-
-    pub(super) fn leads(&self) -> bool {
-        self.status_as_leader().is_some()
-    }
-
-    pub(super) fn group(&self) -> Option<RaftGroup> {
-        self.voter.as_ref().map(|voter| voter.group())
+    /// It never fails: the next tick looks at the voters again, whatever the result.
+    pub(super) fn change_voters(
+        &self,
+        change: VoterChange,
+    ) -> impl Future<Output = Result<(), ProposeError>> + Send + use<> {
+        let voter = self.voter.clone();
+        async move {
+            if let Some(voter) = voter
+                && let Err(error) = voter.change_voters(change, ANSWER_TIMEOUT).await
+            {
+                tracing::debug!("the voters were not changed: {error}");
+            }
+            Ok(())
+        }
     }
 
     /// Completes when the voter applies a new view; never without a voter.
@@ -92,7 +119,8 @@ impl LocalRaft {
         let Some(permit) = self.requests.acquire(peer, request.len()) else {
             return self.driver.meters.messages_dropped.count();
         };
-        let (driver, peer) = (self.driver.clone(), peer.clone());
+        let driver = self.driver.clone();
+        let peer = peer.clone();
         tokio::spawn(async move {
             let VoterResponse { answer, is_denied } = voter.handle_request(&sender, &request).await;
             if is_denied {
@@ -110,7 +138,6 @@ impl LocalRaft {
             Ok(voter) => {
                 self.views = Some(voter.views());
                 self.voter = Some(Arc::new(voter));
-                self.refresh();
             }
             Err(error) => tracing::error!("this node cannot vote: {error}"),
         }
@@ -118,47 +145,8 @@ impl LocalRaft {
 
     pub(super) async fn stop(&mut self) {
         self.views = None;
-        self.status = None;
         if let Some(voter) = self.voter.take() {
             voter.stop().await;
         }
-    }
-}
-
-/// True if a voter leads and others have confirmed it. A leader that has given its vote away only
-/// finishes that change: if it added itself as a learner, it would never step down.
-fn is_leading(raft: &RaftStatus) -> bool {
-    let votes = raft.leader.is_some_and(|leader| raft.voters.contains_key(&leader));
-    raft.is_leader && votes && (raft.voters.len() == 1 || raft.quorum_ack_ms.is_some())
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeMap;
-
-    use membership::RaftNode;
-
-    use super::*;
-
-    #[test]
-    fn a_leader_leads_when_a_majority_has_answered() {
-        let raft_node = RaftNode { name: "n".into(), zone: "".into() };
-        let voters = |count| (0..count).map(|id| (RaftId(id), raft_node.clone())).collect();
-        let status = |is_leader, count, quorum_ack_ms| RaftStatus {
-            leader: Some(RaftId(0)),
-            is_leader,
-            term: 1,
-            applied: None,
-            quorum_ack_ms,
-            is_joint: false,
-            voters: voters(count),
-            learners: BTreeMap::new(),
-            caught_up: [].into(),
-        };
-        assert!(!is_leading(&status(true, 3, None)));
-        assert!(is_leading(&status(true, 3, Some(0))));
-        assert!(is_leading(&status(true, 1, None)));
-        assert!(!is_leading(&status(false, 1, None)));
-        assert!(!is_leading(&RaftStatus { leader: Some(RaftId(9)), ..status(true, 3, Some(0)) }));
     }
 }

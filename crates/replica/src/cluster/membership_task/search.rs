@@ -1,15 +1,18 @@
 //! The task that resolves the seeds and asks the addresses which node runs there. It never stops:
 //! another cluster may appear behind them at any time.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::task::JoinSet;
+use tokio::task::AbortHandle;
 use tokio::time::{Instant, MissedTickBehavior, timeout};
-use transport::{Endpoint, IdentifyError, NodeName, Obstacle};
+use transport::{Endpoint, IdentifyError, Obstacle};
 
+use super::keyed_tasks::KeyedTasks;
+use crate::cluster::membership_machine::{Answer, Found, Wanted};
+use crate::cluster::peers::member_name;
 use crate::config::Address;
 
 /// A DNS name may have many addresses; no more than these are tried.
@@ -30,58 +33,42 @@ const ROUNDS_PER_LOST: usize = 4;
 /// How long an answer is awaited before the path is probed.
 const PROBE_DELAY: Duration = Duration::from_millis(250);
 
-/// What was last found at an address.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Answer {
-    /// Nothing, or nothing yet.
-    Silent,
-    /// The host refuses the packet, or this node cannot send there.
-    Closed,
-    /// A process that is not a node of this cluster, or refuses this one; with cause and remedy.
-    Refused(String),
-    Node(NodeName),
+/// The running search. It ends when this is dropped.
+pub(super) struct Search {
+    wanted: watch::Sender<Wanted>,
+    found: watch::Receiver<Found>,
+    task: AbortHandle,
 }
 
-/// What the membership task wants to have searched.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Wanted {
-    /// Addresses of removed members, which may run another cluster now.
-    pub(super) former: BTreeSet<Address>,
-    /// The same for members that nobody expects back. They are asked in turn.
-    pub(super) lost: Vec<Address>,
-    /// The nodes that need not be asked: this one, and those that it is connected with.
-    pub(super) known: BTreeSet<NodeName>,
-    pub(super) is_member: bool,
-}
-
-/// The results so far.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Found {
-    /// The addresses of each seed and former member. One that is missing was not resolved yet.
-    pub(super) resolved: BTreeMap<Address, Vec<SocketAddr>>,
-    /// Why a name has resolved to no address.
-    pub(super) lookup_errors: BTreeMap<Address, String>,
-    pub(super) answers: BTreeMap<SocketAddr, Answer>,
-    /// Why an address is silent or closed, with the remedy, if the system reveals it.
-    pub(super) causes: BTreeMap<SocketAddr, String>,
-}
-
-impl Found {
-    fn record_lookup(&mut self, seed: Address, resolved: Result<Vec<SocketAddr>, String>) {
-        self.lookup_errors.remove(&seed);
-        self.lookup_errors.extend(resolved.clone().err().map(|error| (seed.clone(), error)));
-        self.resolved.insert(seed, resolved.unwrap_or_default());
+impl Search {
+    pub(super) fn start(endpoint: Endpoint, seeds: Vec<Address>) -> Self {
+        let (wanted, to_search) = watch::channel(Wanted::default());
+        let (from_search, found) = watch::channel(Found::default());
+        let task = tokio::spawn(search(endpoint, seeds, to_search, from_search));
+        Self { wanted, found, task: task.abort_handle() }
     }
 
-    fn record_answer(&mut self, address: SocketAddr, answer: Answer, cause: Option<String>) {
-        self.causes.remove(&address);
-        self.causes.extend(cause.map(|cause| (address, cause)));
-        self.answers.insert(address, answer);
+    pub(super) fn set_wanted(&self, wanted: Wanted) {
+        self.wanted.send_replace(wanted);
+    }
+
+    /// Waits for the next results. Cancel safe.
+    pub(super) async fn next(&mut self) -> Found {
+        if self.found.changed().await.is_err() {
+            return std::future::pending().await;
+        }
+        self.found.borrow_and_update().clone()
+    }
+}
+
+impl Drop for Search {
+    fn drop(&mut self) {
+        self.task.abort();
     }
 }
 
 // Rule keep-searching (G7).
-pub(super) async fn search(
+async fn search(
     endpoint: Endpoint,
     seeds: Vec<Address>,
     wanted: watch::Receiver<Wanted>,
@@ -89,24 +76,24 @@ pub(super) async fn search(
 ) {
     let mut rounds = tokio::time::interval(ROUND_INTERVAL);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut lookups = Tasks::default();
-    let mut questions = Tasks::default();
+    let mut lookups = KeyedTasks::default();
+    let mut questions = KeyedTasks::default();
     let mut resolved_at = Instant::now();
     let mut round = 0;
     loop {
         let is_round = tokio::select! {
             _ = rounds.tick() => true,
-            Some((seed, resolved)) = lookups.next() => {
+            Some((seed, Some(resolved))) = lookups.next() => {
                 found.send_modify(|found| found.record_lookup(seed, resolved));
                 false
             }
-            Some((address, (answer, cause))) = questions.next() => {
+            Some((address, Some((answer, cause)))) = questions.next() => {
                 found.send_modify(|found| found.record_answer(address, answer, cause));
                 continue;
             }
         };
-        let Wanted { former, lost, known, is_member } = wanted.borrow().clone();
-        let targets: BTreeSet<&Address> = seeds.iter().chain(&former).chain(&lost).collect();
+        let Wanted { absent, lost, known, is_member } = wanted.borrow().clone();
+        let targets: BTreeSet<&Address> = seeds.iter().chain(&absent).chain(&lost).collect();
         round += usize::from(is_round);
         let in_turn = lost.get(round / ROUNDS_PER_LOST % lost.len().max(1));
         let in_turn = in_turn.filter(|_| round.is_multiple_of(ROUNDS_PER_LOST));
@@ -122,7 +109,7 @@ pub(super) async fn search(
             let addresses: BTreeSet<SocketAddr> = resolved.values().flatten().copied().collect();
             answers.retain(|address, _| addresses.contains(address));
             causes.retain(|address, _| addresses.contains(address));
-            let asked = seeds.iter().chain(&former).chain(in_turn);
+            let asked = seeds.iter().chain(&absent).chain(in_turn);
             for &address in asked.filter_map(|target| resolved.get(target)).flatten() {
                 let is_due = match answers.get(&address) {
                     None => true,
@@ -134,32 +121,6 @@ pub(super) async fn search(
                 }
             }
         });
-    }
-}
-
-/// At most one running task for each key.
-struct Tasks<K, T> {
-    running: JoinSet<(K, T)>,
-    keys: BTreeSet<K>,
-}
-
-impl<K, T> Default for Tasks<K, T> {
-    fn default() -> Self {
-        Self { running: JoinSet::new(), keys: BTreeSet::new() }
-    }
-}
-
-impl<K: Clone + Ord + Send + 'static, T: Send + 'static> Tasks<K, T> {
-    fn start(&mut self, key: K, task: impl Future<Output = T> + Send + 'static) {
-        if self.keys.insert(key.clone()) {
-            self.running.spawn(async move { (key, task.await) });
-        }
-    }
-
-    async fn next(&mut self) -> Option<(K, T)> {
-        let (key, result) = self.running.join_next().await?.ok()?;
-        self.keys.remove(&key);
-        Some((key, result))
     }
 }
 
@@ -195,7 +156,7 @@ async fn ask(endpoint: Endpoint, address: SocketAddr) -> (Answer, Option<String>
         () = until_closed => return (Answer::Closed, None),
     };
     match identified {
-        Ok(name) => (Answer::Node(name), None),
+        Ok(name) => (Answer::Node(member_name(&name)), None),
         Err(IdentifyError::NoAnswer { .. }) => (Answer::Silent, cause),
         Err(IdentifyError::Dial { .. }) if address.is_ipv6() && endpoint.local_addr().is_ipv4() => {
             let cause = "it is an IPv6 address, and this node listens only on IPv4; correct \

@@ -1,53 +1,35 @@
-//! What `node.data_dir` says about the last cluster of this node. Only founding needs it, and only
-//! with `without_majority = "refuse"` or beside the Raft files of wire version 4.
+//! Reads and writes the [`MemberRecord`] in `node.data_dir`.
 
-use std::collections::BTreeSet;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
-use protocol::wire::{WIRE_VERSION, WIRE_VERSION_MIN};
+use protocol::wire::WIRE_VERSION_MIN;
 use protocol::{MemberName, View};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use tokio::sync::watch;
 
-use crate::config::Address;
+use crate::cluster::membership_machine::{LastCluster, MemberRecord};
 
 const FILE: &str = "members.json";
 
 /// The Raft log of the releases that kept it on disk. It stays untouched, so that they still start.
 const RAFT_FILE: &str = "raft.redb";
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct LastCluster {
-    members: BTreeSet<MemberName>,
-    wire_version: u8,
-}
+/// A task writes each change, if the record is kept.
+#[derive(Default)]
+pub(super) struct RecordFile(watch::Sender<Option<LastCluster>>);
 
-impl LastCluster {
-    fn of(view: &View) -> Self {
-        let members = view.members.iter().map(|member| member.name.clone()).collect();
-        Self { members, wire_version: view.protocol }
-    }
-}
-
-#[derive(Debug, Default)]
-pub(crate) struct MemberRecord {
-    /// A task writes each change; `None` if the record is not needed.
-    last: Option<watch::Sender<Option<LastCluster>>>,
-    /// True if this node was in a cluster whose members the record may not name.
-    has_history: bool,
-    has_raft_file: bool,
-    /// The other members in the Raft file, while they may still run the release that wrote it.
-    released_peers: Vec<Address>,
-}
-
-impl MemberRecord {
+impl RecordFile {
     /// Reads the record of the node `name`. Without `needs_majority`, only its wire version matters.
-    pub(crate) fn open(data_dir: Option<&Path>, name: &MemberName, needs_majority: bool) -> Self {
-        let Some(data_dir) = data_dir else { return Self::default() };
+    pub(super) fn open(
+        data_dir: Option<&Path>,
+        name: &MemberName,
+        needs_majority: bool,
+    ) -> (Self, MemberRecord) {
+        let Some(data_dir) = data_dir else { return Default::default() };
         let has_raft_file = data_dir.join(RAFT_FILE).exists();
         if !has_raft_file && !needs_majority {
-            return Self::default();
+            return Default::default();
         }
         let path = data_dir.join(FILE);
         let last = read(&path).filter(|last| last.members.contains(name));
@@ -59,46 +41,13 @@ impl MemberRecord {
         let peers = released.iter().flat_map(|view| &view.members).filter(|it| it.name != *name);
         let released_peers = peers.filter_map(|member| member.address.parse().ok()).collect();
         let has_history = has_raft_file || path.exists();
-        let (sender, changes) = watch::channel(last);
-        tokio::spawn(write_changes(path, changes));
-        Self { last: Some(sender), has_history, has_raft_file, released_peers }
+        let file = Self::default();
+        tokio::spawn(write_changes(path, file.0.subscribe()));
+        (file, MemberRecord { is_kept: true, last, has_history, has_raft_file, released_peers })
     }
 
-    /// Records a view in which this node is a member.
-    pub(super) fn write(&self, view: &View) {
-        let Some(last) = &self.last else { return };
-        let new = Some(LastCluster::of(view));
-        last.send_if_modified(|last| std::mem::replace(last, new.clone()) != new);
-    }
-
-    /// The newest wire version, unless the previous release ran here and nobody has upgraded since.
-    pub(super) fn founding_version(&self) -> u8 {
-        if !self.has_raft_file {
-            return WIRE_VERSION;
-        }
-        self.last().map_or(WIRE_VERSION_MIN, |last| last.wire_version.min(WIRE_VERSION))
-    }
-
-    /// True if these nodes are a majority of the recorded members. Without a record, all `expect`
-    /// nodes are needed; and at least two, if this node may have had peers.
-    pub(super) fn is_majority(&self, names: &BTreeSet<MemberName>, expect: usize) -> bool {
-        match self.last() {
-            Some(last) => 2 * last.members.intersection(names).count() > last.members.len(),
-            None => names.len() >= expect.max(1 + usize::from(self.has_history)),
-        }
-    }
-
-    /// The number of recorded members.
-    pub(super) fn size(&self) -> Option<usize> {
-        self.last().map(|last| last.members.len())
-    }
-
-    pub(super) fn released_peers(&self) -> &[Address] {
-        &self.released_peers
-    }
-
-    fn last(&self) -> Option<LastCluster> {
-        self.last.as_ref()?.borrow().clone()
+    pub(super) fn write(&self, last: LastCluster) {
+        self.0.send_replace(Some(last));
     }
 }
 
@@ -144,7 +93,10 @@ fn write(path: &Path, last: &impl Serialize) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use protocol::Copies;
+    use protocol::wire::WIRE_VERSION;
 
     use super::*;
 
@@ -156,28 +108,28 @@ mod tests {
     #[tokio::test]
     async fn a_restarted_minority_is_no_majority_whatever_expect_says() {
         let folder = tempfile::tempdir().unwrap();
-        let open = || MemberRecord::open(Some(folder.path()), &"a".into(), true);
-        let record = open();
+        let open = || RecordFile::open(Some(folder.path()), &"a".into(), true);
+        let (file, mut record) = open();
         assert!(record.is_majority(&names("abc"), 3) && !record.is_majority(&names("ab"), 3));
-        record.write(&View::fixed(names("abcdefg"), Copies::All));
+        file.write(record.update(&View::fixed(names("abcdefg"), Copies::All)).unwrap());
         while !folder.path().join(FILE).exists() {
             tokio::task::yield_now().await;
         }
-        assert!(!open().is_majority(&names("abcxyz"), 3));
-        assert!(open().is_majority(&names("abcd"), 7));
+        assert!(!open().1.is_majority(&names("abcxyz"), 3));
+        assert!(open().1.is_majority(&names("abcd"), 7));
         std::fs::write(folder.path().join(FILE), "{").unwrap();
-        assert!(!open().is_majority(&names("a"), 1), "a damaged record may have named others");
+        assert!(!open().1.is_majority(&names("a"), 1), "a damaged record may have named others");
     }
 
     #[tokio::test]
     async fn a_directory_of_the_previous_release_keeps_its_wire_version_until_the_upgrade() {
         let folder = tempfile::tempdir().unwrap();
-        let open = || MemberRecord::open(Some(folder.path()), &"a".into(), false);
-        assert_eq!(open().founding_version(), WIRE_VERSION);
+        let open = || RecordFile::open(Some(folder.path()), &"a".into(), false);
+        assert_eq!(open().1.founding_version(), WIRE_VERSION);
         std::fs::write(folder.path().join(RAFT_FILE), "").unwrap();
-        let record = open();
+        let (_, mut record) = open();
         assert_eq!(record.founding_version(), WIRE_VERSION_MIN);
-        record.write(&View { protocol: WIRE_VERSION, ..View::fixed(names("a"), Copies::All) });
+        record.update(&View { protocol: WIRE_VERSION, ..View::fixed(names("a"), Copies::All) });
         assert_eq!(record.founding_version(), WIRE_VERSION);
     }
 }

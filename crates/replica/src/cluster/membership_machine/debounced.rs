@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use tokio::time::Instant;
-
 /// A message is logged once it has not changed for this time. Nodes that start together pass
 /// through several states faster than this.
 const QUIET: Duration = Duration::from_secs(1);
@@ -13,12 +11,12 @@ const QUIET: Duration = Duration::from_secs(1);
 pub(super) struct Debounced {
     text: Option<String>,
     /// `None` once the text was logged.
-    due: Option<Instant>,
+    due: Option<Duration>,
 }
 
 impl Debounced {
     /// Takes the current text. Returns it if it must be logged now.
-    pub(super) fn update(&mut self, text: Option<String>, now: Instant) -> Option<&str> {
+    pub(super) fn update(&mut self, text: Option<String>, now: Duration) -> Option<&str> {
         if self.text != text {
             self.text = text;
             self.due = Some(now + QUIET);
@@ -39,11 +37,10 @@ mod tests {
 
     #[test]
     fn a_message_is_logged_once_stable_and_again_after_a_change() {
-        let start = Instant::now();
         let mut log = Debounced::default();
         let mut logged = |text: &str, ms| {
             let text = (!text.is_empty()).then(|| text.to_owned());
-            log.update(text, start + Duration::from_millis(ms)).map(str::to_owned)
+            log.update(text, Duration::from_millis(ms)).map(str::to_owned)
         };
         assert_eq!(logged("1 of 3", 0), None);
         assert_eq!(logged("2 of 3", 900), None);

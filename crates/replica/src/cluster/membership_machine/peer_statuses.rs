@@ -6,11 +6,7 @@ use std::time::Duration;
 
 use membership::{BootstrapState, NodeDetails, NodeReport, NodeStatus, RaftGroup, SnapshotVersion};
 use protocol::persistence::{LogReport, LogStatus};
-use protocol::{MemberName, View};
-use tokio::time::Instant;
-use transport::NodeName;
-
-use crate::cluster::peers::member_name;
+use protocol::{Member, MemberName};
 
 /// A node that has sent no status for this long is silent. Nodes send theirs twice a second to
 /// voters, and the leader sends it to all nodes; only voters can treat silence as a failure.
@@ -22,9 +18,11 @@ const SILENT_AFTER: Duration = Duration::from_secs(3);
 const SILENT_TICKS_MAX: u32 = 50;
 
 pub(super) struct PeerStatus {
-    pub(super) received: Instant,
+    pub(super) received: Duration,
+    /// True once its status is older than [`SILENT_AFTER`].
+    pub(super) is_silent: bool,
     /// Since when its status has arrived without a gap.
-    pub(super) alive_since: Instant,
+    pub(super) alive_since: Duration,
     pub(super) status: NodeStatus,
     /// `None` if it supports only wire version 4.
     pub(super) details: Option<NodeDetails>,
@@ -32,7 +30,7 @@ pub(super) struct PeerStatus {
 }
 
 /// What comes with a status, besides the details.
-pub(super) enum Addition {
+pub(crate) enum Addition {
     None,
     /// The peer speaks wire version 5, and has a log but no cluster.
     ReleasedLog(LogStatus),
@@ -40,10 +38,6 @@ pub(super) enum Addition {
 }
 
 impl PeerStatus {
-    pub(super) fn is_silent(&self, now: Instant) -> bool {
-        now.saturating_duration_since(self.received) > SILENT_AFTER
-    }
-
     pub(super) fn group(&self) -> Option<RaftGroup> {
         self.status.seen.map(|version| version.group)
     }
@@ -65,8 +59,8 @@ impl PeerStatus {
         }
     }
 
-    pub(super) fn leads(&self) -> bool {
-        self.status.leads && !self.is_silent(Instant::now())
+    pub(super) const fn leads(&self) -> bool {
+        self.status.leads && !self.is_silent
     }
 }
 
@@ -74,7 +68,7 @@ impl PeerStatus {
 pub(super) struct PeerStatuses {
     peers: BTreeMap<MemberName, PeerStatus>,
     /// Ticks since the last status, for each connected node that sends no heartbeats.
-    silent_ticks: BTreeMap<NodeName, u32>,
+    silent_ticks: BTreeMap<MemberName, u32>,
 }
 
 impl PeerStatuses {
@@ -98,13 +92,9 @@ impl PeerStatuses {
         }
     }
 
-    pub(super) fn has_any_log(&self) -> bool {
-        self.peers.values().filter_map(PeerStatus::report).any(|report| report.log.is_some())
-    }
-
     /// The snapshot versions of the peers that are not silent. The latest report comes first.
-    pub(super) fn reported_versions(&self, now: Instant) -> Vec<(&MemberName, SnapshotVersion)> {
-        let mut peers: Vec<_> = self.peers.iter().filter(|(_, it)| !it.is_silent(now)).collect();
+    pub(super) fn reported_versions(&self) -> Vec<(&MemberName, SnapshotVersion)> {
+        let mut peers: Vec<_> = self.peers.iter().filter(|(_, it)| !it.is_silent).collect();
         peers.sort_by_key(|(_, peer)| Reverse(peer.received));
         peers.into_iter().filter_map(|(name, peer)| Some((name, peer.status.seen?))).collect()
     }
@@ -115,40 +105,46 @@ impl PeerStatuses {
         self.peers.iter().filter(move |(_, peer)| leads(peer)).map(|(name, _)| name)
     }
 
+    pub(super) fn handle_time(&mut self, now: Duration) {
+        for peer in self.peers.values_mut() {
+            peer.is_silent = now > peer.received + SILENT_AFTER;
+        }
+    }
+
     pub(super) fn handle_status(
         &mut self,
-        peer: &NodeName,
+        name: MemberName,
         status: NodeStatus,
         details: Option<NodeDetails>,
         addition: Addition,
-        now: Instant,
+        now: Duration,
     ) {
-        self.silent_ticks.remove(peer);
-        let name = member_name(peer);
-        let before = self.peers.get(&name).filter(|before| !before.is_silent(now));
+        self.silent_ticks.remove(&name);
+        let before = self.peers.get(&name).filter(|before| !before.is_silent);
         let alive_since = before.map_or(now, |before| before.alive_since);
-        self.peers
-            .insert(name, PeerStatus { received: now, alive_since, status, details, addition });
+        let peer =
+            PeerStatus { received: now, is_silent: false, alive_since, status, details, addition };
+        self.peers.insert(name, peer);
     }
 
-    pub(super) fn handle_disconnected(&mut self, peer: &NodeName) {
-        if let Some(peer) = self.peers.get_mut(&member_name(peer)) {
+    pub(super) fn handle_disconnected(&mut self, peer: &MemberName) {
+        if let Some(peer) = self.peers.get_mut(peer) {
             peer.status.leads = false;
         }
     }
 
     /// Forgets silent nodes that are not members.
-    pub(super) fn forget_silent(&mut self, view: Option<&View>) {
-        let now = Instant::now();
-        self.peers.retain(|name, peer| {
-            let is_member = view.is_some_and(|view| view.members.iter().any(|m| m.name == *name));
-            is_member || !peer.is_silent(now)
-        });
+    pub(super) fn forget_silent(&mut self, members: &[Member]) {
+        self.peers
+            .retain(|name, peer| !peer.is_silent || members.iter().any(|it| it.name == *name));
     }
 
     /// Counts a tick for connected nodes that send no heartbeats, and returns those whose
     /// connection is to be closed because nothing arrives.
-    pub(super) fn tick_without_heartbeats(&mut self, connected: Vec<NodeName>) -> Vec<NodeName> {
+    pub(super) fn tick_without_heartbeats(
+        &mut self,
+        connected: Vec<MemberName>,
+    ) -> Vec<MemberName> {
         self.silent_ticks.retain(|peer, _| connected.contains(peer));
         let mut lost = Vec::new();
         for peer in connected {

@@ -1,0 +1,140 @@
+//! How this node joins the cluster, and reports that it has caught up.
+
+use std::collections::BTreeSet;
+
+use membership::{AccessDenied, ProposeError};
+use protocol::wire::WIRE_VERSION;
+use protocol::{CommandError, MembershipCommand, View};
+use smol_str::SmolStr;
+
+use super::inputs::LocalNode;
+use super::knowledge::Knowledge;
+use super::output::Output;
+use super::proposals::ProposalKind;
+
+#[derive(Default)]
+pub(super) struct Joining {
+    /// Why the voters denied the last request to join.
+    denied: Option<AccessDenied>,
+    /// Why this node does not ask to join.
+    blocker: Option<String>,
+    /// Epochs of layouts for which the leader knows that this node has caught up.
+    reported: BTreeSet<u64>,
+}
+
+impl Joining {
+    pub(super) const fn blocker(&self) -> Option<&String> {
+        self.blocker.as_ref()
+    }
+
+    pub(super) const fn denied(&self) -> Option<AccessDenied> {
+        self.denied
+    }
+
+    /// A new group does not know which members have caught up.
+    pub(super) fn handle_new_group(&mut self) {
+        self.reported.clear();
+    }
+
+    pub(super) fn handle_join_result(&mut self, result: &Result<(), ProposeError>) {
+        match result {
+            Ok(()) => self.denied = None,
+            Err(ProposeError::Denied(why)) if self.denied == Some(*why) => {}
+            // Normal right after a founding. `/health` and the log say so if it lasts.
+            Err(ProposeError::NoLeader) => {}
+            // It has joined, and the view is on its way.
+            Err(ProposeError::Refused { why: CommandError::NoChange, .. }) => {}
+            Err(error) => {
+                if let ProposeError::Denied(why) = error {
+                    self.denied = Some(*why);
+                }
+                tracing::warn!("this node could not join yet and will retry: {error}");
+            }
+        }
+    }
+
+    pub(super) fn handle_synced_result(&mut self, epoch: u64, result: &Result<(), ProposeError>) {
+        if needs_no_retry(result) {
+            self.reported.insert(epoch);
+        }
+    }
+
+    /// Proposes the next step towards a member that has caught up.
+    pub(super) fn advance(
+        &mut self,
+        known: &Knowledge,
+        synced_epochs: &[u64],
+        output: &mut Output,
+    ) {
+        let Some(view) = known.cluster.view() else { return };
+        if let Some(incarnation) = known.retired_incarnation() {
+            // Rule no-incarnation-reuse (G6). The process keeps its data and joins with it.
+            let remove = MembershipCommand::Remove { incarnation, accept_loss: true };
+            output.propose(ProposalKind::Remove(incarnation), remove);
+        } else if let Some(incarnation) = known.shard_view.incarnation() {
+            self.reported.retain(|epoch| view.layouts.iter().any(|layout| layout.epoch == *epoch));
+            for &epoch in synced_epochs.iter().filter(|epoch| !self.reported.contains(epoch)) {
+                let synced = MembershipCommand::Synced { incarnation, epoch };
+                output.propose(ProposalKind::Synced(epoch), synced);
+            }
+        } else if known.listed_incarnation().is_none() && self.may_join(known, view) {
+            output.propose(ProposalKind::Join, join(&known.local));
+        }
+    }
+
+    /// Checks whether this node may join a cluster with that view, and logs a new reason if not.
+    /// Peers may report a wrong view, so the process keeps running and joins once it can.
+    fn may_join(&mut self, known: &Knowledge, view: &View) -> bool {
+        let blocker = find_blocker(known, view);
+        if self.blocker != blocker {
+            if let Some(why) = &blocker {
+                tracing::error!("this node does not join the cluster: {why}");
+            }
+            self.blocker = blocker;
+        }
+        self.blocker.is_none()
+    }
+}
+
+fn find_blocker(known: &Knowledge, view: &View) -> Option<String> {
+    if view.protocol > WIRE_VERSION {
+        // Rule version-overlap (W2).
+        return Some(CommandError::VersionTooOld(view.protocol).to_string());
+    }
+    if !known.shard_view.has_been_member() {
+        return None;
+    }
+    // If this process joined again, it would replace the other one, which would then join again in
+    // its turn.
+    let LocalNode { name, start, .. } = &known.local;
+    let other = view.members.iter().find(|it| it.name == *name && it.start != *start)?;
+    Some(format!(
+        "another process has joined as {name}, at {}: a restart of this node, or another node with \
+         its certificate; stop one of the two",
+        other.address
+    ))
+}
+
+pub(super) fn join(local: &LocalNode) -> MembershipCommand {
+    MembershipCommand::Join {
+        name: local.name.clone(),
+        address: SmolStr::from(&local.address),
+        zone: local.zone.clone(),
+        start: local.start,
+        version: WIRE_VERSION,
+    }
+}
+
+/// True if the command took effect, or had no effect because the view already agrees with it.
+fn needs_no_retry(result: &Result<(), ProposeError>) -> bool {
+    match result {
+        Ok(()) => true,
+        Err(ProposeError::Refused { why, .. }) => {
+            matches!(
+                why,
+                CommandError::NoChange | CommandError::NotAMember | CommandError::WrongPhase
+            )
+        }
+        Err(ProposeError::NoLeader | ProposeError::Unknown | ProposeError::Denied(_)) => false,
+    }
+}

@@ -1,0 +1,276 @@
+//! Describes this node's progress in joining the cluster, for health, status and the log.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use membership::ClusterSnapshot;
+use protocol::persistence::LogReport;
+use protocol::{Copies, MemberName};
+
+use super::debounced::Debounced;
+use super::inputs::Stage;
+use super::joining::Joining;
+use super::knowledge::Knowledge;
+use super::peer_statuses::PeerStatus;
+use super::restore::Restore;
+use super::seeds::joined;
+use crate::config::Backups;
+use crate::limits::FIRST_JOIN_TIMEOUT;
+use crate::persistence::RestoreProgress;
+
+/// A member reports that no seed runs after this time. A restart of the seed, or a DNS name that
+/// lags behind a rollout, takes less.
+const NO_SEED_GRACE: Duration = Duration::from_secs(45);
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Progress {
+    /// What this node waits for, while it is not a member.
+    pub(crate) waits_for: Option<String>,
+    /// The Raft group, as `generation.founder`.
+    pub(crate) group: Option<String>,
+    pub(crate) voters: Vec<MemberName>,
+    /// The leader of the voters, as far as this node knows.
+    pub(crate) leader: Option<MemberName>,
+    /// What has happened and what to do, if too few voters answer.
+    pub(crate) stuck: Option<String>,
+    /// Why this member has never reached another node, or no longer reaches a seed.
+    pub(crate) isolation: Option<String>,
+    /// Why Raft is not running on this node.
+    pub(crate) problem: Option<String>,
+    pub(crate) restore: RestoreProgress,
+    /// What the members say about themselves.
+    pub(crate) members: BTreeMap<MemberName, MemberSettings>,
+}
+
+/// `None` stands for what a member has not said.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct MemberSettings {
+    pub(crate) has_log: Option<bool>,
+    /// The number of copies in its configuration.
+    pub(crate) configured: Option<Copies>,
+}
+
+/// Makes the progress, and remembers what was logged of it.
+#[derive(Default)]
+pub(super) struct ProgressReporter {
+    /// True once this process has been connected with another node.
+    has_met_peer: bool,
+    /// When a node last answered at a seed, or else the start.
+    seed_seen: Duration,
+    waiting_since: Option<Duration>,
+    waiting: Debounced,
+    waiting_too_long: Debounced,
+    few_backups: Debounced,
+    isolation: Debounced,
+    stuck: Debounced,
+    restore: Debounced,
+}
+
+impl ProgressReporter {
+    pub(super) fn report(
+        &mut self,
+        known: &Knowledge,
+        joining: &Joining,
+        restore: &Restore,
+        certificate_problem: impl Fn() -> Option<String>,
+    ) -> Progress {
+        self.has_met_peer |= !known.observed.connections.is_empty();
+        if known.seeds.is_any_running() {
+            self.seed_seen = known.now();
+        }
+        // If the others refuse this node, their silence is only a symptom, and a recovery is wrong.
+        let cause = |symptom| certificate_problem().unwrap_or(symptom);
+        let problem = known.voter.as_ref().and_then(|voter| voter.status.problem.as_ref());
+        let settings = |name: &MemberName| (name.clone(), settings_of(known, restore, name));
+        let progress = Progress {
+            waits_for: waits_for(known, joining).map(cause),
+            group: known.cluster.group().map(|it| format!("{}.{}", it.generation, it.founder)),
+            voters: known.cluster.snapshot().map(voter_names).unwrap_or_default(),
+            leader: known.leader().cloned(),
+            stuck: stuck(known).map(cause),
+            isolation: self.isolation(known),
+            problem: problem.map(ToString::to_string),
+            restore: restore.progress().clone(),
+            members: known.cluster.members().iter().map(|it| settings(&it.name)).collect(),
+        };
+        // `Joining` logs its own reasons.
+        let waits_for = progress.waits_for.clone().filter(|_| joining.blocker().is_none());
+        self.log_waiting(waits_for, known.now());
+        self.log_problems(known, &progress);
+        progress
+    }
+
+    fn isolation(&self, known: &Knowledge) -> Option<String> {
+        // It is published before this node is a member, or `/health` would be `ok` for a moment.
+        known.cluster.view()?;
+        let problem = if !self.has_met_peer {
+            "this node runs alone and shares no sessions"
+        } else if known.now() >= self.seed_seen + NO_SEED_GRACE {
+            "no seed runs, so a new node would found a second cluster: update cluster.seeds"
+        } else {
+            return None;
+        };
+        Some(format!("{problem} ({})", known.seeds.missing()?))
+    }
+
+    /// Nodes never start at the same moment, so waiting is normal until requests fail for it.
+    fn log_waiting(&mut self, text: Option<String>, now: Duration) {
+        self.waiting_since = text.as_ref().map(|_| self.waiting_since.unwrap_or(now));
+        let is_long = self.waiting_since.is_some_and(|since| now >= since + FIRST_JOIN_TIMEOUT);
+        if let Some(text) = self.waiting.update(text.clone().filter(|_| !is_long), now) {
+            tracing::info!("{text}");
+        }
+        if let Some(text) = self.waiting_too_long.update(text.filter(|_| is_long), now) {
+            tracing::warn!("{text}");
+        }
+    }
+
+    fn log_problems(&mut self, known: &Knowledge, progress: &Progress) {
+        let now = known.now();
+        let shortage = known.cluster.view().and_then(Backups::of).and_then(Backups::shortage);
+        let warnings = [
+            self.few_backups.update(shortage, now),
+            self.isolation.update(progress.isolation.clone(), now),
+            self.restore.update(progress.restore.problem(), now),
+        ];
+        warnings.into_iter().flatten().for_each(|text| tracing::warn!("{text}"));
+        let was_stuck = self.stuck.is_logged();
+        match self.stuck.update(progress.stuck.clone(), now) {
+            Some(text) => tracing::error!("{text}"),
+            None if was_stuck && progress.stuck.is_none() => {
+                tracing::info!("the members can change again");
+            }
+            None => {}
+        }
+    }
+}
+
+fn settings_of(known: &Knowledge, restore: &Restore, member: &MemberName) -> MemberSettings {
+    let is_written = |log: Option<&LogReport>| log.is_some_and(|log| log.is_written);
+    if *member == known.local.name {
+        return MemberSettings {
+            has_log: Some(is_written(restore.report())),
+            configured: Some(known.local.replication.configured()),
+        };
+    }
+    let report = known.peers.get(member).and_then(PeerStatus::report);
+    MemberSettings {
+        has_log: report.map(|report| is_written(report.log.as_ref())),
+        configured: known.peers.details(member).map(|details| details.configured),
+    }
+}
+
+/// What has happened and what to do, if too few voters answer to change the membership.
+fn stuck(known: &Knowledge) -> Option<String> {
+    let snapshot = known.cluster.snapshot().filter(|_| known.is_member())?;
+    let answers = |name: &MemberName| {
+        let member = snapshot.view.members.iter().find(|member| member.name == *name);
+        *name == known.local.name || member.is_some_and(|member| known.suspected.answers(member))
+    };
+    let voters = voter_names(snapshot);
+    let silent: Vec<MemberName> = voters.iter().filter(|name| !answers(name)).cloned().collect();
+    stuck_membership(&voters, &silent, known.needs_majority())
+}
+
+fn waits_for(known: &Knowledge, joining: &Joining) -> Option<String> {
+    if known.is_member() || known.stage == Stage::Leaving {
+        return None;
+    }
+    if let Some(why) = joining.blocker() {
+        return Some(why.clone());
+    }
+    if known.cluster.snapshot().is_some() {
+        let why = joining.denied().map(|why| format!(": {why}")).unwrap_or_default();
+        return Some(format!("waiting for the voters to accept this node{why}"));
+    }
+    let missing = known.seeds.missing().map(|it| format!(" ({it})")).unwrap_or_default();
+    if let copies @ [_, ..] = &*known.seeds.duplicates() {
+        return Some(format!(
+            "{} answers at {}: if these are several processes, issue each node its own \
+             certificate with `replica-node cert node`{missing}",
+            known.local.name,
+            joined(copies),
+        ));
+    }
+    let reached = known.reached_nodes();
+    let answered = 1 + reached.len();
+    let expect = known.config.expect;
+    Some(if reached.values().any(|node| node.generation.is_some()) {
+        let remedy = if known.needs_majority() { RECOVER_BY_HAND } else { "" };
+        format!("waiting for the cluster to elect a leader{missing}{remedy}")
+    } else if known.needs_majority() && !known.has_founding_majority() {
+        format!(
+            "waiting for nodes: {answered} are up, which is not known to be a \
+             majority{missing}{RECOVER_BY_HAND}"
+        )
+    } else if answered < expect {
+        format!("waiting for nodes: {answered} of {expect} are up{missing}")
+    } else {
+        format!("looking for a cluster before founding one{missing}")
+    })
+}
+
+/// The remedy for a cluster that needs a majority and has lost it.
+const RECOVER_BY_HAND: &str = "; only if the other nodes are lost permanently, run `replica-node \
+                               members recover --yes` on one node";
+
+/// Returns a message if too few voters answer to change the membership.
+fn stuck_membership(
+    voters: &[MemberName],
+    silent: &[MemberName],
+    needs_majority: bool,
+) -> Option<String> {
+    if voters.len() > 2 * silent.len() || voters.is_empty() {
+        return None;
+    }
+    let names = joined(silent);
+    let what = match (voters.len(), silent.len()) {
+        (1, _) => format!("{names}, the only voter, does not answer"),
+        (of, 1) => format!("{names}, one of {of} voters, does not answer"),
+        (of, count) => format!("{count} of {of} voters do not answer ({names})"),
+    };
+    let remedy =
+        if needs_majority { RECOVER_BY_HAND } else { "; the cluster recovers within seconds" };
+    Some(format!("{what}, so no member can join, leave or be removed{remedy}"))
+}
+
+fn voter_names(snapshot: &ClusterSnapshot) -> Vec<MemberName> {
+    snapshot.voters.values().map(|raft_node| raft_node.name.clone()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_long_wait_is_a_warning() {
+        let mut log = ProgressReporter::default();
+        let mut warns = |text: Option<&str>, seconds| {
+            log.log_waiting(text.map(Into::into), Duration::from_secs(seconds));
+            log.waiting_too_long.is_logged()
+        };
+        assert_eq!([0, 14, 15, 16].map(|at| warns(Some("n2"), at)), [false, false, false, true]);
+        assert!(!warns(None, 17));
+        assert_eq!([18, 20].map(|at| warns(Some("n2"), at)), [false, false]);
+    }
+
+    #[test]
+    fn a_lost_majority_of_the_voters_is_explained() {
+        let names = |count: usize| -> Vec<MemberName> {
+            ["n1", "n2", "n3", "n4", "n5"][..count].iter().map(|name| (*name).into()).collect()
+        };
+        let stuck = |voters, silent| stuck_membership(&names(voters), &names(silent), false);
+        for (voters, silent) in [(0, 0), (1, 0), (3, 1), (5, 2)] {
+            assert_eq!(stuck(voters, silent), None, "{silent} of {voters}");
+        }
+        assert_eq!(
+            stuck(1, 1).unwrap(),
+            "n1, the only voter, does not answer, so no member can join, leave or be removed; the \
+             cluster recovers within seconds"
+        );
+        assert!(stuck(2, 1).unwrap().starts_with("n1, one of 2 voters, does not answer"));
+        assert!(stuck(3, 2).unwrap().starts_with("2 of 3 voters do not answer (n1, n2)"));
+        let by_hand = stuck_membership(&names(1), &names(1), true).unwrap();
+        assert!(by_hand.contains("`replica-node members recover --yes`"), "{by_hand}");
+    }
+}

@@ -1,0 +1,290 @@
+//! What the addresses behind the seeds have answered, and what an operator must do about the rest.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+
+use protocol::MemberName;
+use protocol::clusters::SeedAnswers;
+
+use crate::config::Address;
+
+/// What was last found at an address.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Answer {
+    /// Nothing, or nothing yet.
+    Silent,
+    /// The host refuses the packet, or this node cannot send there.
+    Closed,
+    /// A process that is not a node of this cluster, or refuses this one; with cause and remedy.
+    Refused(String),
+    Node(MemberName),
+}
+
+/// The results of the search so far.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Found {
+    /// The addresses of each seed and wanted member. One that is missing was not resolved yet.
+    pub(crate) resolved: BTreeMap<Address, Vec<SocketAddr>>,
+    /// Why a name has resolved to no address.
+    pub(crate) lookup_errors: BTreeMap<Address, String>,
+    pub(crate) answers: BTreeMap<SocketAddr, Answer>,
+    /// Why an address is silent or closed, with the remedy, if the system reveals it.
+    pub(crate) causes: BTreeMap<SocketAddr, String>,
+}
+
+impl Found {
+    pub(crate) fn record_lookup(
+        &mut self,
+        seed: Address,
+        resolved: Result<Vec<SocketAddr>, String>,
+    ) {
+        self.lookup_errors.remove(&seed);
+        self.lookup_errors.extend(resolved.clone().err().map(|error| (seed.clone(), error)));
+        self.resolved.insert(seed, resolved.unwrap_or_default());
+    }
+
+    pub(crate) fn record_answer(
+        &mut self,
+        address: SocketAddr,
+        answer: Answer,
+        cause: Option<String>,
+    ) {
+        self.causes.remove(&address);
+        self.causes.extend(cause.map(|cause| (address, cause)));
+        self.answers.insert(address, answer);
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Seeds {
+    own: MemberName,
+    /// `cluster.seeds`.
+    listed: Vec<Address>,
+    /// Addresses of members from before this start, until this node knows a cluster.
+    remembered: Vec<Address>,
+    found: Found,
+}
+
+impl Seeds {
+    pub(super) fn new(own: &MemberName, listed: &[Address], remembered: &[Address]) -> Self {
+        Self {
+            own: own.clone(),
+            listed: listed.to_vec(),
+            remembered: remembered.to_vec(),
+            found: Found::default(),
+        }
+    }
+
+    pub(super) fn handle_found(&mut self, found: Found) {
+        self.found = found;
+    }
+
+    pub(super) fn forget_remembered(&mut self) {
+        self.remembered.clear();
+    }
+
+    pub(super) fn remembered(&self) -> &[Address] {
+        &self.remembered
+    }
+
+    /// The nodes that the search has found, behind the seeds or elsewhere.
+    pub(super) fn nodes(&self) -> impl Iterator<Item = (&MemberName, SocketAddr)> {
+        self.found.answers.iter().filter_map(|(address, answer)| match answer {
+            Answer::Node(name) => Some((name, *address)),
+            Answer::Silent | Answer::Closed | Answer::Refused(_) => None,
+        })
+    }
+
+    /// True if a node of this cluster has answered at a seed, this one or another.
+    pub(super) fn is_any_running(&self) -> bool {
+        self.addresses().values().any(|answer| matches!(answer, Answer::Node(_)))
+    }
+
+    /// The addresses that the seeds resolve to, each with its answer.
+    fn addresses(&self) -> BTreeMap<SocketAddr, &Answer> {
+        let addresses = self.listed.iter().filter_map(|seed| self.found.resolved.get(seed));
+        let answer = |address| self.found.answers.get(address).unwrap_or(&Answer::Silent);
+        addresses.flatten().map(|address| (*address, answer(address))).collect()
+    }
+
+    fn unresolved(&self) -> Vec<&Address> {
+        let is_unresolved =
+            |seed: &&Address| self.found.resolved.get(seed).is_none_or(Vec::is_empty);
+        self.listed.iter().filter(is_unresolved).collect()
+    }
+
+    /// What the seeds have answered, if this node has the status of the nodes in `reached`.
+    pub(super) fn answers(&self, reached: &BTreeSet<MemberName>) -> SeedAnswers {
+        match self.answers_of_listed(reached) {
+            SeedAnswers::NoSeeds | SeedAnswers::All if self.awaits_remembered(reached) => {
+                SeedAnswers::Some
+            }
+            answers @ (SeedAnswers::NoSeeds
+            | SeedAnswers::All
+            | SeedAnswers::Silent
+            | SeedAnswers::Some) => answers,
+        }
+    }
+
+    /// True if a remembered member may run at its address, and has not sent its status yet.
+    fn awaits_remembered(&self, reached: &BTreeSet<MemberName>) -> bool {
+        let is_awaited = |address| match self.found.answers.get(address) {
+            None | Some(Answer::Silent) => true,
+            Some(Answer::Node(name)) => *name != self.own && !reached.contains(name),
+            Some(Answer::Closed | Answer::Refused(_)) => false,
+        };
+        let mut resolved = self.remembered.iter().map(|member| self.found.resolved.get(member));
+        resolved.any(|addresses| addresses.is_none_or(|it| it.iter().any(is_awaited)))
+    }
+
+    fn answers_of_listed(&self, reached: &BTreeSet<MemberName>) -> SeedAnswers {
+        if self.listed.is_empty() {
+            return SeedAnswers::NoSeeds;
+        }
+        let addresses = self.addresses();
+        let own = Answer::Node(self.own.clone());
+        let is_reached =
+            |answer: &&Answer| matches!(answer, Answer::Node(name) if reached.contains(name));
+        // A name such as `localhost` has an address of each family, and a node may serve only one.
+        let is_complete = |is_v4: bool| {
+            let family = addresses.iter().filter(|(address, _)| address.is_ipv4() == is_v4);
+            let answers: Vec<&Answer> = family.map(|(_, answer)| *answer).collect();
+            answers.contains(&&own) && answers.iter().all(|it| **it == own || is_reached(it))
+        };
+        let is_pending = addresses.values().any(|answer| **answer == Answer::Silent);
+        if (is_complete(true) || is_complete(false))
+            && !is_pending
+            && self.unresolved().is_empty()
+            && self.duplicates().is_empty()
+        {
+            SeedAnswers::All
+        } else if reached.is_empty() && is_pending {
+            SeedAnswers::Silent
+        } else {
+            SeedAnswers::Some
+        }
+    }
+
+    /// Names the seeds at which no node of this cluster answers, with causes and remedies.
+    pub(super) fn missing(&self) -> Option<String> {
+        let mut problems = Vec::new();
+        let mut unanswered = Vec::new();
+        let mut by_cause: BTreeMap<&String, Vec<&SocketAddr>> = BTreeMap::new();
+        let addresses = self.addresses();
+        let has_node = |is_v4: bool| {
+            let mut family = addresses.iter().filter(|(address, _)| address.is_ipv4() == is_v4);
+            family.any(|(_, answer)| matches!(answer, Answer::Node(_)))
+        };
+        for (address, answer) in &addresses {
+            match answer {
+                Answer::Node(_) => {}
+                Answer::Refused(why) => problems.push(why.clone()),
+                Answer::Closed if !has_node(address.is_ipv4()) && has_node(address.is_ipv6()) => {}
+                Answer::Silent | Answer::Closed => match self.found.causes.get(address) {
+                    Some(cause) => by_cause.entry(cause).or_default().push(address),
+                    None => unanswered.push(address),
+                },
+            }
+        }
+        for (cause, addresses) in by_cause {
+            problems.push(format!("cannot reach {}: {cause}", joined(addresses)));
+        }
+        if !unanswered.is_empty() {
+            let ports: BTreeSet<u16> = unanswered.iter().map(|address| address.port()).collect();
+            problems.push(format!(
+                "no answer from {}: start these nodes, or open UDP port {} between the machines, \
+                 with an MTU of at least 1280",
+                joined(unanswered),
+                joined(ports)
+            ));
+        }
+        if let unresolved @ [first, ..] = &*self.unresolved() {
+            let error = self.found.lookup_errors.get(first).map(|error| format!(" ({error})"));
+            let names = joined(unresolved) + &error.unwrap_or_default();
+            problems.push(format!("cannot resolve {names}: check cluster.seeds"));
+        }
+        (!problems.is_empty()).then(|| problems.join("; "))
+    }
+
+    /// The addresses at which the name of this node answers, if there are several. One process with
+    /// an IPv4 and an IPv6 address does not count.
+    pub(super) fn duplicates(&self) -> Vec<SocketAddr> {
+        let own = Answer::Node(self.own.clone());
+        let named = self.addresses().into_iter().filter(|(_, answer)| **answer == own);
+        let (v4, v6): (Vec<_>, Vec<_>) = named.map(|(at, _)| at).partition(SocketAddr::is_ipv4);
+        [v4, v6].into_iter().find(|addresses| addresses.len() > 1).unwrap_or_default()
+    }
+}
+
+pub(super) fn joined(items: impl IntoIterator<Item = impl ToString>) -> String {
+    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn node(name: &str) -> Answer {
+        Answer::Node(name.into())
+    }
+
+    /// The node a, with one DNS name for these addresses.
+    fn seeds(answers: &[(&str, Answer)]) -> Seeds {
+        let answers: BTreeMap<SocketAddr, Answer> =
+            answers.iter().map(|(at, answer)| (at.parse().unwrap(), answer.clone())).collect();
+        let seed: Address = "app:7".parse().unwrap();
+        let resolved = [(seed.clone(), answers.keys().copied().collect())].into();
+        Seeds {
+            own: "a".into(),
+            listed: vec![seed],
+            remembered: Vec::new(),
+            found: Found { resolved, answers, ..Found::default() },
+        }
+    }
+
+    /// Tests rule lowest-name-founds (G1).
+    #[test]
+    fn only_an_address_that_neither_answers_nor_refuses_is_silent() {
+        let answers = |other: Answer, reached: &[&str]| {
+            let seeds = seeds(&[("192.0.2.1:7", node("a")), ("192.0.2.2:7", other)]);
+            seeds.answers(&reached.iter().map(|name| (*name).into()).collect())
+        };
+        assert_eq!(answers(node("b"), &["b"]), SeedAnswers::All);
+        assert_eq!(answers(node("b"), &[]), SeedAnswers::Some, "b may be in a cluster");
+        assert_eq!(answers(node("a"), &[]), SeedAnswers::Some, "a copy of this node");
+        assert_eq!(answers(Answer::Closed, &[]), SeedAnswers::Some);
+        assert_eq!(answers(Answer::Silent, &[]), SeedAnswers::Silent);
+        assert_eq!(answers(Answer::Silent, &["c"]), SeedAnswers::Some);
+        let unlisted = seeds(&[("192.0.2.2:7", node("b"))]);
+        assert_eq!(unlisted.answers(&["b".into()].into()), SeedAnswers::Some);
+        let alone = seeds(&[("192.0.2.1:7", node("a")), ("[2001:db8::1]:7", Answer::Closed)]);
+        assert_eq!((alone.answers(&[].into()), alone.missing()), (SeedAnswers::All, None));
+    }
+
+    /// Tests rule lowest-name-founds (G1).
+    #[test]
+    fn a_node_without_seeds_waits_for_the_members_that_it_remembers() {
+        let answers = |answer: Answer, reached: &[&str]| {
+            let mut seeds = seeds(&[("192.0.2.2:7", answer)]);
+            seeds.remembered = std::mem::take(&mut seeds.listed);
+            seeds.answers(&reached.iter().map(|name| (*name).into()).collect())
+        };
+        assert_eq!(answers(Answer::Silent, &[]), SeedAnswers::Some);
+        assert_eq!(answers(node("b"), &[]), SeedAnswers::Some);
+        assert_eq!(answers(node("b"), &["b"]), SeedAnswers::NoSeeds);
+        assert_eq!(answers(Answer::Closed, &[]), SeedAnswers::NoSeeds);
+    }
+
+    #[test]
+    fn missing_seeds_are_named_with_their_cause() {
+        let refused = Answer::Refused("another secret".to_owned());
+        let missing = seeds(&[("192.0.2.2:7", Answer::Silent), ("192.0.2.3:7", refused)]).missing();
+        let expected = "another secret; no answer from 192.0.2.2:7: start these nodes, or open UDP \
+                        port 7 between the machines, with an MTU of at least 1280";
+        assert_eq!(missing.unwrap(), expected);
+        assert_eq!(seeds(&[]).missing().unwrap(), "cannot resolve app:7: check cluster.seeds");
+        let mut unknown = seeds(&[]);
+        unknown.found.lookup_errors.insert(unknown.listed[0].clone(), "no such name".to_owned());
+        assert!(unknown.missing().unwrap().starts_with("cannot resolve app:7 (no such name): "));
+    }
+}

@@ -1,0 +1,80 @@
+//! The view that the shards have, and the member that it makes of this process. It lags behind the
+//! known view until the log of sessions has that one on the disk.
+
+use std::collections::BTreeSet;
+
+use protocol::{Member, View};
+use session::Incarnation;
+
+#[derive(Default)]
+pub(super) struct ShardView {
+    view: Option<View>,
+    /// True if it is the known view.
+    is_current: bool,
+    incarnation: Option<Incarnation>,
+    /// The incarnations that this process has had and given up.
+    retired: BTreeSet<Incarnation>,
+}
+
+impl ShardView {
+    pub(super) const fn get(&self) -> Option<&View> {
+        self.view.as_ref()
+    }
+
+    pub(super) const fn is_current(&self) -> bool {
+        self.is_current
+    }
+
+    /// The incarnation of this process, if it is a member.
+    pub(super) const fn incarnation(&self) -> Option<Incarnation> {
+        self.incarnation
+    }
+
+    /// True if this process is a member, or has been one.
+    pub(super) fn has_been_member(&self) -> bool {
+        self.incarnation.is_some() || !self.retired.is_empty()
+    }
+
+    /// True if this process may run as that member: the entry is its own, and not one of before.
+    pub(super) fn is_usable(&self, entry: &Member, address: &str, is_stopping: bool) -> bool {
+        entry.address == address
+            && (is_stopping || !entry.leaving)
+            && entry.incarnation.is_some_and(|it| !self.retired.contains(&it))
+    }
+
+    pub(super) const fn handle_newer_snapshot(&mut self) {
+        self.is_current = false;
+    }
+
+    /// The shards get the known view, which lists this process as `incarnation`.
+    pub(super) fn replace(&mut self, view: View, incarnation: Option<Incarnation>) {
+        if self.incarnation != incarnation {
+            self.retired.extend(self.incarnation);
+        }
+        self.view = Some(view);
+        self.is_current = true;
+        self.incarnation = incarnation;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Tests rule no-incarnation-reuse (G6).
+    #[test]
+    fn a_process_does_not_run_under_an_old_or_wrong_entry() {
+        let shards = ShardView { retired: [Incarnation(2)].into(), ..ShardView::default() };
+        let entry = |incarnation, leaving| Member {
+            incarnation: Some(Incarnation(incarnation)),
+            address: "a:1".into(),
+            leaving,
+            ..Member::without_process("a".into())
+        };
+        assert!(shards.is_usable(&entry(3, false), "a:1", false));
+        assert!(!shards.is_usable(&entry(2, false), "a:1", false));
+        assert!(!shards.is_usable(&entry(3, false), "a:2", false));
+        assert!(!shards.is_usable(&entry(3, true), "a:1", false));
+        assert!(shards.is_usable(&entry(3, true), "a:1", true));
+    }
+}

@@ -1,0 +1,214 @@
+//! The main decisions of the machine, each as a short story.
+
+mod node;
+
+use membership::{MembershipMessage, ProposeError};
+use protocol::persistence::{LogReport, Unrestored};
+use protocol::{CommandError, MembershipCommand};
+use session::Time;
+
+use super::{Action, ProposalKind};
+use crate::config::WithoutMajority::{Refuse, Serve};
+use node::{Node, Peer, after, cluster};
+
+fn has_left(node: &Node) -> bool {
+    node.has(|action| matches!(action, Action::ReportLeft))
+}
+
+fn has_admitted(node: &Node) -> bool {
+    node.has(|action| matches!(action, Action::AdmitRequests))
+}
+
+fn members(node: &Node) -> Vec<&str> {
+    node.snapshot().view.members.iter().map(|member| &*member.name.0).collect()
+}
+
+/// Tests rule lowest-name-founds (G1).
+#[test]
+fn the_lowest_name_founds_once_the_expected_nodes_are_there() {
+    for (name, others, founds) in [("a", ["b", "c"], true), ("b", ["a", "c"], false)] {
+        let mut node = Node::new(name, Serve);
+        node.peers.insert(others[0], Peer::default());
+        node.run_for(1);
+        assert!(node.machine.snapshot().is_none());
+        node.peers.insert(others[1], Peer::default());
+        node.tick();
+        assert_eq!(node.machine.snapshot().is_some(), founds, "{name}");
+        assert_eq!(node.proposed(ProposalKind::Join).is_some(), founds, "{name}");
+    }
+}
+
+#[test]
+fn a_process_whose_name_is_in_use_founds_nothing() {
+    let mut node = Node::new("a", Serve);
+    node.peers = [("b", Peer::default()), ("c", Peer::default())].into();
+    node.is_name_in_use = true;
+    node.run_for(20);
+    assert!(node.machine.snapshot().is_none());
+}
+
+/// Tests rule views-synced-first (J3).
+#[test]
+fn a_node_joins_the_cluster_that_it_hears_of_and_serves_once_its_view_is_logged() {
+    let running = cluster(1, &["b", "c"]);
+    let mut node = Node::new("a", Serve);
+    node.peers.insert("b", Peer::of(&running, true));
+    node.tick();
+    assert!(node.has(|it| matches!(it, Action::Send(_, MembershipMessage::SnapshotRequest))));
+    node.machine.handle_snapshot(&"b".into(), running.clone());
+    node.tick();
+    let joined = after(&running, node.proposed(ProposalKind::Join).unwrap());
+
+    node.actions.clear();
+    node.is_disk_busy = true;
+    node.commit(&joined);
+    assert!(!node.has(|it| matches!(it, Action::PassViewOn(_))) && !has_admitted(&node));
+    node.is_disk_busy = false;
+    node.shards.synced_epochs = vec![joined.view.epoch];
+    node.tick();
+    assert!(has_admitted(&node));
+    assert!(node.proposed(ProposalKind::Synced(joined.view.epoch)).is_some());
+}
+
+/// Tests rule voters-decide (V14).
+#[test]
+fn only_the_leader_can_send_a_snapshot_of_the_own_cluster() {
+    let mut node = Node::member("b", Serve);
+    let drain = MembershipCommand::Drain { incarnation: node.incarnation_of("c") };
+    let next = after(node.snapshot(), &drain);
+    node.machine.handle_snapshot(&"c".into(), next.clone());
+    node.tick();
+    assert!(node.has(|it| matches!(it, Action::CountRefusedSnapshot)) && *node.snapshot() != next);
+    node.machine.handle_snapshot(&"a".into(), next.clone());
+    assert_eq!(*node.snapshot(), next);
+}
+
+/// Tests rule remove-confirmed-failures (D5).
+#[test]
+fn the_leader_removes_a_silent_member_and_accepts_a_loss_only_after_a_refusal() {
+    let mut node = Node::member("a", Serve);
+    let incarnation = node.incarnation_of("c");
+    let kind = ProposalKind::Remove(incarnation);
+    let remove = |accept_loss| MembershipCommand::Remove { incarnation, accept_loss };
+    node.run_for(1);
+    node.disconnect("c");
+    node.run_for(1);
+    assert_eq!(node.proposed(kind), None);
+    node.run_for(2);
+    assert_eq!(node.proposed(kind), Some(&remove(false)));
+    let why = CommandError::WouldLoseData(Default::default());
+    node.machine.handle_proposed(kind, &Err(ProposeError::Refused { index: 9, why }));
+    node.run_for(1);
+    assert_eq!(node.proposed(kind), Some(&remove(true)));
+}
+
+/// Tests rule drain-then-leave (V12).
+#[test]
+fn a_member_leaves_after_its_handover_once_nobody_needs_it() {
+    let mut node = Node::member("b", Serve);
+    node.machine.leave();
+    node.tick();
+    node.commit(&after(node.snapshot(), node.proposed(ProposalKind::Drain).unwrap()));
+    assert_eq!(node.proposed(ProposalKind::Leave), None, "it has sessions");
+    node.shards.has_handed_over = true;
+    node.peers.get_mut("c").unwrap().needed = [node.incarnation_of("b")].into();
+    node.tick();
+    assert_eq!(node.proposed(ProposalKind::Leave), None, "c waits for its answer");
+    node.peers.get_mut("c").unwrap().needed.clear();
+    node.tick();
+    assert!(!has_left(&node));
+    node.commit(&after(node.snapshot(), node.proposed(ProposalKind::Leave).unwrap()));
+    assert!(has_left(&node));
+}
+
+#[test]
+fn a_node_without_a_cluster_leaves_at_once() {
+    let mut node = Node::new("a", Serve);
+    node.peers = [("b", Peer::default()), ("c", Peer::default())].into();
+    node.machine.leave();
+    node.tick();
+    assert!(has_left(&node) && node.machine.snapshot().is_none());
+}
+
+/// Tests rules follow-higher-generation (G4), unknown-is-not-absent (V16).
+#[test]
+fn a_member_merges_into_a_higher_cluster_that_is_not_smaller() {
+    for (names, merges) in [(&["x", "y", "z"][..], true), (&["x"], false)] {
+        let other = cluster(1_000, names);
+        let mut node = Node::member("b", Serve);
+        node.peers.extend(names.iter().map(|name| (*name, Peer::of(&other, *name == "x"))));
+        node.tick();
+        assert!(node.has(|it| matches!(it, Action::ExpectOtherCluster(time) if !time.is_zero())));
+        node.machine.handle_snapshot(&"x".into(), other.clone());
+        node.tick();
+        assert_eq!(*node.snapshot() == other, merges);
+        assert_eq!(node.proposed(ProposalKind::Join).is_some(), merges);
+    }
+}
+
+/// Tests rule recover-without-leader (G2).
+#[test]
+fn the_first_survivor_recovers_with_the_members_in_reach() {
+    for (name, expected) in [("b", &["b", "c"][..]), ("c", &["a", "b", "c"])] {
+        let mut node = Node::member(name, Serve);
+        node.disconnect("a");
+        node.run_for(9);
+        assert_eq!(node.snapshot().group.generation, 1);
+        node.run_for(2);
+        assert_eq!(members(&node), expected, "{name}");
+    }
+}
+
+#[test]
+fn a_minority_that_needs_a_majority_recovers_only_for_an_operator() {
+    let mut node = Node::member("b", Refuse);
+    node.disconnect("a");
+    node.disconnect("c");
+    node.run_for(30);
+    assert_eq!(node.snapshot().group.generation, 1);
+    assert_eq!(node.machine.force_recovery().unwrap(), ["b"]);
+    node.carry_out_actions();
+    assert_eq!(members(&node), ["b"]);
+}
+
+#[test]
+fn former_members_count_until_most_of_their_number_have_joined() {
+    let mut node = Node::new("a", Refuse);
+    node.peers = [("b", Peer::default()), ("c", Peer::default())].into();
+    node.tick();
+    let generation = node.snapshot().group.generation;
+    node.commit(&cluster(generation, &["a"]));
+    assert!(node.has(|action| matches!(action, Action::RequireMajorityOf(3))));
+    assert!(!node.has(|action| matches!(action, Action::RequireMajorityOf(0))));
+    node.commit(&cluster(generation, &["a", "b"]));
+    assert!(node.has(|action| matches!(action, Action::RequireMajorityOf(0))));
+}
+
+/// Tests rule unrestored-is-not-absent (J7).
+#[test]
+fn the_first_requests_wait_while_a_peer_restores_needed_sessions() {
+    let running = cluster(1, &["a", "b"]);
+    let report = LogReport {
+        unrestored: Unrestored::Needed,
+        restoring: Some(Time(1)),
+        ..LogReport::default()
+    };
+    let mut node = Node::new("b", Serve);
+    node.peers.insert("a", Peer { log_report: Some(report), ..Peer::of(&running, true) });
+    node.commit(&running);
+    assert!(node.has(|action| matches!(action, Action::ExpectSessions(Unrestored::Needed))));
+    assert!(!has_admitted(&node));
+    node.peers.insert("a", Peer::of(&running, true));
+    node.tick();
+    assert!(has_admitted(&node));
+}
+
+#[test]
+fn an_operator_cannot_recover_while_a_restore_waits_for_a_log() {
+    let mut node = Node::member("b", Serve);
+    let missing = [(9, "d".into())].into();
+    node.log_report =
+        Some(LogReport { missing, waits_until: Some(Time(1)), ..LogReport::default() });
+    node.tick();
+    assert!(node.machine.force_recovery().unwrap_err().contains("wait for the logs of d"));
+}

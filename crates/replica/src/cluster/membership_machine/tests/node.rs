@@ -1,0 +1,260 @@
+//! One machine whose caller does at once what it is asked, and the snapshots that it may hear.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use membership::{
+    ClusterSnapshot, NodeDetails, NodeReport, NodeStatus, RaftGroup, RaftId, RaftNode, RaftStatus,
+    VoterStatus,
+};
+use protocol::persistence::LogReport;
+use protocol::wire::WIRE_VERSION;
+use protocol::{Ack, Copies, MembershipCommand, MembershipState, Rules, View};
+use session::Incarnation;
+
+use crate::cluster::membership_machine::joining::join;
+use crate::cluster::membership_machine::{
+    Action, Addition, Connection, LocalNode, LocalVoter, MemberRecord, MembershipMachine,
+    Observation, ProposalKind, ShardStatus, TICK,
+};
+use crate::config::{ClusterSection, ReplicationSection, WithoutMajority};
+
+/// The start number of every process.
+const START: u64 = 7;
+
+pub(super) struct Node {
+    pub(super) machine: MembershipMachine,
+    pub(super) shards: ShardStatus,
+    pub(super) log_report: Option<LogReport>,
+    pub(super) is_disk_busy: bool,
+    pub(super) is_name_in_use: bool,
+    /// The actions so far that have no immediate result.
+    pub(super) actions: Vec<Action>,
+    now: Duration,
+    /// The connected nodes, and what each says at every tick.
+    pub(super) peers: BTreeMap<&'static str, Peer>,
+}
+
+#[derive(Clone, Default)]
+pub(super) struct Peer {
+    pub(super) snapshot: Option<ClusterSnapshot>,
+    pub(super) leads: bool,
+    pub(super) needed: BTreeSet<Incarnation>,
+    pub(super) log_report: Option<LogReport>,
+}
+
+impl Node {
+    /// A node without seeds that expects three nodes.
+    pub(super) fn new(name: &str, without_majority: WithoutMajority) -> Self {
+        let config = ClusterSection {
+            name: "shop".parse().unwrap(),
+            seeds: Vec::new(),
+            expect: 3,
+            voters: 1,
+            voter_replace_after: Duration::from_secs(60),
+            return_within: Duration::from_secs(60),
+            without_majority,
+            members: BTreeMap::new(),
+        };
+        Self {
+            machine: MembershipMachine::new(local(name), config, MemberRecord::default()),
+            shards: ShardStatus::default(),
+            log_report: None,
+            is_disk_busy: false,
+            is_name_in_use: false,
+            actions: Vec::new(),
+            now: Duration::ZERO,
+            peers: BTreeMap::new(),
+        }
+    }
+
+    /// A member of the cluster of a, b and c, in which a leads.
+    pub(super) fn member(name: &str, without_majority: WithoutMajority) -> Self {
+        let mut node = Self::new(name, without_majority);
+        let snapshot = cluster(1, &["a", "b", "c"]);
+        for other in ["a", "b", "c"].into_iter().filter(|other| *other != name) {
+            node.peers.insert(other, Peer::of(&snapshot, other == "a"));
+        }
+        node.machine.handle_voter(Some(voter(snapshot.group, name == "a")));
+        node.commit(&snapshot);
+        node.actions.clear();
+        node
+    }
+
+    /// The cluster of this node commits a snapshot, and the peers have it too.
+    pub(super) fn commit(&mut self, snapshot: &ClusterSnapshot) {
+        self.peers.values_mut().for_each(|peer| peer.snapshot = Some(snapshot.clone()));
+        self.hear_peers();
+        self.machine.handle_raft_snapshot(snapshot.clone());
+        self.advance();
+    }
+
+    pub(super) fn tick(&mut self) {
+        self.now += TICK;
+        self.hear_peers();
+        let own = &self.machine.local().name;
+        let members = self.machine.snapshot().into_iter().flat_map(|it| &it.view.members);
+        let away = members.filter(|it| it.name != *own && !self.peers.contains_key(&*it.name.0));
+        let unreachable = away.filter_map(|member| member.incarnation).collect();
+        self.machine.handle_tick(unreachable, None);
+        self.advance();
+    }
+
+    pub(super) fn run_for(&mut self, seconds: u64) {
+        let end = self.now + Duration::from_secs(seconds);
+        while self.now < end {
+            self.tick();
+        }
+    }
+
+    pub(super) fn disconnect(&mut self, name: &str) {
+        self.peers.remove(name);
+        self.machine.handle_disconnected(&name.into());
+    }
+
+    pub(super) fn snapshot(&self) -> &ClusterSnapshot {
+        self.machine.snapshot().unwrap()
+    }
+
+    pub(super) fn incarnation_of(&self, name: &str) -> Incarnation {
+        incarnation(&self.snapshot().view, name).unwrap()
+    }
+
+    pub(super) fn has(&self, is_wanted: impl Fn(&Action) -> bool) -> bool {
+        self.actions.iter().any(is_wanted)
+    }
+
+    /// The latest proposal of that kind.
+    pub(super) fn proposed(&self, wanted: ProposalKind) -> Option<&MembershipCommand> {
+        self.actions.iter().rev().find_map(|action| {
+            let Action::Propose(kind, command) = action else { return None };
+            (*kind == wanted).then_some(command)
+        })
+    }
+
+    fn hear_peers(&mut self) {
+        let connection = Connection {
+            start: START,
+            version: WIRE_VERSION,
+            is_member: true,
+            exchanges_heartbeats: true,
+        };
+        let connections = self.peers.keys().map(|name| ((*name).into(), connection)).collect();
+        self.machine.observe(Observation { now: self.now, connections, ..Observation::default() });
+        for (name, Peer { snapshot, leads, needed, log_report }) in self.peers.clone() {
+            let incarnation = snapshot.as_ref().and_then(|it| incarnation(&it.view, name));
+            let seen = snapshot.as_ref().map(ClusterSnapshot::version);
+            let status = NodeStatus { seen, leads, ..NodeStatus::default() };
+            let details = NodeDetails {
+                configured: Copies::All,
+                last_unanimous: None,
+                founding_version: WIRE_VERSION,
+                has_founding_majority: true,
+                is_member: incarnation.is_some(),
+                may_hold_sessions: incarnation.is_some(),
+                former_members: 0,
+                is_stopping: false,
+                has_founded_blindly: false,
+                has_leader: leads,
+            };
+            let report = Addition::Report(NodeReport { needed, log: log_report });
+            self.machine.handle_status(name.into(), incarnation, status, Some(details), report);
+        }
+    }
+
+    fn advance(&mut self) {
+        self.carry_out_actions();
+        self.machine.choose_cluster(|| self.is_name_in_use);
+        self.carry_out_actions();
+        self.machine.handle_log_report(self.log_report.clone());
+        self.machine.advance(&self.shards, None);
+        self.carry_out_actions();
+    }
+
+    pub(super) fn carry_out_actions(&mut self) {
+        while let Some(action) = self.machine.poll_action() {
+            if let Action::FoundGroup(group) = action {
+                let state = group.into_state(None, 0, Observation::default().session_time);
+                let snapshot = snapshot_of(state.view(), &self.machine.local().name.0);
+                self.machine.handle_voter(Some(voter(snapshot.group, true)));
+                self.machine.handle_new_group(snapshot);
+            } else if let Action::StartVoter(group) = action {
+                self.machine.handle_voter(Some(voter(group, false)));
+            } else if matches!(action, Action::LogView(_)) && !self.is_disk_busy {
+                self.machine.handle_view_logged();
+            } else {
+                self.actions.push(action);
+            }
+        }
+    }
+}
+
+impl Peer {
+    pub(super) fn of(snapshot: &ClusterSnapshot, leads: bool) -> Self {
+        Self { snapshot: Some(snapshot.clone()), leads, ..Self::default() }
+    }
+}
+
+/// A cluster whose members have caught up. The first one is its only voter.
+pub(super) fn cluster(generation: u64, names: &[&str]) -> ClusterSnapshot {
+    let mut state = MembershipState::new(16, Rules::default());
+    state.apply(generation, &local("a").replication.begin(generation, WIRE_VERSION)).unwrap();
+    for name in names {
+        apply(&mut state, &join(&local(name)));
+        while let Some(epoch) = state.view().next_layout().map(|layout| layout.epoch) {
+            let incarnation = state.unsynced().next().unwrap();
+            apply(&mut state, &MembershipCommand::Synced { incarnation, epoch });
+        }
+    }
+    snapshot_of(state.view(), names[0])
+}
+
+/// The snapshot after one more command.
+pub(super) fn after(before: &ClusterSnapshot, command: &MembershipCommand) -> ClusterSnapshot {
+    let mut state = MembershipState::of_view(before.view.clone(), 16, Rules::default());
+    apply(&mut state, command);
+    ClusterSnapshot { view: state.view().clone(), ..before.clone() }
+}
+
+fn apply(state: &mut MembershipState, command: &MembershipCommand) {
+    state.apply(state.view().epoch + 1, command).unwrap();
+}
+
+fn snapshot_of(view: &View, voter: &str) -> ClusterSnapshot {
+    let voters = [(RaftId(1), RaftNode { name: voter.into(), zone: "".into() })].into();
+    let group = RaftGroup { generation: view.generation, founder: RaftId(1) };
+    ClusterSnapshot { group, view: view.clone(), voters, voters_index: 0 }
+}
+
+fn incarnation(view: &View, name: &str) -> Option<Incarnation> {
+    view.members.iter().find(|member| member.name.0 == name)?.incarnation
+}
+
+fn local(name: &str) -> LocalNode {
+    let replication = ReplicationSection {
+        copies: Copies::All,
+        ack: Ack::Local,
+        ack_timeout: Duration::from_secs(1),
+        ack_required: false,
+    };
+    let address = format!("{name}:1");
+    LocalNode { name: name.into(), address, zone: "".into(), start: START, replication }
+}
+
+/// The only voter of the group, or else a node that listens to it.
+fn voter(group: RaftGroup, leads: bool) -> LocalVoter {
+    let raft = RaftStatus {
+        leader: Some(group.founder),
+        is_leader: leads,
+        term: 1,
+        applied: None,
+        quorum_ack_ms: None,
+        is_joint: false,
+        voters: [(group.founder, RaftNode::default())].into(),
+        learners: BTreeMap::new(),
+        caught_up: BTreeSet::new(),
+    };
+    let raft_id = if leads { group.founder } else { RaftId(2) };
+    let status = VoterStatus { raft_id, raft: Some(raft), problem: None, is_replaced: false };
+    LocalVoter { group, status, version: None }
+}

@@ -1,0 +1,424 @@
+//! The loop around the [`MembershipMachine`]: it gathers the inputs and carries out the actions.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use membership::{ClusterSnapshot, MembershipMessage, ProposeError, RaftNode, RaftStore};
+use protocol::{MemberName, MembershipCommand};
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::{Instant, MissedTickBehavior};
+use transport::{NodeName, PeerAddress};
+
+use super::keyed_tasks::KeyedTasks;
+use super::local_raft::LocalRaft;
+use super::record_file::RecordFile;
+use super::search::Search;
+use crate::cluster::driver::{Driver, MembershipEvent};
+use crate::cluster::membership_machine::{
+    Action, Addition, Connection, Found, LocalLog, LocalNode, MembershipMachine, NewGroup,
+    Observation, Progress, ProposalKind, ShardStatus, Stage, TICK,
+};
+use crate::cluster::peers::{member_name, name_in_use};
+use crate::config::{ClusterSection, WithoutMajority};
+use crate::persistence::RestoreProgress;
+
+#[derive(Debug)]
+pub(super) enum Command {
+    /// Begin to hand over the sessions, but stay a member.
+    Drain,
+    /// Hand over the sessions and leave the cluster; answered when this node has left.
+    Leave(oneshot::Sender<()>),
+    Propose(MembershipCommand, oneshot::Sender<Result<u64, ProposeError>>),
+    /// Found a new Raft group with the members that this node reaches; answered with their names.
+    Recover(oneshot::Sender<Result<Vec<String>, String>>),
+    /// Restore the sessions without the missing logs; answered with what was waiting.
+    Restore(oneshot::Sender<Result<RestoreProgress, String>>),
+    /// All writes are flushed; answered when the process may exit.
+    Finish(oneshot::Sender<()>),
+    /// End the task; answered when Raft has stopped.
+    Stop(oneshot::Sender<()>),
+}
+
+/// What wakes the task.
+enum Input {
+    Event(MembershipEvent),
+    Command(Command),
+    Found(Found),
+    Proposed(ProposalKind, Result<(), ProposeError>),
+    Tick,
+}
+
+/// What the loop does after an input.
+enum Next {
+    Advance,
+    /// The input has made no new step possible.
+    Wait,
+    Stop,
+}
+
+pub(super) struct MembershipTask {
+    machine: MembershipMachine,
+    driver: Arc<Driver>,
+    started: Instant,
+    progress: watch::Sender<Progress>,
+    raft: LocalRaft,
+    search: Search,
+    proposals: KeyedTasks<ProposalKind, Result<(), ProposeError>>,
+    record_file: RecordFile,
+    /// The callers that wait until this node has left.
+    leaving: Vec<oneshot::Sender<()>>,
+    /// The callers that wait until this process may exit.
+    finishing: Vec<oneshot::Sender<()>>,
+}
+
+impl MembershipTask {
+    pub(super) fn new(
+        driver: &Arc<Driver>,
+        local: LocalNode,
+        config: &ClusterSection,
+        data_dir: Option<&Path>,
+        progress: watch::Sender<Progress>,
+    ) -> Self {
+        let needs_majority = config.without_majority == WithoutMajority::Refuse;
+        let (record_file, record) = RecordFile::open(data_dir, &local.name, needs_majority);
+        Self {
+            machine: MembershipMachine::new(local, config.clone(), record),
+            driver: driver.clone(),
+            started: Instant::now(),
+            progress,
+            raft: LocalRaft::new(driver),
+            search: Search::start(driver.endpoint.clone(), config.seeds.clone()),
+            proposals: KeyedTasks::default(),
+            record_file,
+            leaving: Vec::new(),
+            finishing: Vec::new(),
+        }
+    }
+
+    pub(super) async fn run(
+        mut self,
+        mut events: mpsc::Receiver<MembershipEvent>,
+        mut commands: mpsc::Receiver<Command>,
+    ) {
+        let mut ticks = tokio::time::interval(TICK);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        // The first status must have the report.
+        self.review_log().await;
+        loop {
+            let input = tokio::select! {
+                event = events.recv() => event.map(Input::Event),
+                command = commands.recv() => command.map(Input::Command),
+                found = self.search.next() => Some(Input::Found(found)),
+                Some((kind, result)) = self.proposals.next() => {
+                    // A proposal that has panicked may have reached the leader before.
+                    Some(Input::Proposed(kind, result.unwrap_or(Err(ProposeError::Unknown))))
+                }
+                () = self.raft.view_changed() => Some(Input::Event(MembershipEvent::Changed)),
+                _ = ticks.tick() => Some(Input::Tick),
+            };
+            let Some(input) = input else { return };
+            self.observe();
+            match self.handle_input(input).await {
+                Next::Advance => self.advance().await,
+                Next::Wait => {}
+                Next::Stop => return,
+            }
+        }
+    }
+
+    /// Takes the machine through the steps that follow each input.
+    async fn advance(&mut self) {
+        self.carry_out_actions().await;
+
+        self.machine.handle_voter(self.raft.state());
+        let known = self.machine.snapshot().map(ClusterSnapshot::version);
+        if let Some(snapshot) = self.raft.snapshot_after(known) {
+            self.machine.handle_raft_snapshot(snapshot);
+            self.carry_out_actions().await;
+        }
+
+        let endpoint = &self.driver.endpoint;
+        self.machine.choose_cluster(|| name_in_use(&endpoint.status()).is_some());
+        self.carry_out_actions().await;
+        if let Some(snapshot) = self.machine.snapshot() {
+            self.raft.observe(snapshot);
+        }
+
+        self.review_log().await;
+
+        let log = self.driver.log.as_ref();
+        let log = log.map(|log| LocalLog { list: log.list_id(), is_redundant: log.is_redundant() });
+        self.machine.advance(&self.shard_status(), log);
+        self.carry_out_actions().await;
+
+        let progress = self.machine.poll_progress(|| {
+            let problem = self.driver.endpoint.certificate_problem();
+            problem.filter(|it| it.prevents_links()).map(|it| it.to_string())
+        });
+        self.progress.send_replace(progress);
+    }
+
+    // --- inputs ---
+
+    fn observe(&mut self) {
+        let driver = &self.driver;
+        let connection = |peer: NodeName| {
+            let name = member_name(&peer);
+            let connection = Connection {
+                start: driver.start_number_of(&peer)?,
+                version: driver.peers.common_version(&peer),
+                is_member: driver.peers.incarnation_of(&peer).is_some(),
+                exchanges_heartbeats: driver.exchanges_heartbeats(&name),
+            };
+            Some((name, connection))
+        };
+        self.machine.observe(Observation {
+            now: self.started.elapsed(),
+            session_time: driver.clock.now(),
+            connections: driver.connected_peers().into_iter().filter_map(connection).collect(),
+        });
+    }
+
+    fn shard_status(&self) -> ShardStatus {
+        let driver = &self.driver;
+        let members = self.machine.snapshot().into_iter().flat_map(|it| &it.view.members);
+        let leavers = members.filter(|member| member.leaving).filter_map(|it| it.incarnation);
+        ShardStatus {
+            synced_epochs: driver.synced_epochs(),
+            needed_leavers: leavers.filter(|member| driver.depends_on(*member)).collect(),
+            has_handed_over: self.machine.stage() == Stage::Leaving && driver.has_handed_over(),
+            has_data_to_return: driver.has_data_to_return(),
+            has_sessions_to_return: driver.has_sessions_to_return(),
+        }
+    }
+
+    async fn review_log(&mut self) {
+        let report = self.driver.log.as_ref().and_then(|_| {
+            let around = self.machine.log_surroundings(|| self.driver.is_idle());
+            self.driver.review_log(around.peers, around.has_view, around.has_copies)
+        });
+        self.machine.handle_log_report(report);
+        self.carry_out_actions().await;
+    }
+
+    async fn handle_input(&mut self, input: Input) -> Next {
+        match input {
+            Input::Command(command) => return self.handle_command(command).await,
+            Input::Event(MembershipEvent::Message(peer, bytes, _permit)) => {
+                return self.handle_message(&peer, &bytes);
+            }
+            Input::Event(MembershipEvent::Connected(peer)) => {
+                self.machine.handle_connected(member_name(&peer), &self.shard_status());
+            }
+            Input::Event(MembershipEvent::Disconnected(peer)) => {
+                self.raft.rpc.handle_disconnected(&peer);
+                self.machine.handle_disconnected(&member_name(&peer));
+            }
+            Input::Event(MembershipEvent::Changed) => {}
+            Input::Found(found) => self.machine.handle_found(found),
+            Input::Proposed(kind, result) => self.machine.handle_proposed(kind, &result),
+            Input::Tick => {
+                self.machine.handle_voter(self.raft.state());
+                let unreachable = self.driver.unreachable_members();
+                self.machine.handle_tick(unreachable, self.driver.expired_absent());
+            }
+        }
+        Next::Advance
+    }
+
+    /// An answer fails only if the caller has given up.
+    async fn handle_command(&mut self, command: Command) -> Next {
+        match command {
+            Command::Drain => self.machine.drain(),
+            Command::Leave(done) => {
+                self.leaving.push(done);
+                self.machine.leave();
+            }
+            Command::Finish(done) => {
+                self.finishing.push(done);
+                self.machine.finish();
+            }
+            Command::Propose(command, done) => {
+                let proposed = self.raft.propose(self.machine.route(), command);
+                tokio::spawn(async move { done.send(proposed.await) });
+            }
+            Command::Recover(done) => {
+                let members = self.machine.force_recovery();
+                self.carry_out_actions().await;
+                let _ = done.send(members);
+            }
+            Command::Restore(done) => _ = done.send(self.give_up_missing_logs()),
+            Command::Stop(done) => {
+                self.raft.stop().await;
+                let _ = done.send(());
+                return Next::Stop;
+            }
+        }
+        Next::Advance
+    }
+
+    /// Restores the sessions without the logs that are missing. Returns what was waiting.
+    fn give_up_missing_logs(&self) -> Result<RestoreProgress, String> {
+        let log = self.driver.log.as_ref().ok_or("it has no persistence.dir; ask another node")?;
+        let progress = self.machine.restore_progress();
+        log.give_up(&progress.missing, self.driver.clock.cluster_time());
+        Ok(progress.clone())
+    }
+
+    fn handle_message(&mut self, peer: &NodeName, bytes: &[u8]) -> Next {
+        let Some(message) = MembershipMessage::from_bytes(bytes) else {
+            self.driver.meters.frames_undecodable.count();
+            self.driver.endpoint.disconnect(peer, "cannot decode a membership message");
+            return Next::Advance;
+        };
+        let name = member_name(peer);
+        let (status, details, addition) = match message {
+            MembershipMessage::NodeStatus(status) => (status, None, Addition::None),
+            MembershipMessage::DetailedStatus(status, details) => {
+                (status, Some(details), Addition::None)
+            }
+            MembershipMessage::StatusWithLog(status, details, offer) => {
+                (status, Some(details), Addition::ReleasedLog(offer.log))
+            }
+            MembershipMessage::StatusWithReport(status, details, report) => {
+                (status, Some(details), Addition::Report(*report))
+            }
+            MembershipMessage::ClusterSnapshot(snapshot) => {
+                self.machine.handle_snapshot(&name, *snapshot);
+                return Next::Advance;
+            }
+            MembershipMessage::ProcessList(list) => {
+                if let Some(log) = &self.driver.log {
+                    log.handle_list(name, *list);
+                }
+                return Next::Advance;
+            }
+            MembershipMessage::SnapshotRequest => {
+                if let Some(snapshot) = self.machine.snapshot() {
+                    let answer = MembershipMessage::ClusterSnapshot(Box::new(snapshot.clone()));
+                    self.driver.tell_time(peer);
+                    self.driver.send_message(peer, &answer);
+                }
+                return Next::Wait;
+            }
+            MembershipMessage::Request { number, request } => {
+                if let Some(sender) = self.machine.request_sender(name) {
+                    self.raft.handle_request(peer, sender, number, request);
+                }
+                return Next::Wait;
+            }
+            MembershipMessage::Response { number, answer } => {
+                self.raft.rpc.handle_answer(peer, number, answer);
+                return Next::Wait;
+            }
+        };
+        let incarnation = self.driver.peers.incarnation_of(peer);
+        self.machine.handle_status(name, incarnation, status, details, addition);
+        Next::Advance
+    }
+
+    // --- actions ---
+
+    async fn carry_out_actions(&mut self) {
+        while let Some(action) = self.machine.poll_action() {
+            self.carry_out(action).await;
+        }
+    }
+
+    async fn carry_out(&mut self, action: Action) {
+        let driver = &self.driver;
+        match action {
+            Action::Send(peer, message) => _ = self.send(&peer, &message),
+            Action::Disconnect(peer) => {
+                if let Some(peer) = node_name(&peer) {
+                    driver.endpoint.disconnect(&peer, "it sends nothing");
+                }
+            }
+            Action::Dial(peers) => {
+                let peer = |(name, address)| Some(PeerAddress { name: node_name(&name)?, address });
+                driver.endpoint.set_peers(peers.into_iter().filter_map(peer).collect());
+            }
+            Action::Search(wanted) => self.search.set_wanted(wanted),
+            Action::Probe(suspects) => driver.probe(&suspects),
+
+            Action::StartVoter(group) => self.replace_voter(Some(RaftStore::empty(group))).await,
+            Action::FoundGroup(group) => self.found_group(*group).await,
+            Action::StopVoter => self.replace_voter(None).await,
+            Action::Propose(kind, command) => {
+                let proposed = self.raft.propose(self.machine.route(), command);
+                self.proposals.start(kind, async move { proposed.await.map(drop) });
+            }
+            Action::ChangeVoters(change) => {
+                self.proposals.start(ProposalKind::ChangeVoters, self.raft.change_voters(change));
+            }
+            Action::CancelProposals => self.proposals = KeyedTasks::default(),
+
+            Action::LogView(view) => {
+                let now = driver.clock.cluster_time();
+                if driver.log.as_ref().is_none_or(|log| log.prepare_for(&view, now)) {
+                    self.machine.handle_view_logged();
+                }
+            }
+            Action::PassViewOn(view) => {
+                driver.hold_requests(true);
+                driver.handle_view(&view);
+                // The view says which of the connected processes are members.
+                self.observe();
+            }
+            Action::AdmitRequests => driver.hold_requests(false),
+            Action::ExpectOtherCluster(time) => driver.expect_other_cluster(time),
+            Action::ExpectSessions(unrestored) => driver.expect_sessions(unrestored),
+            Action::RequireMajorityOf(members) => driver.majority.replace_cluster(members),
+
+            Action::SendList(peer, id) => {
+                if let Some(list) = driver.log.as_ref().and_then(|log| log.list())
+                    && self.send(&peer, &MembershipMessage::ProcessList(Box::new(list)))
+                {
+                    self.machine.handle_list_sent(peer, id);
+                }
+            }
+            Action::TakeReleasedLog(peer, released) => {
+                if let Some(log) = &driver.log {
+                    log.handle_released_log(&peer, &released, driver.clock.cluster_time());
+                }
+            }
+            Action::Record(last) => self.record_file.write(last),
+            Action::CountRefusedSnapshot => driver.meters.cluster_snapshots_refused.count(),
+
+            Action::ReportLeft => self.leaving.drain(..).for_each(|done| _ = done.send(())),
+            Action::ReportFinished => self.finishing.drain(..).for_each(|done| _ = done.send(())),
+        }
+    }
+
+    /// Returns false if the message was dropped.
+    fn send(&self, peer: &MemberName, message: &MembershipMessage) -> bool {
+        node_name(peer).is_some_and(|peer| self.driver.send_message(&peer, message))
+    }
+
+    async fn found_group(&mut self, group: NewGroup) {
+        let local = self.machine.local();
+        let founder = RaftNode { name: local.name.clone(), zone: local.zone.clone() };
+        // The start number is random too, and differs between nodes.
+        let random = getrandom::u64().unwrap_or(local.start);
+        let logged_epoch = self.driver.log.as_ref().and_then(|log| log.epoch());
+        let state = group.into_state(logged_epoch, random, self.driver.clock.now());
+        self.replace_voter(Some(RaftStore::founding(founder, state))).await;
+        if let Some(snapshot) = self.raft.snapshot_after(None) {
+            self.machine.handle_new_group(snapshot);
+        }
+    }
+
+    async fn replace_voter(&mut self, store: Option<RaftStore>) {
+        match store {
+            Some(store) => self.raft.start(store).await,
+            None => self.raft.stop().await,
+        }
+        self.observe();
+        self.machine.handle_voter(self.raft.state());
+    }
+}
+
+/// `None` for a name that no node can have. Only a forged view lists one.
+fn node_name(name: &MemberName) -> Option<NodeName> {
+    name.0.parse().ok()
+}
