@@ -1,37 +1,41 @@
-//! The handle of a running node: open sessions, wait until it is ready, drain and stop it.
+//! The handle of a running node: wait until it is ready, drain it, stop it.
+
+mod adapter;
+mod refresh_tokens;
+mod sessions;
+mod users;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use parking_lot::Mutex;
-use protocol::OpenOutcome;
-use session::{EndReason, SKEW_MS_MAX, SessionId, TokenKeys, Tombstone};
+use session::TokenKeys;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use transport::NodeName;
 
-use crate::cluster::driver::{Driver, millis};
+use crate::cluster::driver::Driver;
 use crate::cluster::membership_task::MembershipHandle;
 use crate::cluster::peers::name_in_use;
-use crate::config::Config;
-use crate::error::{OpenError, StopError};
+use crate::config::{Config, CookieSection};
+use crate::error::StopError;
 use crate::limits::{
     CLOSE_TIMEOUT, FLUSH_POLL_INTERVAL, FLUSH_REPORT_INTERVAL, FLUSH_TIMEOUT, NAME_INTERVAL,
 };
 use crate::persistence::LogThread;
 use crate::read_mostly::ReadMostly;
-use crate::session::Session;
-use crate::session::namespace::{Application, Applications, Namespace};
-use crate::session::working_copy::WorkingCopy;
+use crate::session::namespace::{Applications, Namespace};
+use crate::session::repository::Repository;
 
 /// A running node of the cluster. Clones share the same node. Call [`stop`](Self::stop) for a clean
-/// shutdown: if the last clone and the last [`Session`] are dropped without it, the node stops at
-/// once.
+/// shutdown: if the last clone and the last [`Session`](crate::Session) are dropped without it, the
+/// node stops at once.
 #[derive(Clone)]
 pub struct Replica {
     pub(crate) shared: Arc<Shared>,
-    pub(crate) application: Arc<Application>,
+    /// The sessions of the application that this handle is for.
+    pub(crate) repository: Arc<Repository>,
 }
 
 /// State shared by all handles of a node, across namespaces.
@@ -39,7 +43,7 @@ pub(crate) struct Shared {
     pub(crate) driver: Arc<Driver>,
     /// `None` if the configuration fixes the members.
     pub(crate) membership: Option<MembershipHandle>,
-    pub(crate) config: Config,
+    pub(crate) config: Arc<Config>,
     pub(crate) name: NodeName,
     pub(crate) keys: Arc<ReadMostly<TokenKeys>>,
     pub(crate) applications: Applications,
@@ -61,88 +65,21 @@ pub(crate) struct Shared {
 }
 
 impl Replica {
+    /// The handle for the application without a namespace.
     pub(crate) fn of(shared: Arc<Shared>) -> Self {
         let cookie = shared.config.session().cookie.clone();
-        let application = shared.applications.get(Namespace::default(), cookie);
-        Self { shared, application }
+        Self::of_application(shared, Namespace::default(), cookie)
     }
 
-    /// Opens the session that a client names, with the version token that the client sent. If the
-    /// session does not exist any more, the first edit creates a new one.
-    ///
-    /// # Errors
-    /// [`OpenError::Unavailable`] if a node that may have the session does not answer.
-    pub async fn open(&self, id: SessionId, token: Option<&str>) -> Result<Session, OpenError> {
-        let session = self.open_for_login(id, token).await;
-        if session.is_available() { Ok(session) } else { Err(OpenError::Unavailable) }
-    }
-
-    /// Opens a session in order to sign its visitor in or out. This works even if the session is
-    /// [unavailable](Session::is_available): a new session does not depend on the old one, and the
-    /// old one ends as soon as its nodes are reachable.
-    pub async fn open_for_login(&self, id: SessionId, token: Option<&str>) -> Session {
-        let Self { shared, application } = self;
-        let (key, clock) = (id.key(), &shared.driver.clock);
-        let verified = token.map(|text| shared.keys.read().verify(key, text));
-        let token = verified.and_then(|verified| {
-            // Rule ignore-bad-tokens (K4).
-            verified.inspect_err(|_| shared.driver.meters.tokens_refused.count()).ok()
-        });
-        let mut seen = token.as_ref().map(|token| token.version.clone()).unwrap_or_default();
-        let mut working = match shared.driver.open(key, token.clone()).await {
-            OpenOutcome::Session { session, lost } => {
-                if !application.namespace.has(&session.attributes) {
-                    // The session belongs to another namespace. Do not report it as lost.
-                    return self.new_session();
-                }
-                if !lost.is_empty() {
-                    seen.retain(|incarnation| lost.get(incarnation).is_none());
-                }
-                WorkingCopy::new(*session, shared.config.session().limits)
-            }
-            OpenOutcome::Unavailable => {
-                let mut working = self.empty_copy();
-                (working.is_unavailable, working.context) = (true, seen.clone());
-                working
-            }
-            // This tombstone is about to go. A form for its id would soon be refused.
-            OpenOutcome::Ended(Tombstone { reason: EndReason::Rotated, deadline })
-                if deadline < clock.cluster_time() =>
-            {
-                return self.new_session();
-            }
-            OpenOutcome::Ended(Tombstone { reason, .. }) => {
-                let is_forgotten = reason == EndReason::Rotated
-                    && !application.rotated.lock().is_recent(key, clock.now());
-                let session = self.new_session();
-                session.working().ended = (!is_forgotten).then_some(reason);
-                session.working().replaced_id = (reason == EndReason::Rotated).then_some(id);
-                return session;
-            }
-            OpenOutcome::NotFound => {
-                let latest = clock.cluster_time().plus(2 * SKEW_MS_MAX);
-                if token.as_ref().is_some_and(|token| token.may_expire > latest) {
-                    self.report_lost(key);
-                }
-                let session = self.new_session();
-                session.working().unknown = Some((key, token));
-                return session;
-            }
+    fn of_application(shared: Arc<Shared>, namespace: Namespace, cookie: CookieSection) -> Self {
+        let repository = Repository {
+            driver: shared.driver.clone(),
+            config: shared.config.clone(),
+            keys: shared.keys.clone(),
+            application: shared.applications.get(namespace, cookie),
+            _node: shared.clone(),
         };
-        working.seen.join(&seen);
-        (working.key, working.id, working.client_token) = (Some(key), Some(id), token);
-        Session::new(self.clone(), working)
-    }
-
-    /// Returns a new session. Its first commit creates it.
-    #[must_use]
-    pub fn new_session(&self) -> Session {
-        Session::new(self.clone(), self.empty_copy())
-    }
-
-    pub(crate) fn empty_copy(&self) -> WorkingCopy {
-        let (section, now) = (self.config().session(), self.shared.driver.clock.cluster_time());
-        WorkingCopy::empty(millis(section.idle_timeout), now, section.limits)
+        Self { shared, repository: Arc::new(repository) }
     }
 
     /// The name of this node.

@@ -121,7 +121,7 @@ impl Replica {
         let shared = Shared {
             driver,
             membership,
-            config,
+            config: Arc::new(config),
             name,
             keys,
             applications: Applications::default(),

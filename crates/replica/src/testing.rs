@@ -83,7 +83,7 @@ impl Browser {
     /// Creates a browser with the cookies of a session. [Save](Session::save) the session first.
     #[must_use]
     pub fn with_session(session: &Session) -> Self {
-        let names = session.0.replica.cookie();
+        let names = &session.repository().application.cookie;
         let id = session.id().map(|id| (names.name.clone(), id.to_cookie()));
         let token = session.token().map(|token| (names.token_name.clone(), token));
         Self { cookies: id.into_iter().chain(token).collect() }

@@ -163,7 +163,7 @@ impl Replica {
 
     fn application_in(&self, namespace: Option<&str>) -> Result<Self, String> {
         let Some(name) = namespace else { return Ok(self.clone()) };
-        Namespace::check_name(name)?;
+        Namespace::new(name)?;
         Ok(self.namespace(name))
     }
 
@@ -171,7 +171,7 @@ impl Replica {
     async fn end_for_operator(&self, user: &str, only: Option<SessionHandle>) -> Result<EndedAll> {
         let Some(handle) = only else { return self.end_all(user).await };
         let report: Option<AckReport> = match self.open_one(user, handle).await? {
-            Some(_) => self.end_key(handle.0).await?,
+            Some(_) => self.repository.force_end(handle.0).await?,
             None => None,
         };
         Ok(EndedAll { ended: report.iter().count(), report: report.unwrap_or_default() })

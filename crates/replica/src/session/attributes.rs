@@ -3,13 +3,13 @@
 use std::borrow::Borrow as _;
 use std::collections::BTreeSet;
 
-use protocol::{LABEL, NAMESPACE, REFRESH_TOKEN, RENEWED, STARTED_BY};
+use protocol::limits::LABEL_BYTES_MAX;
+use protocol::{LABEL, MADE_FROM, NAMESPACE, REFRESH_TOKEN, RENEWED, STARTED_BY};
 use session::{AttributeKind, AttributeName, AttributeValue, Edit, EncodedValue, OVERFLOW};
 
 use crate::error::{CommitError, Error, ReadError, Result, WriteError};
 use crate::session::Session;
 use crate::session::key::{Codec, Counter, IntoValue, Key, Register, Set};
-use crate::session::successor::MADE_FROM;
 
 /// Name prefix of this crate's internal attributes.
 const INTERNAL: &str = "replica.";
@@ -29,6 +29,11 @@ const RESERVED: [&str; 8] = [
 
 /// The first wire version whose nodes read the overflow of a session.
 const OVERFLOW_SINCE: u8 = 5;
+
+/// Maximum length of a label. JSON makes it up to six times as many bytes, which a list accepts.
+const LABEL_CHARACTERS_MAX: usize = 160;
+
+const _: () = assert!(6 * LABEL_CHARACTERS_MAX < LABEL_BYTES_MAX);
 
 impl Session {
     // --- reads ---
@@ -210,6 +215,16 @@ impl Session {
         self.edit(Edit::RemoveElement(name, item))
     }
 
+    /// Describes the client, for the list of the user's sessions: "Firefox on Linux". Only the
+    /// first 160 characters are kept. A new session after a login keeps the label.
+    ///
+    /// # Errors
+    /// As for [`set`](Self::set).
+    pub fn set_label(&self, label: &str) -> Result<()> {
+        let label: String = label.chars().take(LABEL_CHARACTERS_MAX).collect();
+        self.set_reserved(Register::<String>::new(LABEL), label)
+    }
+
     /// Sets one of the [`RESERVED`] registers.
     pub(crate) fn set_reserved<T, C: Codec<T>>(&self, key: Register<T, C>, value: T) -> Result<()> {
         let name = key.into_name();
@@ -222,16 +237,16 @@ impl Session {
             return Err(WriteError::Reserved.into());
         }
         let mut working = self.working();
-        if working.is_answered && working.key.is_none() {
+        if working.done.is_answered && !working.found.exists() {
             // No `save` can store it: the client could not learn the id of a new session.
             return Err(CommitError::TooLate.into());
         }
         // Rule overflow-registers (A6).
         if matches!(edit, Edit::SetRegister(..) | Edit::CompareAndSet { .. })
             && !working.data.attributes.contains_key(edit.name())
-            && self.driver().peers.protocol() >= OVERFLOW_SINCE
+            && self.repository().driver.peers.protocol() >= OVERFLOW_SINCE
             && let Some(begin) =
-                working.data.begin_overflow(&self.0.replica.config().session().limits)
+                working.data.begin_overflow(&self.repository().config.session().limits)
         {
             working.edit(begin)?;
         }

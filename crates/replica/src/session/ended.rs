@@ -1,12 +1,12 @@
 //! Waiting for the end of a session.
 
-use protocol::OpenOutcome;
 use session::{EndReason, SessionKey, UserName};
 use tokio::time::MissedTickBehavior;
 
 use crate::error::{CommitError, Result};
 use crate::limits::END_POLL_INTERVAL;
 use crate::session::Session;
+use crate::session::repository::Loaded;
 
 impl Session {
     /// Completes when this session has ended, on any node, within about a second. Returns the
@@ -31,22 +31,24 @@ impl Session {
     /// A session that is replaced, at a sign-in or by [`renew`](Self::renew), ends too. If there is
     /// no session when the wait begins, it never completes.
     pub async fn until_ended(&self) -> Option<EndReason> {
-        let (key, token, user) = {
+        let (key, version_token, user) = {
             let working = self.working();
-            (working.key, working.token(), working.data.header.user.clone())
+            (working.found.key(), working.version_token(), working.stored_user().cloned())
         };
         let Some(key) = key else { return std::future::pending().await };
         let mut polls = tokio::time::interval(END_POLL_INTERVAL);
         polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             polls.tick().await;
-            if self.driver().has_live_copy(key) || self.is_listed(key, user.as_ref()).await {
+            if self.repository().driver.has_live_copy(key)
+                || self.is_listed(key, user.as_ref()).await
+            {
                 continue;
             }
-            match self.driver().open(key, token.clone()).await {
-                OpenOutcome::Ended(tombstone) => return Some(tombstone.reason),
-                OpenOutcome::NotFound => return None,
-                OpenOutcome::Session { .. } | OpenOutcome::Unavailable => {}
+            match self.repository().load_any(key, version_token.clone()).await {
+                Ok(Loaded::Ended(tombstone)) => return Some(tombstone.reason),
+                Ok(Loaded::NotFound) => return None,
+                Ok(Loaded::Session { .. }) | Err(_) => {}
             }
         }
     }
@@ -76,10 +78,10 @@ impl Session {
     /// True if the list of the user's sessions shows that the session is alive. On a node without a
     /// copy, this takes fewer bytes than opening it.
     async fn is_listed(&self, key: SessionKey, user: Option<&UserName>) -> bool {
-        let Some(user) = user.filter(|_| !self.driver().owns(key)) else {
+        let Some(user) = user.filter(|_| !self.repository().driver.owns(key)) else {
             return false;
         };
-        let listed = self.0.replica.list(user).await;
+        let listed = self.repository().list(user.key()).await;
         listed.is_ok_and(|sessions| sessions.iter().any(|session| session.key == key))
     }
 }

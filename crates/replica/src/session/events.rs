@@ -3,13 +3,12 @@
 use std::fmt;
 
 use protocol::SessionDetails;
-use session::{EncodedValue, EndReason, SessionKey, UserName};
+use session::{EncodedValue, EndReason, UserName};
 use tokio::sync::broadcast::{Receiver, error::RecvError};
 
 use crate::cluster::driver::Report;
-use crate::limits::LOST_MAX;
-use crate::replica::Replica;
 use crate::session::namespace::{Namespace, without_namespace};
+use crate::session::repository::Repository;
 use crate::session::users::SessionHandle;
 
 /// Something that happened to a session.
@@ -77,7 +76,8 @@ impl AddressedEvent {
         match report {
             Report::Changed(event) => Self::of_change(event),
             Report::Lost { key, namespace } => {
-                let (session, kind) = (SessionHandle(key), SessionEventKind::Lost);
+                let session = SessionHandle(key);
+                let kind = SessionEventKind::Lost;
                 let event = SessionEvent { session, kind, user: None, is_refresh_token: false };
                 Self { event, namespace: Some(Namespace::of(Some(namespace.as_bytes()))) }
             }
@@ -101,8 +101,8 @@ impl AddressedEvent {
             let event = SessionEvent { session, kind, user: None, is_refresh_token: false };
             return Self { event, namespace: None };
         };
-        let (user, is_refresh_token) =
-            (details.user.map(without_namespace), details.is_refresh_token);
+        let user = details.user.map(without_namespace);
+        let is_refresh_token = details.is_refresh_token;
         let register = details.namespace.as_ref().map(EncodedValue::bytes);
         let event = SessionEvent { session, kind, user, is_refresh_token };
         Self { event, namespace: Some(Namespace::of(register)) }
@@ -110,13 +110,18 @@ impl AddressedEvent {
 }
 
 /// The events that this node reports, in the order in which it notices them. From
-/// [`Replica::events`].
+/// [`Replica::events`](crate::Replica::events).
 pub struct SessionEvents {
     reports: Receiver<Report>,
     namespace: Namespace,
 }
 
 impl SessionEvents {
+    pub(crate) fn new(repository: &Repository) -> Self {
+        let namespace = repository.application.namespace.clone();
+        Self { reports: repository.driver.session_events(), namespace }
+    }
+
     /// Waits for the next event; `None` once the node has stopped. If the application is more than
     /// [`EVENTS_WAITING_MAX`](crate::limits::EVENTS_WAITING_MAX) events behind, the oldest are
     /// dropped, which is logged.
@@ -137,46 +142,5 @@ impl SessionEvents {
 impl fmt::Debug for SessionEvents {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("SessionEvents")
-    }
-}
-
-impl Replica {
-    /// Reports once that a session is lost. Its client may ask for it again and again.
-    pub(crate) fn report_lost(&self, key: SessionKey) {
-        let mut lost = self.application.lost.lock();
-        if lost.len() < LOST_MAX && lost.insert(key) {
-            let namespace = self.application.namespace.name().to_owned();
-            self.shared.driver.report(Report::Lost { key, namespace });
-        }
-    }
-
-    /// Reports how sessions begin and end, anywhere in the cluster: for an audit log, or to release
-    /// what belongs to a session.
-    ///
-    /// Each event is delivered once, on one of the nodes. So call this on every node, right after
-    /// the start. While a node joins or leaves, and after it failed or was cut off, events may be
-    /// repeated on another node, including events from the previous 20 seconds: compare their
-    /// [ids](SessionEvent::id) if that matters. A session that began and ended during a network
-    /// partition may only be reported as ended.
-    ///
-    /// Each [namespace](Self::namespace) receives its own events. All namespaces receive an event
-    /// without a user if the reporting node never held the session. If some nodes run another
-    /// program, let them listen to this namespace as well: they report what happens to the sessions
-    /// that they hold.
-    ///
-    /// ```
-    /// # async fn audit(replica: replica::Replica) {
-    /// let mut events = replica.events();
-    /// tokio::spawn(async move {
-    ///     while let Some(event) = events.next().await {
-    ///         println!("{:?} {:?}", event.user, event.kind);
-    ///     }
-    /// });
-    /// # }
-    /// ```
-    #[must_use]
-    pub fn events(&self) -> SessionEvents {
-        let namespace = self.application.namespace.clone();
-        SessionEvents { reports: self.shared.driver.session_events(), namespace }
     }
 }

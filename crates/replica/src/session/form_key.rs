@@ -13,8 +13,8 @@ pub(crate) fn of_id(id: &SessionId) -> SessionKey {
 
 /// The key for the forms of all sessions that a refresh token starts.
 #[cfg(feature = "axum")]
-pub(crate) fn of_refresh_token(token: SessionKey) -> SessionKey {
-    derive("form of the device ", &token.0)
+pub(crate) fn of_refresh_token(key: SessionKey) -> SessionKey {
+    derive("form of the device ", &key.0)
 }
 
 /// The key that the session has inherited from the ids before it.
@@ -23,12 +23,12 @@ pub(crate) fn inherited(working: &WorkingCopy) -> Option<SessionKey> {
 }
 
 /// The key that a renewal passes on: that of the first id since the sign-in. Whoever has planted an
-/// anonymous id, or is signed out by `sign_out_others`, may know its token.
+/// anonymous id, or is signed out by `sign_out_others`, may know its CSRF token.
 pub(crate) fn to_pass_on(working: &WorkingCopy) -> Option<SessionKey> {
-    if working.user().is_none() || working.end_others_of.is_some() {
+    if working.user().is_none() || working.plan.end_others_of.is_some() {
         return None;
     }
-    inherited(working).or_else(|| working.id.as_ref().map(of_id))
+    inherited(working).or_else(|| working.found.id().map(of_id))
 }
 
 /// Derives a separate signing key, so that a version token is never valid as a CSRF token.

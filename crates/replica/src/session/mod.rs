@@ -1,39 +1,49 @@
 //! The session handle: applications read and edit a session through it.
+//!
+//! A [`Session`] holds a [`WorkingCopy`], in which the handler makes a [`plan`]. [`commit`] carries
+//! the plan out through the [`Repository`], which asks the driver.
 
-mod adapter;
 mod attributes;
-pub(crate) mod commit;
+mod commit;
 mod ended;
 pub(crate) mod events;
 pub(crate) mod finish_on_drop;
 pub(crate) mod form_key;
+mod found;
 pub(crate) mod key;
 pub(crate) mod namespace;
-pub(crate) mod new_id;
+mod new_id;
+mod open;
+pub(crate) mod plan;
+pub(crate) mod refresh_cookie;
 pub(crate) mod refresh_token;
-pub(crate) mod remember;
+mod remember;
 mod repeats;
-pub(crate) mod rotated_ids;
+mod replace;
+pub(crate) mod repository;
+#[cfg(feature = "axum")]
+mod resume;
+mod rotated_ids;
 pub(crate) mod sign_in;
 mod successor;
+pub(crate) mod time;
 pub(crate) mod users;
 pub(crate) mod working_copy;
 
 use std::fmt;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
 
 use parking_lot::{Mutex, MutexGuard};
 use protocol::Ack;
-use session::{Edit, EndReason, SessionId, Time, UserName};
+use session::{EndReason, SessionId, UserName};
 
-use crate::cluster::driver::Driver;
-use crate::error::{Error, OpenError, Result};
-use crate::replica::Replica;
-use crate::session::key::Key as _;
+use crate::error::{Error, Result};
 use crate::session::namespace::without_namespace;
-use crate::session::sign_in::{Attributes, PERSISTENT, SignIn};
-use crate::session::working_copy::{Keep, WorkingCopy};
+use crate::session::repository::Repository;
+pub(crate) use crate::session::time::system_time;
+use crate::session::users::SessionHandle;
+use crate::session::working_copy::WorkingCopy;
 
 /// The session of one visitor, during one request.
 ///
@@ -43,27 +53,31 @@ use crate::session::working_copy::{Keep, WorkingCopy};
 ///
 /// The first edit creates the session.
 #[derive(Clone)]
-pub struct Session(pub(crate) Arc<Inner>);
+pub struct Session(Arc<Inner>);
 
-pub(crate) struct Inner {
-    pub(crate) replica: Replica,
+struct Inner {
+    repository: Arc<Repository>,
     working: Mutex<WorkingCopy>,
     /// Held during a commit, so that commits run one after another.
     commit_lock: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Session {
-    pub(crate) fn new(replica: Replica, working: WorkingCopy) -> Self {
-        let (working, commit_lock) = (Mutex::new(working), Arc::default());
-        Self(Arc::new(Inner { replica, working, commit_lock }))
+    fn new(repository: &Arc<Repository>, working: WorkingCopy) -> Self {
+        let repository = repository.clone();
+        Self(Arc::new(Inner {
+            repository,
+            working: Mutex::new(working),
+            commit_lock: Arc::default(),
+        }))
     }
 
     pub(crate) fn working(&self) -> MutexGuard<'_, WorkingCopy> {
         self.0.working.lock()
     }
 
-    fn driver(&self) -> &Arc<Driver> {
-        &self.0.replica.shared.driver
+    pub(crate) fn repository(&self) -> &Arc<Repository> {
+        &self.0.repository
     }
 
     // --- user ---
@@ -88,118 +102,14 @@ impl Session {
         self.user().is_some()
     }
 
-    /// Signs the visitor in. A new session with a fresh id replaces this one, and the old id is
-    /// refused from then on (promise P5). The absolute timeout starts again.
-    ///
-    /// The new session keeps the attributes if the visitor was anonymous or the same user. If
-    /// another user was signed in, it starts empty, without the earlier edits of this request. Use
-    /// [`sign_in_with`](Self::sign_in_with) to choose yourself.
-    ///
-    /// If this session ends elsewhere before the commit, the commit fails with
-    /// [`CommitError::Gone`](crate::CommitError::Gone), HTTP 410, and the visitor is not signed in.
-    /// The same holds if the response has an error status (see `SessionLayer`). But if another
-    /// sign-in has replaced it, as after a double click, this one succeeds, and replaces the
-    /// session that the other one gave the same user.
-    ///
-    /// # Errors
-    /// The user's name is empty or longer than 255 bytes; 128 until the cluster speaks wire version
-    /// 5.
-    pub fn sign_in(&self, user: &str) -> Result<()> {
-        self.sign_in_with(user, SignIn::new())
-    }
-
-    /// Like [`sign_in`](Self::sign_in), with [`SignIn`] options: other timeouts, cookies that
-    /// outlive the browser, and whether the new session keeps the attributes. To change the
-    /// timeouts later, use [`set_idle_timeout`](Self::set_idle_timeout) and
-    /// [`set_absolute_timeout`](Self::set_absolute_timeout).
-    ///
-    /// # Errors
-    /// The user's name is empty or longer than 255 bytes; or the attributes are to be kept, but the
-    /// session is not [available](Self::is_available).
-    pub fn sign_in_with(&self, user: &str, options: impl Into<SignIn>) -> Result<()> {
-        let options = options.into();
-        if options.attributes == Some(Attributes::Keep) && !self.is_available() {
-            return Err(OpenError::Unavailable.into());
-        }
-        let user = self.0.replica.user_name(user)?;
-        self.working().sign_in(user.clone(), options);
-        self.plan_refresh_token(&user, options);
-        if options.is_persistent {
-            self.set_reserved(PERSISTENT, true)
-        } else if self.is_persistent() {
-            Ok(self.working().edit(Edit::Remove(PERSISTENT.into_name()))?)
-        } else {
-            Ok(())
-        }
-    }
-
-    fn is_persistent(&self) -> bool {
-        self.get(PERSISTENT).is_ok_and(|value| value == Some(true))
-    }
-
-    /// How long the cookies of this session last; `None` if until the browser is closed.
-    #[cfg(feature = "axum")]
-    pub(crate) fn cookie_age(&self) -> Option<Duration> {
-        let now = self.driver().clock.cluster_time();
-        let left_ms = self.working().data.header.hard_deadline.since(now);
-        self.is_persistent().then(|| Duration::from_millis(left_ms))
-    }
-
-    /// Gives the session a fresh id and keeps its user, attributes and absolute timeout. Call it
-    /// after a privilege change. As with [`sign_in`](Self::sign_in), a session that ends elsewhere
-    /// before the commit stays ended.
-    pub fn renew(&self) {
-        self.working().renew();
-    }
-
-    /// Ends all other sessions of the user, including sessions that this node does not know yet.
-    /// This one gets a fresh id, as with [`renew`](Self::renew). Call it after a password change.
-    /// It does nothing unless a user is signed in.
-    pub fn sign_out_others(&self) {
-        self.working().sign_out_others();
-        self.sign_out_if_answered();
-    }
-
-    /// Signs the visitor out. The session and its content are deleted on all nodes and never come
-    /// back (promise P3). The browser's cookies are cleared, even if no node knows the session.
-    ///
-    /// It holds whatever the status of the response, after a panic, and in a streamed body. Later
-    /// edits, such as a message for the next page, go to a new anonymous session.
-    pub fn sign_out(&self) {
-        self.working().sign_out();
-        self.sign_out_if_answered();
-    }
-
-    /// After the response the layer commits nothing, but a sign-out must hold without `save`.
-    fn sign_out_if_answered(&self) {
-        let working = self.working();
-        // A session that was opened by its handle has no id, and belongs to no response.
-        if !working.is_answered || (working.key.is_some() && working.id.is_none()) {
-            return;
-        }
-        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
-        let signs_out = working.signs_out();
-        let others_of = working.end_others_of.clone();
-        drop(working);
-        let session = self.clone();
-        runtime.spawn(async move {
-            let ended = match others_of {
-                _ if signs_out => session.commit(Keep::SignOut).await.map(drop),
-                Some(user) => session.end_others(&user).await.map(drop),
-                None => Ok(()),
-            };
-            if let Err(error) = ended {
-                tracing::error!("a sign-out after the response has failed: {error}");
-            }
-        });
-    }
+    // --- commits ---
 
     /// This request does not keep the session alive. For pages that poll for updates:
     /// otherwise an open page would keep its visitor signed in forever. Edits count as a use
     /// anyway. Call this before the handler waits for anything: after a second the request has
     /// counted.
     pub fn do_not_prolong(&self) {
-        self.working().prolongs = false;
+        self.working().options.prolongs = false;
     }
 
     /// Discards all uncommitted changes of this request, including a sign-in or sign-out. Reads
@@ -215,7 +125,7 @@ impl Session {
     /// With `replication.ack_required`, a commit fails only if it misses both this level and the
     /// configured one. [`save`](Self::save) reports whether it has reached a higher level.
     pub fn set_ack_level(&self, level: Ack) {
-        self.working().ack_level = Some(level);
+        self.working().options.ack_level = Some(level);
     }
 
     // --- properties ---
@@ -223,7 +133,7 @@ impl Session {
     /// False before the first commit of a new session, and after the session has ended.
     #[must_use]
     pub fn exists(&self) -> bool {
-        self.working().key.is_some()
+        self.working().found.exists()
     }
 
     /// False if no reachable node has the session that the client named. The session then looks
@@ -232,21 +142,21 @@ impl Session {
     /// `LoginSession` return such a session.
     #[must_use]
     pub fn is_available(&self) -> bool {
-        !self.working().is_unavailable
+        !self.working().found.is_unavailable
     }
 
     /// Why the session that the client named has ended; `None` if it has not ended, or no node
     /// knows.
     #[must_use]
     pub fn ended(&self) -> Option<EndReason> {
-        self.working().ended
+        self.working().found.ended()
     }
 
     /// When the session was created; `None` if it does not [exist](Self::exists).
     #[must_use]
     pub fn created(&self) -> Option<SystemTime> {
         let working = self.working();
-        working.key.map(|_| system_time(working.data.header.created.hlc.time()))
+        working.found.key().map(|_| system_time(working.data.header.created.hlc.time()))
     }
 
     /// When the session expires if it is not used again; never later than its absolute timeout.
@@ -256,14 +166,20 @@ impl Session {
         let working = self.working();
         let data = &working.data;
         let idle = data.last_access.plus(data.header.idle_ms);
-        working.key.map(|_| system_time(idle.min(data.header.hard_deadline)))
+        working.found.key().map(|_| system_time(idle.min(data.header.hard_deadline)))
     }
 
     /// The secret session id, for programs without the web layer; `None` if the session does not
     /// [exist](Self::exists).
     #[must_use]
     pub fn id(&self) -> Option<SessionId> {
-        self.working().id.clone()
+        self.working().found.id().cloned()
+    }
+
+    /// Names this session in lists; `None` if it does not [exist](Self::exists).
+    #[must_use]
+    pub fn handle(&self) -> Option<SessionHandle> {
+        self.working().found.key().map(SessionHandle)
     }
 
     /// The signed version token. The client must send it with its next request to read its own
@@ -271,16 +187,15 @@ impl Session {
     #[must_use]
     pub fn token(&self) -> Option<String> {
         let working = self.working();
-
-        Some(self.0.replica.shared.keys.read().sign(working.key?, &working.token()?))
+        Some(self.repository().sign(working.found.key()?, &working.version_token()?))
     }
 }
 
 impl Drop for Inner {
     fn drop(&mut self) {
         let working = self.working.get_mut();
-        if working.is_answered && working.is_dirty() {
-            self.replica.shared.driver.meters.edits_unsaved.count();
+        if working.done.is_answered && working.is_dirty() {
+            self.repository.driver.meters.edits_unsaved.count();
             tracing::error!("edits made after the response are lost: save() them");
         }
     }
@@ -290,8 +205,4 @@ impl fmt::Debug for Session {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Session").field("id", &self.id()).finish_non_exhaustive()
     }
-}
-
-pub(crate) fn system_time(time: Time) -> SystemTime {
-    UNIX_EPOCH + Duration::from_millis(time.0)
 }

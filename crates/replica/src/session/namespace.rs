@@ -7,11 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use protocol::{NAMESPACE, OpenOutcome};
-use session::{AttributeMap, AttributeName, Edit, NameError, SessionKey, UserName, VersionToken};
+use protocol::NAMESPACE;
+use session::{AttributeMap, AttributeName, Edit, NameError, SessionKey, UserName};
 
 use crate::config::CookieSection;
-use crate::replica::Replica;
 use crate::session::rotated_ids::RotatedIds;
 
 /// Maximum length of a namespace's name in bytes.
@@ -46,8 +45,12 @@ impl Applications {
     pub(crate) fn get(&self, namespace: Namespace, cookie: CookieSection) -> Arc<Application> {
         let mut applications = self.0.lock();
         let new = |namespace| {
-            let (rotated, lost) = (Mutex::default(), Mutex::default());
-            Arc::new(Application { namespace, cookie, rotated, lost })
+            Arc::new(Application {
+                namespace,
+                cookie,
+                rotated: Mutex::default(),
+                lost: Mutex::default(),
+            })
         };
         applications.entry(namespace.clone()).or_insert_with(|| new(namespace)).clone()
     }
@@ -58,10 +61,10 @@ impl Applications {
 pub(crate) struct Namespace(String);
 
 impl Namespace {
-    pub(crate) fn check_name(name: &str) -> Result<(), String> {
+    pub(crate) fn new(name: &str) -> Result<Self, String> {
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
         if (1..=NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_allowed) {
-            return Ok(());
+            return Ok(Self(name.to_owned()));
         }
         Err(format!(
             "{name:?} is not a valid namespace: use 1 to 32 letters, digits, hyphens and underscores"
@@ -69,7 +72,7 @@ impl Namespace {
     }
 
     /// The name under which nodes that speak this wire version store a user.
-    fn user(&self, name: &str, wire_version: u8) -> Result<UserName, NameError> {
+    pub(super) fn user(&self, name: &str, wire_version: u8) -> Result<UserName, NameError> {
         if !(1..=USER_BYTES_MAX).contains(&name.len()) {
             return Err(NameError { bytes: name.len() });
         }
@@ -115,72 +118,6 @@ pub(crate) fn without_namespace(stored: UserName) -> UserName {
     let name =
         rest.and_then(|rest| rest.split_once(SEPARATOR)).map(|(_, name)| UserName::new(name));
     name.and_then(Result::ok).unwrap_or(stored)
-}
-
-impl Replica {
-    /// The name under which nodes store a user of this application.
-    pub(crate) fn user_name(&self, name: &str) -> Result<UserName, NameError> {
-        self.application.namespace.user(name, self.shared.driver.peers.protocol())
-    }
-
-    /// Like `Driver::open`, but hides the sessions of other applications.
-    pub(crate) async fn load(&self, key: SessionKey, token: Option<VersionToken>) -> OpenOutcome {
-        let opened = self.shared.driver.open(key, token).await;
-        let is_foreign = matches!(&opened, OpenOutcome::Session { session, .. }
-            if !self.application.namespace.has(&session.attributes));
-        if is_foreign { OpenOutcome::NotFound } else { opened }
-    }
-
-    /// Returns a handle to this node for another application, with its own sessions, users, events
-    /// and cookies. For example, a shop and its administration can run in one process, or as
-    /// different programs in one cluster. A cookie of one gives no access to the other.
-    ///
-    /// ```
-    /// use axum::{Router, routing::get};
-    /// use replica::{Replica, Session, SessionLayer};
-    ///
-    /// async fn user(session: Session) -> replica::Result<String> {
-    ///     Ok(session.require_user()?.as_str().to_owned())
-    /// }
-    ///
-    /// fn app(replica: &Replica) -> Router {
-    ///     let admin = Router::new().route("/", get(user));
-    ///     let admin = admin.layer(SessionLayer::new(&replica.namespace("admin")));
-    ///     let shop = Router::new().route("/", get(user)).layer(SessionLayer::new(replica));
-    ///     shop.nest("/admin", admin)
-    /// }
-    /// ```
-    ///
-    /// The names of its cookies end with `.admin`. All applications share the configuration;
-    /// [`SignIn`](crate::SignIn) can override the timeouts. The namespace takes up one attribute
-    /// of each session. In wire version 4, it and a user name together are limited to 126 bytes.
-    /// [`derive_key`](Self::derive_key) gives each namespace different keys. Namespaces do not
-    /// nest.
-    ///
-    /// This protects applications from mistakes, not from each other: a program that runs as a node
-    /// of the cluster has the sessions of all of them in its memory.
-    ///
-    /// # Panics
-    /// The name does not have 1 to 32 letters, digits, hyphens and underscores.
-    #[must_use]
-    pub fn namespace(&self, name: &str) -> Self {
-        if let Err(why) = Namespace::check_name(name) {
-            panic!("{why}");
-        }
-        let mut cookie = self.shared.config.session().cookie.clone();
-        for cookie in [&mut cookie.name, &mut cookie.token_name, &mut cookie.refresh_token_name] {
-            // Configured names contain no dot, so no two applications share a name.
-            *cookie = format!("{cookie}.{name}");
-        }
-        let application = self.shared.applications.get(Namespace(name.to_owned()), cookie);
-        Self { shared: self.shared.clone(), application }
-    }
-
-    /// The names and attributes of this application's cookies.
-    #[must_use]
-    pub fn cookie(&self) -> &CookieSection {
-        &self.application.cookie
-    }
 }
 
 #[cfg(test)]

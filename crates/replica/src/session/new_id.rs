@@ -3,9 +3,9 @@
 use session::{IdPrefix, SessionId, UserName};
 
 use crate::limits::PREFIX_TRIES_MAX;
-use crate::replica::Shared;
+use crate::session::repository::Repository;
 
-impl Shared {
+impl Repository {
     /// Generates the id of a new session.
     pub(crate) fn generate_id(&self, user: Option<&UserName>) -> SessionId {
         SessionId::from_random(random()).with_prefix(self.choose_prefix(user))

@@ -1,24 +1,17 @@
-//! Sign-in options, and later changes to the timeouts.
+//! Sign-in, renewal and sign-out. These methods only plan them; the next commit carries them out.
 
 use std::time::Duration;
 
-use session::ABSOLUTE_TIMEOUT_MS_MAX;
+use session::Edit;
 
-use crate::cluster::driver::millis;
+use crate::error::{OpenError, Result};
 use crate::session::Session;
-use crate::session::key::Register;
+use crate::session::key::{Key as _, Register};
+use crate::session::plan::{Attributes, Scope};
+use crate::session::time::{Lifetime, clamp_timeout_ms};
 
 /// Set in sessions whose cookies outlive the browser.
-pub(crate) const PERSISTENT: Register<bool> = Register::new("replica.persistent");
-
-/// Whether a new session keeps the attributes when its visitor signs in.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Attributes {
-    /// Keep all attributes (Spring Security calls this `migrateSession`).
-    Keep,
-    /// Start empty (`newSession`).
-    Clear,
-}
+const PERSISTENT: Register<bool> = Register::new("replica.persistent");
 
 /// Options for [`Session::sign_in_with`](crate::Session::sign_in_with).
 ///
@@ -34,17 +27,10 @@ pub enum Attributes {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[must_use]
 pub struct SignIn {
-    pub(crate) attributes: Option<Attributes>,
-    pub(crate) lifetime: Lifetime,
-    pub(crate) is_persistent: bool,
-    pub(crate) remember_ms: Option<u64>,
-}
-
-/// The timeouts of a new session in milliseconds; `None` for the configured ones.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Lifetime {
-    pub(crate) idle_ms: Option<u64>,
-    pub(crate) absolute_ms: Option<u64>,
+    attributes: Option<Attributes>,
+    lifetime: Lifetime,
+    is_persistent: bool,
+    remember_ms: Option<u64>,
 }
 
 impl SignIn {
@@ -94,6 +80,112 @@ impl SignIn {
 }
 
 impl Session {
+    /// Signs the visitor in. A new session with a fresh id replaces this one, and the old id is
+    /// refused from then on (promise P5). The absolute timeout starts again.
+    ///
+    /// The new session keeps the attributes if the visitor was anonymous or the same user. If
+    /// another user was signed in, it starts empty, without the earlier edits of this request. Use
+    /// [`sign_in_with`](Self::sign_in_with) to choose yourself.
+    ///
+    /// If this session ends elsewhere before the commit, the commit fails with
+    /// [`CommitError::Gone`](crate::CommitError::Gone), HTTP 410, and the visitor is not signed in.
+    /// The same holds if the response has an error status (see `SessionLayer`). But if another
+    /// sign-in has replaced it, as after a double click, this one succeeds, and replaces the
+    /// session that the other one gave the same user.
+    ///
+    /// # Errors
+    /// The user's name is empty or longer than 255 bytes; 128 until the cluster speaks wire version
+    /// 5.
+    pub fn sign_in(&self, user: &str) -> Result<()> {
+        self.sign_in_with(user, SignIn::new())
+    }
+
+    /// Like [`sign_in`](Self::sign_in), with [`SignIn`] options: other timeouts, cookies that
+    /// outlive the browser, and whether the new session keeps the attributes. To change the
+    /// timeouts later, use [`set_idle_timeout`](Self::set_idle_timeout) and
+    /// [`set_absolute_timeout`](Self::set_absolute_timeout).
+    ///
+    /// # Errors
+    /// The user's name is empty or longer than 255 bytes; or the attributes are to be kept, but the
+    /// session is not [available](Self::is_available).
+    pub fn sign_in_with(&self, user: &str, options: impl Into<SignIn>) -> Result<()> {
+        let options = options.into();
+        if options.attributes == Some(Attributes::Keep) && !self.is_available() {
+            return Err(OpenError::Unavailable.into());
+        }
+        let user = self.repository().user_name(user)?;
+        self.working().sign_in(user.clone(), options.attributes, options.lifetime);
+        self.plan_refresh_token(&user, options.remember_ms, options.lifetime);
+        if options.is_persistent {
+            self.set_reserved(PERSISTENT, true)
+        } else if self.is_persistent() {
+            Ok(self.working().edit(Edit::Remove(PERSISTENT.into_name()))?)
+        } else {
+            Ok(())
+        }
+    }
+
+    fn is_persistent(&self) -> bool {
+        self.get(PERSISTENT).is_ok_and(|value| value == Some(true))
+    }
+
+    /// How long the cookies of this session last; `None` if until the browser is closed.
+    #[cfg(feature = "axum")]
+    pub(crate) fn cookie_age(&self) -> Option<Duration> {
+        let now = self.repository().now();
+        let left_ms = self.working().data.header.hard_deadline.since(now);
+        self.is_persistent().then(|| Duration::from_millis(left_ms))
+    }
+
+    /// Gives the session a fresh id and keeps its user, attributes and absolute timeout. Call it
+    /// after a privilege change. As with [`sign_in`](Self::sign_in), a session that ends elsewhere
+    /// before the commit stays ended.
+    pub fn renew(&self) {
+        self.working().renew();
+    }
+
+    /// Ends all other sessions of the user, including sessions that this node does not know yet.
+    /// This one gets a fresh id, as with [`renew`](Self::renew). Call it after a password change.
+    /// It does nothing unless a user is signed in.
+    pub fn sign_out_others(&self) {
+        self.working().sign_out_others();
+        self.sign_out_if_answered();
+    }
+
+    /// Signs the visitor out. The session and its content are deleted on all nodes and never come
+    /// back (promise P3). The browser's cookies are cleared, even if no node knows the session.
+    ///
+    /// It holds whatever the status of the response, after a panic, and in a streamed body. Later
+    /// edits, such as a message for the next page, go to a new anonymous session.
+    pub fn sign_out(&self) {
+        self.working().sign_out();
+        self.sign_out_if_answered();
+    }
+
+    /// After the response the layer commits nothing, but a sign-out must hold without `save`.
+    fn sign_out_if_answered(&self) {
+        let working = self.working();
+        // A session that was opened by its handle has no id, and belongs to no response.
+        if !working.done.is_answered || (working.found.exists() && working.found.id().is_none()) {
+            return;
+        }
+        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
+        let signs_out = working.plan.step.signs_out();
+        let others_of = working.plan.end_others_of.clone();
+        drop(working);
+        let session = self.clone();
+        runtime.spawn(async move {
+            let ended = match others_of {
+                _ if signs_out => session.commit(Scope::Endings).await.map(drop),
+                Some(user) => session.end_others(&user).await.map(drop),
+                None => Ok(()),
+            };
+            if let Err(error) = ended {
+                tracing::error!("a sign-out after the response has failed: {error}");
+            }
+        });
+    }
+
     /// From now on the session ends if it is not used for this time, at most 30 days.
     ///
     /// The timeouts of a session never change, because its end is remembered only until its
@@ -102,7 +194,7 @@ impl Session {
     pub fn set_idle_timeout(&self, timeout: Duration) {
         let mut working = self.working();
         working.renew();
-        working.lifetime.idle_ms = Some(clamp_timeout_ms(timeout));
+        working.plan.lifetime.idle_ms = Some(clamp_timeout_ms(timeout));
     }
 
     /// The session ends after this time from now, at most 30 days. Like
@@ -110,7 +202,7 @@ impl Session {
     pub fn set_absolute_timeout(&self, timeout: Duration) {
         let mut working = self.working();
         working.renew();
-        working.lifetime.absolute_ms = Some(clamp_timeout_ms(timeout));
+        working.plan.lifetime.absolute_ms = Some(clamp_timeout_ms(timeout));
     }
 }
 
@@ -118,8 +210,4 @@ impl From<Attributes> for SignIn {
     fn from(attributes: Attributes) -> Self {
         Self::new().attributes(attributes)
     }
-}
-
-pub(crate) fn clamp_timeout_ms(timeout: Duration) -> u64 {
-    millis(timeout).clamp(1_000, ABSOLUTE_TIMEOUT_MS_MAX)
 }

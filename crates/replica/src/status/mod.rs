@@ -229,7 +229,8 @@ impl Replica {
         let (mut is_held, key) = (false, id.key());
         self.shared.driver.for_each_shard(|node| {
             let session = node.store().session(key);
-            is_held |= session.is_some_and(|s| self.application.namespace.has(&s.attributes));
+            is_held |=
+                session.is_some_and(|s| self.repository.application.namespace.has(&s.attributes));
         });
         is_held
     }

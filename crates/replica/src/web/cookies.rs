@@ -1,4 +1,4 @@
-//! The cookies: session id, the token with the versions that the client has seen, refresh token.
+//! The cookies: session id, version token, refresh token.
 
 use std::time::Duration;
 

@@ -10,8 +10,9 @@ use session::{SessionKey, VersionToken};
 
 use super::extract::LoginSession;
 use crate::error::Error;
-use crate::session::remember::linked_token;
-use crate::session::working_copy::{State, WorkingCopy};
+use crate::session::plan::Step;
+use crate::session::refresh_token::linked_refresh_token;
+use crate::session::working_copy::WorkingCopy;
 use crate::session::{Session, form_key};
 
 const HEADER: HeaderName = HeaderName::from_static("x-csrf-token");
@@ -34,20 +35,20 @@ impl Session {
     /// session is renewed.
     #[must_use]
     pub fn csrf_token(&self) -> String {
-        let shared = &self.0.replica.shared;
-        let sign = |key| shared.keys.read().sign(key, &VersionToken::default());
+        let repository = self.repository();
+        let sign = |key| repository.sign(key, &VersionToken::default());
         let mut working = self.working();
-        working.has_form = true;
+        working.forms.has_form = true;
         if working.is_just_replaced()
             && let Some(key) = keys_without_user(&working).next()
         {
             return sign(key);
         }
-        let id = working.next_id(|user| shared.generate_id(user));
+        let id = working.next_id(|user| repository.generate_id(user));
         let device = next_device_key(&working);
         drop(working);
         let token = sign(form_key::of_id(&id));
-        match device.filter(|_| shared.driver.peers.protocol() >= TWO_PARTS_SINCE) {
+        match device.filter(|_| repository.driver.peers.protocol() >= TWO_PARTS_SINCE) {
             Some(device) => format!("{token}{SEPARATOR}{}", sign(device)),
             None => token,
         }
@@ -59,38 +60,38 @@ impl Session {
     /// [`Error::Csrf`], which is HTTP 403: the form does not belong to this session.
     pub fn check_csrf(&self, token: &str) -> Result<(), Error> {
         let mut working = self.working();
-        let keys = self.0.replica.shared.keys.read();
+        let keys = self.repository().keys.read();
         let is_signed_for =
             |key| token.splitn(2, SEPARATOR).any(|part| keys.verify(key, part).is_ok());
         let is_valid = accepted_keys(&working).into_iter().any(is_signed_for);
-        working.has_form = true;
-        working.browser_token.is_form_refused = !is_valid;
+        working.forms.has_form = true;
+        working.forms.is_refused = !is_valid;
         if is_valid { Ok(()) } else { Err(Error::Csrf) }
     }
 }
 
 /// The key that outlasts the id which the client has after this request.
 fn next_device_key(working: &WorkingCopy) -> Option<SessionKey> {
-    if working.user().is_none() || working.end_others_of.is_some() {
+    if working.user().is_none() || working.plan.end_others_of.is_some() {
         return None;
     }
-    let remembered = linked_token(&working.data).map(form_key::of_refresh_token);
-    remembered.or_else(|| match working.state {
-        State::Open => form_key::inherited(working),
-        State::Renewing => form_key::to_pass_on(working),
-        State::SigningIn { .. } | State::SignedOut => None,
+    let remembered = linked_refresh_token(&working.data).map(form_key::of_refresh_token);
+    remembered.or_else(|| match working.plan.step {
+        Step::Keep => form_key::inherited(working),
+        Step::Renew => form_key::to_pass_on(working),
+        Step::SignIn { .. } | Step::Resume(_) | Step::SignOut => None,
     })
 }
 
 /// The keys for which a form of this client may be signed.
 fn accepted_keys(working: &WorkingCopy) -> Vec<SessionKey> {
     let mut keys = Vec::from_iter(working.present_id().map(form_key::of_id));
-    keys.extend(&working.other_form_keys);
-    if working.data.header.user.is_some() {
+    keys.extend(&working.forms.other_keys);
+    if working.stored_user().is_some() {
         keys.extend(form_key::inherited(working));
-        keys.extend(linked_token(&working.data).map(form_key::of_refresh_token));
-        keys.extend(working.browser_token.earlier_id.as_ref().map(form_key::of_id));
-    } else if working.key.is_none() || working.is_unavailable {
+        keys.extend(linked_refresh_token(&working.data).map(form_key::of_refresh_token));
+        keys.extend(working.refresh_cookie.earlier_id.as_ref().map(form_key::of_id));
+    } else if !working.found.exists() || working.found.is_unavailable {
         keys.extend(keys_without_user(working));
     }
     keys
@@ -99,8 +100,8 @@ fn accepted_keys(working: &WorkingCopy) -> Vec<SessionKey> {
 /// The keys that follow from the cookies alone. They may be planted, so they never count for a
 /// signed-in session.
 fn keys_without_user(working: &WorkingCopy) -> impl Iterator<Item = SessionKey> {
-    let id = working.replaced_id.as_ref().map(form_key::of_id);
-    id.into_iter().chain(working.browser_token.key().map(form_key::of_refresh_token))
+    let id = working.found.replaced_id().map(form_key::of_id);
+    id.into_iter().chain(working.refresh_cookie.key().map(form_key::of_refresh_token))
 }
 
 /// Accepts only requests from pages of the same session: those with its
@@ -141,7 +142,7 @@ impl<T: FromRequest<S>, S: Send + Sync> FromRequest<S> for Csrf<T> {
         let session = LoginSession::from_request_parts(&mut parts, state).await;
         let LoginSession(session) = session.map_err(IntoResponse::into_response)?;
         // Until the check: a body that cannot be read must not sign anybody in.
-        session.working().browser_token.is_form_refused = true;
+        session.working().forms.is_refused = true;
         let header = parts.headers.get(HEADER).and_then(|value| value.to_str().ok());
         let mut token = header.map(str::to_owned);
         if token.is_none() {

@@ -79,8 +79,8 @@ pub(super) fn end_at_failure(response: Response, session: Session) -> Response {
             if frame.trailers_ref().and_then(failure).is_some()
                 && let Some(handle) = session.handle()
             {
-                let seen = session.working().seen.clone();
-                drop(session.0.replica.end(handle.0, seen, EndReason::Logout));
+                let seen = session.working().found.seen.clone();
+                drop(session.repository().end(handle.0, seen, EndReason::Logout));
             }
             frame
         }))

@@ -2,7 +2,6 @@
 //! before the response is sent.
 
 use std::sync::{Arc, Weak};
-use std::time::Duration;
 
 use axum::extract::Request;
 use axum::http::header::{ACCEPT, CACHE_CONTROL, RETRY_AFTER, VARY};
@@ -25,8 +24,10 @@ use crate::error::{CommitError, Error};
 use crate::limits::{COOKIES_PER_NAME_MAX, SLOW_REQUEST};
 use crate::session::Session;
 use crate::session::finish_on_drop::FinishOnDrop;
-use crate::session::system_time;
-use crate::session::working_copy::{Keep, State};
+use crate::session::plan::{Scope, Step};
+use crate::session::refresh_cookie::CookieChange;
+use crate::session::time::system_time;
+use crate::session::working_copy::{Carrier, Reply};
 
 /// Header with the acknowledgements of a write: `got/asked`.
 const ACK: HeaderName = HeaderName::from_static("replica-ack");
@@ -84,8 +85,9 @@ impl RequestSession {
     pub(super) fn join_outer(&self) -> Option<Self> {
         let Inner { settings, cookies, on_error, outer, .. } = &*self.0;
         let name = &settings.replica.cookie().name;
+        let application = &settings.replica.repository.application;
         let outer = std::iter::successors(outer.upgrade(), |it| it.outer.upgrade()).find(|it| {
-            Arc::ptr_eq(&it.settings.replica.application, &settings.replica.application)
+            Arc::ptr_eq(&it.settings.replica.repository.application, application)
                 && it.settings.session_header == settings.session_header
                 && it.cookies.values(name).eq(cookies.values(name))
         })?;
@@ -136,14 +138,15 @@ impl RequestSession {
     /// Uses the first refresh token that has not ended. Without one, the cookie is deleted.
     async fn take_refresh_tokens(&self, session: &Session) {
         let replica = &self.0.settings.replica;
-        let tokens = self.refresh_tokens().filter_map(|text| replica.verify_refresh_token(text));
-        let tokens: Vec<_> = tokens.collect();
-        if tokens.is_empty() {
-            session.working().browser_token.answer = Some(None);
+        let verified =
+            self.refresh_tokens().filter_map(|text| replica.repository.verify_refresh_token(text));
+        let verified: Vec<_> = verified.collect();
+        if verified.is_empty() {
+            session.working().refresh_cookie.change = CookieChange::Delete;
         }
-        for token in tokens {
-            session.take_refresh_token(token).await;
-            if session.working().browser_token.key().is_some() {
+        for refresh_token in verified {
+            session.take_refresh_token(refresh_token).await;
+            if session.working().refresh_cookie.key().is_some() {
                 break;
             }
         }
@@ -164,10 +167,10 @@ impl RequestSession {
         });
         let mut fallback: Option<Session> = None;
         for id in parsed.take(COOKIES_PER_NAME_MAX) {
-            let token = self.token_of(&id);
+            let version_token = self.version_token_of(&id);
             // Unlike `open`, this also returns an unavailable session. The extractor decides
             // whether that is an error.
-            let session = replica.open_for_login(id, token).await;
+            let session = replica.open_for_login(id, version_token).await;
             if session.exists() {
                 return session;
             }
@@ -180,8 +183,8 @@ impl RequestSession {
         fallback.unwrap_or_else(|| replica.new_session())
     }
 
-    /// The token for this session, among several token cookies.
-    fn token_of(&self, id: &SessionId) -> Option<&str> {
+    /// The version token for this session, among several cookies.
+    fn version_token_of(&self, id: &SessionId) -> Option<&str> {
         let Inner { settings, cookies, .. } = &*self.0;
         let replica = &settings.replica;
         let name = &replica.cookie().token_name;
@@ -189,9 +192,9 @@ impl RequestSession {
         let mut texts = texts.take(COOKIES_PER_NAME_MAX);
         let first = texts.next()?;
         let Some(second) = texts.next() else { return Some(first) };
-        let (key, keys) = (id.key(), replica.shared.keys.read());
+        let key = id.key();
         let mut all = [first, second].into_iter().chain(texts);
-        all.find(|text| keys.verify(key, text).is_ok()).or(Some(first))
+        all.find(|text| replica.repository.verify(key, text).is_some()).or(Some(first))
     }
 
     /// Waits for the handler. Until it returns, the request counts as a use of its session.
@@ -205,28 +208,14 @@ impl RequestSession {
         }
     }
 
-    /// Commits the changes selected by `keep`. A sign-out holds even if the sign-in after it fails.
+    /// The last commit. After a sign-out, it also ends what further cookies lead to.
     async fn commit(
         &self,
         session: &Session,
-        keep: Keep,
+        scope: Scope,
     ) -> Result<Option<AckReport>, CommitError> {
-        let signs_in = matches!(session.working().state, State::SigningIn { .. });
-        let ends_others_of = {
-            let working = session.working();
-            let is_own = |user: &_| working.data.header.user.as_ref() == Some(user);
-            working.end_others_of.clone().filter(is_own)
-        };
-        let mut committed = session.commit(keep).await;
-        if let (Err(_), Some(user)) = (&committed, ends_others_of) {
-            // The other devices are signed out even without a new id for this one. The client gets
-            // the first error either way.
-            let _ = Box::pin(session.end_others(&user)).await;
-        }
-        if committed.is_err() && signs_in && session.working().signs_out() {
-            committed = Box::pin(session.commit(Keep::SignOut)).await.and(committed);
-        }
-        if session.working().has_signed_out {
+        let mut committed = session.commit_last(scope).await;
+        if session.working().done.has_signed_out {
             let ended = Box::pin(self.end_duplicates()).await;
             committed = committed.and_then(|report| ended.map(|()| report));
         }
@@ -242,26 +231,28 @@ impl RequestSession {
         let ids = ids.filter_map(|value| std::str::from_utf8(value).ok()?.parse().ok());
         let ids: Vec<SessionId> = ids.take(COOKIES_PER_NAME_MAX).collect();
         let mut others =
-            Vec::from_iter(self.spare_cookies().other_login().map(|(id, token)| (id, Some(token))));
+            Vec::from_iter(self.spare_cookies().other_login().map(|(id, text)| (id, Some(text))));
         if ids.len() > 1 {
-            others.extend(ids.iter().map(|id| (id.clone(), self.token_of(id))));
+            others.extend(ids.iter().map(|id| (id.clone(), self.version_token_of(id))));
         }
-        for (id, token) in others {
-            let session = replica.open_for_login(id, token).await;
+        for (id, version_token) in others {
+            let session = replica.open_for_login(id, version_token).await;
             session.sign_out();
-            session.commit(Keep::All).await?;
+            session.commit(Scope::All).await?;
         }
         let texts: Vec<&str> = self.refresh_tokens().collect();
         if texts.len() > 1 {
             for text in texts {
-                let Some(token) = replica.verify_refresh_token(text) else { continue };
-                replica.start_ending(&token, EndReason::Logout).await?;
+                let Some(refresh_token) = replica.repository.verify_refresh_token(text) else {
+                    continue;
+                };
+                replica.repository.end_refresh_token(&refresh_token, EndReason::Logout).await?;
             }
         }
         Ok(())
     }
 
-    /// Commits the changes that the status allows, and adds cookies to the response. An error
+    /// Carries out what the status allows of the plan, and adds cookies to the response. An error
     /// replaces the response.
     pub(super) async fn finish(&self, mut response: Response) -> Response {
         // A streamed body or a task has kept the request, and may ask for the session when the
@@ -273,27 +264,21 @@ impl RequestSession {
             return self.end_event_stream(self.render(response));
         };
         session.exchange_refresh_token().await;
-        let is_form_refused = session.working().browser_token.is_form_refused;
+        let is_form_refused = session.working().forms.is_refused;
         if is_form_refused && self.spare_cookies().have_led_to(session) {
-            session.withhold_cookies();
+            session.working().withhold_cookies();
         }
         let status = self.status_of(&response);
         if self.answers_without_storing(session, status) {
             session.discard();
         }
-        let keep = changes_to_keep(status, session.working().has_new_id);
+        let scope = scope_after(status, session.working().plan.has_new_id);
         let is_grpc_sign_in = self.0.grpc.is_some()
-            && keep == Keep::All
-            && matches!(session.working().state, State::SigningIn { .. });
-        let committed = self.commit(session, keep).await;
-        session.working().is_answered = true;
+            && scope == Scope::All
+            && matches!(session.working().plan.step, Step::SignIn { .. });
+        let committed = self.commit(session, scope).await;
+        session.working().note_answer(committed.as_ref().err());
         if let Err(error) = &committed {
-            let signs_out = session.working().signs_out();
-            session.discard();
-            if signs_out {
-                // The session may live on, but not in this browser.
-                session.working().note_end();
-            }
             response = Error::from(error.clone()).into_response();
         } else if is_grpc_sign_in {
             response = grpc::end_at_failure(response, session.clone());
@@ -301,7 +286,7 @@ impl RequestSession {
         // Render after the commit: `on_error` may change the status.
         response = self.render(response);
         self.set_headers(session, committed.err().as_ref(), response.headers_mut());
-        if keep != Keep::All {
+        if scope != Scope::All {
             response.headers_mut().remove(ACK);
         }
         self.mark_as_personal(session, response.headers_mut());
@@ -339,7 +324,7 @@ impl RequestSession {
     fn answers_without_storing(&self, session: &Session, status: StatusCode) -> bool {
         let working = session.working();
         working.is_just_replaced()
-            && (working.has_form
+            && (working.forms.has_form
                 || status.is_client_error()
                 || accepts(self.0.accept.as_ref(), "text/html"))
     }
@@ -373,85 +358,71 @@ impl RequestSession {
         rendered
     }
 
-    /// Sets cookies and other headers. A save before a failed commit stays valid, so the client
-    /// must learn a new id even then.
+    /// Writes the reply of the session into cookies and other headers.
     fn set_headers(&self, session: &Session, error: Option<&CommitError>, headers: &mut HeaderMap) {
         let Settings { replica, writer, session_header, .. } = &*self.0.settings;
-        let mut working = session.working();
-        if working.has_signed_out && session_header.is_none() {
-            // The browser may have a refresh token that this request lacks.
-            working.browser_token.answer.get_or_insert(None);
+        let repository = &replica.repository;
+        let now = repository.now();
+        let carrier = if session_header.is_some() { Carrier::Header } else { Carrier::Cookies };
+        let Reply { id, version_token, refresh_token, has_form, report } =
+            session.working().take_reply(error, carrier, now);
+        let name = &replica.cookie().refresh_token_name;
+        match refresh_token {
+            CookieChange::Keep => {}
+            CookieChange::Set((refresh_token, expires)) => {
+                let max_age = expires.duration_since(system_time(now)).ok();
+                writer.set(headers, name, &refresh_token.secret(), max_age);
+            }
+            CookieChange::Delete => writer.delete(headers, name),
         }
-        if let Some(token) = working.browser_token.answer.take() {
-            let (value, max_age) = match token {
-                Some((token, expires)) => {
-                    let now = system_time(replica.shared.driver.clock.cluster_time());
-                    (token.secret(), expires.duration_since(now))
-                }
-                None => (String::new(), Ok(Duration::ZERO)),
-            };
-            writer.set(headers, &replica.cookie().refresh_token_name, &value, max_age.ok());
-        }
-        let is_stale = std::mem::take(&mut working.is_client_id_stale);
-        // The session has ended elsewhere; the browser may already have a newer cookie.
-        if matches!(error, Some(CommitError::Gone(_))) && !is_stale {
-            return;
-        }
-        if let Some(report) = working.report.filter(|_| error.is_none()) {
+        if let Some(report) = report {
             let text = format!("{}/{}", report.got, report.asked);
             headers.insert(ACK, HeaderValue::try_from(text).expect("digits"));
         }
-        // `None` if the client has the present value, empty if it must forget its value.
-        let id = working.id.as_ref();
-        let new_id = is_stale.then(|| id.map(SessionId::to_cookie).unwrap_or_default());
-        let now = replica.shared.driver.clock.cluster_time();
-        let new_token = match (working.key, working.new_token(now)) {
-            (Some(key), Some(token)) => Some(replica.shared.keys.read().sign(key, &token)),
-            (Some(_), _) => None,
-            (None, _) => is_stale.then(String::new),
-        };
-        let has_changed = new_id.is_some() || new_token.is_some();
+        let id = new_value(&id, SessionId::to_cookie);
+        let version_token = new_value(&version_token, |(key, new)| repository.sign(*key, new));
+        let has_changed = id.is_some() || version_token.is_some();
         match session_header {
             Some(name) if has_changed => {
-                // A new id always has a new token.
-                let token = new_token.unwrap_or_default();
-                let value = id.map(|id| format!("{}.{token}", id.to_cookie())).unwrap_or_default();
-                headers.insert(name.clone(), cookies::secret(value));
+                // A new id always has a new version token.
+                let version_token = version_token.unwrap_or_default();
+                let value = session.id().map(|id| format!("{}.{version_token}", id.to_cookie()));
+                headers.insert(name.clone(), cookies::secret(value.unwrap_or_default()));
                 headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
             }
-            None if has_changed || working.has_form => {
-                drop(working);
-                self.set_cookies(session, new_id.as_deref(), new_token.as_deref(), headers);
+            None if has_changed || has_form => {
+                self.set_cookies(session, id.as_deref(), version_token.as_deref(), headers);
             }
             _ => {}
         }
     }
 
-    /// Gives the browser its new id and token, if any. Empty ones delete their cookies.
+    /// Gives the browser its new id and version token, if any. Empty ones delete their cookies.
     fn set_cookies(
         &self,
         session: &Session,
         id: Option<&str>,
-        token: Option<&str>,
+        version_token: Option<&str>,
         headers: &mut HeaderMap,
     ) {
         let Settings { replica, writer, .. } = &*self.0.settings;
         let section = replica.cookie();
         let spare = self.spare_cookies();
-        if let Some((id, token)) = id.zip(token).filter(|_| spare.is_guest(session)) {
-            spare.set_guest(id, token, headers);
+        if let Some((id, version_token)) = id.zip(version_token).filter(|_| spare.is_guest(session))
+        {
+            spare.set_guest(id, version_token, headers);
         } else {
             let max_age = session.cookie_age();
-            for (name, value) in [(&section.name, id), (&section.token_name, token)] {
+            for (name, value) in [(&section.name, id), (&section.token_name, version_token)] {
                 if let Some(value) = value {
                     writer.set(headers, name, value, max_age);
                 }
             }
             if id.is_some() {
-                spare.follow(session, token.unwrap_or_default(), headers);
+                spare.follow(session, version_token.unwrap_or_default(), headers);
             }
         }
-        if session.working().has_form {
+        if session.working().forms.has_form {
             spare.keep_form(session, headers);
         }
         if self.0.is_exposed {
@@ -478,7 +449,7 @@ impl RequestSession {
             None => const { HeaderValue::from_static("private") },
         };
         headers.entry(CACHE_CONTROL).or_insert(default);
-        if working.has_signed_out {
+        if working.done.has_signed_out {
             // For pages that may be stored, such as one that a script has filled with user data.
             headers
                 .entry(CLEAR_SITE_DATA)
@@ -496,12 +467,13 @@ impl Drop for SignOutOnDrop {
         let Some(session) = self.0.0.opened.get() else { return };
         let is_pending = {
             let working = session.working();
-            !working.is_answered && (working.signs_out() || working.end_others_of.is_some())
+            !working.done.is_answered && working.plan.ends_access()
         };
         if is_pending && tokio::runtime::Handle::try_current().is_ok() {
-            let (request, session) = (self.0.clone(), session.clone());
+            let request = self.0.clone();
+            let session = session.clone();
             let commit = async move {
-                if let Err(error) = request.commit(&session, Keep::SignOut).await {
+                if let Err(error) = request.commit(&session, Scope::Endings).await {
                     tracing::warn!("a request without a response could not sign out: {error}");
                 }
             };
@@ -547,19 +519,28 @@ impl Drop for NestedRequest {
     fn drop(&mut self) {
         let Some(session) = self.request.0.opened.get() else { return };
         let mut working = session.working();
-        let keep = changes_to_keep(self.status, working.has_new_id);
-        working.keep(keep);
+        let scope = scope_after(self.status, working.plan.has_new_id);
+        working.limit_to(scope);
     }
 }
 
-/// Which changes to commit, by the status of the response. `has_new_id` is true if the handler
-/// called `sign_in` or `renew`.
-fn changes_to_keep(status: StatusCode, has_new_id: bool) -> Keep {
+/// The new value of a cookie: `None` if the client has it, empty if it must forget its value.
+fn new_value<T>(change: &CookieChange<T>, encode: impl FnOnce(&T) -> String) -> Option<String> {
+    match change {
+        CookieChange::Keep => None,
+        CookieChange::Set(value) => Some(encode(value)),
+        CookieChange::Delete => Some(String::new()),
+    }
+}
+
+/// Which part of the plan to carry out, by the status of the response. `has_new_id` is true if the
+/// handler called `sign_in` or `renew`.
+fn scope_after(status: StatusCode, has_new_id: bool) -> Scope {
     // The handler may have stopped at any point.
     let has_failed = status.is_server_error() || status == StatusCode::REQUEST_TIMEOUT;
     // A refused login must not sign anyone in. Other refused requests may have edits, for example a
     // count of failed attempts.
-    if has_failed || (status.is_client_error() && has_new_id) { Keep::SignOut } else { Keep::All }
+    if has_failed || (status.is_client_error() && has_new_id) { Scope::Endings } else { Scope::All }
 }
 
 #[cfg(test)]
@@ -569,14 +550,14 @@ mod tests {
     #[test]
     fn the_status_decides_what_is_kept() {
         for (statuses, plain, with_new_id) in [
-            (&[101, 200, 204, 302, 304][..], Keep::All, Keep::All),
-            (&[400, 401, 403, 404, 409, 410, 413, 422, 429, 499], Keep::All, Keep::SignOut),
-            (&[408, 500, 501, 502, 503, 504, 599], Keep::SignOut, Keep::SignOut),
+            (&[101, 200, 204, 302, 304][..], Scope::All, Scope::All),
+            (&[400, 401, 403, 404, 409, 410, 413, 422, 429, 499], Scope::All, Scope::Endings),
+            (&[408, 500, 501, 502, 503, 504, 599], Scope::Endings, Scope::Endings),
         ] {
             for status in statuses {
                 let status = StatusCode::from_u16(*status).unwrap();
                 assert_eq!(
-                    (changes_to_keep(status, false), changes_to_keep(status, true)),
+                    (scope_after(status, false), scope_after(status, true)),
                     (plain, with_new_id)
                 );
             }

@@ -83,30 +83,28 @@ impl<'r> SpareCookies<'r> {
             None => self.open_guest(named).await?,
         };
         if session.exists() && session.is_available() {
-            let mut working = session.working();
-            working.is_client_id_stale = true;
-            working.client_token = None;
+            session.working().note_stale_id();
         }
         Some(session)
     }
 
     async fn open_displaced_login(&self) -> Option<Session> {
-        let (id, token) = self.other_login()?;
+        let (id, version_token) = self.other_login()?;
         let (key, known_login) = self.text_of(&self.settings.anonymous)?.split_once('.')?;
         let is_displaced = known_login != encoded_form_key(&id)
             && self.session_cookie_ids().any(|named| encoded_form_key(&named) == key);
         if !is_displaced {
             return None;
         }
-        let session = self.replica.open_for_login(id, Some(token)).await;
+        let session = self.replica.open_for_login(id, Some(version_token)).await;
         session.is_signed_in().then_some(session)
     }
 
     /// The guest is the newer session. It replaces `named` if it has attributes, such as the code
     /// from a link in a mail. A mere form is not worth the loss of a cart.
     async fn open_guest(&self, named: &Session) -> Option<Session> {
-        let (id, token) = self.guest().filter(|_| !named.working().is_just_replaced())?;
-        let guest = self.replica.open_for_login(id, Some(token)).await;
+        let (id, version_token) = self.guest().filter(|_| !named.working().is_just_replaced())?;
+        let guest = self.replica.open_for_login(id, Some(version_token)).await;
         let counts = if named.exists() {
             !guest.names().is_empty()
         } else {
@@ -127,28 +125,28 @@ impl<'r> SpareCookies<'r> {
         let mut working = session.working();
         let is_accepted = match self.initiator {
             Initiator::SameOrigin => true,
-            Initiator::Unknown => working.user().is_none() && !working.is_unavailable,
+            Initiator::Unknown => working.user().is_none() && !working.found.is_unavailable,
             Initiator::SameSite | Initiator::CrossSite => false,
         };
-        if is_accepted && (working.key.is_some() || working.replaced_id.is_some()) {
+        if is_accepted && (working.found.exists() || working.found.replaced_id().is_some()) {
             let decode = |(_, key)| URL_SAFE_NO_PAD.decode::<&str>(key).ok()?.try_into().ok();
             let guest = self.guest().map(|(id, _)| form_key::of_id(&id));
             let keys = self.forms().filter_map(decode).map(SessionKey);
-            working.other_form_keys = keys.chain(guest).collect();
+            working.forms.other_keys = keys.chain(guest).collect();
         }
     }
 
     /// Keeps the form of this response valid if a parallel request replaces its session.
     pub(super) fn keep_form(&self, session: &Session, headers: &mut HeaderMap) {
         let working = session.working();
-        let Some(id) = working.id.as_ref().filter(|_| !working.is_unavailable) else { return };
+        let Some(id) = working.found.id().filter(|_| !working.found.is_unavailable) else { return };
         let header = &working.data.header;
-        let now = self.replica.shared.driver.clock.cluster_time();
+        let now = self.replica.repository.now();
         let is_new = header.user.is_none() && now.since(header.created.hlc.time()) < ROTATION_MS;
         // With forms or parallel frames, another site could fill the browser with these cookies.
         let may_flood = self.initiator == Initiator::CrossSite
             && (!self.is_method_safe || self.same_site() == SameSite::None);
-        if !is_new || may_flood || working.browser_token.is_form_refused {
+        if !is_new || may_flood || working.forms.is_refused {
             return;
         }
         let key = encoded_form_key(id);
@@ -174,25 +172,25 @@ impl<'r> SpareCookies<'r> {
         may_yield
             && !self.has_session_cookie()
             && working.user().is_none()
-            && !working.has_new_id
-            && !working.has_signed_out
+            && !working.plan.has_new_id
+            && !working.done.has_signed_out
     }
 
-    pub(super) fn set_guest(&self, id: &str, token: &str, headers: &mut HeaderMap) {
-        self.writer.set(headers, &self.settings.guest, &[id, token].join("."), None);
+    pub(super) fn set_guest(&self, id: &str, version_token: &str, headers: &mut HeaderMap) {
+        self.writer.set(headers, &self.settings.guest, &[id, version_token].join("."), None);
     }
 
     /// Updates the spare cookies for a response that sets or deletes the session cookie.
-    pub(super) fn follow(&self, session: &Session, token: &str, headers: &mut HeaderMap) {
+    pub(super) fn follow(&self, session: &Session, version_token: &str, headers: &mut HeaderMap) {
         let SpareSettings { login, anonymous, guest, form_writer, .. } = self.settings;
         let is_signed_in = session.working().user().is_some();
-        let has_signed_out = session.working().has_signed_out;
+        let has_signed_out = session.working().done.has_signed_out;
         let is_from_spare = self.have_led_to(session);
         match session.id().filter(|_| is_signed_in) {
             // This response may be late, and must not replace the copy of a newer sign-in.
             Some(_) if is_from_spare => {}
             Some(id) => {
-                let value = [&id.to_cookie(), token].join(".");
+                let value = [&id.to_cookie(), version_token].join(".");
                 self.writer.set(headers, login, &value, session.cookie_age());
             }
             None if has_signed_out || (self.login().is_some() && !self.has_session_cookie()) => {
@@ -263,8 +261,8 @@ impl<'r> SpareCookies<'r> {
     }
 
     fn session_in(&self, name: &'r str) -> Option<(SessionId, &'r str)> {
-        let (id, token) = self.text_of(name)?.split_once('.')?;
-        Some((id.parse().ok()?, token))
+        let (id, version_token) = self.text_of(name)?.split_once('.')?;
+        Some((id.parse().ok()?, version_token))
     }
 
     fn text_of(&self, name: &'r str) -> Option<&'r str> {

@@ -4,6 +4,7 @@ use proptest::prelude::*;
 use session::AttributeValue;
 
 use super::*;
+use crate::session::refresh_cookie::CookieChange;
 
 const WRITER: Incarnation = Incarnation(1);
 
@@ -51,10 +52,9 @@ fn visible(session: &Data) -> Vec<(AttributeName, String)> {
 }
 
 fn opened() -> WorkingCopy {
-    WorkingCopy {
-        key: Some(SessionKey([1; 16])),
-        ..WorkingCopy::new(stored(), SessionLimits::default())
-    }
+    let mut working = WorkingCopy::new(stored(), SessionLimits::default());
+    working.found.presence = Presence::Exists { key: SessionKey([1; 16]), id: None };
+    working
 }
 
 fn edit() -> impl Strategy<Value = Edit> {
@@ -80,9 +80,9 @@ proptest! {
             // An edit of the wrong kind is refused and changes nothing.
             let _ = working.edit(edit);
         }
-        let written = committed(&stored(), &working.edits, HybridTime(3));
+        let written = committed(&stored(), &working.plan.edits, HybridTime(3));
         prop_assert_eq!(visible(&working.data), visible(&written));
-        prop_assert_eq!(working.is_dirty(), !working.edits.is_empty());
+        prop_assert_eq!(working.is_dirty(), !working.plan.edits.is_empty());
         let fresh = Data::new(stored().header);
         let copied = committed(&fresh, &working.data.to_edits(), HybridTime(3));
         prop_assert_eq!(visible(&working.data), visible(&copied));
@@ -97,7 +97,7 @@ fn additions_and_overwrites_become_one_edit() {
         working.edit(Edit::SetRegister(name("r"), "x".into())).unwrap();
     }
     let expected = [Edit::Add(name("c"), 45), Edit::SetRegister(name("r"), "x".into())];
-    assert_eq!(working.edits, expected);
+    assert_eq!(working.plan.edits, expected);
 }
 
 #[test]
@@ -126,7 +126,7 @@ fn edits_survive_a_fresh_copy() {
     let newer = committed(&stored(), &[Edit::Add(name("c"), 10)], HybridTime(3));
     working.rebase(newer.clone());
     assert_eq!(visible(&working.data)[0], (name("c"), "16".to_owned()));
-    assert_eq!((working.edits.len(), working.context), (1, newer.version));
+    assert_eq!((working.plan.edits.len(), working.found.context), (1, newer.version));
 }
 
 #[test]
@@ -148,18 +148,19 @@ fn user(name: &str) -> UserName {
 }
 
 proptest! {
-    /// Discarding restores the opened session, no matter what the request has done.
+    /// Discarding brings back the opened session, no matter what the request has done.
     #[test]
-    fn discarding_restores_what_was_opened(
+    fn discarding_brings_back_what_was_opened(
         edits in prop::collection::vec(edit(), 0..24),
         changes in prop::collection::vec(0..5, 0..4),
     ) {
         let mut working = opened();
+        let lifetime = Lifetime::default();
         for (number, edit) in edits.into_iter().enumerate() {
             let _ = working.edit(edit);
             match changes.get(number) {
-                Some(0) => working.sign_in(user("ada"), SignIn::new()),
-                Some(1) => working.sign_in(user("bob"), Attributes::Clear.into()),
+                Some(0) => working.sign_in(user("ada"), None, lifetime),
+                Some(1) => working.sign_in(user("bob"), Some(Attributes::Clear), lifetime),
                 Some(2) => working.renew(),
                 Some(3) => working.sign_out(),
                 Some(_) => working.discard(),
@@ -184,12 +185,12 @@ fn a_refused_commit_drops_only_its_own_edits() {
     for (error, count, left) in errors {
         let mut working = opened();
         working.edit(Edit::Add(name("c"), 1)).unwrap();
-        let changes = working.take_changes().unwrap().unwrap();
+        let attempt = working.take_attempt().unwrap().unwrap();
         assert!(!working.is_dirty());
         working.edit(Edit::Add(name("c"), 2)).unwrap();
-        working.note_failure(changes, &error, None);
+        working.note_failure(attempt, &error, |_| unreachable!("no id is promised"));
         assert_eq!(visible(&working.data)[0], (name("c"), count.to_owned()), "{error}");
-        assert_eq!(working.edits.len(), left, "{error}");
+        assert_eq!(working.plan.edits.len(), left, "{error}");
         working.discard();
         assert_eq!(visible(&working.data), visible(&stored()), "{error}");
     }
@@ -199,14 +200,45 @@ fn a_refused_commit_drops_only_its_own_edits() {
 #[test]
 fn a_sign_out_during_a_sign_in_is_not_lost() {
     let mut working = opened();
-    working.sign_in(user("ada"), SignIn::new());
-    let changes = working.take_changes().unwrap().unwrap();
+    working.sign_in(user("ada"), None, Lifetime::default());
+    let attempt = working.take_attempt().unwrap().unwrap();
     working.sign_out();
     let created = Timestamp { hlc: HybridTime(9), incarnation: WRITER };
-    let header = SessionHeader { created, hard_deadline: Time(9), idle_ms: 5, user: changes.user };
-    let acked = CommitReceipt { version: created.into(), report: AckReport::default() };
+    let Action::Create(new) = attempt.action else { panic!("a sign-in creates a session") };
+    let header = SessionHeader { created, hard_deadline: Time(9), idle_ms: 5, user: new.user };
     let fresh = SessionId::from_random([2; 32]);
-    working.note_creation(&changes.state, fresh.clone(), header, acked);
-    let next = working.take_changes().unwrap().unwrap();
-    assert_eq!((next.state, next.key), (State::SignedOut, Some(fresh.key())));
+    working.note_creation(&new.step, fresh.clone(), header, created.into());
+    let next = working.take_attempt().unwrap().unwrap();
+    assert!(matches!(next.action, Action::End { key, .. } if key == fresh.key()));
+}
+
+/// The reply after a sign-in that is committed, and a last commit with this error.
+fn reply_after_sign_in(error: Option<&CommitError>, plan: fn(&mut WorkingCopy)) -> Reply {
+    let mut working = opened();
+    let header = SessionHeader { user: Some(user("ada")), ..stored().header };
+    working.note_creation(&Step::Keep, SessionId::from_random([2; 32]), header, stored().version);
+    plan(&mut working);
+    working.note_answer(error);
+    working.take_reply(error, Carrier::Cookies, Time(1))
+}
+
+#[test]
+fn a_saved_id_reaches_the_client_whatever_fails_later() {
+    for error in [None, Some(&CommitError::Unavailable), Some(&CommitError::Gone(None))] {
+        let reply = reply_after_sign_in(error, WorkingCopy::renew);
+        assert_eq!(reply.id, CookieChange::Set(SessionId::from_random([2; 32])));
+        assert!(matches!(reply.version_token, CookieChange::Set(_)));
+    }
+}
+
+#[test]
+fn a_failed_sign_out_still_deletes_the_cookies() {
+    let reply = reply_after_sign_in(Some(&CommitError::Unavailable), WorkingCopy::sign_out);
+    assert_eq!((reply.id, reply.version_token), (CookieChange::Delete, CookieChange::Delete));
+}
+
+#[test]
+fn a_session_that_has_ended_elsewhere_leaves_the_cookies_alone() {
+    let reply = opened().take_reply(Some(&CommitError::Gone(None)), Carrier::Cookies, Time(1));
+    assert_eq!((reply.id, reply.version_token), (CookieChange::Keep, CookieChange::Keep));
 }

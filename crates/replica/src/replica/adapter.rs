@@ -3,14 +3,12 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use session::{ABSOLUTE_TIMEOUT_MS_MAX, IdPrefix, SessionId};
+use session::{IdPrefix, SessionId};
 
-use crate::cluster::driver::millis;
+use super::Replica;
 use crate::cluster::membership_task::MembershipHandle;
 use crate::error::Result;
-use crate::replica::Replica;
 use crate::session::Session;
-use crate::session::sign_in::SignIn;
 
 tokio::task_local! {
     pub(super) static HAS_CALLED_END_ALL: Cell<bool>;
@@ -33,13 +31,8 @@ impl Replica {
         lifetime: Duration,
         generate: impl FnOnce(IdPrefix) -> SessionId,
     ) -> Result<Session> {
-        let mut working = self.empty_copy();
-        if let Some(user) = user {
-            working.sign_in(self.user_name(user)?, SignIn::new());
-        }
-        working.next_id(|user| generate(self.shared.choose_prefix(user)));
-        working.lifetime_ms_min = millis(lifetime).min(ABSOLUTE_TIMEOUT_MS_MAX);
-        Ok(Session::new(self.clone(), working))
+        let user = user.map(|user| self.repository.user_name(user)).transpose()?;
+        Ok(Session::for_adapter(&self.repository, user, lifetime, generate))
     }
 
     /// True if a session that no node has may yet return, because a log is missing after a stop of
@@ -57,7 +50,7 @@ impl Replica {
     /// No node with the sessions of its user answers.
     #[doc(hidden)]
     pub async fn end_successor_of(&self, id: &SessionId) -> Result<()> {
-        Ok(self.sign_out_successor(id.key(), |_| true).await?)
+        Ok(self.repository.sign_out_successor(id.key(), |_| true).await?)
     }
 
     /// Runs a request in which [`has_called_end_all`](Self::has_called_end_all) works.
@@ -71,14 +64,5 @@ impl Replica {
     #[must_use]
     pub fn has_called_end_all() -> bool {
         HAS_CALLED_END_ALL.try_with(Cell::get).unwrap_or(false)
-    }
-}
-
-impl Session {
-    /// Notes that this [new session](Replica::new_session_with) continues an ended session of the
-    /// same user. Never pass the id from before a login: it may be planted.
-    #[doc(hidden)]
-    pub fn continue_from(&self, id: SessionId) {
-        self.working().replaced_id = Some(id);
     }
 }

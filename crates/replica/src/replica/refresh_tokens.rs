@@ -1,0 +1,100 @@
+//! Refresh tokens for clients without cookies, and what their access tokens need.
+
+use std::time::{Duration, SystemTime};
+
+use session::{ABSOLUTE_TIMEOUT_MS_MAX, EndReason, VersionToken, VersionVector};
+
+use super::Replica;
+use crate::error::{RefreshError, Result};
+use crate::session::key::{Codec as _, Json};
+use crate::session::namespace::without_namespace;
+use crate::session::refresh_token::{ExchangeStep, NewRefreshToken, RefreshToken, Refreshed};
+use crate::session::repository::Loaded;
+use crate::session::time::{Lifetime, clamp_timeout_ms};
+use crate::session::users::SessionHandle;
+
+impl Replica {
+    /// Creates a refresh token for a user who has just authenticated. It and its successors are
+    /// valid for `lifetime`, at most 30 days. For browsers,
+    /// [`SignIn::remember`](crate::SignIn::remember) does all of this.
+    ///
+    /// `label` describes the client in the list of the user's sessions.
+    ///
+    /// # Errors
+    /// The user's name is empty or longer than 255 bytes, or [`CommitError`](crate::CommitError).
+    pub async fn create_refresh_token(
+        &self,
+        user: &str,
+        lifetime: Duration,
+        label: &str,
+    ) -> Result<RefreshToken> {
+        let user = self.repository.user_name(user)?;
+        let key = self.repository.generate_id(Some(&user)).key();
+        let label = Json::encode(&label.to_owned()).expect("a string encodes as JSON");
+        let planned = NewRefreshToken::new(key, clamp_timeout_ms(lifetime), Lifetime::default());
+        self.repository.store_refresh_token(planned, &user, Some(label.into())).await
+    }
+
+    /// Exchanges a refresh token for its successor. Give the successor to the client together with
+    /// a new session or access token.
+    ///
+    /// A token has one successor, and rotates at most once every 30 seconds. If it is used again
+    /// within that time, for example because two tabs used it at once or a response was lost, it
+    /// gives the same successor. A later reuse suggests theft, so the token ends with all sessions
+    /// that it started.
+    ///
+    /// The client may store the answers to parallel calls in any order. So a token that an answer
+    /// repeated in the 30 seconds before its exchange stays valid until the next exchange.
+    ///
+    /// # Errors
+    /// [`RefreshError`], or an error that says to try again.
+    pub async fn refresh(&self, token: &str) -> Result<Refreshed> {
+        let token = self.repository.verify_refresh_token(token).ok_or(RefreshError::Ended)?;
+        let mut refreshed = self.repository.exchange(token, ExchangeStep::Whole).await?.refreshed;
+        refreshed.user = without_namespace(refreshed.user);
+        Ok(refreshed)
+    }
+
+    /// Ends a refresh token that a client no longer needs, and all sessions that it started.
+    ///
+    /// # Errors
+    /// [`CommitError`](crate::CommitError); call it again.
+    pub async fn end_refresh_token(&self, token: &str) -> Result<()> {
+        let Some(token) = self.repository.verify_refresh_token(token) else { return Ok(()) };
+        self.repository.end_refresh_token(&token, EndReason::Logout).await?;
+        Ok(())
+    }
+
+    /// For access tokens, such as JWT, that are verified without a session: true unless the refresh
+    /// token of the access token is alive. A token that no node knows counts as signed out: its
+    /// logout may have been lost with it. So the time of issue does not matter.
+    ///
+    /// A node that has the sessions of the user answers from its memory. In `all-to-all` that is
+    /// every node. In `primary-backup` the other nodes ask an owner, so a logout holds there too.
+    ///
+    /// # Errors
+    /// [`OpenError::Unavailable`](crate::OpenError::Unavailable): no node with the sessions of the
+    /// user answers. Refuse the request, or accept the access token until it expires.
+    pub async fn is_signed_out(
+        &self,
+        user: &str,
+        session: SessionHandle,
+        _issued: SystemTime,
+    ) -> Result<bool> {
+        if self.repository.user_name(user).is_err() {
+            return Ok(true);
+        }
+        // A new refresh token may still be on its way. With this, a node that lacks it asks all owners.
+        let may_expire = self.repository.now().plus(ABSOLUTE_TIMEOUT_MS_MAX);
+        let version_token = VersionToken { version: VersionVector::new(), may_expire };
+        let loaded = self.repository.load_any(session.0, Some(version_token)).await?;
+        Ok(!matches!(loaded, Loaded::Session { .. }))
+    }
+
+    /// A secret that is the same on all nodes, for example to sign access tokens. Each `purpose`
+    /// has its own. It changes when the first token key of the cluster does.
+    #[must_use]
+    pub fn derive_key(&self, purpose: &str) -> [u8; 32] {
+        self.shared.keys.read().derive(&self.repository.application.namespace.qualify(purpose))
+    }
+}

@@ -1,0 +1,112 @@
+//! Opens the sessions of an application, and reports their events.
+
+use session::SessionId;
+
+use super::Replica;
+use crate::config::CookieSection;
+use crate::error::OpenError;
+use crate::session::Session;
+use crate::session::events::SessionEvents;
+use crate::session::namespace::Namespace;
+
+impl Replica {
+    /// Opens the session that a client names, with the version token that the client sent. If the
+    /// session does not exist any more, the first edit creates a new one.
+    ///
+    /// # Errors
+    /// [`OpenError::Unavailable`] if a node that may have the session does not answer.
+    pub async fn open(&self, id: SessionId, token: Option<&str>) -> Result<Session, OpenError> {
+        let session = self.open_for_login(id, token).await;
+        if session.is_available() { Ok(session) } else { Err(OpenError::Unavailable) }
+    }
+
+    /// Opens a session in order to sign its visitor in or out. This works even if the session is
+    /// [unavailable](Session::is_available): a new session does not depend on the old one, and the
+    /// old one ends as soon as its nodes are reachable.
+    pub async fn open_for_login(&self, id: SessionId, token: Option<&str>) -> Session {
+        Session::open(&self.repository, id, token).await
+    }
+
+    /// Returns a new session. Its first commit creates it.
+    #[must_use]
+    pub fn new_session(&self) -> Session {
+        Session::empty(&self.repository)
+    }
+
+    /// Reports how sessions begin and end, anywhere in the cluster: for an audit log, or to release
+    /// what belongs to a session.
+    ///
+    /// Each event is delivered once, on one of the nodes. So call this on every node, right after
+    /// the start. While a node joins or leaves, and after it failed or was cut off, events may be
+    /// repeated on another node, including events from the previous 20 seconds: compare their
+    /// [ids](crate::SessionEvent::id) if that matters. A session that began and ended during a
+    /// network partition may only be reported as ended.
+    ///
+    /// Each [namespace](Self::namespace) receives its own events. All namespaces receive an event
+    /// without a user if the reporting node never held the session. If some nodes run another
+    /// program, let them listen to this namespace as well: they report what happens to the sessions
+    /// that they hold.
+    ///
+    /// ```
+    /// # async fn audit(replica: replica::Replica) {
+    /// let mut events = replica.events();
+    /// tokio::spawn(async move {
+    ///     while let Some(event) = events.next().await {
+    ///         println!("{:?} {:?}", event.user, event.kind);
+    ///     }
+    /// });
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn events(&self) -> SessionEvents {
+        SessionEvents::new(&self.repository)
+    }
+
+    /// Returns a handle to this node for another application, with its own sessions, users, events
+    /// and cookies. For example, a shop and its administration can run in one process, or as
+    /// different programs in one cluster. A cookie of one gives no access to the other.
+    ///
+    /// ```
+    /// use axum::{Router, routing::get};
+    /// use replica::{Replica, Session, SessionLayer};
+    ///
+    /// async fn user(session: Session) -> replica::Result<String> {
+    ///     Ok(session.require_user()?.as_str().to_owned())
+    /// }
+    ///
+    /// fn app(replica: &Replica) -> Router {
+    ///     let admin = Router::new().route("/", get(user));
+    ///     let admin = admin.layer(SessionLayer::new(&replica.namespace("admin")));
+    ///     let shop = Router::new().route("/", get(user)).layer(SessionLayer::new(replica));
+    ///     shop.nest("/admin", admin)
+    /// }
+    /// ```
+    ///
+    /// The names of its cookies end with `.admin`. All applications share the configuration;
+    /// [`SignIn`](crate::SignIn) can override the timeouts. The namespace takes up one attribute
+    /// of each session. In wire version 4, it and a user name together are limited to 126 bytes.
+    /// [`derive_key`](Self::derive_key) gives each namespace different keys. Namespaces do not
+    /// nest.
+    ///
+    /// This protects applications from mistakes, not from each other: a program that runs as a node
+    /// of the cluster has the sessions of all of them in its memory.
+    ///
+    /// # Panics
+    /// The name does not have 1 to 32 letters, digits, hyphens and underscores.
+    #[must_use]
+    pub fn namespace(&self, name: &str) -> Self {
+        let namespace = Namespace::new(name).unwrap_or_else(|why| panic!("{why}"));
+        let mut cookie = self.shared.config.session().cookie.clone();
+        for cookie in [&mut cookie.name, &mut cookie.token_name, &mut cookie.refresh_token_name] {
+            // Configured names contain no dot, so no two applications share a name.
+            *cookie = format!("{cookie}.{name}");
+        }
+        Self::of_application(self.shared.clone(), namespace, cookie)
+    }
+
+    /// The names and attributes of this application's cookies.
+    #[must_use]
+    pub fn cookie(&self) -> &CookieSection {
+        &self.repository.application.cookie
+    }
+}

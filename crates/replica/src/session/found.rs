@@ -1,0 +1,77 @@
+//! What a request has read: which session it has, and at which version.
+
+use session::{EndReason, SessionId, SessionKey, VersionToken, VersionVector};
+
+/// What a request knows about its session, apart from the content.
+#[derive(Default)]
+pub(crate) struct Found {
+    pub(super) presence: Presence,
+    /// True if no reachable node has the session, or the refresh token that would start it. It
+    /// looks empty and can only be replaced or ended (rule D7).
+    pub(crate) is_unavailable: bool,
+    /// The session that the client named and no node knows, with its version token. It may live in
+    /// another cluster, so it is remembered even after this request has created a session.
+    pub(super) unknown: Option<(SessionKey, Option<VersionToken>)>,
+    /// The version at which the request read the session.
+    pub(super) context: VersionVector,
+    /// The versions that the client has seen, including this request (rule K1).
+    pub(crate) seen: VersionVector,
+    /// The version token that the client holds for this session.
+    pub(super) version_token: Option<VersionToken>,
+}
+
+/// Whether the request has a session.
+pub(super) enum Presence {
+    Exists {
+        key: SessionKey,
+        /// The secret id behind `key`; `None` if the session was opened by its handle.
+        id: Option<SessionId>,
+    },
+    /// Before the first commit, and after the session has ended.
+    Absent {
+        /// Why the session that the client named has ended.
+        ended: Option<EndReason>,
+        /// The id that the client named, if a sign-in or a renewal has replaced it.
+        replaced_id: Option<SessionId>,
+    },
+}
+
+impl Default for Presence {
+    fn default() -> Self {
+        Self::Absent { ended: None, replaced_id: None }
+    }
+}
+
+impl Found {
+    pub(crate) fn exists(&self) -> bool {
+        self.key().is_some()
+    }
+
+    pub(crate) fn key(&self) -> Option<SessionKey> {
+        match self.presence {
+            Presence::Exists { key, .. } => Some(key),
+            Presence::Absent { .. } => None,
+        }
+    }
+
+    pub(crate) fn id(&self) -> Option<&SessionId> {
+        match &self.presence {
+            Presence::Exists { id, .. } => id.as_ref(),
+            Presence::Absent { .. } => None,
+        }
+    }
+
+    pub(crate) fn ended(&self) -> Option<EndReason> {
+        match self.presence {
+            Presence::Exists { .. } => None,
+            Presence::Absent { ended, .. } => ended,
+        }
+    }
+
+    pub(crate) fn replaced_id(&self) -> Option<&SessionId> {
+        match &self.presence {
+            Presence::Exists { .. } => None,
+            Presence::Absent { replaced_id, .. } => replaced_id.as_ref(),
+        }
+    }
+}

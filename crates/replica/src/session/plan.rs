@@ -1,0 +1,197 @@
+//! What a request wants done to its session, as plain data, and what a failure leaves of it.
+//!
+//! **A failure may discard what grants access, never what ends it.** [`Plan::endings`] says what
+//! outlasts a failed request; [`Step::is_retried_after`] and [`Plan::give_up`] say what outlasts a
+//! failed commit.
+
+use session::{Edit, SessionId, UserName};
+
+use crate::error::CommitError;
+use crate::session::refresh_token::NewRefreshToken;
+use crate::session::time::Lifetime;
+
+/// The changes of a request that are not committed yet.
+#[derive(Default)]
+pub(crate) struct Plan {
+    pub(crate) step: Step,
+    /// In the order in which the request has made them.
+    pub(super) edits: Vec<Edit>,
+    /// The timeouts of the next session that this request creates.
+    pub(super) lifetime: Lifetime,
+    /// The id of that session, generated early because a form or a refresh token depends on it. The
+    /// session is then created even without an edit.
+    pub(super) promised_id: Option<SessionId>,
+    /// The refresh token that is created with that session.
+    pub(super) refresh_token: Option<NewRefreshToken>,
+    /// The user whose other sessions end, until that has succeeded.
+    pub(crate) end_others_of: Option<UserName>,
+    /// True once the request has called `sign_in` or `renew`, even if that is committed.
+    pub(crate) has_new_id: bool,
+}
+
+/// What happens to the session, besides the edits.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Step {
+    /// Keep it. If there is none, the first edit creates it.
+    #[default]
+    Keep,
+    /// Replace it by a new session of this user.
+    SignIn {
+        user: UserName,
+        /// True if the new session gets none of the earlier attributes.
+        starts_empty: bool,
+        /// True if the request had signed out before.
+        follows_sign_out: bool,
+    },
+    /// Replace it by the session that the browser's refresh token starts for this user. Parallel
+    /// requests try to create the same session, and only one of them may succeed.
+    #[cfg_attr(not(feature = "axum"), allow(dead_code, reason = "only browsers resume"))]
+    Resume(UserName),
+    /// Replace it by a new session with the same user and the same hard deadline.
+    Renew,
+    /// End it. The edits go to a new anonymous session.
+    SignOut,
+}
+
+/// Which part of a plan to carry out. The rest is discarded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Scope {
+    All,
+    /// Only its [endings](Plan::endings).
+    Endings,
+}
+
+/// Whether a new session keeps the attributes when its visitor signs in.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Attributes {
+    /// Keep all attributes (Spring Security calls this `migrateSession`).
+    Keep,
+    /// Start empty (`newSession`).
+    Clear,
+}
+
+impl Plan {
+    // --- making the plan ---
+
+    /// Adds an edit. Merges it with the previous edit of the same attribute where the result is the
+    /// same.
+    pub(super) fn edit(&mut self, edit: Edit) {
+        let last = self.edits.iter_mut().rfind(|earlier| earlier.name() == edit.name());
+        match (last, &edit) {
+            (Some(Edit::SetRegister(_, earlier)), Edit::SetRegister(_, value)) => {
+                *earlier = value.clone();
+            }
+            (Some(Edit::Add(_, sum)), Edit::Add(_, amount))
+                if sum.checked_add(*amount).is_some() =>
+            {
+                *sum += amount;
+            }
+            _ => self.edits.push(edit),
+        }
+    }
+
+    pub(super) fn sign_in(&mut self, user: UserName, attributes: Attributes, lifetime: Lifetime) {
+        let starts_empty = attributes == Attributes::Clear;
+        if starts_empty {
+            self.edits.clear();
+        }
+        self.lifetime = lifetime;
+        // Rule keys-by-user (D3).
+        self.promised_id = self.promised_id.take().filter(|id| id.has_prefix_of(&user));
+        self.step = Step::SignIn { user, starts_empty, follows_sign_out: self.step.signs_out() };
+        self.has_new_id = true;
+    }
+
+    /// Gives the session a fresh id. One that does not exist yet gets one anyway.
+    pub(super) fn renew(&mut self, exists: bool) {
+        if self.step == Step::Keep && exists {
+            self.step = Step::Renew;
+            self.lifetime = Lifetime::default();
+        }
+        self.has_new_id = true;
+    }
+
+    pub(super) fn sign_out(&mut self) {
+        self.step = Step::SignOut;
+        self.edits.clear();
+        self.lifetime = Lifetime::default();
+        self.promised_id = None;
+        self.refresh_token = None;
+    }
+
+    /// True if a commit has nothing to write.
+    pub(super) fn is_empty(&self, exists: bool) -> bool {
+        match self.step {
+            _ if self.end_others_of.is_some() => false,
+            Step::Keep => self.edits.is_empty() && (exists || self.promised_id.is_none()),
+            Step::SignIn { .. } | Step::Resume(_) | Step::Renew => false,
+            Step::SignOut => !exists,
+        }
+    }
+
+    // --- failures ---
+
+    /// True if the plan must be carried out even without a response.
+    #[cfg(feature = "axum")]
+    pub(crate) fn ends_access(&self) -> bool {
+        self.step.signs_out() || self.end_others_of.is_some()
+    }
+
+    /// The user whose other sessions end whatever fails: the one who is `signed_in`, not one whose
+    /// sign-in is only planned.
+    pub(super) fn must_end_others_of(&self, signed_in: Option<&UserName>) -> Option<UserName> {
+        self.end_others_of.clone().filter(|user| Some(user) == signed_in)
+    }
+
+    /// What is left of the plan when its request has failed: a sign-out, and the end of the other
+    /// sessions of the user who is `signed_in`. The latter includes a fresh id, as the old one may
+    /// be stolen.
+    pub(super) fn endings(&self, signed_in: Option<&UserName>, exists: bool) -> Self {
+        let end_others_of = self.must_end_others_of(signed_in);
+        let mut endings = Self { end_others_of, ..Self::default() };
+        if endings.end_others_of.is_some() {
+            endings.renew(exists);
+        }
+        if self.step.signs_out() {
+            endings.sign_out();
+        }
+        endings
+    }
+
+    /// Takes back the edits of a commit that is [retried](Step::is_retried_after). `fresh_id`
+    /// replaces its promised id: under that, the next commit could find remains of the failed one.
+    pub(super) fn retry(&mut self, mut edits: Vec<Edit>, fresh_id: Option<SessionId>) {
+        edits.append(&mut self.edits);
+        self.edits = edits;
+        self.promised_id = self.promised_id.take().or(fresh_id);
+    }
+
+    /// Discards a step that is not retried, except for the sign-out before it. Another step that
+    /// the request has planned meanwhile stays.
+    pub(super) fn give_up(&mut self, failed: &Step) {
+        self.refresh_token = None;
+        if self.step != *failed {
+            return;
+        }
+        if failed.signs_out() {
+            self.sign_out();
+        } else {
+            self.step = Step::Keep;
+        }
+    }
+}
+
+impl Step {
+    pub(crate) fn signs_out(&self) -> bool {
+        matches!(self, Self::SignOut | Self::SignIn { follows_sign_out: true, .. })
+    }
+
+    /// True if the next commit tries this step and its edits again: if they certainly did not take
+    /// effect and may succeed later, and a sign-out always.
+    pub(super) fn is_retried_after(&self, error: &CommitError) -> bool {
+        *self == Self::SignOut || matches!(error, CommitError::Unavailable | CommitError::Full)
+    }
+}
+
+#[cfg(test)]
+mod tests;

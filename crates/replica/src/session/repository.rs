@@ -1,0 +1,237 @@
+//! The sessions of one application, as this node reaches them. Every read and commit goes through
+//! here, and only here does an outcome of the driver become an error.
+
+use std::sync::Arc;
+
+use protocol::{
+    Ack, AckReport, Commit, CommitOutcome, CommitReceipt, Lifecycle, OpenOutcome, UserSession,
+};
+use session::{
+    Edit, EndReason, NameError, Session as Data, SessionHeader, SessionKey, Time, TokenKeys,
+    Tombstone, UserName, VersionToken, VersionVector,
+};
+
+use crate::cluster::driver::{Creation, Driver, Report};
+use crate::config::Config;
+use crate::error::{CommitError, OpenError};
+use crate::limits::LOST_MAX;
+use crate::read_mostly::ReadMostly;
+use crate::session::namespace::Application;
+
+/// All that a session needs of its node.
+pub(crate) struct Repository {
+    pub(crate) driver: Arc<Driver>,
+    pub(crate) config: Arc<Config>,
+    /// They sign version tokens and CSRF tokens.
+    pub(crate) keys: Arc<ReadMostly<TokenKeys>>,
+    pub(crate) application: Arc<Application>,
+    /// Keeps the node running while a session is open.
+    pub(crate) _node: Arc<dyn Send + Sync>,
+}
+
+/// What the nodes know about a session.
+pub(crate) enum Loaded {
+    Session {
+        data: Box<Data>,
+        /// Writes that the version token names and no owner has any more.
+        lost: VersionVector,
+    },
+    Ended(Tombstone),
+    NotFound,
+}
+
+impl Repository {
+    /// The time of the cluster.
+    pub(crate) fn now(&self) -> Time {
+        self.driver.clock.cluster_time()
+    }
+
+    /// The name under which nodes store a user of this application.
+    pub(crate) fn user_name(&self, name: &str) -> Result<UserName, NameError> {
+        self.application.namespace.user(name, self.driver.peers.protocol())
+    }
+
+    // --- version tokens ---
+
+    pub(crate) fn sign(&self, key: SessionKey, version_token: &VersionToken) -> String {
+        self.keys.read().sign(key, version_token)
+    }
+
+    /// The version token in `text`, if this cluster has signed it for `key`.
+    pub(crate) fn verify(&self, key: SessionKey, text: &str) -> Option<VersionToken> {
+        self.keys.read().verify(key, text).ok()
+    }
+
+    /// Like `verify`, for a text that a client has just sent: a refusal is counted.
+    pub(crate) fn verify_sent(&self, key: SessionKey, text: &str) -> Option<VersionToken> {
+        let verified = self.verify(key, text);
+        if verified.is_none() {
+            self.driver.meters.tokens_refused.count();
+        }
+        verified
+    }
+
+    // --- reads ---
+
+    /// Loads a session of this application. Those of others are not found.
+    pub(crate) async fn load(
+        &self,
+        key: SessionKey,
+        version_token: Option<VersionToken>,
+    ) -> Result<Loaded, OpenError> {
+        let loaded = self.load_any(key, version_token).await?;
+        let is_foreign = matches!(&loaded, Loaded::Session { data, .. }
+            if !self.application.namespace.has(&data.attributes));
+        Ok(if is_foreign { Loaded::NotFound } else { loaded })
+    }
+
+    /// Loads a session of any application.
+    pub(crate) async fn load_any(
+        &self,
+        key: SessionKey,
+        version_token: Option<VersionToken>,
+    ) -> Result<Loaded, OpenError> {
+        match self.driver.open(key, version_token).await {
+            OpenOutcome::Session { session, lost } => Ok(Loaded::Session { data: session, lost }),
+            OpenOutcome::Ended(tombstone) => Ok(Loaded::Ended(tombstone)),
+            OpenOutcome::NotFound => Ok(Loaded::NotFound),
+            OpenOutcome::Unavailable => Err(OpenError::Unavailable),
+        }
+    }
+
+    /// The live sessions of the user with this key, latest first.
+    pub(crate) async fn list(&self, user: SessionKey) -> Result<Vec<UserSession>, CommitError> {
+        let outcome = self.ask_all(user, Lifecycle::List, VersionVector::new()).await;
+        if let CommitOutcome::Sessions(sessions) = outcome {
+            return Ok(sessions);
+        }
+        Err(into_receipt(outcome).err().unwrap_or(CommitError::Unknown))
+    }
+
+    /// True if a request that names this replaced session or refresh token may have started before
+    /// its browser received the new one.
+    pub(crate) fn is_recently_replaced(&self, key: SessionKey) -> bool {
+        self.application.rotated.lock().is_recent(key, self.driver.clock.now())
+    }
+
+    /// Reports once that a session is lost. Its client may ask for it again and again.
+    pub(crate) fn report_lost(&self, key: SessionKey) {
+        let mut lost = self.application.lost.lock();
+        if lost.len() < LOST_MAX && lost.insert(key) {
+            let namespace = self.application.namespace.name().to_owned();
+            self.driver.report(Report::Lost { key, namespace });
+        }
+    }
+
+    // --- commits ---
+
+    pub(crate) async fn create(
+        &self,
+        key: SessionKey,
+        creation: &Creation,
+        edits: Vec<Edit>,
+        level: Ack,
+    ) -> Result<(SessionHeader, CommitReceipt), FailedCreation> {
+        let (header, outcome) = self.driver.create(key, creation, edits, level).await;
+        let Some(header) = header else {
+            return Err(FailedCreation { error: CommitError::Unavailable, remains: None });
+        };
+        let receipt = into_receipt(outcome).map_err(|error| {
+            let remains = (error == CommitError::Unknown).then(|| header.created.into());
+            FailedCreation { error, remains }
+        })?;
+        Ok((header, receipt))
+    }
+
+    /// Writes edits that were made at the version `context`.
+    pub(crate) fn write(
+        &self,
+        key: SessionKey,
+        context: VersionVector,
+        edits: Vec<Edit>,
+        level: Ack,
+    ) -> impl Future<Output = Result<CommitReceipt, CommitError>> + use<> {
+        let commit = Commit { key, lifecycle: Lifecycle::Keep, context, edits, level };
+        let outcome = self.driver.commit(commit);
+        async { into_receipt(outcome.await) }
+    }
+
+    /// Records a use of the session without waiting; true if that has already taken effect.
+    pub(crate) fn touch(&self, key: SessionKey, context: VersionVector) -> bool {
+        let lifecycle = Lifecycle::Keep;
+        let commit = Commit { key, lifecycle, context, edits: Vec::new(), level: Ack::Local };
+        self.driver.commit_detached(commit)
+    }
+
+    /// Starts to end a session on all nodes at once, even if the returned future is dropped. The
+    /// result is `None` if the session had already ended.
+    pub(crate) fn end(
+        &self,
+        key: SessionKey,
+        context: VersionVector,
+        reason: EndReason,
+    ) -> impl Future<Output = Result<Option<AckReport>, CommitError>> + use<> {
+        let outcome = self.ask_all(key, Lifecycle::End(reason), context);
+        async {
+            match into_receipt(outcome.await) {
+                Ok(receipt) => Ok(Some(receipt.report)),
+                Err(CommitError::Gone(_)) => Ok(None),
+                Err(error) => Err(error),
+            }
+        }
+    }
+
+    /// Ends a session without its visitor; `None` if it has already ended.
+    pub(crate) async fn force_end(
+        &self,
+        key: SessionKey,
+    ) -> Result<Option<AckReport>, CommitError> {
+        self.end(key, VersionVector::new(), EndReason::Forced).await
+    }
+
+    /// Ends all sessions of a user that began before `time`.
+    pub(crate) async fn end_before(
+        &self,
+        user: &UserName,
+        time: Time,
+    ) -> Result<AckReport, CommitError> {
+        let outcome = self.ask_all(user.key(), Lifecycle::EndAll(time), VersionVector::new()).await;
+        Ok(into_receipt(outcome)?.report)
+    }
+
+    /// Starts a commit without edits, at the level `all`.
+    fn ask_all(
+        &self,
+        key: SessionKey,
+        lifecycle: Lifecycle,
+        context: VersionVector,
+    ) -> impl Future<Output = CommitOutcome> + use<> {
+        self.driver.commit(Commit { key, lifecycle, context, edits: Vec::new(), level: Ack::All })
+    }
+}
+
+/// Why [`Repository::create`] has failed.
+pub(crate) struct FailedCreation {
+    pub(crate) error: CommitError,
+    /// The version of the session, if it may exist nevertheless.
+    pub(crate) remains: Option<VersionVector>,
+}
+
+fn into_receipt(outcome: CommitOutcome) -> Result<CommitReceipt, CommitError> {
+    match outcome {
+        CommitOutcome::Done(receipt) => Ok(receipt),
+        CommitOutcome::Gone => Err(CommitError::Gone(None)),
+        CommitOutcome::Refused(error) => Err(CommitError::Refused(error)),
+        CommitOutcome::Full => Err(CommitError::Full),
+        CommitOutcome::Unavailable => Err(CommitError::Unavailable),
+        // Only a request for a list is answered with one.
+        CommitOutcome::Unknown | CommitOutcome::Sessions(_) => Err(CommitError::Unknown),
+        CommitOutcome::TooManySessions => Err(CommitError::TooManySessions),
+    }
+}
+
+/// Returns the report with more missing acknowledgements.
+pub(crate) fn worst_report(one: AckReport, other: AckReport) -> AckReport {
+    let missing = |report: AckReport| report.asked.saturating_sub(report.got);
+    if (missing(other), other.asked) > (missing(one), one.asked) { other } else { one }
+}

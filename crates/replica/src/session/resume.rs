@@ -1,0 +1,170 @@
+//! Signs a visitor in again with the refresh token in the cookies of their browser.
+
+use std::mem::take;
+
+use session::{EditError, EndReason, SessionId, SessionKey, VersionVector};
+
+use crate::error::{CommitError, Error, RefreshError, Result};
+use crate::session::Session;
+use crate::session::found::Presence;
+use crate::session::plan::{Scope, Step};
+use crate::session::refresh_cookie::{CookieChange, Sent};
+use crate::session::refresh_token::{ExchangeStep, Exchanged, RefreshToken, link_to};
+use crate::session::repository::Loaded;
+
+impl Session {
+    /// Takes a refresh token that the browser sent, before the handler sees the session. If nobody
+    /// is signed in, signs its user in.
+    pub(crate) async fn take_refresh_token(&self, token: RefreshToken) {
+        let key = token.key();
+        self.working().refresh_cookie.sent = Sent::Valid(token.clone());
+        // A parallel request has just given the browser new cookies.
+        if self.ended() == Some(EndReason::Rotated) && !self.was_replaced_by_exchange(&token).await
+        {
+            return;
+        }
+        if !self.is_available() {
+            return;
+        }
+        let signed_in = self.working().user().map(|user| user.key().prefix());
+        if let Some(prefix) = signed_in {
+            // The refresh token of another user must not sign that user in later.
+            if prefix != key.prefix() {
+                drop(self.end_refresh_tokens(EndReason::Logout));
+            }
+            return;
+        }
+        let resumed = self.resume(&token).await;
+        let is_replaced =
+            matches!(resumed, Err(Error::Refresh(_))) && self.was_just_replaced(key).await;
+        let mut working = self.working();
+        match resumed {
+            Ok(()) => {}
+            // As with a replaced id, the response must not touch the browser's new cookies.
+            Err(Error::Refresh(_)) if is_replaced => {
+                working.refresh_cookie.sent = Sent::Replaced(key);
+                if let Presence::Absent { ended, .. } = &mut working.found.presence {
+                    *ended = Some(EndReason::Rotated);
+                }
+            }
+            Err(Error::Refresh(_)) => {
+                let cookie = &mut working.refresh_cookie;
+                cookie.sent = Sent::Nothing;
+                cookie.refused = Some(token);
+                // Rule unrestored-is-not-absent (J7).
+                let may_return = self.repository().driver.may_restore_sessions();
+                cookie.change = if may_return { CookieChange::Keep } else { CookieChange::Delete };
+            }
+            Err(Error::Commit(CommitError::TooManySessions)) => working.discard(),
+            // The visitor must not be asked for a password only because a node does not answer.
+            Err(error) => {
+                tracing::debug!("a visitor cannot be signed in again now: {error}");
+                working.discard();
+                working.found.is_unavailable = true;
+            }
+        }
+    }
+
+    /// True if an exchange of `token` has replaced the session, and still gives its successor. The
+    /// browser may have stored an older response last.
+    async fn was_replaced_by_exchange(&self, token: &RefreshToken) -> bool {
+        let peeked = self.repository().exchange(token.clone(), ExchangeStep::Peek).await;
+        let earlier = peeked.ok().and_then(|exchanged| exchanged.earlier);
+        earlier.is_some() && earlier.as_ref() == self.working().found.replaced_id()
+    }
+
+    async fn was_just_replaced(&self, key: SessionKey) -> bool {
+        let repository = self.repository();
+        let Ok(Loaded::Ended(tombstone)) = repository.load(key, None).await else { return false };
+        tombstone.reason == EndReason::Rotated
+            && tombstone.deadline >= repository.now()
+            && repository.is_recently_replaced(key)
+    }
+
+    async fn resume(&self, token: &RefreshToken) -> Result<()> {
+        let repository = self.repository();
+        let exchanged = repository.exchange(token.clone(), ExchangeStep::First).await?;
+        {
+            let cookie = &mut self.working().refresh_cookie;
+            cookie.sent = Sent::Used(token.clone());
+            cookie.earlier_id.clone_from(&exchanged.earlier);
+            cookie.change = CookieChange::Keep;
+        }
+        // A parallel request may have started the session.
+        let id = &exchanged.id;
+        if self.join_session(id).await {
+            return Ok(());
+        }
+        if !matches!(repository.load(id.key(), None).await, Ok(Loaded::Ended(_))) {
+            match self.start_session(&exchanged, id.clone()).await {
+                Err(Error::Commit(CommitError::Refused(EditError::Changed(_)))) => {}
+                started => return started,
+            }
+            if self.join_session(id).await {
+                return Ok(());
+            }
+        }
+        // That session was renewed or has expired since.
+        let fresh_id = repository.generate_id(Some(&exchanged.refreshed.user));
+        self.start_session(&exchanged, fresh_id).await
+    }
+
+    async fn start_session(&self, exchanged: &Exchanged, id: SessionId) -> Result<()> {
+        let Exchanged { refreshed, lifetime, .. } = exchanged;
+        {
+            let mut working = self.working();
+            working.plan.step = Step::Resume(refreshed.user.clone());
+            working.plan.lifetime = *lifetime;
+            working.plan.promised_id = Some(id);
+            working.edit(link_to(refreshed.token.key()))?;
+        }
+        if let Some(label) = &refreshed.label {
+            self.set_label(label)?;
+        }
+        self.commit(Scope::All).await?;
+        Ok(())
+    }
+
+    /// Continues with the session `id` if it exists.
+    async fn join_session(&self, id: &SessionId) -> bool {
+        let opened = Self::open(self.repository(), id.clone(), None).await;
+        let is_alive = opened.is_signed_in();
+        if is_alive {
+            let mut working = self.working();
+            let refresh_cookie = take(&mut working.refresh_cookie);
+            std::mem::swap(&mut *working, &mut *opened.working());
+            working.refresh_cookie = refresh_cookie;
+            working.note_stale_id();
+        }
+        is_alive
+    }
+
+    /// The response is about to leave. If the refresh token has signed the visitor in, exchanges it
+    /// for its successor. A refused form leaves the browser as it was.
+    pub(crate) async fn exchange_refresh_token(&self) {
+        let token = {
+            let mut working = self.working();
+            let Sent::Used(token) = &working.refresh_cookie.sent else { return };
+            let token = token.clone();
+            working.refresh_cookie.sent = Sent::Valid(token.clone());
+            if working.forms.is_refused {
+                return working.withhold_cookies();
+            }
+            token
+        };
+        let repository = self.repository();
+        match Box::pin(repository.exchange(token, ExchangeStep::Second)).await {
+            Ok(Exchanged { refreshed, .. }) => {
+                let cookie = &mut self.working().refresh_cookie;
+                cookie.sent = Sent::Valid(refreshed.token.clone());
+                cookie.change = CookieChange::Set((refreshed.token, refreshed.expires));
+                if let Some(earlier) = &cookie.earlier_id {
+                    drop(repository.end(earlier.key(), VersionVector::new(), EndReason::Rotated));
+                }
+            }
+            // The session has ended with it, and the browser may have newer cookies.
+            Err(Error::Refresh(RefreshError::Ended)) => self.working().withhold_cookies(),
+            Err(error) => tracing::debug!("a browser keeps its refresh token: {error}"),
+        }
+    }
+}

@@ -1,0 +1,240 @@
+//! The part of the plan that one commit takes out of the working copy, and what its result leaves
+//! there.
+
+use std::mem::take;
+
+use protocol::{AckReport, CommitReceipt};
+use session::{
+    ABSOLUTE_TIMEOUT_MS_MAX, AttributeMap, Edit, EndReason, SessionHeader, SessionId, SessionKey,
+    Time, UserName, VersionVector,
+};
+
+use super::WorkingCopy;
+use crate::error::CommitError;
+use crate::session::found::Presence;
+use crate::session::plan::Step;
+use crate::session::repository::worst_report;
+use crate::session::time::Lifetime;
+
+/// The input of one commit. It is moved out of the working copy, which therefore stays unlocked
+/// while the commit waits for other nodes.
+pub(crate) struct Attempt {
+    pub(crate) action: Action,
+    /// The user whose other sessions end too.
+    pub(crate) end_others_of: Option<UserName>,
+    /// The planned edits and the attributes without them, in case the commit fails.
+    edits: Vec<Edit>,
+    before: Option<AttributeMap>,
+}
+
+/// What a commit does with the session of its request.
+pub(crate) enum Action {
+    Write {
+        key: SessionKey,
+        context: VersionVector,
+        edits: Vec<Edit>,
+    },
+    Create(NewSession),
+    End {
+        key: SessionKey,
+        context: VersionVector,
+    },
+    /// It has ended. Only the other sessions of its user are left.
+    Nothing,
+}
+
+/// A session that is to be created.
+pub(crate) struct NewSession {
+    /// The step that creates it; never a sign-out.
+    pub(crate) step: Step,
+    pub(crate) user: Option<UserName>,
+    pub(crate) promised_id: Option<SessionId>,
+    pub(crate) content: Vec<Edit>,
+    pub(crate) lifetime: Lifetime,
+    /// Its hard deadline, if it inherits one.
+    pub(crate) deadline: Option<Time>,
+    /// The session that it replaces.
+    pub(crate) old: Option<OldSession>,
+}
+
+/// A session that is to be replaced.
+pub(crate) struct OldSession {
+    pub(crate) key: SessionKey,
+    pub(crate) context: VersionVector,
+    /// True if it is signed in, as the user of the new session.
+    pub(crate) has_same_user: bool,
+}
+
+impl Action {
+    fn step(&self) -> &Step {
+        match self {
+            Self::Write { .. } => &Step::Keep,
+            Self::Create(new) => &new.step,
+            Self::End { .. } | Self::Nothing => &Step::SignOut,
+        }
+    }
+
+    pub(crate) fn edit_count(&self) -> usize {
+        match self {
+            Self::Write { edits, .. } => edits.len(),
+            Self::Create(new) => new.content.len(),
+            Self::End { .. } | Self::Nothing => 0,
+        }
+    }
+}
+
+impl WorkingCopy {
+    /// True if the plan neither creates nor ends the session of this request.
+    pub(crate) fn keeps_id(&self) -> bool {
+        self.plan.step == Step::Keep && (self.found.exists() || !self.is_dirty())
+    }
+
+    /// Takes out what the next commit does; `None` if there is nothing.
+    pub(crate) fn take_attempt(&mut self) -> Result<Option<Attempt>, CommitError> {
+        let step = &self.plan.step;
+        if !self.is_dirty() {
+            // There is no session to end, but the client still holds an id that no node knows.
+            self.done.is_client_id_stale |= *step == Step::SignOut;
+            return Ok(None);
+        }
+        // Both need the content of the session.
+        if self.found.is_unavailable && matches!(step, Step::Keep | Step::Renew) {
+            return Err(CommitError::Unavailable);
+        }
+        let context = || self.found.context.clone();
+        let action = match (step, self.found.key()) {
+            (Step::Keep, Some(key)) => {
+                Action::Write { key, context: context(), edits: self.plan.edits.clone() }
+            }
+            (Step::SignOut, Some(key)) => Action::End { key, context: context() },
+            // After the response, the client could not learn its new id.
+            _ if self.done.is_answered => return Err(CommitError::TooLate),
+            (Step::SignOut, None) => Action::Nothing,
+            (Step::Keep, None) | (Step::SignIn { .. } | Step::Resume(_) | Step::Renew, _) => {
+                Action::Create(self.new_session())
+            }
+        };
+        let end_others_of = self.plan.end_others_of.clone();
+        let mut attempt = Attempt { action, end_others_of, edits: Vec::new(), before: None };
+        // What follows a sign-out belongs to the next session.
+        if *step != Step::SignOut {
+            attempt.edits = take(&mut self.plan.edits);
+            attempt.before = self.before.take();
+            self.plan.promised_id = None;
+        }
+        Ok(Some(attempt))
+    }
+
+    fn new_session(&self) -> NewSession {
+        let step = self.plan.step.clone();
+        let user = self.user().filter(|_| step != Step::Keep).cloned();
+        let mut lifetime = self.plan.lifetime;
+        let mut deadline = None;
+        if step == Step::Renew {
+            // It inherits the timeouts that the request has not changed.
+            let header = &self.data.header;
+            deadline = lifetime.absolute_ms.is_none().then_some(header.hard_deadline);
+            lifetime.idle_ms.get_or_insert(header.idle_ms);
+            lifetime.absolute_ms.get_or_insert(ABSOLUTE_TIMEOUT_MS_MAX);
+        }
+        let old = self.found.key().map(|key| OldSession {
+            key,
+            context: self.found.context.clone(),
+            has_same_user: user.is_some() && user.as_ref() == self.stored_user(),
+        });
+        let promised_id = self.plan.promised_id.clone();
+        let content = self.data.to_edits();
+        NewSession { step, user, promised_id, content, lifetime, deadline, old }
+    }
+
+    /// Records that a commit has written to the session.
+    pub(crate) fn note_write(&mut self, receipt: &CommitReceipt, now: Time) {
+        self.found.seen.join(&receipt.version);
+        if self.data.needs_touch(now) {
+            self.data.last_access = now;
+        }
+    }
+
+    /// Records that `step` has created the session `id`, replacing the previous one.
+    pub(crate) fn note_creation(
+        &mut self,
+        step: &Step,
+        id: SessionId,
+        header: SessionHeader,
+        version: VersionVector,
+    ) {
+        // Leave a step that the handler has planned meanwhile to the next commit.
+        if self.plan.step == *step {
+            self.plan.step = Step::Keep;
+        }
+        self.data.last_access = header.created.hlc.time();
+        self.data.header = header;
+        self.found.presence = Presence::Exists { key: id.key(), id: Some(id) };
+        self.found.is_unavailable = false;
+        self.found.context = version.clone();
+        self.found.seen = version;
+        self.note_stale_id();
+    }
+
+    /// Records that the client holds neither the id nor a version token of this session.
+    pub(crate) fn note_stale_id(&mut self) {
+        self.found.version_token = None;
+        self.done.is_client_id_stale = true;
+    }
+
+    /// Records that the session has ended. If a parallel request has replaced it, `replaced_id` is
+    /// its id.
+    pub(crate) fn note_end(&mut self, replaced_id: Option<SessionId>) {
+        self.found.presence = Presence::Absent { ended: Some(EndReason::Logout), replaced_id };
+        self.found.is_unavailable = false;
+        self.data.header.user = None;
+        self.done.is_client_id_stale = true;
+    }
+
+    /// Records that a sign-out is complete. The edits after it are left for a new session.
+    pub(crate) fn note_sign_out(&mut self) {
+        self.before = Some(AttributeMap::default());
+        if self.found.replaced_id().is_some() || self.found.ended() == Some(EndReason::Rotated) {
+            let ended = Some(EndReason::Logout);
+            self.found.presence = Presence::Absent { ended, replaced_id: None };
+        }
+        if self.plan.step == Step::SignOut {
+            self.plan.step = Step::Keep;
+        }
+    }
+
+    /// Records that an attempt is complete, including the end of the user's other sessions.
+    pub(crate) fn note_success(&mut self, report: AckReport) {
+        self.plan.end_others_of = None;
+        let worst = self.done.report.map_or(report, |earlier| worst_report(earlier, report));
+        self.done.report = Some(worst);
+    }
+
+    /// Records that an attempt has failed. Edits that the request has made meanwhile stay.
+    pub(crate) fn note_failure(
+        &mut self,
+        attempt: Attempt,
+        error: &CommitError,
+        generate: impl FnOnce(Option<&UserName>) -> SessionId,
+    ) {
+        self.before = attempt.before.or_else(|| self.before.take());
+        let step = attempt.action.step();
+        if step.is_retried_after(error) {
+            let fresh_id = match &attempt.action {
+                Action::Create(new) => {
+                    new.promised_id.as_ref().map(|_| generate(new.user.as_ref()))
+                }
+                Action::Write { .. } | Action::End { .. } | Action::Nothing => None,
+            };
+            return self.plan.retry(attempt.edits, fresh_id);
+        }
+        let later = take(&mut self.plan.edits);
+        let signs_out = self.plan.step == *step && step.signs_out();
+        self.plan.give_up(step);
+        self.undo_edits();
+        if signs_out {
+            self.hide_attributes();
+        }
+        self.replay(later);
+    }
+}
