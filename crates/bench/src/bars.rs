@@ -41,7 +41,8 @@ pub fn svg(panels: &[(&str, Vec<Bar>)]) -> Result<String> {
     let mut svg = String::new();
     let bars = panels.iter().map(|(_, bars)| bars.len()).max().unwrap_or_default();
     let panel_height = u32::try_from(TITLE_HEIGHT + BAR_HEIGHT * i32::try_from(bars)? + 10)?;
-    let (rows, columns) = (panels.len().div_ceil(2), panels.len().min(2));
+    let rows = panels.len().div_ceil(2);
+    let columns = panels.len().min(2);
     let size = (u32::try_from(columns)? * PANEL_WIDTH, u32::try_from(rows)? * panel_height);
     let root = SVGBackend::with_string(&mut svg, size).into_drawing_area();
     for (area, (title, bars)) in root.split_evenly((rows, columns)).iter().zip(panels) {
@@ -63,7 +64,8 @@ fn draw(area: &DrawingArea<SVGBackend<'_>, Shift>, title: &str, bars: &[Bar]) ->
         bars.iter().zip((TITLE_HEIGHT..).step_by(BAR_HEIGHT as usize))
     {
         let colour = if *is_ours { OURS } else { OTHERS };
-        let (middle, end) = (top + BAR_HEIGHT / 2, LABELS_WIDTH + (value / largest * width) as i32);
+        let middle = top + BAR_HEIGHT / 2;
+        let end = LABELS_WIDTH + (value / largest * width) as i32;
         let label =
             Text::new(label.as_str(), (LABELS_WIDTH - 6, middle), style(12, &colour, HPos::Right));
         area.draw(&label)?;

@@ -84,7 +84,8 @@ pub(crate) fn finished() {
 
 impl Fixture {
     fn new(edits: &[Edit]) -> Self {
-        let (mut pair, user) = (Pair::new(|_| {}), UserName::new("alice@example.com").ok());
+        let mut pair = Pair::new(|_| {});
+        let user = UserName::new("alice@example.com").ok();
         for number in 0..1_000 {
             pair.create(key(number), user.clone(), typical());
         }
@@ -102,7 +103,8 @@ impl Fixture {
         mut settle: impl FnMut(&mut Self, O),
     ) {
         for round in 0..WARM_UP_ROUNDS + ROUNDS {
-            let (mut input, mut output) = (Some(prepare(self)), None);
+            let mut input = Some(prepare(self));
+            let mut output = None;
             let mut call = || output = input.take().map(|input| call(&mut self.pair, input));
             if round < WARM_UP_ROUNDS {
                 call();
@@ -147,7 +149,8 @@ fn open(fixture: &mut Fixture) {
 
 /// A request writes one attribute, and the node makes the batch for its peer.
 fn commit(fixture: &mut Fixture) {
-    let (key, edit) = (fixture.key, fixture.edit.clone());
+    let key = fixture.key;
+    let edit = fixture.edit.clone();
     fixture.measure(
         |fixture| {
             (fixture.pair.ticket(), fixture.pair.commit(key, Lifecycle::Keep, vec![edit.clone()]))
@@ -163,11 +166,13 @@ fn commit(fixture: &mut Fixture) {
 
 /// The peer merges the delta of such a write, and acknowledges it.
 fn apply(fixture: &mut Fixture) {
-    let (key, edit) = (fixture.key, fixture.edit.clone());
+    let key = fixture.key;
+    let edit = fixture.edit.clone();
     fixture.measure(
         |fixture| {
             let commit = fixture.pair.commit(key, Lifecycle::Keep, vec![edit.clone()]);
-            let (ticket, now) = (fixture.pair.ticket(), fixture.pair.now);
+            let ticket = fixture.pair.ticket();
+            let now = fixture.pair.now;
             let node = &mut fixture.pair.nodes[0];
             node.commit(ticket, commit, now.plus(1_000), now);
             node.poll_event();
@@ -190,7 +195,8 @@ fn deliver(fixture: &mut Fixture, sent: Option<Transmit>) {
 
 /// A peer that lacks the session has asked for it.
 fn extract(fixture: &mut Fixture) {
-    let (key, nothing) = (fixture.key, VersionVector::new());
+    let key = fixture.key;
+    let nothing = VersionVector::new();
     fixture.measure(
         |_| {},
         |pair, ()| drop(black_box(pair.nodes[0].store().extract(key, &nothing))),

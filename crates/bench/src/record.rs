@@ -50,7 +50,8 @@ pub(crate) fn gate() -> Result<ExitCode> {
 
 /// Replaces the recorded figures.
 pub(crate) fn write() -> Result<ExitCode> {
-    let (path, now) = (path()?, Record::measure()?);
+    let path = path()?;
+    let now = Record::measure()?;
     std::fs::write(&path, now.to_text())
         .with_context(|| format!("cannot write {}", path.display()))?;
     println!("{}", now.to_text());
@@ -123,14 +124,15 @@ impl Record {
 
     /// A table of both, and the number of figures that are too high or not recorded.
     fn compare(&self, now: &Self) -> (String, usize) {
-        let (mut table, mut grown) = (format!("{:>9} {:>8}\n", "recorded", "now"), 0);
+        let mut table = format!("{:>9} {:>8}\n", "recorded", "now");
+        let mut grown = 0;
         for (name, count) in &now.figures {
             let before = self.figures.iter().find(|(known, _)| known == name).map(|(_, n)| *n);
             let has_grown =
                 before.is_none_or(|before| count * 100 > before * (100 + TOLERANCE_PERCENT));
             grown += usize::from(has_grown);
-            let (before, mark) =
-                (before.unwrap_or_default(), if has_grown { "  GROWN" } else { "" });
+            let before = before.unwrap_or_default();
+            let mark = if has_grown { "  GROWN" } else { "" };
             let _ = writeln!(table, "{before:>9} {count:>8}  {name}{mark}");
         }
         (table, grown)

@@ -70,7 +70,8 @@ impl Site {
     fn start() -> Result<Self> {
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let nodes = runtime.block_on(cluster())?;
-        let (apps, mut browser) = (nodes.each_ref().map(app), Browser::default());
+        let apps = nodes.each_ref().map(app);
+        let mut browser = Browser::default();
         runtime.block_on(async {
             browser.get(&apps[0], "/login").await;
             for app in &apps {

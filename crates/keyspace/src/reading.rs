@@ -155,7 +155,7 @@ impl<H: Host> Keyspace<H> {
                 match self.host().read_session(key).await {
                     OpenOutcome::Session { session, .. } => sessions.push((key, *session)),
                     OpenOutcome::Ended(_) | OpenOutcome::NotFound => {}
-                    OpenOutcome::Unavailable => return Err(KeyspaceError::NotReady),
+                    OpenOutcome::Unavailable(_) => return Err(KeyspaceError::NotReady),
                 }
             }
             found.records.extend(sessions.into_iter().filter_map(|(key, it)| Record::new(key, it)));

@@ -3,7 +3,8 @@
 /// Defines the struct and its list of names together, so that the status reports every counter.
 macro_rules! counters {
     ($($(#[$doc:meta])* pub $name:ident: u64,)+) => {
-        /// Counters of one shard since its start. They never decrease.
+        /// Counters of one shard since its process last joined. Until the next join they never
+        /// decrease.
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
         pub struct Counters {
             $($(#[$doc])* pub $name: u64,)+

@@ -5,7 +5,7 @@ use session::{
     Session, SessionHeader, SessionKey, SessionLimits, Slot, Time, Timestamp, VersionVector,
 };
 
-use crate::event::Ack;
+use crate::ack::Ack;
 use crate::membership::{Copies, Layout, Member, View};
 use crate::message::{Commit, Lifecycle};
 use crate::rules::Rules;
@@ -41,7 +41,8 @@ pub(crate) fn written(mut session: Session, incarnation: u64, at: Time, bytes: u
     clock.observe(&session.version);
     let name = AttributeName::new(format!("of{incarnation}")).expect("a name");
     let edit = Edit::SetRegister(name, EncodedValue::from(vec![7; bytes]));
-    let (seen, stamp) = (session.version.clone(), clock.next_timestamp(at));
+    let seen = session.version.clone();
+    let stamp = clock.next_timestamp(at);
     let delta = session.make_delta(key(0, 0), &[edit], &seen, stamp, &SessionLimits::default());
     if let Some(Delta { body: DeltaBody::Fragment(change), .. }) = delta.expect("within limits") {
         session.merge(&change).expect("no gap");
@@ -56,7 +57,8 @@ pub(crate) fn whole(session: &Session, key: SessionKey) -> Delta {
 
 /// A commit without edits.
 pub(crate) fn commit() -> Commit {
-    let (context, edits) = (VersionVector::new(), Vec::new());
+    let context = VersionVector::new();
+    let edits = Vec::new();
     Commit { key: key(0, 0), lifecycle: Lifecycle::Keep, context, edits, level: Ack::One }
 }
 

@@ -14,7 +14,6 @@ use session::{Incarnation, SessionKey, Time, VersionVector};
 
 use crate::limits::BARRIER_RETRY_MS;
 use crate::message::{Lane, Message};
-use crate::node::Node;
 use crate::retry_budget::backoff_ms;
 
 /// The request number of a barrier is this plus the time when it was sent. Other requests count
@@ -80,7 +79,7 @@ impl Lanes {
     }
 
     /// The lanes that get a barrier now.
-    fn take_due(&mut self, now: Time) -> Vec<(Incarnation, Lane)> {
+    pub(crate) fn take_due(&mut self, now: Time) -> Vec<(Incarnation, Lane)> {
         let mut due = Vec::new();
         for (lane, progress) in &mut self.lanes {
             let may_send = progress.tries == 0
@@ -100,22 +99,16 @@ pub(crate) const fn is_barrier(request: u64) -> bool {
     request >= BARRIER_BASE
 }
 
-impl Node {
-    /// Sends the barriers that are due. They are ordinary requests, so every release answers them.
-    pub(crate) fn tick_barriers(&mut self, now: Time) {
-        for (peer, lane) in self.lanes.take_due(now) {
-            let request = BARRIER_BASE | now.0;
-            let message = match lane {
-                Lane::Live => {
-                    // Keys are hashes, so no session has this one.
-                    let key = SessionKey([u8::MAX; SessionKey::BYTES]);
-                    Message::Fetch { request, key, have: VersionVector::new() }
-                }
-                Lane::Bulk => Message::Need { request, wants: Vec::new() },
-            };
-            self.counters.barriers += 1;
-            self.send(peer, lane, message);
+/// The barrier for this lane. It is an ordinary request, so every release answers it.
+pub(crate) fn barrier(lane: Lane, now: Time) -> Message {
+    let request = BARRIER_BASE | now.0;
+    match lane {
+        Lane::Live => {
+            // Keys are hashes, so no session has this one.
+            let key = SessionKey([u8::MAX; SessionKey::BYTES]);
+            Message::Fetch { request, key, have: VersionVector::new() }
         }
+        Lane::Bulk => Message::Need { request, wants: Vec::new() },
     }
 }
 

@@ -12,15 +12,32 @@
 //! Data arrives in two ways: as *deltas* right after a write, and by *repair*, which compares
 //! digests and requests what differs. Both end in [`Store::apply`], like local writes.
 //!
+//! [`Node`] owns the parts and calls them; no part knows it. A part that needs another one gets it
+//! as an argument, and only one from a lower row:
+//!
+//! ```text
+//! node
+//! read                                 what the answers of the owners prove
+//! commit  repair  handoff  memory      who executes, compares, drops, evicts
+//! users   outbox  reporter  unsynced   what ends together, what peers lack, what waits for the log
+//! doubt                                why a request gets "unavailable"
+//! cluster  store                       who owns and who answers; the sessions
+//! ```
+//!
+//! A *token* is the version token of a client. A refresh token is always called that.
+//!
 //! Time, random seeds, views and messages are arguments; messages and events are results.
 //! `handle_*` never fails: a protocol error of a peer becomes an [`Event::Violation`].
 //! `docs/protocol.md` defines the rules that the code cites.
 //!
 //! [`Liveness`] runs once per process, beside the shards: heartbeats, suspicion, clock offsets.
 
+mod ack;
+mod cluster;
 pub mod codec;
 mod commit;
 mod counters;
+mod doubt;
 mod event;
 #[cfg(test)]
 mod fixtures;
@@ -31,27 +48,29 @@ mod liveness;
 mod membership;
 mod memory;
 mod message;
-#[cfg(feature = "mutants")]
-mod mutants;
 mod node;
 mod options;
+mod outbox;
 pub mod persistence;
+mod range;
 mod read;
-mod rejoin;
+mod registers;
 mod repair;
-mod replicate;
+mod reporter;
 mod retry_budget;
 mod rules;
 mod session_events;
 mod store;
+mod unsynced;
 mod users;
 mod violation;
 pub mod wire;
+mod wire_version;
 
+pub use ack::{Ack, AckReport};
 pub use counters::Counters;
-pub use event::{
-    Ack, AckReport, CommitOutcome, CommitReceipt, Event, OpenOutcome, Ticket, UserSession,
-};
+pub use doubt::Doubt;
+pub use event::{CommitOutcome, CommitReceipt, Event, OpenOutcome, Ticket, UserSession};
 pub use handoff::HandoffProgress;
 pub use liveness::{ClockState, Heartbeat, Liveness, LivenessEvent, neighbours};
 pub use membership::{
@@ -60,15 +79,15 @@ pub use membership::{
 };
 pub use message::{
     Batch, Commit, DeltaRefusal, Envelope, Lane, Lifecycle, MemoryPressure, Message, Supply,
+    Transmit,
 };
-pub use node::{Lag, Node, Transmit};
-pub use options::Options;
-pub use read::{KeyRange, RangePage};
-pub use rejoin::Snapshot;
+pub use node::{Lag, Node};
+pub use options::{Options, UserLimit};
+pub use range::{KeyRange, RangePage};
+pub use registers::{
+    EXPIRES_AT, LABEL, MADE_FROM, NAMESPACE, REFRESH_TOKEN, RENEWED, SOLE, STARTED_BY,
+};
 pub use rules::{Rule, Rules};
 pub use session_events::{SessionChange, SessionDetails, SessionEvent};
 pub use store::{ApplyOutcome, Digest, StateRef, Store};
-pub use users::{
-    EXPIRES_AT, LABEL, MADE_FROM, NAMESPACE, REFRESH_TOKEN, RENEWED, SOLE, STARTED_BY, UserLimit,
-};
 pub use violation::Violation;

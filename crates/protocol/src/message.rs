@@ -27,10 +27,11 @@ use session::{
     Tombstone, VersionVector,
 };
 
-use crate::event::{Ack, CommitOutcome};
-use crate::read::KeyRange;
+use crate::ack::Ack;
+use crate::event::CommitOutcome;
+use crate::range::KeyRange;
 use crate::store::Digest;
-use crate::wire::{KEYS_VERSION, WIRE_VERSION_MIN};
+use crate::wire_version::{KEYS_VERSION, WIRE_VERSION_MIN};
 
 /// The queue of a connection that a message takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -39,6 +40,17 @@ pub enum Lane {
     Live,
     /// Repair. It never delays the live lane, whatever its volume.
     Bulk,
+}
+
+/// An outgoing message.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Transmit {
+    /// The receiving process.
+    pub to: Incarnation,
+    /// The lane of the connection.
+    pub lane: Lane,
+    /// The message with its addresses.
+    pub envelope: Envelope,
 }
 
 /// A message with its address.

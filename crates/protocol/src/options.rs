@@ -1,16 +1,25 @@
 //! Settings of a shard.
 
-use session::{Incarnation, SessionLimits};
+use session::{Incarnation, SessionLimits, Slot};
 
-use crate::event::Ack;
+use crate::ack::Ack;
 use crate::limits::{
     OUTBOX_SESSIONS_MAX, REPAIR_BYTES_PER_SECOND, REPAIR_INTERVAL_MS, RETURN_WITHIN_MS,
 };
 use crate::membership::MemberName;
 use crate::rules::Rules;
-use crate::users::UserLimit;
 
-/// Settings of a shard, fixed when its process starts.
+/// Limit for the sessions of one user.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct UserLimit {
+    /// Number of sessions, at least 1.
+    pub sessions_max: usize,
+    /// True if a further session is refused. Otherwise it ends the oldest one.
+    pub refuses: bool,
+}
+
+/// Settings of a shard, fixed when its process starts. Only a [join](crate::Node::handle_join)
+/// replaces `incarnation` and `jitter_seed`.
 #[derive(Clone, Debug, Hash)]
 pub struct Options {
     /// Incarnation of this process.
@@ -19,7 +28,7 @@ pub struct Options {
     pub name: MemberName,
     /// Number of this shard, below `shards`.
     pub shard: u16,
-    /// Number of shards, a divisor of [`Slot::COUNT`](session::Slot::COUNT) and a constant of the
+    /// Number of shards, a divisor of [`Slot::COUNT`] and a constant of the
     /// cluster.
     pub shards: u16,
     /// Seed of digests, the same on every node of a cluster.
@@ -79,5 +88,11 @@ impl Options {
             limits: SessionLimits::default(),
             rules: Rules::default(),
         }
+    }
+
+    /// The first slot of this shard, and the number of its slots.
+    pub(crate) const fn slots(&self) -> (u16, u16) {
+        let count = Slot::COUNT / self.shards;
+        (count * self.shard, count)
     }
 }

@@ -9,17 +9,7 @@ use crate::limits::{COMPACT_BYTES_MAX, FRAME_BYTES_MAX};
 use crate::liveness::Heartbeat;
 use crate::membership::Copies;
 use crate::message::{Batch, Envelope, Message};
-
-/// Latest wire version of this release. Any change to the golden bytes needs a new version.
-pub const WIRE_VERSION: u8 = 6;
-
-/// Oldest wire version of this release, so that it can run beside the previous release. Members use
-/// the older version until all of them support a later one and have agreed on it
-/// ([`MembershipCommand::SetProtocol`](crate::MembershipCommand::SetProtocol)).
-pub const WIRE_VERSION_MIN: u8 = 4;
-
-/// The first wire version with publications, range reads and sole sessions.
-pub const KEYS_VERSION: u8 = 5;
+pub use crate::wire_version::{KEYS_VERSION, WIRE_VERSION, WIRE_VERSION_MIN};
 
 /// The first wire version with compact batches.
 const COMPACT_VERSION: u8 = 5;

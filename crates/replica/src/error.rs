@@ -157,7 +157,7 @@ pub enum StopError {
     /// Handing over took longer than `node.drain_timeout`.
     #[error(
         "stopped before everything was handed over ({slots} slots and {sessions} sessions are \
-         left): they lack a copy until the other nodes restore it; raise node.drain_timeout"
+         left): they lack a copy until the other nodes repair that; raise node.drain_timeout"
     )]
     NotHandedOver {
         /// Slots that this node still owned; there are 4,096.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use parking_lot::Mutex;
-use protocol::{Options, Rules, Snapshot};
+use protocol::{Node, Options, Rules};
 use session::{Incarnation, TokenKeys};
 use tokio::sync::{mpsc, watch};
 use transport::{Endpoint, EndpointConfig, Identity, NodeName, PeerAddress, RevocationPaths};
@@ -82,7 +82,7 @@ impl Replica {
         let peers = peers(&config, &name, &clock)?;
         let options = options(&config, &name, peers.hello().incarnation)?;
         let keys = Arc::new(ReadMostly::new(keys));
-        let (log, snapshots) = open_log(folder, &config, &keys, &options, &clock).await.unzip();
+        let (log, shards) = open_log(folder, &config, &keys, &options, &clock).await.unzip();
         let started = Endpoint::start_parallel(
             endpoint_config(&config, identity, revocation, &peers),
             READERS,
@@ -91,7 +91,7 @@ impl Replica {
         let (membership_events, received) =
             (!cluster.is_fixed()).then(|| mpsc::channel(EVENTS_MAX)).unzip();
         let start = peers.hello().incarnation.0;
-        let loaded = log.as_ref().map(|log| log.control.clone()).zip(snapshots);
+        let loaded = log.as_ref().map(|log| log.control.clone()).zip(shards);
         let driver = Arc::new(Driver::new(
             options,
             peers,
@@ -169,7 +169,7 @@ async fn open_log(
     keys: &Arc<ReadMostly<TokenKeys>>,
     options: &Options,
     clock: &Clock,
-) -> Option<(OpenLog, Vec<Snapshot>)> {
+) -> Option<(OpenLog, Vec<Node>)> {
     let settings = LogSettings {
         folder: folder?,
         keys: keys.clone(),

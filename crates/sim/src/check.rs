@@ -98,11 +98,11 @@ impl Simulation {
                 self.check_not_found(host, *key, &request)?;
             }
             OpenOutcome::Ended(_) => {}
-            OpenOutcome::Unavailable if self.must_serve_since(&request) => {
+            OpenOutcome::Unavailable(_) if self.must_serve_since(&request) => {
                 let detail = format!("{key:?} at n{} is unavailable in calm", host + 1);
                 return Err(Violation::new("L-SERVE", detail));
             }
-            OpenOutcome::Unavailable => {}
+            OpenOutcome::Unavailable(_) => {}
         }
         Ok(())
     }
@@ -200,7 +200,8 @@ impl Simulation {
             _ => return Ok(()),
         };
         let CommitOutcome::Done(acked) = outcome else { return Ok(()) };
-        let (asked, got) = (acked.report.asked, usize::from(acked.report.got));
+        let asked = acked.report.asked;
+        let got = usize::from(acked.report.got);
         self.check_not_fenced(request.host, got)?;
         self.note_replaced(key, request, &acked.version);
         if request.stage == Stage::Ending && request.is_late {
@@ -220,7 +221,8 @@ impl Simulation {
             return Err(Violation::new("L-SERVE", detail));
         }
         let moved = request.given_up != self.oracle.given_up;
-        let (host, crashed) = (request.host, request.crashes != self.oracle.crashes);
+        let host = request.host;
+        let crashed = request.crashes != self.oracle.crashes;
         if !crashed && !moved {
             let end = ends && acked.version.is_empty();
             let since = if end { 0 } else { request.began_us };
@@ -365,7 +367,8 @@ impl Simulation {
     fn check_outboxes(&self) -> Result<(), Violation> {
         for (a, host) in self.hosts.iter().enumerate() {
             let Some(process) = &host.process else { continue };
-            let (node, incarnation) = (&process.node, process.incarnation);
+            let node = &process.node;
+            let incarnation = process.incarnation;
             let mut peers = Vec::new();
             for (b, other) in self.hosts.iter().enumerate().filter(|(b, _)| *b != a) {
                 let Some(peer) = &other.process else { continue };
@@ -438,7 +441,8 @@ impl Simulation {
             return Err(Violation::new("I-PHANTOM", format!("{} was never created", at())));
         };
         if expected.attributes != copy.attributes {
-            let (held, expected) = (&copy.attributes, &expected.attributes);
+            let held = &copy.attributes;
+            let expected = &expected.attributes;
             let detail = format!("{}: {held:?}, expected {expected:?}", at());
             return Err(Violation::new("I-COV", detail));
         }

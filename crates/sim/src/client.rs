@@ -230,7 +230,7 @@ impl Simulation {
                 browser.forget(request.key());
                 self.done(id);
             }
-            OpenOutcome::Unavailable => {
+            OpenOutcome::Unavailable(_) => {
                 self.note_refused(id);
                 self.done(id);
             }
@@ -454,6 +454,6 @@ fn describe(opened: &OpenOutcome) -> String {
         OpenOutcome::Session { session, lost } => format!("at {:?} lost {lost:?}", session.version),
         OpenOutcome::Ended(tombstone) => format!("{tombstone:?}"),
         OpenOutcome::NotFound => "not found".to_owned(),
-        OpenOutcome::Unavailable => "unavailable".to_owned(),
+        OpenOutcome::Unavailable(_) => "unavailable".to_owned(),
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use protocol::{
-    Copies, Liveness, Member, MemberName, Node, Options, Snapshot, Store, View, Zone, neighbours,
+    Copies, Liveness, Member, MemberName, Node, Options, Store, View, Zone, neighbours,
 };
 use session::{Incarnation, Slot, Time};
 
@@ -40,8 +40,8 @@ pub(crate) struct Host {
     pub(crate) name: MemberName,
     pub(crate) zone: Zone,
     pub(crate) process: Option<Process>,
-    /// The data of a removed process that is about to join again.
-    pub(crate) snapshot: Option<Snapshot>,
+    /// The shard of a removed process that is about to join again.
+    pub(crate) removed_node: Option<Node>,
     /// Since when that process is draining.
     draining: Option<u64>,
     /// Start number of a process that is not a member yet.
@@ -88,7 +88,7 @@ impl Host {
             name: name(index),
             zone: Zone::default(),
             process: None,
-            snapshot: None,
+            removed_node: None,
             draining: None,
             joining: None,
             latest: (0, 0),
@@ -144,7 +144,8 @@ impl Host {
         self.run(incarnation, view, settings, now);
         let draining = self.draining.take();
         if let Some(process) = &mut self.process {
-            (process.start, process.draining) = (start, draining);
+            process.start = start;
+            process.draining = draining;
         }
     }
 
@@ -152,8 +153,9 @@ impl Host {
     // Rule return-with-data (V11).
     pub(crate) fn rejoin(&mut self) {
         if let Some(process) = self.process.take() {
-            (self.joining, self.draining) = (Some(process.start), process.draining);
-            self.snapshot = Some(process.node.into_snapshot());
+            self.joining = Some(process.start);
+            self.draining = process.draining;
+            self.removed_node = Some(process.node);
         }
     }
 
@@ -161,14 +163,12 @@ impl Host {
         let options = Options {
             incarnation,
             name: self.name.clone(),
-            jitter_seed: settings.seed ^ incarnation.0,
+
             bytes_max: settings.bytes_max_of(usize::from(self.index)),
             ..settings.options.clone()
         };
-        let mut node = match self.snapshot.take() {
-            Some(snapshot) => Node::restore(options, view, snapshot, now),
-            None => Node::new(options, view, now),
-        };
+        let mut node = self.removed_node.take().unwrap_or_else(|| Node::before_join(options));
+        node.handle_join(incarnation, settings.seed ^ incarnation.0, view, now);
         node.store_mut().keep_journal();
         let mut liveness = Liveness::new(incarnation);
         liveness.begin_clock_check(node.view().members.len(), now);
@@ -200,14 +200,14 @@ impl Host {
     /// The data of the process on this host, as a member or about to join again.
     pub(crate) fn store(&self) -> Option<&Store> {
         let running = self.process.as_ref().map(|process| process.node.store());
-        running.or_else(|| self.snapshot.as_ref().map(Snapshot::store))
+        running.or_else(|| self.removed_node.as_ref().map(Node::store))
     }
 
     /// True if that member's process runs here, as a member or about to join again.
     pub(crate) fn runs(&self, member: &Member) -> bool {
         let start = match &self.process {
             Some(process) => Some(process.start),
-            None => self.joining.filter(|_| self.snapshot.is_some()),
+            None => self.joining.filter(|_| self.removed_node.is_some()),
         };
         self.name == member.name && start == Some(member.start)
     }

@@ -94,15 +94,17 @@ impl<const N: usize> Lockstep<N> {
 
     /// Creates a session with a lifetime of a day and an idle timeout of half an hour.
     pub fn create(&mut self, key: SessionKey, user: Option<UserName>, edits: Vec<Edit>) {
-        let (created, hard_deadline) =
-            (self.nodes[0].next_timestamp(self.now), self.now.plus(24 * 3_600_000));
+        let created = self.nodes[0].next_timestamp(self.now);
+        let hard_deadline = self.now.plus(24 * 3_600_000);
         let header = SessionHeader { created, hard_deadline, idle_ms: 30 * 60_000, user };
         self.execute(key, Lifecycle::Create(header), edits);
     }
 
     /// Executes a commit and replicates it. Panics if the commit fails.
     pub fn execute(&mut self, key: SessionKey, lifecycle: Lifecycle, edits: Vec<Edit>) {
-        let (commit, ticket, now) = (self.commit(key, lifecycle, edits), self.ticket(), self.now);
+        let commit = self.commit(key, lifecycle, edits);
+        let ticket = self.ticket();
+        let now = self.now;
         self.nodes[0].commit(ticket, commit, now.plus(1_000), now);
         self.exchange();
         let answer = std::iter::from_fn(|| self.nodes[0].poll_event())

@@ -365,8 +365,8 @@ impl Simulation {
                 return fail("I-MONO", "went back to an earlier state");
             }
         }
-        let (content, version) =
-            (StateHasher::of(&session.attributes), StateHasher::of(&session.version));
+        let content = StateHasher::of(&session.attributes);
+        let version = StateHasher::of(&session.version);
         if *record.contents.entry(version).or_insert(content) != content {
             return fail("I-DET", &format!("has other content at {:?}", session.version));
         }
@@ -429,7 +429,8 @@ impl Simulation {
         self.check_touched(host, key, session, now)?;
         let base = before.map(|seen| seen.version.clone()).unwrap_or_default();
         let delta = session.extract(key, &base);
-        let (crashes, stamp) = (self.oracle.crashes, Timestamp { hlc, incarnation });
+        let crashes = self.oracle.crashes;
+        let stamp = Timestamp { hlc, incarnation };
         let record = self.oracle.records.entry(key).or_default();
         if let Some(first) = record.written_before(&delta, stamp) {
             let detail = format!("{key:?}: {stamp:?} repeats the write of {first:?}");

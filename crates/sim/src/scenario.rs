@@ -86,7 +86,8 @@ impl Scenario {
     /// The command that repeats the run of this seed.
     #[must_use]
     pub fn command(&self, seed: u64) -> String {
-        let (views, nodes) = (name_of(&self.views), self.nodes);
+        let views = name_of(&self.views);
+        let nodes = self.nodes;
         let mut command = format!("cargo x sim --seed {seed} --mode {views} --nodes {nodes}");
         if self.faults != FaultKind::possible(self.views) {
             let faults: Vec<String> = self.faults.iter().map(name_of).collect();

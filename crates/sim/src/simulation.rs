@@ -225,7 +225,8 @@ impl Simulation {
 
     fn begin(&mut self) {
         self.trace(|simulation| format!("faults {:?}", simulation.kinds));
-        let (kinds, nodes) = (self.kinds.clone(), self.settings.nodes);
+        let kinds = self.kinds.clone();
+        let nodes = self.settings.nodes;
         let faults = if self.scenario.is_agreed() {
             let begin = match kinds.contains(&FaultKind::Join) {
                 true => self.rng.usize(1..nodes),

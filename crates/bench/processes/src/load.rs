@@ -149,7 +149,8 @@ pub(crate) fn use_sessions(
 /// Creates sessions for as long as the load lasts.
 pub(crate) fn log_in(servers: &Servers, load: Load) -> Result<Measurement> {
     let run_client = |number: usize, until: Instant| {
-        let (mut http, mut latencies) = (Client::new(), Vec::new());
+        let mut http = Client::new();
+        let mut latencies = Vec::new();
         while Instant::now() < until {
             let user = format!("user{number}-{}", fastrand::u64(..));
             http.jar = CookieJar::default();
@@ -192,7 +193,8 @@ impl Crowd {
     /// The visitors send one request each, in turns. Half of the requests write.
     pub(crate) fn visit(&self, servers: &Servers, load: Load) -> Result<Measurement> {
         let run_client = |number: usize, until: Instant| {
-            let (mut http, mut requests) = (Client::new(), 0);
+            let mut http = Client::new();
+            let mut requests = 0;
             let mut jars = self.0[number].lock();
             while Instant::now() < until {
                 http.jar = jars.pop_front().context("there are fewer visitors than clients")?;
@@ -233,9 +235,11 @@ pub(crate) fn create_sessions(servers: &Servers, count: usize) -> Result<()> {
 /// times since the responses to the writes, sorted. A write that does not arrive counts as
 /// [`CONVERGENCE_TIMEOUT`].
 pub(crate) fn propagate(servers: &Servers, length: Duration) -> Result<Vec<Duration>> {
-    let (mut http, nodes) = (Client::new(), &servers.addresses);
+    let mut http = Client::new();
+    let nodes = &servers.addresses;
     http.get_ok(nodes[0], &login_path("writer"))?;
-    let (started, mut times) = (Instant::now(), Vec::new());
+    let started = Instant::now();
+    let mut times = Vec::new();
     while started.elapsed() < length {
         let writer = fastrand::usize(..nodes.len());
         let reader = (writer + fastrand::usize(1..nodes.len())) % nodes.len();
@@ -264,7 +268,8 @@ fn run_clients<T: Send>(
     run_client: impl Fn(usize, Instant) -> Result<T> + Sync,
     finish: impl FnOnce() -> Result<()>,
 ) -> Result<(Vec<T>, Measurement)> {
-    let (barrier, run_client) = (&Barrier::new(load.clients + 1), &run_client);
+    let barrier = &Barrier::new(load.clients + 1);
+    let run_client = &run_client;
     std::thread::scope(|scope| {
         let clients: Vec<_> = (0..load.clients)
             .map(|number| {

@@ -89,7 +89,8 @@ struct Start {
 
 pub(crate) fn run(settings: &Settings) -> Result<()> {
     Kind::Redis.check_requirements()?;
-    let (folder, progress) = (tempfile::tempdir()?, Progress::new(4));
+    let folder = tempfile::tempdir()?;
+    let progress = Progress::new(4);
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     progress.step("requests");
     let requests_per_cpu_second = requests_per_cpu_second(settings, &folder.path().join("nodes"))?;
@@ -141,7 +142,8 @@ pub(crate) fn run(settings: &Settings) -> Result<()> {
 }
 
 fn requests_per_cpu_second(settings: &Settings, dir: &Path) -> Result<[f64; 2]> {
-    let (program, variable) = (NodeProgram::this()?, dir.display().to_string());
+    let program = NodeProgram::this()?;
+    let variable = dir.display().to_string();
     let without = Servers::replica_with(&program, &[], 0)?;
     let with = Servers::replica_with(&program, &[("REPLICA__PERSISTENCE__DIR", &variable)], 0)?;
     let length = Duration::try_from_secs_f64(settings.seconds).context("--seconds")?;
@@ -195,9 +197,11 @@ async fn create(node: &Replica, count: usize) -> Result<Vec<SessionId>> {
 
 /// Writes each session again, as fast as one thread can.
 async fn write_all(node: &Replica, ids: &[SessionId]) -> Result<Rewrite> {
-    let (began, mut rewrite) = (Instant::now(), Rewrite::default());
+    let began = Instant::now();
+    let mut rewrite = Rewrite::default();
     for id in std::iter::repeat_n(ids, REWRITES).flatten() {
-        let (value, started) = (text(VALUE_BYTES), Instant::now());
+        let value = text(VALUE_BYTES);
+        let started = Instant::now();
         let session = node.open(id.clone(), None).await?;
         ensure!(session.exists(), "a session is lost");
         session.set(VALUE, value)?;

@@ -16,7 +16,8 @@ pub(crate) fn start(server: SocketAddr, delay: Duration) -> Result<SocketAddr> {
     let address = listener.local_addr()?;
     std::thread::spawn(move || {
         for client in listener.incoming() {
-            let (client, server) = (client?, TcpStream::connect(server)?);
+            let client = client?;
+            let server = TcpStream::connect(server)?;
             forward(client.try_clone()?, server.try_clone()?, delay)?;
             forward(server, client, delay)?;
         }

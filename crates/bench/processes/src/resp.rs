@@ -186,7 +186,8 @@ fn writes(addresses: &[SocketAddr], replicas: Option<usize>, length: Duration) -
 /// Estimates the rate of a load if each server had a core to itself.
 fn per_cpu_second(servers: &[&Process], load: impl Fn() -> Result<f64>) -> Result<f64> {
     let cpu_times = || servers.iter().map(|server| server.cpu_time()).collect::<Result<Vec<_>>>();
-    let (before, since) = (cpu_times()?, Instant::now());
+    let before = cpu_times()?;
+    let since = Instant::now();
     let done = load()? * since.elapsed().as_secs_f64();
     let busiest = cpu_times()?.into_iter().zip(before).map(|(after, before)| after - before).max();
     Ok(done / busiest.context("no server")?.as_secs_f64())
@@ -231,6 +232,7 @@ fn report(settings: &Settings, rows: &[Row]) -> Result<()> {
         let redis = Bar { is_ours: false, ..Bar::new("Redis", *redis) };
         panels.push((*title, vec![Bar::new("the port", *port), redis]));
     }
-    let (json, svg) = (serde_json::to_value(rows)?, bars::svg(&panels)?);
+    let json = serde_json::to_value(rows)?;
+    let svg = bars::svg(&panels)?;
     settings.output.write("resp", &Results { markdown, json, svg })
 }

@@ -78,7 +78,8 @@ fn writes_per_second(replica: &Replica, threads: usize, length: Duration) -> Res
                 sessions.push(session.id().context("the session was not created")?);
             }
             start.wait();
-            let (started, mut writes) = (Instant::now(), 0_u32);
+            let started = Instant::now();
+            let mut writes = 0_u32;
             while started.elapsed() < length {
                 for id in &sessions {
                     write_as_a_request(replica, id).await?;

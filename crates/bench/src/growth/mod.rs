@@ -66,7 +66,8 @@ fn markdown((name, figures): (&str, &Figures)) -> String {
     let Figures { members, held, refused, .. } = figures;
     let rates = [figures.sticky, figures.any_node, figures.idle_heartbeats, figures.idle_repair];
     let rates = rates.map(|rate| format!("{:.1} ({:.0} B)", rate.messages, rate.bytes)).join(" | ");
-    let (mean, max) = (held.sessions_mean, held.sessions_max);
+    let mean = held.sessions_mean;
+    let max = held.sessions_max;
     format!("| {name} | {members} | {mean:.0} | {max} | {rates} | {refused} |\n")
 }
 

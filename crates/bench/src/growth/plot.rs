@@ -86,7 +86,8 @@ fn draw(area: &DrawingArea<SVGBackend<'_>, Shift>, title: &str, lines: &[Line]) 
         let values = || lines.iter().flat_map(|line| &line.points).map(value);
         values().fold(f64::INFINITY, f64::min)..values().fold(0.0, f64::max)
     };
-    let (members, values) = (range(|point| point.0), range(|point| point.1));
+    let members = range(|point| point.0);
+    let values = range(|point| point.1);
     let text = ("sans-serif", 12).into_font().color(&GREY);
     // Leaves space for the legend.
     let values = values.start / 1.5..values.end * 4.0;

@@ -37,7 +37,8 @@ pub struct FuzzedCluster<'a> {
 impl<'a> FuzzedCluster<'a> {
     /// Two nodes under a fixed view that have just started.
     pub fn fixed(input: &'a [u8]) -> Self {
-        let (net, created) = (Net::down(2, small), BTreeSet::new());
+        let net = Net::down(2, small);
+        let created = BTreeSet::new();
         let mut cluster = Self { net, is_agreed: false, input, sessions: 128, created };
         cluster.cut_all();
         (0..2).for_each(|host| cluster.join(host, false));
@@ -81,7 +82,8 @@ impl<'a> FuzzedCluster<'a> {
     }
 
     fn edit(&mut self) -> Edit {
-        let (kind, choice) = (self.byte(), self.byte());
+        let kind = self.byte();
+        let choice = self.byte();
         let name = name(["x", "y", "z"][usize::from(choice % 3)]);
         let value = bytes(usize::from(choice >> 2));
         match kind % 7 {
@@ -97,7 +99,8 @@ impl<'a> FuzzedCluster<'a> {
 
     /// A message that contradicts what its receiver knows.
     fn forged(&mut self) -> Message {
-        let (number, key) = (u64::from(self.byte()), self.key());
+        let number = u64::from(self.byte());
+        let key = self.key();
         match self.byte() % 10 {
             0 => Message::Ack { batch: number, refused: vec![(key, DeltaRefusal::Expired)] },
             1 => {
@@ -110,7 +113,8 @@ impl<'a> FuzzedCluster<'a> {
             5 => Message::Same { round: number },
             6 => Message::Compared { round: number },
             7 => {
-                let (slot, entries) = (key.slot(), vec![(key, u64::from(self.byte()))]);
+                let slot = key.slot();
+                let entries = vec![(key, u64::from(self.byte()))];
                 Message::List { round: number, slot, after: None, entries, more: number > 99 }
             }
             8 => {
@@ -162,7 +166,8 @@ impl<'a> FuzzedCluster<'a> {
             8..=11 => self.commit(target),
             12 => self.open(target),
             13 => {
-                let (byte, hosts) = (self.byte(), self.net.hosts.len());
+                let byte = self.byte();
+                let hosts = self.net.hosts.len();
                 let peer = (target + 1 + usize::from(byte >> 7) % (hosts - 1)) % hosts;
                 self.set_host_reachable(target, peer, !byte.is_multiple_of(4));
             }
@@ -174,7 +179,8 @@ impl<'a> FuzzedCluster<'a> {
                 });
             }
             14 => {
-                let (from, message) = ((target + 1) % self.net.hosts.len(), self.forged());
+                let from = (target + 1) % self.net.hosts.len();
+                let message = self.forged();
                 if self.net.runs(from) && self.net.runs(target) {
                     self.net.inject(from, target, message);
                 }
@@ -192,7 +198,8 @@ impl<'a> FuzzedCluster<'a> {
                 self.join(target, has_data);
             }
             1 => {
-                let (gone, is_noticed) = (self.incarnation(target), self.byte() & 1 == 0);
+                let gone = self.incarnation(target);
+                let is_noticed = self.byte() & 1 == 0;
                 self.net.crash(target);
                 for host in (0..3).filter(|_| is_noticed) {
                     gone.into_iter().for_each(|gone| self.set_reachable(host, gone, false));
@@ -211,7 +218,8 @@ impl<'a> FuzzedCluster<'a> {
                 let _ = self.net.decide(MembershipCommand::Resize { copies });
             }
             5 => {
-                let (back, views) = (usize::from(self.byte()), &self.net.membership().views);
+                let back = usize::from(self.byte());
+                let views = &self.net.membership().views;
                 let view = views[views.len() - 1 - back % views.len()].clone();
                 self.deliver_view(target, Some(view));
             }
@@ -276,7 +284,8 @@ impl<'a> FuzzedCluster<'a> {
     }
 
     fn commit(&mut self, target: usize) {
-        let (key, kind) = (self.key(), self.byte());
+        let key = self.key();
+        let kind = self.byte();
         let life_ms = if kind % 4 == 1 { u64::from(self.byte()) * 10_000 } else { 0 };
         let edits = (0..self.byte() % 4).map(|_| self.edit()).collect();
         let level = [Ack::Local, Ack::One, Ack::Quorum, Ack::All][usize::from(self.byte() & 3)];
@@ -300,7 +309,8 @@ impl<'a> FuzzedCluster<'a> {
 
     /// A request opens a session, perhaps with the version last seen at another node.
     fn open(&mut self, target: usize) {
-        let (key, byte) = (self.key(), self.byte());
+        let key = self.key();
+        let byte = self.byte();
         let seen_at = usize::from(byte & 1 | byte >> 1 & 2) % self.net.hosts.len();
         if self.net.runs(target) {
             let has_token = byte & 2 == 2 && self.net.runs(seen_at);

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use session::{Incarnation, SKEW_MS_MAX, Time};
 
-use super::former::FormerMembers;
+use super::departed::DepartedMembers;
 use crate::event::{CommitOutcome, Event, Ticket};
 use crate::limits::{
     FORWARD_HOLD_MS, FORWARD_RETRY_MS, FORWARDED_COMMITS_MAX, FORWARDED_COMMITS_PER_PEER_MAX,
 };
-use crate::membership::View;
+use crate::membership::{Member, MemberName, View};
 use crate::message::{Commit, Lifecycle};
 use crate::retry_budget::backoff_ms;
 use crate::rules::{Rule, Rules};
@@ -133,7 +133,7 @@ pub(crate) struct ForwardedCommits {
     outgoing: BTreeMap<u64, OutgoingCommit>,
     next: u64,
     /// The fields below name each peer by its first incarnation here.
-    former: FormerMembers,
+    departed: DepartedMembers,
     incoming: BTreeMap<(Incarnation, u64), IncomingCommit>,
     /// Number of `incoming` commits of each peer that has any.
     incoming_per_peer: BTreeMap<Incarnation, usize>,
@@ -223,7 +223,7 @@ impl ForwardedCommits {
         number: u64,
         deadline: Time,
     ) -> ForwardState {
-        let from = self.former.first(from);
+        let from = self.departed.first(from);
         if let Some(known) = self.incoming.get(&(from, number)) {
             return match &known.answer {
                 Some(answer) => ForwardState::Answered(answer.clone()),
@@ -250,7 +250,10 @@ impl ForwardedCommits {
     /// The latest time for an answer that should arrive before its sender stops waiting.
     pub(crate) fn answer_by(&self, from: Incarnation, number: u64) -> Option<Time> {
         Some(
-            self.incoming.get(&(self.former.first(from), number))?.deadline.minus(FORWARD_RETRY_MS),
+            self.incoming
+                .get(&(self.departed.first(from), number))?
+                .deadline
+                .minus(FORWARD_RETRY_MS),
         )
     }
 
@@ -269,14 +272,14 @@ impl ForwardedCommits {
         number: u64,
         answer: &Option<CommitOutcome>,
     ) {
-        if let Some(known) = self.incoming.get_mut(&(self.former.first(from), number)) {
+        if let Some(known) = self.incoming.get_mut(&(self.departed.first(from), number)) {
             known.answer = Some(answer.clone());
         }
     }
 
     /// Forgets commits whose sender no longer waits.
     pub(crate) fn handle_tick(&mut self, now: Time) {
-        for peer in self.former.expire(now) {
+        for peer in self.departed.expire(now) {
             self.forget(peer);
         }
         while let Some(&(expiry, from, number)) = self.expiries.first() {
@@ -302,10 +305,10 @@ impl ForwardedCommits {
             return members.filter(|it| !view.contains(*it)).for_each(|gone| self.forget(gone));
         }
         if !rules.off(Rule::ForwardsRemembered) {
-            self.former.follow(earlier, view, now);
+            self.departed.follow(earlier, view, now);
         }
         for target in self.outgoing.values_mut().filter_map(|outgoing| outgoing.target.as_mut()) {
-            *target = self.former.successor(*target, view).unwrap_or(*target);
+            *target = self.departed.successor(*target, view).unwrap_or(*target);
         }
         // Targets that moved earlier have ignored the messages of this process.
         if earlier.generation != view.generation {
@@ -315,15 +318,33 @@ impl ForwardedCommits {
 
     /// True if a target that is not in the view may join again, and then tell the outcome.
     pub(crate) fn may_return(&self, target: Incarnation) -> bool {
-        self.former.may_return(target)
+        self.departed.may_return(target)
     }
 
-    /// This process is a member again. Its connections get their time to come up.
-    pub(crate) fn resume(&mut self, now: Time) {
+    /// The process `name`, last a member of `earlier`, is a member of `view`. Its connections get
+    /// their time to come up. Returns the answers to the commits that must not be repeated: a
+    /// target that takes this process for another one would execute them again.
+    // Rule requests-outlast-removal (V15).
+    pub(crate) fn resume(
+        &mut self,
+        name: &MemberName,
+        earlier: &View,
+        view: &View,
+        now: Time,
+    ) -> Vec<Event> {
         for outgoing in self.outgoing.values_mut() {
             outgoing.began = now;
             outgoing.probed_at = None;
         }
+        let is_self = |member: &&Member| member.name == *name;
+        let own = earlier.members.iter().find(is_self).zip(view.members.iter().find(is_self));
+        let is_recognised = own.is_some_and(|(before, after)| before.continues_as(after));
+        self.give_up(|outgoing| {
+            let is_target = |member: &&Member| member.incarnation == outgoing.target;
+            let target = earlier.members.iter().find(is_target);
+            outgoing.target.is_some()
+                && (!is_recognised || target.is_some_and(|it| !it.remembers_forwards()))
+        })
     }
 
     /// Removes the outgoing commits that `is_over` selects, and returns their answers.

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use session::{EndReason, Incarnation, SessionKey, Time, Timestamp, VersionVector};
 use smallvec::SmallVec;
 
-use crate::commit::Quorum;
-use crate::event::{Ack, AckReport, CommitOutcome, CommitReceipt, Ticket};
+use super::quorum::Quorum;
+use crate::ack::{Ack, AckReport};
+use crate::event::{CommitOutcome, CommitReceipt, Ticket};
 use crate::limits::PENDING_COMMITS_MAX;
 use crate::rules::{Rule, Rules};
 

@@ -2,7 +2,8 @@
 
 use session::{Incarnation, SessionKey};
 
-use crate::event::{Ack, AckReport};
+use crate::ack::{Ack, AckReport};
+use crate::cluster::Cluster;
 use crate::membership::Placement;
 use crate::rules::{Rule, Rules};
 
@@ -26,7 +27,12 @@ pub(crate) struct AckProgress {
     pub(crate) is_complete: bool,
 }
 
-impl Quorum<'_> {
+impl<'a> Quorum<'a> {
+    pub(crate) const fn of(cluster: &'a Cluster) -> Self {
+        let Cluster { ref placement, ref view, local, rules, .. } = *cluster;
+        Self { placement, local, epoch: view.epoch, rules }
+    }
+
     /// Progress of a write to `key`. `acks` lists the processes that have it, each with the epoch
     /// of its acknowledgement.
     ///
@@ -47,12 +53,14 @@ impl Quorum<'_> {
                 .then_some(*incarnation)
         };
         let acks = acks.iter().filter_map(counts);
-        let (placement, slot) = (self.placement, key.slot());
+        let placement = self.placement;
+        let slot = key.slot();
         let layouts = placement.layouts(slot);
         let newest_only = self.rules.off(Rule::EachLayout)
             || (self.rules.off(Rule::OneEachLayout) && level == Ack::One);
         let first = if newest_only { layouts.saturating_sub(1) } else { 0 };
-        let (mut most_asked, mut least_got) = (0, None);
+        let mut most_asked = 0;
+        let mut least_got = None;
         let mut newest = (0, 0);
         for age in first..layouts {
             let is_owner = placement.is_owner_in(age, slot, self.local);

@@ -2,24 +2,23 @@
 
 use session::EndReason;
 
-use crate::event::Ack;
+use crate::ack::Ack;
+use crate::cluster::Cluster;
 use crate::message::{Commit, Lifecycle};
-use crate::node::Node;
-use crate::persistence::is_exchange;
+use crate::options::Options;
+use crate::users::is_exchange;
 
+/// The level below which this commit fails.
 // Rule required-acks (C2).
-impl Node {
-    /// The level below which this commit fails.
-    pub(super) fn required_level(&self, commit: &Commit) -> Ack {
-        let level = self.options.required_ack.min(commit.level);
-        if level == Ack::Local || is_exempt(commit) { Ack::Local } else { level }
-    }
+pub(crate) fn required_level(options: &Options, commit: &Commit) -> Ack {
+    let level = options.required_ack.min(commit.level);
+    if level == Ack::Local || is_exempt(commit) { Ack::Local } else { level }
+}
 
-    /// True if the commit needs an acknowledgement, and no other member owns its session.
-    pub(super) fn lacks_other_owner(&self, commit: &Commit) -> bool {
-        self.required_level(commit) != Ack::Local
-            && !self.placement.owners(commit.key.slot()).any(|owner| self.peers.contains(&owner))
-    }
+/// True if the commit needs an acknowledgement, and no other member owns its session.
+pub(crate) fn lacks_other_owner(cluster: &Cluster, options: &Options, commit: &Commit) -> bool {
+    required_level(options, commit) != Ack::Local
+        && !cluster.placement.owners(commit.key.slot()).any(|owner| cluster.is_peer(owner))
 }
 
 /// True if a failure would do more harm than the loss of the commit. The client would keep an id or

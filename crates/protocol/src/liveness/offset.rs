@@ -36,7 +36,10 @@ impl Offset {
 pub(super) fn offset(t1: Time, t2: Time, t3: Time, t4: Time) -> Option<Offset> {
     // A peer may send any numbers. Within these bounds, no sum of four of them overflows.
     let signed = |time: Time| i64::try_from(time.0).ok().filter(|ms| *ms < 1 << 60);
-    let (t1, t2, t3, t4) = (signed(t1)?, signed(t2)?, signed(t3)?, signed(t4)?);
+    let t1 = signed(t1)?;
+    let t2 = signed(t2)?;
+    let t3 = signed(t3)?;
+    let t4 = signed(t4)?;
     let round_trip = (t4 - t1) - (t3 - t2);
     let ahead_ms = ((t2 - t1) + (t3 - t4)) / 2;
     let error_ms = round_trip.unsigned_abs().div_ceil(2);

@@ -237,6 +237,11 @@ impl Placement {
         &self.slots[usize::from(slot.number() - self.first_slot)]
     }
 
+    /// True if the slot belongs to this shard.
+    pub(crate) fn holds(&self, slot: Slot) -> bool {
+        usize::from(slot.number().wrapping_sub(self.first_slot)) < self.slots.len()
+    }
+
     /// The slots of this shard.
     pub(crate) fn slots(&self) -> impl Iterator<Item = Slot> + use<> {
         let count = u16::try_from(self.slots.len()).unwrap_or(u16::MAX);

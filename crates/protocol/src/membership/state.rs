@@ -100,7 +100,9 @@ impl MembershipState {
             }
             _ if !begun => return Err(CommandError::WrongPhase),
             MembershipCommand::Join { name, address, zone, start, version } => {
-                let (name, address, zone) = (name.clone(), address.clone(), zone.clone());
+                let name = name.clone();
+                let address = address.clone();
+                let zone = zone.clone();
                 let member = Member {
                     name,
                     incarnation: Some(Incarnation(index)),

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use session::{Incarnation, Slot};
 use smol_str::SmolStr;
 
-use crate::wire::WIRE_VERSION;
+use crate::wire_version::{MERGE_VERSION, WIRE_VERSION};
 
 /// Name of a member, from its certificate; stable across restarts. Writes are identified by
 /// [`Incarnation`], not by name.
@@ -76,7 +76,8 @@ impl Member {
     /// A member that has not been heard of, without a zone.
     #[must_use]
     pub fn without_process(name: MemberName) -> Self {
-        let (address, zone) = (SmolStr::default(), Zone::default());
+        let address = SmolStr::default();
+        let zone = Zone::default();
         Self {
             name,
             incarnation: None,
@@ -92,7 +93,7 @@ impl Member {
     /// the sender's.
     // Rule requests-outlast-removal (V15).
     pub(crate) const fn remembers_forwards(&self) -> bool {
-        self.version >= super::MERGE_VERSION
+        self.version >= MERGE_VERSION
     }
 
     /// True if `later` is the same process, and continues the forwarded commits of this member.
@@ -163,7 +164,9 @@ impl View {
         members.sort_by(|a, b| a.name.cmp(&b.name));
         members.dedup_by(|a, b| a.name == b.name);
         let layouts = vec![Layout { epoch: 1, copies, members: members.clone() }];
-        let (losses, absent, protocol) = (BTreeMap::new(), Vec::new(), WIRE_VERSION);
+        let losses = BTreeMap::new();
+        let absent = Vec::new();
+        let protocol = WIRE_VERSION;
         Self { generation: 0, epoch: 1, members, layouts, losses, absent, protocol }
     }
 

@@ -15,9 +15,8 @@ mod history;
 mod own_log;
 mod processes;
 mod report;
-mod restore;
+
 mod stop;
-mod unsynced;
 
 use serde::{Deserialize, Serialize};
 use session::{Delta, SessionKey};
@@ -27,7 +26,6 @@ pub use own_log::{FoundLog, ListId, LogSummary, Observed, OwnLog, RestorePolicy,
 pub use processes::{KnownProcesses, ProcessList, Processes};
 pub use report::{LogReport, LogState, LogStatus, Unrestored};
 use stop::Stop;
-pub(crate) use unsynced::{Unsynced, is_exchange};
 
 /// The state of one key. The last record of a key in a log is the one that counts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -8,13 +8,14 @@ use session::{
 };
 
 use crate::commit::Requester;
-use crate::event::Ticket;
+use crate::doubt::Doubt;
+use crate::event::{CommitOutcome, Event, OpenOutcome, Ticket};
 use crate::limits::{
     FETCH_RETRY_MS, HEDGE_AFTER_MS_MIN, PENDING_READS_FOR_PEERS_MAX, PENDING_READS_MAX,
     PENDING_READS_PER_PEER_MAX,
 };
 use crate::message::Commit;
-use crate::read::{KeyRange, RangePage};
+use crate::range::{KeyRange, RangePage};
 use crate::retry_budget::backoff_ms;
 
 /// What to do once the copy is good enough.
@@ -85,6 +86,19 @@ impl PendingRead {
         }
     }
 
+    /// The read that gets a copy new enough for these edits.
+    pub(crate) fn for_commit(
+        requester: Requester,
+        commit: Commit,
+        now: Time,
+        deadline: Time,
+    ) -> Self {
+        let key = commit.key;
+        let context = commit.context.clone();
+        let purpose = Purpose::Commit(requester, Box::new(commit));
+        Self::new(key, purpose, context, Some(Time(u64::MAX)), now, deadline)
+    }
+
     /// The peer on whose behalf this read waits; `None` for a request of this process.
     pub(crate) fn peer(&self) -> Option<Incarnation> {
         match &self.purpose {
@@ -148,6 +162,16 @@ impl PendingRead {
     /// True if `peer` has answered as a synced owner.
     pub(crate) fn is_confirmed_by(&self, peer: Incarnation) -> bool {
         self.asked.get(&peer).is_some_and(|asked| asked.answered == Some(true))
+    }
+
+    /// True if the read concerns one user, and a synced owner has sent a session. As for a single
+    /// session, newcomers need not be asked then.
+    pub(crate) fn has_found_user(&self) -> bool {
+        let Purpose::Range(_, range) = &self.purpose else { return false };
+        let has_some = |(from, page): (&Incarnation, &RangePage)| {
+            self.is_confirmed_by(*from) && !page.sessions.is_empty()
+        };
+        range.first.prefix() == range.last.prefix() && self.pages.iter().any(has_some)
     }
 
     /// True if a synced owner has answered.
@@ -248,6 +272,24 @@ impl PendingReads {
         let counted = self.for_peers.remove(&peer).unwrap_or(0);
         debug_assert_eq!(counted, requests.len(), "for_peers counts the reads of each peer");
         requests
+    }
+
+    /// Removes the reads whose deadline has passed while this process is not a member, and returns
+    /// their answers.
+    pub(crate) fn give_up(&mut self, now: Time) -> Vec<Event> {
+        let mut over = self.numbers();
+        over.retain(|number| self.waiting[number].deadline <= now);
+        let answer = |read: PendingRead| match read.purpose {
+            Purpose::Open(ticket) => {
+                Some(Event::Opened(ticket, OpenOutcome::Unavailable(Doubt::Joining)))
+            }
+            Purpose::Range(ticket, _) => Some(Event::RangeRead(ticket, None)),
+            Purpose::Commit(Requester::Local(ticket), _) => {
+                Some(Event::Committed(ticket, CommitOutcome::Unavailable))
+            }
+            Purpose::Commit(Requester::Peer(..), _) => None,
+        };
+        over.into_iter().filter_map(|number| self.remove(number)).filter_map(answer).collect()
     }
 
     /// This process is a member again. Its connections get their time to come up.

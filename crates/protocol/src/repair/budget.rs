@@ -1,4 +1,4 @@
-//! Token bucket that limits what repair sends (rule B4).
+//! Limits the bytes per second that repair sends (rule B4).
 
 use session::Time;
 
@@ -12,7 +12,7 @@ pub(crate) struct ByteBudget {
 }
 
 impl ByteBudget {
-    /// A full bucket of `per_second` bytes.
+    /// A full budget of `per_second` bytes.
     pub(crate) fn new(per_second: u64, now: Time) -> Self {
         Self { per_second, available: i64::try_from(per_second).unwrap_or(i64::MAX), filled: now }
     }

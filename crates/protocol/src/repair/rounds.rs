@@ -358,7 +358,8 @@ impl Repair {
     pub(crate) fn order_slots<T>(&self, peer: Incarnation, slots: &mut [T]) {
         let position = self.peers.keys().take_while(|other| **other < peer).count();
         let start_of = |part: usize| part * slots.len() / self.peers.len().max(1);
-        let (start, end) = (start_of(position), start_of(position + 1).min(slots.len()));
+        let start = start_of(position);
+        let end = start_of(position + 1).min(slots.len());
         slots.rotate_left(start);
         slots[end - start..].reverse();
     }

@@ -17,8 +17,8 @@ use session::{
     SessionKey, Slot, Time, Tombstone, VersionVector,
 };
 
+use crate::registers::{MADE_FROM, REFRESH_TOKEN};
 use crate::rules::{Rule, Rules};
-use crate::users::{MADE_FROM, REFRESH_TOKEN};
 pub use digest::Digest;
 use entry::{Due, Entry, memory_of};
 pub(crate) use journal::Journal;
@@ -340,7 +340,8 @@ impl Store {
         let hash = |session: &Session| {
             digest::of_state(self.seed, self.rules, key, StateRef::Alive(session))
         };
-        let (old, bytes) = (hash(&entry.session), memory_of(&entry.session));
+        let old = hash(&entry.session);
+        let bytes = memory_of(&entry.session);
         entry.session.merge_unchecked(change);
         debug_assert!(entry.session.last_access >= change.last_access, "a merge is a join");
         let change = old.toggle(hash(&entry.session));

@@ -88,14 +88,14 @@ impl Store {
         dropped
     }
 
-    /// The same copies for a new incarnation, under which nothing has been written yet.
+    /// This process has a new incarnation, under which nothing has been written yet.
     // Rule return-with-data (V11).
-    pub(crate) fn for_new_incarnation(mut self) -> Self {
+    pub(crate) fn forget_editions(&mut self) {
         for slot in &mut self.slots {
-            (slot.forgotten, slot.edition) = (HybridTime(0), 0);
+            slot.forgotten = HybridTime(0);
+            slot.edition = 0;
             slot.editions.clear();
         }
-        self
     }
 
     /// Digest of all data.
@@ -221,7 +221,7 @@ mod tests {
         store.apply(whole(&session(1, later.plus(9_000)), key(0, 3)), later.plus(9_000));
         assert_eq!(edition(&store, key(0, 3)), 0);
         assert_eq!(edition(&store, key(1, 0)), 1, "another slot is not affected");
-        let store = store.for_new_incarnation();
+        store.forget_editions();
         assert_eq!(edition(&store, key(0, 0)), 0, "a new incarnation starts at edition 0");
     }
 

@@ -81,7 +81,8 @@ impl Tombstones {
 
     /// Removes and returns up to `max` tombstones with a deadline before `time`.
     pub(super) fn remove_before(&mut self, time: Time, max: usize) -> Vec<(SessionKey, Tombstone)> {
-        let (mut removed, mut earliest) = (Vec::new(), None::<Time>);
+        let mut removed = Vec::new();
+        let mut earliest = None::<Time>;
         self.list.retain(|packed| {
             let tombstone = packed.tombstone();
             if tombstone.deadline < time && removed.len() < max {

@@ -3,14 +3,7 @@
 use session::{Edit, Session, Time};
 
 use crate::message::Commit;
-
-/// Name of the register whose first eight bytes, big-endian, are a time from which the application
-/// ignores the session and all its earlier states.
-pub const EXPIRES_AT: &str = "replica.expires-at";
-
-/// Name of the register that makes a creation fail if the user has a live session. It needs wire
-/// version 5: older nodes ignore it.
-pub const SOLE: &str = "replica.sole";
+use crate::registers::{EXPIRES_AT, SOLE};
 
 /// The time in the register [`EXPIRES_AT`].
 pub(crate) fn expires_at(session: &Session) -> Option<Time> {

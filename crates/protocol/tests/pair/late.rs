@@ -1,7 +1,9 @@
 //! Messages that arrive after several view changes: they may refer to an ownership that is over.
 
 use protocol::limits::NEWCOMER_MS;
-use protocol::{Ack, AckReport, Commit, CommitOutcome, Envelope, Message, OpenOutcome, Ticket};
+use protocol::{
+    Ack, AckReport, Commit, CommitOutcome, Doubt, Envelope, Message, OpenOutcome, Ticket,
+};
 use session::{HybridTime, Incarnation, SessionKey, Time, Timestamp, VersionVector};
 
 use crate::support::membership::few_shards;
@@ -169,7 +171,11 @@ fn a_session_is_not_denied_without_the_writer_that_the_token_names() {
     assert!(matches!(net.opened(1, ticket), OpenOutcome::Session { .. }));
     net.cut(1, 2);
     net.run_ms(3_000);
-    assert_eq!(net.open(1, key, Some(seen)), OpenOutcome::Unavailable, "c is silent");
+    assert_eq!(
+        net.open(1, key, Some(seen)),
+        OpenOutcome::Unavailable(Doubt::SilentMember),
+        "c is silent"
+    );
     net.reconnect();
     net.calm();
 }
@@ -232,7 +238,7 @@ fn a_writer_unknown_for_long_is_not_waited_for() {
         VersionVector::from(Timestamp { hlc: HybridTime::at(at), incarnation: Incarnation(999) })
     };
     let just_now = unknown(net.now.minus(NEWCOMER_MS - 10_000));
-    assert_eq!(net.open(1, key(1), Some(just_now)), OpenOutcome::Unavailable);
+    assert_eq!(net.open(1, key(1), Some(just_now)), OpenOutcome::Unavailable(Doubt::NoAnswer));
     let long_ago = unknown(net.now.minus(NEWCOMER_MS));
     assert_eq!(net.open(1, key(1), Some(long_ago.clone())), OpenOutcome::NotFound);
     net.create(0, key(1));
@@ -247,7 +253,7 @@ fn a_writer_unknown_for_long_is_not_waited_for() {
     net.run_ms(600);
     assert_eq!(
         net.open(1, key(2), Some(long_ago)),
-        OpenOutcome::Unavailable,
+        OpenOutcome::Unavailable(Doubt::NoAnswer),
         "b's view is too old"
     );
 }

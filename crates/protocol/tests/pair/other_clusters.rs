@@ -1,7 +1,7 @@
 //! Sessions that no member has, but another cluster may.
 
 use protocol::limits::{EPOCHS_AHEAD_MAX, RETURN_WITHIN_MS};
-use protocol::{Ack, CommandError, Commit, CommitOutcome, MembershipCommand, OpenOutcome};
+use protocol::{Ack, CommandError, Commit, CommitOutcome, Doubt, MembershipCommand, OpenOutcome};
 use session::{HybridTime, Incarnation, Timestamp, VersionVector};
 
 use crate::support::{Net, is_repair, key};
@@ -26,7 +26,11 @@ fn bound_epochs_ahead_max() {
     let ticket = net.ask_open(0, key(1), Some(written_ahead(&net, EPOCHS_AHEAD_MAX)));
     assert_eq!(net.hosts[0].opened.get(&ticket), Some(&OpenOutcome::NotFound));
     let near = written_ahead(&net, EPOCHS_AHEAD_MAX - 1);
-    assert_eq!(net.open(0, key(1), Some(near)), OpenOutcome::Unavailable, "it may have joined");
+    assert_eq!(
+        net.open(0, key(1), Some(near)),
+        OpenOutcome::Unavailable(Doubt::NoAnswer),
+        "it may have joined"
+    );
 }
 
 /// Tests rule unknown-is-not-absent (V16).
@@ -35,7 +39,10 @@ fn a_session_is_not_denied_while_another_cluster_may_hold_it() {
     let mut net = Net::agreed(3, 2, 0);
     let seen = written_ahead(&net, EPOCHS_AHEAD_MAX);
     see_other_cluster(&mut net, 1_000);
-    assert_eq!(net.open(0, key(1), Some(seen.clone())), OpenOutcome::Unavailable);
+    assert_eq!(
+        net.open(0, key(1), Some(seen.clone())),
+        OpenOutcome::Unavailable(Doubt::OtherCluster)
+    );
     assert_eq!(net.open(0, key(1), None), OpenOutcome::NotFound, "nothing shows that it exists");
     net.run_ms(1_000);
     assert_eq!(net.open(0, key(1), Some(seen)), OpenOutcome::NotFound);
@@ -48,7 +55,10 @@ fn a_write_is_not_lost_while_another_cluster_may_hold_it() {
     net.create(0, key(1));
     let seen = written_ahead(&net, EPOCHS_AHEAD_MAX);
     see_other_cluster(&mut net, 1_000);
-    assert_eq!(net.open(0, key(1), Some(seen.clone())), OpenOutcome::Unavailable);
+    assert_eq!(
+        net.open(0, key(1), Some(seen.clone())),
+        OpenOutcome::Unavailable(Doubt::OtherCluster)
+    );
     net.run_ms(1_000);
     let opened = net.open(0, key(1), Some(seen.clone()));
     assert!(matches!(opened, OpenOutcome::Session { lost, .. } if lost == seen));

@@ -2,7 +2,7 @@
 
 use protocol::limits::{COMPANIONS_MS, FORWARD_HOLD_MS, TICK_MS};
 use protocol::{
-    Ack, Commit, CommitOutcome, Event, MembershipCommand, Message, OpenOutcome, Ticket, View,
+    Ack, Commit, CommitOutcome, Doubt, Event, MembershipCommand, Message, OpenOutcome, Ticket, View,
 };
 use session::{Edit, SessionKey, VersionVector};
 
@@ -175,14 +175,18 @@ fn requests_fail_at_their_deadline_if_the_process_does_not_return() {
     net.remove(net.incarnation(2));
     let unsent = net.ask(2, net.edits(0, key, Vec::new()));
     let read = net.ask_open(2, key, None);
-    let mut snapshot = net.node(2).clone().into_snapshot();
-    assert_eq!(snapshot.expire_requests(net.now), []);
+    let mut node = net.node(2).clone();
+    let mut events_at = |now| {
+        node.handle_tick(now);
+        Vec::from_iter(std::iter::from_fn(|| node.poll_event()))
+    };
+    assert_eq!(events_at(net.now), []);
     let answers = [
         Event::Committed(sent, CommitOutcome::Unknown),
         Event::Committed(unsent, CommitOutcome::Unavailable),
-        Event::Opened(read, OpenOutcome::Unavailable),
+        Event::Opened(read, OpenOutcome::Unavailable(Doubt::Joining)),
     ];
-    assert_eq!(snapshot.expire_requests(net.now.plus(REQUEST_MS)), answers);
+    assert_eq!(events_at(net.now.plus(REQUEST_MS)), answers);
 }
 
 /// Host 2 has moved to the next generation. Host 0, with the only copy of a session, has not yet.
@@ -211,7 +215,7 @@ fn a_read_waits_for_the_rest_of_the_previous_cluster() {
 fn bound_companions_ms() {
     let (mut net, key, seen) = with_late_companion();
     let began = net.now;
-    assert_eq!(net.open(2, key, Some(seen)), OpenOutcome::Unavailable);
+    assert_eq!(net.open(2, key, Some(seen)), OpenOutcome::Unavailable(Doubt::Companions));
     assert!(net.now.since(began).abs_diff(COMPANIONS_MS) <= TICK_MS);
 }
 

@@ -1,6 +1,6 @@
 //! Removal of members together with their data: only what is lost is reported as lost.
 
-use protocol::{Ack, CommitOutcome, MembershipCommand, Message, OpenOutcome, View};
+use protocol::{Ack, CommitOutcome, Doubt, MembershipCommand, Message, OpenOutcome, View};
 
 use super::views::{fill, holders, is_authoritative_for_all, keys};
 use crate::support::{Net, is_repair, key, set};
@@ -22,7 +22,7 @@ fn the_removal_of_the_last_owner_is_reported() {
         assert!(net.node(host).counters().losses_accepted > 0);
         assert_eq!(
             net.open(host, key, Some(seen.clone())),
-            OpenOutcome::Unavailable,
+            OpenOutcome::Unavailable(Doubt::AbsentMember),
             "a may return"
         );
     }
@@ -43,7 +43,11 @@ fn a_write_that_a_removed_owner_took_with_it_is_reported_as_lost() {
     net.crash(0);
     net.run_ms(3_000);
     net.lose_nothing();
-    assert_eq!(net.open(2, key, Some(seen.clone())), OpenOutcome::Unavailable, "a may come back");
+    assert_eq!(
+        net.open(2, key, Some(seen.clone())),
+        OpenOutcome::Unavailable(Doubt::SilentMember),
+        "a may come back"
+    );
     net.remove(a);
     net.settle();
     for host in [1, 2] {
@@ -67,7 +71,7 @@ fn a_removed_process_is_ignored() {
     let ticket = net.ask_save(2, key(1), Ack::Local, vec![set("register", "x")]);
     let outcome = net.outcome(2, ticket);
     assert!(matches!(outcome, CommitOutcome::Unknown | CommitOutcome::Unavailable), "{outcome:?}");
-    assert_eq!(net.open(2, key(2), None), OpenOutcome::Unavailable);
+    assert_eq!(net.open(2, key(2), None), OpenOutcome::Unavailable(Doubt::Joining));
     assert_eq!((net.version(0, key(1)), net.version(2, key(1))), (before.clone(), before));
     let later = net.view().clone();
     net.deliver_given_view(2, View { epoch: later.epoch + 1, ..later });

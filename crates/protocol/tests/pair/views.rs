@@ -2,7 +2,8 @@
 
 use protocol::limits::REPAIR_INTERVAL_MS;
 use protocol::{
-    Ack, AckReport, Commit, CommitOutcome, MembershipCommand, Message, Node, OpenOutcome, View,
+    Ack, AckReport, Commit, CommitOutcome, Doubt, MembershipCommand, Message, Node, OpenOutcome,
+    View,
 };
 use session::{Edit, SessionKey};
 
@@ -239,7 +240,11 @@ fn only_authoritative_owners_deny_a_session() {
     assert_eq!(net.open(1, key, None), OpenOutcome::NotFound, "the owner confirms it");
     net.crash(0);
     net.run_ms(3_000);
-    assert_eq!(net.open(1, key, None), OpenOutcome::Unavailable, "the owner is silent");
+    assert_eq!(
+        net.open(1, key, None),
+        OpenOutcome::Unavailable(Doubt::SilentMember),
+        "the owner is silent"
+    );
 
     let mut net = Net::agreed(2, 0, 1);
     net.create(0, self::key(1));
@@ -254,7 +259,7 @@ fn only_authoritative_owners_deny_a_session() {
     for number in [1, 2] {
         assert_eq!(
             net.open(2, self::key(number), None),
-            OpenOutcome::Unavailable,
+            OpenOutcome::Unavailable(Doubt::CatchingUp { members: 2 }),
             "c has not caught up"
         );
     }
@@ -404,7 +409,7 @@ fn a_session_without_an_owner_is_unavailable() {
     view.members.retain(|member| member.incarnation == Some(b));
     view.layouts[0].members.retain(|member| member.incarnation == Some(a));
     net.deliver_given_view(1, view);
-    assert_eq!(net.open(1, key(1), None), OpenOutcome::Unavailable);
+    assert_eq!(net.open(1, key(1), None), OpenOutcome::Unavailable(Doubt::NoAnswer));
     let ticket = net.ask_save(1, key(1), Ack::Local, vec![set("register", "x")]);
     assert_eq!(net.outcome(1, ticket), CommitOutcome::Unavailable);
 }

@@ -4,7 +4,7 @@ use std::num::NonZeroU16;
 
 use protocol::wire::WIRE_VERSION;
 use protocol::{
-    CommandError, Copies, MembershipCommand, MembershipState, Options, Rules, Snapshot, View, Zone,
+    CommandError, Copies, MembershipCommand, MembershipState, Node, Options, Rules, View, Zone,
 };
 use session::{Incarnation, SessionKey, Slot};
 
@@ -142,17 +142,17 @@ impl Net {
     pub(crate) fn rejoin(&mut self, host: usize) {
         assert!(self.hosts[host].removed, "only a removed process can rejoin");
         let node = self.hosts[host].node.take().expect("the node is running");
-        self.join_as(host, self.hosts[host].start, Some(node.into_snapshot()));
+        self.join_as(host, self.hosts[host].start, Some(node));
     }
 
-    fn join_as(&mut self, host: usize, start: u64, snapshot: Option<Snapshot>) {
+    fn join_as(&mut self, host: usize, start: u64, removed: Option<Node>) {
         let auto_deliver = std::mem::replace(&mut self.membership_mut().auto_deliver, false);
         let (name, incarnation) =
             (self.hosts[host].name.clone(), Incarnation(self.membership().index + 1));
         let (address, zone) = ("".into(), Zone::default());
         self.decide(MembershipCommand::Join { name, address, zone, start, version: WIRE_VERSION })
             .expect("the join succeeds");
-        self.start_as(host, incarnation, self.view().clone(), snapshot);
+        self.start_as(host, incarnation, self.view().clone(), removed);
         self.hosts[host].start = start;
         self.membership_mut().auto_deliver = auto_deliver;
         self.propagate_views();

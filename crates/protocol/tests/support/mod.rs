@@ -16,8 +16,8 @@ use protocol::limits::{HEARTBEAT_MS, TICK_MS};
 use protocol::wire::{Frame, WIRE_VERSION};
 use protocol::{
     CommitOutcome, Copies, Envelope, Event, Heartbeat, Liveness, LivenessEvent, MemberName,
-    MemoryPressure, Message, Node, OpenOutcome, Options, RangePage, SessionEvent, Snapshot, Ticket,
-    View, Violation,
+    MemoryPressure, Message, Node, OpenOutcome, Options, RangePage, SessionEvent, Ticket, View,
+    Violation,
 };
 use session::{
     AttributeName, Edit, EncodedValue, Incarnation, SessionId, SessionKey, Slot, Time, UserName,
@@ -256,16 +256,15 @@ impl Net {
         host: usize,
         incarnation: Incarnation,
         view: View,
-        snapshot: Option<Snapshot>,
+        removed: Option<Node>,
     ) {
         let mut options = Options::new(incarnation, self.hosts[host].name.clone());
         (options.jitter_seed, options.session_events) = (host as u64, true);
         (self.options)(&mut options);
         let (members, now) = (view.members.len(), self.time(host));
-        let mut node = match snapshot {
-            Some(snapshot) => Node::restore(options, view, snapshot, now),
-            None => Node::new(options, view, now),
-        };
+        let jitter_seed = options.jitter_seed;
+        let mut node = removed.unwrap_or_else(|| Node::before_join(options));
+        node.handle_join(incarnation, jitter_seed, view, now);
         let target = &mut self.hosts[host];
         target.liveness = Liveness::new(incarnation);
         target.liveness.begin_clock_check(members, now);

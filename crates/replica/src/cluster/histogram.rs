@@ -1,8 +1,7 @@
 //! A histogram of durations with fixed buckets, which needs no lock.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-
-use crate::cluster::meters::Meter;
 
 /// Upper bounds of the buckets, in microseconds. In one data centre, a commit takes about a
 /// millisecond. A commit that times out waiting for acknowledgements takes
@@ -16,15 +15,16 @@ const BUCKETS: usize = BOUNDS_US.len() + 1;
 /// Counts durations.
 #[derive(Debug, Default)]
 pub(crate) struct Histogram {
-    buckets: [Meter; BUCKETS],
-    sum_us: Meter,
+    buckets: [AtomicU64; BUCKETS],
+    sum_us: AtomicU64,
 }
 
 impl Histogram {
     pub(crate) fn record(&self, duration: Duration) {
         let us = u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
-        self.buckets[BOUNDS_US.partition_point(|bound| *bound < us)].count();
-        self.sum_us.add(us);
+        self.buckets[BOUNDS_US.partition_point(|bound| *bound < us)]
+            .fetch_add(1, Ordering::Relaxed);
+        self.sum_us.fetch_add(us, Ordering::Relaxed);
     }
 }
 
@@ -38,9 +38,9 @@ pub(crate) struct HistogramSnapshot {
 impl HistogramSnapshot {
     pub(crate) fn add(&mut self, histogram: &Histogram) {
         for (sum, bucket) in self.buckets.iter_mut().zip(&histogram.buckets) {
-            *sum += bucket.value();
+            *sum += bucket.load(Ordering::Relaxed);
         }
-        self.sum_us += histogram.sum_us.value();
+        self.sum_us += histogram.sum_us.load(Ordering::Relaxed);
     }
 
     /// For each bucket, its upper bound in seconds and the number of durations up to that bound.

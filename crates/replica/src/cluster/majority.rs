@@ -4,26 +4,28 @@
 //! partition, at most one side has a majority. Exactly half is not a majority, so the two halves of
 //! an even number of members never both accept writes.
 
-use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use session::Incarnation;
+use protocol::Doubt;
 use tokio::time::Instant;
 
-use crate::cluster::driver::Driver;
 use crate::config::WithoutMajority;
 
 /// A node refuses writes after this time without a majority. Connections come up one after another
 /// when a node starts, and a broken one is replaced within a fraction of this time.
 const REFUSE_AFTER: Duration = Duration::from_secs(1);
 
+/// Follows the text of [`Doubt::NoMajority`].
+pub(crate) const MAJORITY_REMEDY: &str =
+    "(cluster.without_majority = \"refuse\"): start the others, or fix the network between them";
+
 /// Number of members, and how many of them this node reaches, itself included.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Reachability {
-    members: usize,
-    reached: usize,
+pub(crate) struct Reachability {
+    pub(crate) members: usize,
+    pub(crate) reached: usize,
 }
 
 impl Reachability {
@@ -55,7 +57,7 @@ impl Majority {
         Self { choice, lost: Mutex::new(None), former_members: AtomicUsize::new(0) }
     }
 
-    fn former_members(&self) -> usize {
+    pub(crate) fn former_members(&self) -> usize {
         self.former_members.load(Ordering::Relaxed)
     }
 
@@ -64,25 +66,30 @@ impl Majority {
         self.former_members.store(members, Ordering::Relaxed);
     }
 
+    /// True if this node is to refuse writes without a majority.
+    pub(crate) fn is_required(&self) -> bool {
+        self.choice == WithoutMajority::Refuse
+    }
+
     /// Why this node refuses writes; `None` if it accepts them.
-    pub(crate) fn refusal(&self) -> Option<String> {
+    pub(crate) fn doubt(&self) -> Option<Doubt> {
         let lost = (*self.lost.lock()).filter(|lost| lost.refuses)?;
         let Reachability { members, reached } = lost.reach;
-        Some(format!(
-            "this node reaches {reached} of {members} members, itself included, and refuses writes \
-             without a majority (cluster.without_majority = \"refuse\"): start the others, or fix \
-             the network between them"
-        ))
+        Some(Doubt::NoMajority { reached, members })
+    }
+
+    /// The same with the remedy.
+    pub(crate) fn refusal(&self) -> Option<String> {
+        self.doubt().map(|doubt| format!("{doubt} {MAJORITY_REMEDY}"))
     }
 
     /// True if this node refuses writes.
     pub(crate) fn refuses(&self) -> bool {
-        self.choice == WithoutMajority::Refuse
-            && self.lost.lock().as_ref().is_some_and(|lost| lost.refuses)
+        self.is_required() && self.lost.lock().as_ref().is_some_and(|lost| lost.refuses)
     }
 
     /// Records the reachable members. Returns true if this node begins or ceases to refuse writes.
-    fn note(&self, reach: Reachability, now: Instant) -> bool {
+    pub(crate) fn note(&self, reach: Reachability, now: Instant) -> bool {
         let mut lost = self.lost.lock();
         let refused = lost.is_some_and(|lost| lost.refuses);
         *lost = (!reach.is_majority()).then(|| {
@@ -91,37 +98,6 @@ impl Majority {
             LostMajority { since, reach, refuses }
         });
         refused != lost.is_some_and(|lost| lost.refuses)
-    }
-}
-
-impl Driver {
-    /// Checks whether this node reaches a majority of the members. Called at every tick.
-    pub(crate) fn check_majority(&self) {
-        if self.majority.choice == WithoutMajority::Serve {
-            return;
-        }
-        let reach = {
-            let mut cluster = self.peers.cluster();
-            // A process that is not a member accepts no writes anyway.
-            let Some(own) = self.peers.own_incarnation(&cluster.view) else { return };
-            let mut answering: BTreeSet<Incarnation> = cluster.liveness.answering().collect();
-            answering.insert(own);
-            let members = cluster.view.members.len().max(self.majority.former_members());
-            let incarnations: BTreeSet<Incarnation> =
-                cluster.view.members.iter().filter_map(|m| m.incarnation).collect();
-            let reached = incarnations.intersection(&answering).count();
-            if reached < members {
-                // In a large cluster, distant members send no heartbeats, so probe them.
-                cluster.liveness.ask(&incarnations, self.clock.now());
-            }
-            Reachability { members, reached }
-        };
-        if self.majority.note(reach, Instant::now()) {
-            match self.majority.refusal() {
-                Some(refusal) => tracing::error!("{refusal}"),
-                None => tracing::info!("this node reaches a majority of the members again"),
-            }
-        }
     }
 }
 

@@ -125,11 +125,7 @@ pub(crate) struct Meter(AtomicU64);
 
 impl Meter {
     pub(crate) fn count(&self) {
-        self.add(1);
-    }
-
-    pub(crate) fn add(&self, amount: u64) {
-        self.0.fetch_add(amount, Ordering::Relaxed);
+        self.0.fetch_add(1, Ordering::Relaxed);
     }
 
     pub(crate) fn value(&self) -> u64 {

@@ -80,7 +80,8 @@ impl PeerDirectory {
     /// For a process with the start number `start` that has yet to join its cluster.
     pub(crate) fn joining(own: &NodeName, start: u64, cluster: &ClusterName) -> Self {
         let view_hash = hash_of(cluster, &[], "agreed");
-        let (incarnation, copies) = (Incarnation(start), Copies::All);
+        let incarnation = Incarnation(start);
+        let copies = Copies::All;
         let view = View { epoch: 0, layouts: Vec::new(), ..View::fixed([], copies) };
         Self::new(own, hello(incarnation, copies, view_hash), view, false)
     }
@@ -168,7 +169,8 @@ impl PeerDirectory {
     pub(crate) fn take_traffic(&self) -> Vec<Traffic> {
         let names = self.names.read();
         let taken = names.by_incarnation.values().filter_map(|peer| {
-            let (asked, received) = (take(&peer.asked), take(&peer.received));
+            let asked = take(&peer.asked);
+            let received = take(&peer.received);
             let peer = member_name(&peer.name);
             (asked || received).then_some(Traffic { peer, asked, received })
         });

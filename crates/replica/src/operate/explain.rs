@@ -1,6 +1,8 @@
 //! Answers "why was I signed out?" from the cookies of a visitor. This does not count as a use of
 //! the session.
 
+use std::borrow::Cow;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 #[cfg(feature = "keyspace")]
@@ -62,7 +64,7 @@ struct Explanation {
     /// How it ended.
     reason: Option<&'static str>,
     /// The same as a sentence.
-    why: &'static str,
+    why: Cow<'static, str>,
     /// The token among the cookies: `valid`, `invalid` or `missing`.
     token: &'static str,
     /// When it times out unless it is used; for a session that is gone, according to its token.
@@ -117,7 +119,8 @@ impl Replica {
             }
         }
         let lookups = keys.into_iter().map(|key| {
-            let (replica, text) = (self.clone(), text.to_owned());
+            let replica = self.clone();
+            let text = text.to_owned();
             tokio::spawn(async move { replica.explain_one(key, &split(&text)).await })
         });
         let mut found = Vec::new();
@@ -137,7 +140,7 @@ impl Replica {
                        lost. For an encrypted cookie, give the name of the key instead";
             found.push(Explanation {
                 state: "unknown",
-                why,
+                why: why.into(),
                 token: "missing",
                 ..Default::default()
             });
@@ -182,14 +185,14 @@ impl Replica {
                     return Explanation {
                         state: "expired",
                         reason: Some("expired"),
-                        why: "it has reached the expiry that its session library set",
+                        why: "it has reached the expiry that its session library set".into(),
                         expires: Some(date_of(time)),
                         ..known
                     };
                 }
                 return Explanation {
                     state: "alive",
-                    why: "it has neither ended nor timed out",
+                    why: "it has neither ended nor timed out".into(),
                     expires: Some(date_of(in_store.map_or(expires, |time| time.min(expires)))),
                     details: Some(details(&session, &lost)),
                     ..known
@@ -199,12 +202,15 @@ impl Replica {
                 let (reason, why) = describe_end(tombstone.reason);
                 let state =
                     if tombstone.reason == EndReason::Expired { "expired" } else { "ended" };
-                return Explanation { state, reason: Some(reason), why, ..known };
+                return Explanation { state, reason: Some(reason), why: why.into(), ..known };
             }
-            OpenOutcome::Unavailable => {
-                ("unavailable", "a node that may hold it does not answer, so requests get 503")
+            OpenOutcome::Unavailable(doubt) => {
+                ("unavailable", format!("requests get 503: {doubt}").into())
             }
-            OpenOutcome::NotFound => describe_absence(may_expire, driver.clock.cluster_time()),
+            OpenOutcome::NotFound => {
+                let (state, why) = describe_absence(may_expire, driver.clock.cluster_time());
+                (state, why.into())
+            }
         };
         let absent = Explanation { state, why, expires: may_expire.map(date_of), ..known };
         // A cookie of tower-sessions has the form of a handle, and nothing shows that this is one.
@@ -240,15 +246,15 @@ impl Replica {
 fn explain_record(record: &RecordSummary, now: Time, known: Explanation) -> Explanation {
     if record.kind.is_none() {
         let why = "the application or an operator deleted its key";
-        return Explanation { state: "ended", reason: Some("logout"), why, ..known };
+        return Explanation { state: "ended", reason: Some("logout"), why: why.into(), ..known };
     }
     let key = Some(super::keys::describe(record));
     let known = Explanation { key, expires: Some(date_of(record.end)), ..known };
     if record.end <= now {
         let why = "it has reached the expiry that its session library set";
-        return Explanation { state: "expired", reason: Some("expired"), why, ..known };
+        return Explanation { state: "expired", reason: Some("expired"), why: why.into(), ..known };
     }
-    Explanation { state: "alive", why: "the Redis port has its key", ..known }
+    Explanation { state: "alive", why: "the Redis port has its key".into(), ..known }
 }
 
 /// Splits headers, a cookie file of curl, or a table that was copied from a browser.

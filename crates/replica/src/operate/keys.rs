@@ -74,7 +74,7 @@ impl Replica {
                 Some(_) | None => false,
             },
             OpenOutcome::Ended(_) | OpenOutcome::NotFound => false,
-            OpenOutcome::Unavailable => return Err(KeyspaceError::NotReady),
+            OpenOutcome::Unavailable(_) => return Err(KeyspaceError::NotReady),
         };
         Ok(json!({ "ended": u8::from(is_ended) }))
     }

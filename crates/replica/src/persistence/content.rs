@@ -13,7 +13,7 @@ use std::num::NonZeroUsize;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
 use protocol::persistence::{LogRecord, LogSummary};
-use protocol::{Options, Snapshot, codec};
+use protocol::{Node, Options, codec};
 use serde::Serialize;
 use session::{Delta, RECORD_BYTES_MAX, Time};
 
@@ -60,7 +60,7 @@ pub(super) fn of_states(shard: usize, records: &[LogRecord]) -> Vec<u8> {
 pub(super) struct Content {
     pub(super) summary: LogSummary,
     pub(super) served: Time,
-    pub(super) shards: Vec<Snapshot>,
+    pub(super) shards: Vec<Node>,
 }
 
 /// A record of states that belongs to one of a thread's shards.
@@ -73,7 +73,7 @@ struct States {
 impl Content {
     /// `options` are those of shard 0.
     pub(super) fn empty(options: &Options) -> Self {
-        let shard = |shard| Snapshot::new(&Options { shard, ..options.clone() });
+        let shard = |shard| Node::before_join(Options { shard, ..options.clone() });
         let shards = (0..SHARDS).map(shard).collect();
         Self { summary: LogSummary::default(), served: Time(0), shards }
     }
@@ -129,18 +129,14 @@ impl Content {
     }
 }
 
-fn load_all(
-    shards: &mut [Snapshot],
-    queued: Receiver<States>,
-    now: Time,
-) -> Result<(), Unreadable> {
+fn load_all(shards: &mut [Node], queued: Receiver<States>, now: Time) -> Result<(), Unreadable> {
     for States { index, position, content } in queued {
         load(&mut shards[index], &content[2..], now).ok_or(Unreadable::Damaged(position))?;
     }
     Ok(())
 }
 
-fn load(shard: &mut Snapshot, states: &[u8], now: Time) -> Option<()> {
+fn load(shard: &mut Node, states: &[u8], now: Time) -> Option<()> {
     for_each_record(states, |record| shard.load(record, now).then_some(()))
 }
 

@@ -30,7 +30,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use protocol::clusters::LISTEN_MS;
 use protocol::persistence::{FoundLog, OwnLog, RestorePolicy, Verdict};
-use protocol::{Copies, Options, Snapshot, Store, View};
+use protocol::{Copies, Node, Options, Store, View};
 use serde::Serialize;
 use session::{Delta, Slot, Time, TokenKeys};
 
@@ -67,11 +67,11 @@ pub struct PersistenceStatus {
     pub problem: Option<String>,
 }
 
-/// The stores of all shards, wherever they are.
+/// The stores of all shards.
 pub(crate) trait Stores {
     fn with_store<T>(&self, shard: usize, call: impl FnOnce(&mut Store) -> T) -> T;
 
-    /// Merges sessions that were set aside. False if the shard is not running.
+    /// Merges sessions that were set aside. False while this process is not a member.
     fn restore_sessions(&self, shard: usize, sessions: Vec<Delta>) -> bool;
 
     /// The cluster time.
@@ -83,7 +83,7 @@ pub(crate) trait Stores {
 
 /// The stores before the node has started.
 struct Loading {
-    shards: RefCell<Vec<Snapshot>>,
+    shards: RefCell<Vec<Node>>,
     now: Time,
 }
 
@@ -147,7 +147,7 @@ pub(crate) struct OpenLog {
 
 impl OpenLog {
     /// Returns the log and its shards. Blocks. Whatever is wrong with the disk, the node can start.
-    pub(crate) fn open(settings: LogSettings) -> (Self, Vec<Snapshot>) {
+    pub(crate) fn open(settings: LogSettings) -> (Self, Vec<Node>) {
         let policy = settings.policy();
         let LogSettings { folder, keys, options, is_alone, now, .. } = settings;
         let token_keys = keys.read().clone();

@@ -95,7 +95,7 @@ impl Repository {
             OpenOutcome::Session { session, lost } => Ok(Loaded::Session { data: session, lost }),
             OpenOutcome::Ended(tombstone) => Ok(Loaded::Ended(tombstone)),
             OpenOutcome::NotFound => Ok(Loaded::NotFound),
-            OpenOutcome::Unavailable => Err(OpenError::Unavailable),
+            OpenOutcome::Unavailable(_) => Err(OpenError::Unavailable),
         }
     }
 

@@ -3,10 +3,11 @@
 use std::fmt;
 use std::sync::atomic::Ordering;
 
-use protocol::ClockState;
+use protocol::Doubt;
 
 use crate::cluster::clock::wrong_clock;
 use crate::cluster::driver::FULL;
+use crate::cluster::majority::MAJORITY_REMEDY;
 use crate::cluster::peers::name_in_use;
 use crate::replica::Replica;
 
@@ -40,6 +41,36 @@ impl Health {
     #[must_use]
     pub const fn is_ready(&self) -> bool {
         matches!(self, Self::Ready | Self::Degraded { .. })
+    }
+
+    /// The health of a node with this doubt. `waits_for` is what keeps it from joining, and
+    /// `lockout` a problem of its certificate that prevents links.
+    fn in_doubt(doubt: Doubt, waits_for: Option<String>, lockout: Option<String>) -> Self {
+        let with = |detail: Option<String>| detail.map(|detail| format!("{doubt}: {detail}"));
+        match doubt {
+            Doubt::Draining => Self::Draining,
+            Doubt::Joining => {
+                Self::Starting { reason: with(waits_for).unwrap_or_else(|| doubt.to_string()) }
+            }
+            Doubt::WrongClock { cluster_ahead_ms, members } => {
+                Self::Unhealthy { reason: wrong_clock(cluster_ahead_ms, members) }
+            }
+            Doubt::NoMajority { .. } => Self::Unhealthy {
+                reason: with(lockout).unwrap_or_else(|| format!("{doubt} {MAJORITY_REMEDY}")),
+            },
+            Doubt::Paused
+            | Doubt::CatchingUp { .. }
+            | Doubt::Logs
+            | Doubt::FirstMember
+            | Doubt::SilentMember
+            | Doubt::AbsentMember
+            | Doubt::OtherCluster
+            | Doubt::Companions
+            | Doubt::NoAnswer
+            | Doubt::UncheckedClock
+            | Doubt::Overloaded
+            | Doubt::FailingDisk => Self::Starting { reason: doubt.to_string() },
+        }
     }
 
     /// The state without its reason.
@@ -81,50 +112,23 @@ impl Replica {
             return Health::Unhealthy { reason };
         }
         let progress = self.shared.progress();
-        if !driver.is_member() {
-            let reason = progress.waits_for.unwrap_or_else(|| "joining the cluster".to_owned());
-            return Health::Starting { reason };
-        }
-        if driver.is_recovering() {
-            let reason = "resumed after a pause; waiting for the other members".to_owned();
-            return Health::Starting { reason };
-        }
-        let (clock, members) = {
-            let cluster = driver.peers.cluster();
-            (cluster.liveness.clock(), cluster.view.members.len())
-        };
-        if let ClockState::Wrong { cluster_ahead_ms } = clock {
-            return Health::Unhealthy { reason: wrong_clock(cluster_ahead_ms, members) };
-        }
         let certificate = driver.endpoint.certificate_problem();
         let lockout = certificate.filter(|it| it.prevents_links()).map(|it| it.to_string());
-        if let Some(reason) = driver.majority.refusal() {
-            return Health::Unhealthy { reason: lockout.unwrap_or(reason) };
-        }
-        let mut behind = 0;
-        let mut is_synced = true;
-        driver.for_each_shard(|node| {
-            is_synced &= node.is_synced();
-            behind = behind.max(node.sync_pending());
-        });
-        if !is_synced {
-            let members = if behind == 1 { "member" } else { "members" };
-            return Health::Starting { reason: format!("catching up with {behind} {members}") };
-        }
-        if driver.holds_requests() {
-            let reason = match progress.restore.is_running {
-                true => "restoring the sessions from the logs",
-                false => "waiting for a second member",
-            };
-            return Health::Starting { reason: reason.to_owned() };
+        if let Some(doubt) = driver.doubt() {
+            return Health::in_doubt(doubt, progress.waits_for, lockout);
         }
         let full = driver.is_full().then(|| FULL.to_owned());
         let log = driver.log.as_ref().and_then(|log| log.status().problem);
         let log = progress.restore.problem().or(log);
         let worst = lockout.or(log).or(progress.stuck).or(progress.isolation).or(full);
-        match worst.or_else(|| certificate.map(|problem| problem.to_string())) {
-            Some(reason) => Health::Degraded { reason },
-            None => Health::Ready,
+        let problem = worst.or_else(|| certificate.map(|problem| problem.to_string()));
+        let doubt = driver.recent_doubt().map(|doubt| format!("some requests get 503: {doubt}"));
+        match (problem, doubt) {
+            (Some(problem), Some(doubt)) => {
+                Health::Degraded { reason: format!("{problem}; {doubt}") }
+            }
+            (Some(reason), None) | (None, Some(reason)) => Health::Degraded { reason },
+            (None, None) => Health::Ready,
         }
     }
 }

@@ -151,9 +151,12 @@ impl Replica {
     #[must_use]
     pub fn status(&self) -> Status {
         let driver = &self.shared.driver;
-        // A process that is not a member has no shards, and reports zeros.
+        // A process that is not a member reports zeros.
         let mut counters: BTreeMap<_, _> = Counters::default().named().collect();
-        let (mut sessions, mut signed_in, mut tombstones, mut bytes) = (0, 0, 0, 0);
+        let mut sessions = 0;
+        let mut signed_in = 0;
+        let mut tombstones = 0;
+        let mut bytes = 0;
         let mut waiting = [0; 3];
         driver.for_each_shard(|node| {
             sessions += node.store().sessions();
@@ -172,7 +175,8 @@ impl Replica {
             let clock_fault = matches!(liveness.clock(), ClockState::Wrong { .. });
             (view.clone(), liveness.local_health(), clock_fault)
         };
-        let (backups, health) = (Backups::of(&view), self.health());
+        let backups = Backups::of(&view);
+        let health = self.health();
         let own_name = member_name(&self.shared.name);
         let has_log = |member: &Member| match progress.members.get(&member.name) {
             Some(settings) => settings.has_log,
@@ -226,7 +230,8 @@ impl Replica {
     /// node.
     #[must_use]
     pub fn holds(&self, id: &SessionId) -> bool {
-        let (mut is_held, key) = (false, id.key());
+        let key = id.key();
+        let mut is_held = false;
         self.shared.driver.for_each_shard(|node| {
             let session = node.store().session(key);
             is_held |=

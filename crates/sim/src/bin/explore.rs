@@ -59,7 +59,9 @@ fn run_plan(plan: &Plan, arguments: &Arguments) -> bool {
     let keep_going = || began.elapsed().as_secs() < arguments.seconds;
     let explored = explore(plan, bounds, &keep_going);
     let seconds = began.elapsed().as_secs_f64();
-    let (name, nodes, states) = (plan.name, plan.hosts, explored.states());
+    let name = plan.name;
+    let nodes = plan.hosts;
+    let states = explored.states();
     let end = if explored.complete { "" } else { " (time limit reached)" };
     println!(
         "{name:<10} {nodes:>5} {depth:>5} {states:>10} {seconds:>8.1}  {:?}{end}",

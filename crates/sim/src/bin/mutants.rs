@@ -41,7 +41,8 @@ type Detection = Option<(u64, &'static str)>;
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    let (mut survivors, mut rules) = (0, 0);
+    let mut survivors = 0;
+    let mut rules = 0;
     let headers = STORMS.map(|storm| format!("{:<26}", name_of(&storm)));
     println!("{:<18} {}", "rule off", headers.concat());
     for rule in Rule::ALL.into_iter().filter(|rule| !Rule::OF_WHOLE_REPLICAS.contains(rule)) {

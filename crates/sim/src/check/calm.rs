@@ -36,7 +36,8 @@ impl Simulation {
 
     /// L-GOODPUT: ten seconds after the last fault, at most 5% of the requests fail.
     fn check_goodput(&mut self) -> Result<(), Violation> {
-        let (begun, refused) = (self.begun_after, self.refused_after);
+        let begun = self.begun_after;
+        let refused = self.refused_after;
         if self.scenario.is_agreed() && refused * 20 > begun {
             let detail = format!("{refused} of {begun} requests were not served");
             return Err(Violation::new("L-GOODPUT", detail));

@@ -88,6 +88,7 @@ impl Simulation {
 /// Number of sessions that ended for reasons other than eviction, and number of entries in the
 /// store. If both are unchanged, only evictions have freed memory.
 fn removal_counts(process: &Process) -> (u64, usize) {
-    let (counters, store) = (process.node.counters(), process.node.store());
+    let counters = process.node.counters();
+    let store = process.node.store();
     (counters.ended - counters.evicted, store.sessions() + store.tombstones())
 }

@@ -144,7 +144,8 @@ impl Simulation {
     /// each resend until the next acknowledgement. With barriers, the time depends on their answers.
     pub(crate) fn check_resent(&self, host: usize) -> Result<(), Violation> {
         let Some(process) = &self.hosts[host].process else { return Ok(()) };
-        let (resent, due) = (process.node.counters().batches_resent, process.exchanges.overdue);
+        let resent = process.node.counters().batches_resent;
+        let due = process.exchanges.overdue;
         if resent < due && !self.scenario.barriers {
             let detail = format!("has resent {resent} batches, {due} were due");
             return Err(Violation::by(host, "B1 delay", detail));

@@ -42,7 +42,8 @@ impl EventLog {
         is_noticed: bool,
     ) {
         self.handle_until(at_us.saturating_sub(HANDLING_US));
-        let (key, change) = (event.key, event.change);
+        let key = event.key;
+        let change = event.change;
         self.recent.push(PendingEvent { at_us, by, key, change, is_noticed });
     }
 

@@ -58,7 +58,8 @@ impl Simulation {
         else {
             return false;
         };
-        let (view, holder) = (&self.log.newest.view, process.incarnation);
+        let view = &self.log.newest.view;
+        let holder = process.incarnation;
         let mut settled = view.layouts.iter().take(1).flat_map(|layout| layout.members.iter());
         !self.is_owner(host, key)
             && view.contains(holder)

@@ -72,7 +72,8 @@ impl Simulation {
         request.stage = Stage::Undoing;
         request.cookie = request.fresh.take();
         let Some((key, token)) = request.cookie.clone() else { return self.done(id) };
-        let (lifecycle, edits) = (Lifecycle::End(EndReason::Rotated), Vec::new());
+        let lifecycle = Lifecycle::End(EndReason::Rotated);
+        let edits = Vec::new();
         let commit = Commit { key, lifecycle, context: token.version, edits, level: Ack::All };
         self.trace(|_| format!("request {id} rolls back {key:?}"));
         self.submit(host, id, commit);
@@ -82,7 +83,8 @@ impl Simulation {
         if let (false, Some(secret), Some((key, seen))) =
             (request.abandoned, request.new_secret, &request.fresh)
         {
-            let (key, seen) = (*key, seen.clone());
+            let key = *key;
+            let seen = seen.clone();
             let since = (self.now_us, self.oracle.crashes);
             let token = BrowserToken { key, secret, seen, since };
             self.browsers[request.browser].refresh_token = Some(token);

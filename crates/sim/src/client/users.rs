@@ -124,7 +124,9 @@ impl Simulation {
         let Some(key) = session.user_key() else { return self.done(id) };
         let ends_all = *purpose == Purpose::LogoutAll;
         let lifecycle = if ends_all { Lifecycle::EndAll(Time(u64::MAX)) } else { Lifecycle::List };
-        let (context, edits, level) = (VersionVector::new(), Vec::new(), Ack::All);
+        let context = VersionVector::new();
+        let edits = Vec::new();
+        let level = Ack::All;
         let commit = Commit { key, lifecycle, context, edits, level };
         self.trace(|_| format!("request {id} lists or ends sessions: {commit:?}"));
         self.submit(host, id, commit);

@@ -31,7 +31,8 @@ impl Cluster {
         for (number, host) in self.hosts.iter().enumerate() {
             let member = host.process.as_ref().filter(|p| self.is_member(p.incarnation));
             let Some(process) = member else { continue };
-            let (node, state) = (&process.node, process.node.store().get(KEY));
+            let node = &process.node;
+            let state = process.node.store().get(KEY);
             if !node.owns(KEY) {
                 if state.is_some() {
                     return Err(Violation::by(

@@ -13,10 +13,8 @@ impl StateHasher {
     pub(crate) fn of(value: &(impl Hash + ?Sized)) -> u128 {
         let mut fingerprint = Self { low: 0x243f_6a88_85a3_08d3, high: 0x1319_8a2e_0370_7344 };
         value.hash(&mut fingerprint);
-        let (low, high) = (
-            fold(fingerprint.low, fingerprint.high ^ FIRST),
-            fold(fingerprint.high, fingerprint.low ^ SECOND),
-        );
+        let low = fold(fingerprint.low, fingerprint.high ^ FIRST);
+        let high = fold(fingerprint.high, fingerprint.low ^ SECOND);
         (u128::from(high) << 64) | u128::from(low)
     }
 

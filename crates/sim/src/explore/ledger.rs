@@ -135,7 +135,8 @@ impl Cluster {
     /// Checks the changes of a node since `before`.
     pub(super) fn observe(&mut self, host: usize, before: &Node) -> Result<(), Violation> {
         let Some(process) = self.hosts[host].process.clone() else { return Ok(()) };
-        let (node, incarnation) = (&process.node, process.incarnation);
+        let node = &process.node;
+        let incarnation = process.incarnation;
         let held = before.store().get(KEY).filter(|_| before.incarnation() == incarnation);
         match (held, node.store().get(KEY)) {
             (_, None) => self.check_absence(host, node)?,
@@ -208,10 +209,8 @@ impl Cluster {
                 format!("has only one of w{number} and its stamp"),
             ));
         }
-        let (version, content) = (
-            StateHasher::of(&copy.version) as u64,
-            StateHasher::of(&(&copy.header, &copy.attributes)) as u64,
-        );
+        let version = StateHasher::of(&copy.version) as u64;
+        let content = StateHasher::of(&(&copy.header, &copy.attributes)) as u64;
         if *self.ledger.contents.entry(version).or_insert(content) != content {
             return Err(Violation::by(host, "I-DET", "differs from a copy with the same version"));
         }
@@ -338,7 +337,7 @@ impl Cluster {
                     }
                 }
             }
-            OpenOutcome::Ended(_) | OpenOutcome::Unavailable => {}
+            OpenOutcome::Ended(_) | OpenOutcome::Unavailable(_) => {}
         }
         Ok(())
     }

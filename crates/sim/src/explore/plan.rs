@@ -130,8 +130,10 @@ impl Plan {
     /// of its deep variant.
     fn changing(&self) -> [(&'static str, Self); 5] {
         use PlannedChange::{Drain, Join, Remove, Resize};
-        let (all, others) = (&self.members[..], &self.members[1..]);
-        let (two, all_but_one) = (crate::copies(2), crate::copies(others.len() as u16));
+        let all = &self.members[..];
+        let others = &self.members[1..];
+        let two = crate::copies(2);
+        let all_but_one = crate::copies(others.len() as u16);
         let plan = |name, members: &[usize], copies, commands: &[PlannedChange], about| Self {
             name,
             about,

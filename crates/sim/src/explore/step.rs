@@ -88,7 +88,8 @@ impl Cluster {
             }
             Step::End(host) => {
                 self.budget.ends -= 1;
-                let (ticket, end) = (self.begin_write(true), Lifecycle::End(EndReason::Logout));
+                let ticket = self.begin_write(true);
+                let end = Lifecycle::End(EndReason::Logout);
                 self.commit(host, ticket, Some(end), Vec::new(), plan.level)
             }
             Step::Read(host) => {
@@ -237,7 +238,8 @@ impl Cluster {
         } else {
             format!("{:?}", envelope.message)
         };
-        let (from, to) = (name(envelope.from), name(envelope.to));
+        let from = name(envelope.from);
+        let to = name(envelope.to);
         format!("{from} → {to} (epoch {}) {content}", envelope.epoch)
     }
 

@@ -174,8 +174,8 @@ impl Cluster {
             }
             SimEvent::Link(a, b) => {
                 for (machine, peer) in [(a, b), (b, a)] {
-                    let (name, incarnation) =
-                        (self.machines[peer].name.clone(), self.machines[peer].incarnation);
+                    let name = self.machines[peer].name.clone();
+                    let incarnation = self.machines[peer].incarnation;
                     self.machines[machine].liveness.handle_up(&name, incarnation, now);
                     self.settle(machine);
                 }

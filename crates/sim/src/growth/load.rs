@@ -138,14 +138,17 @@ impl Cluster {
         };
         let edits = REGISTERS.map(|register| Edit::SetRegister(name(register), self.draw_value()));
         let now = self.now();
-        let (may_expire, context) = (now.plus(LIFE_MS), VersionVector::new());
+        let may_expire = now.plus(LIFE_MS);
+        let context = VersionVector::new();
         self.visitors.list[visitor].cookie =
             Some((key, VersionToken { version: VersionVector::new(), may_expire }));
         let ticket = self.visitors.begin_request(visitor, machine);
         self.drive(machine, shard_of(key), |node, now| {
-            let (created, hard_deadline) = (node.next_timestamp(now), now.plus(LIFE_MS));
+            let created = node.next_timestamp(now);
+            let hard_deadline = now.plus(LIFE_MS);
             let header = SessionHeader { created, hard_deadline, idle_ms: LIFE_MS, user: None };
-            let (lifecycle, edits) = (Lifecycle::Create(header), edits.to_vec());
+            let lifecycle = Lifecycle::Create(header);
+            let edits = edits.to_vec();
             let commit = Commit { key, lifecycle, context, edits, level: Ack::One };
             node.commit(ticket, commit, now.plus(DEADLINE_MS), now);
         });
@@ -165,7 +168,8 @@ impl Cluster {
         else {
             return;
         };
-        let (key, token) = (*key, token.clone());
+        let key = *key;
+        let token = token.clone();
         let ticket = self.visitors.begin_request(visitor, machine);
         self.drive(machine, shard_of(key), |node, now| {
             node.open(ticket, key, Some(token), now.plus(DEADLINE_MS), now);
@@ -197,7 +201,8 @@ impl Cluster {
     /// The session is open: sets one register.
     fn commit(&mut self, ticket: Ticket, context: VersionVector) {
         let Some(request) = self.visitors.requests.get(&ticket.0) else { return };
-        let (machine, visitor) = (request.machine, request.visitor);
+        let machine = request.machine;
+        let visitor = request.visitor;
         let Some((key, _)) = self.visitors.list[visitor].cookie else { return };
         let register = REGISTERS[self.rng.usize(0..REGISTERS.len())];
         let edits = vec![Edit::SetRegister(name(register), self.draw_value())];

@@ -150,7 +150,8 @@ pub fn measure(plan: &Plan, seed: u64) -> Figures {
 /// Returns the traffic that a load causes until all messages have arrived, and the number of
 /// acknowledged writes.
 fn load(cluster: &mut Cluster, plan: &Plan, routing: Routing) -> (FrameCount, u64) {
-    let (before, writes) = (cluster.traffic.live, cluster.visitors.writes);
+    let before = cluster.traffic.live;
+    let writes = cluster.visitors.writes;
     cluster.begin_load(routing);
     cluster.run_for(plan.load_ms);
     cluster.end_load();

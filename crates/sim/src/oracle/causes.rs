@@ -240,7 +240,8 @@ impl Simulation {
     /// since then can have deleted the copies.
     fn recent_use_ms(&self, key: SessionKey) -> Option<u64> {
         let record = self.oracle.records.get(&key)?;
-        let (header, last) = (record.header.as_ref()?, record.causes.last_use?);
+        let header = record.header.as_ref()?;
+        let last = record.causes.last_use?;
         // The new owner of a lost slot starts empty (rule V8).
         let is_intact = last.crashes == self.oracle.crashes
             && last.given_up == self.oracle.given_up

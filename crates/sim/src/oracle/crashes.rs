@@ -21,7 +21,7 @@ impl Simulation {
 
     /// True if the host still has its copies, as a member or removed.
     pub(crate) fn has_data(&self, host: usize) -> bool {
-        self.hosts[host].process.is_some() || self.hosts[host].snapshot.is_some()
+        self.hosts[host].process.is_some() || self.hosts[host].removed_node.is_some()
     }
 
     /// True if a process that is a member runs on the host.

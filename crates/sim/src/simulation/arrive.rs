@@ -35,8 +35,8 @@ impl Simulation {
                     && envelope.generation == view.generation
                     && envelope.epoch > view.epoch;
                 let forwarded = matches!(envelope.message, Message::Forwarded { .. });
-                let (pressure, acked) =
-                    (envelope.memory_pressure, exchanges::acked(&envelope.message));
+                let pressure = envelope.memory_pressure;
+                let acked = exchanges::acked(&envelope.message);
                 let strangers = process.node.counters().strangers;
                 process.node.handle_message(from, *envelope, now);
                 if process.node.counters().strangers == strangers {

@@ -164,7 +164,7 @@ impl Simulation {
             self.oracle_crash(host)?;
         }
         self.hosts[host].joining = None;
-        self.hosts[host].snapshot = None;
+        self.hosts[host].removed_node = None;
         if self.hosts[host].process.is_none() {
             return Ok(());
         }

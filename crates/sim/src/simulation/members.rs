@@ -61,7 +61,8 @@ impl Simulation {
             return vec![log::join(machine.name.clone(), machine.zone.clone(), start)];
         }
         let Some(process) = &machine.process else { return Vec::new() };
-        let (incarnation, view) = (process.incarnation, process.node.view());
+        let incarnation = process.incarnation;
+        let view = process.node.view();
         let open = |epoch: &&u64| view.layouts.iter().skip(1).any(|l| l.epoch == **epoch);
         let synced = process.synced.iter().filter(open);
         let mut wanted_commands: Vec<MembershipCommand> =

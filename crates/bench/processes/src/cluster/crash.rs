@@ -42,10 +42,12 @@ struct Write {
 
 /// Kills a node while clients write on all nodes. A client that gets no response asks the next node.
 pub(super) fn measure(cluster: &mut Cluster) -> Result<Waits> {
-    let (addresses, is_over) = (cluster.addresses(), AtomicBool::new(false));
+    let addresses = cluster.addresses();
+    let is_over = AtomicBool::new(false);
     let watch = |watcher: usize| -> Result<Vec<Write>> {
         let mut client = Client::logged_in(addresses.of(0), &format!("watcher{watcher}"))?;
-        let (mut writes, mut began) = (Vec::new(), Instant::now());
+        let mut writes = Vec::new();
+        let mut began = Instant::now();
         let mut node = 0;
         while !is_over.load(Ordering::Relaxed) {
             let sent = Instant::now();

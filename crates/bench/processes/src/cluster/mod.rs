@@ -78,7 +78,8 @@ pub(crate) fn run(settings: &Settings) -> Result<()> {
             panel(|it| it.crash.longest_with_retries_ms[1]),
         ),
     ])?;
-    let (markdown, json) = (markdown(settings, &figures), serde_json::to_value(&figures)?);
+    let markdown = markdown(settings, &figures);
+    let json = serde_json::to_value(&figures)?;
     settings.output.write("cluster", &Results { markdown, json, svg })
 }
 

@@ -25,7 +25,8 @@ pub(super) struct Cost {
 pub(super) fn measure(mode: Mode, load: Load) -> Result<[Cost; 2]> {
     let cost = |scale: usize| {
         let servers = Servers::replica(&NodeProgram::this()?, mode, 0)?;
-        let (sessions, memory) = (scale * SESSIONS, servers.memory_bytes()?);
+        let sessions = scale * SESSIONS;
+        let memory = servers.memory_bytes()?;
         let before = servers.cpu_time()?;
         let crowd = Crowd::sign_in(&servers, load, sessions, scale)?;
         servers.cluster().context("no cluster")?.wait_until_converged()?;

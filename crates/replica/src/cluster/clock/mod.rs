@@ -7,7 +7,7 @@ mod slewed;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use protocol::ClockState;
+use protocol::{ClockState, Doubt};
 use session::{SKEW_MS_MAX, Time};
 
 pub(crate) use self::record::ClockRecord;
@@ -112,18 +112,16 @@ fn micros(duration: Duration) -> u64 {
 /// Message about a wrong clock of this machine.
 // Rule wrong-clock (H3).
 pub(crate) fn wrong_clock(cluster_ahead_ms: i64, members: usize) -> String {
-    let whose = if members == 2 { "the other member's" } else { "most members' clocks" };
-    let seconds = cluster_ahead_ms.unsigned_abs() / 1_000;
-    let tenths = cluster_ahead_ms.unsigned_abs() % 1_000 / 100;
-    let (how, remedy) = if cluster_ahead_ms < 0 {
+    let doubt = Doubt::WrongClock { cluster_ahead_ms, members };
+    let remedy = if cluster_ahead_ms < 0 {
         // Within a process, time never goes back (rule H2).
-        ("ahead of", "correct it (run NTP or chrony), then restart this node")
+        "correct it (run NTP or chrony), then restart this node"
     } else {
-        ("behind", "correct it (run NTP or chrony); this node then resumes automatically")
+        "correct it (run NTP or chrony); this node then resumes automatically"
     };
     // With two members, either clock may be the wrong one.
-    let doubt = if members == 2 { "; if it is right, correct the other clock" } else { "" };
-    format!("this machine's clock is {seconds}.{tenths} s {how} {whose}: {remedy}{doubt}")
+    let other = if members == 2 { "; if it is right, correct the other clock" } else { "" };
+    format!("{doubt}: {remedy}{other}")
 }
 
 #[cfg(test)]

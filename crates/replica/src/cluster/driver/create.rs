@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 use protocol::{Ack, Commit, CommitOutcome, Lifecycle};
 use session::{Edit, SKEW_MS_MAX, SessionHeader, SessionKey, Time, UserName, VersionVector};
 
-use super::shard::Pending;
 use super::{Driver, millis};
 use crate::limits::{COMMIT_TIMEOUT, SIGN_IN_RETRY_INTERVAL};
 
@@ -52,14 +51,15 @@ impl Driver {
         level: Ack,
         timeout: Duration,
     ) -> (Option<SessionHeader>, CommitOutcome) {
-        let mut deadline = self.clock.now().plus(millis(timeout));
-        loop {
-            let (mut new_header, edits) = (None, edits.to_vec());
-            let pending = self.ask_to_write(key, |node, ticket, now| {
+        let mut new_header = None;
+        let ask = |_| {
+            let edits = edits.to_vec();
+            self.ask_to_write(key, |node, ticket, now| {
                 let created = node.next_timestamp(now);
                 let latest = created.hlc.time().plus(creation.absolute_ms);
                 let hard_deadline = creation.deadline.map_or(latest, |known| known.min(latest));
-                let (idle_ms, user) = (creation.idle_ms, creation.user.clone());
+                let idle_ms = creation.idle_ms;
+                let user = creation.user.clone();
                 let header = SessionHeader { created, hard_deadline, idle_ms, user };
                 new_header = Some(header.clone());
                 let context = VersionVector::new();
@@ -69,12 +69,9 @@ impl Driver {
                 };
                 let commit = Commit { key, lifecycle, context, edits, level };
                 node.commit(ticket, commit, now.plus(millis(timeout)), now);
-            });
-            if matches!(pending, Pending::NotAMember) && self.wait_until_member(&mut deadline).await
-            {
-                continue;
-            }
-            return (new_header, pending.commit_outcome().await);
-        }
+            })
+        };
+        let outcome = self.ask_when_serving(timeout, ask).await.commit_outcome().await;
+        (new_header, outcome)
     }
 }

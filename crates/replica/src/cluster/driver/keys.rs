@@ -7,8 +7,7 @@ use protocol::{Event, KeyRange, Node, RangePage};
 use session::SessionKey;
 use tokio::sync::broadcast;
 
-use super::shard::Pending;
-use super::{Driver, millis, shard_of};
+use super::Driver;
 use crate::limits::OPEN_TIMEOUT;
 
 impl Driver {
@@ -21,9 +20,7 @@ impl Driver {
         if self.is_closed() || self.holds_requests() || !self.peers.serves_keys() {
             return None;
         }
-        let shards = self.shards.read();
-        let node = &shards.get(shard_of(key))?.lock().node;
-        node.serves_alone(key).then(|| read(node))
+        self.read_shard(key, |node| node.serves_alone(key).then(|| read(node)))?
     }
 
     /// Waits while this process starts; false if it has not become a member in time.
@@ -33,18 +30,14 @@ impl Driver {
 
     /// The first page of a range; `None` if it is unavailable.
     pub(crate) async fn read_range(&self, range: &KeyRange) -> Option<RangePage> {
-        let mut deadline = self.clock.now().plus(millis(OPEN_TIMEOUT));
-        loop {
-            let pending = self.ask(range.first, |node, ticket, now| {
+        let ask = |deadline| {
+            self.ask(range.first, |node, ticket, now| {
                 node.read_range(ticket, range.clone(), deadline, now);
-            });
-            let is_closed = matches!(pending, Pending::Closed);
-            if let Some(Event::RangeRead(_, page)) = pending.answer().await {
-                return page;
-            }
-            if is_closed || !self.wait_until_member(&mut deadline).await {
-                return None;
-            }
+            })
+        };
+        match self.ask_when_serving(OPEN_TIMEOUT, ask).await.answer().await {
+            Some(Event::RangeRead(_, page)) => page,
+            _ => None,
         }
     }
 

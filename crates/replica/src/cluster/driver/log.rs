@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use protocol::persistence::{LogReport, Observed, Unrestored};
+use protocol::persistence::{LogReport, Observed};
 use protocol::{ClockState, MemberName, Store};
 use session::{Delta, Time};
 
@@ -40,60 +40,20 @@ impl Driver {
             self.hold_requests(report.holds_requests());
         }
     }
-
-    /// Tells the shards what may yet return from logs.
-    // Rule unrestored-is-not-absent (J7).
-    pub(crate) fn expect_sessions(&self, unrestored: Unrestored) {
-        if *self.unrestored.lock() != unrestored {
-            // Shards start under the same lock, so none misses the change.
-            self.with_cluster(|_, _| {
-                *self.unrestored.lock() = unrestored;
-                self.call_all(|node, _| node.handle_unrestored(unrestored));
-            });
-        }
-    }
-
-    /// True if sessions that no member has may yet return from a log.
-    pub(crate) fn may_restore_sessions(&self) -> bool {
-        *self.unrestored.lock() > Unrestored::Nothing
-    }
-
-    /// Calls the store of a running shard. Returns `call` if there is none.
-    fn call_store<T, F: FnOnce(&mut Store) -> T>(&self, shard: usize, call: F) -> Result<T, F> {
-        let (result, output) = {
-            let shards = self.shards.read();
-            let Some(shard) = shards.get(shard) else { return Err(call) };
-            let mut shard = shard.lock();
-            (call(shard.node.store_mut()), shard.drain(self.clock.now()))
-        };
-        self.dispatch(output);
-        Ok(result)
-    }
 }
 
 impl Stores for Driver {
-    fn with_store<T>(&self, shard: usize, mut call: impl FnOnce(&mut Store) -> T) -> T {
-        loop {
-            call = match self.call_store(shard, call) {
-                Ok(result) => return result,
-                Err(call) => call,
-            };
-            // Stores move between shards and snapshots only under this lock.
-            let _cluster = self.peers.cluster();
-            if let Some(suspended) = self.snapshots.lock().get_mut(shard) {
-                return call(suspended.store_mut());
-            }
-            assert!(self.is_member(), "a store is in a shard or in a snapshot");
-        }
+    fn with_store<T>(&self, shard: usize, call: impl FnOnce(&mut Store) -> T) -> T {
+        self.call_shard(shard, |node, _| call(node.store_mut()))
     }
 
     fn restore_sessions(&self, shard: usize, sessions: Vec<Delta>) -> bool {
-        let mut is_taken = false;
         self.call_shard(shard, |node, now| {
-            node.restore_sessions(sessions, now);
-            is_taken = true;
-        });
-        is_taken
+            if node.is_member() {
+                node.restore_sessions(sessions, now);
+            }
+            node.is_member()
+        })
     }
 
     fn now(&self) -> Time {

@@ -6,18 +6,16 @@ use std::collections::BTreeSet;
 use membership::MembershipMessage;
 use protocol::limits::NEIGHBOURS_PER_SIDE;
 use protocol::wire::Frame;
-use protocol::{Member, MemberName, View, neighbours};
+use protocol::{ClockState, MemberName, Node, View, neighbours};
 use session::{Incarnation, Time};
-use tokio::time::Instant;
 use transport::NodeName;
 
-use super::pause_recovery::PAUSE_MIN;
 use super::{Driver, MembershipEvent};
 use crate::cluster::peers::{
     ClusterState, Connection, Mismatch, PeerHello, member_incarnation, member_name,
 };
 use crate::config::describe_cluster;
-use crate::limits::{REJOIN_TIMEOUT, SHARDS};
+use crate::limits::SHARDS;
 
 impl Driver {
     /// A peer has connected, and its handshake was accepted.
@@ -57,67 +55,66 @@ impl Driver {
         self.notify_membership(MembershipEvent::Disconnected(peer.clone()));
     }
 
-    /// Adopts a newer view. If it gives this process a new incarnation, the shards restart with
-    /// their sessions.
+    /// Adopts a newer view. It may remove this process, or give it a new incarnation.
     pub(crate) fn handle_view(&self, view: &View) {
         self.with_cluster(|cluster, now| {
             if !view.supersedes(&cluster.view) {
                 return;
             }
-            let (before, after) =
-                (self.peers.own_incarnation(&cluster.view), self.peers.own_incarnation(view));
-            let is_leaving = |member: &Member| member.incarnation == before && member.leaving;
-            let has_left = cluster.view.members.iter().any(is_leaving);
+            let before = self.peers.own_incarnation(&cluster.view);
+            let after = self.peers.own_incarnation(view);
+            if let (Some(incarnation), None) = (before, after) {
+                log_departure(incarnation, &cluster.view, view);
+            }
             cluster.adopt(view);
             if self.peers.protocol() != view.protocol {
                 tracing::debug!("members use wire version {} from now on", view.protocol);
                 self.peers.set_protocol(view.protocol);
             }
+            if before != after {
+                self.standing.send_modify(|standing| standing.is_member = false);
+                self.call_all(Node::handle_removal);
+            }
             match after {
                 Some(incarnation) if before != after => {
-                    self.stop_shards(view);
                     tracing::info!("this node is a member of {}", describe_cluster(view));
                     tracing::debug!(view.epoch, incarnation = incarnation.0, "joined");
-                    self.synced_in.lock().clear();
                     cluster.start_as(incarnation, now);
-                    self.start_shards(incarnation, view, cluster.liveness.clock());
+                    self.join(incarnation, view, cluster.liveness.clock());
                 }
                 Some(_) => self.call_all(|node, now| node.handle_view(view.clone(), now)),
-                None => {
-                    if before.is_some() && has_left {
-                        tracing::info!("this node has left the cluster");
-                    } else if before.is_some() {
-                        tracing::warn!("this node was removed; it will rejoin with its sessions");
-                    }
-                    self.stop_shards(view);
-                }
+                None => {}
             }
             self.match_connections(cluster, now);
         });
         self.update_synced();
     }
 
-    /// Ends the shards, because this process is no longer the member that they belong to. Keeps
-    /// their sessions until it is a member again.
+    /// Tells the shards that this process is the member `incarnation`, and lets requests in.
     // Rule return-with-data (V11).
-    fn stop_shards(&self, view: &View) {
-        if !self.is_member() {
-            return;
+    pub(super) fn join(&self, incarnation: Incarnation, view: &View, clock: ClockState) {
+        self.synced_in.lock().clear();
+        for shard in 0..SHARDS {
+            let jitter_seed = self.options.jitter_seed.wrapping_add(u64::from(shard));
+            self.call_shard(usize::from(shard), |node, now| {
+                node.handle_join(incarnation, jitter_seed, view.clone(), now);
+                node.handle_clock(clock);
+            });
         }
-        self.call_all(|node, now| node.handle_view(view.clone(), now));
-        let shards = std::mem::take(&mut *self.shards.write());
-        let snapshots = shards.into_iter().map(|shard| shard.into_inner().suspend());
-        *self.snapshots.lock() = snapshots.collect();
+        self.standing.send_modify(|standing| {
+            standing.is_member = true;
+            standing.has_served |= !self.holds_requests();
+        });
     }
 
     /// True if this process is not a member and holds sessions or ends that the others may lack.
     pub(crate) fn has_data_to_return(&self) -> bool {
-        self.snapshots.lock().iter().any(|snapshot| !snapshot.store().is_vacant())
+        !self.is_member() && self.shards.iter().any(|it| !it.lock().node.store().is_vacant())
     }
 
     /// True if this process is not a member and holds sessions, not only their ends.
     pub(crate) fn has_sessions_to_return(&self) -> bool {
-        self.snapshots.lock().iter().any(|snapshot| snapshot.store().sessions() > 0)
+        !self.is_member() && self.shards.iter().any(|it| it.lock().node.store().sessions() > 0)
     }
 
     /// Matches the connected processes with the members of the current view.
@@ -240,35 +237,6 @@ impl Driver {
         self.send(peer, transport::Lane::Control, &Frame::MembershipMessage(message))
     }
 
-    /// Records that this process runs again after a pause.
-    pub(crate) fn handle_resumed(&self, now: Instant) {
-        tracing::warn!("this process was paused for more than {PAUSE_MIN:?}");
-        self.pause_recovery.lock().note_resumed(now);
-    }
-
-    /// True if this process serves or has served as a member.
-    pub(crate) fn has_joined(&self) -> bool {
-        *self.starts.borrow() > 0
-    }
-
-    /// Waits until this process is a member again. Returns false on a timeout or if it is closed.
-    pub(super) async fn wait_for_rejoin(&self) -> bool {
-        let mut starts = self.starts.subscribe();
-        let rejoined = tokio::time::timeout(
-            REJOIN_TIMEOUT,
-            starts.wait_for(|starts| *starts > 0 && self.is_member()),
-        )
-        .await;
-        matches!(rejoined, Ok(Ok(_))) && !self.is_closed()
-    }
-
-    /// True after a pause of this process, until the other members answer it again.
-    pub(crate) fn is_recovering(&self) -> bool {
-        self.pause_recovery
-            .lock()
-            .is_active(Instant::now(), || self.unreachable_members().is_empty())
-    }
-
     pub(super) fn update_synced(&self) {
         // Under the lock of the channel: another task may do the same, and must not overwrite a
         // newer result with an older one.
@@ -277,5 +245,18 @@ impl Driver {
             self.for_each_shard(|node| synced &= node.is_synced());
             std::mem::replace(known, synced) != synced
         });
+    }
+}
+
+/// The process `incarnation` is a member of `earlier`, but not of `view`.
+fn log_departure(incarnation: Incarnation, earlier: &View, view: &View) {
+    if earlier.is_leaving(incarnation) {
+        tracing::info!("this node has left the cluster");
+    } else if earlier.generation != view.generation {
+        tracing::info!(
+            "the cluster was merged or recovered; this node will rejoin with its sessions"
+        );
+    } else {
+        tracing::warn!("this node was removed; it will rejoin with its sessions");
     }
 }

@@ -5,12 +5,13 @@
 //! answering happen after the lock is released, and nothing is awaited under a lock.
 
 mod create;
+mod doubt;
 #[cfg(feature = "keyspace")]
 mod keys;
 mod log;
 mod members;
 mod pause_recovery;
-mod rejoin;
+mod serving;
 mod session_events;
 mod shard;
 mod tick;
@@ -27,18 +28,19 @@ use protocol::limits::COMPACT_BYTES_MAX;
 use protocol::persistence::Unrestored;
 use protocol::wire::Frame;
 use protocol::{
-    ClockState, Commit, CommitOutcome, Event, Lane, LivenessEvent, Node, OpenOutcome, Options,
-    Snapshot, StateRef, Ticket, Transmit, View,
+    Commit, CommitOutcome, Doubt, Event, Lane, LivenessEvent, Node, OpenOutcome, Options, StateRef,
+    Ticket, Transmit,
 };
-use session::{EndReason, Incarnation, SessionKey, Slot, Time, VersionToken};
+use session::{EndReason, SessionKey, Slot, Time, VersionToken};
 use tokio::sync::{OwnedSemaphorePermit, broadcast, mpsc, watch};
 use transport::{Endpoint, NodeName, SendError};
 
 pub(crate) use self::create::Creation;
 pub(crate) use self::pause_recovery::PAUSE_MIN;
 use self::pause_recovery::PauseRecovery;
+use self::serving::Standing;
 pub(crate) use self::session_events::Report;
-use self::shard::{Output, Pending, Shard, SuspendedShard};
+use self::shard::{Output, Pending, Shard};
 pub(crate) use self::tick::FULL;
 use crate::cluster::clock::Clock;
 use crate::cluster::majority::Majority;
@@ -48,17 +50,11 @@ use crate::cluster::peers::{ClusterState, PeerDirectory, member_name};
 use crate::config::ClusterSection;
 use crate::limits::{COMMIT_TIMEOUT, OPEN_TIMEOUT, SHARDS};
 use crate::persistence::LogControl;
-use crate::read_mostly::ReadMostly;
 
 /// All shards of this process and their shared state.
 pub(crate) struct Driver {
-    /// Empty while this process is not a member. Written only under the lock of [`ClusterState`].
-    shards: ReadMostly<Vec<Mutex<Shard>>>,
-    /// Contents of the shards while this process is not a member: after it was removed, or from
-    /// its log.
-    snapshots: Mutex<Vec<SuspendedShard>>,
-    /// Until when another cluster may hold sessions that this one lacks.
-    other_cluster_until: Mutex<Time>,
+    /// They live as long as this process, whether it is a member or not.
+    shards: Box<[Mutex<Shard>]>,
     /// What may yet return from the logs of all nodes in reach.
     unrestored: Mutex<Unrestored>,
     /// True while this process has never served, and its requests wait even if it is a member.
@@ -74,8 +70,11 @@ pub(crate) struct Driver {
     pub(crate) meters: Meters,
     /// `None` without `persistence.dir`.
     pub(crate) log: Option<Arc<LogControl>>,
-    /// Counts how often this process began to serve as a member. Requests wait here until then.
-    starts: watch::Sender<u64>,
+    /// Requests wait here until this process serves. Changed only under the lock of
+    /// [`ClusterState`].
+    standing: watch::Sender<Standing>,
+    /// Why a request was last answered "unavailable", and when.
+    last_doubt: Mutex<Option<(Doubt, tokio::time::Instant)>>,
     /// True once all shards have caught up with the other members.
     synced: watch::Sender<bool>,
     /// How many shards have caught up with the layout of each epoch.
@@ -111,7 +110,7 @@ pub(crate) enum MembershipEvent {
 }
 
 impl Driver {
-    /// Starts the shards at once if the configuration fixes the members. `options` are for shard 0.
+    /// Joins at once if the configuration fixes the members. `options` are for shard 0.
     pub(crate) fn new(
         options: Options,
         peers: PeerDirectory,
@@ -119,14 +118,13 @@ impl Driver {
         endpoint: Endpoint,
         membership_events: Option<mpsc::Sender<MembershipEvent>>,
         cluster: &ClusterSection,
-        loaded: Option<(Arc<LogControl>, Vec<Snapshot>)>,
+        loaded: Option<(Arc<LogControl>, Vec<Node>)>,
     ) -> Self {
-        let (log, snapshots) = loaded.unzip();
-        let snapshots = snapshots.into_iter().flatten().map(SuspendedShard::new).collect();
+        let (log, nodes) = loaded.unzip();
+        let empty = |shard| Node::before_join(Options { shard, ..options.clone() });
+        let nodes = nodes.unwrap_or_else(|| (0..SHARDS).map(empty).collect());
         let driver = Self {
-            shards: ReadMostly::default(),
-            snapshots: Mutex::new(snapshots),
-            other_cluster_until: Mutex::default(),
+            shards: nodes.into_iter().map(Shard::new).map(Mutex::new).collect(),
             unrestored: Mutex::default(),
             holds_requests: AtomicBool::new(false),
             options,
@@ -137,7 +135,8 @@ impl Driver {
             majority: Majority::new(cluster.without_majority),
             meters: Meters::default(),
             log,
-            starts: watch::Sender::new(0),
+            standing: watch::Sender::default(),
+            last_doubt: Mutex::default(),
             synced: watch::Sender::new(false),
             synced_in: Mutex::default(),
             pause_recovery: Mutex::default(),
@@ -158,41 +157,16 @@ impl Driver {
                 (view.clone(), liveness.clock())
             };
             driver.review_fixed_log();
-            driver.start_shards(driver.options.incarnation, &view, clock);
+            driver.join(driver.options.incarnation, &view, clock);
+            driver.update_synced();
         }
         driver
-    }
-
-    /// Starts the shards of the member `incarnation`, with the sessions that this process kept.
-    // Rule return-with-data (V11).
-    fn start_shards(&self, incarnation: Incarnation, view: &View, clock: ClockState) {
-        let now = self.clock.now();
-        let mut snapshots = std::mem::take(&mut *self.snapshots.lock()).into_iter();
-        let shard = |shard| {
-            let jitter_seed = self.options.jitter_seed.wrapping_add(u64::from(shard));
-            let options = self.options.clone();
-            let options = Options { incarnation, shard, jitter_seed, ..options };
-            let mut shard = match snapshots.next() {
-                Some(suspended) => suspended.restore(options, view.clone(), now),
-                None => Shard::new(Node::new(options, view.clone(), now)),
-            };
-            shard.node.handle_clock(clock);
-            shard.node.handle_other_cluster(*self.other_cluster_until.lock());
-            shard.node.handle_unrestored(*self.unrestored.lock());
-            Mutex::new(shard)
-        };
-        let shards = (0..SHARDS).map(shard).collect();
-        *self.shards.write() = shards;
-        self.report_sessions();
-        if !self.holds_requests() {
-            self.starts.send_modify(|starts| *starts += 1);
-        }
     }
 
     // --- commands of the application ---
 
     /// Opens a session for a client with that token. If this process was removed by mistake, the
-    /// request waits until the process is a member again and asks the new shards.
+    /// request waits until the process is a member again.
     pub(crate) async fn open(&self, key: SessionKey, token: Option<VersionToken>) -> OpenOutcome {
         let (opened, is_local) = self.read(key, token).await;
         match &opened {
@@ -200,7 +174,7 @@ impl Driver {
             OpenOutcome::Session { .. } => self.meters.opens_fetched.count(),
             OpenOutcome::Ended(_) => self.meters.opens_ended.count(),
             OpenOutcome::NotFound => self.meters.opens_unknown.count(),
-            OpenOutcome::Unavailable => self.meters.opens_unavailable.count(),
+            OpenOutcome::Unavailable(_) => self.meters.opens_unavailable.count(),
         }
         opened
     }
@@ -213,21 +187,17 @@ impl Driver {
 
     /// The session, and whether this node has answered without asking another.
     async fn read(&self, key: SessionKey, token: Option<VersionToken>) -> (OpenOutcome, bool) {
-        let mut deadline = self.clock.now().plus(millis(OPEN_TIMEOUT));
-        loop {
-            let token = token.clone();
-            let pending = self.ask(key, |node, ticket, now| {
-                node.open(ticket, key, token, deadline, now);
-            });
-            let is_local = matches!(pending, Pending::Answered(_));
-            let is_closed = matches!(pending, Pending::Closed);
-            if let Some(Event::Opened(_, opened)) = pending.answer().await {
-                break (opened, is_local);
-            }
-            if is_closed || !self.wait_until_member(&mut deadline).await {
-                break (OpenOutcome::Unavailable, false);
-            }
-        }
+        let ask = |deadline| {
+            self.ask(key, |node, ticket, now| node.open(ticket, key, token.clone(), deadline, now))
+        };
+        let pending = self.ask_when_serving(OPEN_TIMEOUT, ask).await;
+        let is_local = matches!(pending, Pending::Answered(_));
+        let doubt = match pending.answer().await {
+            Some(Event::Opened(_, OpenOutcome::Unavailable(doubt))) => doubt,
+            Some(Event::Opened(_, opened)) => return (opened, is_local),
+            _ => Doubt::Joining,
+        };
+        (OpenOutcome::Unavailable(self.note_doubt(doubt)), false)
     }
 
     /// Starts a commit at once and returns a future of its outcome. If this process is between two
@@ -245,18 +215,15 @@ impl Driver {
         commit: Commit,
         timeout: Duration,
     ) -> impl Future<Output = CommitOutcome> + use<> {
-        let (key, mut commit) = (commit.key, Some(commit));
+        let key = commit.key;
+        let mut commit = Some(commit);
         let mut pending = self.start_commit(key, &mut commit, timeout);
-        let driver = matches!(pending, Pending::NotAMember).then(|| self.clone());
+        let driver = matches!(pending, Pending::NotServing).then(|| self.clone());
         async move {
             if let Some(driver) = driver {
-                let mut deadline = driver.clock.now().plus(millis(timeout));
+                let ask = |_| driver.start_commit(key, &mut commit, timeout);
                 // Boxed, so that the future of every other commit stays small.
-                while matches!(pending, Pending::NotAMember)
-                    && Box::pin(driver.wait_until_member(&mut deadline)).await
-                {
-                    pending = driver.start_commit(key, &mut commit, timeout);
-                }
+                pending = Box::pin(driver.ask_when_serving(timeout, ask)).await;
             }
             pending.commit_outcome().await
         }
@@ -283,16 +250,17 @@ impl Driver {
 
     /// True if this node owns the session `key` and has a copy that may still be used.
     pub(crate) fn has_live_copy(&self, key: SessionKey) -> bool {
-        let (now, shards) = (self.clock.cluster_time(), self.shards.read());
-        let Some(shard) = shards.get(shard_of(key)) else { return false };
-        let node = &shard.lock().node;
-        let Some(StateRef::Alive(copy)) = node.store().get(key) else { return false };
-        node.owns(key) && !copy.is_idle(now) && !copy.is_past_deadline(now)
+        let now = self.clock.cluster_time();
+        let is_live = |node: &Node| {
+            let Some(StateRef::Alive(copy)) = node.store().get(key) else { return false };
+            node.owns(key) && !copy.is_idle(now) && !copy.is_past_deadline(now)
+        };
+        self.read_shard(key, is_live) == Some(true)
     }
 
     /// True if this node owns the slot of `key`.
     pub(crate) fn owns(&self, key: SessionKey) -> bool {
-        self.shards.read().get(shard_of(key)).is_some_and(|shard| shard.lock().node.owns(key))
+        self.read_shard(key, |node| node.owns(key)) == Some(true)
     }
 
     /// Runs a write command, unless this node refuses writes.
@@ -307,17 +275,13 @@ impl Driver {
     /// Runs a command on one shard. The answer is available at once or arrives later.
     fn ask(&self, key: SessionKey, command: impl FnOnce(&mut Node, Ticket, Time)) -> Pending {
         let (output, pending) = {
-            let shards = self.shards.read();
-            let Some(shard) = shards.get(shard_of(key)) else {
-                return if self.is_closed() { Pending::Closed } else { Pending::NotAMember };
-            };
-            let mut shard = shard.lock();
+            let mut shard = self.shards[shard_of(key)].lock();
             // `close` relies on this check under the lock.
             if self.is_closed() {
                 return Pending::Closed;
             }
-            if self.holds_requests() {
-                return Pending::NotAMember;
+            if self.holds_requests() || !shard.node.is_member() {
+                return Pending::NotServing;
             }
             let now = self.clock.now();
             shard.tickets += 1;
@@ -340,10 +304,10 @@ impl Driver {
         self.is_closed.store(true, Ordering::Relaxed);
         // Commands check the flag under the lock of their shard. Once each lock was free, every
         // command that found the flag unset has written to its shard.
-        for shard in &*self.shards.read() {
+        for shard in &self.shards {
             drop(shard.lock());
         }
-        self.expire_suspended_requests();
+        self.call_all(|node, _| node.abandon_requests());
     }
 
     pub(crate) fn is_closed(&self) -> bool {
@@ -426,14 +390,19 @@ impl Driver {
 
     /// Calls `read` for the node of each shard; never while this process is not a member.
     pub(crate) fn for_each_shard(&self, mut read: impl FnMut(&Node)) {
-        for shard in &*self.shards.read() {
-            read(&shard.lock().node);
+        for shard in &self.shards {
+            let node = &shard.lock().node;
+            if node.is_member() {
+                read(node);
+            }
         }
     }
 
-    /// True if this process is a member.
-    pub(crate) fn is_member(&self) -> bool {
-        !self.shards.read().is_empty()
+    /// Calls `read` for the node that has the slot of `key`; `None` unless this process is a
+    /// member.
+    fn read_shard<T>(&self, key: SessionKey, read: impl FnOnce(&Node) -> T) -> Option<T> {
+        let node = &self.shards[shard_of(key)].lock().node;
+        node.is_member().then(|| read(node))
     }
 
     // --- internals ---
@@ -473,16 +442,14 @@ impl Driver {
         }
     }
 
-    fn call_shard(&self, shard: usize, call: impl FnOnce(&mut Node, Time)) {
-        let output = {
-            let shards = self.shards.read();
-            let Some(shard) = shards.get(shard) else { return };
-            let mut shard = shard.lock();
-            let now = self.clock.now();
-            call(&mut shard.node, now);
-            shard.drain(now)
-        };
+    fn call_shard<T>(&self, shard: usize, call: impl FnOnce(&mut Node, Time) -> T) -> T {
+        let mut shard = self.shards[shard].lock();
+        let now = self.clock.now();
+        let result = call(&mut shard.node, now);
+        let output = shard.drain(now);
+        drop(shard);
         self.dispatch(output);
+        result
     }
 
     fn dispatch(&self, output: Output) {
@@ -549,7 +516,8 @@ impl Driver {
         }
         let (sent, bytes) = BUFFER.with_borrow_mut(|buffer| {
             frame.encode_into(version, buffer);
-            let (sent, bytes) = (self.endpoint.try_send_slice(peer, lane, buffer), buffer.len());
+            let sent = self.endpoint.try_send_slice(peer, lane, buffer);
+            let bytes = buffer.len();
             buffer.clear();
             buffer.shrink_to(COMPACT_BYTES_MAX);
             (sent, bytes)

@@ -22,15 +22,8 @@ impl Driver {
     pub(crate) fn session_events(&self) -> broadcast::Receiver<Report> {
         let events = self.session_events.get_or_init(|| broadcast::Sender::new(EVENTS_WAITING_MAX));
         let received = events.subscribe();
-        self.report_sessions();
+        self.call_all(|node, _| node.report_sessions());
         received
-    }
-
-    /// Makes the shards report events if the application has asked for them.
-    pub(super) fn report_sessions(&self) {
-        if self.session_events.get().is_some() {
-            self.call_all(|node, _| node.report_sessions());
-        }
     }
 
     /// Reports an event to the application, if it has subscribed.

@@ -2,24 +2,17 @@
 
 use std::collections::HashMap;
 
-use protocol::{CommitOutcome, Event, Node, Options, Snapshot, Store, Ticket, Transmit, View};
+use protocol::{CommitOutcome, Event, Node, Ticket, Transmit};
 use session::Time;
 use smallvec::SmallVec;
 use tokio::sync::oneshot;
 
-/// One state machine and the requests that wait for it.
+/// One state machine and the requests that wait for it. Both live as long as the process.
+// Rule requests-outlast-removal (V15).
 pub(super) struct Shard {
     pub(super) node: Node,
     pub(super) waiting: HashMap<Ticket, oneshot::Sender<Event>>,
     pub(super) tickets: u64,
-}
-
-/// A shard while this process is not a member. Its requests go on waiting.
-// Rule requests-outlast-removal (V15).
-pub(super) struct SuspendedShard {
-    snapshot: Snapshot,
-    waiting: HashMap<Ticket, oneshot::Sender<Event>>,
-    tickets: u64,
 }
 
 /// The output of one call into a state machine.
@@ -64,51 +57,14 @@ impl Shard {
         self.waiting.insert(ticket, requester);
         answer
     }
-
-    pub(super) fn suspend(self) -> SuspendedShard {
-        let Self { node, waiting, tickets } = self;
-        SuspendedShard { snapshot: node.into_snapshot(), waiting, tickets }
-    }
-}
-
-impl SuspendedShard {
-    /// A shard that was loaded from the log.
-    pub(super) fn new(snapshot: Snapshot) -> Self {
-        Self { snapshot, waiting: HashMap::new(), tickets: 0 }
-    }
-
-    pub(super) const fn store_mut(&mut self) -> &mut Store {
-        self.snapshot.store_mut()
-    }
-
-    pub(super) const fn store(&self) -> &Store {
-        self.snapshot.store()
-    }
-
-    /// Fails the requests whose deadline has passed.
-    pub(super) fn expire_requests(&mut self, now: Time) {
-        for event in self.snapshot.expire_requests(now) {
-            if let Some(ticket) = event.ticket()
-                && let Some(requester) = self.waiting.remove(&ticket)
-            {
-                // The request may have been cancelled meanwhile.
-                let _ = requester.send(event);
-            }
-        }
-    }
-
-    pub(super) fn restore(self, options: Options, view: View, now: Time) -> Shard {
-        let Self { snapshot, waiting, tickets } = self;
-        Shard { node: Node::restore(options, view, snapshot, now), waiting, tickets }
-    }
 }
 
 /// The answer to a command, or the channel on which it will arrive.
 pub(super) enum Pending {
     /// This process accepts no more commands, or no writes.
     Closed,
-    /// This process is not a member now.
-    NotAMember,
+    /// This process does not serve now: it is not a member, or holds its first requests.
+    NotServing,
     Answered(Event),
     Waiting(oneshot::Receiver<Event>),
 }
@@ -117,14 +73,14 @@ impl Pending {
     /// `None` if no shard took the command, or if the shard has ended meanwhile.
     pub(super) async fn answer(self) -> Option<Event> {
         match self {
-            Self::Closed | Self::NotAMember => None,
+            Self::Closed | Self::NotServing => None,
             Self::Answered(answer) => Some(answer),
             Self::Waiting(answer) => answer.await.ok(),
         }
     }
 
     pub(super) async fn commit_outcome(self) -> CommitOutcome {
-        if matches!(self, Self::Closed | Self::NotAMember) {
+        if matches!(self, Self::Closed | Self::NotServing) {
             return CommitOutcome::Unavailable;
         }
         match self.answer().await {

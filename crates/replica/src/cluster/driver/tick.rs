@@ -1,11 +1,14 @@
 //! Periodic work: adjusts the clock, checks the liveness of peers, ticks the shards.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
 use protocol::{MemberName, MemoryPressure};
 use session::Incarnation;
+use tokio::time::Instant;
 
 use super::{Driver, millis};
+use crate::cluster::majority::Reachability;
 use crate::cluster::peers::Traffic;
 use crate::limits::SHARDS;
 
@@ -58,9 +61,40 @@ impl Driver {
             }
             node.handle_tick(now);
         });
-        self.expire_suspended_requests();
+        if self.is_closed() {
+            self.call_all(|node, _| node.abandon_requests());
+        }
         self.check_memory();
         self.review_fixed_log();
+    }
+
+    /// Checks whether this node reaches a majority of the members.
+    fn check_majority(&self) {
+        if !self.majority.is_required() {
+            return;
+        }
+        let reach = {
+            let mut cluster = self.peers.cluster();
+            // A process that is not a member accepts no writes anyway.
+            let Some(own) = self.peers.own_incarnation(&cluster.view) else { return };
+            let mut answering: BTreeSet<Incarnation> = cluster.liveness.answering().collect();
+            answering.insert(own);
+            let members = cluster.view.members.len().max(self.majority.former_members());
+            let incarnations: BTreeSet<Incarnation> =
+                cluster.view.members.iter().filter_map(|m| m.incarnation).collect();
+            let reached = incarnations.intersection(&answering).count();
+            if reached < members {
+                // In a large cluster, distant members send no heartbeats, so probe them.
+                cluster.liveness.ask(&incarnations, self.clock.now());
+            }
+            Reachability { members, reached }
+        };
+        if self.majority.note(reach, Instant::now()) {
+            match self.majority.refusal() {
+                Some(refusal) => tracing::error!("{refusal}"),
+                None => tracing::info!("this node reaches a majority of the members again"),
+            }
+        }
     }
 
     /// The process of a connected member, and the round trip to it.

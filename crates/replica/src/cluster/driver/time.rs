@@ -21,7 +21,7 @@ impl Driver {
     }
 
     /// Takes the time that a peer has sent, if this process has yet to serve. The caller has locked
-    /// the cluster state, so no shard starts meanwhile.
+    /// the cluster state, so it does not join meanwhile.
     // Rule start-at-cluster-time (H5).
     pub(super) fn take_time(&self, peer: &NodeName, sent: Time) {
         // Later heartbeats carry the clock of their sender, even if that is wrong.
@@ -37,7 +37,7 @@ impl Driver {
         let round_trip = link.and_then(|link| link.rtt).unwrap_or_default();
         if self.clock.set(sent.plus(millis(round_trip / 2)), round_trip) {
             // The next tick of the membership task renews it.
-            *self.other_cluster_until.lock() = Time(0);
+            self.call_all(|node, _| node.handle_other_cluster(Time(0)));
         }
     }
 

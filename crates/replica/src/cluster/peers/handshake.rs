@@ -29,7 +29,8 @@ impl PeerDirectory {
             Mismatch::HandshakeVersion(version)
         })?;
         let ours = &self.hello;
-        let (min, max) = (theirs.version_min, theirs.version);
+        let min = theirs.version_min;
+        let max = theirs.version;
         let version = theirs.common_version().ok_or(Mismatch::NoCommonVersion { min, max })?;
         if theirs.view_hash != ours.view_hash {
             return Err(Mismatch::Members);
@@ -109,7 +110,8 @@ pub(crate) fn name_in_use(peers: &[transport::PeerStatus]) -> Option<String> {
 }
 
 pub(super) fn hello(incarnation: Incarnation, copies: Copies, view_hash: u64) -> Hello {
-    let (version, version_min) = (WIRE_VERSION, WIRE_VERSION_MIN);
+    let version = WIRE_VERSION;
+    let version_min = WIRE_VERSION_MIN;
     Hello { version, version_min, incarnation, shards: SHARDS, copies, view_hash }
 }
 

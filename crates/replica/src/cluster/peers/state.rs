@@ -28,7 +28,8 @@ impl ClusterState {
         let starts = |view: &View| -> BTreeMap<MemberName, u64> {
             view.members.iter().map(|member| (member.name.clone(), member.start)).collect()
         };
-        let (before, after) = (starts(&self.view), starts(view));
+        let before = starts(&self.view);
+        let after = starts(view);
         for (name, start) in before {
             if after.get(&name).is_some_and(|now| *now != start) {
                 self.replaced.insert(name, Incarnation(start));

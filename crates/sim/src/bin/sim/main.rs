@@ -62,7 +62,8 @@ fn main() -> ExitCode {
         return coverage::run(&scenario, from..from + seeds);
     }
     let begun = Instant::now();
-    let (mut violations, mut ticks) = (0u64, 0u64);
+    let mut violations = 0u64;
+    let mut ticks = 0u64;
     let stdout = std::io::stdout();
     for seed in from..from + seeds {
         let mut out = stdout.lock();

@@ -1,40 +1,37 @@
-//! Sending deltas to the other owners, and handling their acknowledgements.
-
-mod apply;
-mod outbox;
+//! Sends deltas to the other owners, and handles their acknowledgements.
 
 use session::{Incarnation, SessionKey, Time, VersionVector};
 
-use crate::commit::quorum;
+use super::Node;
+use crate::commit::Quorum;
 use crate::limits::BATCH_DELTAS_MAX;
-use crate::message::{Batch, DeltaRefusal, Lane, Message};
-use crate::node::{Node, Transmit};
+use crate::message::{Batch, DeltaRefusal, Lane, Message, Transmit};
 use crate::rules::Rule;
 use crate::store::ApplyOutcome;
 use crate::violation::Violation;
-pub(crate) use outbox::{Outbox, PeerOutbox};
 
 impl Node {
     /// Marks the session as dirty for every other owner. `before` is its version before the write.
     // Rules writer-replicates (B2), write-to-each-layout (V5): only the coordinator marks. A node
     // that merges a delta does not pass it on.
-    pub(crate) fn mark_owners(&mut self, key: SessionKey, before: &VersionVector) {
+    pub(super) fn mark_owners(&mut self, key: SessionKey, before: &VersionVector) {
         let owners = self
+            .cluster
             .placement
             .owners(key.slot())
-            .filter(|incarnation| *incarnation != self.options.incarnation);
+            .filter(|incarnation| *incarnation != self.cluster.local);
         for owner in owners {
             self.outbox.mark(owner, key, before, &mut self.counters);
         }
     }
 
-    pub(crate) fn poll_batch(&mut self, now: Time) -> Option<Transmit> {
+    pub(super) fn poll_batch(&mut self, now: Time) -> Option<Transmit> {
         let (to, batch) = self.outbox.next_batch(&self.store, now, &mut self.counters)?;
         let envelope = self.address(to, Message::Deltas(batch));
         Some(Transmit { to, lane: Lane::Live, envelope })
     }
 
-    pub(crate) fn handle_deltas(&mut self, from: Incarnation, batch: Batch, now: Time) {
+    pub(super) fn handle_deltas(&mut self, from: Incarnation, batch: Batch, now: Time) {
         if batch.deltas.len() > BATCH_DELTAS_MAX {
             return self.report_violation(from, Violation::LimitExceeded);
         }
@@ -44,7 +41,7 @@ impl Node {
         let mut refused = Vec::new();
         for delta in batch.deltas {
             let key = delta.key;
-            if !self.placement.is_owner(key.slot(), self.options.incarnation) {
+            if !self.cluster.placement.is_owner(key.slot(), self.cluster.local) {
                 self.counters.not_owned += 1;
                 refused.push((key, DeltaRefusal::NotOwner));
                 continue;
@@ -68,7 +65,7 @@ impl Node {
         self.send(from, Lane::Live, Message::Ack { batch: batch.number, refused });
     }
 
-    pub(crate) fn handle_ack(
+    pub(super) fn handle_ack(
         &mut self,
         from: Incarnation,
         epoch: u64,
@@ -87,7 +84,7 @@ impl Node {
         let carried = || self.outbox.carried(from, batch);
         let was_sent = carried().next().is_some();
         let outdated: Vec<SessionKey> =
-            carried().filter(|key| self.is_outdated(from, epoch, *key)).collect();
+            carried().filter(|key| self.cluster.is_outdated(from, epoch, *key)).collect();
         keys.extend(&outdated);
         #[cfg(feature = "mutants")]
         if self.options.rules.off(Rule::AckNamesBatch) {
@@ -113,26 +110,18 @@ impl Node {
         self.release_sign_ins(now);
     }
 
-    /// True if an answer from `epoch` may refer to an ownership that is over. Since then the
-    /// process may have dropped the slot and become an owner again without data. It is asked again.
-    // Rules acks-from-owners (V3), drop-after-handoff (V9), confirm-absence (N1).
-    pub(crate) fn is_outdated(&self, from: Incarnation, epoch: u64, key: SessionKey) -> bool {
-        self.placement.has_layout_after(epoch)
-            && self.placement.owned_since(key.slot(), from).is_some_and(|since| epoch < since)
-    }
-
     /// The process has `version` of the session, or its tombstone. In a later epoch than this
     /// node's, there may be owners that lack it. Such an acknowledgement counts once this node has
     /// adopted the epoch and sent them the write.
     // Rule ack-after-adopting (V2).
-    pub(crate) fn count_ack(
+    pub(super) fn count_ack(
         &mut self,
         (from, epoch): (Incarnation, u64),
         key: SessionKey,
         version: Option<&VersionVector>,
     ) {
-        self.counters.fenced += u64::from(epoch > self.view.epoch);
-        let quorum = quorum(&self.placement, &self.view, &self.options);
+        self.counters.fenced += u64::from(epoch > self.cluster.view.epoch);
+        let quorum = Quorum::of(&self.cluster);
         let done = self.pending_commits.acknowledge((from, epoch), key, version, quorum);
         self.answer_all(done);
     }
@@ -144,9 +133,9 @@ impl Node {
         refusal: DeltaRefusal,
         now: Time,
     ) {
-        // Do not restore data of a slot that this node has dropped.
+        // Do not bring back data of a slot that this node has dropped.
         if let Some(delta) = refusal.end_delta(key)
-            && (self.owns(key) || self.store.get(key).is_some())
+            && (self.cluster.owns(key) || self.store.get(key).is_some())
         {
             self.apply_delta(delta, now);
         }
@@ -163,7 +152,7 @@ impl Node {
         }
     }
 
-    pub(crate) fn tick_outbox(&mut self, now: Time) {
+    pub(super) fn tick_outbox(&mut self, now: Time) {
         for peer in self.outbox.handle_tick(now, &mut self.lanes, &mut self.counters) {
             self.send(peer, Lane::Bulk, Message::Pull);
         }

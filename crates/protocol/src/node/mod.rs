@@ -1,41 +1,58 @@
-//! One shard of one node: passes each input to the part that owns the state.
+//! One shard of one node: owns the parts, and passes each input to them.
+//!
+//! The parts, in the other modules of this crate, hold the state and decide. None of them knows
+//! [`Node`]. The files of this folder carry a decision of one part to the others:
+//!
+//! ```text
+//! membership  joins, views and removals     apply      a delta, and all that follows from it
+//! handoff     catching up, dropping slots   replicate  deltas to peers, their acknowledgements
+//! read        opens and ranges              repair     comparisons
+//! commit      edits and ends                users      lists, sign-outs and limits of a user
+//! forward     commits at another owner      evict      memory that runs short
+//! log         sessions from the disk
+//! ```
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+mod apply;
+mod commit;
+mod evict;
+mod forward;
+mod handoff;
+mod log;
+mod membership;
+#[cfg(feature = "mutants")]
+mod mutants;
+mod read;
+mod repair;
+mod replicate;
+mod users;
 
-use session::{HybridClock, Incarnation, SessionKey, Slot, Time, VersionToken};
+use std::collections::VecDeque;
 
+use session::{HybridClock, Incarnation, SessionKey, Time, VersionToken};
+
+use crate::cluster::Cluster;
 use crate::commit::{ForwardedCommits, PendingCommits, UnprovenEnds};
 use crate::counters::Counters;
+use crate::doubt::{Claim, Doubt, Doubts};
 use crate::event::{Event, Ticket};
-use crate::handoff::CatchUp;
-use crate::lanes::{Lanes, is_barrier};
-use crate::limits::{ANSWERS_MAX, RECONNECT_GRACE_MS};
+use crate::lanes::{Lanes, barrier, is_barrier};
+use crate::limits::ANSWERS_MAX;
 use crate::liveness::ClockState;
-use crate::membership::{Copies, Layout, Member, Placement, View};
-use crate::memory::PeerPressure;
-use crate::message::{Commit, Envelope, Lane, Message};
+use crate::membership::View;
+use crate::memory::Memory;
+use crate::message::{Commit, Envelope, Lane, MemoryPressure, Message, Transmit};
 use crate::options::Options;
-use crate::persistence::{Unrestored, Unsynced};
+use crate::outbox::Outbox;
+use crate::persistence::Unrestored;
 use crate::read::PendingReads;
-use crate::rejoin::Snapshot;
-use crate::repair::{ByteBudget, Repair};
-use crate::replicate::Outbox;
+use crate::repair::{Repair, Supplier};
+use crate::reporter::Reporter;
 use crate::retry_budget::RetryBudget;
 use crate::rules::Rule;
-use crate::session_events::HeldEvents;
 use crate::store::Store;
+use crate::unsynced::Unsynced;
+use crate::users::UserLimits;
 use crate::violation::Violation;
-
-/// An outgoing message.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Transmit {
-    /// The receiving process.
-    pub to: Incarnation,
-    /// The lane of the connection.
-    pub lane: Lane,
-    /// The message with its addresses.
-    pub envelope: Envelope,
-}
 
 /// How much a peer lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,6 +69,9 @@ pub struct Lag {
 
 /// One shard of one node.
 ///
+/// It lives as long as its process. While that is not a member, it keeps its data and its waiting
+/// requests, and ignores its peers: see [`handle_join`](Self::handle_join).
+///
 /// There are four kinds of methods:
 /// - getters;
 /// - `handle_*` for inputs: messages, time, views;
@@ -67,112 +87,74 @@ pub struct Lag {
 /// repeated. [`handle_reachable`](Self::handle_reachable) makes that immediate.
 #[derive(Clone, Hash)]
 pub struct Node {
-    pub(crate) options: Options,
-    pub(crate) clock: HybridClock,
-    pub(crate) clock_state: ClockState,
-    pub(crate) view: View,
-    pub(crate) placement: Placement,
-    /// Processes of the other members.
-    pub(crate) peers: BTreeSet<Incarnation>,
-    /// Processes that answer, members or not. The driver's connections limit their number.
-    pub(crate) reachable: BTreeSet<Incarnation>,
-    /// When `reachable` or the view last changed.
-    pub(crate) links_changed: Time,
-    /// When the last message from each member arrived.
-    pub(crate) last_received: BTreeMap<Incarnation, Time>,
-    pub(crate) lanes: Lanes,
-    /// Removed processes that may return, and since when this node knows that (rule V13).
-    pub(crate) absent: BTreeMap<Incarnation, Time>,
-    /// Until when another cluster may hold sessions that this one lacks (rule V16).
-    pub(crate) other_cluster_until: Time,
-    /// What sessions that may yet return from a log mean for requests (rule J7).
-    pub(crate) unrestored: Unrestored,
-    /// True while the store may have restored sessions that their owners have not checked.
-    pub(crate) has_restored_copies: bool,
-    /// Members of this process's previous cluster that have not followed it yet (rule V15).
-    pub(crate) companions: Vec<Member>,
-    pub(crate) unproven_ends: UnprovenEnds,
-    pub(crate) store: Store,
-    pub(crate) outbox: Outbox,
-    pub(crate) pending_commits: PendingCommits,
-    pub(crate) pending_reads: PendingReads,
-    pub(crate) forwarded_commits: ForwardedCommits,
-    pub(crate) repair: Repair,
-    pub(crate) supply_budget: ByteBudget,
-    pub(crate) retry_budget: RetryBudget,
-    /// Users who may have too many sessions, and since when (rule D9).
-    pub(crate) users_over_limit: BTreeMap<SessionKey, Time>,
-    /// Peers that are short of memory.
-    pub(crate) peer_pressures: BTreeMap<Incarnation, PeerPressure>,
-    pub(crate) held_events: HeldEvents,
-    pub(crate) catch_up: CatchUp,
-    /// Processes that this node must compare with before it is synced in a layout (rule V7).
-    pub(crate) sources: BTreeSet<Incarnation>,
-    /// True once this node has seen a view without this process.
-    pub(crate) removed: bool,
-    /// True while this process has returned with data that other owners may lack.
-    pub(crate) returning: bool,
-    /// Generation and epoch of the last [`Event::Behind`], and when it was emitted.
-    pub(crate) behind: Option<((u64, u64), Time)>,
-    pub(crate) transmits: VecDeque<Transmit>,
-    pub(crate) events: VecDeque<Event>,
+    options: Options,
+
+    // These parts outlive a membership.
+    clock: HybridClock,
+    store: Store,
+    doubts: Doubts,
+    pending_reads: PendingReads,
+    forwarded_commits: ForwardedCommits,
+    user_limits: UserLimits,
+    reporter: Reporter,
+    transmits: VecDeque<Transmit>,
+    events: VecDeque<Event>,
     /// Output that waits for the log (rule J2).
-    pub(crate) unsynced: Unsynced,
-    pub(crate) counters: Counters,
+    unsynced: Unsynced,
+
+    // These begin anew with each join.
+    cluster: Cluster,
+    lanes: Lanes,
+    outbox: Outbox,
+    pending_commits: PendingCommits,
+    repair: Repair,
+    supplier: Supplier,
+    retry_budget: RetryBudget,
+    memory: Memory,
+    unproven_ends: UnprovenEnds,
+    /// True while the store may have restored sessions that their owners have not checked.
+    has_restored_copies: bool,
+    counters: Counters,
 }
 
 impl Node {
-    /// Creates the shard of a process that has just started, with its first view.
+    /// Creates the shard of a process that is no member yet.
     #[must_use]
-    pub fn new(options: Options, view: View, now: Time) -> Self {
-        let snapshot = Snapshot::new(&options);
-        Self::build(options, view, snapshot, now)
-    }
-
-    pub(crate) fn build(options: Options, view: View, snapshot: Snapshot, now: Time) -> Self {
-        let slots = Slot::COUNT / options.shards;
-        let first = slots * options.shard;
-        let others =
-            view.members.iter().map(|m| m.name.clone()).filter(|name| *name != options.name);
-        let mut node = Self {
-            clock: snapshot.clock,
-            clock_state: ClockState::Right,
-            placement: Placement::new(&view, first, slots),
-            peers: BTreeSet::new(),
-            reachable: BTreeSet::new(),
-            links_changed: now,
-            last_received: BTreeMap::new(),
-            lanes: Lanes::new(options.has_reliable_lanes),
-            absent: snapshot.absent,
-            other_cluster_until: snapshot.other_cluster_until,
-            unrestored: Unrestored::Nothing,
-            has_restored_copies: false,
-            companions: Vec::new(),
-            unproven_ends: UnprovenEnds::default(),
-            returning: !snapshot.store.is_vacant(),
-            store: snapshot.store,
-            outbox: Outbox::new(options.outbox_sessions_max, options.rules),
-            pending_commits: PendingCommits::new(options.rules),
-            pending_reads: snapshot.pending_reads,
-            forwarded_commits: snapshot.forwarded_commits,
-            repair: Repair::new(options.repair_interval_ms, options.jitter_seed),
-            supply_budget: ByteBudget::new(options.repair_bytes_per_second, now),
-            retry_budget: RetryBudget::new(now),
-            users_over_limit: snapshot.users_over_limit,
-            peer_pressures: BTreeMap::new(),
-            held_events: snapshot.held_events,
-            catch_up: CatchUp::new(now, others, (first, slots), options.rules),
-            sources: BTreeSet::new(),
-            removed: false,
-            behind: None,
+    pub fn before_join(options: Options) -> Self {
+        let (first_slot, slots) = options.slots();
+        let rules = options.rules;
+        Self {
+            clock: HybridClock::new(options.incarnation),
+            store: Store::new(first_slot, slots, options.digest_seed, rules),
+            doubts: Doubts::default(),
+            pending_reads: PendingReads::default(),
+            forwarded_commits: ForwardedCommits::default(),
+            user_limits: UserLimits::new(options.user_limit, options.ack_timeout_ms, rules),
+            reporter: Reporter::new(options.session_events),
             transmits: VecDeque::new(),
             events: VecDeque::new(),
-            unsynced: snapshot.unsynced,
+            unsynced: Unsynced::default(),
+            cluster: Cluster::before_join(&options),
+            lanes: Lanes::new(options.has_reliable_lanes),
+            outbox: Outbox::new(options.outbox_sessions_max, rules),
+            pending_commits: PendingCommits::new(rules),
+            repair: Repair::new(options.repair_interval_ms, options.jitter_seed),
+            supplier: Supplier::new(options.repair_bytes_per_second, rules, Time(0)),
+            retry_budget: RetryBudget::new(Time(0)),
+            memory: Memory::new(options.bytes_max, rules),
+            unproven_ends: UnprovenEnds::default(),
+            has_restored_copies: false,
             counters: Counters::default(),
-            view: View::fixed([], Copies::All),
             options,
-        };
-        node.handle_view(view, now);
+        }
+    }
+
+    /// Creates the shard of a process that is a member from its start.
+    #[must_use]
+    pub fn new(options: Options, view: View, now: Time) -> Self {
+        let Options { incarnation, jitter_seed, .. } = options;
+        let mut node = Self::before_join(options);
+        node.handle_join(incarnation, jitter_seed, view, now);
         node
     }
 
@@ -181,7 +163,13 @@ impl Node {
     /// The incarnation of this process.
     #[must_use]
     pub const fn incarnation(&self) -> Incarnation {
-        self.options.incarnation
+        self.cluster.local
+    }
+
+    /// False before the first join, and from a removal until the next join.
+    #[must_use]
+    pub const fn is_member(&self) -> bool {
+        self.cluster.is_member()
     }
 
     /// True if this node has caught up since its start: under a fixed view with every member that
@@ -189,32 +177,54 @@ impl Node {
     /// node becomes an owner of more slots; it asks other owners until it has their data.
     #[must_use]
     pub fn is_synced(&self) -> bool {
-        if self.view.is_fixed() {
-            return self.sync_pending() == 0;
-        }
-        let local = Some(self.options.incarnation);
-        let in_layout =
-            |layout: &Layout| layout.members.iter().any(|member| member.incarnation == local);
-        let settled = self.view.layouts.first().is_some_and(in_layout);
-        !self.removed && (settled || self.catch_up.has_reported_sync())
+        self.cluster.is_synced()
     }
 
     /// Number of members that this node still has to catch up with.
     #[must_use]
     pub fn sync_pending(&self) -> usize {
-        if self.view.is_fixed() { self.catch_up.pending() } else { self.sources.len() }
+        self.cluster.sync_pending()
     }
 
     /// True if this node owns the slot of `key` and has all acknowledged writes to it.
     #[must_use]
     pub fn is_authoritative_for(&self, key: SessionKey) -> bool {
-        self.catch_up.is_authoritative_for(key.slot()) && !self.removed
+        self.cluster.is_authoritative_for(key)
+    }
+
+    /// True if this node may serve its copies in the slot of `key` without asking another.
+    // Rule confirm-with-next-owner (N4).
+    #[must_use]
+    pub fn serves_alone(&self, key: SessionKey) -> bool {
+        self.cluster.serves_alone(key)
+    }
+
+    /// Why a session that no reachable owner has would be unavailable now, and not lost.
+    #[must_use]
+    pub fn doubt(&self, now: Time) -> Option<Doubt> {
+        self.doubts.about(Claim::SessionLost, &self.cluster, now)
+    }
+
+    /// True if sessions that no owner has may exist in the slot of `key`.
+    // Rule range-reads (N5).
+    #[must_use]
+    pub fn expects_sessions(&self, key: SessionKey, now: Time) -> bool {
+        self.cluster.reachable_newcomers().next().is_some()
+            || self.doubts.awaits_companions(&self.cluster, now)
+            || self.doubts.about(Claim::RangeComplete(key.slot()), &self.cluster, now).is_some()
+    }
+
+    /// Memory pressure of this node.
+    // Rule memory-pressure (M1).
+    #[must_use]
+    pub fn memory_pressure(&self) -> MemoryPressure {
+        self.memory.pressure(&self.store)
     }
 
     /// State of this process's clock.
     #[must_use]
     pub const fn clock(&self) -> ClockState {
-        self.clock_state
+        self.cluster.clock_state
     }
 
     /// The sessions and tombstones of this shard.
@@ -223,16 +233,16 @@ impl Node {
         &self.store
     }
 
-    /// Counters since the start.
+    /// Counters since the last join.
     #[must_use]
     pub const fn counters(&self) -> &Counters {
         &self.counters
     }
 
-    /// The current view.
+    /// The last view in which this process was a member.
     #[must_use]
     pub const fn view(&self) -> &View {
-        &self.view
+        &self.cluster.view
     }
 
     /// How much each other process lacks.
@@ -241,7 +251,7 @@ impl Node {
             peer,
             sessions: outbox.dirty_count(),
             slots: outbox.slot_count(),
-            reachable: self.is_reachable(peer),
+            reachable: self.cluster.is_reachable(peer),
         })
     }
 
@@ -260,14 +270,13 @@ impl Node {
     /// True if this shard owns the slot of `key`, synced or not.
     #[must_use]
     pub fn owns(&self, key: SessionKey) -> bool {
-        self.store.holds(key.slot())
-            && self.placement.is_owner(key.slot(), self.options.incarnation)
+        self.cluster.owns(key)
     }
 
     /// The owners of the slot of `key`, most preferred first.
     #[must_use]
     pub fn owners(&self, key: SessionKey) -> Vec<Incarnation> {
-        self.placement.owners(key.slot()).collect()
+        self.cluster.placement.owners(key.slot()).collect()
     }
 
     /// True if `peer` may lack changes of the session, according to the outbox.
@@ -283,26 +292,18 @@ impl Node {
 
     // --- inputs ---
 
-    /// The view changed, or a member has a new process. Views that are not later than the current
-    /// one are ignored (rule V1).
-    pub fn handle_view(&mut self, view: View, now: Time) {
-        self.adopt_view(view, now);
-    }
-
     /// A process became reachable, or is suspected. Messages in flight to it may be lost.
     pub fn handle_reachable(&mut self, peer: Incarnation, reachable: bool, now: Time) {
-        self.held_events.are_due = true;
-        if reachable != self.is_connected(peer) {
-            self.links_changed = now;
+        if !self.is_member() {
+            return;
         }
+        self.cluster.handle_reachable(peer, reachable, now);
+        self.reporter.handle_members_changed();
         self.lanes.forget(peer);
         if reachable {
-            self.reachable.insert(peer);
             self.forwarded_commits.ask_again(peer);
-        } else {
-            self.reachable.remove(&peer);
         }
-        if !self.peers.contains(&peer) {
+        if !self.cluster.is_peer(peer) {
             return;
         }
         if let Some(outbox) = self.outbox.peer_mut(peer) {
@@ -314,7 +315,7 @@ impl Node {
             if !self.options.rules.off(Rule::CompareOnSuspicion) {
                 self.repair.schedule_all_now(now);
             }
-        } else if self.shares_with(peer) {
+        } else if self.cluster.shares_with(peer) {
             self.repair.schedule_now(peer, now);
         }
         self.handle_tick(now);
@@ -332,41 +333,23 @@ impl Node {
     /// writes, and does not deny, end or forget sessions.
     // Rule wrong-clock (H3).
     pub fn handle_clock(&mut self, state: ClockState) {
-        self.clock_state = state;
+        self.cluster.clock_state = state;
     }
 
     /// Until that time, another cluster may hold sessions that this one lacks: it is in sight, or
     /// this one was founded although not all seeds answered. Each call replaces the time.
     // Rule unknown-is-not-absent (V16).
     pub const fn handle_other_cluster(&mut self, until: Time) {
-        self.other_cluster_until = until;
+        self.doubts.other_cluster_until = until;
     }
 
     /// A message arrived on the connection to the process `from`.
     pub fn handle_message(&mut self, from: Incarnation, envelope: Envelope, now: Time) {
-        // A process that joins again has another incarnation in each view.
-        let is_same_view =
-            (envelope.generation, envelope.epoch) == (self.view.generation, self.view.epoch);
-        let is_known = self.view.is_fixed() || (is_same_view && self.peers.contains(&from));
-        if envelope.from != from && is_known {
-            return self.report_violation(from, Violation::WrongSender);
-        }
-        let epoch = envelope.epoch;
-        if self.view.is_fixed() && envelope.generation == 0 && epoch != self.view.epoch {
-            return self.report_violation(from, Violation::WrongEpoch);
-        }
-        self.note_newer_view(envelope.generation, epoch, now);
-        if envelope.from != from
-            || envelope.to != self.options.incarnation
-            || envelope.shard != self.options.shard
-            || envelope.generation != self.view.generation
-            || !self.peers.contains(&from)
-        {
-            self.counters.strangers += 1;
+        if !self.is_member() || !self.accepts_envelope(from, &envelope, now) {
             return;
         }
-        self.last_received.insert(from, now);
-        self.note_memory_pressure(from, envelope.memory_pressure, now);
+        self.memory.note_pressure(from, envelope.memory_pressure, now);
+        let epoch = envelope.epoch;
         match envelope.message {
             Message::Deltas(batch) => self.handle_deltas(from, batch, now),
             Message::Ack { batch, refused } => self.handle_ack(from, epoch, batch, refused, now),
@@ -419,6 +402,9 @@ impl Node {
 
     /// Time passed.
     pub fn handle_tick(&mut self, now: Time) {
+        if !self.is_member() {
+            return self.expire_requests(now);
+        }
         self.tick_handoff(now);
         self.tick_outbox(now);
         self.tick_repair(now);
@@ -429,7 +415,8 @@ impl Node {
         self.tick_sweep(now);
         self.tick_evict(now);
         self.tick_user_limits(now);
-        self.tick_events(now);
+        let reported = self.reporter.handle_tick(&self.cluster, now);
+        self.events.extend(reported.into_iter().map(Event::Session));
         self.store.log_journal().into_iter().for_each(|journal| journal.handle_tick(now));
     }
 
@@ -459,7 +446,12 @@ impl Node {
 
     /// The stamp for the header of a new session, in cluster time.
     pub fn next_timestamp(&mut self, now: Time) -> session::Timestamp {
-        self.clock.next_timestamp(self.clock_state.to_cluster(now))
+        self.clock.next_timestamp(self.cluster.clock_state.to_cluster(now))
+    }
+
+    /// Makes this node report [`Event::Session`] from now on.
+    pub const fn report_sessions(&mut self) {
+        self.reporter.is_enabled = true;
     }
 
     // --- outputs ---
@@ -483,32 +475,54 @@ impl Node {
         self.poll_batch(now)
     }
 
-    // --- shared helpers ---
+    // --- helpers ---
 
-    pub(crate) fn is_reachable(&self, peer: Incarnation) -> bool {
-        self.peers.contains(&peer) && self.is_connected(peer)
+    /// True if the message is from a peer, for this shard, and of this generation.
+    fn accepts_envelope(&mut self, from: Incarnation, envelope: &Envelope, now: Time) -> bool {
+        let Envelope { generation, epoch, .. } = *envelope;
+        let view = &self.cluster.view;
+        // A process that joins again has another incarnation in each view.
+        let is_same_view = (generation, epoch) == (view.generation, view.epoch);
+        if envelope.from != from && (view.is_fixed() || is_same_view && self.cluster.is_peer(from))
+        {
+            self.report_violation(from, Violation::WrongSender);
+            return false;
+        }
+        if view.is_fixed() && generation == 0 && epoch != view.epoch {
+            self.report_violation(from, Violation::WrongEpoch);
+            return false;
+        }
+        if self.cluster.note_view_of_peer(generation, epoch, now) {
+            self.events.push_back(Event::Behind(generation, epoch));
+        }
+        let is_accepted = envelope.from == from
+            && envelope.to == self.cluster.local
+            && envelope.shard == self.options.shard
+            && generation == self.cluster.view.generation
+            && self.cluster.note_received(from, now);
+        if !is_accepted {
+            self.counters.strangers += 1;
+        }
+        is_accepted
     }
 
-    pub(crate) fn is_connected(&self, peer: Incarnation) -> bool {
-        self.reachable.contains(&peer)
+    fn tick_barriers(&mut self, now: Time) {
+        for (peer, lane) in self.lanes.take_due(now) {
+            self.counters.barriers += 1;
+            self.send(peer, lane, barrier(lane, now));
+        }
     }
 
-    /// True if disconnected nodes had time to reconnect, for a request that `began` then. After a
-    /// second without a change of any link or of the view, they count as down.
-    // Rules read-covers-token (K2), owners-write (N2).
-    pub(crate) fn had_time_to_reconnect(&self, began: Time, now: Time) -> bool {
-        // A later view may bring the node that is needed.
-        let since = if self.behind.is_some() { began } else { began.min(self.links_changed) };
-        now.since(since) >= RECONNECT_GRACE_MS
+    /// The next answer or request for a peer that need not wait for the log.
+    fn poll_synced_transmit(&mut self) -> Option<Transmit> {
+        let Some(journal) = self.store.log_journal() else { return self.transmits.pop_front() };
+        let takes_over = self.cluster.view.next_layout().is_some()
+            || self.doubts.unrestored >= Unrestored::Awaited;
+        let rules = self.options.rules;
+        self.unsynced.poll_transmit(&mut self.transmits, journal, takes_over, rules)
     }
 
-    /// True unless this process's clock is known to be right.
-    // Rule wrong-clock (H3).
-    pub(crate) fn has_clock_fault(&self) -> bool {
-        self.clock_state != ClockState::Right
-    }
-
-    pub(crate) fn send(&mut self, to: Incarnation, lane: Lane, message: Message) {
+    fn send(&mut self, to: Incarnation, lane: Lane, message: Message) {
         if self.transmits.len() >= ANSWERS_MAX {
             self.counters.answers_dropped += 1;
             return;
@@ -517,21 +531,19 @@ impl Node {
         self.transmits.push_back(Transmit { to, lane, envelope });
     }
 
-    pub(crate) fn address(&self, to: Incarnation, message: Message) -> Envelope {
-        let (generation, epoch) = (self.view.generation, self.view.epoch);
-        let (from, shard) = (self.options.incarnation, self.options.shard);
+    fn address(&self, to: Incarnation, message: Message) -> Envelope {
         Envelope {
-            generation,
-            epoch,
-            from,
+            generation: self.cluster.view.generation,
+            epoch: self.cluster.view.epoch,
+            from: self.cluster.local,
             to,
-            shard,
+            shard: self.options.shard,
             memory_pressure: self.memory_pressure(),
             message,
         }
     }
 
-    pub(crate) fn report_violation(&mut self, peer: Incarnation, violation: Violation) {
+    fn report_violation(&mut self, peer: Incarnation, violation: Violation) {
         self.counters.violations += 1;
         self.events.push_back(Event::Violation(peer, violation));
     }

@@ -62,8 +62,8 @@ impl PeerOutbox {
         }
         self.last_round = round;
         self.fail_comparison();
-        let (slots, has_gained_slots) =
-            (std::mem::take(&mut self.slots), std::mem::take(&mut self.has_gained_slots));
+        let slots = std::mem::take(&mut self.slots);
+        let has_gained_slots = std::mem::take(&mut self.has_gained_slots);
         self.comparing = Some(PeerComparison { round, slots, began: now, has_gained_slots });
     }
 

@@ -192,7 +192,8 @@ impl Outbox {
         now: Time,
         counters: &mut Counters,
     ) -> Option<(Incarnation, Batch)> {
-        let (rules, written) = (self.rules, self.written.as_ref());
+        let rules = self.rules;
+        let written = self.written.as_ref();
         let next = |(peer, outbox): (&Incarnation, &mut PeerOutbox)| {
             Some((*peer, outbox.next_batch(store, written, now, rules)?))
         };
@@ -497,11 +498,6 @@ impl PeerOutbox {
         let dirty = self.dirty.get(&key).filter(|dirty| !dirty.queued)?;
         let batch = self.in_flight.get(&dirty.carried_by).filter(|batch| !batch.overdue)?;
         batch.carried.iter().find(|(carried, _)| *carried == key)?.1.as_ref()
-    }
-
-    /// How long the peer has been unreachable, in milliseconds.
-    pub(crate) fn unreachable_ms(&self, now: Time) -> u64 {
-        self.unreachable_since.map_or(0, |since| now.since(since))
     }
 
     /// Number of sessions with changes that the peer lacks.

@@ -2,16 +2,16 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use session::{DeltaBody, Edit, EndReason, Incarnation};
+use session::{DeltaBody, EndReason, Incarnation};
 
-use super::Unrestored;
+use crate::doubt::Doubt;
 use crate::event::{CommitOutcome, Event, OpenOutcome, Ticket};
 use crate::limits::{ANSWERS_MAX, REPLACEMENTS_MAX};
-use crate::message::{Commit, Lifecycle, Message};
-use crate::node::{Node, Transmit};
+use crate::message::{Commit, Lifecycle, Message, Transmit};
+
 use crate::rules::{Rule, Rules};
 use crate::store::Journal;
-use crate::users::REFRESH_TOKEN;
+use crate::users::is_exchange;
 
 /// Output that waits for the log.
 // Rule ends-synced-first (J2).
@@ -77,7 +77,7 @@ impl Unsynced {
     }
 
     /// Keeps only the answers to requests: the rest concerns an incarnation that is over.
-    pub(crate) fn handle_removal(&mut self) {
+    pub(crate) fn handle_join(&mut self) {
         self.transmits.clear();
         self.events.retain(|held| !matches!(held.output, Event::Synced(_)));
     }
@@ -119,13 +119,15 @@ impl Unsynced {
             (Event::Committed(ticket, _), false) => {
                 Event::Committed(ticket, CommitOutcome::Unknown)
             }
-            (Event::Opened(ticket, _), false) => Event::Opened(ticket, OpenOutcome::Unavailable),
+            (Event::Opened(ticket, _), false) => {
+                Event::Opened(ticket, OpenOutcome::Unavailable(Doubt::FailingDisk))
+            }
             (event, _) => event,
         })
     }
 
     /// The same for messages.
-    fn poll_transmit(
+    pub(crate) fn poll_transmit(
         &mut self,
         fresh: &mut VecDeque<Transmit>,
         journal: &mut Journal,
@@ -191,17 +193,6 @@ impl Unsynced {
     }
 }
 
-impl Node {
-    /// The next answer or request for a peer that need not wait for the log.
-    pub(crate) fn poll_synced_transmit(&mut self) -> Option<Transmit> {
-        let Some(journal) = self.store.log_journal() else { return self.transmits.pop_front() };
-        let takes_over =
-            self.view.next_layout().is_some() || self.unrestored >= Unrestored::Awaited;
-        let rules = self.options.rules;
-        self.unsynced.poll_transmit(&mut self.transmits, journal, takes_over, rules)
-    }
-}
-
 /// The former owners are about to drop what this node has taken over, also from their logs.
 // Rule handover-synced-first (J8).
 fn await_handover(journal: &mut Journal, rules: Rules) {
@@ -219,10 +210,6 @@ fn release<T>(held: &mut VecDeque<Held<T>>, journal: &Journal) -> Option<(T, boo
     held.pop_front().map(|it| (it.output, is_synced || it.without_disk == WithoutDisk::Leaves))
 }
 
-pub(crate) fn is_exchange(edit: &Edit) -> bool {
-    matches!(edit, Edit::CompareAndSet { name, .. } if name.as_str() == REFRESH_TOKEN)
-}
-
 fn confirms_end(outcome: &CommitOutcome) -> bool {
     *outcome == CommitOutcome::Gone
         || matches!(outcome, CommitOutcome::Done(receipt) if receipt.version.is_empty())
@@ -233,7 +220,7 @@ mod tests {
     use session::VersionVector;
 
     use super::*;
-    use crate::event::Ack;
+    use crate::ack::Ack;
     use crate::fixtures::key;
 
     #[test]

@@ -1,27 +1,29 @@
-//! Applying deltas to the store, and the consequences for other parts.
+//! Applies deltas to the store, with the consequences for the other parts.
 
 use session::{
     Delta, DeltaBody, EndReason, HybridClock, Incarnation, SessionKey, Time, VersionVector,
 };
 
-use crate::commit::quorum;
+use super::Node;
+use crate::commit::Quorum;
+use crate::event::Event;
 use crate::limits::SWEEP_PER_TICK_MAX;
-use crate::node::Node;
 use crate::rules::Rule;
 use crate::session_events::{SessionChange, SessionEvent};
 use crate::store::{ApplyOutcome, Effect, StateRef};
+use crate::users::{is_from_future, linked_ends};
 use crate::violation::Violation;
 
 impl Node {
     /// Applies a delta to the store, with all that follows from it.
-    pub(crate) fn apply_delta(&mut self, delta: Delta, now: Time) -> ApplyOutcome {
-        let linked_ends = self.linked_ends(&delta);
+    pub(super) fn apply_delta(&mut self, delta: Delta, now: Time) -> ApplyOutcome {
+        let linked_ends = linked_ends(&self.store, self.options.rules, &delta);
         self.apply_with_linked_ends(delta, &linked_ends, false, now)
     }
 
     /// Applies a delta, and if its session ends or has ended, the ends that follow from it. Every
     /// owner applies these ends locally. `is_own` is true if this node has written the delta.
-    pub(crate) fn apply_with_linked_ends(
+    pub(super) fn apply_with_linked_ends(
         &mut self,
         delta: Delta,
         linked_ends: &[Delta],
@@ -33,7 +35,7 @@ impl Node {
             for delta in linked_ends {
                 // Other owners may lack the session, so its event counts as one of this node.
                 self.apply_one(delta.clone(), true, now);
-                if self.is_handing_over(delta.key) {
+                if self.cluster.is_handing_over(delta.key) {
                     self.mark_owners(delta.key, &VersionVector::new());
                 }
             }
@@ -41,20 +43,15 @@ impl Node {
         outcome
     }
 
-    /// True if this node is going to drop the session. The next owner may have compared it already,
-    /// and would never learn of an end that only this node can derive.
-    // Rule refresh-token-ends (D10).
-    pub(crate) fn is_handing_over(&self, key: SessionKey) -> bool {
-        !self.placement.is_newest_owner(key.slot(), self.options.incarnation)
-    }
-
     /// Updates the counters, and answers the commits whose session the delta ends.
-    pub(crate) fn apply_one(&mut self, delta: Delta, is_own: bool, now: Time) -> ApplyOutcome {
+    pub(super) fn apply_one(&mut self, delta: Delta, is_own: bool, now: Time) -> ApplyOutcome {
         if let Some(ended) = self.end_if_signed_out(&delta, now) {
             return ended;
         }
-        let (key, local_now, now) = (delta.key, now, self.clock_state.to_cluster(now));
-        if self.is_from_future(&delta, now) {
+        let key = delta.key;
+        let local_now = now;
+        let now = self.cluster.clock_state.to_cluster(now);
+        if is_from_future(&delta, now) {
             self.counters.skew_refused += 1;
             return ApplyOutcome::FromFuture;
         }
@@ -63,7 +60,7 @@ impl Node {
         {
             self.clock.observe(&change.version);
         }
-        let ended = self.end_event(&delta);
+        let ended = self.reporter.end_event(&self.store, &self.cluster, &delta);
         let outcome = self.store.apply(delta, now);
         debug_assert!(
             !matches!(outcome, ApplyOutcome::Merged(Effect::Ended))
@@ -75,7 +72,6 @@ impl Node {
                 self.note_effect(*effect, key);
                 match effect {
                     Effect::Created => {
-                        self.check_user_limit(key, local_now);
                         self.note_created(key, is_own, local_now);
                     }
                     Effect::Ended if key.is_user() => self.end_sessions_of(key, is_own, local_now),
@@ -95,13 +91,14 @@ impl Node {
     }
 
     /// Applies a write of this node, and marks what it changes as dirty for the other owners.
-    pub(crate) fn apply_local_write(
+    pub(super) fn apply_local_write(
         &mut self,
         delta: Delta,
         before: &VersionVector,
         now: Time,
     ) -> ApplyOutcome {
-        let (key, linked_ends) = (delta.key, self.linked_ends(&delta));
+        let key = delta.key;
+        let linked_ends = linked_ends(&self.store, self.options.rules, &delta);
         self.outbox.note_write(delta.clone());
         let outcome = self.apply_with_linked_ends(delta, &linked_ends, true, now);
         if outcome != ApplyOutcome::FromFuture {
@@ -115,11 +112,12 @@ impl Node {
     }
 
     /// Ends a session for a reason of this node.
-    pub(crate) fn end_session(&mut self, key: SessionKey, reason: EndReason, now: Time) {
+    pub(super) fn end_session(&mut self, key: SessionKey, reason: EndReason, now: Time) {
         let Some(session) = self.store.session(key) else {
             return;
         };
-        let (before, end) = (session.version.clone(), self.tombstone_of(session, reason, now));
+        let before = session.version.clone();
+        let end = self.memory.tombstone_of(&self.store, session, reason, now);
         let delta = Delta { key, body: DeltaBody::End(end) };
         if reason == EndReason::Evicted && self.options.rules.off(Rule::EvictionReplicated) {
             self.apply_delta(delta, now);
@@ -128,7 +126,32 @@ impl Node {
         }
     }
 
-    pub(crate) fn note_effect(&mut self, effect: Effect, key: SessionKey) {
+    /// True if a correct peer could have sent the delta; otherwise reports a violation.
+    pub(super) fn accepts_delta(&mut self, from: Incarnation, delta: &Delta, now: Time) -> bool {
+        if !self.store.holds(delta.key.slot()) {
+            self.report_violation(from, Violation::WrongShard);
+            return false;
+        }
+        if !is_well_formed(delta, self.cluster.clock_state.to_cluster(now)) {
+            self.report_violation(from, Violation::MalformedDelta);
+            return false;
+        }
+        true
+    }
+
+    pub(super) fn tick_sweep(&mut self, now: Time) {
+        // Rule wrong-clock (H3): a session that is over by a wrong clock may be alive.
+        if self.cluster.has_clock_fault() {
+            return;
+        }
+        let swept = self.store.sweep(now, SWEEP_PER_TICK_MAX);
+        self.counters.expired += swept.expired.len() as u64;
+        for (key, session) in swept.expired {
+            self.note_event(SessionEvent::of(key, SessionChange::Expired, &session), false, now);
+        }
+    }
+
+    fn note_effect(&mut self, effect: Effect, key: SessionKey) {
         match effect {
             Effect::None => return,
             Effect::Created | Effect::Updated => {}
@@ -136,7 +159,7 @@ impl Node {
                 self.counters.ended += 1;
                 if let Some(StateRef::Ended(tombstone)) = self.store.get(key) {
                     self.pending_reads.end(key, tombstone);
-                    let quorum = quorum(&self.placement, &self.view, &self.options);
+                    let quorum = Quorum::of(&self.cluster);
                     let gone = self.pending_commits.end(key, tombstone.reason, quorum);
                     self.answer_all(gone);
                 }
@@ -145,28 +168,32 @@ impl Node {
         self.counters.deltas_applied += 1;
     }
 
-    /// True if a correct peer could have sent the delta; otherwise reports a violation.
-    pub(crate) fn accepts_delta(&mut self, from: Incarnation, delta: &Delta, now: Time) -> bool {
-        if !self.store.holds(delta.key.slot()) {
-            self.report_violation(from, Violation::WrongShard);
-            return false;
+    /// A session is new here.
+    fn note_created(&mut self, key: SessionKey, is_own: bool, now: Time) {
+        self.user_limits.note_created(&self.store, key, now);
+        let Self { reporter, store, cluster, doubts, .. } = self;
+        if let Some(event) = reporter.creation_event(store, cluster, doubts, key, now) {
+            self.note_event(event, is_own, now);
         }
-        if !is_well_formed(delta, self.clock_state.to_cluster(now)) {
-            self.report_violation(from, Violation::MalformedDelta);
-            return false;
-        }
-        true
     }
 
-    pub(crate) fn tick_sweep(&mut self, now: Time) {
-        // Rule wrong-clock (H3): a session that is over by a wrong clock may be alive.
-        if self.has_clock_fault() {
-            return;
+    /// A writer sends the end of a session that this node does not have, while it is catching up.
+    /// Only here does it know that the end is recent: most that it learns from comparisons are old.
+    pub(super) fn note_late_end(&mut self, delta: &Delta, now: Time) {
+        let key = delta.key;
+        let is_late = !self.cluster.is_authoritative_for(key) && self.store.session(key).is_none();
+        if let DeltaBody::End(tombstone) = &delta.body
+            && is_late
+            && !key.is_user()
+        {
+            let change = SessionChange::Ended(tombstone.reason);
+            self.note_event(SessionEvent { key, change, details: None }, false, now);
         }
-        let swept = self.store.sweep(now, SWEEP_PER_TICK_MAX);
-        self.counters.expired += swept.expired.len() as u64;
-        for (key, session) in swept.expired {
-            self.note_event(SessionEvent::of(key, SessionChange::Expired, &session), false, now);
+    }
+
+    fn note_event(&mut self, event: SessionEvent, is_own: bool, now: Time) {
+        if let Some(event) = self.reporter.note(&self.cluster, event, is_own, now) {
+            self.events.push_back(Event::Session(event));
         }
     }
 }

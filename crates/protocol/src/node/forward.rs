@@ -1,26 +1,38 @@
 //! Commits that this node forwards to another owner, and those that others forward to it.
 
-use session::{Incarnation, SessionKey, Time};
+use session::{Incarnation, Time};
 
-use crate::commit::{ForwardState, Requester, ends_without_copy, may_begin, read_for_commit};
-use crate::event::CommitOutcome;
-use crate::limits::{
-    EDITS_MAX, FORWARD_HOLD_MS, FORWARD_RETRY_MS, FORWARD_WITHOUT_PROBE_MS, REQUEST_MS_MAX,
-    STALLED_MS,
-};
+use super::Node;
+use crate::commit::{ForwardState, Requester, ends_without_copy, may_begin, next_coordinator};
+use crate::event::{CommitOutcome, Ticket};
+use crate::limits::{EDITS_MAX, FORWARD_HOLD_MS, FORWARD_RETRY_MS, REQUEST_MS_MAX};
 use crate::liveness::ClockState;
-use crate::message::{Commit, Lane, Message};
-use crate::node::Node;
-use crate::replicate::PeerOutbox;
+use crate::message::{Commit, Lane, Lifecycle, Message};
+use crate::read::PendingRead;
 use crate::rules::Rule;
-use crate::users::creates_sole_session;
 use crate::violation::Violation;
 
 /// Request number of a probe. The answer shows only that an owner is reachable.
-pub(crate) const PROBE: u64 = 0;
+pub(super) const PROBE: u64 = 0;
 
 impl Node {
-    pub(crate) fn tick_forwarded_commits(&mut self, now: Time) {
+    /// Has another owner execute the commit.
+    pub(super) fn forward(&mut self, ticket: Ticket, commit: Commit, deadline: Time, now: Time) {
+        let is_list = commit.lifecycle == Lifecycle::List;
+        match self.forwarded_commits.add(ticket, commit, deadline, now) {
+            Some(number) => {
+                self.counters.forwarded += 1;
+                self.retry_budget.earn();
+                if let Some(outgoing) = self.forwarded_commits.get_mut(number).filter(|_| is_list) {
+                    outgoing.avoid(self.cluster.local, now);
+                }
+                self.advance_forward(number, now);
+            }
+            None => self.answer(Requester::Local(ticket), CommitOutcome::Unavailable),
+        }
+    }
+
+    pub(super) fn tick_forwarded_commits(&mut self, now: Time) {
         self.forwarded_commits.handle_tick(now);
         for number in self.forwarded_commits.numbers() {
             self.advance_forward(number, now);
@@ -29,7 +41,7 @@ impl Node {
 
     /// Sends the edits to an owner, or again to the same owner, or gives up.
     // Rule execute-once (F1).
-    pub(crate) fn advance_forward(&mut self, number: u64, now: Time) {
+    fn advance_forward(&mut self, number: u64, now: Time) {
         let Some(outgoing) = self.forwarded_commits.get(number) else {
             return;
         };
@@ -37,12 +49,12 @@ impl Node {
         if deadline <= now {
             return self.finish_forward(number, outgoing.failure());
         }
-        // Rule requests-outlast-removal (V15): the restored shard continues.
-        if self.removed {
+        // Rule requests-outlast-removal (V15): it goes on after the next join.
+        if !self.cluster.is_member() {
             return;
         }
         if let Some(target) = outgoing.target {
-            if !self.view.contains(target) {
+            if !self.cluster.view.contains(target) {
                 if !self.forwarded_commits.may_return(target) {
                     self.finish_forward(number, CommitOutcome::Unknown);
                 }
@@ -58,43 +70,8 @@ impl Node {
         if outgoing.is_too_late(now) || self.is_creation_refused_everywhere(&outgoing.commit, now) {
             return self.finish_forward(number, CommitOutcome::Unavailable);
         }
-        let may_ask = |owner: Incarnation| outgoing.may_ask(owner, now);
-        let best = self.coordinator(&outgoing.commit, may_ask);
-        // Conditional edits wait for the first owner until it is suspected; sign-ins that may end
-        // another session, only until it had time to answer a probe.
-        let waits_for_first = self.waits_for_first_owner(&outgoing.commit);
-        let probes_first = self.is_conditional(&outgoing.commit)
-            && match creates_sole_session(&outgoing.commit) {
-                // Rule sole-session (D14).
-                true => {
-                    let first = best.and_then(|owner| self.outbox.peer(owner));
-                    now.since(outgoing.began) < first.map_or(STALLED_MS, PeerOutbox::stalled_ms)
-                }
-                false => {
-                    outgoing.probed_at.is_none_or(|at| now.since(at) < FORWARD_WITHOUT_PROBE_MS)
-                }
-            };
-        let answers = |owner: Incarnation| {
-            let since = outgoing
-                .probed_at
-                .unwrap_or(Time(u64::MAX))
-                .min(now.minus(FORWARD_WITHOUT_PROBE_MS));
-            self.last_received.get(&owner).is_some_and(|at| *at >= since)
-        };
-        let waits = waits_for_first || self.options.rules.off(Rule::ProbeBeforeForwarding);
-        let next = best.filter(|best| waits || *best == self.options.incarnation || answers(*best));
-        let next = next.or_else(|| {
-            if probes_first {
-                return None;
-            }
-            let other =
-                self.coordinator(&outgoing.commit, |owner| may_ask(owner) && answers(owner));
-            // An owner that is leaving gets them only if no other owner may (rule V12).
-            let leaves = |owner: Incarnation| self.view.is_leaving(owner);
-            other.filter(|other| !leaves(*other) || best.is_some_and(leaves))
-        });
-        match next {
-            Some(next) if next == self.options.incarnation => {
+        match next_coordinator(&self.cluster, &self.options, &self.outbox, outgoing, now) {
+            Some(next) if next == self.cluster.local => {
                 if let Some(outgoing) = self.forwarded_commits.remove(number) {
                     let requester = Requester::Local(outgoing.ticket);
                     self.execute(requester, outgoing.commit, deadline, now);
@@ -122,9 +99,14 @@ impl Node {
             return;
         }
         let previous = outgoing.probed_at.replace(now);
-        let (key, have) = (outgoing.commit.key, outgoing.commit.context.clone());
-        let owners: Vec<Incarnation> =
-            self.placement.owners(key.slot()).filter(|owner| self.is_reachable(*owner)).collect();
+        let key = outgoing.commit.key;
+        let have = outgoing.commit.context.clone();
+        let owners: Vec<Incarnation> = self
+            .cluster
+            .placement
+            .owners(key.slot())
+            .filter(|owner| self.cluster.is_reachable(*owner))
+            .collect();
         for owner in owners {
             // The answer to a barrier serves as well, and all commits share one (rule B7).
             if previous.is_some_and(|sent| !self.lanes.confirm_loss(owner, Lane::Live, sent)) {
@@ -136,7 +118,7 @@ impl Node {
     }
 
     /// An owner answered a probe: send it the edits that waited for that.
-    pub(crate) fn handle_probe_answer(&mut self, now: Time) {
+    pub(super) fn handle_probe_answer(&mut self, now: Time) {
         for number in self.forwarded_commits.probing() {
             self.advance_forward(number, now);
         }
@@ -147,8 +129,8 @@ impl Node {
     // Rules creator-sets-header (A5), wrong-clock (H3).
     fn is_creation_refused_everywhere(&self, commit: &Commit, now: Time) -> bool {
         let Some(header) = commit.lifecycle.header() else { return false };
-        self.clock_state != ClockState::Unknown
-            && !may_begin(header, self.clock_state.to_cluster(now))
+        self.cluster.clock_state != ClockState::Unknown
+            && !may_begin(header, self.cluster.clock_state.to_cluster(now))
     }
 
     /// No owner can be asked now. Nothing has been executed, so every answer is still correct.
@@ -157,11 +139,11 @@ impl Node {
             return;
         };
         let key = outgoing.commit.key;
-        let local = self.options.incarnation;
-        let others = || self.placement.owners(key.slot()).filter(|owner| *owner != local);
-        if !self.is_catching_up_with(key)
-            && self.had_time_to_reconnect(outgoing.began, now)
-            && !others().any(|owner| self.is_reachable(owner))
+        let local = self.cluster.local;
+        let others = || self.cluster.placement.owners(key.slot()).filter(|owner| *owner != local);
+        if !self.cluster.is_catching_up_with(key)
+            && self.cluster.had_time_to_reconnect(outgoing.began, now)
+            && !others().any(|owner| self.cluster.is_reachable(owner))
         {
             // Only another owner could stamp it, and none became reachable. Rule owners-write (N2).
             if ends_without_copy(&outgoing.commit) {
@@ -174,20 +156,14 @@ impl Node {
         }
     }
 
-    /// True if this node owns the session and has not caught up with it yet. It will soon have the
-    /// data itself, whichever other owners answer.
-    pub(crate) fn is_catching_up_with(&self, key: SessionKey) -> bool {
-        self.owns(key) && !self.is_authoritative_for(key)
-    }
-
     fn send_forward(&mut self, number: u64, target: Incarnation, now: Time) {
         let Some(outgoing) = self.forwarded_commits.get_mut(number) else {
             return;
         };
         outgoing.note_sent(target, now);
-        let deadline = self.clock_state.to_cluster(outgoing.deadline);
-        let (deadline, commit) =
-            (*outgoing.cluster_deadline.get_or_insert(deadline), outgoing.commit.clone());
+        let deadline = self.cluster.clock_state.to_cluster(outgoing.deadline);
+        let deadline = *outgoing.cluster_deadline.get_or_insert(deadline);
+        let commit = outgoing.commit.clone();
         let message = Message::Forward { request: number, deadline, commit };
         #[cfg(feature = "mutants")]
         if self.options.rules.off(Rule::OneExecutor) {
@@ -199,7 +175,7 @@ impl Node {
     /// When a commit stops waiting for acknowledgements. A forwarded one stops before its sender
     /// gives up: a later answer would make an applied commit look like a failure.
     // Rule ack-level (C1).
-    pub(crate) fn ack_deadline(&self, requester: Requester, now: Time) -> Time {
+    pub(super) fn ack_deadline(&self, requester: Requester, now: Time) -> Time {
         let deadline = now.plus(self.options.ack_timeout_ms);
         let Requester::Peer(peer, request) = requester else { return deadline };
         self.forwarded_commits.answer_by(peer, request).map_or(deadline, |by| by.min(deadline))
@@ -208,7 +184,7 @@ impl Node {
     /// When a commit stops waiting for a newer copy. A forwarded one is refused early, so that its
     /// sender learns that nothing was written.
     // Rule requests-outlast-removal (V15).
-    pub(crate) fn read_deadline(&self, requester: Requester, deadline: Time, now: Time) -> Time {
+    pub(super) fn read_deadline(&self, requester: Requester, deadline: Time, now: Time) -> Time {
         match requester {
             Requester::Local(_) => deadline,
             Requester::Peer(..) => now.plus(FORWARD_HOLD_MS.min(deadline.since(now) / 2)),
@@ -221,7 +197,7 @@ impl Node {
         }
     }
 
-    pub(crate) fn handle_forwarded(
+    pub(super) fn handle_forwarded(
         &mut self,
         from: Incarnation,
         request: u64,
@@ -236,13 +212,13 @@ impl Node {
         }
         match outcome {
             Some(outcome) => self.finish_forward(request, outcome),
-            // Rule requests-outlast-removal (V15): this node waits for the copy itself. Unlike edits
-            // that another node holds, a read can fail without leaving a doubt.
+            // Rule requests-outlast-removal (V15): this node waits for the copy itself. Unlike
+            // edits that another node holds, a read can fail without leaving a doubt.
             None if outgoing.lacks_copy(now) => {
                 self.counters.forwards_refused += 1;
                 if let Some(held) = self.forwarded_commits.remove(request) {
                     let requester = Requester::Local(held.ticket);
-                    let read = read_for_commit(requester, held.commit, now, held.deadline);
+                    let read = PendingRead::for_commit(requester, held.commit, now, held.deadline);
                     self.start_read(read, now);
                 }
             }
@@ -254,7 +230,7 @@ impl Node {
         }
     }
 
-    pub(crate) fn handle_forward(
+    pub(super) fn handle_forward(
         &mut self,
         from: Incarnation,
         request: u64,
@@ -271,7 +247,8 @@ impl Node {
         if commit.key.is_user() != commit.lifecycle.is_for_user() {
             return self.report_violation(from, Violation::MalformedDelta);
         }
-        let deadline = self.clock_state.from_cluster(deadline).min(now.plus(REQUEST_MS_MAX));
+        let deadline =
+            self.cluster.clock_state.from_cluster(deadline).min(now.plus(REQUEST_MS_MAX));
         if deadline <= now {
             // Rule drop-late-edits (B5): it is too late to execute the edits, and this node may
             // have forgotten whether it already has. A refusal could make the sender ask a second
@@ -288,7 +265,7 @@ impl Node {
             // A refusal that is not remembered could be followed by an execution, so send none: the
             // sender asks again, or its request times out.
             ForwardState::Dropped => self.counters.answers_dropped += 1,
-            ForwardState::New if !self.can_coordinate(commit.key) => {
+            ForwardState::New if !self.cluster.can_coordinate(commit.key) => {
                 self.answer(Requester::Peer(from, request), CommitOutcome::Unavailable);
             }
             ForwardState::New => {

@@ -5,23 +5,24 @@ use session::{
     Time, Timestamp, VersionVector,
 };
 
+use super::Node;
 use crate::commit::Requester;
 use crate::limits::BATCHES_REMEMBERED_MAX;
 use crate::message::{Commit, Lane, Message};
-use crate::node::Node;
 
 impl Node {
     /// Does what rule F1 forbids: another owner gets the edits too.
-    pub(crate) fn forward_to_second_owner(&mut self, target: Incarnation, message: &Message) {
+    pub(super) fn forward_to_second_owner(&mut self, target: Incarnation, message: &Message) {
         let Message::Forward { commit, .. } = message else { return };
-        let others = self.placement.owners(commit.key.slot()).filter(|owner| *owner != target);
-        if let Some(other) = others.filter(|other| *other != self.options.incarnation).last() {
+        let others =
+            self.cluster.placement.owners(commit.key.slot()).filter(|owner| *owner != target);
+        if let Some(other) = others.filter(|other| *other != self.cluster.local).last() {
             self.send(other, Lane::Live, message.clone());
         }
     }
 
     /// Does what rule B1 forbids: an acknowledgement confirms earlier batches too.
-    pub(crate) fn acknowledge_earlier(&mut self, (from, epoch): (Incarnation, u64), batch: u64) {
+    pub(super) fn acknowledge_earlier(&mut self, (from, epoch): (Incarnation, u64), batch: u64) {
         for earlier in batch.saturating_sub(BATCHES_REMEMBERED_MAX as u64)..batch {
             for (key, version) in self.outbox.acknowledge(from, earlier, &[]) {
                 self.count_ack((from, epoch), key, version.as_ref());
@@ -30,7 +31,7 @@ impl Node {
     }
 
     /// Does what rule R1 forbids: a comparison begins again while a wanted session is being written.
-    pub(crate) fn only_if_quiet(
+    pub(super) fn only_if_quiet(
         &mut self,
         from: Incarnation,
         wanted: Vec<(SessionKey, u64)>,
@@ -45,7 +46,7 @@ impl Node {
     }
 
     /// Does what rule D4 forbids: a write brings an ended session back.
-    pub(crate) fn resurrect(&mut self, requester: Requester, commit: &Commit, now: Time) {
+    pub(super) fn resurrect(&mut self, requester: Requester, commit: &Commit, now: Time) {
         let created = self.clock.next_timestamp(now);
         let hard_deadline = now.plus(3_600_000);
         let header = SessionHeader { created, hard_deadline, idle_ms: 600_000, user: None };
@@ -54,10 +55,18 @@ impl Node {
         self.mark_owners(commit.key, &VersionVector::new());
         self.edit(requester, commit, now);
     }
+
+    /// Does what rule V11 forbids: the process joins as if it had just started.
+    pub(super) fn forget_everything(&mut self) {
+        let earlier = std::mem::replace(self, Self::before_join(self.options.clone()));
+        self.reporter.is_enabled = earlier.reporter.is_enabled;
+        self.doubts.other_cluster_until = earlier.doubts.other_cluster_until;
+        self.doubts.unrestored = earlier.doubts.unrestored;
+    }
 }
 
 /// Does what rule A1 forbids: the first addition replaces.
-pub(crate) fn open_with_stamp(mut delta: Delta, session: &Session, stamp: Timestamp) -> Delta {
+pub(super) fn open_with_stamp(mut delta: Delta, session: &Session, stamp: Timestamp) -> Delta {
     if let DeltaBody::Fragment(change) = &mut delta.body {
         for (name, attribute) in change.attributes.clone().iter() {
             if attribute.since.is_none() && !session.attributes.contains_key(&name) {
@@ -69,7 +78,7 @@ pub(crate) fn open_with_stamp(mut delta: Delta, session: &Session, stamp: Timest
 }
 
 /// Does what rule A6 forbids: a commit that removes an attribute leaves the overflow as it is.
-pub(crate) fn spare_overflow(mut delta: Delta, session: &Session, edits: &[Edit]) -> Delta {
+pub(super) fn spare_overflow(mut delta: Delta, session: &Session, edits: &[Edit]) -> Delta {
     if let DeltaBody::Fragment(change) = &mut delta.body
         && edits.iter().any(|edit| matches!(edit, Edit::Remove(_)))
         && session.attributes.iter().any(|(name, _)| name.as_str() == OVERFLOW)

@@ -1,16 +1,29 @@
-//! Takes sessions that were set aside into a running shard, and passes them on to their owners.
+//! Takes sessions from the log into a shard: at the start, and when those that were set aside are
+//! restored.
 
-use session::{Delta, Time};
+use session::{Delta, DeltaBody, HybridClock, Time};
 
-use super::Unrestored;
-use crate::node::Node;
+use super::Node;
+use crate::persistence::{LogRecord, Unrestored};
 use crate::store::{ApplyOutcome, Effect};
 
 impl Node {
+    /// Takes the next record of a log, before the first join. Returns false if this shard cannot
+    /// have written it.
+    #[must_use]
+    pub fn load(&mut self, record: LogRecord, now: Time) -> bool {
+        if let LogRecord::Stored(Delta { body: DeltaBody::Fragment(whole), .. }) = &record
+            && !HybridClock::is_skewed(whole.newest(), now)
+        {
+            self.clock.observe(&whole.version);
+        }
+        self.store.load(record)
+    }
+
     /// Sessions may yet return from a log, of this node or of another.
     // Rule unrestored-is-not-absent (J7).
     pub fn handle_unrestored(&mut self, unrestored: Unrestored) {
-        self.unrestored = unrestored;
+        self.doubts.unrestored = unrestored;
         self.has_restored_copies &= unrestored >= Unrestored::Awaited;
     }
 
@@ -24,7 +37,10 @@ impl Node {
                 continue;
             }
             if self.apply_delta(session, now) != ApplyOutcome::Merged(Effect::None) {
-                self.placement.owners(slot).for_each(|owner| self.outbox.gained(owner, slot));
+                self.cluster
+                    .placement
+                    .owners(slot)
+                    .for_each(|owner| self.outbox.gained(owner, slot));
             }
         }
     }

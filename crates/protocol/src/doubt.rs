@@ -1,0 +1,364 @@
+//! May a process that this node cannot hear have the session? Then the request gets "unavailable",
+//! which is 503, and not a wrong answer.
+//!
+//! A [`Doubt`] is the cause. Its text is the same in the response, the log, `/health` and
+//! `sessions explain`. Before a shard tells a client that something does not exist, it asks
+//! [`Doubts::about`] that [`Claim`]:
+//!
+//! ```text
+//! the claim                    is in doubt because of
+//! the session has expired      this clock
+//! the session is lost          a silent member, a log, another cluster, an absent member
+//! there is no such session     a log that the whole cluster needs
+//! these writes are lost        a log, another cluster, a writer that a recovery has left behind
+//! the range is complete        a log that the whole cluster needs, another cluster, an absent owner
+//! ```
+//!
+//! The other causes keep a read from finishing in time, or concern all shards; the driver knows
+//! those.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use session::{Incarnation, Slot, Time, VersionVector};
+
+use crate::cluster::Cluster;
+use crate::limits::COMPANIONS_MS;
+use crate::liveness::ClockState;
+use crate::membership::{MemberName, View};
+use crate::persistence::Unrestored;
+use crate::rules::{Rule, Rules};
+use crate::wire_version::MERGE_VERSION;
+
+/// Why a node cannot answer a request now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Doubt {
+    /// A member is suspected, and not yet presumed dead (rule V13).
+    SilentMember,
+    /// A removed process may return with its data (rule V13).
+    AbsentMember,
+    /// Another cluster is in sight, or this one was founded although not all seeds answered
+    /// (rule V16).
+    OtherCluster,
+    /// Members of this process's previous cluster have not followed it yet (rule V15).
+    Companions,
+    /// Sessions may yet return from a log (rule J7).
+    Logs,
+    /// The members that were asked are not suspected, but the deadline has passed.
+    NoAnswer,
+    /// This process has not compared its clock with those of the members yet (rule H3).
+    UncheckedClock,
+    /// The clock of this process disagrees with those of the members (rule H3).
+    WrongClock {
+        /// How far cluster time is ahead, in milliseconds; negative if this clock is ahead.
+        cluster_ahead_ms: i64,
+        /// The number of members.
+        members: usize,
+    },
+    /// This process owns sessions that it does not have yet (rules S1, V7).
+    CatchingUp {
+        /// The members that it must still compare with.
+        members: usize,
+    },
+    /// Too many reads wait already.
+    Overloaded,
+    /// The answer would confirm an end that the log cannot store (rule J2).
+    FailingDisk,
+    /// This process is not a member: it starts, was removed, or moves to another cluster.
+    Joining,
+    /// This process is the only member, and another is about to join (rule G10).
+    FirstMember,
+    /// This process was paused, and does not know yet which members answer.
+    Paused,
+    /// This process refuses writes, because it reaches too few members.
+    NoMajority {
+        /// The members that it reaches, itself included.
+        reached: usize,
+        /// The number of members.
+        members: usize,
+    },
+    /// This process is about to stop.
+    Draining,
+}
+
+impl fmt::Display for Doubt {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {
+            Self::SilentMember => f.write_str("a member that may hold sessions does not answer"),
+            Self::AbsentMember => f.write_str("a removed member may return with its sessions"),
+            Self::OtherCluster => f.write_str("nodes outside of this cluster may hold sessions"),
+            Self::Companions => f.write_str("the members of a merging cluster are still joining"),
+            Self::Logs => f.write_str("sessions are not back from the logs yet"),
+            Self::NoAnswer => f.write_str("a node that may hold sessions did not answer in time"),
+            Self::UncheckedClock => f.write_str("comparing the clock with the other members"),
+            Self::WrongClock { cluster_ahead_ms, members } => {
+                let seconds = cluster_ahead_ms.unsigned_abs() / 1_000;
+                let tenths = cluster_ahead_ms.unsigned_abs() % 1_000 / 100;
+                let how = if cluster_ahead_ms < 0 { "ahead of" } else { "behind" };
+                let whose =
+                    if members == 2 { "the other member's" } else { "most members' clocks" };
+                write!(f, "this machine's clock is {seconds}.{tenths} s {how} {whose}")
+            }
+            Self::CatchingUp { members: 1 } => f.write_str("catching up with 1 member"),
+            Self::CatchingUp { members } => write!(f, "catching up with {members} members"),
+            Self::Overloaded => f.write_str("too many requests wait for other nodes"),
+            Self::FailingDisk => f.write_str("the log cannot be written"),
+            Self::Joining => f.write_str("joining the cluster"),
+            Self::FirstMember => f.write_str("waiting for a second member"),
+            Self::Paused => f.write_str("resumed after a pause; waiting for the other members"),
+            Self::NoMajority { reached, members } => write!(
+                f,
+                "this node reaches {reached} of {members} members, itself included, and refuses \
+                 writes without a majority"
+            ),
+            Self::Draining => f.write_str("draining"),
+        }
+    }
+}
+
+/// What a shard is about to tell a client.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Claim<'a> {
+    /// The session of a token is over.
+    Expired,
+    /// The session of a token that has not expired is on no node that answers.
+    SessionLost,
+    /// A request without a token names no session.
+    NoSuchSession,
+    /// These writes of a token are on no node that answers.
+    WritesLost(&'a VersionVector),
+    /// The owners have all sessions of the slot.
+    RangeComplete(Slot),
+}
+
+/// The processes outside of the view that may have sessions. This outlives a membership.
+#[derive(Clone, Default, Hash)]
+pub(crate) struct Doubts {
+    /// Removed processes that may return, and since when this node knows that (rule V13).
+    absent: BTreeMap<Incarnation, Time>,
+    /// Until when another cluster may hold sessions that this one lacks (rule V16).
+    pub(crate) other_cluster_until: Time,
+    /// What may yet return from logs (rule J7).
+    pub(crate) unrestored: Unrestored,
+    /// Members of this process's previous cluster that have not followed it yet (rule V15).
+    companions: Vec<MemberName>,
+}
+
+impl Doubts {
+    /// Why the claim may be wrong; `None` if the shard may make it.
+    // Rules wait-for-absent (V13), unknown-is-not-absent (V16), unrestored-is-not-absent (J7),
+    // wrong-clock (H3), report-lost-writes (K3), range-reads (N5).
+    pub(crate) fn about(&self, claim: Claim<'_>, cluster: &Cluster, now: Time) -> Option<Doubt> {
+        let rules = cluster.rules;
+        let other_cluster = (now < self.other_cluster_until).then_some(Doubt::OtherCluster);
+        let awaited_logs = self.awaits_logs(rules).then_some(Doubt::Logs);
+        let needed_logs = (self.unrestored == Unrestored::Needed).then_some(Doubt::Logs);
+        match claim {
+            Claim::Expired => clock_doubt(cluster),
+            Claim::SessionLost => silent_member(cluster, now)
+                .or(awaited_logs)
+                .or_else(|| other_cluster.filter(|_| !rules.off(Rule::OtherClusterAwaited)))
+                .or_else(|| self.absent_member(cluster, now, |_| true)),
+            Claim::NoSuchSession => needed_logs,
+            Claim::WritesLost(writes) if writes.is_empty() => None,
+            // A recovery may keep only a minority, which lacks even writes with all their
+            // acknowledgements.
+            Claim::WritesLost(writes) => awaited_logs.or(other_cluster).or_else(|| {
+                self.absent_member(cluster, now, |absent| {
+                    absent.0 < cluster.view.generation
+                        && writes.iter().any(|(writer, _)| writer.process() == absent)
+                })
+            }),
+            // Only a process that was a member before the slot was lost can have been its owner.
+            Claim::RangeComplete(slot) => needed_logs.or(other_cluster).or_else(|| {
+                let lost_in = cluster.view.losses.get(&slot)?;
+                self.absent_member(cluster, now, |absent| absent.0 < *lost_in)
+            }),
+        }
+    }
+
+    /// True while members of this process's previous cluster may be about to follow it, with
+    /// sessions and writes that no member has yet. Reads wait for them.
+    // Rule requests-outlast-removal (V15).
+    pub(crate) fn awaits_companions(&self, cluster: &Cluster, now: Time) -> bool {
+        !self.companions.is_empty() && now.since(cluster.joined()) < COMPANIONS_MS
+    }
+
+    /// True while sessions are about to return from logs.
+    pub(crate) fn awaits_logs(&self, rules: Rules) -> bool {
+        self.unrestored >= Unrestored::Awaited && !rules.off(Rule::LogsAwaited)
+    }
+
+    /// See [`Node::expired_absent`](crate::Node::expired_absent).
+    pub(crate) fn expired_absent<'a>(
+        &'a self,
+        cluster: &'a Cluster,
+        now: Time,
+    ) -> impl Iterator<Item = Incarnation> + 'a {
+        let is_over = move |since: Time| {
+            cluster.view.protocol >= MERGE_VERSION && !cluster.may_return(since, now)
+        };
+        self.absent.iter().filter(move |(_, since)| is_over(**since)).map(|(absent, _)| *absent)
+    }
+
+    /// This process, last a member of `earlier`, joins in `view`.
+    pub(crate) fn handle_join(&mut self, earlier: &View, view: &View) {
+        self.companions.clear();
+        if earlier.generation != view.generation {
+            self.companions.extend(earlier.members.iter().map(|member| member.name.clone()));
+        }
+    }
+
+    /// Notes which removed processes may return, and which companions have arrived.
+    pub(crate) fn handle_view(&mut self, view: &View, now: Time) {
+        self.companions.retain(|name| view.members.iter().all(|member| member.name != *name));
+        self.absent.retain(|absent, _| view.absent.iter().any(|it| it.incarnation == *absent));
+        for member in &view.absent {
+            self.absent.entry(member.incarnation).or_insert(now);
+        }
+    }
+
+    fn absent_member(
+        &self,
+        cluster: &Cluster,
+        now: Time,
+        may_know: impl Fn(Incarnation) -> bool,
+    ) -> Option<Doubt> {
+        let mut awaited = self.absent.iter().filter(|(_, since)| cluster.may_return(**since, now));
+        awaited.any(|(absent, _)| may_know(*absent)).then_some(Doubt::AbsentMember)
+    }
+}
+
+fn silent_member(cluster: &Cluster, now: Time) -> Option<Doubt> {
+    let is_silent = |peer| !cluster.is_reachable(peer) && !cluster.is_presumed_dead(peer, now);
+    cluster.peers().any(is_silent).then_some(Doubt::SilentMember)
+}
+
+const fn clock_doubt(cluster: &Cluster) -> Option<Doubt> {
+    match cluster.clock_state {
+        ClockState::Right => None,
+        ClockState::Unknown => Some(Doubt::UncheckedClock),
+        ClockState::Wrong { cluster_ahead_ms } => {
+            Some(Doubt::WrongClock { cluster_ahead_ms, members: cluster.view.members.len() })
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use session::{HybridTime, Timestamp};
+
+    use super::*;
+    use crate::fixtures::{NOW, agreed, key, member};
+    use crate::limits::RETURN_WITHIN_MS;
+    use crate::membership::AbsentMember;
+    use crate::options::Options;
+
+    /// Process 1 in this view. All members answer.
+    fn member_of(view: View) -> (Doubts, Cluster) {
+        let options = Options::new(Incarnation(1), member(1).name);
+        let mut cluster = Cluster::new(&options, &view, false, NOW);
+        let mut doubts = Doubts::default();
+        doubts.handle_view(&view, NOW);
+        cluster.adopt(view, NOW);
+        for peer in Vec::from_iter(cluster.peers()) {
+            cluster.handle_reachable(peer, true, NOW);
+        }
+        (doubts, cluster)
+    }
+
+    fn pair() -> View {
+        agreed(9, &[&[1, 2]])
+    }
+
+    /// The doubts about the claims in the table of this module. Process 3 has made the writes.
+    fn about_all(doubts: &Doubts, cluster: &Cluster, now: Time) -> [Option<Doubt>; 5] {
+        let writes = Timestamp { hlc: HybridTime::at(NOW), incarnation: Incarnation(3) }.into();
+        let claims = [
+            Claim::Expired,
+            Claim::SessionLost,
+            Claim::NoSuchSession,
+            Claim::WritesLost(&writes),
+            Claim::RangeComplete(key(0, 0).slot()),
+        ];
+        claims.map(|claim| doubts.about(claim, cluster, now))
+    }
+
+    #[test]
+    fn a_silent_member_is_awaited_until_it_is_presumed_dead() {
+        let (doubts, mut cluster) = member_of(pair());
+        assert_eq!(about_all(&doubts, &cluster, NOW), [None; 5]);
+        cluster.handle_reachable(Incarnation(2), false, NOW);
+        let silent = Some(Doubt::SilentMember);
+        assert_eq!(about_all(&doubts, &cluster, NOW), [None, silent, None, None, None]);
+        assert_eq!(about_all(&doubts, &cluster, NOW.plus(RETURN_WITHIN_MS)), [None; 5]);
+    }
+
+    #[test]
+    fn an_absent_member_has_writes_only_after_a_recovery_and_a_range_only_after_a_loss() {
+        let mut view = pair();
+        view.absent.push(AbsentMember {
+            name: member(3).name,
+            incarnation: Incarnation(3),
+            start: 3,
+        });
+        let absent = Some(Doubt::AbsentMember);
+        let (doubts, cluster) = member_of(view.clone());
+        assert_eq!(about_all(&doubts, &cluster, NOW), [None, absent, None, None, None]);
+
+        view.generation = 8;
+        view.losses.insert(key(0, 0).slot(), 8);
+        let (doubts, cluster) = member_of(view);
+        assert_eq!(about_all(&doubts, &cluster, NOW), [None, absent, None, absent, absent]);
+        assert_eq!(about_all(&doubts, &cluster, NOW.plus(RETURN_WITHIN_MS)), [None; 5]);
+    }
+
+    #[test]
+    fn another_cluster_matters_until_its_time_is_up() {
+        let (mut doubts, cluster) = member_of(pair());
+        doubts.other_cluster_until = NOW.plus(1);
+        let other = Some(Doubt::OtherCluster);
+        assert_eq!(about_all(&doubts, &cluster, NOW), [None, other, None, other, other]);
+        assert_eq!(doubts.about(Claim::WritesLost(&VersionVector::new()), &cluster, NOW), None);
+        assert_eq!(about_all(&doubts, &cluster, NOW.plus(1)), [None; 5]);
+    }
+
+    #[test]
+    fn only_logs_that_are_needed_matter_without_a_token() {
+        let (mut doubts, cluster) = member_of(pair());
+        let logs = Some(Doubt::Logs);
+        for (unrestored, expected) in [
+            (Unrestored::Possible, [None; 5]),
+            (Unrestored::Awaited, [None, logs, None, logs, None]),
+            (Unrestored::Needed, [None, logs, logs, logs, logs]),
+        ] {
+            doubts.unrestored = unrestored;
+            assert_eq!(about_all(&doubts, &cluster, NOW), expected, "{unrestored:?}");
+        }
+    }
+
+    #[test]
+    fn only_a_right_clock_says_that_a_session_has_expired() {
+        let (doubts, mut cluster) = member_of(pair());
+        let wrong = Doubt::WrongClock { cluster_ahead_ms: 5_000, members: 2 };
+        for (state, doubt) in [
+            (ClockState::Unknown, Doubt::UncheckedClock),
+            (ClockState::Wrong { cluster_ahead_ms: 5_000 }, wrong),
+        ] {
+            cluster.clock_state = state;
+            assert_eq!(about_all(&doubts, &cluster, NOW), [Some(doubt), None, None, None, None]);
+        }
+    }
+
+    #[test]
+    fn companions_are_awaited_until_they_arrive_or_the_time_is_up() {
+        let (mut doubts, cluster) = member_of(pair());
+        let earlier = View { generation: 0, ..agreed(5, &[&[1, 3]]) };
+        doubts.handle_join(&earlier, &cluster.view);
+        doubts.handle_view(&cluster.view, NOW);
+        assert!(doubts.awaits_companions(&cluster, NOW));
+        assert!(!doubts.awaits_companions(&cluster, NOW.plus(COMPANIONS_MS)));
+        doubts.handle_view(&agreed(10, &[&[1, 2, 3]]), NOW);
+        assert!(!doubts.awaits_companions(&cluster, NOW));
+    }
+}

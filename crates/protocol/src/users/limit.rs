@@ -1,0 +1,140 @@
+//! Limits the number of sessions of one user.
+
+use std::collections::BTreeMap;
+
+use session::{Session, SessionKey, Time, Timestamp};
+
+use super::keys::creates_sole_session;
+use super::list::live_sessions_of;
+use super::refresh_token::{device_of, started_by};
+use crate::cluster::Cluster;
+use crate::event::CommitOutcome;
+use crate::limits::USER_LIMIT_GRACE_MS;
+use crate::message::{Commit, Lifecycle};
+use crate::options::UserLimit;
+use crate::rules::{Rule, Rules};
+use crate::store::Store;
+
+/// The limit, and the users who may exceed it. Every owner comes to the same result.
+// Rule session-limit (D9).
+#[derive(Clone, Hash)]
+pub(crate) struct UserLimits {
+    limit: Option<UserLimit>,
+    /// A session that was replaced ends within this time, once the new one is acknowledged.
+    wait_ms: u64,
+    rules: Rules,
+    /// Users who may have too many sessions, and since when.
+    over_limit: BTreeMap<SessionKey, Time>,
+}
+
+impl UserLimits {
+    pub(crate) const fn new(limit: Option<UserLimit>, ack_timeout_ms: u64, rules: Rules) -> Self {
+        let wait_ms = ack_timeout_ms + USER_LIMIT_GRACE_MS;
+        Self { limit, wait_ms, rules, over_limit: BTreeMap::new() }
+    }
+
+    /// The session that must end so that this new one can begin, or an error if it may not. There
+    /// may be more surplus for a moment, while other sessions are being replaced. `now` is
+    /// cluster time.
+    // Rule session-limit (D9).
+    pub(crate) fn session_to_displace(
+        &self,
+        store: &Store,
+        commit: &Commit,
+        session: &Session,
+        now: Time,
+    ) -> Result<Option<SessionKey>, CommitOutcome> {
+        // Rule sole-session (D14).
+        let has_another = |user| !live_sessions_of(store, user, now).is_empty();
+        if creates_sole_session(commit) && session.user_key().is_some_and(has_another) {
+            return Err(CommitOutcome::TooManySessions);
+        }
+        let Some(limit) = self.limit else { return Ok(None) };
+        let Some(user) = session.user_key() else { return Ok(None) };
+        let own = started_by(&session.attributes).unwrap_or(commit.key);
+        let replaced = match commit.lifecycle {
+            Lifecycle::Replace(_, replaced) => device_of(store, replaced),
+            Lifecycle::Keep
+            | Lifecycle::Create(_)
+            | Lifecycle::End(_)
+            | Lifecycle::EndAll(_)
+            | Lifecycle::List => own,
+        };
+        let mut others = devices_of(store, user, now);
+        others.retain(|(_, key)| {
+            let device = device_of(store, *key);
+            device != own && device != replaced
+        });
+        match others.first() {
+            Some((_, oldest)) if others.len() >= limit.sessions_max => {
+                if limit.refuses {
+                    Err(CommitOutcome::TooManySessions)
+                } else {
+                    Ok(Some(*oldest))
+                }
+            }
+            Some(_) | None => Ok(None),
+        }
+    }
+
+    /// A session has appeared here: its user may have too many now, some of which began beyond a
+    /// partition.
+    // Rule session-limit (D9).
+    pub(crate) fn note_created(&mut self, store: &Store, key: SessionKey, now: Time) {
+        let Some(limit) = self.limit else { return };
+        let Some(user) = store.session(key).and_then(Session::user_key) else {
+            return;
+        };
+        if store.sessions_of(user).count() > limit.sessions_max {
+            self.over_limit.entry(user).or_insert(now);
+        }
+    }
+
+    /// The users whose [`surplus`](Self::surplus) is due.
+    pub(crate) fn due(&self, now: Time) -> Vec<SessionKey> {
+        let due = self.over_limit.iter().filter(|(_, since)| now.since(**since) >= self.wait_ms);
+        due.map(|(user, _)| *user).collect()
+    }
+
+    /// The oldest sessions of a user who has too many. This node ends them.
+    pub(crate) fn surplus(
+        &mut self,
+        store: &Store,
+        cluster: &Cluster,
+        user: SessionKey,
+        now: Time,
+    ) -> Vec<SessionKey> {
+        let Some(limit) = self.limit else { return Vec::new() };
+        if !cluster.can_coordinate(user) {
+            // It may be an owner again later, with the same sessions.
+            if store.sessions_of(user).next().is_none() {
+                self.over_limit.remove(&user);
+            }
+            return Vec::new();
+        }
+        let time = cluster.clock_state.to_cluster(now);
+        let devices = devices_of(store, user, time);
+        if devices.len() <= limit.sessions_max || self.rules.off(Rule::SurplusEnds) {
+            self.over_limit.remove(&user);
+            return Vec::new();
+        }
+        // A recent session may be about to replace one of the others: check again later.
+        self.over_limit.insert(user, now);
+        let recent = time.minus(self.wait_ms);
+        let settled = devices.partition_point(|(created, _)| created.hlc.time() < recent);
+        let surplus = settled.saturating_sub(limit.sessions_max);
+        devices.into_iter().take(surplus).map(|(_, key)| key).collect()
+    }
+}
+
+/// The devices of a user: the latest session of each, the oldest first. A refresh token and the
+/// sessions that it started are one device.
+fn devices_of(store: &Store, user: SessionKey, now: Time) -> Vec<(Timestamp, SessionKey)> {
+    let mut latest = BTreeMap::new();
+    for (created, key) in live_sessions_of(store, user, now) {
+        latest.insert(device_of(store, key), (created, key));
+    }
+    let mut devices: Vec<_> = latest.into_values().collect();
+    devices.sort_unstable();
+    devices
+}

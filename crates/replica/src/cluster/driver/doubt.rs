@@ -1,0 +1,121 @@
+//! Why this node answers "unavailable". It tells the shards who else may have sessions, and finds
+//! the [`Doubt`]s that concern all of them. A 503, `/health` and `sessions explain` get their cause
+//! here.
+
+use std::time::Duration;
+
+use protocol::persistence::Unrestored;
+use protocol::{ClockState, Doubt};
+use session::Incarnation;
+use tokio::time::Instant;
+
+use super::pause_recovery::PAUSE_MIN;
+use super::{Driver, millis};
+
+/// `/health` names the cause of a 503 for this time at most: longer than the interval of a probe.
+const DOUBT_SHOWN: Duration = Duration::from_secs(15);
+
+impl Driver {
+    /// Why this node as a whole cannot serve every session; `None` if it is ready.
+    pub(crate) fn doubt(&self) -> Option<Doubt> {
+        if self.is_closed() {
+            return Some(Doubt::Draining);
+        }
+        if !self.is_member() {
+            return Some(Doubt::Joining);
+        }
+        self.pause_doubt()
+            .or_else(|| self.clock_doubt())
+            .or_else(|| self.majority.doubt())
+            .or_else(|| self.catch_up_doubt())
+            .or_else(|| self.hold_doubt())
+    }
+
+    /// A request fails, and its shard gives this reason. Returns the cause to name: one of the
+    /// whole node comes first, as in `/health`.
+    pub(super) fn note_doubt(&self, of_shard: Doubt) -> Doubt {
+        let doubt = self.doubt().unwrap_or_else(|| {
+            *self.last_doubt.lock() = Some((of_shard, Instant::now()));
+            of_shard
+        });
+        tracing::debug!("a session is unavailable: {doubt}");
+        doubt
+    }
+
+    /// Why a recent request has failed on this ready node, if the next one may fail too.
+    pub(crate) fn recent_doubt(&self) -> Option<Doubt> {
+        let (doubt, at) = (*self.last_doubt.lock())?;
+        (at.elapsed() < DOUBT_SHOWN && self.shard_doubt().is_some()).then_some(doubt)
+    }
+
+    /// Who else may have sessions. All shards know the same of that.
+    fn shard_doubt(&self) -> Option<Doubt> {
+        self.shards[0].lock().node.doubt(self.clock.now())
+    }
+
+    fn pause_doubt(&self) -> Option<Doubt> {
+        let all_answer = || self.unreachable_members().is_empty();
+        self.pause_recovery.lock().is_active(Instant::now(), all_answer).then_some(Doubt::Paused)
+    }
+
+    fn clock_doubt(&self) -> Option<Doubt> {
+        let cluster = self.peers.cluster();
+        let ClockState::Wrong { cluster_ahead_ms } = cluster.liveness.clock() else { return None };
+        Some(Doubt::WrongClock { cluster_ahead_ms, members: cluster.view.members.len() })
+    }
+
+    fn catch_up_doubt(&self) -> Option<Doubt> {
+        let mut members = 0;
+        let mut is_synced = true;
+        self.for_each_shard(|node| {
+            is_synced &= node.is_synced();
+            members = members.max(node.sync_pending());
+        });
+        (!is_synced).then_some(Doubt::CatchingUp { members })
+    }
+
+    fn hold_doubt(&self) -> Option<Doubt> {
+        let awaits_logs = *self.unrestored.lock() >= Unrestored::Awaited;
+        self.holds_requests().then_some(if awaits_logs { Doubt::Logs } else { Doubt::FirstMember })
+    }
+
+    // --- what raises and ends doubts ---
+
+    /// Records that this process runs again after a pause.
+    pub(crate) fn handle_resumed(&self, now: Instant) {
+        tracing::warn!("this process was paused for more than {PAUSE_MIN:?}");
+        self.pause_recovery.lock().note_resumed(now);
+    }
+
+    /// For this time from now on, another cluster may hold sessions that this one lacks. Each call
+    /// replaces the time.
+    // Rule unknown-is-not-absent (V16).
+    pub(crate) fn expect_other_cluster(&self, time: Duration) {
+        // The clock of a starting process is set under the same lock.
+        self.with_cluster(|_, now| {
+            let until = now.plus(millis(time));
+            self.call_all(|node, _| node.handle_other_cluster(until));
+        });
+    }
+
+    /// Tells the shards what may yet return from logs.
+    // Rule unrestored-is-not-absent (J7).
+    pub(crate) fn expect_sessions(&self, unrestored: Unrestored) {
+        let before = std::mem::replace(&mut *self.unrestored.lock(), unrestored);
+        if before != unrestored {
+            self.call_all(|node, _| node.handle_unrestored(unrestored));
+        }
+    }
+
+    /// True if sessions that no member has may yet return from a log.
+    pub(crate) fn may_restore_sessions(&self) -> bool {
+        *self.unrestored.lock() > Unrestored::Nothing
+    }
+
+    /// An absent process whose entry the leader should drop.
+    // Rule absent-entries-expire (V17).
+    pub(crate) fn expired_absent(&self) -> Option<Incarnation> {
+        let node = &self.shards[0].lock().node;
+        node.expired_absent(self.clock.now()).next().filter(|_| node.is_member())
+    }
+}

@@ -1,0 +1,99 @@
+//! Whether this process serves requests, and how they wait until it does.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use session::Time;
+
+use super::shard::Pending;
+use super::{Driver, millis};
+use crate::limits::{FIRST_JOIN_TIMEOUT, REJOIN_TIMEOUT};
+
+/// This process serves while both fields are true.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Standing {
+    /// True while all shards are members.
+    pub(super) is_member: bool,
+    /// True once it has been a member that did not hold its requests.
+    pub(super) has_served: bool,
+}
+
+impl Driver {
+    /// True if this process is a member.
+    pub(crate) fn is_member(&self) -> bool {
+        self.standing.borrow().is_member
+    }
+
+    /// True if this process serves or has served as a member.
+    pub(crate) fn has_joined(&self) -> bool {
+        self.standing.borrow().has_served
+    }
+
+    /// Lets requests wait as if this process were no member yet, or lets them in. Without effect
+    /// once it has served.
+    // Rules first-member-waits (G10), unrestored-is-not-absent (J7).
+    pub(crate) fn hold_requests(&self, holds: bool) {
+        if self.has_joined() || self.holds_requests() == holds {
+            return;
+        }
+        // This process joins under the same lock.
+        self.with_cluster(|_, _| {
+            self.holds_requests.store(holds, Ordering::Relaxed);
+            self.standing.send_modify(|it| it.has_served |= it.is_member && !holds);
+        });
+        self.update_synced();
+    }
+
+    pub(crate) fn holds_requests(&self) -> bool {
+        self.holds_requests.load(Ordering::Relaxed)
+    }
+
+    /// Calls `ask` with the deadline of a request, and again if this process serves only later.
+    // Rule requests-outlast-removal (V15).
+    pub(super) async fn ask_when_serving(
+        &self,
+        timeout: Duration,
+        mut ask: impl FnMut(Time) -> Pending,
+    ) -> Pending {
+        let mut deadline = self.clock.now().plus(millis(timeout));
+        loop {
+            let pending = ask(deadline);
+            // Boxed, so that the future of every other request stays small.
+            if !matches!(pending, Pending::NotServing)
+                || !Box::pin(self.wait_until_member(&mut deadline)).await
+            {
+                return pending;
+            }
+        }
+    }
+
+    /// Waits until this process serves. One that has served before is about to return, so its
+    /// requests wait until their deadline. Returns false if it does not serve by then.
+    ///
+    /// A starting process gets requests from balancers that only check its port. They wait for its
+    /// first membership, and that time moves their deadline.
+    pub(super) async fn wait_until_member(&self, deadline: &mut Time) -> bool {
+        // The clock of a starting process may be set meanwhile.
+        let remaining_ms = deadline.since(self.clock.now());
+        let is_starting = !self.has_joined();
+        let mut standing = self.standing.subscribe();
+        loop {
+            let serving = standing.wait_for(|it| it.is_member && it.has_served);
+            let serves = tokio::time::timeout(REJOIN_TIMEOUT, serving).await.is_ok();
+            let is_late = match is_starting {
+                true => self.started.elapsed() >= FIRST_JOIN_TIMEOUT,
+                false => self.clock.now() >= *deadline,
+            };
+            if self.is_closed() || (is_late && !serves) {
+                return false;
+            }
+            if serves {
+                break;
+            }
+        }
+        if is_starting {
+            *deadline = self.clock.now().plus(remaining_ms);
+        }
+        true
+    }
+}
