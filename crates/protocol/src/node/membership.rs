@@ -135,7 +135,6 @@ impl Node {
         self.retry_budget = RetryBudget::new(now);
         self.memory = Memory::new(options.bytes_max, options.rules);
         self.unproven_ends = UnprovenEnds::default();
-        self.has_restored_copies = false;
         self.counters = Counters::default();
         let cluster = Cluster::new(options, view, !self.store.is_vacant(), now);
         std::mem::replace(&mut self.cluster, cluster).view

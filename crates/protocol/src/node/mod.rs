@@ -92,6 +92,8 @@ pub struct Node {
     // These parts outlive a membership.
     clock: HybridClock,
     store: Store,
+    /// True while the store may have restored sessions that their owners have not checked.
+    has_restored_copies: bool,
     doubts: Doubts,
     pending_reads: PendingReads,
     forwarded_commits: ForwardedCommits,
@@ -112,8 +114,6 @@ pub struct Node {
     retry_budget: RetryBudget,
     memory: Memory,
     unproven_ends: UnprovenEnds,
-    /// True while the store may have restored sessions that their owners have not checked.
-    has_restored_copies: bool,
     counters: Counters,
 }
 
@@ -126,6 +126,7 @@ impl Node {
         Self {
             clock: HybridClock::new(options.incarnation),
             store: Store::new(first_slot, slots, options.digest_seed, rules),
+            has_restored_copies: false,
             doubts: Doubts::default(),
             pending_reads: PendingReads::default(),
             forwarded_commits: ForwardedCommits::default(),
@@ -143,7 +144,6 @@ impl Node {
             retry_budget: RetryBudget::new(Time(0)),
             memory: Memory::new(options.bytes_max, rules),
             unproven_ends: UnprovenEnds::default(),
-            has_restored_copies: false,
             counters: Counters::default(),
             options,
         }

@@ -2,7 +2,9 @@
 
 use protocol::limits::{SYNC_WAIT_MS, TICK_MS};
 use protocol::persistence::Unrestored;
-use protocol::{Ack, Commit, CommitOutcome, Doubt, Lifecycle, OpenOutcome, REFRESH_TOKEN, Ticket};
+use protocol::{
+    Ack, Commit, CommitOutcome, Doubt, Lifecycle, Message, OpenOutcome, REFRESH_TOKEN, Ticket,
+};
 use session::{Edit, EndReason, Time, VersionVector};
 
 use crate::support::{Net, key, name, set};
@@ -177,4 +179,20 @@ fn restored_sessions_reach_their_owners_unless_they_have_ended() {
         assert!(net.node(2).has_spread_sessions());
         assert_eq!(net.node(0).store().session(key).is_none(), has_ended);
     }
+}
+
+/// Tests rule all-ends-first (J6): only an owner knows whether the user has signed out everywhere.
+#[test]
+fn a_restored_copy_is_not_served_before_an_owner_has_it_even_after_a_rejoin() {
+    let (mut net, key) = Net::owned_by(3, 1, &[0]);
+    let session = net.node(0).store().extract(key, &VersionVector::new()).expect("it exists");
+    net.node_mut(0).store_mut().discard_sessions(key.slot(), Time(0));
+    net.lose(|envelope| matches!(envelope.message, Message::Supplied { .. }));
+    let now = net.now;
+    net.drive(2, |node| node.restore_sessions(vec![session], now));
+    assert_eq!(net.open(2, key, None), OpenOutcome::NotFound);
+
+    net.remove(net.incarnation(2));
+    net.rejoin(2);
+    assert_eq!(net.open(2, key, None), OpenOutcome::NotFound);
 }
