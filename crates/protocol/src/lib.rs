@@ -17,11 +17,12 @@
 //!
 //! ```text
 //! node
-//! read                                 what the answers of the owners prove
-//! commit  repair  handoff  memory      who executes, compares, drops, evicts
-//! users   outbox  reporter  unsynced   what ends together, what peers lack, what waits for the log
-//! doubt                                why a request gets "unavailable"
-//! cluster  store                       who owns and who answers; the sessions
+//! read                                what the answers of the owners prove
+//! commit  repair  handoff  memory     who executes, compares, drops, evicts
+//! outbox  reporter  unsynced          what peers lack, who reports, what waits for the log
+//! users                               what ends together
+//! doubt                               why a request gets "unavailable"
+//! cluster  store                      who owns and who answers; the sessions
 //! ```
 //!
 //! A *token* is the version token of a client. A refresh token is always called that.

@@ -100,9 +100,8 @@ impl Knowledge<'_> {
             None if confirmed && all_answered && read.may_expire.is_some() => {
                 self.await_writers(read, &read.required, now).unwrap_or_else(|| {
                     let doubt = self.doubt(Claim::SessionLost, now);
-                    Some(ReadResult::Final(
-                        doubt.map_or(OpenOutcome::NotFound, OpenOutcome::Unavailable),
-                    ))
+                    let opened = doubt.map_or(OpenOutcome::NotFound, OpenOutcome::Unavailable);
+                    Some(ReadResult::Final(opened))
                 })
             }
             Some(StateRef::Alive(_)) | None => None,
