@@ -10,8 +10,13 @@ pub(crate) const fn begin_command(copies: Copies) -> MembershipCommand {
 
 /// The command with which a process of that name joins.
 pub(crate) fn join_command(name: &str, start: u64) -> MembershipCommand {
-    let (name, address, zone) = (name.into(), "".into(), "z".into());
-    MembershipCommand::Join { name, address, zone, start, version: WIRE_VERSION }
+    MembershipCommand::Join {
+        name: name.into(),
+        address: "".into(),
+        zone: "z".into(),
+        start,
+        version: WIRE_VERSION,
+    }
 }
 
 /// The state after these commands, with log indexes from 1 on.

@@ -139,8 +139,9 @@ pub fn next_change(input: &VoterSelectionInput, policy: &VoterPolicy) -> Option<
         for id in pair.unwrap_or([add; 2]) {
             let candidate = input.candidates.get(&id)?;
             if !input.learners.contains(&id) {
-                let (name, zone) = (candidate.name.clone(), candidate.zone.clone());
-                return Some(VoterChange::AddLearner { id, raft_node: RaftNode { name, zone } });
+                let raft_node =
+                    RaftNode { name: candidate.name.clone(), zone: candidate.zone.clone() };
+                return Some(VoterChange::AddLearner { id, raft_node });
             }
             if !candidate.caught_up {
                 return None;

@@ -68,7 +68,7 @@ impl Default for RemovalPolicy {
 
 /// A member in the latest view.
 #[derive(Clone, Debug)]
-struct MemberRecord {
+struct TrackedMember {
     name: MemberName,
     zone: Zone,
     leaving: bool,
@@ -104,7 +104,7 @@ pub struct SuspectTracker {
     now_ms: u64,
     /// Generation and epoch of the latest view.
     view_version: Option<(u64, u64)>,
-    members: BTreeMap<Incarnation, MemberRecord>,
+    members: BTreeMap<Incarnation, TrackedMember>,
     /// Only members are in here, as reporters and as suspects.
     reports: BTreeMap<Incarnation, SuspicionReport>,
     term: u64,
@@ -142,10 +142,11 @@ impl SuspectTracker {
         let record = |member: &Member| {
             let incarnation = member.incarnation?;
             let since_ms = self.members.get(&incarnation).map_or(new, |record| record.since_ms);
-            let (name, zone) = (member.name.clone(), member.zone.clone());
-            Some((incarnation, MemberRecord { name, zone, leaving: member.leaving, since_ms }))
+            let name = member.name.clone();
+            let zone = member.zone.clone();
+            Some((incarnation, TrackedMember { name, zone, leaving: member.leaving, since_ms }))
         };
-        let members: BTreeMap<Incarnation, MemberRecord> =
+        let members: BTreeMap<Incarnation, TrackedMember> =
             view.members.iter().filter_map(record).collect();
         let before = std::mem::replace(&mut self.members, members);
         self.view_version = Some((view.generation, view.epoch));
@@ -243,7 +244,7 @@ impl SuspectTracker {
 
     /// Members missing from the new view left, were replaced by a new process of the same name, or
     /// were removed. All removals count, no matter who made them.
-    fn note_departures(&mut self, before: &BTreeMap<Incarnation, MemberRecord>, now_ms: u64) {
+    fn note_departures(&mut self, before: &BTreeMap<Incarnation, TrackedMember>, now_ms: u64) {
         let names: BTreeSet<&MemberName> =
             self.members.values().map(|record| &record.name).collect();
         let mut removed = BTreeSet::new();
@@ -319,7 +320,7 @@ impl SuspectTracker {
 
     /// Returns true if the reporters are in several zones, or if there is only one zone.
     fn are_independent(&self, reporters: &BTreeSet<Incarnation>, suspect: Incarnation) -> bool {
-        let zones = |members: &mut dyn Iterator<Item = (&Incarnation, &MemberRecord)>| {
+        let zones = |members: &mut dyn Iterator<Item = (&Incarnation, &TrackedMember)>| {
             members.map(|(_, record)| record.zone.clone()).collect::<BTreeSet<Zone>>().len()
         };
         let reporters = zones(
