@@ -186,6 +186,11 @@ impl Step {
         matches!(self, Self::SignOut | Self::SignIn { follows_sign_out: true, .. })
     }
 
+    /// True if the next session gets none of the stored attributes.
+    pub(super) fn drops_attributes(&self) -> bool {
+        self.signs_out() || matches!(self, Self::SignIn { starts_empty: true, .. })
+    }
+
     /// True if the next commit tries this step and its edits again: if they certainly did not take
     /// effect and may succeed later, and a sign-out always.
     pub(super) fn is_retried_after(&self, error: &CommitError) -> bool {

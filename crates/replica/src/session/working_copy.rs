@@ -215,9 +215,6 @@ impl WorkingCopy {
         if scope == Scope::Endings {
             self.plan = self.plan.endings(self.stored_user(), self.found.exists());
             self.undo_edits();
-            if self.plan.step == Step::SignOut {
-                self.hide_attributes();
-            }
         }
     }
 
@@ -308,9 +305,13 @@ impl WorkingCopy {
         self.before.get_or_insert(attributes);
     }
 
+    /// Shows the attributes as the planned step leaves them without any edit.
     fn undo_edits(&mut self) {
         if let Some(before) = self.before.take() {
             self.data.attributes = before;
+        }
+        if self.plan.step.drops_attributes() {
+            self.hide_attributes();
         }
     }
 }

@@ -229,12 +229,8 @@ impl WorkingCopy {
             return self.plan.retry(attempt.edits, fresh_id);
         }
         let later = take(&mut self.plan.edits);
-        let signs_out = self.plan.step == *step && step.signs_out();
         self.plan.give_up(step);
         self.undo_edits();
-        if signs_out {
-            self.hide_attributes();
-        }
         self.replay(later);
     }
 }

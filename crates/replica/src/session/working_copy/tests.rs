@@ -212,6 +212,28 @@ fn a_sign_out_during_a_sign_in_is_not_lost() {
     assert!(matches!(next.action, Action::End { key, .. } if key == fresh.key()));
 }
 
+/// Two tasks of one request: one leaves the session while a commit of the other is refused.
+#[test]
+fn a_refused_commit_does_not_bring_back_attributes_that_were_left_meanwhile() {
+    let sign_in_empty = |working: &mut WorkingCopy| {
+        working.sign_in(user("bob"), Some(Attributes::Clear), Lifetime::default());
+    };
+    let sign_out_and_in = |working: &mut WorkingCopy| {
+        working.sign_out();
+        working.sign_in(user("bob"), None, Lifetime::default());
+    };
+    for leave in [WorkingCopy::sign_out, sign_in_empty, sign_out_and_in] {
+        let mut working = opened();
+        working.edit(Edit::Add(name("c"), 1)).unwrap();
+        let attempt = working.take_attempt().unwrap().unwrap();
+        leave(&mut working);
+        working.note_failure(attempt, &CommitError::Unknown, |_| unreachable!("no id is promised"));
+        assert_eq!(visible(&working.data), []);
+        working.discard();
+        assert_eq!(visible(&working.data), visible(&stored()));
+    }
+}
+
 /// The reply after a sign-in that is committed, and a last commit with this error.
 fn reply_after_sign_in(error: Option<&CommitError>, plan: fn(&mut WorkingCopy)) -> Reply {
     let mut working = opened();
