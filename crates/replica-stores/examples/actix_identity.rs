@@ -54,7 +54,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         Some(file) => Replica::start(Config::load(file)?).await?,
         None => Replica::local().await?,
     };
-    let (data, store) = (Data::new(replica.clone()), ReplicaStore::new(&replica));
+    let data = Data::new(replica.clone());
+    let store = ReplicaStore::new(&replica);
     let server = HttpServer::new(move || {
         // Your application has its own key. All nodes need the same one.
         let sessions = SessionMiddleware::new(store.clone(), Key::from(&[7; 64]));
