@@ -63,6 +63,22 @@ pub(crate) const LONG_STEPS: &[(&str, Step)] = &[
     ("compose", |workspace| cargo(workspace, "x compose test --full")),
 ];
 
+/// The steps with these names, or all steps if there is no name.
+///
+/// # Errors
+/// A name is unknown.
+pub(crate) fn select<'a>(
+    all: &[(&'a str, Step)],
+    names: &[String],
+) -> Result<Vec<(&'a str, Step)>> {
+    let known: Vec<&str> = all.iter().map(|(name, _)| *name).collect();
+    for name in names {
+        ensure!(known.contains(&name.as_str()), "no step {name:?}; there are {}", known.join(", "));
+    }
+    let is_chosen = |step: &str| names.is_empty() || names.iter().any(|name| name == step);
+    Ok(all.iter().filter(|(name, _)| is_chosen(name)).copied().collect())
+}
+
 /// Runs all steps, even after a failure, and prints a table of the results.
 ///
 /// # Errors
@@ -188,6 +204,15 @@ fn row(name: &str, outcome: &Outcome, took: Duration) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn steps_are_chosen_by_name_and_a_wrong_name_lists_them() {
+        assert_eq!(select(STEPS, &[]).unwrap().len(), STEPS.len());
+        let chosen = select(STEPS, &["tidy".to_owned(), "fmt".to_owned()]).unwrap();
+        assert_eq!(chosen.iter().map(|(name, _)| *name).collect::<Vec<_>>(), ["fmt", "tidy"]);
+        let error = select(STEPS, &["chaos".to_owned()]).unwrap_err().to_string();
+        assert!(error.starts_with("no step \"chaos\"; there are fmt, clippy"), "{error}");
+    }
 
     #[test]
     fn the_table_distinguishes_not_checked_from_passed() {

@@ -30,6 +30,8 @@ enum Task {
         /// Runs the long simulations and fault tests instead, which take several hours.
         #[arg(long)]
         long: bool,
+        /// Runs only these steps, by their names in the table of results.
+        steps: Vec<String>,
     },
     /// Formats the code and applies automatic clippy fixes.
     Fix,
@@ -62,8 +64,10 @@ fn main() -> ExitCode {
 fn run(task: &Task) -> Result<ExitCode> {
     let workspace = Workspace::locate()?;
     match task {
-        Task::Ci { long: false } => ci::check(&workspace, ci::STEPS),
-        Task::Ci { long: true } => ci::check(&workspace, ci::LONG_STEPS),
+        Task::Ci { long, steps } => {
+            let all = if *long { ci::LONG_STEPS } else { ci::STEPS };
+            ci::check(&workspace, &ci::select(all, steps)?)
+        }
         Task::Fix => ci::fix(&workspace),
         Task::Tidy { bless } => {
             if *bless {

@@ -2,9 +2,10 @@
 //!
 //! `cargo x cluster --scenario crash --mode primary-backup`
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use clap::Parser;
 use cluster_tests::node_program::{NodeProgram, main_or_node};
 use cluster_tests::scenario::{
@@ -22,6 +23,10 @@ struct Arguments {
     /// Run only in this mode
     #[arg(long)]
     mode: Option<Mode>,
+    /// Run the nodes with this replica-node, such as that of `cargo x dist`, instead of with a
+    /// build without optimisation
+    #[arg(long, value_name = "FILE")]
+    program: Option<PathBuf>,
     #[command(flatten)]
     options: Options,
 }
@@ -31,7 +36,13 @@ fn main() -> ExitCode {
 }
 
 fn run(arguments: &Arguments) -> Result<ExitCode> {
-    let (program, status) = (&NodeProgram::this()?, &StatusLine::default());
+    let program = &match &arguments.program {
+        Some(path) => NodeProgram::at(
+            path.canonicalize().with_context(|| format!("cannot find {}", path.display()))?,
+        ),
+        None => NodeProgram::this()?,
+    };
+    let status = &StatusLine::default();
     let scenarios = match arguments.scenarios.as_slice() {
         [] if arguments.options.quick => Scenario::quick(),
         [] => Scenario::all(),
