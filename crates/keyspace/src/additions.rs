@@ -144,3 +144,26 @@ fn value_of(entry: &Entry, field: Option<&[u8]>) -> Result<Option<Vec<u8>>> {
     let register = registers.get_key_value(&field_register(field));
     Ok(register.and_then(|(name, it)| read_field(name, it)).map(|(_, value)| value.to_vec()))
 }
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use futures_util::FutureExt as _;
+
+    use super::*;
+    use crate::test_host::TestHost;
+
+    #[tokio::test]
+    async fn an_addition_whose_turn_comes_after_wait_max_is_not_made() {
+        let keys = TestHost::new().keyspace();
+        let key = Key { database: 0, name: b"attempts" };
+        let earlier: Vec<_> = keys.0.additions.iter().map(|it| it.try_lock().unwrap()).collect();
+        let mut late = pin!(keys.add_integer(key, None, 1));
+        assert_eq!(late.as_mut().now_or_never(), None);
+        drop(earlier);
+        tokio::time::sleep(2 * TestHost::WAIT_MAX).await;
+        assert_eq!(late.await, Err(KeyspaceError::NotReady));
+        assert_eq!(keys.get(key).await, Ok(None));
+    }
+}

@@ -117,11 +117,7 @@ async fn run_in_redis(shared: &Shared, tie: &Tie, call: &Call) -> Result<Option<
     if is_sealed().await {
         return Ok(None);
     }
-    let mut command = Cmd::new();
-    for argument in call.request.arguments() {
-        command.arg(&argument[..]);
-    }
-    let reply = match forward(tie, call, command).await {
+    let reply = match forward(tie, call, call.to_redis()).await {
         // A client would repeat the command after the usual error, and it could count twice.
         Err(reason) if call.adds() => {
             shared.metrics.unavailable.fetch_add(1, Ordering::Relaxed);
@@ -174,6 +170,14 @@ async fn forward(tie: &Tie, call: &Call, command: Cmd) -> Result<Option<Reply>, 
 }
 
 impl Call {
+    fn to_redis(&self) -> Cmd {
+        let mut command = Cmd::new();
+        for argument in self.request.arguments() {
+            command.arg(&argument[..]);
+        }
+        command
+    }
+
     fn changes(&self) -> Vec<Vec<u8>> {
         self.changed_names().into_iter().map(|name| scripts::change(self.database, name)).collect()
     }
@@ -254,5 +258,54 @@ fn reply(value: Value) -> Reply {
             Reply::error(&format!("{} {}", error.code(), error.details().unwrap_or_default()))
         }
         _ => Reply::error(&"ERR the Redis has sent a kind of reply that the port cannot pass on"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use replica::Replica;
+    use resp::RequestParser;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::TcpListener;
+
+    use super::*;
+    use crate::Upstream;
+
+    /// Forwards a command to a Redis that runs it in `turn`, and answers 7 only after this node has
+    /// learned that the keys have moved in.
+    async fn forward_with_late_reply(line: &str, turn: u64) -> Option<Reply> {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("redis://{}", listener.local_addr().unwrap());
+        let upstream = Upstream::new("resp.move_from", &url, Side::Redis).unwrap();
+        let tie = Tie::new(&Replica::local().await.unwrap(), upstream);
+        let redis = async {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            let mut parser = RequestParser::default();
+            loop {
+                let byte = [stream.read_u8().await.unwrap()];
+                let Some(request) = parser.parse(&mut &byte[..], 1 << 20).unwrap() else {
+                    continue;
+                };
+                if request.arguments()[0] == "EXEC" {
+                    tie.handle_turn(1);
+                    stream.write_all(format!("*2\r\n:{turn}\r\n:7\r\n").as_bytes()).await.unwrap();
+                    return stream;
+                }
+                stream.write_all(b"+OK\r\n").await.unwrap();
+            }
+        };
+        let text = format!("{line}\r\n");
+        let request =
+            RequestParser::default().parse(&mut text.as_bytes(), 1 << 20).unwrap().unwrap();
+        let command = Command::parse(request.clone()).unwrap();
+        let call = Call { database: 0, protocol: Protocol::Resp2, request, command };
+        tokio::join!(forward(&tie, &call, call.to_redis()), redis).0.unwrap()
+    }
+
+    #[tokio::test]
+    async fn an_addition_runs_again_in_the_cluster_only_if_the_move_has_not_copied_it() {
+        assert!(forward_with_late_reply("INCR a", 0).await == Some(Reply::Integer(7)));
+        assert!(forward_with_late_reply("INCR a", 1).await.is_none());
+        assert!(forward_with_late_reply("DEL a", 0).await.is_none());
     }
 }

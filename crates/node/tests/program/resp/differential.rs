@@ -13,12 +13,15 @@ use test_support::resp::{Reply, RespClient, Text};
 use test_support::wait::wait_for;
 
 use super::support::{
-    MODES, cluster_commands, start_all, wait_until_connected, writes_missing_an_owner,
+    MODES, UNLOCK_DIGEST, cluster_commands, start_all, wait_until_connected,
+    writes_missing_an_owner,
 };
 
 const COMMANDS: u64 = 1_200;
 
-const UNLOCK: &str = r#"if redis.call("get",KEYS[1]) == ARGV[1] then return redis.call("del",KEYS[1]) else return 0 end"#;
+/// Redis runs this where the port gets [`UNLOCK_DIGEST`].
+const UNLOCK: &str = "local is_own = ARGV[1] == redis.call('GET', KEYS[1])
+    return is_own and redis.call('DEL', KEYS[1]) or 0";
 
 /// Each kind of value is mostly under two of these names.
 const NAMES: [&[u8]; 10] = [
@@ -250,12 +253,15 @@ fn three_nodes_answer_like_redis() {
         let (mut history, mut missed) = (Vec::new(), 0);
         for _ in 0..variable("RESP_COMMANDS").unwrap_or(COMMANDS) {
             let (node, connection) = (commands.rng.usize(..3), commands.rng.usize(..7) / 3);
-            let command = commands.draw();
+            let mut command = commands.draw();
             if command[0] == b"DBSIZE" {
                 // Redis counts an expired key until something has looked at it.
                 redis[connection].call([&b"EXISTS"[..]].into_iter().chain(NAMES)).unwrap();
             }
             let expected = normal(&command[0], redis[connection].call(&command).unwrap());
+            if command[0] == b"EVAL" {
+                command.splice(..2, ["EVALSHA".into(), UNLOCK_DIGEST.into()]);
+            }
             let got = normal(&command[0], clients[node][connection].call(&command).unwrap());
             let shown: Vec<Text> =
                 command.iter().map(|it| Text(it[..it.len().min(20)].into())).collect();

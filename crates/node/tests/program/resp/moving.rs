@@ -13,15 +13,13 @@ use test_support::resp::{Reply, RespClient, encode};
 use test_support::wait::{IsOver, in_background, wait_until};
 
 use super::support::{
-    MODES, Node, cluster_commands, command, expect, start_all, wait_until_connected,
+    MODES, Node, UNLOCK_DIGEST, cluster_commands, command, expect, start_all, wait_until_connected,
 };
-use crate::support::{program, refused, run_ok};
+use crate::support::{Cluster, program, refused, run_ok};
 
 const MOVE_FROM: &str = "REPLICA__RESP__MOVE_FROM";
 const MOVE_TO: &str = "REPLICA__RESP__MOVE_TO";
 const FORWARDING: &str = "replica_resp_forwarding";
-
-const UNLOCK: &str = r#"if redis.call("get",KEYS[1]) == ARGV[1] then return redis.call("del",KEYS[1]) else return 0 end"#;
 
 /// `None` if Redis is not installed.
 fn start_redis(options: &[&str]) -> Option<Redis> {
@@ -89,14 +87,12 @@ fn until_the_move_both_sides_see_the_same_keys_and_messages() {
     let mut new = node.client();
     expect(&mut old, &[("SET sess:1 ada", "OK"), ("SET sess:2 bob", "OK"), ("DEL sess:2", "1")]);
     expect(&mut new, &[("MGET sess:1 sess:2", "[ada nil]"), ("DEL sess:1", "1")]);
-    expect(&mut old, &[("GET sess:1", "nil"), ("SET lock token", "OK")]);
-    // Symfony compares the error, and then loads its script.
-    let digest = "b70c2384248f88e6b75b9f89241a180f856ad852";
-    let unlock = format!("EVALSHA {digest} 1 lock other");
+    expect(&mut old, &[("GET sess:1", "nil")]);
+    // The port knows this script, but Redis must run it. Symfony compares the error, and then loads
+    // its script.
+    let unlock = format!("EVALSHA {UNLOCK_DIGEST} 1 lock token");
     expect(&mut new, &[(&unlock, "-NOSCRIPT No matching script. Please use EVAL.")]);
-    assert_eq!(new.call(["SCRIPT", "LOAD", UNLOCK]).unwrap(), Reply::bulk(digest));
-    expect(&mut new, &[(&unlock, "0")]);
-    assert_eq!(new.call(["EVAL", UNLOCK, "1", "lock", "token"]).unwrap(), Reply::Integer(1));
+    expect(&mut new, &[(&format!("SCRIPT EXISTS {UNLOCK_DIGEST}"), "[0]")]);
     expect(
         &mut new,
         &[
@@ -228,6 +224,32 @@ fn a_move_waits_for_every_node_and_ends_with_its_command() {
     let name = status.unwrap().json().unwrap()["name"].as_str().unwrap().to_owned();
     succeed(&nodes[0], &format!("move-in --ignore-node {name}"));
     expect(&mut nodes[1].client(), &[("GET sess:1", "ada")]);
+}
+
+#[test]
+fn a_move_in_stops_for_an_instance_that_begins_to_use_redis_meanwhile() {
+    let Some(redis) = start_redis(&[]) else { return };
+    let node = Node::alone(&[(MOVE_FROM, &redis.url())]);
+    // The move waits for this one after its first look at the clients.
+    expect_at(redis.address, &[("HSET replica-node:move id other", "1")]);
+    let mover = Process::start(&mut beside(&node, "move-in")).unwrap();
+    mover.wait_for_line("waiting for another move").unwrap();
+    let mut instance = redis.client().unwrap();
+    expect(&mut instance, &[("DEL replica-node:move", "1")]);
+    mover.wait_for_error("other clients still use").unwrap();
+    assert_eq!(node.metric(FORWARDING), 1);
+}
+
+#[test]
+fn keys_do_not_move_into_a_cluster_that_may_have_an_older_member() {
+    let Some(redis) = start_redis(&[]) else { return };
+    // n2 never tells its wire version.
+    let cluster = Cluster::fixed(2);
+    let mut command = cluster.node("n1");
+    command.env("REPLICA__RESP__LISTEN", "127.0.0.1:0").env(MOVE_FROM, redis.url());
+    let node = Node::start(&mut command);
+    assert_has(&fail(&node, "move-in --ignore-node n2"), &["replica-node upgrade"]);
+    assert_eq!(node.metric(FORWARDING), 1);
 }
 
 #[test]

@@ -15,6 +15,9 @@ use crate::support::{program, run_ok};
 
 pub const MODES: [&str; 2] = ["all-to-all", "primary-backup"];
 
+/// The digest of a script that the port knows. It deletes a key that holds a token.
+pub const UNLOCK_DIGEST: &str = "b70c2384248f88e6b75b9f89241a180f856ad852";
+
 /// A node that is ready. Dropping it kills it.
 pub struct Node {
     pub process: Process,
