@@ -204,7 +204,7 @@ pub enum KeyspaceError {
     /// The key holds another kind of value.
     #[error("Operation against a key holding the wrong kind of value")]
     WrongType,
-    /// The source of a renaming does not exist.
+    /// The source of a renaming does not exist. Spring Session matches the text.
     #[error("no such key")]
     NoSuchKey,
     /// A limit would be exceeded. Nothing was written.

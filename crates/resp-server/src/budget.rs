@@ -10,10 +10,6 @@ const STEP_BYTES: usize = 8 << 10;
 /// sessions keep working while others fill their buffers.
 const SMALL_BYTES_MAX: usize = 64 << 10;
 
-/// The reply to a client whose share cannot grow.
-pub(crate) const EXHAUSTED: &str = "OOM the buffers of all clients together have reached \
-                                    resp.buffers_bytes_max; send less at once, or raise it";
-
 pub(crate) struct Budget {
     used: AtomicUsize,
     bytes_max: usize,

@@ -12,6 +12,7 @@ use resp::{
 
 use crate::limits::{COMMAND_BYTES_MAX, STRANGER_COMMAND_BYTES_MAX};
 use crate::pipeline::{Job, Pipeline};
+use crate::refusals::Refusal;
 use crate::server::Shared;
 use crate::subscriptions::Subscriptions;
 use crate::tie::{self, Call, Control};
@@ -101,10 +102,11 @@ impl Client {
     }
 
     pub(crate) fn reply(&mut self, reply: &Reply) {
-        if let Reply::Error(text) = reply {
-            self.shared.metrics.count_error(text);
-        }
         self.pipeline.reply(reply, self.protocol);
+    }
+
+    fn refuse(&mut self, refusal: &Refusal) {
+        self.reply(&self.shared.metrics.refuse(refusal));
     }
 
     /// Takes a request. Call it only while the client [has room](Self::has_room).
@@ -121,7 +123,7 @@ impl Client {
         let original = self.shared.tie.is_some().then(|| request.clone());
         let command = Command::parse(request);
         if let Some(refusal) = self.refusal(&command) {
-            return self.reply(&Reply::Error(refusal.into()));
+            return self.refuse(&refusal);
         }
         if let Some(name) = command.as_ref().err().and_then(CommandError::missing_command) {
             self.shared.metrics.count_unknown_command(name);
@@ -130,8 +132,10 @@ impl Client {
         if let Some(transaction) = &mut self.transaction
             && !controls_transaction(&waiting.command)
         {
-            let reply = transaction.queue(waiting);
-            self.reply(&reply);
+            match transaction.queue(waiting) {
+                Ok(()) => self.reply(&Reply::Status("QUEUED")),
+                Err(refusal) => self.refuse(&refusal),
+            }
         } else if self.may_begin(&waiting) {
             self.begin(waiting);
         } else {
@@ -162,7 +166,7 @@ impl Client {
     }
 
     /// The error for a command that the state of the connection forbids.
-    fn refusal(&self, command: &Result<Command, CommandError>) -> Option<&'static str> {
+    fn refusal(&self, command: &Result<Command, CommandError>) -> Option<Refusal> {
         use ConnectionCommand::{Auth, Hello, Ping, Quit, Reset, Subscribe, Unsubscribe};
         if !self.is_authenticated {
             let is_allowed = matches!(
@@ -170,7 +174,7 @@ impl Client {
                 Ok(Command::Connection(Auth(_) | Hello { .. } | Quit | Reset))
                     | Err(CommandError::ProtocolVersion)
             );
-            return (!is_allowed).then_some("NOAUTH Authentication required.");
+            return (!is_allowed).then_some(Refusal::NotAuthenticated);
         }
         if !self.is_only_subscriber() {
             return None;
@@ -180,10 +184,7 @@ impl Client {
             Ok(Command::Connection(Subscribe(..) | Unsubscribe(..) | Ping(_) | Quit | Reset))
                 | Err(_)
         );
-        (!is_allowed).then_some(
-            "ERR Can't execute this command: only (P)SUBSCRIBE / (P)UNSUBSCRIBE / PING / QUIT / \
-             RESET are allowed in this context",
-        )
+        (!is_allowed).then_some(Refusal::OnlySubscriber)
     }
 
     /// In RESP2, a client could not tell messages from replies.
@@ -211,10 +212,12 @@ impl Client {
                 (None, execute::for_keyspace(self.shared.clone(), database, command))
             }
             Ok(Command::Connection(command)) => {
-                let replies = self.run(command);
-                return replies.iter().for_each(|reply| self.reply(reply));
+                return match self.run(command) {
+                    Ok(replies) => replies.iter().for_each(|reply| self.reply(reply)),
+                    Err(refusal) => self.refuse(&refusal),
+                };
             }
-            Err(error) => return self.reply(&Reply::error(&error)),
+            Err(error) => return self.refuse(&error.into()),
         };
         let work = match self.shared.tie.as_ref().zip(call) {
             Some((tie, call)) => tie::route(self.shared.clone(), tie.clone(), call, work),
@@ -235,7 +238,7 @@ impl Client {
             && pipeline.reply_with(answer).is_some()
     }
 
-    fn run(&mut self, command: ConnectionCommand) -> Vec<Reply> {
+    fn run(&mut self, command: ConnectionCommand) -> Result<Vec<Reply>, Refusal> {
         let reply = match command {
             ConnectionCommand::Ping(text) if self.is_only_subscriber() => {
                 Reply::Array(vec![Reply::word("pong"), Reply::Bulk(text.unwrap_or_default())])
@@ -245,9 +248,11 @@ impl Client {
                 Reply::Bulk(text)
             }
             ConnectionCommand::Hello { protocol, credentials, name } => {
-                self.hello(protocol, credentials.as_ref(), name)
+                self.hello(protocol, credentials.as_ref(), name)?
             }
-            ConnectionCommand::Auth(credentials) => self.authenticate(&credentials),
+            ConnectionCommand::Auth(credentials) => {
+                self.authenticate(&credentials).map(|()| Reply::OK)?
+            }
             ConnectionCommand::Select(database) => {
                 self.database = database;
                 Reply::OK
@@ -273,25 +278,25 @@ impl Client {
             ConnectionCommand::Info(sections) => info::info(&self.shared, &sections),
             ConnectionCommand::ConfigGet(patterns) => info::settings(&patterns),
             ConnectionCommand::Multi if self.transaction.is_some() => {
-                Reply::error(&"ERR MULTI calls can not be nested")
+                return Err(Refusal::NestedMulti);
             }
             ConnectionCommand::Multi => {
                 self.transaction = Some(Transaction::default());
                 Reply::OK
             }
-            ConnectionCommand::Discard => match self.transaction.take() {
-                Some(_) => Reply::OK,
-                None => Reply::error(&"ERR DISCARD without MULTI"),
-            },
-            ConnectionCommand::Exec => return self.exec().into_iter().collect(),
+            ConnectionCommand::Discard => {
+                self.transaction.take().ok_or(Refusal::WithoutMulti("DISCARD"))?;
+                Reply::OK
+            }
+            ConnectionCommand::Exec => return self.exec().map(|()| Vec::new()),
             ConnectionCommand::Subscribe(topic, names) => {
-                return self.subscriptions.subscribe(topic, names);
+                return Ok(self.subscriptions.subscribe(topic, names));
             }
             ConnectionCommand::Unsubscribe(topic, names) => {
-                return self.subscriptions.unsubscribe(topic, names);
+                return Ok(self.subscriptions.unsubscribe(topic, names));
             }
         };
-        vec![reply]
+        Ok(vec![reply])
     }
 
     fn hello(
@@ -299,80 +304,70 @@ impl Client {
         protocol: Option<Protocol>,
         credentials: Option<&Credentials>,
         name: Option<Bytes>,
-    ) -> Reply {
-        if let Some(error @ Reply::Error(_)) = credentials.map(|it| self.authenticate(it)) {
-            return error;
+    ) -> Result<Reply, Refusal> {
+        if let Some(credentials) = credentials {
+            self.authenticate(credentials)?;
         }
         if !self.is_authenticated {
-            return Reply::error(
-                &"NOAUTH HELLO must be called with the client already authenticated, otherwise \
-                  the HELLO <proto> AUTH <user> <pass> option can be used",
-            );
+            return Err(Refusal::HelloWithoutPassword);
         }
         self.protocol = protocol.unwrap_or(self.protocol);
         self.name = name.or_else(|| self.name.take());
-        info::hello(self.protocol, self.id)
+        Ok(info::hello(self.protocol, self.id))
     }
 
-    fn authenticate(&mut self, Credentials { user, password }: &Credentials) -> Reply {
+    fn authenticate(
+        &mut self,
+        Credentials { user, password }: &Credentials,
+    ) -> Result<(), Refusal> {
         let is_correct = match &self.shared.password {
             Some(expected) => expected.is(password),
             None if user.is_some() => true,
-            None => {
-                return Reply::error(
-                    &"ERR AUTH <password> called without any password configured for the default \
-                      user. Set resp.password_file, or remove the password from the client",
-                );
-            }
+            None => return Err(Refusal::NeedlessPassword),
         };
         if is_correct && user.as_ref().is_none_or(|user| user == "default") {
             self.is_authenticated = true;
-            return Reply::OK;
+            return Ok(());
         }
         self.shared.metrics.wrong_passwords.fetch_add(1, Ordering::Relaxed);
-        Reply::error(&"WRONGPASS invalid username-password pair or user is disabled.")
+        Err(Refusal::WrongPassword)
     }
 
     /// The queued commands run like a pipeline, and their replies are the elements of an array.
-    /// Returns the reply only if it is an error.
-    fn exec(&mut self) -> Option<Reply> {
-        let error = match self.transaction.take() {
-            None => "ERR EXEC without MULTI",
-            Some(Transaction { is_aborted: true, .. }) => {
-                "EXECABORT Transaction discarded because of previous errors."
-            }
-            Some(Transaction { commands, size, is_aborted: false }) => {
-                self.pipeline.reply_with(|out| Reply::encode_array_length(commands.len(), out));
-                debug_assert!(self.waiting.is_empty());
-                self.waiting = commands;
-                self.waiting_size = size;
-                return None;
-            }
-        };
-        Some(Reply::error(&error))
+    fn exec(&mut self) -> Result<(), Refusal> {
+        let Transaction { commands, size, is_aborted } =
+            self.transaction.take().ok_or(Refusal::WithoutMulti("EXEC"))?;
+        if is_aborted {
+            return Err(Refusal::AbortedTransaction);
+        }
+        self.pipeline.reply_with(|out| Reply::encode_array_length(commands.len(), out));
+        debug_assert!(self.waiting.is_empty());
+        self.waiting = commands;
+        self.waiting_size = size;
+        Ok(())
     }
 }
 
 impl Transaction {
-    fn queue(&mut self, waiting: Waiting) -> Reply {
+    fn queue(&mut self, waiting: Waiting) -> Result<(), Refusal> {
         use ConnectionCommand::{Subscribe, Unsubscribe};
-        let error = match &waiting.command {
-            Err(error) if error.aborts_transaction() => Reply::error(error),
+        let refusal = match &waiting.command {
+            Err(error) if error.aborts_transaction() => error.clone().into(),
             // They have several replies, which would not fit the array.
             Ok(Command::Connection(Subscribe(..) | Unsubscribe(..))) => {
-                Reply::error(&"ERR Command not allowed inside a transaction")
+                Refusal::SubscriptionInTransaction
             }
             Ok(_) | Err(_) if self.size + waiting.size > COMMAND_BYTES_MAX => {
-                Reply::error(&format!("ERR a transaction has at most {COMMAND_BYTES_MAX} bytes"))
+                Refusal::TransactionTooLarge
             }
             Ok(_) | Err(_) => {
                 self.size += waiting.size;
                 self.commands.push_back(waiting);
-                return Reply::Status("QUEUED");
+                return Ok(());
             }
         };
         self.is_aborted = true;
-        error
+        Err(refusal)
     }
 }
 

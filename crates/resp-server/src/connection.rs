@@ -20,12 +20,13 @@ use tokio::task::coop::consume_budget;
 use tokio::task::yield_now;
 use tokio::time::{Sleep, sleep, timeout};
 
-use crate::budget::{EXHAUSTED, Share};
+use crate::budget::Share;
 use crate::client::Client;
 use crate::limits::{BUFFERED_BYTES_MAX, LINGER_TIMEOUT, READ_BYTES, WRITE_TIMEOUT};
 use crate::listener::Stream;
 use crate::metrics::Disconnect;
 use crate::pipeline::Finished;
+use crate::refusals::Refusal;
 use crate::server::Shared;
 
 /// Serves a client until it leaves, breaks a limit, or `closed` turns true.
@@ -182,7 +183,8 @@ impl Connection {
         // Behind an unsent reply, the client would take the error for that reply.
         let can_explain = matches!(ended, Err(Disconnect::Buffers)) && client.is_done();
         let stream = (ended.is_ok() || can_explain).then_some(socket.stream);
-        let last_reply = if can_explain { format!("-{EXHAUSTED}\r\n") } else { String::new() };
+        let last_reply =
+            if can_explain { format!("-{}\r\n", Refusal::BuffersFull) } else { String::new() };
         drop(parser);
         client.abandon().await;
         let _ = share.resize(0);

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -13,8 +12,9 @@ use resp::{KeyCommand, KeyspaceCommand, Pattern, Reply, Scan, SetExpiry, TimeUni
 use tokio::task::coop::consume_budget;
 use tokio::task::yield_now;
 
-use crate::budget::{EXHAUSTED, Share};
+use crate::budget::Share;
 use crate::limits::BUFFERED_BYTES_MAX;
+use crate::refusals::Refusal;
 use crate::server::Shared;
 use crate::sorted_sets;
 
@@ -28,19 +28,7 @@ const PAGE_KEYS_MAX: usize = 1_000;
 const ELEMENT_BYTES: usize = size_of::<Reply>();
 
 type Work = BoxFuture<'static, Reply>;
-type Outcome = Result<Reply, Failure>;
-
-enum Failure {
-    Keyspace(KeyspaceError),
-    ReplyTooLarge,
-    BuffersFull,
-}
-
-impl From<KeyspaceError> for Failure {
-    fn from(error: KeyspaceError) -> Self {
-        Self::Keyspace(error)
-    }
-}
+type Outcome = Result<Reply, Refusal>;
 
 pub(crate) fn for_key(shared: Arc<Shared>, database: u8, name: Bytes, command: KeyCommand) -> Work {
     async move {
@@ -57,43 +45,7 @@ pub(crate) fn for_keyspace(shared: Arc<Shared>, database: u8, command: KeyspaceC
 }
 
 fn reply(shared: &Shared, outcome: Outcome) -> Reply {
-    let text = match outcome {
-        Ok(reply) => return reply,
-        // Never an empty reply, which would sign the user out. Clients repeat a command after this.
-        Err(Failure::Keyspace(error @ KeyspaceError::NotReady)) => {
-            shared.metrics.unavailable.fetch_add(1, Ordering::Relaxed);
-            format!("LOADING {error}")
-        }
-        Err(Failure::Keyspace(error @ KeyspaceError::Unavailable)) => {
-            shared.metrics.unavailable.fetch_add(1, Ordering::Relaxed);
-            format!("TRYAGAIN {error}")
-        }
-        Err(Failure::Keyspace(error @ KeyspaceError::Full)) => format!("OOM {error}"),
-        Err(Failure::Keyspace(KeyspaceError::WrongType)) => {
-            "WRONGTYPE Operation against a key holding the wrong kind of value".to_owned()
-        }
-        // Spring Session matches this text.
-        Err(Failure::Keyspace(KeyspaceError::NoSuchKey)) => "ERR no such key".to_owned(),
-        Err(Failure::Keyspace(
-            error @ (KeyspaceError::TooLarge(_)
-            | KeyspaceError::OldWireVersion
-            | KeyspaceError::NeedsUpgrade(_)
-            | KeyspaceError::NotAnInteger
-            | KeyspaceError::NotAFloat
-            | KeyspaceError::Overflow),
-        )) => format!("ERR {error}"),
-        // Clients repeat a command after some other codes, and the addition would count twice.
-        Err(Failure::Keyspace(error @ KeyspaceError::Uncertain)) => {
-            shared.metrics.unavailable.fetch_add(1, Ordering::Relaxed);
-            format!("ERR {error}")
-        }
-        Err(Failure::ReplyTooLarge) => format!(
-            "ERR the reply would exceed {BUFFERED_BYTES_MAX} bytes; use SCAN, or fewer names"
-        ),
-        Err(Failure::BuffersFull) => EXHAUSTED.to_owned(),
-    };
-    shared.metrics.count_error(&text);
-    Reply::Error(text.into())
+    outcome.unwrap_or_else(|refusal| shared.metrics.refuse(&refusal))
 }
 
 async fn run_for_key(shared: &Shared, key: Key<'_>, command: KeyCommand) -> Outcome {
@@ -249,7 +201,7 @@ async fn delete_all(
     keys: &Keyspace,
     database: u8,
     names: BTreeSet<Bytes>,
-) -> Result<usize, Failure> {
+) -> Result<usize, Refusal> {
     let delete = |name: Bytes| async move {
         consume_budget().await;
         keys.delete(Key { database, name: &name }).await
@@ -331,14 +283,14 @@ impl Elements {
         Self { elements: Vec::new(), bytes: 0, share: shared.budget.share() }
     }
 
-    fn push(&mut self, string: Option<Vec<u8>>) -> Result<(), Failure> {
+    fn push(&mut self, string: Option<Vec<u8>>) -> Result<(), Refusal> {
         self.bytes += string.as_ref().map_or(0, Vec::len);
         self.elements.push(string.into());
         if self.bytes > BUFFERED_BYTES_MAX {
-            return Err(Failure::ReplyTooLarge);
+            return Err(Refusal::ReplyTooLarge);
         }
         let has_room = self.share.resize(self.bytes + self.elements.len() * ELEMENT_BYTES);
-        if has_room { Ok(()) } else { Err(Failure::BuffersFull) }
+        if has_room { Ok(()) } else { Err(Refusal::BuffersFull) }
     }
 
     fn into_array(self) -> Reply {

@@ -16,7 +16,7 @@
 //! info           the replies of HELLO, INFO and CONFIG GET
 //! budget         the limit for all buffers together
 //! metrics        counters for Prometheus
-//! refusals       what the log and the status say about each error
+//! refusals       each error: its reply, and its remedy for the log and the status
 //! system         what differs between operating systems
 //! ```
 //!

@@ -9,8 +9,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use keyspace::KeyspaceCounts;
 use parking_lot::Mutex;
 use replica::Replica;
+use resp::Reply;
 
-use crate::refusals;
+use crate::refusals::{self, Refusal};
 
 /// Why the port has closed a connection.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,7 +50,7 @@ pub(crate) struct Metrics {
     pub(crate) connections: AtomicU64,
     pub(crate) commands: AtomicU64,
     /// Replies `LOADING` and `TRYAGAIN`.
-    pub(crate) unavailable: AtomicU64,
+    unavailable: AtomicU64,
     pub(crate) wrong_passwords: AtomicU64,
     /// Messages that a subscribed connection was too slow for.
     pub(crate) messages_missed: AtomicU64,
@@ -81,11 +82,13 @@ impl Metrics {
         }
     }
 
-    /// Counts an error that the port itself has worded.
-    pub(crate) fn count_error(&self, text: &str) {
-        if let Some((kind, message)) = refusals::of_error(text) {
+    /// Counts and reports a refusal, and returns its reply.
+    pub(crate) fn refuse(&self, refusal: &Refusal) -> Reply {
+        self.unavailable.fetch_add(refusal.is_unavailable().into(), Ordering::Relaxed);
+        if let Some((kind, message)) = refusal.report() {
             self.count_refusal(&kind, &message);
         }
+        Reply::error(refusal)
     }
 
     pub(crate) fn count_disconnect(&self, reason: Disconnect) {

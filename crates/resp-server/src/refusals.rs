@@ -1,4 +1,225 @@
-//! What the log and the status say about each error of the port: its kind, and its remedy.
+//! The errors of the port: the reply to each, and what the log and the status say about it.
+
+use keyspace::KeyspaceError;
+use resp::CommandError;
+
+use crate::limits::{BUFFERED_BYTES_MAX, COMMAND_BYTES_MAX, SUBSCRIPTIONS_MAX};
+
+/// Why the port does not run a command. `Display` gives the reply. Clients match its beginning.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Refusal {
+    #[error(transparent)]
+    Command(#[from] CommandError),
+    #[error("{code} {0}", code = code_of(.0))]
+    Keyspace(#[from] KeyspaceError),
+
+    #[error("NOAUTH Authentication required.")]
+    NotAuthenticated,
+    #[error(
+        "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO \
+         <proto> AUTH <user> <pass> option can be used"
+    )]
+    HelloWithoutPassword,
+    #[error("WRONGPASS invalid username-password pair or user is disabled.")]
+    WrongPassword,
+    #[error(
+        "ERR AUTH <password> called without any password configured for the default user. Set \
+         resp.password_file, or remove the password from the client"
+    )]
+    NeedlessPassword,
+
+    #[error("ERR MULTI calls can not be nested")]
+    NestedMulti,
+    #[error("ERR {0} without MULTI")]
+    WithoutMulti(&'static str),
+    #[error("EXECABORT Transaction discarded because of previous errors.")]
+    AbortedTransaction,
+    #[error("ERR a transaction has at most {COMMAND_BYTES_MAX} bytes")]
+    TransactionTooLarge,
+    #[error("ERR Command not allowed inside a transaction")]
+    SubscriptionInTransaction,
+    #[error(
+        "ERR Can't execute this command: only (P)SUBSCRIBE / (P)UNSUBSCRIBE / PING / QUIT / RESET \
+         are allowed in this context"
+    )]
+    OnlySubscriber,
+    #[error("ERR a connection has at most {SUBSCRIPTIONS_MAX} subscriptions")]
+    TooManySubscriptions,
+
+    #[error("ERR the reply would exceed {BUFFERED_BYTES_MAX} bytes; use SCAN, or fewer names")]
+    ReplyTooLarge,
+    #[error(
+        "OOM the buffers of all clients together have reached resp.buffers_bytes_max; send less at \
+         once, or raise it"
+    )]
+    BuffersFull,
+
+    #[error("ERR FLUSHDB is refused until the keys have moved; use DEL")]
+    FlushDuringMove,
+    /// The Redis of a move does not answer, or this node does not know who has the keys.
+    #[error("{code} {1}", code = .0.code())]
+    Upstream(Effect, String),
+}
+
+/// What a command without an answer may have done. The reply is never empty, which would sign the
+/// user out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Effect {
+    Nothing,
+    Write,
+    /// Unlike other writes, it must not be repeated.
+    Addition,
+}
+
+impl Effect {
+    /// Clients repeat a command after `LOADING`, some also after `TRYAGAIN`, and none after `ERR`.
+    const fn code(self) -> &'static str {
+        match self {
+            Self::Nothing => "LOADING",
+            Self::Write => "TRYAGAIN",
+            Self::Addition => "ERR",
+        }
+    }
+
+    const fn of(error: &KeyspaceError) -> Option<Self> {
+        match error {
+            KeyspaceError::NotReady => Some(Self::Nothing),
+            KeyspaceError::Unavailable => Some(Self::Write),
+            KeyspaceError::Uncertain => Some(Self::Addition),
+            KeyspaceError::Full
+            | KeyspaceError::WrongType
+            | KeyspaceError::NoSuchKey
+            | KeyspaceError::TooLarge(_)
+            | KeyspaceError::OldWireVersion
+            | KeyspaceError::NeedsUpgrade(_)
+            | KeyspaceError::NotAnInteger
+            | KeyspaceError::NotAFloat
+            | KeyspaceError::Overflow => None,
+        }
+    }
+}
+
+/// What an operator is told about a refusal.
+enum Advice {
+    /// Nothing: it happens in normal use, or its cause is reported in another way.
+    Unreported,
+    /// The reply, which names its remedy.
+    Reply,
+    /// The reply, and this remedy.
+    Remedy(&'static str),
+}
+
+const CORRECT_THE_CALL: Advice =
+    Advice::Remedy("Redis refuses this too, so correct the call in the application");
+
+const USE_REDIS: &str = "give this part of the application a Redis of its own";
+
+impl Refusal {
+    /// True if a node or the Redis did not answer.
+    pub(crate) const fn is_unavailable(&self) -> bool {
+        matches!(self, Self::Upstream(..))
+            || matches!(self, Self::Keyspace(error) if Effect::of(error).is_some())
+    }
+
+    /// Its kind and its message for the log and the status, unless it is not to be reported.
+    pub(crate) fn report(&self) -> Option<(String, String)> {
+        let reply = if let Self::Upstream(effect, _) = self {
+            // The reason may quote Redis, and Redis may quote an argument.
+            format!("{} the Redis of the move does not answer", effect.code())
+        } else {
+            self.to_string()
+        };
+        let message = match self.advice() {
+            Advice::Unreported => return None,
+            Advice::Reply => format!("a command with \"{reply}\""),
+            Advice::Remedy(remedy) => format!("a command with \"{reply}\": {remedy}"),
+        };
+        // Errors of one kind differ only in sizes.
+        Some((reply.replace(|letter: char| letter.is_ascii_digit(), ""), message))
+    }
+
+    const fn advice(&self) -> Advice {
+        use Advice::{Remedy, Reply, Unreported};
+        match self {
+            Self::Command(error) => advice_for_command(error),
+            Self::Keyspace(error) => advice_for_key(error),
+            Self::NotAuthenticated | Self::HelloWithoutPassword => {
+                Remedy("give the client the password in resp.password_file")
+            }
+            Self::WrongPassword => {
+                Remedy("give the client the password in resp.password_file, and no user name")
+            }
+            Self::NestedMulti | Self::WithoutMulti(_) => CORRECT_THE_CALL,
+            Self::AbortedTransaction => Unreported,
+            Self::TransactionTooLarge => Remedy("split the transaction"),
+            Self::SubscriptionInTransaction => Remedy("subscribe outside of MULTI"),
+            Self::OnlySubscriber => Remedy("subscribe on a connection of its own"),
+            Self::TooManySubscriptions => Remedy("use more connections, or patterns"),
+            Self::Upstream(..) => Remedy("if this lasts, see `/health`"),
+            Self::NeedlessPassword
+            | Self::ReplyTooLarge
+            | Self::BuffersFull
+            | Self::FlushDuringMove => Reply,
+        }
+    }
+}
+
+const fn advice_for_command(error: &CommandError) -> Advice {
+    use Advice::{Remedy, Unreported};
+    match error {
+        // `of_unknown_command` words these, because their texts may contain a word of the client.
+        CommandError::UnknownCommand(_)
+        | CommandError::UnknownSubcommand(..)
+        | CommandError::UnknownScript(_)
+        | CommandError::UnknownScriptHash => Unreported,
+        CommandError::MaintenanceNotifications => Unreported,
+        CommandError::Arity(_)
+        | CommandError::MissingValue(_)
+        | CommandError::NotAnInteger
+        | CommandError::NotAFloat
+        | CommandError::ExpireTime(_)
+        | CommandError::Cursor => CORRECT_THE_CALL,
+        CommandError::Syntax => Remedy("check the options; the port has those of Redis 7.0"),
+        CommandError::Unsupported(_) => Remedy(USE_REDIS),
+        CommandError::Database => Remedy("choose a database from 0 to 15"),
+        CommandError::ProtocolVersion => Remedy("set the client to RESP2 or RESP3"),
+        CommandError::NameTooLong => Remedy("shorten the prefix of the keys"),
+    }
+}
+
+const fn advice_for_key(error: &KeyspaceError) -> Advice {
+    use Advice::{Remedy, Reply, Unreported};
+    match error {
+        // Spring Session expects this when two requests change one id.
+        KeyspaceError::NoSuchKey => Unreported,
+        KeyspaceError::NotReady => {
+            Remedy("if this lasts, see `/health`; for patient clients, raise resp.wait_max")
+        }
+        KeyspaceError::Unavailable | KeyspaceError::Uncertain => {
+            Remedy("the write may have taken effect; if this lasts, see `/health`")
+        }
+        KeyspaceError::WrongType => Remedy("give each store a prefix or a database of its own"),
+        KeyspaceError::TooLarge(_) => {
+            Remedy("if the data cannot fit, give this part of the application a Redis of its own")
+        }
+        KeyspaceError::NotAnInteger | KeyspaceError::NotAFloat | KeyspaceError::Overflow => {
+            CORRECT_THE_CALL
+        }
+        KeyspaceError::Full | KeyspaceError::OldWireVersion | KeyspaceError::NeedsUpgrade(_) => {
+            Reply
+        }
+    }
+}
+
+/// The first word of the reply.
+fn code_of(error: &KeyspaceError) -> &'static str {
+    match Effect::of(error) {
+        Some(effect) => effect.code(),
+        None if *error == KeyspaceError::Full => "OOM",
+        None if *error == KeyspaceError::WrongType => "WRONGTYPE",
+        None => "ERR",
+    }
+}
 
 /// The commands of Redis. Only these become labels and log lines: any other word may be a session id
 /// or a password that was typed in the wrong place.
@@ -28,50 +249,6 @@ const REDIS_COMMANDS: &str = "\
 /// StackExchange.Redis sends these at each connection, and a single Redis refuses them too.
 const PROBES: [&str; 2] = ["cluster", "sentinel"];
 
-/// Beginnings of errors that are no refusal, or that are reported in another way.
-const UNREPORTED: [&str; 8] = [
-    // Spring Session expects this when two requests change one id.
-    "ERR no such key",
-    "ERR Unsupported option: this port has no maintenance notifications",
-    // The cause was reported.
-    "EXECABORT",
-    "ERR Protocol error",
-    // `of_unknown_command` words these, because their texts may contain a word of the client.
-    "ERR unknown command",
-    "ERR unknown subcommand",
-    "ERR unknown script",
-    "NOSCRIPT",
-];
-
-const CORRECT_THE_CALL: &str = "Redis refuses this too, so correct the call in the application";
-
-/// Beginnings of errors that name no remedy themselves. Each row is one kind.
-const REMEDIES: [(&str, &str); 20] = [
-    ("LOADING", "if this lasts, see `/health`; for patient clients, raise resp.wait_max"),
-    ("TRYAGAIN", "the write may have taken effect; if this lasts, see `/health`"),
-    ("NOAUTH", "give the client the password in resp.password_file"),
-    ("WRONGPASS", "give the client the password in resp.password_file, and no user name"),
-    ("NOPROTO", "set the client to RESP2 or RESP3"),
-    ("WRONGTYPE", "give each store a prefix or a database of its own"),
-    ("ERR DB index", "choose a database from 0 to 15"),
-    ("ERR a name or pattern", "shorten the prefix of the keys"),
-    ("ERR a connection has", "use more connections, or patterns"),
-    ("ERR a transaction has", "split the transaction"),
-    ("ERR Command not allowed", "subscribe outside of MULTI"),
-    ("ERR Can't execute", "subscribe on a connection of its own"),
-    ("ERR syntax error", "check the options; the port has those of Redis 7.0"),
-    ("ERR wrong number", CORRECT_THE_CALL),
-    ("ERR value is not", CORRECT_THE_CALL),
-    ("ERR increment", CORRECT_THE_CALL),
-    ("ERR invalid", CORRECT_THE_CALL),
-    ("ERR MULTI", CORRECT_THE_CALL),
-    ("ERR EXEC", CORRECT_THE_CALL),
-    ("ERR DISCARD", CORRECT_THE_CALL),
-];
-
-/// For an error that has no row above, and names no remedy after a semicolon.
-const OTHER_REMEDY: &str = "give this part of the application a Redis of its own";
-
 /// The name, if Redis has such a command.
 pub(crate) fn redis_command(name: &str) -> Option<&'static str> {
     REDIS_COMMANDS.split_whitespace().find(|known| *known == name)
@@ -83,7 +260,7 @@ pub(crate) fn of_unknown_command(label: &str) -> Option<String> {
         _ if PROBES.contains(&label) => None,
         "eval" | "evalsha" => Some(format!(
             "a Lua script that it does not know ({label}): it runs only those of common stores and \
-             locks; {OTHER_REMEDY}"
+             locks; {USE_REDIS}"
         )),
         _ => Some(format!(
             "a command that it does not have ({label}): it serves sessions and what guards them; \
@@ -92,16 +269,29 @@ pub(crate) fn of_unknown_command(label: &str) -> Option<String> {
     }
 }
 
-/// The kind of an error and its message, unless it is not to be reported.
-pub(crate) fn of_error(text: &str) -> Option<(String, String)> {
-    if UNREPORTED.iter().any(|start| text.starts_with(start)) {
-        return None;
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clients_find_the_replies_that_they_match() {
+        for (error, reply) in [
+            (KeyspaceError::NoSuchKey, "ERR no such key"),
+            (KeyspaceError::NotReady, "LOADING "),
+            (KeyspaceError::Unavailable, "TRYAGAIN "),
+            (KeyspaceError::Uncertain, "ERR "),
+            (KeyspaceError::Full, "OOM "),
+            (KeyspaceError::WrongType, "WRONGTYPE Operation against a key holding the wrong kind"),
+        ] {
+            assert!(Refusal::from(error).to_string().starts_with(reply), "{reply}");
+        }
     }
-    let message = format!("a command with \"{text}\"");
-    if let Some((start, remedy)) = REMEDIES.iter().find(|(start, _)| text.starts_with(start)) {
-        return Some(((*start).to_owned(), format!("{message}: {remedy}")));
+
+    #[test]
+    fn a_report_has_no_word_of_a_client_or_of_the_redis() {
+        assert_eq!(Refusal::from(CommandError::UnknownCommand("secret".into())).report(), None);
+        let refusal = Refusal::Upstream(Effect::Write, "secret".into());
+        assert_eq!(refusal.to_string(), "TRYAGAIN secret");
+        assert!(!format!("{:?}", refusal.report().unwrap()).contains("secret"));
     }
-    // Errors of one kind differ only in sizes.
-    let kind = text.replace(|letter: char| letter.is_ascii_digit(), "");
-    Some((kind, if text.contains(';') { message } else { format!("{message}: {OTHER_REMEDY}") }))
 }

@@ -14,6 +14,7 @@ use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 
 use crate::limits::{MESSAGES_AT_ONCE_BYTES, SUBSCRIPTIONS_MAX};
+use crate::refusals::Refusal;
 use crate::server::Shared;
 
 /// What a subscription takes in memory besides its name: an entry in two trees, and a pattern.
@@ -80,8 +81,7 @@ impl Subscriptions {
     pub(crate) fn subscribe(&mut self, topic: Topic, names: Vec<Bytes>) -> Vec<Reply> {
         let new = names.iter().filter(|name| !self.all.contains_key(&(topic, (*name).clone())));
         if self.all.len() + new.count() > SUBSCRIPTIONS_MAX {
-            let error = format!("ERR a connection has at most {SUBSCRIPTIONS_MAX} subscriptions");
-            return vec![Reply::error(&error)];
+            return vec![self.shared.metrics.refuse(&Refusal::TooManySubscriptions)];
         }
         self.messages.get_or_insert_with(|| self.shared.messages());
         let kind = if topic == Topic::Channel { "subscribe" } else { "psubscribe" };

@@ -2,7 +2,6 @@
 
 use std::slice;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
@@ -14,6 +13,7 @@ use tokio::time::timeout;
 
 use super::upstream::ANSWER_TIMEOUT;
 use super::{Side, Tie, scripts};
+use crate::refusals::{Effect, Refusal};
 use crate::server::Shared;
 
 /// The status replies of the commands that the port has, besides `OK`.
@@ -27,13 +27,6 @@ pub(crate) struct Call {
     pub(crate) command: Command,
 }
 
-/// Why a command has no reply.
-enum Failure {
-    NotRun(String),
-    /// It may have run in Redis.
-    Unanswered(String),
-}
-
 /// `local` is the work that runs the command in the cluster.
 pub(crate) fn route(
     shared: Arc<Shared>,
@@ -42,20 +35,8 @@ pub(crate) fn route(
     local: BoxFuture<'static, Reply>,
 ) -> BoxFuture<'static, Reply> {
     async move {
-        run(&shared, &tie, &call, local).await.unwrap_or_else(|failure| {
-            let (code, reason) = match failure {
-                Failure::Unanswered(reason) if !call.changed_names().is_empty() => {
-                    ("TRYAGAIN", reason)
-                }
-                // Clients repeat the command after this.
-                Failure::NotRun(reason) | Failure::Unanswered(reason) => ("LOADING", reason),
-            };
-            // Never an empty reply, which would sign the user out.
-            shared.metrics.unavailable.fetch_add(1, Ordering::Relaxed);
-            // The reason may quote Redis, and Redis may quote an argument.
-            shared.metrics.count_error(&format!("{code} the Redis of the move does not answer"));
-            Reply::error(&format!("{code} {reason}"))
-        })
+        let outcome = run(&shared, &tie, &call, local).await;
+        outcome.unwrap_or_else(|refusal| shared.metrics.refuse(&refusal))
     }
     .boxed()
 }
@@ -65,31 +46,32 @@ async fn run(
     tie: &Tie,
     call: &Call,
     local: BoxFuture<'static, Reply>,
-) -> Result<Reply, Failure> {
+) -> Result<Reply, Refusal> {
     if !tie.state().is_known() {
         let known = tie.wait_until(|tie| tie.state().is_known());
         let known = timeout(ANSWER_TIMEOUT, known).await;
         let reason = "this node does not know yet who has the keys; try again";
-        known.map_err(|_| Failure::NotRun(reason.to_owned()))?;
+        known.map_err(|_| Refusal::Upstream(Effect::Nothing, reason.to_owned()))?;
     }
     let _running = tie.gate.read().await;
     if matches!(call.command, Command::Keyspace(KeyspaceCommand::Clear))
         && (tie.side() == Side::Redis || tie.state().is_moving)
     {
-        let refusal = "ERR FLUSHDB is refused until the keys have moved; use DEL";
-        shared.metrics.count_error(refusal);
-        return Ok(Reply::error(&refusal));
+        return Err(Refusal::FlushDuringMove);
     }
     if tie.side() == Side::Redis {
         let forwarded = Box::pin(run_in_redis(shared, tie, call)).await;
-        if let Some(reply) = forwarded.map_err(Failure::Unanswered)? {
+        if let Some(reply) = forwarded.map_err(|reason| call.unanswered(reason))? {
             return Ok(reply);
         }
     } else if tie.state().is_in_doubt {
-        return Err(Failure::NotRun(format!(
-            "{} has stopped answering at the end of a move, and may have the keys now",
-            tie.upstream.name()
-        )));
+        return Err(Refusal::Upstream(
+            Effect::Nothing,
+            format!(
+                "{} has stopped answering at the end of a move, and may have the keys now",
+                tie.upstream.name()
+            ),
+        ));
     }
     let reply = local.await;
     if tie.state().is_moving && tie.side() == Side::Cluster {
@@ -117,15 +99,7 @@ async fn run_in_redis(shared: &Shared, tie: &Tie, call: &Call) -> Result<Option<
     if is_sealed().await {
         return Ok(None);
     }
-    let reply = match forward(tie, call, call.to_redis()).await {
-        // A client would repeat the command after the usual error, and it could count twice.
-        Err(reason) if call.adds() => {
-            shared.metrics.unavailable.fetch_add(1, Ordering::Relaxed);
-            let text = format!("ERR the addition may or may not count: {reason}");
-            return Ok(Some(Reply::error(&text)));
-        }
-        reply => reply?,
-    };
+    let reply = forward(tie, call, call.to_redis()).await?;
     if let Some(key) = guarded
         && !call.changed_names().is_empty()
         && is_sealed().await
@@ -176,6 +150,16 @@ impl Call {
             command.arg(&argument[..]);
         }
         command
+    }
+
+    /// The error if Redis may have run the command.
+    fn unanswered(&self, reason: String) -> Refusal {
+        if self.adds() {
+            let reason = format!("the addition may or may not count: {reason}");
+            return Refusal::Upstream(Effect::Addition, reason);
+        }
+        let is_read = self.changed_names().is_empty();
+        Refusal::Upstream(if is_read { Effect::Nothing } else { Effect::Write }, reason)
     }
 
     fn changes(&self) -> Vec<Vec<u8>> {

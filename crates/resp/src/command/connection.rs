@@ -84,10 +84,7 @@ fn client(arguments: &mut Arguments) -> Parsed {
             let [_attribute, _value] = arguments.exactly()?;
             ConnectionCommand::SetClientInfo
         }
-        // Clients offer this at each connection and expect a refusal, so it is not missing.
-        b"maint_notifications" => {
-            return Err(CommandError::Unsupported("maintenance notifications"));
-        }
+        b"maint_notifications" => return Err(CommandError::MaintenanceNotifications),
         _ => return Err(CommandError::UnknownSubcommand("client", subcommand.printable())),
     }))
 }

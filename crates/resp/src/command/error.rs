@@ -29,6 +29,9 @@ pub enum CommandError {
     /// An option of Redis that the port lacks.
     #[error("ERR Unsupported option: this port has no {0}")]
     Unsupported(&'static str),
+    /// `CLIENT MAINT_NOTIFICATIONS`. Clients offer it at each connection, and expect a refusal.
+    #[error("ERR Unsupported option: this port has no maintenance notifications")]
+    MaintenanceNotifications,
     /// An argument must be a number of 64 bits.
     #[error("ERR value is not an integer or out of range")]
     NotAnInteger,
@@ -72,6 +75,7 @@ impl CommandError {
             | Self::MissingValue(_)
             | Self::Syntax
             | Self::Unsupported(_)
+            | Self::MaintenanceNotifications
             | Self::NotAnInteger
             | Self::NotAFloat
             | Self::ExpireTime(_)
