@@ -214,7 +214,7 @@ fn is_field(register: &AttributeName) -> bool {
     register.as_str().starts_with(['f', 'h'])
 }
 
-/// Distributes edits over new records, in order. An edit above `bytes_max` gets a record of its own.
+/// Distributes edits over new records, in order. An edit above `bytes_max` stays alone.
 pub(crate) fn distribute(
     edits: impl IntoIterator<Item = Edit>,
     bytes_max: usize,

@@ -11,11 +11,11 @@ use resp::{
 };
 
 use crate::limits::{COMMAND_BYTES_MAX, STRANGER_COMMAND_BYTES_MAX};
+use crate::migration::{self, Call, Control};
 use crate::pipeline::{Job, Pipeline};
 use crate::refusals::Refusal;
 use crate::server::Shared;
 use crate::subscriptions::Subscriptions;
-use crate::tie::{self, Call, Control};
 use crate::{execute, info};
 
 /// A request that was read, and has not begun.
@@ -120,7 +120,7 @@ impl Client {
             let name = Some((u8::MAX, Bytes::new()));
             return self.pipeline.submit(Job { name, size, protocol: self.protocol, work });
         }
-        let original = self.shared.tie.is_some().then(|| request.clone());
+        let original = self.shared.migration.is_some().then(|| request.clone());
         let command = Command::parse(request);
         if let Some(refusal) = self.refusal(&command) {
             return self.refuse(&refusal);
@@ -219,8 +219,10 @@ impl Client {
             }
             Err(error) => return self.refuse(&error.into()),
         };
-        let work = match self.shared.tie.as_ref().zip(call) {
-            Some((tie, call)) => tie::route(self.shared.clone(), tie.clone(), call, work),
+        let work = match self.shared.migration.as_ref().zip(call) {
+            Some((migration, call)) => {
+                migration::route(self.shared.clone(), migration.clone(), call, work)
+            }
             None => work,
         };
         self.pipeline.submit(Job { name, size, protocol, work });
@@ -233,7 +235,7 @@ impl Client {
         let answer = |output: &mut Vec<u8>| {
             shared.keyspace.get_local(key, |value| Reply::encode_string(value, *protocol, output))
         };
-        shared.tie.as_ref().is_none_or(|tie| tie.may_read_locally())
+        shared.migration.as_ref().is_none_or(|migration| migration.may_read_locally())
             && !pipeline.is_busy(key.database, name)
             && pipeline.reply_with(answer).is_some()
     }

@@ -10,7 +10,7 @@
 //! client         one client's state: AUTH, SELECT, MULTI; decides what a command does
 //! pipeline       runs commands for different names at once, and keeps the replies in order
 //! execute        commands for keys → calls of the keyspace → replies
-//! tie            passes commands to a Redis instead, and moves the keys from and to it
+//! migration      passes commands to a Redis instead, and moves the keys from and to it
 //! scripts        what the known Lua scripts do
 //! subscriptions  channels and patterns
 //! info           the replies of HELLO, INFO and CONFIG GET
@@ -31,6 +31,7 @@ mod info;
 mod limits;
 mod listener;
 mod metrics;
+mod migration;
 mod pipeline;
 mod refusals;
 mod scripts;
@@ -38,8 +39,7 @@ mod server;
 mod sorted_sets;
 mod subscriptions;
 mod system;
-mod tie;
 
 pub use listener::Listener;
+pub use migration::{Move, Side, Upstream, request_move};
 pub use server::Server;
-pub use tie::{Move, Side, Upstream, request_move};

@@ -19,8 +19,8 @@ use crate::budget::Budget;
 use crate::limits::CLOSE_TIMEOUT;
 use crate::listener::Listener;
 use crate::metrics::{Disconnect, Metrics};
+use crate::migration::{self, Migration, Side, Upstream};
 use crate::subscriptions::Subscribers;
-use crate::tie::{self, Side, Tie, Upstream};
 use crate::{connection, system};
 
 /// Open files that connections leave to the node: its log, its sockets, HTTP clients.
@@ -40,7 +40,7 @@ pub struct Server(pub(crate) Arc<Shared>);
 pub(crate) struct Shared {
     pub(crate) keyspace: Keyspace,
     /// `None` without `resp.move_from` and `resp.move_to`.
-    pub(crate) tie: Option<Arc<Tie>>,
+    pub(crate) migration: Option<Arc<Migration>>,
     /// `resp.discard`
     pub(crate) discarded: Patterns,
     pub(crate) password: Option<Password>,
@@ -54,7 +54,9 @@ pub(crate) struct Shared {
 impl Shared {
     /// The messages for subscribers from now on.
     pub(crate) fn messages(&self) -> broadcast::Receiver<Message> {
-        self.tie.as_ref().map_or_else(|| self.keyspace.messages(), |tie| tie.messages())
+        self.migration
+            .as_ref()
+            .map_or_else(|| self.keyspace.messages(), |migration| migration.messages())
     }
 }
 
@@ -79,16 +81,16 @@ impl Server {
         let section = replica.config().resp();
         let final_names = Patterns::new(&section.final_names);
         let keyspace = Keyspace::start(replica, move |name| final_names.matches(name))?;
-        let tie = upstream.map(|upstream| Arc::new(Tie::new(replica, upstream)));
-        if let Some(tie) = tie.as_ref().map(Arc::downgrade) {
+        let migration = upstream.map(|upstream| Arc::new(Migration::new(replica, upstream)));
+        if let Some(migration) = migration.as_ref().map(Arc::downgrade) {
             // Otherwise a deletion might miss the side that has the keys.
             refuse_operators_unless(replica, move || {
-                tie.upgrade().is_some_and(|tie| tie.may_read_locally())
+                migration.upgrade().is_some_and(|migration| migration.may_read_locally())
             });
         }
         Ok(Self(Arc::new(Shared {
             keyspace,
-            tie,
+            migration,
             discarded: Patterns::new(&section.discard),
             password: password.map(Password::new),
             budget: Budget::new(section.buffers_bytes_max),
@@ -109,7 +111,8 @@ impl Server {
     /// Why the port cannot serve although its node may be healthy.
     #[must_use]
     pub fn problem(&self) -> Option<&'static str> {
-        let lacks_redis = self.0.tie.as_ref().is_some_and(|tie| tie.lacks_redis());
+        let lacks_redis =
+            self.0.migration.as_ref().is_some_and(|migration| migration.lacks_redis());
         lacks_redis.then_some("cannot use the Redis that has the keys; see the log")
     }
 
@@ -117,7 +120,8 @@ impl Server {
     #[must_use]
     pub fn metrics(&self) -> String {
         let Shared { metrics, budget, keyspace, .. } = &*self.0;
-        let is_forwarding = self.0.tie.as_ref().is_some_and(|tie| tie.side() == Side::Redis);
+        let is_forwarding =
+            self.0.migration.as_ref().is_some_and(|migration| migration.side() == Side::Redis);
         format!(
             "{}# HELP replica_resp_forwarding Redis port: 1 while it passes its commands to a \
              Redis.\n# TYPE replica_resp_forwarding gauge\nreplica_resp_forwarding {}\n",
@@ -128,7 +132,10 @@ impl Server {
 
     async fn accept_until(self, listener: Listener, mut stop: BoxFuture<'static, ()>) {
         let shared = self.0;
-        let _tasks = shared.tie.as_ref().map(|tie| tie::follow(tie, &shared.keyspace));
+        let _tasks = shared
+            .migration
+            .as_ref()
+            .map(|migration| migration::participate(migration, &shared.keyspace));
         let (closing, closed) = watch::channel(false);
         let mut connections = JoinSet::new();
         let mut refusals = JoinSet::new();

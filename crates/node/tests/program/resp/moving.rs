@@ -294,7 +294,7 @@ fn a_command_that_reaches_redis_after_the_move_runs_in_the_cluster() {
     let mut client = node.client();
     expect(&mut client, &[("SET sess:1 stale", "OK")]);
     // The last step of a move that has not waited for this node.
-    expect_at(redis.address, &[("INCR replica-node:turn", "1")]);
+    expect_at(redis.address, &[("INCR replica-node:phase", "1")]);
     expect(&mut client, &[("APPEND sess:1 ada", "3"), ("GET sess:1", "ada")]);
 }
 
@@ -304,13 +304,13 @@ fn a_node_that_misses_the_end_of_a_move_back_serves_nothing() {
     let node = Node::alone(&[(MOVE_TO, &redis.url())]);
     let mut client = node.client();
     expect(&mut client, &[("SET sess:1 ada", "OK")]);
-    // The hold of a move that another node runs.
+    // The cutover of a move that another node runs.
     let mut old = redis.client().unwrap();
-    expect(&mut old, &[("SET replica-node:hold 1", "OK"), ("SADD replica-node:changed ", "1")]);
+    expect(&mut old, &[("SET replica-node:cutover 1", "OK"), ("SADD replica-node:changed ", "1")]);
     expect(&mut old, &[("HSET replica-node:move id other", "1")]);
     let is_holding =
         || old.run("HVALS replica-node:move").unwrap().to_string().contains("other/1/");
-    wait_until("the node has confirmed the hold", is_holding).unwrap();
+    wait_until("the node has confirmed the cutover", is_holding).unwrap();
     redis.process.kill().unwrap();
     assert_has(&client.run("GET sess:1").unwrap().to_string(), &["may have the keys now"]);
     assert_eq!(health(&node), 503);

@@ -177,7 +177,7 @@ impl Control {
                  database is below {DATABASES}"
             ));
         };
-        let Some(tie) = shared.tie.clone() else {
+        let Some(migration) = shared.migration.clone() else {
             let setting = if request.to == Side::Cluster { "move_from" } else { "move_to" };
             return failure(&format!(
                 "this node knows no Redis; restart all nodes with its URL in resp.{setting}"
@@ -187,7 +187,7 @@ impl Control {
         self.0 = Some(Arc::new(Mutex::new(received)));
         tokio::spawn(async move {
             let progress = Progress { lines, state: parking_lot::Mutex::new("starting".into()) };
-            match mover::run(&shared, &tie, &request, &progress).await {
+            match mover::run(&shared, &migration, &request, &progress).await {
                 Ok(result) => progress.print([result]).await,
                 Err(problem) => {
                     tracing::warn!("a move has stopped: {}", problem.replace('\n', "; "));

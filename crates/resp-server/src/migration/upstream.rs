@@ -26,8 +26,8 @@ pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 pub struct Upstream {
     /// The key of the configuration that names it.
     pub(super) setting: &'static str,
-    /// The turn until a side reports a later one.
-    pub(super) first_turn: u64,
+    /// The phase until a side reports a later one.
+    pub(super) first_phase: u64,
     /// How the names of our own keys in this Redis begin.
     pub(super) prefix: String,
     info: ConnectionInfo,
@@ -61,7 +61,7 @@ impl Upstream {
         }
         Ok(Self {
             setting,
-            first_turn: u64::from(side == Side::Cluster),
+            first_phase: u64::from(side == Side::Cluster),
             prefix: super::scripts::PREFIX.to_owned(),
             info: info.set_tcp_settings(TcpSettings::default().set_nodelay(true)),
             connections: array::from_fn(|_| Default::default()),

@@ -29,6 +29,15 @@ pub(super) struct Copier<'a> {
     too_large: BTreeMap<(u8, Vec<u8>), String>,
 }
 
+/// What happens to the keys that only the target has.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Stale {
+    List,
+    /// Only after the first pass. Otherwise a key could expire between both, and keep its old value
+    /// in the target.
+    Delete,
+}
+
 /// Walks all names of some databases.
 struct Pages<'a> {
     store: Store<'a>,
@@ -98,35 +107,23 @@ impl<'a> Copier<'a> {
         Ok(())
     }
 
-    /// The keys that [`delete_stale`](Self::delete_stale) would delete now.
-    pub(super) async fn find_stale(&self) -> Result<Summary, String> {
+    /// Finds the keys that only the target has: their sessions have ended.
+    pub(super) async fn check_stale(&mut self, action: Stale) -> Result<Summary, String> {
         let mut summary = Summary::default();
         let mut checked = 0;
         let mut pages = self.pages(self.target).await?;
         while let Some((database, names)) = pages.next().await? {
             checked += names.len();
-            for (name, kind) in self.stale(database, names).await? {
-                summary.add(database, &name, &kind);
+            let stale = self.stale(database, names).await?;
+            stale.iter().for_each(|(name, kind)| summary.add(database, name, kind));
+            if action == Stale::Delete {
+                let names: Vec<_> = stale.into_iter().map(|(name, _)| name).collect();
+                self.copy(database, &names).await?;
+                self.deleted += names.len() as u64;
             }
             self.progress.set(format!("checked {checked} keys for logouts"));
         }
         Ok(summary)
-    }
-
-    /// Deletes the keys that only the target has: their sessions have ended. It must follow the
-    /// first pass, or a key could expire between both and keep its old value in the target.
-    pub(super) async fn delete_stale(&mut self) -> Result<(), String> {
-        let mut checked = 0;
-        let mut pages = self.pages(self.target).await?;
-        while let Some((database, names)) = pages.next().await? {
-            checked += names.len();
-            let stale = self.stale(database, names).await?;
-            let names: Vec<_> = stale.into_iter().map(|(name, _)| name).collect();
-            self.copy(database, &names).await?;
-            self.deleted += names.len() as u64;
-            self.progress.set(format!("checked {checked} keys for logouts"));
-        }
-        Ok(())
     }
 
     /// Copies keys that [`scripts::change`] has encoded.

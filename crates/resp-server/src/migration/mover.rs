@@ -8,21 +8,21 @@ use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::control::{Move, Progress};
-use super::copy::Copier;
-use super::follow::{Step, store_turn};
+use super::copy::{Copier, Stale};
+use super::participant::{Step, store_phase};
 use super::store::{BATCH_KEYS, Store};
 use super::upstream::{ANSWER_TIMEOUT, CLIENT_NAME};
-use super::{Side, Tie, scripts};
+use super::{Migration, Side, has_caught_up, scripts};
 use crate::server::Shared;
 
 /// The longest time for which nodes hold their commands. redis-py gives up after 5 s.
-pub(super) const HOLD: Duration = Duration::from_secs(2);
+pub(super) const CUTOVER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How often nodes look at a running move.
 pub(super) const STEP_INTERVAL: Duration = Duration::from_millis(25);
 
-/// Holds before a move gives up. Each one delays the application.
-const HOLDS_MAX: usize = 10;
+/// Cutovers before a move gives up. Each one delays the application.
+const CUTOVERS_MAX: usize = 10;
 
 /// Redis forgets a move after this time without a sign of its node.
 const LEASE: Duration = Duration::from_secs(15);
@@ -30,7 +30,7 @@ const LEASE: Duration = Duration::from_secs(15);
 /// How long a move waits for a node. One that has crashed is no member by then.
 const NODES_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Most batches of changed keys between two holds: a million keys, which is beyond any backlog
+/// Most batches of changed keys between two cutovers: a million keys, which is beyond any backlog
 /// that can shrink.
 const BATCHES_MAX: usize = 4_096;
 
@@ -43,7 +43,7 @@ const IDLE_COMMANDS: &str = "NULL auth client cluster command config dbsize hell
 
 struct Mover<'a> {
     shared: &'a Shared,
-    tie: &'a Tie,
+    migration: &'a Migration,
     request: &'a Move,
     progress: &'a Progress,
     id: String,
@@ -55,13 +55,13 @@ type Confirmations = BTreeMap<String, String>;
 /// Runs a move until it ends or its client leaves. Returns the last line for the operator.
 pub(super) async fn run(
     shared: &Shared,
-    tie: &Tie,
+    migration: &Migration,
     request: &Move,
     progress: &Progress,
 ) -> Result<String, String> {
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-    let id = format!("{} {}", tie.replica.name(), now.as_nanos());
-    let mover = Mover { shared, tie, request, progress, id };
+    let id = format!("{} {}", migration.replica.name(), now.as_nanos());
+    let mover = Mover { shared, migration, request, progress, id };
     let outcome = tokio::select! {
         outcome = Box::pin(mover.run()) => outcome,
         () = progress.report_until_client_leaves() => Err("it was interrupted".to_owned()),
@@ -75,40 +75,37 @@ pub(super) async fn run(
 
 impl Mover<'_> {
     async fn run(&self) -> Result<String, String> {
-        let Self { shared, tie, request, progress, .. } = *self;
-        let known = timeout(NODES_TIMEOUT, tie.wait_until(|tie| tie.state().is_known())).await;
+        let Self { shared, migration, request, progress, .. } = *self;
+        let known = timeout(NODES_TIMEOUT, migration.wait_until(Migration::knows_side)).await;
         known.map_err(|_| "this node has not joined its cluster; wait until it is ready")?;
-        if tie.side() == request.to {
+        if migration.side() == request.to {
             return Ok(format!("nothing to move: {}", self.result()));
         }
-        tie.upstream.check().await?;
+        migration.upstream.check().await?;
         if request.to == Side::Cluster && !shared.keyspace.is_upgraded() {
             return Err("the cluster cannot hold all kinds of keys yet; upgrade all nodes, run \
                         `replica-node upgrade`, and repeat"
                 .to_owned());
         }
-        let redis = Store::Redis(&tie.upstream, &self.id);
+        let redis = Store::Redis(&migration.upstream, &self.id);
         let cluster = Store::Cluster(&shared.keyspace);
         let mut copier = match request.to {
             Side::Cluster => Copier::new(redis, cluster, request, &shared.discarded, progress),
             Side::Redis => Copier::new(cluster, redis, request, &shared.discarded, progress),
         };
-        match request.to {
-            Side::Cluster if !request.ignores_clients => self.refuse_other_clients().await?,
-            Side::Redis if !request.deletes_stale => self.refuse_stale_keys(&copier).await?,
-            Side::Cluster | Side::Redis => {}
-        }
-        let Some((turn, lease_end)) = self.begin().await? else {
+        self.refuse_other_clients().await?;
+        self.refuse_stale_keys(&mut copier).await?;
+        let Some((phase, lease_end)) = self.begin().await? else {
             return Ok(format!("nothing to move: {}", self.result()));
         };
         tokio::select! {
             // After a pause of this process, nothing more may be written.
             biased;
             problem = self.renew_lease(lease_end) => return Err(problem),
-            copied = self.copy_and_finish(&mut copier, turn + 1) => copied?,
+            copied = self.copy_and_finish(&mut copier, phase + 1) => copied?,
         }
-        tie.handle_turn(turn + 1);
-        if let Err(error) = store_turn(&shared.keyspace, turn + 1).await {
+        migration.handle_phase(phase + 1);
+        if let Err(error) = store_phase(&shared.keyspace, phase + 1).await {
             progress.print([format!("keep the Redis running for a minute, because {error}")]).await;
         }
         progress.print(copier.left_behind()).await;
@@ -117,7 +114,7 @@ impl Mover<'_> {
     }
 
     fn result(&self) -> String {
-        let redis = self.tie.upstream.name();
+        let redis = self.migration.upstream.name();
         match self.request.to {
             Side::Cluster => format!("the cluster has the keys, and no longer needs {redis}"),
             Side::Redis => format!(
@@ -128,6 +125,9 @@ impl Mover<'_> {
 
     /// An instance that still uses Redis itself would miss all later logouts.
     async fn refuse_other_clients(&self) -> Result<(), String> {
+        if self.request.to == Side::Redis || self.request.ignores_clients {
+            return Ok(());
+        }
         let mut command = redis::cmd("CLIENT");
         command.arg("LIST");
         let Ok(list) = self.ask::<String>(command).await else {
@@ -143,14 +143,17 @@ impl Mover<'_> {
         Err(format!(
             "other clients still use {}, from {}; point all instances at their nodes first, or add \
              --ignore-clients if these clients use no sessions",
-            self.tie.upstream.name(),
+            self.migration.upstream.name(),
             hosts.join(", ").escape_debug()
         ))
     }
 
     /// Only the operator can tell ended sessions from the data of other programs.
-    async fn refuse_stale_keys(&self, copier: &Copier<'_>) -> Result<(), String> {
-        let stale = copier.find_stale().await?;
+    async fn refuse_stale_keys(&self, copier: &mut Copier<'_>) -> Result<(), String> {
+        if self.request.to == Side::Cluster || self.request.deletes_stale {
+            return Ok(());
+        }
+        let stale = copier.check_stale(Stale::List).await?;
         if stale.is_empty() {
             return Ok(());
         }
@@ -160,17 +163,17 @@ impl Mover<'_> {
             .to_owned())
     }
 
-    /// Returns the turn and the end of the lease; `None` if another move has done the work.
+    /// Returns the phase and the end of the lease; `None` if another move has done the work.
     async fn begin(&self) -> Result<Option<(u64, Instant)>, String> {
         let until = Instant::now() + LEASE + ANSWER_TIMEOUT;
         while Instant::now() < until {
-            let turn = self.tie.turn();
-            if Side::in_turn(turn) == self.request.to {
+            let phase = self.migration.phase();
+            if Side::in_phase(phase) == self.request.to {
                 return Ok(None);
             }
             let lease_end = Instant::now() + LEASE;
-            if self.ask(scripts::begin(self.prefix(), &self.id, turn, LEASE)).await? {
-                return Ok(Some((turn, lease_end)));
+            if self.ask(scripts::begin(self.prefix(), &self.id, phase, LEASE)).await? {
+                return Ok(Some((phase, lease_end)));
             }
             self.progress.set("waiting for another move to end".to_owned());
             sleep(STEP_INTERVAL).await;
@@ -200,28 +203,32 @@ impl Mover<'_> {
         }
     }
 
-    async fn copy_and_finish(&self, copier: &mut Copier<'_>, turn: u64) -> Result<(), String> {
+    async fn copy_and_finish(&self, copier: &mut Copier<'_>, phase: u64) -> Result<(), String> {
         self.progress.set("waiting for all nodes".to_owned());
         let at_first = self.confirmations("", Instant::now() + NODES_TIMEOUT).await?;
         let at_first = at_first.map_err(|silent| self.explain_silence(&silent))?;
         copier.copy_all().await?;
-        copier.delete_stale().await?;
+        copier.check_stale(Stale::Delete).await?;
         self.progress.set("copying the keys that have changed meanwhile".to_owned());
         let mut obstacle = String::new();
-        for number in 1..=HOLDS_MAX {
+        for number in 1..=CUTOVERS_MAX {
             self.copy_changes(copier, BATCH_KEYS / 2).await?;
             self.refuse_loss(copier).await?;
             // An instance may have connected during the copy.
-            if self.request.to == Side::Cluster && !self.request.ignores_clients {
-                self.refuse_other_clients().await?;
-            }
+            self.refuse_other_clients().await?;
             if !self.catch_up(Instant::now() + NODES_TIMEOUT).await {
                 return Err("a node lacks keys; see `replica-node status`, and repeat".to_owned());
             }
-            let hold = number.to_string();
-            let end = Instant::now() + HOLD;
-            self.ask::<()>(scripts::begin_hold(self.prefix(), &self.id, &hold, HOLD)).await?;
-            let at_last = match self.confirmations(&hold, end).await? {
+            let cutover = number.to_string();
+            let end = Instant::now() + CUTOVER_TIMEOUT;
+            self.ask::<()>(scripts::begin_cutover(
+                self.prefix(),
+                &self.id,
+                &cutover,
+                CUTOVER_TIMEOUT,
+            ))
+            .await?;
+            let at_last = match self.confirmations(&cutover, end).await? {
                 Ok(confirmations) => confirmations,
                 Err(silent) => {
                     obstacle = self.explain_silence(&silent);
@@ -237,7 +244,7 @@ impl Mover<'_> {
             }
             self.copy_changes(copier, 1).await?;
             self.refuse_loss(copier).await?;
-            if self.catch_up(end).await && self.finish(&hold, turn).await? {
+            if self.catch_up(end).await && self.finish(&cutover, phase).await? {
                 return Ok(());
             }
             obstacle = "keys change faster than they are copied; repeat at a quieter time".into();
@@ -245,8 +252,8 @@ impl Mover<'_> {
         Err(obstacle)
     }
 
-    async fn finish(&self, hold: &str, turn: u64) -> Result<bool, String> {
-        let finished = self.ask(scripts::finish(self.prefix(), &self.id, hold, turn)).await;
+    async fn finish(&self, cutover: &str, phase: u64) -> Result<bool, String> {
+        let finished = self.ask(scripts::finish(self.prefix(), &self.id, cutover, phase)).await;
         finished.map_err(|problem| format!("{problem}\nthe keys may have moved; repeat to see"))
     }
 
@@ -273,13 +280,12 @@ impl Mover<'_> {
             .to_owned())
     }
 
-    /// Waits until all other nodes have the copied keys. A write skips a node that is slow.
+    /// Waits until all other nodes have the copied keys.
     async fn catch_up(&self, until: Instant) -> bool {
         loop {
-            let peers = self.tie.replica.status().peers;
+            let peers = self.migration.replica.status().peers;
             let mut peers = peers.iter().filter(|it| !self.is_ignored(&it.name));
-            if self.request.to == Side::Redis || peers.all(|it| it.lag_sessions + it.lag_slots == 0)
-            {
+            if self.request.to == Side::Redis || peers.all(has_caught_up) {
                 return true;
             }
             if Instant::now() >= until {
@@ -292,12 +298,12 @@ impl Mover<'_> {
     /// Waits until all members have confirmed a step. The inner error has the names of the others.
     async fn confirmations(
         &self,
-        hold: &str,
+        cutover: &str,
         until: Instant,
     ) -> Result<Result<Confirmations, Vec<String>>, String> {
-        let step = Step { id: self.id.clone(), hold: hold.to_owned() };
+        let step = Step { id: self.id.clone(), cutover: cutover.to_owned() };
         loop {
-            let members = self.tie.replica.status().members.into_iter().map(|it| it.name);
+            let members = self.migration.replica.status().members.into_iter().map(|it| it.name);
             let members: Vec<String> = members.filter(|name| !self.is_ignored(name)).collect();
             let texts: Vec<String> =
                 self.ask(scripts::confirmations(self.prefix(), &self.id, &members)).await?;
@@ -320,7 +326,7 @@ impl Mover<'_> {
     }
 
     fn prefix(&self) -> &str {
-        &self.tie.upstream.prefix
+        &self.migration.upstream.prefix
     }
 
     fn is_ignored(&self, node: &str) -> bool {
@@ -332,12 +338,12 @@ impl Mover<'_> {
             "no sign of {} in {}; give all nodes this setting, and see their logs; name a node \
              that is down or has no Redis port with --ignore-node",
             nodes.join(", "),
-            self.tie.upstream.name()
+            self.migration.upstream.name()
         )
     }
 
     async fn ask<T: FromRedisValue>(&self, command: Cmd) -> Result<T, String> {
-        self.tie.upstream.ask(0, command, LEASE).await
+        self.migration.upstream.ask(0, command, LEASE).await
     }
 }
 

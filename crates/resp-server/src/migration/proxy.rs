@@ -12,7 +12,7 @@ use resp::{Command, KeyCommand, KeyspaceCommand, Protocol, Reply, Request, Score
 use tokio::time::timeout;
 
 use super::upstream::ANSWER_TIMEOUT;
-use super::{Side, Tie, scripts};
+use super::{Migration, Side, scripts};
 use crate::refusals::{Effect, Refusal};
 use crate::server::Shared;
 
@@ -30,12 +30,12 @@ pub(crate) struct Call {
 /// `local` is the work that runs the command in the cluster.
 pub(crate) fn route(
     shared: Arc<Shared>,
-    tie: Arc<Tie>,
+    migration: Arc<Migration>,
     call: Call,
     local: BoxFuture<'static, Reply>,
 ) -> BoxFuture<'static, Reply> {
     async move {
-        let outcome = run(&shared, &tie, &call, local).await;
+        let outcome = run(&shared, &migration, &call, local).await;
         outcome.unwrap_or_else(|refusal| shared.metrics.refuse(&refusal))
     }
     .boxed()
@@ -43,45 +43,48 @@ pub(crate) fn route(
 
 async fn run(
     shared: &Shared,
-    tie: &Tie,
+    migration: &Migration,
     call: &Call,
     local: BoxFuture<'static, Reply>,
 ) -> Result<Reply, Refusal> {
-    if !tie.state().is_known() {
-        let known = tie.wait_until(|tie| tie.state().is_known());
-        let known = timeout(ANSWER_TIMEOUT, known).await;
+    if !migration.knows_side() {
+        let known = timeout(ANSWER_TIMEOUT, migration.wait_until(Migration::knows_side)).await;
         let reason = "this node does not know yet who has the keys; try again";
         known.map_err(|_| Refusal::Upstream(Effect::Nothing, reason.to_owned()))?;
     }
-    let _running = tie.gate.read().await;
+    let _running = migration.gate.read().await;
     if matches!(call.command, Command::Keyspace(KeyspaceCommand::Clear))
-        && (tie.side() == Side::Redis || tie.state().is_moving)
+        && (migration.side() == Side::Redis || migration.state().is_moving)
     {
         return Err(Refusal::FlushDuringMove);
     }
-    if tie.side() == Side::Redis {
-        let forwarded = Box::pin(run_in_redis(shared, tie, call)).await;
+    if migration.side() == Side::Redis {
+        let forwarded = Box::pin(run_in_redis(shared, migration, call)).await;
         if let Some(reply) = forwarded.map_err(|reason| call.unanswered(reason))? {
             return Ok(reply);
         }
-    } else if tie.state().is_in_doubt {
+    } else if migration.state().is_in_doubt {
         return Err(Refusal::Upstream(
             Effect::Nothing,
             format!(
                 "{} has stopped answering at the end of a move, and may have the keys now",
-                tie.upstream.name()
+                migration.upstream.name()
             ),
         ));
     }
     let reply = local.await;
-    if tie.state().is_moving && tie.side() == Side::Cluster {
-        tie.note_changes(call.changes());
+    if migration.state().is_moving && migration.side() == Side::Cluster {
+        migration.note_changes(call.changes());
     }
     Ok(reply)
 }
 
 /// `None` if the cluster must answer: it has the keys now, or the name is final and deleted.
-async fn run_in_redis(shared: &Shared, tie: &Tie, call: &Call) -> Result<Option<Reply>, String> {
+async fn run_in_redis(
+    shared: &Shared,
+    migration: &Migration,
+    call: &Call,
+) -> Result<Option<Reply>, String> {
     let key = |name| Key { database: call.database, name };
     // The markers of `resp.final` stay in the cluster. A logout must not fail for lack of one.
     let deleted = call.deleted_names();
@@ -99,7 +102,7 @@ async fn run_in_redis(shared: &Shared, tie: &Tie, call: &Call) -> Result<Option<
     if is_sealed().await {
         return Ok(None);
     }
-    let reply = forward(tie, call, call.to_redis()).await?;
+    let reply = forward(migration, call, call.to_redis()).await?;
     if let Some(key) = guarded
         && !call.changed_names().is_empty()
         && is_sealed().await
@@ -107,7 +110,7 @@ async fn run_in_redis(shared: &Shared, tie: &Tie, call: &Call) -> Result<Option<
         // The write may have arrived just after the deletion.
         let mut delete = redis::cmd("DEL");
         delete.arg(key.name);
-        forward(tie, call, delete).await?;
+        forward(migration, call, delete).await?;
     }
     if let (Some(old_name), Some(Reply::Status("OK") | Reply::Integer(1))) =
         (call.renamed_name(), &reply)
@@ -118,26 +121,32 @@ async fn run_in_redis(shared: &Shared, tie: &Tie, call: &Call) -> Result<Option<
 }
 
 /// `None` if the keys had moved before the command. Its effect in Redis no longer matters then.
-async fn forward(tie: &Tie, call: &Call, command: Cmd) -> Result<Option<Reply>, String> {
+async fn forward(
+    migration: &Migration,
+    call: &Call,
+    command: Cmd,
+) -> Result<Option<Reply>, String> {
     let mut transaction = Pipeline::new();
-    transaction.cmd("MULTI").add_command(scripts::note(&tie.upstream.prefix, &call.changes()));
+    transaction
+        .cmd("MULTI")
+        .add_command(scripts::note(&migration.upstream.prefix, &call.changes()));
     transaction.add_command(command).cmd("EXEC");
-    let sent = tie.upstream.send(call.database, call.protocol, &transaction, ANSWER_TIMEOUT);
+    let sent = migration.upstream.send(call.database, call.protocol, &transaction, ANSWER_TIMEOUT);
     let mut was_too_late = false;
     let outcome = sent.await.and_then(|mut replies| {
         let executed = replies.pop();
         // These say why Redis has refused the transaction.
-        replies.into_iter().try_for_each(|queued| tie.upstream.parse::<()>(queued))?;
+        replies.into_iter().try_for_each(|queued| migration.upstream.parse::<()>(queued))?;
         let results = executed.and_then(|it| it.into_sequence().ok()).unwrap_or_default();
         let mut results = results.into_iter();
-        let turn = tie.upstream.parse(results.next().unwrap_or_default())?;
-        was_too_late = Side::in_turn(turn) == Side::Cluster;
-        tie.handle_turn(turn);
+        let phase = migration.upstream.parse(results.next().unwrap_or_default())?;
+        was_too_late = Side::in_phase(phase) == Side::Cluster;
+        migration.handle_phase(phase);
         Ok(results.next().unwrap_or_default())
     });
     // An addition that ran before the move was copied, and must not run again.
     let may_repeat = was_too_late || !call.adds();
-    if tie.side() == Side::Cluster && may_repeat {
+    if migration.side() == Side::Cluster && may_repeat {
         return Ok(None);
     }
     outcome.map(|value| Some(reply(value)))
@@ -255,13 +264,13 @@ mod tests {
     use super::*;
     use crate::Upstream;
 
-    /// Forwards a command to a Redis that runs it in `turn`, and answers 7 only after this node has
-    /// learned that the keys have moved in.
-    async fn forward_with_late_reply(line: &str, turn: u64) -> Option<Reply> {
+    /// Forwards a command to a Redis that runs it in `phase`, and answers 7 only after this node
+    /// has learned that the keys have moved in.
+    async fn forward_with_late_reply(name: &str, phase: u64) -> Option<Reply> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("redis://{}", listener.local_addr().unwrap());
         let upstream = Upstream::new("resp.move_from", &url, Side::Redis).unwrap();
-        let tie = Tie::new(&Replica::local().await.unwrap(), upstream);
+        let migration = Migration::new(&Replica::local().await.unwrap(), upstream);
         let redis = async {
             let (mut stream, _) = listener.accept().await.unwrap();
             let mut parser = RequestParser::default();
@@ -271,25 +280,24 @@ mod tests {
                     continue;
                 };
                 if request.arguments()[0] == "EXEC" {
-                    tie.handle_turn(1);
-                    stream.write_all(format!("*2\r\n:{turn}\r\n:7\r\n").as_bytes()).await.unwrap();
+                    migration.handle_phase(1);
+                    stream.write_all(format!("*2\r\n:{phase}\r\n:7\r\n").as_bytes()).await.unwrap();
                     return stream;
                 }
                 stream.write_all(b"+OK\r\n").await.unwrap();
             }
         };
-        let text = format!("{line}\r\n");
-        let request =
-            RequestParser::default().parse(&mut text.as_bytes(), 1 << 20).unwrap().unwrap();
+        let bytes = redis::cmd(name).arg("key").get_packed_command();
+        let request = RequestParser::default().parse(&mut &bytes[..], 1 << 20).unwrap().unwrap();
         let command = Command::parse(request.clone()).unwrap();
         let call = Call { database: 0, protocol: Protocol::Resp2, request, command };
-        tokio::join!(forward(&tie, &call, call.to_redis()), redis).0.unwrap()
+        tokio::join!(forward(&migration, &call, call.to_redis()), redis).0.unwrap()
     }
 
     #[tokio::test]
     async fn an_addition_runs_again_in_the_cluster_only_if_the_move_has_not_copied_it() {
-        assert!(forward_with_late_reply("INCR a", 0).await == Some(Reply::Integer(7)));
-        assert!(forward_with_late_reply("INCR a", 1).await.is_none());
-        assert!(forward_with_late_reply("DEL a", 0).await.is_none());
+        assert!(forward_with_late_reply("INCR", 0).await == Some(Reply::Integer(7)));
+        assert!(forward_with_late_reply("INCR", 1).await.is_none());
+        assert!(forward_with_late_reply("DEL", 0).await.is_none());
     }
 }

@@ -1,10 +1,10 @@
-//! What a tie stores in database 0 of the Redis, and the scripts that read and change it.
+//! What a migration stores in database 0 of the Redis, and the scripts that read and change it.
 //!
 //! ```text
-//! replica-node:turn     the turn; absent before the first move
+//! replica-node:phase    the phase; absent before the first move
 //! replica-node:move     during a move: its id, and the last confirmation of each node
 //! replica-node:changed  during a move: keys to copy again, and "" so that a loss shows
-//! replica-node:hold     during a hold: its number
+//! replica-node:cutover  during a cutover: its number
 //! ```
 //!
 //! All but the first expire unless the moving node renews them. A cluster puts its mark after
@@ -25,8 +25,8 @@ macro_rules! script {
     ($prefix:expr, $($body:expr),+) => {{
         let mut command = redis::cmd("EVAL");
         command.arg(concat!(
-            "local call, turn, move, changed, hold = redis.call, KEYS[1] .. 'turn', \
-             KEYS[1] .. 'move', KEYS[1] .. 'changed', KEYS[1] .. 'hold' call('select', 0) ",
+            "local call, phase, move, changed, cutover = redis.call, KEYS[1] .. 'phase', \
+             KEYS[1] .. 'move', KEYS[1] .. 'changed', KEYS[1] .. 'cutover' call('select', 0) ",
             $($body),+
         ));
         command.arg(1).arg($prefix);
@@ -54,48 +54,48 @@ pub(super) fn change(database: u8, name: &[u8]) -> Vec<u8> {
     [&[database], name].concat()
 }
 
-/// Notes changed keys if a move is running. Returns the turn.
+/// Notes changed keys if a move is running. Returns the phase.
 pub(super) fn note(prefix: &str, changes: &[Vec<u8>]) -> Cmd {
     let mut command = script!(
         prefix,
         "if #ARGV > 0 and call('exists', changed) == 1 then \
             for i = 1, #ARGV do call('sadd', changed, ARGV[i]) end \
         end \
-        return tonumber(call('get', turn) or 0)"
+        return tonumber(call('get', phase) or 0)"
     );
     command.arg(changes);
     command
 }
 
-/// Stores a node's confirmation and its changed keys if a move is running. Returns the turn, the id
-/// of the move and the number of the hold; the last two may be empty.
+/// Stores a node's confirmation and its changed keys if a move is running. Returns the phase, the
+/// id of the move and the number of the cutover; the last two may be empty.
 pub(super) fn poll(prefix: &str, node: &str, confirmation: &str, changes: &[Vec<u8>]) -> Cmd {
     let mut command = script!(
         prefix,
-        "local now = tonumber(call('get', turn) or 0)
+        "local now = tonumber(call('get', phase) or 0)
         if call('exists', move, changed) < 2 then return {now, '', ''} end
         for i = 3, #ARGV do call('sadd', changed, ARGV[i]) end
         call('hset', move, 'node ' .. ARGV[1], ARGV[2])
-        return {now, call('hget', move, 'id'), call('get', hold) or ''}"
+        return {now, call('hget', move, 'id'), call('get', cutover) or ''}"
     );
     command.arg(node).arg(confirmation).arg(changes);
     command
 }
 
-/// Begins a move. Returns false if another one is running, or Redis knows a later turn.
-pub(super) fn begin(prefix: &str, id: &str, turn: u64, lease: Duration) -> Cmd {
+/// Begins a move. Returns false if another one is running, or Redis knows a later phase.
+pub(super) fn begin(prefix: &str, id: &str, phase: u64, lease: Duration) -> Cmd {
     let mut command = script!(
         prefix,
-        "local known, ours = tonumber(call('get', turn) or 0), tonumber(ARGV[2])
+        "local known, ours = tonumber(call('get', phase) or 0), tonumber(ARGV[2])
         if call('exists', move) == 1 or known > ours then return 0 end
-        if known < ours then call('set', turn, ARGV[2]) end
-        call('del', changed, hold)
+        if known < ours then call('set', phase, ARGV[2]) end
+        call('del', changed, cutover)
         call('hset', move, 'id', ARGV[1])
         call('sadd', changed, '')
         call('pexpire', move, ARGV[3])
         return call('pexpire', changed, ARGV[3])"
     );
-    command.arg(id).arg(turn).arg(millis(lease));
+    command.arg(id).arg(phase).arg(millis(lease));
     command
 }
 
@@ -137,31 +137,31 @@ pub(super) fn take_changes(prefix: &str, id: &str, count: usize) -> Cmd {
     command
 }
 
-pub(super) fn begin_hold(prefix: &str, id: &str, number: &str, length: Duration) -> Cmd {
-    let mut command = script_of_move!(prefix, id, "call('set', hold, ARGV[2], 'px', ARGV[3])");
+pub(super) fn begin_cutover(prefix: &str, id: &str, number: &str, length: Duration) -> Cmd {
+    let mut command = script_of_move!(prefix, id, "call('set', cutover, ARGV[2], 'px', ARGV[3])");
     command.arg(number).arg(millis(length));
     command
 }
 
-/// Ends the move with a new turn. Returns false if the hold is over, or a changed key is left.
-pub(super) fn finish(prefix: &str, id: &str, hold: &str, turn: u64) -> Cmd {
+/// Ends the move with a new phase. Returns false if the cutover is over, or a changed key is left.
+pub(super) fn finish(prefix: &str, id: &str, cutover: &str, phase: u64) -> Cmd {
     let mut command = script_of_move!(
         prefix,
         id,
-        "if call('get', hold) ~= ARGV[2] or call('scard', changed) > 1 then return 0 end
-        call('set', turn, ARGV[3])
-        call('del', move, changed, hold)
+        "if call('get', cutover) ~= ARGV[2] or call('scard', changed) > 1 then return 0 end
+        call('set', phase, ARGV[3])
+        call('del', move, changed, cutover)
         return 1"
     );
-    command.arg(hold).arg(turn);
+    command.arg(cutover).arg(phase);
     command
 }
 
-/// Ends the move without a new turn.
+/// Ends the move without a new phase.
 pub(super) fn abandon(prefix: &str, id: &str) -> Cmd {
     let mut command = script!(
         prefix,
-        "if call('hget', move, 'id') == ARGV[1] then call('del', move, changed, hold) end"
+        "if call('hget', move, 'id') == ARGV[1] then call('del', move, changed, cutover) end"
     );
     command.arg(id);
     command

@@ -1,0 +1,212 @@
+//! Live migration of the keys from a Redis to the cluster, and back.
+//!
+//! At any time one side has the keys, and all nodes run all commands there. The *phase* counts the
+//! moves: Redis has the keys in even phases, the cluster in odd ones. It only grows, and both sides
+//! store it, so a node still knows it after one side is gone.
+//!
+//! A move copies all keys while commands go on, and then the keys that have changed meanwhile. It
+//! copies the last of these in a *cutover*, during which all nodes hold their commands. One script
+//! in Redis then raises the phase, if the cutover still lasts and no changed key is left.
+//!
+//! - **In.** A forwarded command notes its keys and reads the phase in the same transaction. So it
+//!   is either copied, or sees the new phase and runs again in the cluster.
+//! - **Back.** Each node notes the keys itself, and sends them before it confirms the cutover. It
+//!   goes on only when it knows how that has ended. A restart loses the notes, and fails the move.
+//!
+//! ```text
+//! upstream     connections to the Redis, and their errors
+//! scripts      what is stored in the Redis, and the scripts that change it
+//! proxy        runs a client's command on the side that has the keys
+//! participant  every node: learns the phase, and confirms the steps of a move
+//! mover        one node: the steps of a move
+//! copy         makes the keys of one side equal to those of the other
+//! store        reads and writes whole keys on either side
+//! summary      describes keys without their names
+//! control      the command that starts a move, and its client
+//! ```
+
+mod control;
+mod copy;
+mod mover;
+mod participant;
+mod proxy;
+mod scripts;
+mod store;
+mod summary;
+mod upstream;
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use keyspace::{MESSAGES_WAITING_MAX, Message};
+use parking_lot::Mutex;
+use replica::keyspace::cluster_mark;
+use replica::{PeerStatus, Replica};
+use tokio::sync::{RwLock, broadcast, watch};
+
+pub(crate) use control::Control;
+pub use control::{Move, request_move};
+pub(crate) use participant::participate;
+pub(crate) use proxy::{Call, route};
+pub use upstream::Upstream;
+
+/// Most changed keys that wait for Redis during a move back: about 25 MB of usual names. Beyond it
+/// the move fails, and the commands do not.
+const UNSENT_CHANGES_MAX: usize = 250_000;
+
+/// Who has the keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Side {
+    /// The Redis of `resp.move_from` or `resp.move_to`.
+    Redis,
+    /// The nodes.
+    Cluster,
+}
+
+impl Side {
+    const fn in_phase(phase: u64) -> Self {
+        if phase.is_multiple_of(2) { Self::Redis } else { Self::Cluster }
+    }
+}
+
+/// The part of a port that has a Redis in `resp.move_from` or `resp.move_to`.
+pub(crate) struct Migration {
+    upstream: Upstream,
+    replica: Replica,
+    state: watch::Sender<State>,
+    /// Each command has a read lock while it runs. A cutover is the write lock.
+    gate: RwLock<()>,
+    /// Keys that this node has changed during a move back, as [`scripts::change`] encodes them.
+    unsent_changes: Mutex<BTreeSet<Vec<u8>>>,
+    /// How often `unsent_changes` has overflowed.
+    overflows: AtomicU64,
+    /// The messages of the side that has the keys.
+    messages: broadcast::Sender<Message>,
+}
+
+/// What this node knows.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+struct State {
+    /// The highest phase that either side has reported.
+    reported_phase: u64,
+    has_asked_cluster: bool,
+    redis: Contact,
+    is_moving: bool,
+    /// Redis has stopped answering during a cutover, so the phase may have changed.
+    is_in_doubt: bool,
+}
+
+/// How the last question to Redis has ended.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Contact {
+    #[default]
+    NotAsked,
+    Answering,
+    Silent,
+}
+
+impl Migration {
+    pub(crate) fn new(replica: &Replica, mut upstream: Upstream) -> Self {
+        if let Some(mark) = cluster_mark(replica) {
+            upstream.prefix = format!("{}{mark:016x}:", scripts::PREFIX);
+        }
+        Self {
+            upstream,
+            replica: replica.clone(),
+            state: watch::Sender::default(),
+            gate: RwLock::default(),
+            unsent_changes: Mutex::default(),
+            overflows: AtomicU64::new(0),
+            messages: broadcast::Sender::new(MESSAGES_WAITING_MAX),
+        }
+    }
+
+    pub(crate) fn side(&self) -> Side {
+        Side::in_phase(self.phase())
+    }
+
+    /// True if a read of this node's store needs no further check.
+    pub(crate) fn may_read_locally(&self) -> bool {
+        let state = self.state();
+        state.knows_side() && !state.is_moving && self.side() == Side::Cluster
+    }
+
+    /// True if commands fail because of the Redis. After a move in, it may be gone for good.
+    pub(crate) fn lacks_redis(&self) -> bool {
+        let state = self.state();
+        state.redis != Contact::Answering && (self.side() == Side::Redis || state.is_in_doubt)
+    }
+
+    pub(crate) fn messages(&self) -> broadcast::Receiver<Message> {
+        self.messages.subscribe()
+    }
+
+    /// True once this node has asked both sides who has the keys.
+    fn knows_side(&self) -> bool {
+        self.state().knows_side()
+    }
+
+    fn state(&self) -> State {
+        *self.state.borrow()
+    }
+
+    fn phase(&self) -> u64 {
+        self.state().reported_phase.max(self.upstream.first_phase)
+    }
+
+    fn update(&self, change: impl FnOnce(&mut State)) {
+        self.state.send_if_modified(|state| {
+            let before = *state;
+            change(state);
+            *state != before
+        });
+    }
+
+    fn handle_phase(&self, phase: u64) {
+        if phase > self.state().reported_phase {
+            self.update(|state| state.reported_phase = state.reported_phase.max(phase));
+        }
+    }
+
+    /// Waits until `condition` holds. It is checked after each change of the state.
+    async fn wait_until(&self, condition: impl Fn(&Self) -> bool) {
+        let mut changes = self.state.subscribe();
+        while !condition(self) && changes.changed().await.is_ok() {}
+    }
+
+    fn note_changes(&self, changes: impl IntoIterator<Item = Vec<u8>>) {
+        let mut unsent = self.unsent_changes.lock();
+        unsent.extend(changes);
+        if unsent.len() > UNSENT_CHANGES_MAX {
+            unsent.clear();
+            self.overflows.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+}
+
+impl State {
+    fn knows_side(self) -> bool {
+        self.has_asked_cluster && self.redis != Contact::NotAsked
+    }
+}
+
+/// True if a peer has all writes of this node. A write skips a peer that is slow.
+const fn has_caught_up(peer: &PeerStatus) -> bool {
+    peer.lag_sessions + peer.lag_slots == 0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn bound_unsent_changes_max() {
+        let upstream = Upstream::new("resp.move_to", "redis://127.0.0.1", Side::Cluster).unwrap();
+        let migration = Migration::new(&Replica::local().await.unwrap(), upstream);
+        migration.note_changes((0..UNSENT_CHANGES_MAX).map(|number| number.to_be_bytes().to_vec()));
+        assert_eq!(migration.overflows.load(Ordering::Relaxed), 0);
+        migration.note_changes([b"one more".to_vec()]);
+        assert_eq!(migration.overflows.load(Ordering::Relaxed), 1);
+        assert!(migration.unsent_changes.lock().is_empty());
+    }
+}
