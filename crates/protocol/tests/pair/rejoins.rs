@@ -215,7 +215,7 @@ fn a_read_waits_for_the_rest_of_the_previous_cluster() {
 fn bound_companions_ms() {
     let (mut net, key, seen) = with_late_companion();
     let began = net.now;
-    assert_eq!(net.open(2, key, Some(seen)), OpenOutcome::Unavailable(Doubt::Companions));
+    assert_eq!(net.open(2, key, Some(seen)), OpenOutcome::Unavailable(Doubt::AbsentMember));
     assert!(net.now.since(began).abs_diff(COMPANIONS_MS) <= TICK_MS);
 }
 
