@@ -391,3 +391,7 @@ mod tests {
         assert_eq!(state(None), "unknown");
     }
 }
+
+#[cfg(feature = "testing")]
+#[cfg(test)]
+mod cause_tests;

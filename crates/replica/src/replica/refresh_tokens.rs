@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 use session::{ABSOLUTE_TIMEOUT_MS_MAX, EndReason, VersionToken, VersionVector};
 
 use super::Replica;
-use crate::error::{RefreshError, Result};
+use crate::error::{OpenError, RefreshError, Result};
 use crate::session::key::{Codec as _, Json};
 use crate::session::namespace::without_namespace;
 use crate::session::refresh_token::{ExchangeStep, NewRefreshToken, RefreshToken, Refreshed};
@@ -87,7 +87,8 @@ impl Replica {
         // A new refresh token may still be on its way. With this, a node that lacks it asks all owners.
         let may_expire = self.repository.now().plus(ABSOLUTE_TIMEOUT_MS_MAX);
         let version_token = VersionToken { version: VersionVector::new(), may_expire };
-        let loaded = self.repository.load_any(session.0, Some(version_token)).await?;
+        let loaded = self.repository.load_any(session.0, Some(version_token)).await;
+        let loaded = loaded.map_err(|_| OpenError::Unavailable)?;
         Ok(!matches!(loaded, Loaded::Session { .. }))
     }
 

@@ -1,14 +1,15 @@
 //! What a request has read: which session it has, and at which version.
 
+use protocol::Doubt;
 use session::{EndReason, SessionId, SessionKey, VersionToken, VersionVector};
 
 /// What a request knows about its session, apart from the content.
 #[derive(Default)]
 pub(crate) struct Found {
     pub(super) presence: Presence,
-    /// True if no reachable node has the session, or the refresh token that would start it. It
-    /// looks empty and can only be replaced or ended (rule D7).
-    pub(crate) is_unavailable: bool,
+    /// Why the session, or the refresh token that would start it, cannot be read. It then looks
+    /// empty and can only be replaced or ended (rule D7).
+    pub(crate) doubt: Option<Doubt>,
     /// The session that the client named and no node knows, with its version token. It may live in
     /// another cluster, so it is remembered even after this request has created a session.
     pub(super) unknown: Option<(SessionKey, Option<VersionToken>)>,
@@ -43,6 +44,10 @@ impl Default for Presence {
 }
 
 impl Found {
+    pub(crate) const fn is_unavailable(&self) -> bool {
+        self.doubt.is_some()
+    }
+
     pub(crate) fn exists(&self) -> bool {
         self.key().is_some()
     }

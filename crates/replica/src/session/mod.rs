@@ -142,7 +142,7 @@ impl Session {
     /// `LoginSession` return such a session.
     #[must_use]
     pub fn is_available(&self) -> bool {
-        !self.working().found.is_unavailable
+        !self.working().found.is_unavailable()
     }
 
     /// Why the session that the client named has ended; `None` if it has not ended, or no node

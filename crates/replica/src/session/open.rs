@@ -70,9 +70,9 @@ impl Session {
                 working.found.unknown = Some((key, version_token));
                 return Self::new(repository, working);
             }
-            Err(_) => {
+            Err(doubt) => {
                 let mut working = empty_copy(repository);
-                working.found.is_unavailable = true;
+                working.found.doubt = Some(doubt);
                 working.found.context = seen.clone();
                 working
             }

@@ -4,7 +4,8 @@
 use std::sync::Arc;
 
 use protocol::{
-    Ack, AckReport, Commit, CommitOutcome, CommitReceipt, Lifecycle, OpenOutcome, UserSession,
+    Ack, AckReport, Commit, CommitOutcome, CommitReceipt, Doubt, Lifecycle, OpenOutcome,
+    UserSession,
 };
 use session::{
     Edit, EndReason, NameError, Session as Data, SessionHeader, SessionKey, Time, TokenKeys,
@@ -79,7 +80,8 @@ impl Repository {
         key: SessionKey,
         version_token: Option<VersionToken>,
     ) -> Result<Loaded, OpenError> {
-        let loaded = self.load_any(key, version_token).await?;
+        let loaded = self.load_any(key, version_token).await;
+        let loaded = loaded.map_err(|_| OpenError::Unavailable)?;
         let is_foreign = matches!(&loaded, Loaded::Session { data, .. }
             if !self.application.namespace.has(&data.attributes));
         Ok(if is_foreign { Loaded::NotFound } else { loaded })
@@ -90,12 +92,12 @@ impl Repository {
         &self,
         key: SessionKey,
         version_token: Option<VersionToken>,
-    ) -> Result<Loaded, OpenError> {
+    ) -> Result<Loaded, Doubt> {
         match self.driver.open(key, version_token).await {
             OpenOutcome::Session { session, lost } => Ok(Loaded::Session { data: session, lost }),
             OpenOutcome::Ended(tombstone) => Ok(Loaded::Ended(tombstone)),
             OpenOutcome::NotFound => Ok(Loaded::NotFound),
-            OpenOutcome::Unavailable(_) => Err(OpenError::Unavailable),
+            OpenOutcome::Unavailable(doubt) => Err(doubt),
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::mem::take;
 
+use protocol::Doubt;
 use session::{EditError, EndReason, SessionId, SessionKey, VersionVector};
 
 use crate::error::{CommitError, Error, RefreshError, Result};
@@ -60,7 +61,8 @@ impl Session {
             Err(error) => {
                 tracing::debug!("a visitor cannot be signed in again now: {error}");
                 working.discard();
-                working.found.is_unavailable = true;
+                let doubt = self.repository().driver.likely_doubt();
+                working.found.doubt = Some(doubt.unwrap_or(Doubt::NoAnswer));
             }
         }
     }

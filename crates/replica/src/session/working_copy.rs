@@ -124,7 +124,7 @@ impl WorkingCopy {
     // Rule token-is-version (K1).
     pub(super) fn version_token(&self) -> Option<VersionToken> {
         self.found.key()?;
-        if self.found.is_unavailable {
+        if self.found.is_unavailable() {
             return self.found.version_token.clone();
         }
         let may_expire = purge_after(&self.data.header, self.data.last_access);
@@ -227,7 +227,7 @@ impl WorkingCopy {
 
     /// Replaces the data by a fresh copy and applies the planned edits to it.
     pub(super) fn rebase(&mut self, data: Data) {
-        self.found.is_unavailable = false;
+        self.found.doubt = None;
         self.found.seen.join(&data.version);
         self.found.context = data.version.clone();
         self.data = data;

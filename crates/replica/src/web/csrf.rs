@@ -91,7 +91,7 @@ fn accepted_keys(working: &WorkingCopy) -> Vec<SessionKey> {
         keys.extend(form_key::inherited(working));
         keys.extend(linked_refresh_token(&working.data).map(form_key::of_refresh_token));
         keys.extend(working.refresh_cookie.earlier_id.as_ref().map(form_key::of_id));
-    } else if !working.found.exists() || working.found.is_unavailable {
+    } else if !working.found.exists() || working.found.is_unavailable() {
         keys.extend(keys_without_user(working));
     }
     keys

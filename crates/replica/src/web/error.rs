@@ -4,10 +4,12 @@
 use std::fmt::Write as _;
 use std::sync::Arc;
 
+use axum::body::{Body, HttpBody as _};
 use axum::extract::{OriginalUri, Request};
-use axum::http::header::{ACCEPT, CACHE_CONTROL, RETRY_AFTER};
+use axum::http::header::{ACCEPT, CACHE_CONTROL, CONTENT_LENGTH, RETRY_AFTER};
 use axum::http::{HeaderValue, Method, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
+use protocol::Doubt;
 use session::EditError;
 
 use crate::error::{CommitError, Error, OpenError, ReadError, WriteError};
@@ -44,6 +46,27 @@ impl Error {
                 StatusCode::SERVICE_UNAVAILABLE
             }
         }
+    }
+
+    /// The message with its cause, if this error says that a session is unavailable and the cause
+    /// is known. The error cannot carry it: its variants are released.
+    pub(super) fn with_cause(&self, doubt: impl FnOnce() -> Option<Doubt>) -> Option<String> {
+        let what = if matches!(self, Self::Open(OpenError::Unavailable)) {
+            "read"
+        } else if matches!(self, Self::Commit(CommitError::Unavailable)) {
+            "written"
+        } else {
+            return None;
+        };
+        Some(format!("the session cannot be {what} now: {}; try again", doubt()?))
+    }
+}
+
+/// Puts `message` into the response for `error`, unless the application has replaced its body.
+pub(super) fn reword(response: &mut Response, error: &Error, message: String) {
+    if response.body().size_hint().exact() == Some(error.to_string().len() as u64) {
+        response.headers_mut().remove(CONTENT_LENGTH);
+        *response.body_mut() = Body::from(message);
     }
 }
 

@@ -60,8 +60,13 @@ pub(super) fn failure(headers: &HeaderMap) -> Option<StatusCode> {
 
 /// Turns the `response` for `error` into a gRPC status. Its HTTP status stays: anybody can send the
 /// content type of gRPC, and a proxy that asks for authorization takes 200 as consent.
-pub(super) fn refusal(error: &Error, content_type: HeaderValue, response: Response) -> Response {
-    let message = HeaderValue::try_from(percent_encode(&error.to_string()));
+pub(super) fn refusal(
+    error: &Error,
+    message: &str,
+    content_type: HeaderValue,
+    response: Response,
+) -> Response {
+    let message = HeaderValue::try_from(percent_encode(message));
     let mut response = response.map(|_| Body::empty());
     let headers = response.headers_mut();
     headers.remove(CONTENT_LENGTH);

@@ -9,13 +9,13 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use futures_util::FutureExt as _;
 use parking_lot::Mutex;
-use protocol::AckReport;
+use protocol::{AckReport, Doubt};
 use session::{EndReason, SessionId};
 use tokio::sync::OnceCell;
 
 use super::connection::UpgradedSession;
 use super::cookies::{self, Cookies};
-use super::error::{FailedRequest, accepts};
+use super::error::{FailedRequest, accepts, reword};
 use super::layer::{Render, Settings};
 use super::origin::{Initiator, is_plain_http};
 use super::spare_cookies::SpareCookies;
@@ -334,13 +334,24 @@ impl RequestSession {
         let Some(error) = response.extensions().get::<Arc<Error>>().cloned() else {
             return response;
         };
+        let with_cause = error.with_cause(|| self.doubt());
+        if let Some(message) = &with_cause {
+            reword(&mut response, &error, message.clone());
+        }
         response = self.call_on_error(&error, response);
         match &self.0.grpc {
             Some(content_type) if !response.headers().contains_key(&grpc::STATUS) => {
-                grpc::refusal(&error, content_type.clone(), response)
+                let message = with_cause.unwrap_or_else(|| error.to_string());
+                grpc::refusal(&error, &message, content_type.clone(), response)
             }
             _ => response,
         }
+    }
+
+    /// Why the session of this request is unavailable, or why others are.
+    fn doubt(&self) -> Option<Doubt> {
+        let own = self.0.opened.get().and_then(|session| session.working().found.doubt);
+        own.or_else(|| self.0.settings.replica.shared.driver.likely_doubt())
     }
 
     fn call_on_error(&self, error: &Error, mut response: Response) -> Response {

@@ -125,7 +125,7 @@ impl<'r> SpareCookies<'r> {
         let mut working = session.working();
         let is_accepted = match self.initiator {
             Initiator::SameOrigin => true,
-            Initiator::Unknown => working.user().is_none() && !working.found.is_unavailable,
+            Initiator::Unknown => working.user().is_none() && !working.found.is_unavailable(),
             Initiator::SameSite | Initiator::CrossSite => false,
         };
         if is_accepted && (working.found.exists() || working.found.replaced_id().is_some()) {
@@ -139,7 +139,9 @@ impl<'r> SpareCookies<'r> {
     /// Keeps the form of this response valid if a parallel request replaces its session.
     pub(super) fn keep_form(&self, session: &Session, headers: &mut HeaderMap) {
         let working = session.working();
-        let Some(id) = working.found.id().filter(|_| !working.found.is_unavailable) else { return };
+        let Some(id) = working.found.id().filter(|_| !working.found.is_unavailable()) else {
+            return;
+        };
         let header = &working.data.header;
         let now = self.replica.repository.now();
         let is_new = header.user.is_none() && now.since(header.created.hlc.time()) < ROTATION_MS;

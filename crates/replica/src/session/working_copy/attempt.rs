@@ -98,7 +98,7 @@ impl WorkingCopy {
             return Ok(None);
         }
         // Both need the content of the session.
-        if self.found.is_unavailable && matches!(step, Step::Keep | Step::Renew) {
+        if self.found.is_unavailable() && matches!(step, Step::Keep | Step::Renew) {
             return Err(CommitError::Unavailable);
         }
         let context = || self.found.context.clone();
@@ -170,7 +170,7 @@ impl WorkingCopy {
         self.data.last_access = header.created.hlc.time();
         self.data.header = header;
         self.found.presence = Presence::Exists { key: id.key(), id: Some(id) };
-        self.found.is_unavailable = false;
+        self.found.doubt = None;
         self.found.context = version.clone();
         self.found.seen = version;
         self.note_stale_id();
@@ -186,7 +186,7 @@ impl WorkingCopy {
     /// its id.
     pub(crate) fn note_end(&mut self, replaced_id: Option<SessionId>) {
         self.found.presence = Presence::Absent { ended: Some(EndReason::Logout), replaced_id };
-        self.found.is_unavailable = false;
+        self.found.doubt = None;
         self.data.header.user = None;
         self.done.is_client_id_stale = true;
     }
