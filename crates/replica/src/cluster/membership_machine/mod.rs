@@ -269,9 +269,12 @@ impl MembershipMachine {
         }
     }
 
-    /// The first snapshot of the group that this node has founded.
-    pub(crate) fn handle_new_group(&mut self, snapshot: ClusterSnapshot) {
-        self.adopt(snapshot);
+    /// The first snapshot of the group that this node has founded; `None` if its voter has failed.
+    pub(crate) fn handle_founded(&mut self, snapshot: Option<ClusterSnapshot>) {
+        match snapshot {
+            Some(snapshot) => self.adopt(snapshot),
+            None => self.stay(),
+        }
     }
 
     /// The known view is on the disk, so the shards may have it.
@@ -279,6 +282,10 @@ impl MembershipMachine {
     pub(crate) fn handle_view_logged(&mut self) {
         let Some(view) = self.known.cluster.view().cloned() else { return };
         self.doubt_missing_sessions();
+        if !self.known.shard_view.would_adopt(&view) {
+            self.known.shard_view.keep();
+            return;
+        }
         self.output.push(Action::PassViewOn(view.clone()));
         let incarnation = self.known.listed_incarnation();
         if incarnation.is_some() && self.former_members.are_replaced_by(view.members.len()) {
@@ -354,10 +361,7 @@ impl MembershipMachine {
     pub(crate) fn choose_cluster(&mut self, is_name_in_use: impl Fn() -> bool) {
         let known = &self.known;
         match self.healing.decide(known, self.leader.blocked_ms(known), is_name_in_use) {
-            ClusterStep::Stay => {
-                self.restart_outdated_voter();
-                self.log_view();
-            }
+            ClusterStep::Stay => self.stay(),
             ClusterStep::Follow(generation) => self.follow(generation),
             ClusterStep::Found => {
                 let count = known.record.size().unwrap_or(known.config.expect);
@@ -449,6 +453,11 @@ impl MembershipMachine {
         {
             self.output.push(Action::LogView(view.clone()));
         }
+    }
+
+    fn stay(&mut self) {
+        self.restart_outdated_voter();
+        self.log_view();
     }
 
     fn restart_outdated_voter(&mut self) {

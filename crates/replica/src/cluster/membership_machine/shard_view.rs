@@ -9,7 +9,7 @@ use session::Incarnation;
 #[derive(Default)]
 pub(super) struct ShardView {
     view: Option<View>,
-    /// True if it is the known view.
+    /// True if the known view has nothing newer for the shards.
     is_current: bool,
     incarnation: Option<Incarnation>,
     /// The incarnations that this process has had and given up.
@@ -40,6 +40,17 @@ impl ShardView {
         entry.address == address
             && (is_stopping || !entry.leaving)
             && entry.incarnation.is_some_and(|it| !self.retired.contains(&it))
+    }
+
+    /// False if the epoch has not risen. A snapshot may only change the voters; other members under
+    /// the same epoch are forged.
+    pub(super) fn would_adopt(&self, view: &View) -> bool {
+        self.view.as_ref().is_none_or(|adopted| view.supersedes(adopted))
+    }
+
+    /// The shards keep their view in spite of a newer snapshot.
+    pub(super) const fn keep(&mut self) {
+        self.is_current = true;
     }
 
     pub(super) const fn handle_newer_snapshot(&mut self) {

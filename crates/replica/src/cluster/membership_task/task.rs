@@ -131,8 +131,8 @@ impl MembershipTask {
         self.carry_out_actions().await;
 
         self.machine.handle_voter(self.raft.state());
-        let known = self.machine.snapshot().map(ClusterSnapshot::version);
-        if let Some(snapshot) = self.raft.snapshot_after(known) {
+        let version = self.machine.snapshot().map(ClusterSnapshot::version);
+        if let Some(snapshot) = self.raft.snapshot_after(version) {
             self.machine.handle_raft_snapshot(snapshot);
             self.carry_out_actions().await;
         }
@@ -403,9 +403,7 @@ impl MembershipTask {
         let logged_epoch = self.driver.log.as_ref().and_then(|log| log.epoch());
         let state = group.into_state(logged_epoch, random, self.driver.clock.now());
         self.replace_voter(Some(RaftStore::founding(founder, state))).await;
-        if let Some(snapshot) = self.raft.snapshot_after(None) {
-            self.machine.handle_new_group(snapshot);
-        }
+        self.machine.handle_founded(self.raft.snapshot_after(None));
     }
 
     async fn replace_voter(&mut self, store: Option<RaftStore>) {

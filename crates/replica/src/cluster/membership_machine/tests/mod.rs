@@ -2,9 +2,9 @@
 
 mod node;
 
-use membership::{MembershipMessage, ProposeError};
+use membership::{ClusterSnapshot, MembershipMessage, ProposeError};
 use protocol::persistence::{LogReport, Unrestored};
-use protocol::{CommandError, MembershipCommand};
+use protocol::{CommandError, MembershipCommand, View};
 use session::Time;
 
 use super::{Action, ProposalKind};
@@ -68,6 +68,38 @@ fn a_node_joins_the_cluster_that_it_hears_of_and_serves_once_its_view_is_logged(
     node.tick();
     assert!(has_admitted(&node));
     assert!(node.proposed(ProposalKind::Synced(joined.view.epoch)).is_some());
+}
+
+/// A snapshot that is newer than `known` only by its voters, and has the members of `other`.
+fn forged(known: &ClusterSnapshot, other: &ClusterSnapshot) -> ClusterSnapshot {
+    let view = View { epoch: known.view.epoch, ..other.view.clone() };
+    ClusterSnapshot { view, voters_index: known.voters_index + 1, ..known.clone() }
+}
+
+#[test]
+fn a_forged_entry_under_the_same_epoch_admits_no_request_before_the_real_one() {
+    let running = cluster(1, &["b", "c"]);
+    let mut node = Node::new("a", Serve);
+    node.peers.insert("b", Peer::of(&running, true));
+    node.commit(&running);
+    node.tick();
+    let joined = after(&running, node.proposed(ProposalKind::Join).unwrap());
+    node.commit(&forged(&running, &joined));
+    node.tick();
+    assert!(!has_admitted(&node));
+    node.commit(&joined);
+    assert!(has_admitted(&node));
+}
+
+#[test]
+fn a_forged_removal_under_the_same_epoch_does_not_cost_the_incarnation() {
+    let mut node = Node::member("b", Serve);
+    let real = node.snapshot().clone();
+    let next = after(&real, &MembershipCommand::Drain { incarnation: node.incarnation_of("c") });
+    node.commit(&forged(&real, &cluster(1, &["a", "c"])));
+    node.actions.clear();
+    node.commit(&next);
+    assert!(node.has(|it| matches!(it, Action::PassViewOn(view) if *view == next.view)));
 }
 
 /// Tests rule voters-decide (V14).

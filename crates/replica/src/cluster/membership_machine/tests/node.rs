@@ -177,7 +177,7 @@ impl Node {
                 let state = group.into_state(None, 0, Observation::default().session_time);
                 let snapshot = snapshot_of(state.view(), &self.machine.local().name.0);
                 self.machine.handle_voter(Some(voter(snapshot.group, true)));
-                self.machine.handle_new_group(snapshot);
+                self.machine.handle_founded(Some(snapshot));
             } else if let Action::StartVoter(group) = action {
                 self.machine.handle_voter(Some(voter(group, false)));
             } else if matches!(action, Action::LogView(_)) && !self.is_disk_busy {
