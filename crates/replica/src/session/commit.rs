@@ -128,7 +128,7 @@ impl Session {
         let (signs_in, others_of) = {
             let working = self.working();
             let signs_in = matches!(working.plan.step, Step::SignIn { .. });
-            (signs_in, working.plan.must_end_others_of(working.stored_user()))
+            (signs_in, working.plan.must_end_others_of(working.proven_user()))
         };
         let committed = self.commit(scope).await;
         if committed.is_ok() {

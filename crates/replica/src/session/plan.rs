@@ -91,10 +91,12 @@ impl Plan {
     }
 
     pub(super) fn sign_in(&mut self, user: UserName, attributes: Attributes, lifetime: Lifetime) {
-        let starts_empty = attributes == Attributes::Clear;
-        if starts_empty {
+        if attributes == Attributes::Clear {
             self.edits.clear();
         }
+        // A second sign-in does not bring back what the first has left behind.
+        let starts_empty = attributes == Attributes::Clear
+            || matches!(self.step, Step::SignIn { starts_empty: true, .. });
         self.lifetime = lifetime;
         // Rule keys-by-user (D3).
         self.promised_id = self.promised_id.take().filter(|id| id.has_prefix_of(&user));
@@ -137,8 +139,8 @@ impl Plan {
         self.step.signs_out() || self.end_others_of.is_some()
     }
 
-    /// The user whose other sessions end whatever fails: the one who is `signed_in`, not one whose
-    /// sign-in is only planned.
+    /// The user whose other sessions end whatever fails: the one who is or was `signed_in`, not one
+    /// whose sign-in is only planned.
     pub(super) fn must_end_others_of(&self, signed_in: Option<&UserName>) -> Option<UserName> {
         self.end_others_of.clone().filter(|user| Some(user) == signed_in)
     }

@@ -45,6 +45,8 @@ pub(crate) struct WorkingCopy {
 pub(crate) struct Done {
     /// True once a commit has tried to sign the visitor out.
     pub(crate) has_signed_out: bool,
+    /// The user whose session this request has ended.
+    ended_user: Option<UserName>,
     /// True once the client holds another id than it must.
     is_client_id_stale: bool,
     /// The worst acknowledgement among the commits.
@@ -112,6 +114,11 @@ impl WorkingCopy {
     /// The user that is signed in, whatever the plan is.
     pub(crate) fn stored_user(&self) -> Option<&UserName> {
         self.data.header.user.as_ref()
+    }
+
+    /// The user that is signed in, or was until this request ended the session.
+    pub(crate) fn proven_user(&self) -> Option<&UserName> {
+        self.stored_user().or(self.done.ended_user.as_ref())
     }
 
     /// True if another request has just given the client a new id, and this one does not sign in or
@@ -213,7 +220,7 @@ impl WorkingCopy {
     /// Discards the part of the plan that is outside of `scope`.
     pub(crate) fn limit_to(&mut self, scope: Scope) {
         if scope == Scope::Endings {
-            self.plan = self.plan.endings(self.stored_user(), self.found.exists());
+            self.plan = self.plan.endings(self.proven_user(), self.found.exists());
             self.undo_edits();
         }
     }
@@ -237,7 +244,7 @@ impl WorkingCopy {
     }
 
     /// Like `rebase`, unless an edit of this request no longer fits, for example because another
-    /// request has changed the kind of the attribute. Then the plan is discarded.
+    /// request has changed the kind of the attribute. Then only the endings are left.
     pub(super) fn try_rebase(&mut self, data: Data) -> Result<(), CommitError> {
         let own = std::mem::replace(&mut self.data, data.clone());
         let edits = std::mem::take(&mut self.plan.edits);
@@ -245,7 +252,7 @@ impl WorkingCopy {
         self.data = own;
         self.plan.edits = edits;
         if applied.is_err() {
-            self.discard();
+            self.limit_to(Scope::Endings);
         }
         self.rebase(data);
         applied.map_err(CommitError::Refused)

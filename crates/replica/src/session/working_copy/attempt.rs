@@ -187,7 +187,7 @@ impl WorkingCopy {
     pub(crate) fn note_end(&mut self, replaced_id: Option<SessionId>) {
         self.found.presence = Presence::Absent { ended: Some(EndReason::Logout), replaced_id };
         self.found.doubt = None;
-        self.data.header.user = None;
+        self.done.ended_user = self.data.header.user.take();
         self.done.is_client_id_stale = true;
     }
 

@@ -234,6 +234,45 @@ fn a_refused_commit_does_not_bring_back_attributes_that_were_left_meanwhile() {
     }
 }
 
+fn signed_in_as(name: &str) -> WorkingCopy {
+    let mut working = opened();
+    working.data.header.user = Some(user(name));
+    working
+}
+
+/// Two tasks of one request sign the same user in, and the commit of the first fails.
+#[test]
+fn a_repeated_sign_in_never_inherits_the_attributes_of_another_user() {
+    let mut working = signed_in_as("ada");
+    working.sign_in(user("bob"), None, Lifetime::default());
+    let attempt = working.take_attempt().unwrap().unwrap();
+    working.sign_in(user("bob"), None, Lifetime::default());
+    working.note_failure(attempt, &CommitError::Unknown, |_| unreachable!("no id is promised"));
+    assert_eq!((working.user(), working.is_dirty()), (Some(&user("ada")), false));
+}
+
+#[test]
+fn an_edit_that_no_longer_fits_does_not_keep_other_devices_signed_in() {
+    let mut working = signed_in_as("ada");
+    working.sign_out_others();
+    working.edit(Edit::Add(name("n"), 1)).unwrap();
+    let other_kind = Edit::SetRegister(name("n"), "x".into());
+    let newer = committed(&signed_in_as("ada").data, &[other_kind], HybridTime(3));
+    assert!(matches!(working.try_rebase(newer), Err(CommitError::Refused(_))));
+    assert_eq!((working.plan.end_others_of, working.plan.edits), (Some(user("ada")), vec![]));
+}
+
+#[test]
+fn other_devices_are_signed_out_although_the_request_fails_after_its_own_sign_out() {
+    let mut working = signed_in_as("ada");
+    working.sign_out_others();
+    working.sign_out();
+    working.take_attempt().unwrap().unwrap();
+    working.note_end(None);
+    working.limit_to(Scope::Endings);
+    assert_eq!(working.take_attempt().unwrap().unwrap().end_others_of, Some(user("ada")));
+}
+
 /// The reply after a sign-in that is committed, and a last commit with this error.
 fn reply_after_sign_in(error: Option<&CommitError>, plan: fn(&mut WorkingCopy)) -> Reply {
     let mut working = opened();
