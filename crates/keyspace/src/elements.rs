@@ -12,8 +12,20 @@ use crate::{Host, Key, Keyspace, KeyspaceError, Kind, Result};
 
 /// The edits that insert these elements, in one list for each record.
 pub(crate) fn parts<'a>(elements: impl IntoIterator<Item = &'a [u8]>) -> Vec<Vec<Edit>> {
-    let edits = elements.into_iter().map(|element| Edit::Insert(MEMBERS, element.into()));
-    record::distribute(edits, PART_BYTES, EDITS_MAX)
+    let mut parts: Vec<Vec<Edit>> = Vec::new();
+    let mut bytes = 0;
+    for element in elements {
+        let edit = Edit::Insert(MEMBERS, element.into());
+        bytes += edit.size_bytes();
+        match parts.last_mut().filter(|_| bytes <= PART_BYTES) {
+            Some(part) => part.push(edit),
+            None => {
+                bytes = edit.size_bytes();
+                parts.push(vec![edit]);
+            }
+        }
+    }
+    parts
 }
 
 impl<H: Host> Keyspace<H> {

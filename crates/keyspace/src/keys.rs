@@ -78,7 +78,7 @@ impl<H: Host> Keyspace<H> {
             }
             let role = Role::Data(kind);
             let expiry = source.expiry();
-            let parts = self.copy(&source, kind)?.into_iter();
+            let parts = copy(&source, kind)?.into_iter();
             let mut parts = parts.map(|content| NewRecord { key: target, role, expiry, content });
             let Some(new) = parts.next() else { return Err(KeyspaceError::NoSuchKey) };
             let created = match condition {
@@ -108,27 +108,6 @@ impl<H: Host> Keyspace<H> {
             self.end_copy(created).await?;
             restarts.pause().await?;
         }
-    }
-
-    /// The edits that put the value of a key into new records: one list for each.
-    pub(crate) fn copy(&self, entry: &Entry, kind: Kind) -> Result<Vec<Vec<Edit>>> {
-        Ok(match kind {
-            Kind::String => {
-                vec![vec![Edit::SetRegister(VALUE, entry.string()?.unwrap_or_default().into())]]
-            }
-            Kind::Set | Kind::SortedSet => elements::parts(entry.elements()),
-            Kind::Hash => {
-                let registers = entry.registers()?;
-                let fields = registers.iter().filter_map(|(name, it)| record::read_field(name, it));
-                let mut edits: Vec<Edit> =
-                    fields.map(|it| record::write_field(it.0, it.1)).collect();
-                // Sums come first: the first new record hides the counters of its predecessor.
-                edits.sort_by_key(Edit::size_bytes);
-                // Concurrent writes may have exceeded the limits of one record. A copy has no
-                // counters, so four times as many fields fit into one commit.
-                record::distribute(edits, self.0.settings.key_bytes_max, 4 * FIELDS_AT_ONCE)
-            }
-        })
     }
 
     async fn end_copy(&self, records: Vec<(SessionKey, VersionVector)>) -> Result<()> {
@@ -206,4 +185,21 @@ impl Condition {
             Self::IfPresent => entry.exists(),
         }
     }
+}
+
+/// The edits that put the value of a key into new records: one list for each.
+pub(crate) fn copy(entry: &Entry, kind: Kind) -> Result<Vec<Vec<Edit>>> {
+    Ok(match kind {
+        Kind::String => {
+            vec![vec![Edit::SetRegister(VALUE, entry.string()?.unwrap_or_default().into())]]
+        }
+        Kind::Set | Kind::SortedSet => elements::parts(entry.elements()),
+        Kind::Hash => {
+            let registers = entry.registers()?;
+            let fields = registers.iter().filter_map(|(name, it)| record::read_field(name, it));
+            let edits: Vec<Edit> = fields.map(|it| record::write_field(it.0, it.1)).collect();
+            // A copy has no counters, so four times as many fields fit into one commit.
+            edits.chunks(4 * FIELDS_AT_ONCE).map(<[Edit]>::to_vec).collect()
+        }
+    })
 }

@@ -11,8 +11,7 @@
 //! ```text
 //! commands   keys, strings, hashes, sets, sorted_sets, additions, locks, events
 //!            migration and inspection serve a move from a Redis, and operators
-//! records    reading and writing find and change them; sweep and rewrite replace them
-//!            upgrade: what waits for wire version 6
+//! records    reading and writing find and change them; sweep and upgrade replace them
 //! meaning    entry: what the records of a name mean together
 //! layout     record, elements, tally, number: how a session stores a record
 //! host       what all of this needs from the node
@@ -32,7 +31,6 @@ mod migration;
 mod number;
 mod reading;
 mod record;
-mod rewrite;
 mod sets;
 mod sorted_sets;
 mod strings;

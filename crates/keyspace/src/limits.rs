@@ -64,9 +64,6 @@ pub(crate) const EXPIRY_FOLLOWS_MS: u64 = MINUTE_MS;
 /// Bytes of the edits of one write. More cannot fit into a record, and might not fit into a frame.
 pub(crate) const EDIT_BYTES_MAX: usize = RECORD_BYTES_MAX;
 
-/// The sweep splits a record above this size. Only concurrent writes reach it.
-pub(crate) const OVERSIZED_BYTES: usize = FRAME_BYTES_MAX / 4 * 3;
-
 /// Bytes of a published message with its channel. Spring publishes the attributes of a new session.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 64 * 1024;
 
@@ -108,7 +105,7 @@ pub(crate) const SWEEP_KEYS_MAX: usize = 64;
 
 const _: () = assert!(FIRST_ATTEMPT.as_millis() > (FORWARD_RETRY_MS + STALLED_MS) as u128);
 const _: () = assert!(EMPTY_REUSED_MS as u128 > 2 * COMMIT_TIMEOUT.as_millis());
-const _: () = assert!(RECORD_BYTES_MAX < OVERSIZED_BYTES);
+const _: () = assert!(EDIT_BYTES_MAX < FRAME_BYTES_MAX / 4 * 3);
 const _: () =
     assert!(4 * FIELDS_AT_ONCE + 16 < EDITS_MAX && FIELDS_MAX + 16 < RECORD_ATTRIBUTES_MAX);
 const _: () = assert!(PART_BYTES / 16 + 16 < EDITS_MAX);

@@ -214,27 +214,6 @@ fn is_field(register: &AttributeName) -> bool {
     register.as_str().starts_with(['f', 'h'])
 }
 
-/// Distributes edits over new records, in order. An edit above `bytes_max` stays alone.
-pub(crate) fn distribute(
-    edits: impl IntoIterator<Item = Edit>,
-    bytes_max: usize,
-    edits_max: usize,
-) -> Vec<Vec<Edit>> {
-    let mut parts: Vec<Vec<Edit>> = Vec::new();
-    let mut bytes = 0;
-    for edit in edits {
-        bytes += edit.size_bytes();
-        match parts.last_mut().filter(|part| bytes <= bytes_max && part.len() < edits_max) {
-            Some(part) => part.push(edit),
-            None => {
-                bytes = edit.size_bytes();
-                parts.push(vec![edit]);
-            }
-        }
-    }
-    parts
-}
-
 /// A copy of a record.
 #[derive(Clone, Debug)]
 pub(crate) struct Record {

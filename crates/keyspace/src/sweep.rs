@@ -1,6 +1,6 @@
 //! Removes expired keys and empty records. Reads ignore them already; this frees their memory and
-//! announces their expiry. It also ends keys whose deletion has arrived late, and finds the
-//! records that need a rewrite.
+//! announces their expiry. It also ends keys whose deletion has arrived late, and prolongs those
+//! that would end before their expiry.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use crate::limits::{
 };
 use crate::reading::{Needs, slot_keys};
 use crate::record::Record;
-use crate::{Host, Key, Keyspace, Result, WeakKeyspace, record, rewrite};
+use crate::{Host, Key, Keyspace, Result, WeakKeyspace, record, upgrade};
 
 /// Sweeps until the keyspace is dropped or the node stops.
 pub(crate) async fn run<H: Host>(keyspace: WeakKeyspace<H>) {
@@ -49,7 +49,7 @@ pub(crate) async fn run<H: Host>(keyspace: WeakKeyspace<H>) {
 struct Due {
     /// Records that continue a key which was deleted, as beyond a partition.
     deleted: Vec<Record>,
-    /// Databases and names with records that have expired, are empty, or need a rewrite.
+    /// Databases and names with records that have expired, are empty, or must be prolonged.
     keys: BTreeSet<(u8, Vec<u8>)>,
 }
 
@@ -82,15 +82,15 @@ impl<H: Host> Keyspace<H> {
         let mut entry = self.bury(key, self.look_up(key, Needs::AnyRecord).await?.0).await?;
         entry.empty.retain(|it| is_abandoned(&it.session, entry.now));
         self.end_all(&entry.empty, EndReason::Expired).await?;
-        Box::pin(self.rewrite(key, &entry)).await
+        Box::pin(self.prolong(key, &entry)).await
     }
 
-    /// True for a record that has expired, that is empty for good, or that needs a rewrite.
+    /// True for a record that has expired, that is empty for good, or that must be prolonged.
     fn is_due(&self, session: &Session, now: Time, is_thorough: bool) -> bool {
         let Some((role, _)) = record::identity(session) else { return false };
         record::end_of(session, role) <= now
             || (is_thorough && is_abandoned(session, now) && record::is_empty(session, role))
-            || (rewrite::needs_rewrite(session, role, now) && self.is_upgraded())
+            || (upgrade::ends_early(session, role, now) && self.is_upgraded())
     }
 }
 

@@ -1,13 +1,19 @@
 //! What waits for wire version 6: additions, sorted sets, large keys, and records that live as long
 //! as their key. Older nodes would misread or refuse them.
+//!
+//! A record from before the upgrade lives for 29 or 30 days. If its key is to live longer, the
+//! sweep moves the content to a lasting record.
 
 use std::sync::atomic::Ordering;
 
-use session::{SESSION_BYTES_MAX, Session, Time};
+use session::{Edit, EndReason, SESSION_BYTES_MAX, Session, Time};
 
-use crate::limits::{LASTING_KEYS_VERSION, LIFE_MS};
-use crate::record::{self, NEVER};
-use crate::{Expiry, Host, Keyspace, KeyspaceError, Result};
+use crate::entry::Entry;
+use crate::keys::copy;
+use crate::limits::{LASTING_KEYS_VERSION, LIFE_MS, MOVED_BEFORE_MS};
+use crate::record::{self, NEVER, PREDECESSOR, Record, Role};
+use crate::writing::NewRecord;
+use crate::{Expiry, Host, Key, Keyspace, KeyspaceError, Kind, Result, elements};
 
 impl<H: Host> Keyspace<H> {
     /// True if all members can read lasting records.
@@ -61,6 +67,43 @@ impl<H: Host> Keyspace<H> {
         }
         time
     }
+
+    /// Moves the content of records whose life ends before their key expires. A write in the
+    /// milliseconds between copy and end is lost; a deletion wins.
+    pub(crate) async fn prolong(&self, key: Key<'_>, entry: &Entry) -> Result<()> {
+        let Some(kind) = entry.kind().filter(|_| self.is_upgraded()) else { return Ok(()) };
+        let is_due = |it: &&Record| ends_early(&it.session, it.role, entry.now);
+        for record in entry.live.iter().filter(is_due) {
+            if kind != Kind::Set {
+                // Which value counts depends on all records.
+                return self.continue_records(key, entry, &entry.live, copy(entry, kind)?).await;
+            }
+            let parts = elements::parts(record::elements(&record.session));
+            self.continue_records(key, entry, std::slice::from_ref(record), parts).await?;
+        }
+        Ok(())
+    }
+
+    async fn continue_records(
+        &self,
+        key: Key<'_>,
+        entry: &Entry,
+        old: &[Record],
+        parts: Vec<Vec<Edit>>,
+    ) -> Result<()> {
+        for mut content in parts {
+            content.push(Edit::SetRegister(PREDECESSOR, old[0].key.0.as_slice().into()));
+            self.create(NewRecord { key, role: old[0].role, expiry: entry.expiry(), content })
+                .await?;
+        }
+        self.end_all(old, EndReason::Forced).await
+    }
+}
+
+/// True if the life of a record is nearly over, and its key is to live longer.
+pub(crate) fn ends_early(session: &Session, role: Role, now: Time) -> bool {
+    let life_end = record::life_end(session, role);
+    life_end.since(now) < MOVED_BEFORE_MS && life_end < record::expiry(session)
 }
 
 #[cfg(test)]

@@ -7,10 +7,8 @@ use std::time::Duration;
 use protocol::StateRef;
 
 use super::*;
-use crate::limits::MOVED_BEFORE_MS;
-use crate::rewrite::needs_rewrite;
 use crate::test_host::{Keyspace, TestHost};
-use crate::{Condition, ExpireIf, Key, ScoreIf, Ttl};
+use crate::{Condition, ExpireIf, ScoreIf, Ttl};
 
 const DAY: Duration = Duration::from_secs(86_400);
 const YEAR: Expiry = Expiry::InMs(365 * 86_400_000);
@@ -73,8 +71,8 @@ async fn bound_moved_before_ms() {
 
     let string = keys.entry(key("string")).await.unwrap().live.remove(0);
     let due = string.created().plus(LIFE_MS - MOVED_BEFORE_MS);
-    assert!(!needs_rewrite(&string.session, string.role, due));
-    assert!(needs_rewrite(&string.session, string.role, due.plus(1)));
+    assert!(!ends_early(&string.session, string.role, due));
+    assert!(ends_early(&string.session, string.role, due.plus(1)));
 
     node.advance_clock(25 * DAY);
     node.until_swept(|node| {
@@ -100,6 +98,6 @@ async fn a_deletion_wins_over_a_move() {
     let other_side = keys.entry(key("hash")).await.unwrap();
     assert_eq!(keys.delete(key("hash")).await, Ok(true));
     keys.host().set_wire_version(LASTING_KEYS_VERSION);
-    keys.rewrite(key("hash"), &other_side).await.unwrap();
+    keys.prolong(key("hash"), &other_side).await.unwrap();
     assert_eq!(keys.kind(key("hash")).await, Ok(None));
 }

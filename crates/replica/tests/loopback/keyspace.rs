@@ -299,30 +299,6 @@ async fn a_large_and_lasting_key_reaches_a_new_node_and_is_deleted_everywhere() 
     until("all accept its end", || cluster.nodes().all(|it| it.status().sessions == 0)).await;
 }
 
-/// With one thread, each node executes its write before it hears of the others.
-#[tokio::test]
-async fn a_hash_that_concurrent_writes_have_made_larger_than_a_frame_reaches_a_new_node() {
-    let mut cluster = Cluster::start_with("resp.key_bytes_max = '2MiB'").await;
-    let writers = [1, 2, 3].map(|number| keyspace(cluster.node(number)));
-    writers[0].hash_set(key("hash"), &[(b"user", b"ada")]).await.unwrap();
-    cluster.settled().await;
-    let value = vec![7; 1_500_000];
-    let write = async |at: usize| writers[at].hash_set(key("hash"), &[(&[at as u8], &value)]).await;
-    assert_eq!(tokio::join!(write(0), write(1), write(2)), (Ok(1), Ok(1), Ok(1)));
-    // Their sweeps end, so that the new node meets the whole hash.
-    drop(writers);
-    cluster.settled().await;
-    cluster.restart(2).await;
-    let is_stuck = || cluster.nodes().any(|it| it.status().meters.sends_too_large > 0);
-    until("the hash exceeds a frame", is_stuck).await;
-
-    let keys = [1, 2, 3].map(|number| keyspace(cluster.node(number)));
-    cluster.settled().await;
-    let fields = keys[1].hash(key("hash")).await.unwrap();
-    assert_eq!(fields.len(), 4);
-    assert_eq!(fields.iter().filter(|(_, held)| *held == value).count(), 3);
-}
-
 #[tokio::test]
 async fn applications_do_not_see_keys() {
     let node = Replica::local().await.unwrap();
