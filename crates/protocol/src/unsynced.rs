@@ -77,7 +77,7 @@ impl Unsynced {
     }
 
     /// Keeps only the answers to requests: the rest concerns an incarnation that is over.
-    pub(crate) fn handle_join(&mut self) {
+    pub(crate) fn forget_incarnation(&mut self) {
         self.transmits.clear();
         self.events.retain(|held| !matches!(held.output, Event::Synced(_)));
     }

@@ -37,7 +37,7 @@ impl Node {
         let earlier = self.begin_membership(&view, now);
         self.clock = HybridClock::resume(incarnation, &self.clock);
         self.store.forget_editions();
-        self.unsynced.handle_join();
+        self.unsynced.forget_incarnation();
         self.doubts.handle_join(&earlier, &view);
         self.pending_reads.resume(now);
         let mut answers = self.forwarded_commits.resume(&self.options.name, &earlier, &view, now);
@@ -82,6 +82,7 @@ impl Node {
             return;
         }
         self.cluster.handle_removal();
+        self.unsynced.forget_incarnation();
         self.release_sign_ins(now);
         let written = self.pending_commits.expire(now, Quorum::of(&self.cluster), |_, _| true);
         self.answer_all(written);

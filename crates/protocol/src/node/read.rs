@@ -74,10 +74,8 @@ impl Node {
     pub(super) fn start_read(&mut self, mut read: PendingRead, now: Time) {
         self.counters.fetches += 1;
         self.retry_budget.earn();
-        // This node may have owned it until now, and the new owners may lack this copy. But only an
-        // owner knows whether the user of a restored copy has signed out everywhere.
-        if !self.cluster.owns(read.key) && !self.has_restored_copies {
-            read.request_copy = self.store.get(read.key).map(StateRef::to_state);
+        if let Some(copy) = self.leftover_copy(read.key) {
+            read.request_copy = Some(copy);
         }
         match self.pending_reads.add(read) {
             Ok(number) => self.advance_read(number, now),
@@ -96,14 +94,22 @@ impl Node {
         self.pending_reads.restart();
         for number in self.pending_reads.numbers() {
             let key = self.pending_reads.get(number).map(|read| read.key);
-            let Some(held) =
-                key.filter(|key| !self.cluster.owns(*key)).and_then(|k| self.store.get(k))
-            else {
-                continue;
-            };
-            let held = held.to_state();
-            self.pending_reads.get_mut(number).into_iter().for_each(|read| read.join(held.clone()));
+            if let Some(copy) = key.and_then(|key| self.leftover_copy(key))
+                && let Some(read) = self.pending_reads.get_mut(number)
+            {
+                read.join(copy);
+            }
         }
+    }
+
+    /// The copy of a session that this node does not own. It may have owned it until now, and the
+    /// new owners may lack the copy. But only an owner knows whether the user of a restored copy has
+    /// signed out everywhere.
+    fn leftover_copy(&self, key: SessionKey) -> Option<SessionState> {
+        if self.cluster.owns(key) || self.has_restored_copies {
+            return None;
+        }
+        self.store.get(key).map(StateRef::to_state)
     }
 
     /// Answers the read if possible, else asks further owners.

@@ -60,6 +60,22 @@ fn a_peer_acknowledges_an_end_when_it_is_on_its_disk() {
     assert!(net.done(0, logout).report.is_reached());
 }
 
+/// Tests rule return-with-data (V11).
+#[test]
+fn a_removed_process_sends_nothing_that_had_waited_for_its_disk() {
+    let (mut net, key) = Net::owned_by(3, 1, &[0]);
+    keep_log(&mut net, 0);
+    net.ask(2, net.end(0, key, Ack::All));
+    net.run_ms(100);
+    assert!(net.has_ended(0, key));
+    net.remove(net.incarnation(0));
+    let now = net.now;
+    let node = net.node_mut(0);
+    let changes = node.store_mut().take_changes();
+    node.store_mut().handle_synced(changes.number);
+    assert!(node.poll_transmit(now).is_none());
+}
+
 /// Tests rule ends-synced-first (J2).
 #[test]
 fn a_forwarded_logout_waits_for_the_disk_of_the_owner_and_fails_with_it() {
@@ -192,7 +208,11 @@ fn a_restored_copy_is_not_served_before_an_owner_has_it_even_after_a_rejoin() {
     net.drive(2, |node| node.restore_sessions(vec![session], now));
     assert_eq!(net.open(2, key, None), OpenOutcome::NotFound);
 
+    net.lose(|it| matches!(it.message, Message::Supplied { .. } | Message::Fetched { .. }));
+    let waiting = net.ask_open(2, key, None);
     net.remove(net.incarnation(2));
     net.rejoin(2);
+    net.lose(|envelope| matches!(envelope.message, Message::Supplied { .. }));
+    assert_eq!(net.opened(2, waiting), OpenOutcome::NotFound);
     assert_eq!(net.open(2, key, None), OpenOutcome::NotFound);
 }

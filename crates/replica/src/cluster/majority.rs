@@ -62,7 +62,7 @@ impl Majority {
     }
 
     /// Counts this number of members until the view has a majority of them.
-    pub(crate) fn replace_cluster(&self, members: usize) {
+    pub(crate) fn require_majority_of(&self, members: usize) {
         self.former_members.store(members, Ordering::Relaxed);
     }
 

@@ -151,11 +151,6 @@ impl Driver {
         self.with_cluster(|cluster, now| cluster.liveness.ask(reported_suspects, now));
     }
 
-    /// True if that member and this process send each other heartbeats.
-    pub(crate) fn exchanges_heartbeats(&self, name: &MemberName) -> bool {
-        self.peers.cluster().liveness.is_neighbour(name)
-    }
-
     /// The other members that do not answer.
     pub(crate) fn unreachable_members(&self) -> BTreeSet<Incarnation> {
         let cluster = self.peers.cluster();
@@ -166,20 +161,9 @@ impl Driver {
         others.filter(|incarnation| !answering.contains(incarnation)).collect()
     }
 
-    /// The start number of the connected process of `peer`.
-    pub(crate) fn start_number_of(&self, peer: &NodeName) -> Option<u64> {
-        let cluster = self.peers.cluster();
-        cluster.connections.get(&member_name(peer)).map(|connection| connection.announced.0)
-    }
-
     /// The incarnation of this process, if it is a member.
     pub(crate) fn own_incarnation(&self) -> Option<Incarnation> {
         self.peers.own_incarnation(&self.peers.cluster().view)
-    }
-
-    pub(crate) fn connected_peers(&self) -> Vec<NodeName> {
-        let cluster = self.peers.cluster();
-        cluster.connections.keys().filter_map(|name| name.0.parse().ok()).collect()
     }
 
     /// True once no other member needs a session from this process.
@@ -241,8 +225,11 @@ impl Driver {
         // Under the lock of the channel: another task may do the same, and must not overwrite a
         // newer result with an older one.
         self.synced.send_if_modified(|known| {
-            let mut synced = self.is_member() && !self.holds_requests();
-            self.for_each_shard(|node| synced &= node.is_synced());
+            // A removal may overtake this check, so each shard is asked whether it is a member.
+            let is_synced = |node: &Node| node.is_member() && node.is_synced();
+            let synced = self.is_member()
+                && !self.holds_requests()
+                && self.shards.iter().all(|shard| is_synced(&shard.lock().node));
             std::mem::replace(known, synced) != synced
         });
     }

@@ -304,9 +304,6 @@ impl Driver {
         self.is_closed.store(true, Ordering::Relaxed);
         // Commands check the flag under the lock of their shard. Once each lock was free, every
         // command that found the flag unset has written to its shard.
-        for shard in &self.shards {
-            drop(shard.lock());
-        }
         self.call_all(|node, _| node.abandon_requests());
     }
 

@@ -161,21 +161,21 @@ impl MembershipTask {
     // --- inputs ---
 
     fn observe(&mut self) {
-        let driver = &self.driver;
-        let connection = |peer: NodeName| {
-            let name = member_name(&peer);
+        let peers = &self.driver.peers;
+        let cluster = peers.cluster();
+        let connections = cluster.connections.iter().filter_map(|(name, connected)| {
             let connection = Connection {
-                start: driver.start_number_of(&peer)?,
-                version: driver.peers.common_version(&peer),
-                is_member: driver.peers.incarnation_of(&peer).is_some(),
-                exchanges_heartbeats: driver.exchanges_heartbeats(&name),
+                start: connected.announced.0,
+                version: peers.common_version(&node_name(name)?),
+                is_member: connected.incarnation.is_some(),
+                exchanges_heartbeats: cluster.liveness.is_neighbour(name),
             };
-            Some((name, connection))
-        };
+            Some((name.clone(), connection))
+        });
         self.machine.observe(Observation {
             now: self.started.elapsed(),
-            session_time: driver.clock.now(),
-            connections: driver.connected_peers().into_iter().filter_map(connection).collect(),
+            session_time: self.driver.clock.now(),
+            connections: connections.collect(),
         });
     }
 
@@ -368,7 +368,7 @@ impl MembershipTask {
             Action::AdmitRequests => driver.hold_requests(false),
             Action::ExpectOtherCluster(time) => driver.expect_other_cluster(time),
             Action::ExpectSessions(unrestored) => driver.expect_sessions(unrestored),
-            Action::RequireMajorityOf(members) => driver.majority.replace_cluster(members),
+            Action::RequireMajorityOf(members) => driver.majority.require_majority_of(members),
 
             Action::SendList(peer, id) => {
                 if let Some(list) = driver.log.as_ref().and_then(|log| log.list())
