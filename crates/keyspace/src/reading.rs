@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::try_join_all;
-use protocol::{KeyRange, NAMESPACE, OpenOutcome, RangePage};
+use protocol::{KeyRange, OpenOutcome, RangePage};
+use session::reserved::NAMESPACE;
 use session::{Session, SessionKey, Slot};
 use tokio::time::{sleep, timeout};
 

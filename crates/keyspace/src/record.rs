@@ -15,7 +15,8 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use protocol::{EXPIRES_AT, NAMESPACE, StateRef, Store};
+use protocol::{StateRef, Store};
+use session::reserved::{EXPIRES_AT, NAMESPACE};
 use session::{
     ABSOLUTE_TIMEOUT_MS_MAX, AttributeKind, AttributeName, AttributeValue, Edit, EncodedValue,
     EndReason, RECORD_USER_PREFIX, Session, SessionKey, Time, Timestamp, UserName,

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use protocol::limits::EDITS_MAX;
-use protocol::{Ack, Commit, CommitOutcome, Lifecycle, SOLE};
+use protocol::{Ack, Commit, CommitOutcome, Lifecycle};
+use session::reserved::SOLE;
 use session::{
     ABSOLUTE_TIMEOUT_MS_MAX, AttributeName, Edit, EditError, EndReason, RECORD_LIFE_MS_MAX,
     SKEW_MS_MAX, SessionId, SessionKey, Time, VersionVector,

@@ -55,7 +55,6 @@ mod outbox;
 pub mod persistence;
 mod range;
 mod read;
-mod registers;
 mod repair;
 mod reporter;
 mod retry_budget;
@@ -85,9 +84,6 @@ pub use message::{
 pub use node::{Lag, Node};
 pub use options::{Options, UserLimit};
 pub use range::{KeyRange, RangePage};
-pub use registers::{
-    EXPIRES_AT, LABEL, MADE_FROM, NAMESPACE, REFRESH_TOKEN, RENEWED, SOLE, STARTED_BY,
-};
 pub use rules::{Rule, Rules};
 pub use session_events::{SessionChange, SessionDetails, SessionEvent};
 pub use store::{ApplyOutcome, Digest, StateRef, Store};

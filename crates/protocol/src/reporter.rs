@@ -2,12 +2,12 @@
 
 use std::collections::VecDeque;
 
+use session::reserved::{NAMESPACE, RENEWED};
 use session::{Delta, DeltaBody, EncodedValue, Incarnation, Session, SessionKey, Time, Tombstone};
 
 use crate::cluster::Cluster;
 use crate::doubt::Doubts;
 use crate::limits::{EVENTS_HELD_MAX, EVENTS_HELD_MS};
-use crate::registers::{NAMESPACE, RENEWED};
 use crate::rules::Rule;
 use crate::session_events::{SessionChange, SessionDetails, SessionEvent};
 use crate::store::{StateRef, Store};

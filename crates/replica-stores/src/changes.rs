@@ -17,7 +17,7 @@ const LOADED: &str = "replica.loaded";
 
 /// Attribute with the expiry date, in milliseconds since 1970. It is not a record entry.
 pub(crate) const EXPIRY: Register<i64> = Register::new(EXPIRY_NAME);
-const EXPIRY_NAME: &str = "replica.expiry";
+const EXPIRY_NAME: &str = replica::reserved::STORE_EXPIRY;
 
 /// Entries in a [`SaveHistory`]. They are needed only until their request ends.
 const HISTORY_MAX: usize = 16_384;

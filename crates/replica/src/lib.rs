@@ -40,6 +40,8 @@ pub mod testing;
 #[cfg(feature = "axum")]
 mod web;
 
+#[doc(hidden)]
+pub use ::session::reserved;
 pub use ::session::{
     AttributeKind, AttributeName, EditError, EndReason, IdPrefix, NameError, ParseIdError,
     SessionId, SessionKey, UserName,

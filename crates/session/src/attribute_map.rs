@@ -14,8 +14,9 @@ use triomphe::Arc;
 use crate::attribute_ref::{AttributeRef, ValueRef};
 use crate::name::check as check_name;
 use crate::packing::{NO_BASE, Packer, Unpacker};
+use crate::reserved::OVERFLOW;
 use crate::{
-    Attribute, AttributeName, HybridTime, Incarnation, OVERFLOW, OrSet, PnCounter, Timestamp,
+    Attribute, AttributeName, HybridTime, Incarnation, OrSet, PnCounter, Timestamp,
     UnsortedEntries, VersionVector,
 };
 

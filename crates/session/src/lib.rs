@@ -41,6 +41,7 @@ mod name;
 mod overflow;
 mod packing;
 mod refresh_token;
+pub mod reserved;
 mod set;
 mod state;
 mod time;
@@ -63,7 +64,6 @@ pub use limits::{
     TOKEN_ENTRIES_MAX, USER_NAME_BYTES_MAX,
 };
 pub use name::{AttributeName, NameError, UserName};
-pub use overflow::OVERFLOW;
 pub use refresh_token::{RefreshSecret, RefreshVerdict, StoredRefreshToken};
 pub use set::OrSet;
 pub use state::{EndReason, RECORD_USER_PREFIX, Session, SessionHeader, SessionState, Tombstone};

@@ -9,13 +9,11 @@
 //! ```
 
 use crate::attribute_ref::ValueRef;
+use crate::reserved::{self, OVERFLOW};
 use crate::{
     Attribute, AttributeKind, AttributeName, AttributeValue, Edit, EncodedValue, OrSet, Session,
     SessionLimits, Timestamp, VersionVector,
 };
-
-/// Name of the set that holds the overflow.
-pub const OVERFLOW: &str = "replica.overflow";
 
 pub(crate) static OVERFLOW_NAME: AttributeName = AttributeName::from_static(OVERFLOW);
 
@@ -86,7 +84,7 @@ pub(crate) struct Overflow(pub(crate) OrSet);
 impl Overflow {
     /// False for the library's own attributes: nodes look them up by name.
     pub(crate) fn takes(name: &AttributeName) -> bool {
-        !name.as_str().starts_with("replica.")
+        !name.as_str().starts_with(reserved::PREFIX)
     }
 
     /// The latest register with this name.

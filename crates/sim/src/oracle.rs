@@ -6,7 +6,8 @@ mod crashes;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use protocol::{Commit, Message, REFRESH_TOKEN, STARTED_BY, StateRef};
+use protocol::{Commit, Message, StateRef};
+use session::reserved::{REFRESH_TOKEN, STARTED_BY};
 use session::{
     AttributeName, AttributeValue, Delta, DeltaBody, Edit, EncodedValue, HybridTime, Incarnation,
     RefreshSecret, SKEW_MS_MAX, Session, SessionHeader, SessionKey, SessionState, Time, Timestamp,

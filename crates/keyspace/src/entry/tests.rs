@@ -1,6 +1,6 @@
 //! Tests of what several records mean together, at any time of their lives.
 
-use protocol::EXPIRES_AT;
+use session::reserved::EXPIRES_AT;
 use session::{
     ABSOLUTE_TIMEOUT_MS_MAX, DeltaBody, Edit, HybridTime, Incarnation, Session, SessionHeader,
     SessionKey, SessionLimits, Timestamp,

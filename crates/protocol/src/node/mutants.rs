@@ -1,8 +1,9 @@
 //! Code that is wrong on purpose. It runs only in tests that switch a [`Rule`](crate::Rule) off.
 
+use session::reserved::OVERFLOW;
 use session::{
-    Attribute, Delta, DeltaBody, Edit, Incarnation, OVERFLOW, Session, SessionHeader, SessionKey,
-    Time, Timestamp, VersionVector,
+    Attribute, Delta, DeltaBody, Edit, Incarnation, Session, SessionHeader, SessionKey, Time,
+    Timestamp, VersionVector,
 };
 
 use super::Node;

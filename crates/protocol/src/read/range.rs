@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use session::reserved::NAMESPACE;
 use session::{Incarnation, Session, SessionKey, Time};
 
 use super::{Knowledge, PendingRead};
 use crate::doubt::Claim;
 use crate::limits::{RANGE_PAGE_BYTES_MAX, RANGE_PAGE_SESSIONS_MAX};
 use crate::range::{KeyRange, RangePage};
-use crate::registers::NAMESPACE;
 use crate::store::{StateRef, Store};
 
 impl Knowledge<'_> {

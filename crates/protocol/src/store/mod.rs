@@ -12,12 +12,12 @@ mod tombstones;
 
 use std::collections::BTreeMap;
 
+use session::reserved::{MADE_FROM, REFRESH_TOKEN};
 use session::{
     Delta, DeltaBody, EndReason, HybridClock, HybridTime, Incarnation, Session, SessionFragment,
     SessionKey, Slot, Time, Tombstone, VersionVector,
 };
 
-use crate::registers::{MADE_FROM, REFRESH_TOKEN};
 use crate::rules::{Rule, Rules};
 pub use digest::Digest;
 use entry::{Due, Entry, memory_of};

@@ -1,9 +1,9 @@
 //! Two registers with which sessions serve as the records of named keys.
 
+use session::reserved::{EXPIRES_AT, SOLE};
 use session::{Edit, Session, Time};
 
 use crate::message::Commit;
-use crate::registers::{EXPIRES_AT, SOLE};
 
 /// The time in the register [`EXPIRES_AT`].
 pub(crate) fn expires_at(session: &Session) -> Option<Time> {

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use session::reserved::LABEL;
 use session::{EncodedValue, SessionKey, Time, Timestamp};
 
 use super::refresh_token::started_by;
 use crate::event::UserSession;
 use crate::limits::{LABEL_BYTES_MAX, USER_SESSIONS_LISTED_MAX};
-use crate::registers::LABEL;
 use crate::store::Store;
 
 /// The sessions of the user at this cluster time, the latest first. A refresh token represents

@@ -3,12 +3,12 @@
 //! A refresh token is a long-lived session of its own: it is stored, replicated and ended like any
 //! other. Two registers make the connection.
 
+use session::reserved::{REFRESH_TOKEN, STARTED_BY};
 use session::{
     ABSOLUTE_TIMEOUT_MS_MAX, AttributeMap, Delta, DeltaBody, Edit, EndReason, SessionHeader,
     SessionKey, Time, Tombstone,
 };
 
-use crate::registers::{REFRESH_TOKEN, STARTED_BY};
 use crate::rules::{Rule, Rules};
 use crate::store::{StateRef, Store};
 

@@ -4,9 +4,10 @@ use protocol::limits::{
     EXPIRED_KEPT_MS, RANGE_PAGE_BYTES_MAX, RANGE_PAGE_SESSIONS_MAX, STALLED_MS, TICK_MS,
 };
 use protocol::{
-    Ack, Commit, CommitOutcome, EXPIRES_AT, KeyRange, Lifecycle, Message, NAMESPACE, OpenOutcome,
-    RangePage, SOLE, StateRef, Violation,
+    Ack, Commit, CommitOutcome, KeyRange, Lifecycle, Message, OpenOutcome, RangePage, StateRef,
+    Violation,
 };
+use session::reserved::{EXPIRES_AT, NAMESPACE, SOLE};
 use session::{Edit, SessionKey, Time, UserName};
 
 use crate::support::membership::SLOTS;

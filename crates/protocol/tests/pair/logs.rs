@@ -2,9 +2,8 @@
 
 use protocol::limits::{SYNC_WAIT_MS, TICK_MS};
 use protocol::persistence::Unrestored;
-use protocol::{
-    Ack, Commit, CommitOutcome, Doubt, Lifecycle, Message, OpenOutcome, REFRESH_TOKEN, Ticket,
-};
+use protocol::{Ack, Commit, CommitOutcome, Doubt, Lifecycle, Message, OpenOutcome, Ticket};
+use session::reserved::REFRESH_TOKEN;
 use session::{Edit, EndReason, Time, VersionVector};
 
 use crate::support::{Net, key, name, set};

@@ -1,8 +1,7 @@
 //! Refresh tokens end together with the sessions that they started.
 
-use protocol::{
-    Ack, Commit, CommitOutcome, Lifecycle, Message, REFRESH_TOKEN, STARTED_BY, SessionChange,
-};
+use protocol::{Ack, Commit, CommitOutcome, Lifecycle, Message, SessionChange};
+use session::reserved::{REFRESH_TOKEN, STARTED_BY};
 use session::{Delta, DeltaBody, Edit, EndReason, SessionKey, Time, Tombstone, UserName};
 
 use crate::support::{Net, bare_commit, is_deltas, is_repair, key_of, name, user};

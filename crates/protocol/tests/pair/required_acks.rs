@@ -1,7 +1,8 @@
 //! Commits that fail without their acknowledgements.
 
 use protocol::limits::{STALLED_MS, SUSPECT_MS, TICK_MS};
-use protocol::{Ack, AckReport, Commit, CommitOutcome, Lifecycle, REFRESH_TOKEN};
+use protocol::{Ack, AckReport, Commit, CommitOutcome, Lifecycle};
+use session::reserved::REFRESH_TOKEN;
 use session::{Edit, EndReason, SessionKey};
 
 use crate::support::membership::few_shards;

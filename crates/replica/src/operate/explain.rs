@@ -7,9 +7,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 #[cfg(feature = "keyspace")]
 use keyspace::RecordSummary;
-use protocol::{LABEL, NAMESPACE, OpenOutcome, REFRESH_TOKEN, StateRef};
+use protocol::{OpenOutcome, StateRef};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use session::reserved::{LABEL, NAMESPACE, REFRESH_TOKEN};
 use session::{EndReason, SKEW_MS_MAX, Session, SessionId, SessionKey, Time, VersionVector};
 
 use super::Answer;

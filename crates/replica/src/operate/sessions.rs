@@ -5,9 +5,10 @@ use std::fmt;
 use std::time::SystemTime;
 
 use humantime_serde::re::humantime::format_rfc3339_seconds;
-use protocol::{AckReport, Node, REFRESH_TOKEN, StateRef};
+use protocol::{AckReport, Node, StateRef};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use session::reserved::{REFRESH_TOKEN, STORE_EXPIRY};
 use session::{Session, SessionKey, Slot, Time};
 
 use super::Answer;
@@ -19,9 +20,6 @@ use crate::session::users::{EndedAll, SessionHandle, SessionSummary};
 
 /// Number of slots in every cluster.
 pub const SLOTS: usize = Slot::COUNT as usize;
-
-/// The attribute in which `replica-stores` keeps the expiry, in milliseconds since 1970.
-const STORE_EXPIRY: &str = "replica.expiry";
 
 /// An operator request about sessions. `Debug` hides users and cookies.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]

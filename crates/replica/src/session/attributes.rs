@@ -4,28 +4,12 @@ use std::borrow::Borrow as _;
 use std::collections::BTreeSet;
 
 use protocol::limits::LABEL_BYTES_MAX;
-use protocol::{LABEL, MADE_FROM, NAMESPACE, REFRESH_TOKEN, RENEWED, STARTED_BY};
-use session::{AttributeKind, AttributeName, AttributeValue, Edit, EncodedValue, OVERFLOW};
+use session::reserved;
+use session::{AttributeKind, AttributeName, AttributeValue, Edit, EncodedValue};
 
 use crate::error::{CommitError, Error, ReadError, Result, WriteError};
 use crate::session::Session;
 use crate::session::key::{Codec, Counter, IntoValue, Key, Register, Set};
-
-/// Name prefix of this crate's internal attributes.
-const INTERNAL: &str = "replica.";
-
-/// The attributes that this crate interprets. An application may take names from its visitors, so
-/// it cannot write these. Adapters use other names with the prefix.
-const RESERVED: [&str; 8] = [
-    LABEL,
-    NAMESPACE,
-    OVERFLOW,
-    REFRESH_TOKEN,
-    RENEWED,
-    STARTED_BY,
-    MADE_FROM,
-    "replica.persistent",
-];
 
 /// The first wire version whose nodes read the overflow of a session.
 const OVERFLOW_SINCE: u8 = 5;
@@ -125,7 +109,7 @@ impl Session {
     pub fn names(&self) -> Vec<AttributeName> {
         let working = self.working();
         let names = working.data.present().map(|(name, _)| name);
-        names.filter(|name| !name.as_str().starts_with(INTERNAL)).collect()
+        names.filter(|name| !name.as_str().starts_with(reserved::PREFIX)).collect()
     }
 
     // --- edits ---
@@ -233,7 +217,7 @@ impl Session {
     }
 
     fn edit(&self, edit: Edit) -> Result<()> {
-        if RESERVED.contains(&edit.name().as_str()) {
+        if reserved::READ_ONLY.contains(&edit.name().as_str()) {
             return Err(WriteError::Reserved.into());
         }
         let mut working = self.working();

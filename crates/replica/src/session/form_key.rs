@@ -1,6 +1,6 @@
 //! The keys for which CSRF tokens are signed: one follows the session id, one the signed-in device.
 
-use protocol::RENEWED;
+use session::reserved::RENEWED;
 use session::{SessionId, SessionKey};
 use sha2::{Digest as _, Sha256};
 

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use protocol::NAMESPACE;
+use session::reserved::NAMESPACE;
 use session::{AttributeMap, AttributeName, Edit, NameError, SessionKey, UserName};
 
 use crate::config::CookieSection;

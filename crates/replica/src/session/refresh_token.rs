@@ -7,7 +7,8 @@ use std::time::SystemTime;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use protocol::{AckReport, LABEL, REFRESH_TOKEN, STARTED_BY};
+use protocol::AckReport;
+use session::reserved::{LABEL, REFRESH_TOKEN, STARTED_BY};
 use session::{
     AttributeName, Edit, EditError, EncodedValue, EndReason, RefreshSecret, RefreshVerdict,
     Session as Data, SessionId, SessionKey, StoredRefreshToken, Time, UserName, VersionToken,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use protocol::LABEL;
+use session::reserved::LABEL;
 use session::{Edit, EncodedValue, EndReason, SessionKey, UserName};
 
 use crate::error::CommitError;

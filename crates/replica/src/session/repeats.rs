@@ -3,11 +3,9 @@
 //! Such a response can cross the next exchange, and the client may store it last. The client then
 //! holds an exchanged secret, although nobody has stolen anything.
 
+use session::reserved::REFRESH_REPEATS;
 use session::{AttributeName, Edit, RefreshSecret, Session as Data, Time};
 use sha2::{Digest as _, Sha256};
-
-/// A register of the refresh token, with an entry for each of the last two repeated secrets.
-const REPEATS: &str = "replica.refresh-repeats";
 
 /// The hash of a secret, then the time of its last repetition.
 const ENTRY_BYTES: usize = 32 + 8;
@@ -17,7 +15,7 @@ pub(super) fn record(data: &Data, secret: &RefreshSecret, now: Time) -> Edit {
     let hash = Sha256::digest(secret);
     let other = entries(data).find(|entry| !entry.starts_with(&hash)).unwrap_or_default();
     let value = [&hash[..], &now.0.to_be_bytes(), other].concat();
-    Edit::SetRegister(AttributeName::from_static(REPEATS), value.into())
+    Edit::SetRegister(AttributeName::from_static(REFRESH_REPEATS), value.into())
 }
 
 /// When a response last repeated `secret`.
@@ -28,5 +26,5 @@ pub(super) fn last(data: &Data, secret: &RefreshSecret) -> Option<Time> {
 }
 
 fn entries(data: &Data) -> impl Iterator<Item = &[u8]> {
-    data.attributes.register(REPEATS).unwrap_or_default().chunks_exact(ENTRY_BYTES)
+    data.attributes.register(REFRESH_REPEATS).unwrap_or_default().chunks_exact(ENTRY_BYTES)
 }

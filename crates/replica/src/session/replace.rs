@@ -1,7 +1,8 @@
 //! Creates the new session of a request, and ends the sessions that it replaces.
 
 use protocol::limits::EDITS_MAX;
-use protocol::{AckReport, CommitReceipt, MADE_FROM, RENEWED};
+use protocol::{AckReport, CommitReceipt};
+use session::reserved::{MADE_FROM, RENEWED};
 use session::{
     AttributeName, Edit, EndReason, SessionHeader, SessionId, SessionKey, Timestamp, VersionVector,
 };

@@ -11,7 +11,7 @@ use crate::session::plan::{Attributes, Scope};
 use crate::session::time::{Lifetime, clamp_timeout_ms};
 
 /// Set in sessions whose cookies outlive the browser.
-const PERSISTENT: Register<bool> = Register::new("replica.persistent");
+const PERSISTENT: Register<bool> = Register::new(session::reserved::PERSISTENT);
 
 /// Options for [`Session::sign_in_with`](crate::Session::sign_in_with).
 ///

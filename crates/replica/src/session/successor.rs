@@ -1,7 +1,7 @@
 //! The session that has replaced the one that a client still names, because a response is late or
 //! lost. The client never learns its id: a sign-in replaces it, and a sign-out may end it.
 
-use protocol::{LABEL, MADE_FROM, RENEWED};
+use session::reserved::{self, LABEL, MADE_FROM, RENEWED};
 use session::{Edit, EndReason, Session as Data, SessionKey, Timestamp, VersionVector};
 
 use crate::error::CommitError;
@@ -30,7 +30,7 @@ impl Successor {
         let mut inherited = self.data.to_edits();
         inherited.retain(|edit| {
             let name = edit.name();
-            (name.as_str() == LABEL || !name.as_str().starts_with("replica."))
+            (name.as_str() == LABEL || !name.as_str().starts_with(reserved::PREFIX))
                 && edits.iter().all(|own| own.name() != name)
         });
         edits.extend(inherited);

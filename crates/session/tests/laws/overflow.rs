@@ -2,8 +2,9 @@
 //! about where a name is stored.
 
 use proptest::prelude::*;
+use session::reserved::OVERFLOW;
 use session::{
-    ATTRIBUTES_MAX, AttributeKind, Edit, EditError, HybridTime, Incarnation, OVERFLOW, Session,
+    ATTRIBUTES_MAX, AttributeKind, Edit, EditError, HybridTime, Incarnation, Session,
     SessionLimits, Timestamp,
 };
 

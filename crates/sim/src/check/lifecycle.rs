@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use protocol::{REFRESH_TOKEN, SessionChange, SessionEvent, StateRef};
+use protocol::{SessionChange, SessionEvent, StateRef};
+use session::reserved::REFRESH_TOKEN;
 use session::{EndReason, Incarnation, SessionKey};
 
 use crate::Violation;

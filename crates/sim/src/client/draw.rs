@@ -1,7 +1,8 @@
 //! The random choices of a client: host, purpose, edits, key.
 
+use session::reserved::OVERFLOW;
 use session::{
-    AttributeName, Edit, EncodedValue, OVERFLOW, SESSION_BYTES_MAX, SessionId, SessionKey, UserName,
+    AttributeName, Edit, EncodedValue, SESSION_BYTES_MAX, SessionId, SessionKey, UserName,
 };
 
 use super::{COUNTER, Purpose};

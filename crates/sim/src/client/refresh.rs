@@ -1,6 +1,7 @@
 //! Refresh tokens: exchanges, lost responses, and replays of stolen tokens.
 
-use protocol::{Ack, Lifecycle, REFRESH_TOKEN, Rule};
+use protocol::{Ack, Lifecycle, Rule};
+use session::reserved::REFRESH_TOKEN;
 use session::{
     Edit, EndReason, RefreshSecret, RefreshVerdict, Session, SessionKey, StoredRefreshToken,
     VersionToken, VersionVector,

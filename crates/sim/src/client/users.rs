@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use protocol::{
-    Ack, Commit, CommitOutcome, Lifecycle, STARTED_BY, StateRef, Store, UserLimit, UserSession,
-};
+use protocol::{Ack, Commit, CommitOutcome, Lifecycle, StateRef, Store, UserLimit, UserSession};
+use session::reserved::STARTED_BY;
 use session::{
     Edit, EndReason, SKEW_MS_MAX, Session, SessionHeader, SessionKey, Time, Timestamp, UserName,
     VersionVector,

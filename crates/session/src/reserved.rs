@@ -1,0 +1,53 @@
+//! The attribute names with a meaning for the library. They are stored and sent, so none may change.
+
+/// Every name here begins with this. Such attributes are not listed, never enter the overflow, and
+/// are not inherited by the next session, except for the label.
+pub const PREFIX: &str = "replica.";
+
+/// The names that an application cannot write, because it may take names from its visitors. The
+/// others matter only in what it cannot open as a session, or belong to `replica-stores`.
+pub const READ_ONLY: [&str; 8] =
+    [LABEL, NAMESPACE, OVERFLOW, RENEWED, MADE_FROM, PERSISTENT, STARTED_BY, REFRESH_TOKEN];
+
+// --- in sessions ---
+
+/// What a list of sessions shows.
+pub const LABEL: &str = "replica.label";
+
+/// The application, or the database of the Redis port, that a session belongs to.
+pub const NAMESPACE: &str = "replica.namespace";
+
+/// The set that holds registers whose names leave no trace when they are removed.
+pub const OVERFLOW: &str = "replica.overflow";
+
+/// Marks a session that continues another one under a new id.
+pub const RENEWED: &str = "replica.renewed";
+
+/// The keys of the session and the refresh token that the client had when it signed in.
+pub const MADE_FROM: &str = "replica.made-from";
+
+/// Marks a session whose cookies outlive the browser.
+pub const PERSISTENT: &str = "replica.persistent";
+
+/// The key of the refresh token that started a session.
+pub const STARTED_BY: &str = "replica.started-by";
+
+/// The expiry that tower-sessions or actix-session has set, in milliseconds since 1970.
+pub const STORE_EXPIRY: &str = "replica.expiry";
+
+// --- in refresh tokens ---
+
+/// The state of a refresh token. It tells a refresh token from a session.
+pub const REFRESH_TOKEN: &str = "replica.refresh-token";
+
+/// An entry for each of the last two secrets that a response has repeated.
+pub const REFRESH_REPEATS: &str = "replica.refresh-repeats";
+
+// --- in records of the Redis port ---
+
+/// Its first eight bytes, big-endian, are the time from which the record and all its earlier states
+/// are ignored.
+pub const EXPIRES_AT: &str = "replica.expires-at";
+
+/// Makes a creation fail if the user has a live session. Nodes before wire version 5 ignore it.
+pub const SOLE: &str = "replica.sole";
