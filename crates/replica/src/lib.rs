@@ -17,9 +17,6 @@ pub mod config;
 mod error;
 mod fatal;
 mod former_names;
-#[cfg(feature = "keyspace")]
-#[doc(hidden)]
-pub mod keyspace;
 pub mod limits;
 #[cfg(feature = "local")]
 mod local;
@@ -28,6 +25,7 @@ mod machine;
 pub mod operate;
 mod persistence;
 mod read_mostly;
+mod refusals;
 mod replica;
 mod secrets;
 mod session;
@@ -59,7 +57,11 @@ pub use former_names::{Kind, Name, Report, User};
 pub use persistence::{PersistenceStatus, RestoreStatus};
 pub use protocol::wire::WIRE_VERSION;
 pub use protocol::{Ack, AckReport};
+pub use refusals::RefusalStatus;
 pub use replica::Replica;
+#[cfg(feature = "keyspace")]
+#[doc(hidden)]
+pub use replica::keyspace;
 pub use session::Session;
 pub use session::events::{SessionEvent, SessionEventKind, SessionEvents};
 pub use session::key::{Codec, Counter, IntoValue, Json, JsonError, Key, Raw, Register, Set};
@@ -70,7 +72,6 @@ pub use session::users::{EndedAll, ParseHandleError, SessionHandle, SessionSumma
 pub use signal::shutdown_signal;
 pub use status::health::Health;
 pub use status::network::{LaneStatus, NetworkStatus};
-pub use status::refusals::RefusalStatus;
 pub use status::{MemberStatus, PeerStatus, Status};
 #[cfg(feature = "local")]
 pub use transport::issue::IssueError;

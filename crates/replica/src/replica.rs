@@ -1,6 +1,9 @@
 //! The handle of a running node: wait until it is ready, drain it, stop it.
 
 mod adapter;
+#[cfg(feature = "keyspace")]
+#[doc(hidden)]
+pub mod keyspace;
 mod refresh_tokens;
 mod sessions;
 mod users;
@@ -25,6 +28,7 @@ use crate::limits::{
 };
 use crate::persistence::LogThread;
 use crate::read_mostly::ReadMostly;
+use crate::refusals::Refusals;
 use crate::session::namespace::{Applications, Namespace};
 use crate::session::repository::Repository;
 
@@ -54,8 +58,8 @@ pub(crate) struct Shared {
     /// True once `drain_on` has completed: the server is stopping.
     pub(crate) is_drained: watch::Sender<bool>,
     #[cfg(feature = "keyspace")]
-    pub(crate) keyspace: crate::keyspace::KeyspaceLink,
-    pub(crate) resp_refusals: crate::status::refusals::Refusals,
+    pub(crate) keyspace: keyspace::KeyspaceLink,
+    pub(crate) resp_refusals: Refusals,
     /// Logs the warning about cookies over plain HTTP only once.
     #[cfg(feature = "axum")]
     pub(crate) plain_http_warning: std::sync::Once,

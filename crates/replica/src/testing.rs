@@ -73,7 +73,7 @@ impl Browser {
     ///
     /// # Errors
     /// Same as [`Session::sign_in`] and [`Session::save`].
-    pub async fn signed_in(replica: &Replica, user: &str) -> crate::Result<Self> {
+    pub async fn signed_in(replica: &Replica, user: &str) -> crate::error::Result<Self> {
         let session = replica.new_session();
         session.sign_in(user)?;
         session.save().await?;

@@ -29,7 +29,7 @@ impl Node {
     ) {
         self.handle_removal(now);
         #[cfg(feature = "mutants")]
-        if self.options.rules.off(crate::Rule::ReturnWithData) {
+        if self.options.rules.off(crate::rules::Rule::ReturnWithData) {
             self.forget_everything();
         }
         self.options.incarnation = incarnation;

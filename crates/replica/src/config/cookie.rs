@@ -23,7 +23,8 @@ const TOKEN_SUFFIX: &str = "-token";
 const REFRESH_TOKEN_SUFFIX: &str = "-refresh";
 
 pub(super) fn read(checker: &mut Checker<'_>) -> CookieSection {
-    let (name_key, token_key) = ("session.cookie.name", "session.cookie.token_name");
+    let name_key = "session.cookie.name";
+    let token_key = "session.cookie.token_name";
     let name = checker.parse(name_key, cookie_name).unwrap_or_else(|| "session".to_owned());
     let token_name = checker.parse(token_key, cookie_name);
     let token_name = token_name.unwrap_or_else(|| format!("{name}{TOKEN_SUFFIX}"));

@@ -39,7 +39,8 @@ pub(super) fn unknown(layers: &Layers, known: &BTreeSet<&str>) -> Vec<Problem> {
         }
         if !TABLES.contains(&&*key) {
             // The value is not shown, because it may be a secret.
-            let (value_source, fault) = (layers.source_of(&key, value), fault(&key, known));
+            let value_source = layers.source_of(&key, value);
+            let fault = fault(&key, known);
             problems.push(Problem { value_source, key, value: None, fault });
         } else if table_of(value).is_some() {
             pending.extend(entries(&key, value));

@@ -83,7 +83,9 @@ fn assumed() -> u64 {
 /// the limit at the mount point counts.
 fn limit_files(line: &str) -> Option<Vec<PathBuf>> {
     let mut parts = line.splitn(3, ':');
-    let (number, controllers, group) = (parts.next()?, parts.next()?, parts.next()?);
+    let number = parts.next()?;
+    let controllers = parts.next()?;
+    let group = parts.next()?;
     let (mount, file) = if number == "0" && controllers.is_empty() {
         ("sys/fs/cgroup", "memory.max")
     } else if controllers.split(',').any(|name| name == "memory") {

@@ -252,7 +252,8 @@ impl Config {
         let limits = limits::read(checker);
         let persistence = persistence::read(checker, cluster.as_ref());
         let resp = resp::read(checker);
-        let (cluster, layers) = (cluster?, layers.clone());
+        let cluster = cluster?;
+        let layers = layers.clone();
         if let Some(name) = &node.name {
             cluster::check_own_member(checker, "node.name", name, &node, &cluster);
         } else if cluster.is_fixed() && secrets.is_some() {

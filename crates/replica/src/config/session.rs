@@ -21,7 +21,8 @@ const PER_USER_MAX: usize = 1_000;
 const SESSION_BYTES_MIN: u64 = 1 << 10;
 
 pub(super) fn read(checker: &mut Checker<'_>) -> SessionSection {
-    let (idle_key, absolute_key) = ("session.idle_timeout", "session.absolute_timeout");
+    let idle_key = "session.idle_timeout";
+    let absolute_key = "session.absolute_timeout";
     let idle_timeout = checker.duration(idle_key, 30 * MINUTE, TIMEOUT_MIN..=TIMEOUT_MAX);
     let absolute_timeout = checker.duration(absolute_key, 24 * HOUR, TIMEOUT_MIN..=TIMEOUT_MAX);
     if idle_timeout > absolute_timeout {

@@ -71,7 +71,9 @@ impl Text {
 /// True if a key in this line has too many parts. The parser limits the nesting of tables and
 /// lists, but not the parts of a key.
 fn has_deep_key(line: &str) -> bool {
-    let (mut quote, mut escaped, mut parts) = (None, false, 1);
+    let mut quote = None;
+    let mut escaped = false;
+    let mut parts = 1;
     for character in line.chars() {
         match (quote, character) {
             (Some('"'), '\\') if !escaped => {

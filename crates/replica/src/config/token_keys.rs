@@ -135,7 +135,8 @@ pub(super) fn keys(text: &str) -> Result<Vec<Vec<u8>>, Fault> {
     for (line_number, content) in entries(text) {
         let key = decode(content).ok_or(Fault::KeyEncoding { line: line_number })?;
         if key.len() < KEY_BYTES_MIN {
-            let (bytes, bytes_min) = (key.len(), KEY_BYTES_MIN);
+            let bytes = key.len();
+            let bytes_min = KEY_BYTES_MIN;
             return Err(Fault::ShortKey { line: line_number, bytes, bytes_min });
         }
         keys.push(key);

@@ -341,6 +341,9 @@ fn describe_absence(may_expire: Option<Time>, now: Time) -> (&'static str, &'sta
 
 #[cfg(test)]
 mod tests {
+    #[cfg(feature = "testing")]
+    mod causes;
+
     use session::{HybridTime, Incarnation, Timestamp};
 
     use super::*;
@@ -392,7 +395,3 @@ mod tests {
         assert_eq!(state(None), "unknown");
     }
 }
-
-#[cfg(feature = "testing")]
-#[cfg(test)]
-mod cause_tests;

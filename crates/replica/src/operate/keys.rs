@@ -14,8 +14,8 @@ use sha2::{Digest as _, Sha256};
 
 use super::Answer;
 use super::sessions::{KeyPage, KeyRequest, NO_PORT, date, parse_handle};
-use crate::keyspace::Keyspace;
 use crate::replica::Replica;
+use crate::replica::keyspace::Keyspace;
 use crate::session::system_time;
 use crate::session::users::SessionHandle;
 

@@ -220,7 +220,8 @@ impl LogControl {
         let is_serving = state.own.is_member();
         let is_closing = state.is_closing;
         drop(state);
-        let (before, now) = (writer.served(), stores.now());
+        let before = writer.served();
+        let now = stores.now();
         let is_old = now.0.abs_diff(before.0) >= SERVED_INTERVAL_MS.min(self.policy.max_age_ms / 4);
         let served = |has_changes: bool| match is_serving {
             true if has_changes || is_old || is_asked || is_closing => now,

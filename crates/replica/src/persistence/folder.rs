@@ -322,7 +322,8 @@ impl Folder {
 
     fn save_key(&mut self) -> io::Result<()> {
         let Some(key) = &self.unsaved_key else { return Ok(()) };
-        let (new, path) = (self.path.join(NEW_KEY), self.path.join(KEY));
+        let new = self.path.join(NEW_KEY);
+        let path = self.path.join(KEY);
         let mut file = create(&new)?;
         file.write_all(key)?;
         file.sync_all()?;

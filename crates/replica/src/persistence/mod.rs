@@ -197,7 +197,8 @@ impl OpenLog {
         S: Stores + Send + Sync + 'static,
     {
         let Self { control, writer } = self;
-        let (shared, runtime) = (control.clone(), tokio::runtime::Handle::current());
+        let shared = control.clone();
+        let runtime = tokio::runtime::Handle::current();
         let run = move || {
             // A sync releases messages, which this thread sends.
             let _context = runtime.enter();
@@ -260,7 +261,8 @@ struct Found {
 }
 
 fn find(folder: &Folder, keys: &TokenKeys, options: &Options, now: Time) -> Found {
-    let (path, began) = (folder.log_path(), Instant::now());
+    let path = folder.log_path();
+    let began = Instant::now();
     let read = || -> Result<_, Unreadable> {
         let Some(file) = folder.open_to_read()? else { return Ok(None) };
         let mut reader = Reader::open(file, keys)?;

@@ -206,7 +206,7 @@ impl Session {
     /// As for [`set`](Self::set).
     pub fn set_label(&self, label: &str) -> Result<()> {
         let label: String = label.chars().take(LABEL_CHARACTERS_MAX).collect();
-        self.set_reserved(Register::<String>::new(LABEL), label)
+        self.set_reserved(Register::<String>::new(reserved::LABEL), label)
     }
 
     /// Sets one of the [`RESERVED`] registers.

@@ -4,7 +4,6 @@
 pub(crate) mod health;
 pub(crate) mod metrics;
 pub(crate) mod network;
-pub(crate) mod refusals;
 
 use std::collections::BTreeMap;
 
@@ -18,9 +17,9 @@ use crate::cluster::meters::MeterStatus;
 use crate::cluster::peers::{ClusterState, member_name};
 use crate::config::{Backups, pending_replication};
 use crate::persistence::{PersistenceStatus, RestoreProgress, RestoreStatus};
+use crate::refusals::RefusalStatus;
 use crate::replica::{Replica, Shared};
 use crate::status::network::NetworkStatus;
-use crate::status::refusals::RefusalStatus;
 
 /// The status of this node at one point in time.
 #[derive(Clone, Debug, Serialize)]
@@ -147,6 +146,18 @@ pub struct PeerStatus {
 }
 
 impl Replica {
+    /// Counts a refusal of the Redis port, and logs the first of each kind. Neither text may contain
+    /// an argument of a command.
+    #[doc(hidden)]
+    pub fn count_resp_refusal(&self, kind: &str, message: &str) {
+        let now = crate::session::system_time(self.shared.driver.clock.cluster_time());
+        if self.shared.resp_refusals.count(kind, message, now) {
+            tracing::warn!(
+                "the Redis port refused {message}; `replica-node status` counts repeats"
+            );
+        }
+    }
+
     /// Returns the status of this node.
     #[must_use]
     pub fn status(&self) -> Status {

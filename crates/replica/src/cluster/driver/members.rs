@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use membership::MembershipMessage;
 use protocol::limits::NEIGHBOURS_PER_SIDE;
 use protocol::wire::Frame;
-use protocol::{ClockState, MemberName, Node, View, neighbours};
+use protocol::{ClockState, Node, View, neighbours};
 use session::{Incarnation, Time};
 use transport::NodeName;
 

@@ -35,7 +35,7 @@ struct Refusal {
 
 impl Refusals {
     /// Returns true for the first refusal of its kind.
-    fn count(&self, kind: &str, message: &str, now: SystemTime) -> bool {
+    pub(crate) fn count(&self, kind: &str, message: &str, now: SystemTime) -> bool {
         let mut all = self.0.lock();
         if let Some(known) = all.get_mut(kind) {
             known.count += 1;
@@ -62,20 +62,6 @@ impl Refusals {
         let mut all: Vec<RefusalStatus> = self.0.lock().values().map(status).collect();
         all.sort_by(|one, other| other.last.cmp(&one.last));
         all
-    }
-}
-
-impl crate::Replica {
-    /// Counts a refusal of the Redis port, and logs the first of each kind. Neither text may contain
-    /// an argument of a command.
-    #[doc(hidden)]
-    pub fn count_resp_refusal(&self, kind: &str, message: &str) {
-        let now = crate::session::system_time(self.shared.driver.clock.cluster_time());
-        if self.shared.resp_refusals.count(kind, message, now) {
-            tracing::warn!(
-                "the Redis port refused {message}; `replica-node status` counts repeats"
-            );
-        }
     }
 }
 
