@@ -106,7 +106,8 @@ pub(crate) fn check(workspace: &Workspace, steps: &[(&str, Step)]) -> Result<Exi
 /// Returns an error if cargo cannot be started.
 pub(crate) fn fix(workspace: &Workspace) -> Result<ExitCode> {
     let clippy = "clippy --fix --allow-dirty --allow-staged --workspace --all-targets";
-    let (fixed, formatted) = (cargo(workspace, clippy)?, cargo(workspace, "fmt --all")?);
+    let fixed = cargo(workspace, clippy)?;
+    let formatted = cargo(workspace, "fmt --all")?;
     let passed = [fixed, formatted].iter().all(|outcome| *outcome == Outcome::Passed);
     Ok(if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

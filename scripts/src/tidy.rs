@@ -2,6 +2,7 @@
 //! one check, which reads the tree and returns findings.
 
 mod fence;
+mod layers;
 mod layout;
 mod links;
 mod manifest;
@@ -9,6 +10,7 @@ mod markers;
 mod message_hash;
 mod named_tests;
 mod packages;
+mod packed_lets;
 mod paths;
 mod rules;
 mod rust_source;
@@ -52,11 +54,13 @@ impl Display for Finding {
 
 type Check = fn(&Tree) -> Vec<Finding>;
 
-const CHECKS: [(&str, Check); 13] = [
+const CHECKS: [(&str, Check); 15] = [
     ("crate edges", manifest::check),
+    ("module layers", layers::check),
     ("determinism fence", fence::check),
     ("fenced words", vocabulary::check),
     ("file layout", layout::check),
+    ("packed statements", packed_lets::check),
     ("rule citations", rules::check),
     ("hash of message.rs", message_hash::check),
     ("named tests", named_tests::check),

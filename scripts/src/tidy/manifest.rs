@@ -92,7 +92,8 @@ pub(super) fn check(tree: &Tree) -> Vec<Finding> {
 
 /// All valid `Cargo.toml` files, and findings for the invalid ones.
 pub(super) fn parse_all(tree: &Tree) -> (Vec<(&File, Table)>, Vec<Finding>) {
-    let (mut manifests, mut findings) = (Vec::new(), Vec::new());
+    let mut manifests = Vec::new();
+    let mut findings = Vec::new();
     for file in tree.ending(ROOT) {
         match file.text.parse::<Table>() {
             Ok(table) => manifests.push((file, table)),

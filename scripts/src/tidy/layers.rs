@@ -1,0 +1,83 @@
+//! Checks that the top-level modules of the large crates import each other in one direction only.
+
+use super::Finding;
+use super::tree::Tree;
+
+/// The source folder of a crate, and its modules from the bottom up. A module may name those before
+/// it.
+type Layers = (&'static str, &'static str);
+
+const CRATES: [Layers; 2] = [
+    (
+        "crates/protocol/src/",
+        "limits rules counters violation ack range session_events wire_version retry_budget codec \
+         membership liveness options persistence store cluster doubt event message wire lanes \
+         users outbox reporter unsynced commit repair handoff memory read node",
+    ),
+    (
+        "crates/replica/src/",
+        "limits system signal fatal read_mostly refusals config error secrets persistence machine \
+         cluster session replica status operate start local testing web",
+    ),
+];
+
+pub(super) fn check(tree: &Tree) -> Vec<Finding> {
+    CRATES.into_iter().flat_map(|layers| check_crate(tree, layers)).collect()
+}
+
+fn check_crate(tree: &Tree, (folder, modules): Layers) -> Vec<Finding> {
+    let rank = |name: &str| modules.split(' ').position(|module| module == name);
+    let mut findings = Vec::new();
+    for (file, rust) in tree.rust().filter(|(file, _)| !file.is_test()) {
+        let Some(path) = file.path.strip_prefix(folder) else { continue };
+        let module = first_name(path);
+        // The root exports everything, also under former names. Only tests use the fixtures.
+        if matches!(module, "lib" | "former_names" | "fixtures") {
+            continue;
+        }
+        let Some(own_rank) = rank(module) else {
+            let message = format!("add `{module}` to the layers of its crate in {}", file!());
+            findings.push(Finding::new(&file.path, 0, message));
+            continue;
+        };
+        let roots = rust.words().filter(|word| word.text == "crate");
+        for root in roots.filter(|word| !rust.is_test_line(word.line)) {
+            let Some(used) = root.after.strip_prefix("::").map(first_name) else { continue };
+            let message = match rank(used) {
+                Some(rank) if rank <= own_rank => continue,
+                Some(_) => format!("`{module}` is below `{used}`; move what both need down"),
+                None => "name the item by its module, not by its export from the root".to_owned(),
+            };
+            findings.push(Finding::new(&file.path, root.line, message));
+        }
+    }
+    findings
+}
+
+fn first_name(path: &str) -> &str {
+    path.split(|letter: char| !letter.is_alphanumeric() && letter != '_').next().unwrap_or(path)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tree::planted;
+    use super::*;
+
+    fn findings(path: &str, code: &str) -> usize {
+        check_crate(&planted(&[(path, code)]), ("src/", "low middle high")).len()
+    }
+
+    #[test]
+    fn a_module_names_only_itself_and_lower_ones() {
+        assert_eq!(findings("src/middle/a.rs", "use crate::low::A; use crate::middle::B;"), 0);
+        assert_eq!(findings("src/middle.rs", "pub(crate) fn f() { crate::high::g() }"), 1);
+        assert_eq!(findings("src/low.rs", "#[cfg(test)]\nmod tests {\nuse crate::high;\n}"), 0);
+    }
+
+    #[test]
+    fn neither_the_root_nor_a_new_module_hides_an_arrow() {
+        assert_eq!(findings("src/low.rs", "use crate::High; use crate::{high, middle};"), 2);
+        assert_eq!(findings("src/new.rs", ""), 1);
+        assert_eq!(findings("src/lib.rs", "pub use crate::high::High;"), 0);
+    }
+}
