@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use axum::body::{Body, HttpBody as _};
 use axum::extract::{OriginalUri, Request};
-use axum::http::header::{ACCEPT, CACHE_CONTROL, CONTENT_LENGTH, RETRY_AFTER};
+use axum::http::header::{ACCEPT, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_TYPE, RETRY_AFTER};
 use axum::http::{HeaderValue, Method, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use protocol::Doubt;
@@ -64,7 +64,9 @@ impl Error {
 
 /// Puts `message` into the response for `error`, unless the application has replaced its body.
 pub(super) fn reword(response: &mut Response, error: &Error, message: String) {
-    if response.body().size_hint().exact() == Some(error.to_string().len() as u64) {
+    let content_type = response.headers().get(CONTENT_TYPE);
+    let is_plain = content_type.is_some_and(|it| it.as_bytes().starts_with(b"text/plain"));
+    if is_plain && response.body().size_hint().exact() == Some(error.to_string().len() as u64) {
         response.headers_mut().remove(CONTENT_LENGTH);
         *response.body_mut() = Body::from(message);
     }
@@ -158,6 +160,17 @@ mod tests {
 
     fn of(uri: &str, accept: &str) -> FailedRequest {
         FailedRequest::of(&Request::get(uri).header(ACCEPT, accept).body(()).unwrap())
+    }
+
+    #[test]
+    fn a_body_of_the_application_is_not_reworded_even_if_it_is_as_long() {
+        let error = || Error::Open(OpenError::Unavailable);
+        let length = |response: &Response| response.body().size_hint().exact().unwrap();
+        let mut own = error().into_response();
+        let mut page = axum::response::Html(error().to_string()).into_response();
+        reword(&mut own, &error(), "why".to_owned());
+        reword(&mut page, &error(), "why".to_owned());
+        assert_eq!((length(&own), length(&page)), (3, error().to_string().len() as u64));
     }
 
     #[test]
