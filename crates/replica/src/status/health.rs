@@ -27,7 +27,7 @@ pub enum Health {
     },
     /// The node serves every session.
     Ready,
-    /// The node serves every session, but an operator must act soon.
+    /// The node serves, but an operator must act soon, or some sessions are unavailable.
     Degraded {
         /// The problem and its remedy.
         reason: String,

@@ -41,8 +41,8 @@ const fn histogram(name: &'static str, help: &'static str, values: Values) -> Me
 const METRICS: &[Metric] = &[
     gauge(
         "replica_health",
-        "1 for the current state of this node, else 0. `ready` and `degraded` serve every \
-         session. `GET /health` has the reason.",
+        "1 for the current state of this node, else 0. Balancers may use a node that is `ready` \
+         or `degraded`. `GET /health` has the reason.",
         By("state", |status| {
             ["starting", "unhealthy", "ready", "degraded", "draining"]
                 .map(|state| (state, f64::from(state == status.state)))
@@ -105,8 +105,7 @@ const METRICS: &[Metric] = &[
     counter(
         "replica_opens_total",
         "Sessions that requests asked for: a `hit` on this node, `fetched` from another node, \
-         `unknown`, `ended`, or `unavailable` (503) because a node that may have it does not \
-         answer.",
+         `unknown`, `ended`, or `unavailable` (503).",
         By("result", |status| {
             let meters = &status.meters;
             vec![

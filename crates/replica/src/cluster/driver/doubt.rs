@@ -84,7 +84,7 @@ impl Driver {
         self.holds_requests().then_some(if awaits_logs { Doubt::Logs } else { Doubt::FirstMember })
     }
 
-    // --- what raises and ends doubts ---
+    // --- what the membership task and the ticks report ---
 
     /// Records that this process runs again after a pause.
     pub(crate) fn handle_resumed(&self, now: Instant) {

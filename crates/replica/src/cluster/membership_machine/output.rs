@@ -29,7 +29,7 @@ pub(crate) enum Action {
 
     /// Replace the voter by an empty one in this group: `handle_voter`.
     StartVoter(RaftGroup),
-    /// Replace the voter by the founder of a new group: `handle_voter`, then `handle_new_group`.
+    /// Replace the voter by the founder of a new group: `handle_voter`, then `handle_founded`.
     FoundGroup(Box<NewGroup>),
     /// Stop the voter: `handle_voter`.
     StopVoter,
