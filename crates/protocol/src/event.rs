@@ -58,7 +58,7 @@ pub struct UserSession {
     pub created: Timestamp,
     /// When a request last used it, as far as the answering owner knows.
     pub last_access: Time,
-    /// The value of the attribute [`LABEL`](crate::LABEL).
+    /// The value of the attribute [`LABEL`](session::reserved::LABEL).
     pub label: Option<EncodedValue>,
 }
 

@@ -11,7 +11,7 @@ pub struct KeyRange {
     pub first: SessionKey,
     /// The highest key.
     pub last: SessionKey,
-    /// The value of the attribute [`NAMESPACE`](crate::NAMESPACE).
+    /// The value of the attribute [`NAMESPACE`](session::reserved::NAMESPACE).
     pub namespace: EncodedValue,
 }
 

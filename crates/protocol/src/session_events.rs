@@ -18,7 +18,7 @@ pub struct SessionEvent {
 pub struct SessionDetails {
     /// The signed-in user.
     pub user: Option<UserName>,
-    /// The value of the attribute [`NAMESPACE`](crate::NAMESPACE).
+    /// The value of the attribute [`NAMESPACE`](session::reserved::NAMESPACE).
     pub namespace: Option<EncodedValue>,
     /// True for the session of a refresh token.
     pub is_refresh_token: bool,

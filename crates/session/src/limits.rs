@@ -17,7 +17,7 @@ pub(crate) const CLOCK_ERROR_MS_MAX: u64 = 24 * 3_600_000;
 
 /// Attributes of a session. Removed ones stay as absent attributes, because copies with equal
 /// versions must be equal (I-DET). They count too, unless a new register goes to the
-/// [overflow](crate::OVERFLOW).
+/// [overflow](crate::reserved::OVERFLOW).
 pub const ATTRIBUTES_MAX: usize = 320;
 
 /// Size of a session in bytes, as counted by [`crate::Session::size_bytes`].
