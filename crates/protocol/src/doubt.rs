@@ -99,6 +99,7 @@ impl fmt::Display for Doubt {
                     if members == 2 { "the other member's" } else { "most members' clocks" };
                 write!(f, "this machine's clock is {seconds}.{tenths} s {how} {whose}")
             }
+            Self::CatchingUp { members: 0 } => f.write_str("catching up"),
             Self::CatchingUp { members: 1 } => f.write_str("catching up with 1 member"),
             Self::CatchingUp { members } => write!(f, "catching up with {members} members"),
             Self::Overloaded => f.write_str("too many requests wait for other nodes"),
