@@ -22,7 +22,7 @@ const NOTICED_BY: [(Rule, &str); Rule::OF_WHOLE_REPLICAS.len()] = [
     (Rule::LargerStays, "larger-stays"),
     (Rule::LargerOutbids, "larger-stays"),
     (Rule::IncarnationGivenUp, "outdated-entry"),
-    (Rule::FirstMemberWaits, "first-login"),
+    (Rule::FirstMemberWaits, "first-of-two"),
     (Rule::EndsSyncedFirst, "loss-after-logout"),
     (Rule::ViewsSyncedFirst, "loss-after-join"),
     (Rule::SetAsideAtStart, "last-log-lost"),

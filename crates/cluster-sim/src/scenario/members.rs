@@ -52,10 +52,20 @@ pub(super) fn end_beyond_a_cut(cluster: &Cluster) -> Result<()> {
 /// The three nodes of the README: a login in the first moment, then its node is killed.
 // Tests rule first-member-waits (G10).
 pub(super) fn first_login(cluster: &Cluster) -> Result<()> {
+    log_in_at_once_and_crash(cluster, 3)
+}
+
+/// The same with two nodes, of which one is the only member for much longer.
+// Tests rule first-member-waits (G10).
+pub(super) fn first_of_two(cluster: &Cluster) -> Result<()> {
+    log_in_at_once_and_crash(cluster, 2)
+}
+
+fn log_in_at_once_and_crash(cluster: &Cluster, nodes: usize) -> Result<()> {
     // Processes that start together also wait for a core.
     cluster.network.set_link(Link { jitter: SECOND / 100, ..Link::LAN });
-    cluster.set_seeds(0..3);
-    for node in shuffled(0..3) {
+    cluster.set_seeds(0..nodes);
+    for node in shuffled(0..nodes) {
         sleep(up_to(SECOND / 20));
         cluster.start(node)?;
     }

@@ -51,6 +51,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "retired-seed", run: members::retired_seed },
     Scenario { name: "end-beyond-cut", run: members::end_beyond_a_cut },
     Scenario { name: "first-login", run: members::first_login },
+    Scenario { name: "first-of-two", run: members::first_of_two },
     Scenario { name: "leader-drains", run: members::leader_drains },
     Scenario { name: "holder-gone", run: members::holder_never_returns },
     Scenario { name: "one-founder", run: merges::one_founder },
