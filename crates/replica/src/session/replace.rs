@@ -36,6 +36,7 @@ impl Session {
         }
         let generate = || repository.generate_id(new.user.as_ref());
         let id = new.promised_id.clone().unwrap_or_else(generate);
+        let key = id.key();
         let successor = self.successor_to_replace(new).await;
         if let Some(successor) = &successor
             && let Step::SignIn { starts_empty: false, .. } = new.step
@@ -44,27 +45,27 @@ impl Session {
         }
         let same_user = new.old.as_ref().filter(|old| old.has_same_user).map(|old| old.key);
         let replaces = successor.as_ref().map(|successor| successor.key).or(same_user);
-        let (header, receipt) = self.create(id.key(), new, replaces).await?;
+        let (header, receipt) = self.create(key, new, replaces).await?;
         if let Some(successor) = successor {
             repository.end_successor(successor).await;
         }
         let mut report = receipt.report;
-        match self.end_old(new, id.key(), header.created).await {
+        match self.end_old(new, key, header.created).await {
             Ok(ended) => report = ended.into_iter().fold(report, worst_report),
             Err(error) => {
                 // No client learns the id of the new session, so end it. The client keeps its old
                 // session, unless that was ended elsewhere, perhaps by a logout: a copy of it must
                 // not outlive the logout.
-                let _ = repository.end(id.key(), receipt.version, EndReason::Rotated).await;
+                let _ = repository.end(key, receipt.version, EndReason::Rotated).await;
                 return Err(error);
             }
         }
         if let Some((unknown, seen)) = self.unknown_to_replace(new) {
             let ended = repository.end(unknown, seen, EndReason::Rotated).await;
-            let ended = ended.inspect_err(|_| self.abandon(id.key(), receipt.version.clone()))?;
+            let ended = ended.inspect_err(|_| self.abandon(key, receipt.version.clone()))?;
             report = ended.into_iter().fold(report, worst_report);
         }
-        self.working().note_creation(&new.step, id, header, receipt.version);
+        self.working().note_creation(&new.step, key, id, header, receipt.version);
         Ok(report)
     }
 

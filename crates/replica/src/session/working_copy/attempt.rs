@@ -155,10 +155,11 @@ impl WorkingCopy {
         }
     }
 
-    /// Records that `step` has created the session `id`, replacing the previous one.
+    /// Records that `step` has created the session `id` with this `key`, replacing the previous one.
     pub(crate) fn note_creation(
         &mut self,
         step: &Step,
+        key: SessionKey,
         id: SessionId,
         header: SessionHeader,
         version: VersionVector,
@@ -169,7 +170,7 @@ impl WorkingCopy {
         }
         self.data.last_access = header.created.hlc.time();
         self.data.header = header;
-        self.found.presence = Presence::Exists { key: id.key(), id: Some(id) };
+        self.found.presence = Presence::Exists { key, id: Some(id) };
         self.found.doubt = None;
         self.found.context = version.clone();
         self.found.seen = version;

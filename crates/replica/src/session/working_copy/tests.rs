@@ -207,7 +207,7 @@ fn a_sign_out_during_a_sign_in_is_not_lost() {
     let Action::Create(new) = attempt.action else { panic!("a sign-in creates a session") };
     let header = SessionHeader { created, hard_deadline: Time(9), idle_ms: 5, user: new.user };
     let fresh = SessionId::from_random([2; 32]);
-    working.note_creation(&new.step, fresh.clone(), header, created.into());
+    working.note_creation(&new.step, fresh.key(), fresh.clone(), header, created.into());
     let next = working.take_attempt().unwrap().unwrap();
     assert!(matches!(next.action, Action::End { key, .. } if key == fresh.key()));
 }
@@ -277,7 +277,8 @@ fn other_devices_are_signed_out_although_the_request_fails_after_its_own_sign_ou
 fn reply_after_sign_in(error: Option<&CommitError>, plan: fn(&mut WorkingCopy)) -> Reply {
     let mut working = opened();
     let header = SessionHeader { user: Some(user("ada")), ..stored().header };
-    working.note_creation(&Step::Keep, SessionId::from_random([2; 32]), header, stored().version);
+    let id = SessionId::from_random([2; 32]);
+    working.note_creation(&Step::Keep, id.key(), id, header, stored().version);
     plan(&mut working);
     working.note_answer(error);
     working.take_reply(error, Carrier::Cookies, Time(1))
