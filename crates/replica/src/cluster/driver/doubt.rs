@@ -49,6 +49,7 @@ impl Driver {
     }
 
     /// The likely cause of a failure that came without one, as that of a commit does.
+    #[cfg(feature = "axum")]
     pub(crate) fn likely_doubt(&self) -> Option<Doubt> {
         self.doubt().or_else(|| self.shard_doubt())
     }
