@@ -101,7 +101,7 @@ fn a_node_that_does_not_vote_accepts_commands_too() {
 }
 
 /// A node that hung or was cut off for a few seconds is removed, and returns automatically. In
-/// between it is no member for a fraction of a second.
+/// between it is not a member for a fraction of a second.
 #[test]
 fn a_node_that_is_removed_while_it_runs_serves_until_it_returns() {
     let cluster = Cluster::start(&program(), 3).unwrap();

@@ -87,7 +87,7 @@ impl Memory {
         }
     }
 
-    /// The process is no member any more.
+    /// The process has lost its membership.
     pub(crate) fn forget(&mut self, peer: Incarnation) {
         self.peers.remove(&peer);
     }

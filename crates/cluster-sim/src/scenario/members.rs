@@ -55,7 +55,7 @@ pub(super) fn first_login(cluster: &Cluster) -> Result<()> {
     log_in_at_once_and_crash(cluster, 3)
 }
 
-/// The same with two nodes, of which one is the only member for much longer.
+/// The same with two nodes. The first to join then stays the only member for much longer.
 // Tests rule first-member-waits (G10).
 pub(super) fn first_of_two(cluster: &Cluster) -> Result<()> {
     log_in_at_once_and_crash(cluster, 2)

@@ -61,7 +61,7 @@ pub(crate) struct ViewChange {
 }
 
 impl Cluster {
-    /// The cluster of a process that is no member yet.
+    /// The cluster of a process that is not yet a member.
     pub(crate) fn before_join(options: &Options) -> Self {
         let nobody = View::fixed([], Copies::All);
         Self { is_member: false, ..Self::new(options, &nobody, false, Time(0)) }

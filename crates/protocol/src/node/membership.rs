@@ -95,7 +95,7 @@ impl Node {
         self.events.push_back(Event::Removed);
     }
 
-    /// This process will not join again. If it is no member, its waiting requests fail.
+    /// This process will not join again. If it is not a member, its waiting requests fail.
     pub fn abandon_requests(&mut self) {
         if !self.is_member() {
             self.expire_requests(Time(u64::MAX));
@@ -111,7 +111,7 @@ impl Node {
         self.doubts.expired_absent(&self.cluster, now)
     }
 
-    /// All that time does to a process that is no member.
+    /// The tick of a process that is not a member: its overdue requests fail.
     // Rule requests-outlast-removal (V15).
     pub(super) fn expire_requests(&mut self, now: Time) {
         let answers = self.take_overdue_requests(now);

@@ -118,7 +118,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// Creates the shard of a process that is no member yet.
+    /// Creates the shard of a process that is not yet a member.
     #[must_use]
     pub fn before_join(options: Options) -> Self {
         let (first_slot, slots) = options.slots();

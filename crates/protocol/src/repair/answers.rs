@@ -55,8 +55,8 @@ impl Supplier {
     }
 }
 
-/// Compares the root of `peer` with the slots that it owns and of which this node has data, as an
-/// owner or as an earlier owner that has not dropped it yet.
+/// Compares the root of `peer` with this node's data in the slots that `peer` owns. This node may
+/// have that data as an owner, or as an earlier owner that has not dropped it yet.
 pub(crate) fn answer_root(
     cluster: &Cluster,
     store: &Store,

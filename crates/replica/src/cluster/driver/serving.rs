@@ -29,7 +29,7 @@ impl Driver {
         self.standing.borrow().has_served
     }
 
-    /// Lets requests wait as if this process were no member yet, or lets them in. Without effect
+    /// Lets requests wait as if this process were not yet a member, or lets them in. Without effect
     /// once it has served.
     // Rules first-member-waits (G10), unrestored-is-not-absent (J7).
     pub(crate) fn hold_requests(&self, holds: bool) {
