@@ -63,6 +63,8 @@ pub(crate) struct AttackCounters {
     pub(crate) sent: AtomicU64,
     pub(crate) links: AtomicU64,
     pub(crate) links_closed_by_node: AtomicU64,
+    /// Those of them on which the node had heard nothing for seconds.
+    pub(crate) links_closed_as_silent: AtomicU64,
     /// Frames received from the node.
     pub(crate) received: AtomicU64,
 }
@@ -230,7 +232,12 @@ impl Attacker {
         let on_lanes = self.attack.filter(|attack| !bypasses_lanes(*attack));
         loop {
             tokio::select! {
-                _ = control.closed() => return true,
+                reason = control.closed() => {
+                    if reason.to_string().contains("does not answer") {
+                        increment(&self.counters.links_closed_as_silent);
+                    }
+                    return true;
+                }
                 () = sleep_until(self.until) => return false,
                 is_closed_by_node = &mut outside_lanes => return is_closed_by_node,
                 _ = heartbeat.tick() => {

@@ -49,7 +49,7 @@ const COUNTED_DIVISOR: u64 = 4;
 /// Attacks over a lossy network last this many times longer, because each new link takes longer.
 const LOSSY_FACTOR: u32 = 3;
 
-/// An attack is repeated if a removal of the attacker has spoilt it, up to this many attempts.
+/// An attack is repeated if the removal or silence of the attacker has spoilt it, up to this many attempts.
 const ATTEMPTS_MAX: usize = 3;
 
 /// Longest time until all nodes know a revoked certificate.
@@ -157,7 +157,8 @@ impl<'r> Attacker<'r> {
         Ok(())
     }
 
-    /// Nodes rightly remove an attacker whose links are down too often, and then ignore its messages.
+    /// Nodes rightly close a link that has lost all datagrams for seconds. They remove an attacker
+    /// whose links are down too often, and then ignore its messages.
     fn attack_as_member(
         &mut self,
         test: &mut LoadTest<'_>,
@@ -172,11 +173,11 @@ impl<'r> Attacker<'r> {
                 return Ok(());
             }
         }
-        bail!("{name}: the attacker was removed in each of {ATTEMPTS_MAX} attempts")
+        bail!("{name}: the attacker was removed or silent in each of {ATTEMPTS_MAX} attempts")
     }
 
     /// Attacks nodes in one way, and checks the counters of both ends. Returns false if they are
-    /// wrong and the attacker was removed.
+    /// wrong, and the attacker was removed or has been silent for seconds.
     fn attack(
         &self,
         test: &mut LoadTest<'_>,
@@ -207,7 +208,9 @@ impl<'r> Attacker<'r> {
             let result =
                 format!("{name} at {}: {counters:?}, {counter} +{counted}", node_name(*node));
             let checked = check_counters(counters, counted, counter, attack);
-            if checked.is_err() && is_removed {
+            let was_silent = counters.links_closed_as_silent.load(Ordering::Relaxed) > 0;
+            if checked.is_err() && (is_removed || was_silent) {
+                test.note(result);
                 return Ok(false);
             }
             checked.with_context(|| result.clone())?;
@@ -420,7 +423,7 @@ fn check_counters(
     counter: &str,
     attack: Option<Attack>,
 ) -> Result<()> {
-    let AttackCounters { sent, links, links_closed_by_node, received } = counters;
+    let AttackCounters { sent, links, links_closed_by_node, received, .. } = counters;
     let [sent, links, closed, received] =
         [sent, links, links_closed_by_node, received].map(|count| count.load(Ordering::Relaxed));
     ensure!(links > 0 && counted > 0, "the attack had no effect");

@@ -31,6 +31,10 @@ pub(crate) const FIRST_JOIN_TIMEOUT: Duration = Duration::from_secs(15);
 /// own limit, `replication.ack_timeout`. For a forwarded commit, this timeout covers both waits.
 pub const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// How long a host gets to say that the port of a silent peer is closed. The probe looks for that
+/// answer after 250 ms. While commits wait for the peer, the next check follows.
+pub(crate) const PORT_CHECK_TIMEOUT: Duration = Duration::from_millis(400);
+
 /// A request counts as a use of its session each time that it has run for this long. The handler
 /// has had time to call [`Session::do_not_prolong`](crate::Session::do_not_prolong).
 #[cfg(feature = "axum")]
@@ -69,6 +73,10 @@ pub const FLUSH_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How often a stopping node checks whether the other nodes have all writes.
 pub(crate) const FLUSH_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// How long a stopping node waits for a member that was reachable a moment ago. Its link may be
+/// being replaced, which takes a few round trips.
+pub(crate) const FLUSH_RECONNECT_WAIT: Duration = Duration::from_secs(1);
 
 /// How long a clean close of the connections may take.
 pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);

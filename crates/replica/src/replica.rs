@@ -24,7 +24,8 @@ use crate::cluster::peers::name_in_use;
 use crate::config::{Config, CookieSection};
 use crate::error::StopError;
 use crate::limits::{
-    CLOSE_TIMEOUT, FLUSH_POLL_INTERVAL, FLUSH_REPORT_INTERVAL, FLUSH_TIMEOUT, NAME_INTERVAL,
+    CLOSE_TIMEOUT, FLUSH_POLL_INTERVAL, FLUSH_RECONNECT_WAIT, FLUSH_REPORT_INTERVAL, FLUSH_TIMEOUT,
+    NAME_INTERVAL,
 };
 use crate::persistence::LogThread;
 use crate::read_mostly::ReadMostly;
@@ -219,22 +220,26 @@ impl Replica {
         let until = Instant::now() + FLUSH_TIMEOUT;
         let mut polls = tokio::time::interval(FLUSH_POLL_INTERVAL);
         let mut report = Instant::now() + FLUSH_REPORT_INTERVAL;
+        let mut reconnects_until = Instant::now();
         loop {
             polls.tick().await;
-            let backlog = self.shared.backlog();
-            if backlog.sessions == 0 && backlog.slots == 0 {
-                if backlog.unreachable > 0 {
-                    let peers = backlog.unreachable;
-                    tracing::info!(
-                        "{peers} members do not answer and will miss this node's writes"
-                    );
+            let Backlog { sessions, slots, unreachable } = self.shared.backlog();
+            if sessions == 0 && slots == 0 {
+                if unreachable == 0 {
+                    return Ok(());
                 }
+                if Instant::now() < reconnects_until {
+                    continue;
+                }
+                tracing::info!(
+                    "{unreachable} members do not answer and will miss this node's writes"
+                );
                 return Ok(());
             }
-            let Backlog { sessions, slots, .. } = backlog;
             if Instant::now() >= until {
                 return Err(StopError::NotFlushed { sessions, slots });
             }
+            reconnects_until = until.min(Instant::now() + FLUSH_RECONNECT_WAIT);
             if Instant::now() >= report {
                 report += FLUSH_REPORT_INTERVAL;
                 tracing::warn!("still stopping: others lack {sessions} sessions and {slots} slots");

@@ -40,7 +40,7 @@ pub enum Event {
 /// Why a link ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DownReason {
-    /// The peer was silent for the idle timeout.
+    /// The peer was silent for the idle timeout, or for seconds on the data connection alone.
     Silent,
     /// The peer was restarted and does not know the connection any more.
     Restarted,

@@ -116,6 +116,14 @@ pub(crate) const PROBE_TIMEOUT_FRACTION: f64 = 1.0 / 3.0;
 /// How often the result of a probe is checked.
 pub(crate) const PROBE_INTERVAL: Duration = Duration::from_millis(5);
 
+/// Shortest time between two pings of a stalled connection. It is a little shorter than the time
+/// between two heartbeats, which may be late by a tick.
+pub(crate) const STALL_CHECK_INTERVAL: Duration = Duration::from_millis(400);
+
+/// A link is replaced if only its data connection gets no answer for this long. With heartbeats
+/// that is seven pings, which a lossy path hardly loses in a row.
+pub(crate) const DATA_STALL_MAX: Duration = Duration::from_secs(4);
+
 /// Initial estimate of the round trip time. Losing the first packet costs a small multiple of it.
 /// With less, a handshake repeats its packets faster than a link of 128 kbit/s carries them.
 pub(crate) const INITIAL_RTT: Duration = Duration::from_millis(100);

@@ -4,6 +4,7 @@ pub(crate) mod attempt;
 pub(crate) mod inbox;
 pub(crate) mod lane;
 pub(crate) mod pair;
+pub(crate) mod stall;
 pub(crate) mod stream_header;
 
 use std::net::SocketAddr;
@@ -12,7 +13,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use quinn::{Connection, RecvStream, SendStream, VarInt};
+use parking_lot::Mutex;
+use quinn::{Connection, RecvStream, SendStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{interval, sleep_until, timeout, timeout_at};
@@ -22,11 +24,12 @@ use crate::endpoint::Shared;
 use crate::error::SendError;
 use crate::event::{DownReason, Event, FrameViolation, reason_bytes};
 use crate::frame::Encoder;
-use crate::limits::{CONNECTION_WINDOW_BYTES, Limits, PROBE_INTERVAL};
+use crate::limits::{Limits, PROBE_INTERVAL};
 use crate::link::attempt::Candidate;
 use crate::link::inbox::{LaneInbox, LinkInbox};
 use crate::link::lane::{Lane, LaneQueue, ReadEnd};
 use crate::link::pair::Peer;
+use crate::link::stall::StallWatch;
 use crate::tls::revocation::Revocations;
 use crate::{random, tls};
 
@@ -42,6 +45,7 @@ pub(crate) struct Link {
     control: Connection,
     data: Connection,
     queues: [Arc<LaneQueue>; 3],
+    stalls: Mutex<StallWatch>,
     end: watch::Sender<Option<LinkEnd>>,
     /// True once received frames of this link must be dropped.
     is_cut: Arc<AtomicBool>,
@@ -68,12 +72,17 @@ impl Link {
             control: control.connection.clone(),
             data: data.connection.clone(),
             queues: Lane::ALL.map(queue),
+            stalls: Mutex::new(StallWatch::new(Instant::now())),
             end: watch::Sender::new(None),
             is_cut: Arc::default(),
         }
     }
 
     pub(crate) fn send(&self, lane: Lane, frame: &[u8]) -> Result<(), SendError> {
+        // Heartbeats and probes set the pace, so that an idle link needs no timer.
+        if lane == Lane::Control && !self.stalls.lock().check(&self.control, &self.data) {
+            self.end(DownReason::Silent, None);
+        }
         self.queues[lane.index()].push(frame)
     }
 
@@ -111,11 +120,7 @@ impl Link {
     pub(crate) async fn probe(&self, limit: Duration) -> bool {
         let received = || self.control.stats().udp_rx.datagrams;
         let before = received();
-        // quinn has no ping. Growing the window by a byte sends a frame that the peer must
-        // acknowledge; shrinking it again sends nothing.
-        for bytes in [CONNECTION_WINDOW_BYTES + 1, CONNECTION_WINDOW_BYTES] {
-            self.control.set_receive_window(VarInt::from_u32(bytes));
-        }
+        stall::ping(&self.control);
         let answer = async {
             let mut polls = interval(PROBE_INTERVAL);
             while received() == before && self.control.close_reason().is_none() {

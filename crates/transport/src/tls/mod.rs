@@ -17,7 +17,6 @@ pub(crate) mod subject;
 
 use std::sync::Arc;
 
-use quinn::congestion::CubicConfig;
 use quinn::crypto::rustls::{HandshakeData, QuicClientConfig, QuicServerConfig};
 use quinn::{
     AckFrequencyConfig, ClientConfig, Connection, IdleTimeout, MtuDiscoveryConfig, ServerConfig,
@@ -36,10 +35,11 @@ use crate::endpoint::identify::AnyNode;
 use crate::error::TlsErrorKind;
 use crate::limits::{
     ACK_DELAY_MAX, CONNECTION_WINDOW_BYTES, DATAGRAM_BYTES_MAX, INCOMING_BYTES_MAX,
-    INCOMING_BYTES_TOTAL_MAX, INCOMING_MAX, INITIAL_RTT, INITIAL_WINDOW_BYTES,
-    LOST_AFTER_ROUND_TRIPS, Limits, MTU_SEARCH_INTERVAL, REORDERED_PACKETS_MAX,
-    STREAM_WINDOW_BYTES, STREAMS_MAX, UNACKNOWLEDGED_PACKETS_MAX,
+    INCOMING_BYTES_TOTAL_MAX, INCOMING_MAX, INITIAL_RTT, LOST_AFTER_ROUND_TRIPS, Limits,
+    MTU_SEARCH_INTERVAL, REORDERED_PACKETS_MAX, STREAM_WINDOW_BYTES, STREAMS_MAX,
+    UNACKNOWLEDGED_PACKETS_MAX,
 };
+use crate::link::stall::WindowFactory;
 use crate::name::{ClusterName, NodeName};
 use crate::tls::credentials::{Credentials, provider};
 use crate::tls::identity::{Holder, Identity, OperatorIdentity};
@@ -191,8 +191,6 @@ fn transport(limits: &Limits) -> Result<Arc<TransportConfig>, TlsErrorKind> {
         .max_ack_delay(Some(ACK_DELAY_MAX));
     let mut mtu = MtuDiscoveryConfig::default();
     mtu.upper_bound(DATAGRAM_BYTES_MAX).interval(MTU_SEARCH_INTERVAL);
-    let mut congestion = CubicConfig::default();
-    congestion.initial_window(INITIAL_WINDOW_BYTES);
     let mut config = TransportConfig::default();
     config
         .max_concurrent_bidi_streams(VarInt::from_u32(0))
@@ -207,7 +205,7 @@ fn transport(limits: &Limits) -> Result<Arc<TransportConfig>, TlsErrorKind> {
         .packet_threshold(REORDERED_PACKETS_MAX)
         .time_threshold(LOST_AFTER_ROUND_TRIPS)
         .mtu_discovery_config(Some(mtu))
-        .congestion_controller_factory(Arc::new(congestion))
+        .congestion_controller_factory(Arc::new(WindowFactory))
         .initial_rtt(INITIAL_RTT);
     Ok(Arc::new(config))
 }
@@ -242,6 +240,7 @@ mod tests {
 
     use super::issue::{Ca, Validity};
     use super::*;
+    use crate::limits::INITIAL_WINDOW_BYTES;
 
     #[tokio::test]
     async fn bound_initial_window_bytes() {
