@@ -381,6 +381,8 @@ impl AttackContext {
             | Message::Fetched { .. }
             | Message::FetchedRange { .. }
             | Message::Forwarded { .. }
+            | Message::Confirm { .. }
+            | Message::Confirmed { .. }
             | Message::Same { .. }
             | Message::Digests { .. }
             | Message::List { .. }

@@ -158,6 +158,11 @@ pub const RETRIES_PER_SECOND: u64 = 10;
 /// Retries that can be saved up.
 pub const RETRIES_SAVED_MAX: u64 = 100;
 
+/// From this round trip on, in milliseconds, backups acknowledge forwarded edits straight to the node
+/// that forwarded them (rule F3). That saves half a round trip, and costs two messages for each
+/// backup. Busy nodes of one data centre measure a few milliseconds, and lack the processor time.
+pub const DIRECT_ACK_ROUND_TRIP_MS_MIN: u64 = 10;
+
 /// Forwarded edits without an answer are overdue after this many milliseconds. Their executor
 /// recognises a repetition by its number (rule F1).
 pub const FORWARD_RETRY_MS: u64 = 300;

@@ -10,6 +10,8 @@
 //! node ◄ FetchedRange ─ owner
 //! node ─── Forward ───► owner          edits of a node that may not stamp them
 //! node ◄─ Forwarded ─── owner
+//! owner ─── Confirm ──► backup         behind the batch with these edits, if the node is distant
+//! node ◄─ Confirmed ─── backup
 //!
 //! owner ──── Root ────► owner          repair: the left side catches up with the right
 //! owner ◄ Same|Digests─ owner
@@ -28,10 +30,10 @@ use session::{
 };
 
 use crate::ack::Ack;
-use crate::event::CommitOutcome;
+use crate::event::{CommitOutcome, CommitReceipt};
 use crate::range::KeyRange;
 use crate::store::Digest;
-use crate::wire_version::{KEYS_VERSION, WIRE_VERSION_MIN};
+use crate::wire_version::{DIRECT_ACK_VERSION, KEYS_VERSION, WIRE_VERSION_MIN};
 
 /// The queue of a connection that a message takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -217,6 +219,27 @@ pub enum Message {
         /// The first session that did not fit.
         next: Option<SessionKey>,
     },
+    /// Asks an owner that has a forwarded commit to send `Confirmed` to the node that forwarded it.
+    /// Needs wire version 6.
+    Confirm {
+        /// The node that forwarded the commit.
+        requester: Incarnation,
+        /// Number of its request.
+        request: u64,
+        /// The session.
+        key: SessionKey,
+        /// The outcome of the commit once enough owners have it.
+        receipt: CommitReceipt,
+    },
+    /// The sender has a commit that the receiver has forwarded.
+    Confirmed {
+        /// The node that has executed the commit.
+        coordinator: Incarnation,
+        /// Number of the request.
+        request: u64,
+        /// The outcome, once as many owners have sent it as its report says.
+        receipt: CommitReceipt,
+    },
 }
 
 impl Message {
@@ -226,6 +249,8 @@ impl Message {
     pub const fn version_min(&self) -> u8 {
         if matches!(self, Self::FetchRange { .. } | Self::FetchedRange { .. }) {
             KEYS_VERSION
+        } else if matches!(self, Self::Confirm { .. } | Self::Confirmed { .. }) {
+            DIRECT_ACK_VERSION
         } else {
             WIRE_VERSION_MIN
         }
@@ -247,6 +272,8 @@ impl Message {
             | Self::Fetched { .. }
             | Self::FetchedRange { .. }
             | Self::Forwarded { .. }
+            | Self::Confirm { .. }
+            | Self::Confirmed { .. }
             | Self::Same { .. }
             | Self::Digests { .. }
             | Self::List { .. }

@@ -163,6 +163,8 @@ impl Unsynced {
                 | Message::FetchRange { .. }
                 | Message::FetchedRange { .. }
                 | Message::Forward { .. }
+                | Message::Confirm { .. }
+                | Message::Confirmed { .. }
                 | Message::Root { .. }
                 | Message::Same { .. }
                 | Message::Digests { .. }

@@ -13,3 +13,6 @@ pub const KEYS_VERSION: u8 = 5;
 
 /// The first wire version for clusters that merge.
 pub(crate) const MERGE_VERSION: u8 = 5;
+
+/// The first wire version in which backups acknowledge to the node that forwarded a commit.
+pub(crate) const DIRECT_ACK_VERSION: u8 = 6;

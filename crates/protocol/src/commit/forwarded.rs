@@ -38,6 +38,8 @@ pub(crate) struct OutgoingCommit {
     tries: u32,
     /// Processes that refused because they may not stamp, and when each may be asked again.
     refused: BTreeMap<Incarnation, Time>,
+    /// The backups that have the commit, by their own word (rule F3).
+    pub(crate) confirmed_by: BTreeSet<Incarnation>,
 }
 
 impl OutgoingCommit {
@@ -179,6 +181,7 @@ impl ForwardedCommits {
             sent: Time(0),
             tries: 0,
             refused: BTreeMap::new(),
+            confirmed_by: BTreeSet::new(),
         };
         self.outgoing.insert(self.next, outgoing);
         Some(self.next)
@@ -199,6 +202,11 @@ impl ForwardedCommits {
     /// True if edits were sent to that process, which has not answered.
     pub(crate) fn awaits(&self, target: Incarnation) -> bool {
         self.outgoing.values().any(|outgoing| outgoing.target == Some(target))
+    }
+
+    /// The process that has each commit, and since when.
+    pub(crate) fn targets(&self) -> impl Iterator<Item = (Incarnation, Time)> + '_ {
+        self.outgoing.values().filter_map(|outgoing| Some((outgoing.target?, outgoing.first_sent)))
     }
 
     pub(crate) fn has_outgoing(&self) -> bool {

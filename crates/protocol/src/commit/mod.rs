@@ -21,7 +21,7 @@ use crate::outbox::Outbox;
 pub(crate) use coordinator::{coordinator, next_coordinator};
 pub(crate) use end::{UnprovenEnds, ends_without_copy, is_logout};
 pub(crate) use forwarded::{ForwardState, ForwardedCommits};
-pub(crate) use pending::{PendingCommit, PendingCommits, Requester, Target};
+pub(crate) use pending::{Displaced, PendingCommit, PendingCommits, Requester, Target};
 pub(crate) use quorum::Quorum;
 pub(crate) use required::{lacks_other_owner, required_level};
 

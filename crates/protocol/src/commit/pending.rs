@@ -105,6 +105,14 @@ impl PendingCommit {
     }
 }
 
+/// A session whose end a sign-in waits for.
+#[derive(Clone, Copy, Hash)]
+pub(crate) struct Displaced {
+    pub(crate) key: SessionKey,
+    /// The latest epoch in which an owner has acknowledged its end.
+    pub(crate) ack_epoch: u64,
+}
+
 /// The pending commits of one shard: at most [`PENDING_COMMITS_MAX`]. A commit leaves when it
 /// reaches its level, at its deadline, or when no other owner can acknowledge it.
 #[derive(Clone, Hash)]
@@ -112,7 +120,7 @@ pub(crate) struct PendingCommits {
     by_key: BTreeMap<SessionKey, SmallVec<[PendingCommit; 1]>>,
     /// New sessions with the session that each has displaced, while that end is on its way to an
     /// owner. Their commits wait for it, whatever their level (rule D9).
-    displaced: BTreeMap<SessionKey, SessionKey>,
+    displaced: BTreeMap<SessionKey, Displaced>,
     count: usize,
     rules: Rules,
 }
@@ -141,7 +149,7 @@ impl PendingCommits {
 
     /// The commit that creates `key` is going to wait for the end of `displaced` too.
     pub(crate) fn hold(&mut self, key: SessionKey, displaced: SessionKey) {
-        self.displaced.insert(key, displaced);
+        self.displaced.insert(key, Displaced { key: displaced, ack_epoch: 0 });
     }
 
     /// Stops waiting for the displaced sessions that `is_awaited` rejects. Returns the commits that
@@ -149,7 +157,7 @@ impl PendingCommits {
     pub(crate) fn release(
         &mut self,
         quorum: Quorum<'_>,
-        is_awaited: impl Fn(SessionKey) -> bool,
+        is_awaited: impl Fn(Displaced) -> bool,
     ) -> Answers {
         let mut released = Vec::new();
         self.displaced.retain(|key, displaced| {
@@ -160,6 +168,11 @@ impl PendingCommits {
             waits
         });
         released.into_iter().flat_map(|key| self.resolve(key, quorum, |_| false)).collect()
+    }
+
+    /// True if the commit that creates `key` waits for the end of a displaced session.
+    pub(crate) fn is_held(&self, key: SessionKey) -> bool {
+        self.displaced.contains_key(&key)
     }
 
     /// True if a commit waits for the end of a displaced session.
@@ -177,6 +190,9 @@ impl PendingCommits {
         version: Option<&VersionVector>,
         quorum: Quorum<'_>,
     ) -> Answers {
+        for displaced in self.displaced.values_mut().filter(|it| it.key == key) {
+            displaced.ack_epoch = displaced.ack_epoch.max(epoch);
+        }
         let distinct = !self.rules.off(Rule::DistinctAcks);
         // The closure only records the acknowledgement; `resolve` then checks the level.
         self.resolve(key, quorum, |pending_commit| {
@@ -289,9 +305,9 @@ impl PendingCommits {
         }
     }
 
-    /// Sessions with pending commits.
+    /// Sessions whose acknowledgements a commit waits for.
     pub(crate) fn keys(&self) -> Vec<SessionKey> {
-        self.by_key.keys().copied().collect()
+        self.by_key.keys().copied().chain(self.displaced.values().map(|it| it.key)).collect()
     }
 
     pub(crate) const fn len(&self) -> usize {

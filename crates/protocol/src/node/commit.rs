@@ -366,6 +366,7 @@ impl Node {
         if let Some((requester, outcome)) = self.pending_commits.add(key, pending_commit, quorum) {
             return self.answer(requester, outcome);
         }
+        self.ask_to_confirm(requester, commit, now);
         self.answer_hopeless(key, now);
     }
 

@@ -16,6 +16,22 @@ use crate::violation::Violation;
 pub(super) const PROBE: u64 = 0;
 
 impl Node {
+    /// The owners that have a forwarded commit and have stopped answering, once for each commit.
+    // Rule ended-executor (F4).
+    pub fn silent_coordinators(&self, now: Time) -> impl Iterator<Item = Incarnation> + '_ {
+        self.forwarded_commits.targets().filter_map(move |(target, sent)| {
+            let since = self.cluster.last_received(target).map_or(sent, |last| last.max(sent));
+            (now.since(since) >= self.outbox.peer(target)?.stalled_ms()).then_some(target)
+        })
+    }
+
+    /// The process of `peer` has certainly ended, so it cannot tell the outcome of its commits.
+    // Rule ended-executor (F4).
+    pub fn handle_ended(&mut self, peer: Incarnation) {
+        let answers = self.forwarded_commits.give_up(|outgoing| outgoing.target == Some(peer));
+        self.events.extend(answers);
+    }
+
     /// Has another owner execute the commit.
     pub(super) fn forward(&mut self, ticket: Ticket, commit: Commit, deadline: Time, now: Time) {
         let is_list = commit.lifecycle == Lifecycle::List;
@@ -191,7 +207,7 @@ impl Node {
         }
     }
 
-    fn finish_forward(&mut self, number: u64, outcome: CommitOutcome) {
+    pub(super) fn finish_forward(&mut self, number: u64, outcome: CommitOutcome) {
         if let Some(outgoing) = self.forwarded_commits.remove(number) {
             self.answer(Requester::Local(outgoing.ticket), outcome);
         }

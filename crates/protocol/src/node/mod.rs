@@ -9,11 +9,12 @@
 //! read        opens and ranges              repair     comparisons
 //! commit      edits and ends                users      lists, sign-outs and limits of a user
 //! forward     commits at another owner      evict      memory that runs short
-//! log         sessions from the disk
+//! log         sessions from the disk        confirm    backups answer the forwarding node
 //! ```
 
 mod apply;
 mod commit;
+mod confirm;
 mod evict;
 mod forward;
 mod handoff;
@@ -285,6 +286,15 @@ impl Node {
         self.outbox.peer(peer).is_some_and(|outbox| outbox.may_lack(key))
     }
 
+    /// True if a batch takes the session to every other member now. What this node sends later
+    /// arrives after it.
+    #[must_use]
+    pub fn is_on_its_way_to_all(&self, key: SessionKey) -> bool {
+        let mut outboxes = self.outbox.iter().peekable();
+        outboxes.peek().is_some()
+            && outboxes.all(|(_, outbox)| outbox.version_in_flight(key).is_some())
+    }
+
     /// The store, for logs and checkers that take its changes.
     pub fn store_mut(&mut self) -> &mut Store {
         &mut self.store
@@ -376,6 +386,14 @@ impl Node {
             }
             Message::Forwarded { request, outcome } => {
                 self.handle_forwarded(from, request, outcome, now);
+            }
+            Message::Confirm { requester, request, key, receipt } => {
+                if self.can_confirm(epoch, key, &receipt) {
+                    self.confirm(from, requester, request, receipt);
+                }
+            }
+            Message::Confirmed { coordinator, request, receipt } => {
+                self.handle_confirmed(from, coordinator, request, receipt);
             }
             Message::Root { round, root } => self.handle_root(from, epoch, round, root, now),
             Message::Same { round } => self.handle_same(from, epoch, round, now),

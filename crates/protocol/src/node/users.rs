@@ -5,7 +5,7 @@ use session::{
 };
 
 use super::Node;
-use crate::commit::{Quorum, Requester, Target};
+use crate::commit::{Displaced, Quorum, Requester, Target};
 use crate::event::CommitOutcome;
 use crate::message::Commit;
 use crate::read::{PendingRead, Purpose};
@@ -137,9 +137,12 @@ impl Node {
             let peer = self.outbox.peer(owner).filter(|peer| peer.can_acknowledge(displaced));
             peer.is_some_and(|peer| !peer.is_stalled(last_received, now))
         };
-        let is_awaited = |displaced: SessionKey| {
-            let mut owners = self.cluster.placement.owners(displaced.slot());
-            self.cluster.is_member() && owners.any(|owner| may_acknowledge(owner, displaced))
+        let is_awaited = |Displaced { key, ack_epoch }| {
+            let mut owners = self.cluster.placement.owners(key.slot());
+            // Rule ack-after-adopting (V2): a later view may have owners that lack the end.
+            let is_behind = ack_epoch > self.cluster.view.epoch;
+            self.cluster.is_member()
+                && (is_behind || owners.any(|owner| may_acknowledge(owner, key)))
         };
         let quorum = Quorum::of(&self.cluster);
         let done = self.pending_commits.release(quorum, is_awaited);

@@ -45,7 +45,8 @@ impl Knowledge<'_> {
     /// Tells whether a read must wait for the writers of missing changes. A writer that has not
     /// answered may have writes that it has not sent yet, or may be an owner in a later view. The
     /// read waits for it, unless no such writer becomes reachable. It also waits for the view in
-    /// which an unknown writer may have joined.
+    /// which an unknown writer may have joined, and for a writer that was just removed: if it runs,
+    /// it joins again at once.
     // Rules report-lost-writes (K3), confirm-absence (N1).
     pub(super) fn await_writers(
         &self,
@@ -56,6 +57,14 @@ impl Knowledge<'_> {
         let may_have_joined =
             |(incarnation, hlc)| self.cluster.may_have_joined(incarnation, hlc, now);
         if missing.iter().any(may_have_joined) || self.doubts.awaits_companions(self.cluster, now) {
+            return Some(None);
+        }
+        let is_absent = |writer: Incarnation| {
+            self.cluster.view.absent.iter().any(|member| member.incarnation == writer.process())
+        };
+        if missing.iter().any(|(writer, _)| is_absent(writer))
+            && !self.has_waited_for_reconnect(read, now)
+        {
             return Some(None);
         }
         let may_have = |incarnation: &Incarnation| {

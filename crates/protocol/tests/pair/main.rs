@@ -9,6 +9,7 @@ mod clocks;
 mod commits;
 mod crashes;
 mod deltas;
+mod direct_acks;
 mod endings;
 mod floods;
 mod hostile;

@@ -92,6 +92,25 @@ fn bound_return_within_ms() {
     assert!(matches!(net.open(0, key, Some(seen)), OpenOutcome::Session { .. }));
 }
 
+/// Tests rule report-lost-writes (K3): one cut link gets a member removed, and it joins again at
+/// once. A read in between neither fails nor lacks the write that only this member has.
+#[test]
+fn a_read_waits_for_a_writer_that_was_just_removed() {
+    for owners in [&[0][..], &[0, 1]] {
+        let (mut net, key) = Net::owned_by(3, u16::try_from(owners.len()).unwrap(), owners);
+        net.lose_replication_from(0);
+        let seen = net.write(0, key, "nobody else has it").version;
+        net.remove(net.incarnation(0));
+        net.lose_nothing();
+        let ticket = net.ask_open(2, key, Some(seen.clone()));
+        net.run_ms(RECONNECT_GRACE_MS / 2);
+        net.rejoin(0);
+        let opened = net.opened(2, ticket);
+        let OpenOutcome::Session { session, lost } = opened else { panic!("{opened:?}") };
+        assert!(session.version.covers_all(&seen) && lost.is_empty(), "{owners:?}");
+    }
+}
+
 /// Tests rule wait-for-absent (V13): a restart shows that the previous process has crashed, so its
 /// data is lost.
 #[test]

@@ -4,7 +4,7 @@ use protocol::limits::{PENDING_READS_MAX, RECONNECT_GRACE_MS, TICK_MS};
 use protocol::{Ack, Commit, CommitOutcome, Doubt, Message, OpenOutcome, Ticket};
 use session::{HybridTime, Incarnation, Timestamp, VersionToken, VersionVector};
 
-use crate::support::{LIFE_MS, Net, is_replication, key, set};
+use crate::support::{LIFE_MS, Net, is_forward, is_replication, key, set};
 
 /// How long a link is down while it reconnects, in milliseconds.
 const LINK_MS: u64 = 60;
@@ -181,4 +181,26 @@ fn requests_that_wait_for_an_owner_that_stays_away_are_bounded() {
     };
     assert_eq!((count(Doubt::SilentMember), count(Doubt::Overloaded)), (PENDING_READS_MAX, 10));
     assert_eq!(net.node(1).waiting().0, 0);
+}
+
+/// Tests rule ended-executor (F4).
+#[test]
+fn a_write_stops_waiting_for_an_owner_whose_process_has_ended() {
+    let (mut net, key) = Net::owned_by(3, 2, &[0, 1]);
+    net.create(0, key);
+    net.lose(is_forward);
+    let commit = net.edits(0, key, vec![set("a", "b")]);
+    let ticket = net.ask(2, commit);
+    net.run_until("it is forwarded", |net| net.count(is_forward) > 0);
+    let owner = net.incarnation(0);
+    let backup = net.incarnation(1);
+    net.crash(0);
+    let silent = |net: &Net| Vec::from_iter(net.node(2).silent_coordinators(net.time(2)));
+    assert_eq!(silent(&net), []);
+    net.run_until("its silence is noticed", |net| silent(net) == [owner]);
+    net.drive(2, |node| node.handle_ended(backup));
+    assert_eq!(silent(&net), [owner]);
+    net.drive(2, |node| node.handle_ended(owner));
+    assert_eq!(silent(&net), []);
+    assert_eq!(net.outcome(2, ticket), CommitOutcome::Unknown);
 }

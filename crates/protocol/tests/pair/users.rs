@@ -5,6 +5,7 @@ use protocol::{Ack, AckReport, Commit, CommitOutcome, Lifecycle, Message, UserLi
 use session::{EndReason, SKEW_MS_MAX, SessionKey, Time, UserName};
 
 use crate::hostile::{assert_violation, batch, end_delta};
+use crate::support::membership::few_shards;
 use crate::support::{Net, bare_commit, is_replication, key_of, user};
 
 /// The commit with which a user signs in.
@@ -194,6 +195,31 @@ fn a_sign_in_is_answered_once_no_owner_serves_the_device_that_it_displaces() {
             assert!((0..3).all(|host| net.has_ended(host, key_of(&ada, 0))), "{level:?}");
         }
     }
+}
+
+/// Tests rules session-limit (D9) and ack-after-adopting (V2).
+#[test]
+fn a_sign_in_waits_for_the_view_in_which_the_end_of_its_displaced_device_was_acknowledged() {
+    let mut net = Net::agreed_with(3, 0, 0, |options| {
+        few_shards(options);
+        options.user_limit = Some(UserLimit { sessions_max: 1, refuses: false });
+    });
+    let is_held = |it: &UserName| net.node(0).store().holds(it.key().slot());
+    let ada = (0..).map(|number| user(&format!("ada{number}"))).find(is_held).unwrap();
+    let hosts = net.owners(0, key_of(&ada, 0));
+    sign_in(&mut net, hosts[0], &ada, 0);
+    net.settle();
+    net.hold_views();
+    net.drain_member(hosts[2]);
+    net.deliver_view(&[hosts[1]]);
+    let creation = Commit { level: Ack::One, ..login(&mut net, hosts[0], &ada, 1) };
+    let ticket = net.ask(hosts[0], creation);
+    net.run_ms(100);
+    assert!(hosts.iter().all(|host| net.has_ended(*host, key_of(&ada, 0))));
+    assert_eq!(net.hosts[hosts[0]].committed.get(&ticket), None);
+    net.deliver_view(&[hosts[0]]);
+    net.run_ms(2 * TICK_MS);
+    assert!(matches!(net.hosts[hosts[0]].committed[&ticket], CommitOutcome::Done(_)));
 }
 
 /// Tests rule session-limit (D9).

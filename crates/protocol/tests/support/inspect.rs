@@ -105,5 +105,7 @@ pub(crate) fn is_repair(envelope: &Envelope) -> bool {
             | Message::FetchedRange { .. }
             | Message::Forward { .. }
             | Message::Forwarded { .. }
+            | Message::Confirm { .. }
+            | Message::Confirmed { .. }
     )
 }

@@ -255,6 +255,17 @@ pub(crate) fn frames_since_5() -> Vec<(String, Frame)> {
     ]
 }
 
+/// The frames that wire version 6 has added.
+pub(crate) fn frames_since_6() -> Vec<(String, Frame)> {
+    let other = Incarnation::of_start(NOW.plus(20), 2);
+    let report = AckReport { asked: 2, got: 2 };
+    let receipt = CommitReceipt { version: session().version, report };
+    let confirm =
+        Message::Confirm { requester: other, request: 300, key: KEY, receipt: receipt.clone() };
+    let confirmed = Message::Confirmed { coordinator: other, request: 300, receipt };
+    vec![("confirm".into(), frame_of(confirm)), ("confirmed".into(), frame_of(confirmed))]
+}
+
 /// One introduction per kind.
 pub(crate) fn hellos() -> Vec<(String, Hello)> {
     let two = NonZeroU16::new(2).expect("two");
@@ -288,5 +299,7 @@ pub(crate) const fn kind(message: &Message) -> usize {
         Message::Pull => 14,
         Message::FetchRange { .. } => 15,
         Message::FetchedRange { .. } => 16,
+        Message::Confirm { .. } => 17,
+        Message::Confirmed { .. } => 18,
     }
 }

@@ -82,6 +82,7 @@ async fn tick(driver: Arc<Driver>) {
     let mut ticks = interval(Duration::from_millis(TICK_MS));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut last = uptime();
+    let mut port_checks = JoinSet::new();
     loop {
         ticks.tick().await;
         let now = uptime();
@@ -90,7 +91,14 @@ async fn tick(driver: Arc<Driver>) {
             driver.handle_resumed(Instant::now());
         }
         last = now;
-        driver.handle_tick();
+        let silent = driver.handle_tick();
+        while port_checks.try_join_next().is_some() {}
+        if port_checks.is_empty() {
+            for peer in silent {
+                let driver = driver.clone();
+                port_checks.spawn(async move { driver.check_port(peer).await });
+            }
+        }
     }
 }
 

@@ -14,6 +14,7 @@ use crate::session::Session;
 use crate::session::finish_on_drop::FinishOnDrop;
 use crate::session::key::{Codec, Register};
 use crate::session::plan::{Scope, Step};
+use crate::session::refresh_cookie::CookieChange;
 use crate::session::repository::{Loaded, worst_report};
 use crate::session::successor::Successor;
 use crate::session::working_copy::{Action, Attempt};
@@ -192,7 +193,7 @@ impl Session {
                 }
                 Box::pin(self.replace(new)).await
             }
-            Action::End { key, context } => self.end(*key, take(context)).await,
+            Action::End { key, context } => Box::pin(self.end(*key, take(context))).await,
             Action::Nothing => Ok(AckReport::default()),
         };
         timer.stop(&committed);
@@ -269,10 +270,22 @@ impl Session {
 
     async fn end(&self, key: SessionKey, context: VersionVector) -> Result<AckReport, CommitError> {
         let repository = self.repository();
-        // A parallel request may have renewed the session since this one opened it.
         let is_signed_in = self.working().stored_user().is_some();
-        let is_replaced = is_signed_in && repository.driver.is_replaced(key).await;
-        let report = repository.end(key, context, EndReason::Logout).await?;
+        // A parallel request may have renewed the session since this one opened it.
+        let earlier_end =
+            async { if is_signed_in { repository.driver.end_reason(key).await } else { None } };
+        let end = async { repository.end(key, context, EndReason::Logout).await };
+        // The end of its refresh token has gone ahead, and looks like this logout to the read.
+        let is_remembered = self.working().refresh_cookie.change == CookieChange::Delete;
+        let (is_replaced, report) = if is_remembered || repository.driver.owns(key) {
+            (earlier_end.await == Some(EndReason::Rotated), end.await)
+        } else {
+            // Both go to an owner, in this order. If the logout overtakes the read, it hides
+            // whether the session was replaced.
+            let (earlier_end, report) = tokio::join!(biased; earlier_end, end);
+            (matches!(earlier_end, Some(EndReason::Rotated | EndReason::Logout)), report)
+        };
+        let report = report?;
         let mut working = self.working();
         let replaced_id = working.found.id().filter(|_| is_replaced).cloned();
         working.note_end(replaced_id);

@@ -22,6 +22,9 @@ const RENEWED_BYTES: usize = 64;
 /// Maximum size of the attribute that names what a session was made from.
 const MADE_FROM_BYTES: usize = 80;
 
+/// The most edits that [`Session::marks`] returns.
+const MARKS_MAX: usize = 3;
+
 impl Session {
     /// Creates a session, then ends the session that it replaces, if any, at the level `all`. The
     /// old id does not lead to the new one.
@@ -34,9 +37,9 @@ impl Session {
         if new.step == Step::Keep && self.ended() == rotated {
             return Err(CommitError::Gone(rotated));
         }
-        let generate = || repository.generate_id(new.user.as_ref());
-        let id = new.promised_id.clone().unwrap_or_else(generate);
-        let key = id.key();
+        let mut id =
+            new.promised_id.clone().unwrap_or_else(|| repository.generate_id(new.user.as_ref()));
+        let mut key = id.key();
         let successor = self.successor_to_replace(new).await;
         if let Some(successor) = &successor
             && let Step::SignIn { starts_empty: false, .. } = new.step
@@ -45,12 +48,36 @@ impl Session {
         }
         let same_user = new.old.as_ref().filter(|old| old.has_same_user).map(|old| old.key);
         let replaces = successor.as_ref().map(|successor| successor.key).or(same_user);
-        let (header, receipt) = self.create(key, new, replaces).await?;
+        let old = new.old.as_ref().map(|old| (old.key, old.context.clone()));
+        let end_old =
+            || old.clone().map(|(old, context)| repository.end(old, context, EndReason::Rotated));
+        let content = self.may_end_early(new).then(|| new.content.clone());
+        let mut ending = None;
+        // Behind the new session, the end can share its round trip: no member gets the end alone.
+        let end_early = async {
+            if content.is_some() && repository.driver.is_on_its_way_to_all(key) {
+                ending = end_old();
+            }
+        };
+        let (mut created, ()) = tokio::join!(biased; self.create(key, new, replaces), end_early);
+        if let (Err(CommitError::Gone(_)), Some(_), Some(content)) = (&created, &ending, content) {
+            // The user was signed out everywhere meanwhile. The visitor cannot go back to the old
+            // session, so this login counts as one after that (rule D8).
+            id = repository.generate_id(new.user.as_ref());
+            key = id.key();
+            new.content = content;
+            created = self.create(key, new, replaces).await;
+        }
+        let (header, receipt) = created?;
         if let Some(successor) = successor {
             repository.end_successor(successor).await;
         }
         let mut report = receipt.report;
-        match self.end_old(new, key, header.created).await {
+        let ended = match ending.or_else(end_old) {
+            Some(ending) => self.await_end_of_old(ending, new, key, header.created).await,
+            None => Ok(None),
+        };
+        match ended {
             Ok(ended) => report = ended.into_iter().fold(report, worst_report),
             Err(error) => {
                 // No client learns the id of the new session, so end it. The client keeps its old
@@ -106,6 +133,20 @@ impl Session {
             receipt = CommitReceipt { version: next.version, report };
         }
         Ok((header, receipt))
+    }
+
+    /// True for a login that may end its old session once the new one is sent. That is one commit,
+    /// which needs no acknowledgement and which no other login displaces. A log could save the end
+    /// without it.
+    fn may_end_early(&self, new: &NewSession) -> bool {
+        let repository = self.repository();
+        new.old.is_some()
+            && matches!(new.step, Step::SignIn { .. })
+            && new.promised_id.is_none()
+            && new.content.len() + MARKS_MAX <= EDITS_MAX
+            && !repository.config.replication().ack_required
+            && repository.config.session().max_per_user.is_none()
+            && repository.driver.log.is_none()
     }
 
     /// The user and the timeouts of a new session.
@@ -171,16 +212,17 @@ impl Session {
 
     // --- the sessions that it replaces ---
 
-    /// Ends the session of this request, after the session `own` was `created` in its place. If it
+    /// Waits until the session of this request has ended; `own` was `created` in its place. If it
     /// has ended elsewhere, that is an error, unless `own` may outlive it.
-    async fn end_old(
+    async fn await_end_of_old(
         &self,
+        ending: impl Future<Output = Result<Option<AckReport>, CommitError>>,
         new: &NewSession,
         own: SessionKey,
         created: Timestamp,
     ) -> Result<Option<AckReport>, CommitError> {
         let Some(old) = &new.old else { return Ok(None) };
-        let ended = self.repository().end(old.key, old.context.clone(), EndReason::Rotated).await?;
+        let ended = ending.await?;
         let may_live = ended.is_some()
             // The new session is not a copy of the old one.
             || !self.is_available()

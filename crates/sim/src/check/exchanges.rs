@@ -89,6 +89,8 @@ impl Exchanges {
             | Message::FetchedRange { .. }
             | Message::Forward { .. }
             | Message::Forwarded { .. }
+            | Message::Confirm { .. }
+            | Message::Confirmed { .. }
             | Message::Same { .. }
             | Message::Digests { .. }
             | Message::List { .. }

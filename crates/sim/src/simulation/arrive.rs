@@ -1,5 +1,6 @@
 //! Handles the events at a host, and the output of its node.
 
+use protocol::limits::DIRECT_ACK_ROUND_TRIP_MS_MIN;
 use protocol::limits::TICK_MS;
 use protocol::wire::{Frame, WIRE_VERSION};
 use protocol::{Envelope, Event, LivenessEvent, Message, Ticket, Transmit};
@@ -28,13 +29,20 @@ impl Simulation {
                 if let Message::Forward { request, .. } = &envelope.message {
                     let is_new = self.oracle.forwards.insert((from, *request));
                     self.coverage.hit_if(!is_new, CoveragePoint::ForwardTwice);
+                    // In every third run, backups acknowledge straight to the sender (rule F3).
+                    if self.settings.seed.is_multiple_of(3) {
+                        process.node.handle_round_trip(from, DIRECT_ACK_ROUND_TRIP_MS_MIN);
+                    }
                 }
                 let foreign = process.node.view().generation != envelope.generation;
                 let view = process.node.view();
                 let later_ack = matches!(envelope.message, Message::Ack { .. })
                     && envelope.generation == view.generation
                     && envelope.epoch > view.epoch;
-                let forwarded = matches!(envelope.message, Message::Forwarded { .. });
+                let forwarded = matches!(
+                    envelope.message,
+                    Message::Forwarded { .. } | Message::Confirmed { .. }
+                );
                 let pressure = envelope.memory_pressure;
                 let acked = exchanges::acked(&envelope.message);
                 let strangers = process.node.counters().strangers;
@@ -234,6 +242,8 @@ fn bytes_of(arrival: &Arrival) -> usize {
             | Message::Fetch { .. }
             | Message::FetchRange { .. }
             | Message::Forwarded { .. }
+            | Message::Confirm { .. }
+            | Message::Confirmed { .. }
             | Message::Root { .. }
             | Message::Same { .. }
             | Message::Compare { .. }

@@ -6,6 +6,7 @@
 
 mod create;
 mod doubt;
+mod ended_peers;
 #[cfg(feature = "keyspace")]
 mod keys;
 mod log;
@@ -19,7 +20,7 @@ mod time;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -96,6 +97,8 @@ pub(crate) struct Driver {
     messages: OnceLock<broadcast::Sender<keyspace::Message>>,
     /// True from when memory for sessions runs out until enough is free again.
     is_full: AtomicBool,
+    /// Each shard gives up its own slots. The next tick logs them in one line.
+    unreported_lost_slots: AtomicUsize,
 }
 
 /// Events for the membership task.
@@ -146,6 +149,7 @@ impl Driver {
             refuses_wall_clock: AtomicBool::new(false),
             has_heard_time: AtomicBool::new(false),
             is_full: AtomicBool::new(false),
+            unreported_lost_slots: AtomicUsize::new(0),
             session_events: OnceLock::new(),
             #[cfg(feature = "keyspace")]
             messages: OnceLock::new(),
@@ -179,10 +183,10 @@ impl Driver {
         opened
     }
 
-    /// True if the session has ended because its id was replaced. This does not count as an open.
-    pub(crate) async fn is_replaced(&self, key: SessionKey) -> bool {
+    /// Why the session has ended, if it has. This does not count as an open.
+    pub(crate) async fn end_reason(&self, key: SessionKey) -> Option<EndReason> {
         let (opened, _) = self.read(key, None).await;
-        matches!(opened, OpenOutcome::Ended(end) if end.reason == EndReason::Rotated)
+        if let OpenOutcome::Ended(end) = opened { Some(end.reason) } else { None }
     }
 
     /// The session, and whether this node has answered without asking another.
@@ -261,6 +265,12 @@ impl Driver {
     /// True if this node owns the slot of `key`.
     pub(crate) fn owns(&self, key: SessionKey) -> bool {
         self.read_shard(key, |node| node.owns(key)) == Some(true)
+    }
+
+    /// True if the session is on its way to every other member, ahead of all that this node sends
+    /// from now on.
+    pub(crate) fn is_on_its_way_to_all(&self, key: SessionKey) -> bool {
+        self.read_shard(key, |node| node.is_on_its_way_to_all(key)) == Some(true)
     }
 
     /// Runs a write command, unless this node refuses writes.
@@ -483,11 +493,9 @@ impl Driver {
                 self.notify_membership(MembershipEvent::Changed);
             }
             Event::Behind(..) => self.notify_membership(MembershipEvent::Changed),
-            Event::LossAccepted(slots) => tracing::error!(
-                "no reachable member holds {} of 4096 slots: their sessions are unavailable until \
-                 an owner returns, and lost after cluster.return_within",
-                slots.len()
-            ),
+            Event::LossAccepted(slots) => {
+                self.unreported_lost_slots.fetch_add(slots.len(), Ordering::Relaxed);
+            }
             Event::Violation(incarnation, violation) => {
                 self.meters.violations.count();
                 if let Some(peer) = self.peers.name_of(incarnation) {

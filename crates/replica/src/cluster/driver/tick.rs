@@ -24,7 +24,8 @@ pub(crate) const FULL: &str = "memory for sessions is full (limits.memory): sess
 const LINK_LOST_MS: u64 = 3_000;
 
 impl Driver {
-    pub(crate) fn handle_tick(&self) {
+    /// Returns the silent peers for which forwarded commits wait.
+    pub(crate) fn handle_tick(&self) -> BTreeSet<Incarnation> {
         self.adjust_clock();
         let traffic = self.peers.take_traffic();
         let mut lost = Vec::new();
@@ -55,17 +56,21 @@ impl Driver {
         // Only traffic changes a measurement.
         let round_trips: Vec<_> =
             traffic.iter().filter_map(|it| self.round_trip_ms(&it.peer)).collect();
+        let mut silent = BTreeSet::new();
         self.call_all(|node, now| {
             for &(peer, ms) in &round_trips {
                 node.handle_round_trip(peer, ms);
             }
             node.handle_tick(now);
+            silent.extend(node.silent_coordinators(now));
         });
         if self.is_closed() {
             self.call_all(|node, _| node.abandon_requests());
         }
         self.check_memory();
+        self.report_lost_slots();
         self.review_fixed_log();
+        silent
     }
 
     /// Checks whether this node reaches a majority of the members.
@@ -116,6 +121,16 @@ impl Driver {
             return;
         }
         self.is_full.store(!was_full, Ordering::Relaxed);
+    }
+
+    fn report_lost_slots(&self) {
+        let slots = self.unreported_lost_slots.swap(0, Ordering::Relaxed);
+        if slots > 0 {
+            tracing::error!(
+                "no reachable member holds {slots} of 4096 slots: their sessions are unavailable \
+                 until an owner returns, and lost after cluster.return_within"
+            );
+        }
     }
 
     /// The highest memory pressure of all shards.
