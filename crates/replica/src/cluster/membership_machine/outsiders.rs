@@ -80,6 +80,16 @@ fn may_bring_sessions(known: &Knowledge, name: &MemberName, node: &ReachedNode) 
     known.peers.details(name).map_or(is_elsewhere, |details| {
         // A peer that has just joined may know that before this node does.
         let is_outside = is_elsewhere || !node.is_member && !details.is_member;
-        details.may_hold_sessions && is_outside
+        details.may_hold_sessions && is_outside && !is_removed_and_cut_off(known, name, node)
     })
+}
+
+/// True if the node cannot join again while its link to the leader is cut. The shards wait for it as
+/// for any absent member (rule V13), like those of the members that do not see it.
+fn is_removed_and_cut_off(known: &Knowledge, name: &MemberName, node: &ReachedNode) -> bool {
+    let Some(view) = known.cluster.view() else { return false };
+    view.absent.iter().any(|member| member.name == *name)
+        && node.generation == Some(view.generation)
+        && !node.has_leader
+        && known.has_leader()
 }

@@ -178,6 +178,24 @@ fn a_member_merges_into_a_higher_cluster_that_is_not_smaller() {
     }
 }
 
+/// Tests rule unknown-is-not-absent (V16): c is removed, and x has never been a member.
+#[test]
+fn a_node_with_sessions_is_expected_unless_it_is_absent_and_cut_off_from_the_leader() {
+    for (name, reaches_leader, is_expected) in
+        [("c", true, true), ("c", false, false), ("x", false, true)]
+    {
+        let mut node = Node::member("b", Serve);
+        node.peers.insert(name, Peer { reaches_leader, keeps_sessions: true, ..Peer::default() });
+        let incarnation = node.incarnation_of("c");
+        let remove = MembershipCommand::Remove { incarnation, accept_loss: false };
+        node.commit(&after(node.snapshot(), &remove));
+        node.tick();
+        let doubts =
+            node.has(|it| matches!(it, Action::ExpectOtherCluster(time) if !time.is_zero()));
+        assert_eq!(doubts, is_expected, "{name}, reaches the leader: {reaches_leader}");
+    }
+}
+
 /// Tests rule recover-without-leader (G2).
 #[test]
 fn the_first_survivor_recovers_with_the_members_in_reach() {

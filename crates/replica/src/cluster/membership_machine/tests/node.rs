@@ -39,6 +39,9 @@ pub(super) struct Node {
 pub(super) struct Peer {
     pub(super) snapshot: Option<ClusterSnapshot>,
     pub(super) leads: bool,
+    pub(super) reaches_leader: bool,
+    /// True if it has sessions even when it is not a member.
+    pub(super) keeps_sessions: bool,
     pub(super) needed: BTreeSet<Incarnation>,
     pub(super) log_report: Option<LogReport>,
 }
@@ -141,7 +144,8 @@ impl Node {
         };
         let connections = self.peers.keys().map(|name| ((*name).into(), connection)).collect();
         self.machine.observe(Observation { now: self.now, connections, ..Observation::default() });
-        for (name, Peer { snapshot, leads, needed, log_report }) in self.peers.clone() {
+        for (name, peer) in self.peers.clone() {
+            let Peer { snapshot, leads, reaches_leader, keeps_sessions, needed, log_report } = peer;
             let incarnation = snapshot.as_ref().and_then(|it| incarnation(&it.view, name));
             let seen = snapshot.as_ref().map(ClusterSnapshot::version);
             let status = NodeStatus { seen, leads, ..NodeStatus::default() };
@@ -151,11 +155,11 @@ impl Node {
                 founding_version: WIRE_VERSION,
                 has_founding_majority: true,
                 is_member: incarnation.is_some(),
-                may_hold_sessions: incarnation.is_some(),
+                may_hold_sessions: incarnation.is_some() || keeps_sessions,
                 former_members: 0,
                 is_stopping: false,
                 has_founded_blindly: false,
-                has_leader: leads,
+                has_leader: leads || reaches_leader,
             };
             let report = Addition::Report(NodeReport { needed, log: log_report });
             self.machine.handle_status(name.into(), incarnation, status, Some(details), report);
