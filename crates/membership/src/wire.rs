@@ -50,7 +50,7 @@ pub(crate) enum RaftResponse {
 /// Result of a forwarded proposal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum ProposalResult {
-    /// Committed and applied.
+    /// Committed and applied, or known to change nothing after the entry with that index.
     Applied(CommandResult),
     /// Not proposed: the receiver is not the leader.
     NotLeader,

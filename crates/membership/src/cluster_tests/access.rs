@@ -1,7 +1,7 @@
 //! Access control: a cluster certificate lets a node join and change its own membership only. A
 //! node of the cluster is never locked out, however outdated its view is.
 
-use protocol::{Copies, MembershipCommand};
+use protocol::{CommandError, Copies, MembershipCommand};
 use session::Incarnation;
 
 use super::harness::{SETTINGS, TIME_LIMIT, TestCluster, until};
@@ -57,6 +57,34 @@ async fn a_non_voter_can_remove_only_itself() {
     let gone = incarnation(&harness.view(&leader), &leader);
     let removed = harness.voter(other).propose(remove(gone), TIME_LIMIT).await;
     removed.expect("a voter may remove others");
+}
+
+/// A node repeats its requests until it learns that it is out. Nobody should be told to revoke its
+/// certificate for that.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_late_requests_of_a_former_member_are_no_misuse() {
+    let mut harness = TestCluster::of(3, 3, SETTINGS).await;
+    let leader = harness.until_leader().await;
+    let index = harness.join(&leader, "d").await.expect("the node joins");
+    let voters = harness.until_snapshot(&leader).await.voters;
+    let incarnation = incarnation(&harness.view(&leader), "d");
+    let member = harness.proposal_client("d", 7);
+    let leave = MembershipCommand::Leave { incarnation };
+    member.propose(&voters, &leave, TIME_LIMIT).await.expect("a member may leave");
+    let before = harness.view(&leader);
+    let denied = harness.network().denied;
+    for command in [
+        MembershipCommand::Synced { incarnation, epoch: index },
+        MembershipCommand::Drain { incarnation },
+        leave,
+        remove(incarnation),
+    ] {
+        let answer = member.propose(&voters, &command, TIME_LIMIT).await;
+        let is_told =
+            matches!(answer, Err(ProposeError::Refused { why: CommandError::NotAMember, .. }));
+        assert!(is_told, "{command:?}: {answer:?}");
+    }
+    assert_eq!((harness.view(&leader), harness.network().denied), (before, denied));
 }
 
 /// While one of three voters is disconnected, d and e become members and voters. Then two voters

@@ -64,6 +64,20 @@ pub(crate) fn check(
     if affects_only_sender || is_voter { Ok(()) } else { Err(AccessDenied::NotAVoter) }
 }
 
+/// True if the command is about a process that is out for good, so it would change nothing. A node
+/// sends such commands until it learns that it has left or was removed; that is no misuse.
+pub(crate) fn concerns_former_member(command: &MembershipCommand, view: &View) -> bool {
+    let (MembershipCommand::Synced { incarnation, .. }
+    | MembershipCommand::Drain { incarnation }
+    | MembershipCommand::Leave { incarnation }
+    | MembershipCommand::Remove { incarnation, .. }) = command
+    else {
+        return false;
+    };
+    // A later one may have joined under another leader.
+    incarnation.0 <= view.epoch && !view.contains(*incarnation)
+}
+
 /// Recent denials, by sender and reason.
 #[derive(Debug, Default)]
 pub(crate) struct DenialLog(BTreeMap<(MemberName, &'static str), RepeatedDenial>);
@@ -166,6 +180,16 @@ mod tests {
         assert!(is_allowed(join_command("x", 7), "x"));
         assert!(!is_allowed(join_command("a", 7), "x"), "under another name");
         assert!(!is_allowed(join_command("x", 8), "x"), "with the start number of another process");
+    }
+
+    #[test]
+    fn only_a_process_that_has_joined_before_this_view_can_be_a_former_member() {
+        let view = View { epoch: 5, ..view() };
+        for (incarnation, is_former) in [(2, false), (4, true), (6, false)] {
+            for command in member_commands(Incarnation(incarnation)) {
+                assert_eq!(concerns_former_member(&command, &view), is_former, "{command:?}");
+            }
+        }
     }
 
     /// Tests rule voters-decide (V14).

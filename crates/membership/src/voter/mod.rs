@@ -41,10 +41,10 @@ const CAUGHT_UP_ENTRIES: u64 = 16;
 /// Why a proposal failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// It was committed but changed nothing. `why` says what to do instead.
+    /// It changed nothing. `why` says what to do instead.
     #[error("refused: {why}")]
     Refused {
-        /// Its log index.
+        /// The log index at which that was decided.
         index: u64,
         /// The reason.
         why: CommandError,

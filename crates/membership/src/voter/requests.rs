@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use openraft::raft::AppendEntriesRequest;
 use openraft::{ServerState, Snapshot};
-use protocol::MembershipCommand;
+use protocol::{CommandError, MembershipCommand};
 use tokio::time::Instant;
 
 use crate::BoxFuture;
-use crate::raft_types::{RaftId, Vote};
+use crate::raft_types::{CommandResult, RaftId, Vote};
 use crate::voter::Voter;
 use crate::voter::access::{self, AccessDenied, RequestSender};
 use crate::voter::supervisor::Raft;
@@ -175,9 +175,15 @@ impl Voter {
         let is_voter = voters.any(|raft_node| raft_node.name == sender.name);
         let why = access::check(command, sender, &self.shared.views.borrow(), is_voter).err()?;
         if why == AccessDenied::NotAVoter {
-            if metrics.last_applied.map(|log| log.index) < metrics.last_log_index {
+            let applied = metrics.last_applied.map(|log| log.index);
+            if applied < metrics.last_log_index {
                 // An entry that is not applied yet may have made the sender a member.
                 return Some(ProposalResult::NotLeader);
+            }
+            if access::concerns_former_member(command, &self.shared.views.borrow()) {
+                let refused = Some(CommandError::NotAMember);
+                let index = applied.unwrap_or_default();
+                return Some(ProposalResult::Applied(CommandResult { index, refused }));
             }
             self.log_denied(sender, NOT_A_VOTER, Duration::ZERO);
         }
