@@ -25,6 +25,9 @@ const COUNT: Counter = Counter::new("\u{0}count");
 /// How many nodes acknowledged a write. For the session of a request, the session layer sets it.
 const ACK: HeaderName = HeaderName::from_static("replica-ack");
 
+/// Marks a login that has not kept the data of its old session.
+const BEGAN_ANEW: [(&str, &str); 1] = [("replica-login", "anew")];
+
 const OK: &str = "ok";
 
 /// How long `/remember` keeps a browser signed in.
@@ -113,7 +116,7 @@ fn sign_in(
     for (name, value) in pairs.iter().filter(|(name, _)| name != "user") {
         session.set(Register::<String>::named(name)?, value.clone())?;
     }
-    Ok(OK.into_response())
+    Ok((begins_anew.then_some(BEGAN_ANEW), OK).into_response())
 }
 
 async fn set(Existing(session): Existing, Query(pair): Query<Pair>) -> Result<&'static str, Error> {

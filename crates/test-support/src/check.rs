@@ -18,6 +18,9 @@
 //! a holder to return. No fault excuses the 503 of a running node for longer than promise P1 lets
 //! that wait last.
 //!
+//! While a node waits for a log, a login says that it begins without the data of its old session
+//! (promise P15). That is right only where a 503 would be.
+//!
 //! After a login or logout with unknown outcome, the client continues without that session, and
 //! nothing is expected of it any more.
 
@@ -302,6 +305,9 @@ impl ClientModel<'_> {
     fn handle_done(&mut self, call: &Call, value: Option<u64>) {
         let is_certain = call.outcome.is_certain();
         self.findings.partially_acknowledged += u64::from(!is_certain);
+        if matches!(call.op, Op::Login { .. }) && value.is_some() {
+            self.handle_login_without_data(call);
+        }
         match call.op {
             Op::CountEnded if self.history.was_disrupted(call) => {
                 self.findings.ended_served_while_disrupted += 1;
@@ -324,6 +330,17 @@ impl ClientModel<'_> {
                     self.handle_unknown(call);
                 }
             }
+        }
+    }
+
+    fn handle_login_without_data(&mut self, call: &Call) {
+        if self.session.take().is_none() {
+            return;
+        }
+        if self.history.was_disrupted(call) && self.history.may_await_member(call) {
+            self.findings.refused_while_disrupted += 1;
+        } else {
+            self.report(ViolationKind::LostSession, 1, call, "the data of the old session");
         }
     }
 

@@ -62,7 +62,8 @@ impl Op {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
     Done {
-        /// The register (`None` if it is not set) or counter that was read.
+        /// The register (`None` if it is not set) or counter that was read. A login has the
+        /// counter 0 if it says that it could not read its old session.
         value: Option<u64>,
         /// How many copies acknowledged a write, and how many were asked.
         ack: Option<(u32, u32)>,

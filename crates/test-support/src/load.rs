@@ -255,7 +255,10 @@ fn outcome(op: Op, response: &Response) -> Outcome {
     let returns_value = !matches!(op, Op::Login { .. } | Op::Set { .. } | Op::Logout);
     match (status, response.body.parse().ok()) {
         (200, value) if returns_value && value.is_some() => Outcome::Done { value, ack },
-        (200, _) if !returns_value && response.body == "ok" => Outcome::Done { value: None, ack },
+        (200, _) if !returns_value && response.body == "ok" => {
+            let began_anew = response.headers.contains_key("replica-login");
+            Outcome::Done { value: began_anew.then_some(0), ack }
+        }
         (404, _) if matches!(op, Op::Get { .. }) => Outcome::Done { value: None, ack },
         (401, _) => Outcome::NoSession,
         (503, _) if response.body.starts_with(FORWARD_UNANSWERED) => {

@@ -199,6 +199,15 @@ fn only_a_disrupted_node_may_refuse_or_serve_an_ended_session() {
 }
 
 #[test]
+fn a_login_begins_without_the_data_only_if_it_says_so_on_a_disrupted_node() {
+    let after = |second: Step| [login(1), increment(1), second, increment(1)];
+    let says_so = after((Op::Login { value: 2 }, written(0)));
+    assert_eq!(kinds(&check_while_disrupted(&says_so, &[0])), []);
+    assert_eq!(kinds(&check_while_disrupted(&says_so, &[1])), [(LostSession, 1)]);
+    assert_eq!(kinds(&check_while_disrupted(&after(login(2)), &[0])), [(StaleRead, 1)]);
+}
+
+#[test]
 fn a_partially_acknowledged_write_may_return_with_its_node() {
     let partial_set = (Op::Set { key: 0, value: 2 }, partially_written(None));
     let mut steps = vec![login(1), partial_set, get(2), get(1), get(2)];
