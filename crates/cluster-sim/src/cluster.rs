@@ -32,8 +32,9 @@ pub(crate) const RETURN_WITHIN: Duration = Duration::from_secs(30);
 /// A cluster with little data is healthy this soon after its last fault (promises P6 and P7).
 pub(crate) const HEALS_WITHIN: Duration = Duration::from_secs(30);
 
-/// `node.drain_timeout`, and the flush after it.
-const STOPS_WITHIN: Duration = Duration::from_secs(90);
+/// The limits of the steps of a stop: `node.drain_grace`, `node.drain_timeout`, the flush, and
+/// closing the links.
+const STOPS_WITHIN: Duration = Duration::from_secs(1 + 60 + 30 + 5);
 
 /// For calls other than requests. Some create thousands of sessions.
 const CALL_TIMEOUT: Duration = Duration::from_secs(600);
@@ -130,6 +131,15 @@ impl Cluster {
         let seeds: Vec<_> = nodes.into_iter().map(|node| self.address(node)).collect();
         seeds.iter().for_each(|seed| self.network.close_port(*seed));
         self.set("cluster.seeds", Vec::from_iter(seeds.iter().map(ToString::to_string)));
+    }
+
+    /// The first nodes are fixed members, instead of finding each other.
+    pub(crate) fn fix_members(&self, nodes: usize) {
+        let member = |node| format!("{} = \"{}\"", node_name(node), self.address(node));
+        let members = Vec::from_iter((0..nodes).map(member)).join(", ");
+        self.set("cluster.members", format_args!("{{ {members} }}"));
+        self.set("replication.mode", Mode::AllToAll.to_string());
+        self.settings.lock().remove("cluster.seeds");
     }
 
     pub(crate) fn keep_logs(&self) {

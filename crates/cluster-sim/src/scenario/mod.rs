@@ -1,5 +1,6 @@
 //! Stories with a known end. Their seeds vary the timing, and which nodes are affected.
 
+mod brief_cuts;
 mod clocks;
 mod keys;
 mod members;
@@ -8,6 +9,7 @@ mod merges;
 mod outages;
 mod required_acks;
 mod restores;
+mod round_trips;
 mod slow_links;
 mod under_load;
 
@@ -39,6 +41,12 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "join-reordered", run: slow_links::join_with_reordering },
     Scenario { name: "write-burst", run: slow_links::write_burst },
     Scenario { name: "write-far", run: slow_links::write_far },
+    Scenario { name: "brief-cuts", run: brief_cuts::many },
+    Scenario { name: "cut-then-tunnel", run: brief_cuts::cut_then_tunnel },
+    Scenario { name: "stop-in-tunnel", run: brief_cuts::stop_in_tunnel },
+    Scenario { name: "round-trips", run: round_trips::of_each_request },
+    Scenario { name: "overtaken-login", run: round_trips::overtaken_login },
+    Scenario { name: "killed-owner", run: round_trips::to_a_killed_owner },
     Scenario { name: "required-acks", run: required_acks::cut_and_shrink },
     Scenario { name: "eviction", run: memory::idle_sessions_go_first },
     Scenario { name: "jump-alone", run: clocks::jump_alone },

@@ -8,12 +8,22 @@ use super::conditions::Conditions;
 use super::full_stop::full_stop;
 use super::round::Round;
 use crate::cluster::{End, RETURN_WITHIN};
+use crate::network::both_ways;
 use crate::scenario::{SECOND, one_of, shuffled, up_to};
 
 type Event = fn(&mut Round<'_>, &Conditions) -> Result<()>;
 
-pub(super) const ALL: [Event; 8] =
-    [crash, restart, pause, partition, long_partition, partial_cut, end_during_cut, full_stop];
+pub(super) const ALL: [Event; 9] = [
+    crash,
+    restart,
+    pause,
+    partition,
+    long_partition,
+    partial_cut,
+    long_partial_cut,
+    end_during_cut,
+    full_stop,
+];
 
 /// Nodes crash and return. One may crash again while it catches up.
 fn crash(round: &mut Round<'_>, conditions: &Conditions) -> Result<()> {
@@ -83,17 +93,27 @@ fn long_partition(round: &mut Round<'_>, conditions: &Conditions) -> Result<()> 
 fn partial_cut(round: &mut Round<'_>, conditions: &Conditions) -> Result<()> {
     round.under_load(conditions, |round| {
         round.note_disruption();
-        let mut cuts = Vec::new();
-        for _ in 0..fastrand::usize(1..round.setup.nodes) {
-            let ends = shuffled(0..round.setup.nodes);
-            cuts.push((ends[0], ends[1]));
-            cuts.extend(fastrand::bool().then_some((ends[1], ends[0])));
-        }
-        round.cluster.network.cut(cuts);
+        round.cluster.network.cut(some_links(round));
         sleep(up_to(RETURN_WITHIN * 2 / 3));
         end_sessions(round);
         Ok(())
     })
+}
+
+/// The same, or a split in three, for up to minutes. Nobody can tell which clusters form, so no
+/// client moves between nodes. Users sign in and out on each.
+fn long_partial_cut(round: &mut Round<'_>, conditions: &Conditions) -> Result<()> {
+    let Round { cluster, setup, .. } = *round;
+    let nodes = shuffled(0..setup.nodes);
+    let in_three = [both_ways(&nodes[..1], &nodes[1..]), both_ways(&nodes[1..2], &nodes[2..])];
+    cluster.network.cut(one_of([some_links(round), some_links(round), in_three.concat()]));
+    for node in nodes {
+        sleep(up_to(RETURN_WITHIN * 3 / 2));
+        round.users.try_to_sign_in(cluster, node, 1);
+        round.users.end(cluster, node, 1);
+    }
+    conditions.apply(cluster);
+    round.heal(conditions)
 }
 
 /// A node on the larger side of a partition stops or crashes.
@@ -110,6 +130,16 @@ fn end_during_cut(round: &mut Round<'_>, conditions: &Conditions) -> Result<()> 
 
 fn some_nodes(round: &Round<'_>, most: usize) -> Vec<usize> {
     shuffled(0..round.setup.nodes)[..fastrand::usize(1..=most)].to_vec()
+}
+
+fn some_links(round: &Round<'_>) -> Vec<(usize, usize)> {
+    let mut links = Vec::new();
+    for _ in 0..fastrand::usize(1..round.setup.nodes) {
+        let ends = shuffled(0..round.setup.nodes);
+        links.push((ends[0], ends[1]));
+        links.extend(fastrand::bool().then_some((ends[1], ends[0])));
+    }
+    links
 }
 
 fn end_sessions(round: &mut Round<'_>) {

@@ -117,7 +117,7 @@ impl<'a> Round<'a> {
         self.history.downtimes.push(FaultPeriod::begin(nodes.to_vec(), self.began.elapsed()));
     }
 
-    fn heal(&mut self, conditions: &Conditions) -> Result<()> {
+    pub(super) fn heal(&mut self, conditions: &Conditions) -> Result<()> {
         self.cluster.network.cut([]);
         // Clusters begin to heal under the conditions.
         sleep(up_to(3 * SECOND));

@@ -1,0 +1,106 @@
+//! How long requests wait for other nodes.
+
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use test_support::addresses::Nodes as _;
+use test_support::client::Client;
+
+use super::SECOND;
+use crate::cluster::{Cluster, End, Mode};
+use crate::network::Link;
+
+const ROUND_TRIP: Duration = Duration::from_millis(30);
+
+/// Enough that some have no copy on the node that they use, neither before nor after a login.
+const VISITORS: usize = 40;
+
+/// What a request may take beyond its round trips, for the bytes and for timers.
+const SLACK: f64 = 0.2;
+
+fn time_of(cluster: &Cluster, client: &mut Client, node: usize, path: &str) -> Result<Duration> {
+    let began = Instant::now();
+    let response = cluster.get(client, node, path)?;
+    ensure!(response.status == 200, "{path}: {} {}", response.status, response.body);
+    Ok(began.elapsed())
+}
+
+/// Visitors sign in on one node and go on at another. The slowest request of each kind counts.
+// Tests rules direct-acks (F3) and login-rotates-id (D2).
+pub(super) fn of_each_request(cluster: &Cluster) -> Result<()> {
+    cluster.network.set_link(Link { delay: ROUND_TRIP / 2, ..Link::LAN });
+    cluster.form(3)?;
+    let limits = match cluster.mode {
+        Mode::AllToAll => [("/count", 0.0), ("/incr", 1.0), ("/login", 1.0), ("/logout", 1.0)],
+        Mode::PrimaryBackup => [("/count", 1.0), ("/incr", 2.5), ("/login", 4.5), ("/logout", 2.5)],
+    };
+    let mut slowest = limits.map(|_| Duration::ZERO);
+    for visitor in 0..VISITORS {
+        let mut client = Client::new();
+        let user = format!("?user=user{visitor}");
+        time_of(cluster, &mut client, 0, &format!("/login{user}"))?;
+        sleep(2 * ROUND_TRIP);
+        for ((path, _), slowest) in limits.iter().zip(&mut slowest) {
+            *slowest = time_of(cluster, &mut client, 1, &format!("{path}{user}"))?.max(*slowest);
+        }
+    }
+    let round_trips = slowest.map(|time| time.div_duration_f64(ROUND_TRIP));
+    let result = format!("round trips: {round_trips:.2?}; the limits are {limits:?}");
+    tracing::info!("{result}");
+    ensure!(limits.iter().zip(round_trips).all(|((_, limit), it)| it <= limit + SLACK), result);
+    Ok(())
+}
+
+/// A user is signed out everywhere while a visitor signs in as that user. Whether the login holds or
+/// fails, the visitor keeps the attributes.
+// Tests rule login-rotates-id (D2).
+pub(super) fn overtaken_login(cluster: &Cluster) -> Result<()> {
+    cluster.set("replication.mode", Mode::AllToAll.to_string());
+    cluster.network.set_link(Link { delay: ROUND_TRIP / 2, ..Link::LAN });
+    cluster.form(3)?;
+    let mut client = Client::new();
+    time_of(cluster, &mut client, 0, "/login?user=guest")?;
+    time_of(cluster, &mut client, 0, "/incr")?;
+    std::thread::scope(|scope| {
+        let login = scope.spawn(|| (&cluster).get(&mut client, 0, "/login?user=ada"));
+        sleep(ROUND_TRIP / 10);
+        time_of(cluster, &mut Client::new(), 1, "/logout-user?user=ada")?;
+        anyhow::Ok(login.join().expect("no panic")?)
+    })?;
+    let count = cluster.get(&mut client, 2, "/count")?;
+    ensure!(count.body == "1", "the counter is lost: {} {}", count.status, count.body);
+    Ok(())
+}
+
+/// Writes are on their way to a process that is killed. Nobody knows their outcome, and their
+/// clients learn that within a second.
+// Tests rule ended-executor (F4).
+pub(super) fn to_a_killed_owner(cluster: &Cluster) -> Result<()> {
+    cluster.network.set_link(Link { delay: ROUND_TRIP / 2, ..Link::LAN });
+    cluster.form(3)?;
+    let mut clients = Vec::from_iter((0..VISITORS).map(|_| Client::new()));
+    for (visitor, client) in clients.iter_mut().enumerate() {
+        time_of(cluster, client, 0, &format!("/login?user=user{visitor}"))?;
+    }
+    sleep(SECOND);
+    let write = |mut client: Client| {
+        let began = Instant::now();
+        let status = (&cluster).get(&mut client, 0, "/incr")?.status;
+        anyhow::Ok((status, began.elapsed()))
+    };
+    let answers = std::thread::scope(|scope| {
+        let writes = Vec::from_iter(clients.into_iter().map(|it| scope.spawn(|| write(it))));
+        // The node has fetched the sessions, and has just forwarded the edits.
+        sleep(ROUND_TRIP + ROUND_TRIP / 4);
+        cluster.end(&[1], End::Sigkill)?;
+        writes.into_iter().map(|it| it.join().expect("no panic")).collect::<Result<Vec<_>>>()
+    })?;
+    let failed = answers.iter().filter(|(status, _)| *status == 503).count();
+    let slowest = answers.iter().map(|(_, time)| *time).max().unwrap_or_default();
+    let result = format!("{failed} of {VISITORS} writes failed; the slowest took {slowest:.2?}");
+    tracing::info!("{result}");
+    let forwards = cluster.mode == Mode::PrimaryBackup;
+    ensure!((failed > 0) == forwards && slowest <= SECOND, result);
+    Ok(())
+}
