@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context as _, Result};
 use clap::Parser;
-use cluster_tests::node_program::{NodeProgram, main_or_node};
+use cluster_tests::node_program::{NodeProgram, build_optimised, main_or_node};
 use cluster_tests::scenario::{
     Mode, Options, Scenario, ScenarioRun, Settings, StatusLine, print_table,
 };
@@ -24,7 +24,7 @@ struct Arguments {
     #[arg(long)]
     mode: Option<Mode>,
     /// Run the nodes with this replica-node, such as that of `cargo x dist`, instead of with a
-    /// build without optimisation
+    /// build of this source
     #[arg(long, value_name = "FILE")]
     program: Option<PathBuf>,
     #[command(flatten)]
@@ -36,12 +36,6 @@ fn main() -> ExitCode {
 }
 
 fn run(arguments: &Arguments) -> Result<ExitCode> {
-    let program = &match &arguments.program {
-        Some(path) => NodeProgram::at(
-            path.canonicalize().with_context(|| format!("cannot find {}", path.display()))?,
-        ),
-        None => NodeProgram::this()?,
-    };
     let status = &StatusLine::default();
     let scenarios = match arguments.scenarios.as_slice() {
         [] if arguments.options.quick => Scenario::quick(),
@@ -50,6 +44,16 @@ fn run(arguments: &Arguments) -> Result<ExitCode> {
     };
     let mut reports = Vec::new();
     for scenario in scenarios {
+        let program = &match &arguments.program {
+            Some(path) => NodeProgram::at(
+                path.canonicalize().with_context(|| format!("cannot find {}", path.display()))?,
+            ),
+            // Without optimisation, that many nodes keep two cores too busy for their heartbeats.
+            None if scenario.has_large_cluster() => {
+                status.during("building an optimised node", build_optimised)?
+            }
+            None => NodeProgram::this()?,
+        };
         let modes = scenario.modes().iter().copied();
         for mode in modes.filter(|mode| arguments.mode.is_none_or(|only| only == *mode)) {
             let settings = &Settings::for_scenario(scenario, mode, &arguments.options);

@@ -92,13 +92,15 @@ fn count(cluster: &Cluster, session: &CookieJar, node: usize) -> Result<u64> {
 }
 
 /// One user logs in very often. Then all these sessions are ended together. Every node is asked to
-/// end them, because only nodes with a copy know a session (promise P12).
+/// end them, and each session must count once.
 fn hot_user(test: &mut LoadTest<'_>, run: &ScenarioRun<'_>) -> Result<UntouchedSessions> {
     let count = run.settings.sessions;
     test.step(&format!("one user logs in {count} times"));
     let sessions = test.measure("while one user logs in very often", |test| {
         UntouchedSessions::create_for(test.cluster, count, run.status, |_| USER.to_owned())
     })?;
+    // A node also ends the sessions that it has not heard of yet, but cannot count them (P12).
+    sessions.read_on_all_nodes(test.cluster)?;
     test.step("ending all these sessions");
     let ended = test.measure("while all these sessions are ended", |test| {
         let path = format!("/logout-user?user={USER}");

@@ -187,7 +187,7 @@ impl Scenario {
     }
 
     /// Whether there are more nodes than the machine has cores.
-    const fn has_large_cluster(self) -> bool {
+    pub const fn has_large_cluster(self) -> bool {
         matches!(self, Self::Scale | Self::Idle | Self::JoinMany)
     }
 

@@ -67,6 +67,18 @@ impl UntouchedSessions {
         self.check_with_lost(cluster, &BTreeSet::new(), report);
     }
 
+    /// Reads each session on each node, so that every owner has it afterwards.
+    pub(super) fn read_on_all_nodes(&self, cluster: &impl Nodes) -> Result<()> {
+        let (nodes, addresses) = (cluster.running(), cluster.addresses());
+        let results = in_parallel(self.0.len(), |number, client| {
+            nodes.iter().try_for_each(|node| {
+                client.jar = self.0[number].clone();
+                client.get_ok(addresses.of(*node), "/get?k=k0").map(drop)
+            })
+        });
+        results.into_iter().collect()
+    }
+
     /// True if a node answers 503 for one of these sessions.
     pub(super) fn is_any_unavailable(&self, cluster: &Cluster, numbers: &BTreeSet<usize>) -> bool {
         numbers.iter().any(|number| {
