@@ -37,7 +37,7 @@ impl Bar {
 ///
 /// # Errors
 /// The chart cannot be drawn.
-pub fn svg(panels: &[(&str, Vec<Bar>)]) -> Result<String> {
+pub fn svg(panels: &[(impl AsRef<str>, Vec<Bar>)]) -> Result<String> {
     let mut svg = String::new();
     let bars = panels.iter().map(|(_, bars)| bars.len()).max().unwrap_or_default();
     let panel_height = u32::try_from(TITLE_HEIGHT + BAR_HEIGHT * i32::try_from(bars)? + 10)?;
@@ -46,7 +46,7 @@ pub fn svg(panels: &[(&str, Vec<Bar>)]) -> Result<String> {
     let size = (u32::try_from(columns)? * PANEL_WIDTH, u32::try_from(rows)? * panel_height);
     let root = SVGBackend::with_string(&mut svg, size).into_drawing_area();
     for (area, (title, bars)) in root.split_evenly((rows, columns)).iter().zip(panels) {
-        draw(area, title, bars)?;
+        draw(area, title.as_ref(), bars)?;
     }
     root.present()?;
     drop(root);

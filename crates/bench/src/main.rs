@@ -30,8 +30,8 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Compares instructions, allocations and bytes per session with the record. Fails if one of
-    /// them has grown by more than 5 %.
+    /// Compares instructions, allocations, datagrams, wake-ups and bytes per session with the
+    /// record. Fails if one of them has grown by more than 5 %.
     Gate,
     /// Records these figures.
     Record,
@@ -80,10 +80,6 @@ fn main() -> Result<ExitCode> {
         Command::Scale(arguments) => processes::run("scale", &arguments),
         Command::Persistence(arguments) => processes::run("persistence", &arguments),
         Command::Resp(arguments) => processes::run("resp", &arguments),
-        Command::Calls => {
-            calls::run_all();
-            requests::run_all()?;
-            Ok(ExitCode::SUCCESS)
-        }
+        Command::Calls => callgrind::run_all().map(|()| ExitCode::SUCCESS),
     }
 }

@@ -9,14 +9,13 @@ use bench::bars::{self, Bar};
 use bench::{Output, Progress, Results};
 use serde_json::{Value, json};
 
-use crate::requests::{self, REQUESTS};
 use crate::{callgrind, memory};
 
 /// A figure may be this many percent higher than recorded.
 const TOLERANCE_PERCENT: u64 = 5;
 
 const COMMENT: &str =
-    "# Instructions, allocations, and bytes per session. Written by `cargo x bench record`.";
+    "# Instructions, other counts, and bytes per session. Written by `cargo x bench record`.";
 
 /// Figures, and the compiler that they belong to.
 #[derive(Debug, PartialEq, Eq)]
@@ -61,7 +60,7 @@ pub(crate) fn write() -> Result<ExitCode> {
 /// Writes the current figures as a table, JSON and a chart.
 pub(crate) fn report(output: &Output) -> Result<()> {
     let Record { compiler, figures } = Record::measure()?;
-    let mut markdown = "| | instructions, allocations or bytes |\n|---|---|\n".to_owned();
+    let mut markdown = "| | instructions, count or bytes |\n|---|---|\n".to_owned();
     for (name, value) in &figures {
         writeln!(markdown, "| {name} | {value} |")?;
     }
@@ -74,6 +73,8 @@ pub(crate) fn report(output: &Output) -> Result<()> {
     let svg = bars::svg(&[
         ("instructions of a request, on three nodes", panel("request: ")),
         ("allocations of a request, on three nodes", panel("allocations: ")),
+        ("datagrams of 100 requests", panel("datagrams of 100: ")),
+        ("wake-ups of tasks in 100 requests", panel("wake-ups of 100: ")),
         ("instructions, typical session", panel("typical: ")),
         ("instructions, large session", panel("large: ")),
     ])?;
@@ -90,12 +91,9 @@ fn path() -> Result<PathBuf> {
 
 impl Record {
     fn measure() -> Result<Self> {
-        let progress = Progress::new(3);
-        progress.step("instructions");
+        let progress = Progress::new(2);
+        progress.step("calls and requests");
         let mut figures = callgrind::count()?;
-        progress.step("allocations");
-        let names = REQUESTS.map(|(name, _)| format!("allocations: {name}"));
-        figures.extend(names.into_iter().zip(requests::run_all()?));
         progress.step("memory");
         let memory = memory::measure(memory::SESSIONS).into_iter();
         figures.extend(memory.map(|m| (format!("memory: {}", m.kind), m.bytes as u64)));

@@ -1,14 +1,12 @@
 //! Whole requests, on three nodes that share one thread: from the router to the response, and until
 //! all nodes have the write.
 //!
-//! Instructions are counted in the request and in the drivers that handle its frames. What QUIC
-//! does depends on timers, so it counts only for allocations.
+//! QUIC is real, but time is simulated: it passes only between turns of the runtime. So the same
+//! timers fire in every run, however slow the machine is.
 
-use std::future::poll_fn;
-use std::pin::pin;
-use std::task::Poll;
+use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
@@ -20,20 +18,44 @@ use stats_alloc::INSTRUMENTED_SYSTEM;
 use tokio::runtime::{Builder, Runtime};
 use tower::Service as _;
 
-use crate::calls::{counted, finished};
+use crate::calls::finished;
 
 /// How often each request is counted. The instructions of the first include the warm-up.
-pub(crate) const ROUNDS: usize = 61;
+pub(crate) const ROUNDS: usize = 120;
 
 /// Rounds before the first one, so that the tables of every shard have grown.
 const WARM_UP_ROUNDS: usize = 300;
 
-/// Turns of the runtime after a request. In these, the last node gets the write and acknowledges it.
-const SETTLE_TURNS: usize = 12;
+/// Time passes in such steps: the resolution of the runtime's timers.
+const STEP: Duration = Duration::from_millis(1);
 
-/// The name and the path of each request.
-pub(crate) const REQUESTS: [(&str, &str); 3] =
-    [("read", "/read"), ("write", "/write"), ("login", "/login")];
+/// Turns of the runtime before each step: enough for a frame and its answer.
+const TURNS_PER_STEP: usize = 16;
+
+/// Steps after a response. In these, the last node gets the write and acknowledges it.
+const SETTLE_STEPS: usize = 3;
+
+/// Ends a run in which the cluster does not start, or a request gets no response.
+const STEPS_MAX: usize = 30_000;
+
+/// What a request does.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Read,
+    Write,
+    /// Without a cookie.
+    Login,
+    /// With the cookies of an anonymous session.
+    ReplacingLogin,
+}
+
+/// The name and the kind of each request.
+pub(crate) const REQUESTS: [(&str, Kind); 4] = [
+    ("read", Kind::Read),
+    ("write", Kind::Write),
+    ("login", Kind::Login),
+    ("replacing login", Kind::ReplacingLogin),
+];
 
 const CART: Register<String> = Register::new("cart");
 const LANGUAGE: Register<String> = Register::new("language");
@@ -48,74 +70,147 @@ struct Site {
     runtime: Runtime,
 }
 
-/// Sends each request [`ROUNDS`] times, and calls [`finished`] after each time. Returns the median
-/// number of allocations of each request.
-pub(crate) fn run_all() -> Result<Vec<u64>> {
+/// Sends each request [`ROUNDS`] times. After each time it calls [`finished`], and prints a line
+/// with the allocations and the datagrams. The process must have no other thread.
+pub(crate) fn run_all() -> Result<()> {
+    simulate_time()?;
     let mut site = Site::start()?;
-    let mut medians = Vec::new();
-    for (_, path) in REQUESTS {
-        (0..WARM_UP_ROUNDS).try_for_each(|round| site.send(round, path).map(drop))?;
-        let mut allocations = Vec::new();
-        for round in 0..ROUNDS {
-            allocations.push(site.send(round, path)?);
-            finished();
+    for (_, kind) in REQUESTS {
+        let rounds = 0..WARM_UP_ROUNDS + ROUNDS;
+        let visitors: Vec<_> =
+            rounds.map(|round| site.new_visitor(kind, round)).collect::<Result<_>>()?;
+        let mut visitors = visitors.into_iter().enumerate();
+        for (round, visitor) in visitors.by_ref().take(WARM_UP_ROUNDS) {
+            site.request(kind, round, visitor)?;
         }
-        allocations.sort_unstable();
-        medians.push(allocations[ROUNDS / 2]);
+        let mut datagrams = site.datagrams();
+        for (round, visitor) in visitors {
+            let allocations = site.request(kind, round, visitor)?;
+            finished();
+            let before = std::mem::replace(&mut datagrams, site.datagrams());
+            println!("{allocations} {}", datagrams - before);
+        }
     }
-    Ok(medians)
+    Ok(())
+}
+
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+fn simulate_time() -> Result<()> {
+    use rustix::thread::{CpuSet, sched_getcpu, sched_setaffinity};
+
+    // The nodes then count one core on every machine.
+    let mut core = CpuSet::new();
+    core.set(sched_getcpu());
+    sched_setaffinity(None, &core).context("cannot keep this program on one core")?;
+    virtual_os::take_over(0);
+    Ok(())
+}
+
+#[cfg(not(all(target_os = "linux", target_env = "gnu")))]
+fn simulate_time() -> Result<()> {
+    anyhow::bail!("requests can only be counted on Linux with glibc")
 }
 
 impl Site {
     fn start() -> Result<Self> {
         let runtime = Builder::new_current_thread().enable_all().build()?;
-        let nodes = runtime.block_on(cluster())?;
+        let nodes = run(&runtime, cluster())??;
         let apps = nodes.each_ref().map(app);
+        let mut site = Self { nodes, apps, browser: Browser::default(), runtime };
         let mut browser = Browser::default();
-        runtime.block_on(async {
-            browser.get(&apps[0], "/login").await;
-            for app in &apps {
-                browser.get(app, "/write").await;
-            }
-        });
-        Ok(Self { nodes, apps, browser, runtime })
+        site.send(0, "/login", &mut browser)?;
+        site.browser = browser;
+        Ok(site)
+    }
+
+    /// The visitor of a login. `None` for the requests of the one who is signed in.
+    fn new_visitor(&self, kind: Kind, round: usize) -> Result<Option<Browser>> {
+        let mut visitor = Browser::default();
+        match kind {
+            Kind::Read | Kind::Write => return Ok(None),
+            Kind::Login => {}
+            Kind::ReplacingLogin => _ = self.send(round, "/visit", &mut visitor)?,
+        }
+        Ok(Some(visitor))
+    }
+
+    /// Returns the allocations. Fails unless all nodes have the session afterwards, and none has a
+    /// replaced one.
+    fn request(&mut self, kind: Kind, round: usize, visitor: Option<Browser>) -> Result<u64> {
+        let is_new = visitor.is_some();
+        let before = visitor.unwrap_or_else(|| self.browser.clone());
+        let mut after = before.clone();
+        let path = match kind {
+            Kind::Read => "/read",
+            Kind::Write => "/write",
+            Kind::Login | Kind::ReplacingLogin => "/login",
+        };
+        let holders_before = self.holders(&before);
+        let allocations = self.send(round, path, &mut after)?;
+        ensure!(self.holders(&after) == self.nodes.len(), "a node lacks the session of {kind:?}");
+        if kind == Kind::ReplacingLogin {
+            ensure!(holders_before > 0 && self.holders(&before) == 0, "no session was replaced");
+        }
+        if !is_new {
+            self.browser = after;
+        }
+        Ok(allocations)
+    }
+
+    /// How many nodes have the session of a browser.
+    fn holders(&self, browser: &Browser) -> usize {
+        let id = browser.cookies.get(&self.nodes[0].cookie().name).and_then(|id| id.parse().ok());
+        id.map_or(0, |id| self.nodes.iter().filter(|node| node.holds(&id)).count())
     }
 
     /// Returns the allocations that the request has caused on all nodes.
-    fn send(&mut self, round: usize, path: &str) -> Result<u64> {
+    fn send(&self, round: usize, path: &str, browser: &mut Browser) -> Result<u64> {
         let mut request = Request::get(path);
-        let is_known = path != "/login";
-        if is_known {
-            let pairs = self.browser.cookies.iter().map(|(name, value)| format!("{name}={value}"));
+        if !browser.cookies.is_empty() {
+            let pairs = browser.cookies.iter().map(|(name, value)| format!("{name}={value}"));
             request = request.header(COOKIE, pairs.collect::<Vec<_>>().join("; "));
         }
         let request = request.body(Body::empty())?;
-        let app = &mut self.apps[round % self.nodes.len()];
+        let mut app = self.apps[round % self.nodes.len()].clone();
         let before = allocations();
-        let Ok(response) = self.runtime.block_on(async {
-            let response = count_polls(async { app.call(request).await }).await;
-            for _ in 0..SETTLE_TURNS {
-                tokio::task::yield_now().await;
-            }
-            response
-        });
+        let Ok(response) = run(&self.runtime, async move { app.call(request).await })?;
         let allocated = allocations() - before;
         ensure!(response.status().is_success(), "{path} is answered with {}", response.status());
-        if is_known {
-            self.browser.store_cookies(&response);
-        }
+        browser.store_cookies(&response);
         Ok(allocated)
+    }
+
+    fn datagrams(&self) -> u64 {
+        self.nodes.iter().map(|node| node.status().network.datagrams_sent).sum()
     }
 }
 
-async fn count_polls<T>(future: impl Future<Output = T>) -> T {
-    let mut future = pin!(future);
-    poll_fn(|context| {
-        let mut polled = Poll::Pending;
-        counted(&mut || polled = future.as_mut().poll(context));
-        polled
+/// Runs a task to its end, and then the runtime for [`SETTLE_STEPS`] steps. The runtime must never
+/// block, because simulated time would stand still meanwhile.
+fn run<T: Send + 'static>(
+    runtime: &Runtime,
+    task: impl Future<Output = T> + Send + 'static,
+) -> Result<T> {
+    let step = async || {
+        for _ in 0..TURNS_PER_STEP {
+            tokio::task::yield_now().await;
+        }
+        std::thread::sleep(STEP);
+    };
+    let task = runtime.spawn(task);
+    runtime.block_on(async {
+        for steps in 0.. {
+            if task.is_finished() {
+                break;
+            }
+            ensure!(steps < STEPS_MAX, "a task has not ended after {STEPS_MAX} steps");
+            step().await;
+        }
+        for _ in 0..SETTLE_STEPS {
+            step().await;
+        }
+        Ok(task.await?)
     })
-    .await
 }
 
 fn allocations() -> u64 {
@@ -127,6 +222,7 @@ fn app(node: &Replica) -> Router {
     Router::new()
         .route("/read", get(read))
         .route("/write", get(write))
+        .route("/visit", get(visit))
         .route("/login", get(login))
         .layer(SessionLayer::new(node))
 }
@@ -139,6 +235,11 @@ async fn read(session: Session) -> replica::Result<String> {
 async fn write(session: Session) -> replica::Result<()> {
     session.require_user()?;
     session.set(LAST_PAGE, "x".repeat(100))
+}
+
+/// Begins an anonymous session.
+async fn visit(session: Session) -> replica::Result<()> {
+    session.set(CART, "x".repeat(120))
 }
 
 /// A new user each time, with three attributes and 200 bytes.

@@ -31,7 +31,7 @@ const EDGES: [(&str, &[&str]); 22] = [
     ("cluster-sim", &["protocol", "replica", "service", "transport", "test-support", "virtual-os"]),
     ("rust-apps", &[]),
     ("test-support", &[]),
-    ("bench", &["session", "protocol", "sim", "replica"]),
+    ("bench", &["session", "protocol", "sim", "replica", "virtual-os"]),
     ("processes", &["bench", "cluster-tests", "replica", "service"]),
     ("scripts", &[]),
 ];

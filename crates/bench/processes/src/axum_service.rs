@@ -111,7 +111,9 @@ async fn login(
 }
 
 async fn ensure_exists(session: &Session) -> Result<(), Failure> {
-    session.get_value(USER).await?.map(|_| ()).ok_or(Failure::NoSession)
+    // This loads the session, and forgets an id that Redis does not know.
+    session.get_value(USER).await?;
+    session.id().map(|_| ()).ok_or(Failure::NoSession)
 }
 
 async fn set(session: Session, Query(pair): Query<KeyValue>) -> Result<&'static str, Failure> {

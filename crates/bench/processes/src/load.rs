@@ -22,6 +22,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Twenty times the usual size of a session.
 const LARGE_BYTES: usize = 4_000;
 
+/// The cart, the language and the last page of a usual session.
+const ATTRIBUTE_BYTES: [usize; 3] = [120, 10, 70];
+
+/// How many of its last replacing logins each client checks. Checking all on every node would take
+/// longer than the load.
+const CHECKED_LOGINS: usize = 4;
+
 /// How many clients there are, and for how long.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Load {
@@ -112,15 +119,16 @@ pub(crate) fn use_sessions(
     for (number, session) in sessions.iter().enumerate() {
         let mut client = Client::new();
         let node = servers.addresses[number % servers.addresses.len()];
-        client.get_ok(node, &login_path(&format!("user{number}")))?;
+        // A new user, so that no user collects sessions from load to load.
+        client.get_ok(node, &login_path(&format!("user{number}-{}", fastrand::u32(..))))?;
         if load.mix == Mix::FewWritesLarge {
             client.get_ok(node, &format!("/set?k=large&v={}", "x".repeat(LARGE_BYTES)))?;
         }
         *session.jar.lock() = client.jar;
     }
-    let run_client = |number: usize, until: Instant| {
+    let run_client = |number: usize, http: Client, until: Instant| {
         let session = &sessions[number % sessions.len()];
-        let mut client = SessionClient::new(session, &servers.addresses, number);
+        let mut client = SessionClient::new(session, &servers.addresses, http, number);
         if load.is_sticky {
             let home = number % sessions.len() % client.nodes.len();
             client.nodes = &client.nodes[home..=home];
@@ -133,11 +141,12 @@ pub(crate) fn use_sessions(
     let (clients, mut measured) = run_clients(servers, load, run_client, finish)?;
     let mut latencies = Vec::new();
     let deadline = Instant::now() + CONVERGENCE_TIMEOUT;
-    for session in &sessions {
+    let is_checked = servers.has_sessions();
+    for session in sessions.iter().filter(|_| is_checked) {
         measured.checked.lost += session.lost_increments(&servers.addresses, deadline);
     }
     for mut client in clients {
-        client.checked.lost += u64::from(client.has_lost_value(deadline));
+        client.checked.lost += u64::from(is_checked && client.has_lost_value(deadline));
         measured.checked.add(client.checked);
         latencies.append(&mut client.latencies);
     }
@@ -146,16 +155,16 @@ pub(crate) fn use_sessions(
     Ok(measured)
 }
 
-/// Creates sessions for as long as the load lasts.
-pub(crate) fn log_in(servers: &Servers, load: Load) -> Result<Measurement> {
-    let run_client = |number: usize, until: Instant| {
-        let mut http = Client::new();
+/// Creates sessions for as long as the load lasts, but at most `sessions_max`.
+pub(crate) fn log_in(servers: &Servers, load: Load, sessions_max: u64) -> Result<Measurement> {
+    let started = AtomicU64::new(0);
+    let run_client = |number: usize, mut http: Client, until: Instant| {
         let mut latencies = Vec::new();
-        while Instant::now() < until {
-            let user = format!("user{number}-{}", fastrand::u64(..));
+        while Instant::now() < until && started.fetch_add(1, Ordering::Relaxed) < sessions_max {
+            let path = login_path(&new_user(number));
             http.jar = CookieJar::default();
             let sent = Instant::now();
-            http.get_ok(random_node(&servers.addresses), &login_path(&user))?;
+            http.get_ok(random_node(&servers.addresses), &path)?;
             latencies.push(sent.elapsed());
         }
         Ok(latencies)
@@ -165,6 +174,84 @@ pub(crate) fn log_in(servers: &Servers, load: Load) -> Result<Measurement> {
     measured.requests = latencies.len() as u64;
     measured.set_percentiles(latencies);
     Ok(measured)
+}
+
+/// Signs in visitors who have an anonymous session with a cart, until the time is over or none is
+/// left. Creating these sessions takes as long again, and is not measured.
+pub(crate) fn replace_sessions(servers: &Servers, load: Load) -> Result<Measurement> {
+    let [cart, language, last_page] = ATTRIBUTE_BYTES.map(|bytes| "x".repeat(bytes));
+    let visitors = Mutex::new(anonymous_visitors(servers, load, &cart)?);
+    let run_client = |number: usize, mut http: Client, until: Instant| {
+        let mut latencies = Vec::new();
+        let mut logins = Vec::new();
+        while Instant::now() < until {
+            let Some(before) = visitors.lock().pop_front() else { break };
+            let user = new_user(number);
+            let path = format!("/login?user={user}&language={language}&last_page={last_page}");
+            http.jar = before.clone();
+            let sent = Instant::now();
+            http.get_ok(random_node(&servers.addresses), &path)?;
+            latencies.push(sent.elapsed());
+            logins.push(Replacement { before, after: std::mem::take(&mut http.jar) });
+        }
+        Ok((http, latencies, logins))
+    };
+    let (clients, mut measured) = run_clients(servers, load, run_client, || Ok(()))?;
+    let deadline = Instant::now() + CONVERGENCE_TIMEOUT;
+    let mut all_latencies = Vec::new();
+    for (mut http, latencies, logins) in clients {
+        all_latencies.extend(latencies);
+        for login in logins.iter().rev().take(CHECKED_LOGINS).filter(|_| servers.has_sessions()) {
+            let is_everywhere =
+                || servers.addresses.iter().all(|node| login.is_on(*node, &mut http, &cart));
+            measured.checked.writes += 1;
+            measured.checked.lost += u64::from(!poll_until(deadline, is_everywhere, |is| *is));
+        }
+    }
+    measured.requests = all_latencies.len() as u64;
+    measured.set_percentiles(all_latencies);
+    Ok(measured)
+}
+
+/// Creates anonymous sessions with a cart for as long as the load lasts.
+fn anonymous_visitors(servers: &Servers, load: Load, cart: &str) -> Result<VecDeque<CookieJar>> {
+    // `replica-node` has no plain endpoint for this, but its shop begins a session. The other
+    // services take a login without a user.
+    let paths = match servers.cluster() {
+        Some(_) => vec!["/shop/state".to_owned(), format!("/set?k=cart&v={cart}")],
+        None => vec![format!("/login?cart={cart}")],
+    };
+    let visitors = Mutex::new(VecDeque::new());
+    let run_client = |_, mut http: Client, until: Instant| {
+        while Instant::now() < until {
+            let node = random_node(&servers.addresses);
+            for path in &paths {
+                http.get_ok(node, path)?;
+            }
+            visitors.lock().push_back(std::mem::take(&mut http.jar));
+        }
+        Ok(())
+    };
+    run_clients(servers, load, run_client, || Ok(()))?;
+    Ok(visitors.into_inner())
+}
+
+/// The cookies of a visitor before and after a login.
+struct Replacement {
+    before: CookieJar,
+    after: CookieJar,
+}
+
+impl Replacement {
+    /// Whether the node has the cart in the new session, and refuses the old one.
+    fn is_on(&self, node: SocketAddr, http: &mut Client, cart: &str) -> bool {
+        let mut read_cart = |jar: &CookieJar| {
+            http.jar = jar.clone();
+            http.get(node, "/get?k=cart")
+        };
+        read_cart(&self.after).is_ok_and(|response| response.body == cart)
+            && read_cart(&self.before).is_ok_and(|response| response.status == 401)
+    }
 }
 
 /// Visitors who each have a session, in equal groups: one for each client.
@@ -178,8 +265,7 @@ impl Crowd {
         visitors: usize,
         scale: usize,
     ) -> Result<Self> {
-        let sign_in = |number: usize, _| {
-            let mut http = Client::new();
+        let sign_in = |number: usize, mut http: Client, _| {
             let jar = |visitor| {
                 let path = scaled_login_path(&format!("visitor{visitor}"), scale);
                 http.get_ok(random_node(&servers.addresses), &path)?;
@@ -192,8 +278,7 @@ impl Crowd {
 
     /// The visitors send one request each, in turns. Half of the requests write.
     pub(crate) fn visit(&self, servers: &Servers, load: Load) -> Result<Measurement> {
-        let run_client = |number: usize, until: Instant| {
-            let mut http = Client::new();
+        let run_client = |number: usize, mut http: Client, until: Instant| {
             let mut requests = 0;
             let mut jars = self.0[number].lock();
             while Instant::now() < until {
@@ -262,10 +347,11 @@ pub(crate) fn propagate(servers: &Servers, length: Duration) -> Result<Vec<Durat
 }
 
 /// Runs all clients until the time is over, then `finish`, which is part of the measured time.
+/// Opening the connections is not, because it would weigh more in a shorter load.
 fn run_clients<T: Send>(
     servers: &Servers,
     load: Load,
-    run_client: impl Fn(usize, Instant) -> Result<T> + Sync,
+    run_client: impl Fn(usize, Client, Instant) -> Result<T> + Sync,
     finish: impl FnOnce() -> Result<()>,
 ) -> Result<(Vec<T>, Measurement)> {
     let barrier = &Barrier::new(load.clients + 1);
@@ -274,11 +360,19 @@ fn run_clients<T: Send>(
         let clients: Vec<_> = (0..load.clients)
             .map(|number| {
                 scope.spawn(move || {
+                    let mut http = Client::new();
+                    for node in &servers.addresses {
+                        // If a node does not answer, the load finds out.
+                        let _ = http.get(*node, "/health");
+                    }
                     barrier.wait();
-                    run_client(number, Instant::now() + load.length)
+                    barrier.wait();
+                    run_client(number, http, Instant::now() + load.length)
                 })
             })
             .collect();
+        // The clients are connected, and wait a second time for the start.
+        barrier.wait();
         let cpu_time = servers.cpu_time();
         barrier.wait();
         let started = Instant::now();
@@ -326,12 +420,17 @@ impl SharedSession {
 }
 
 impl<'s> SessionClient<'s> {
-    fn new(session: &'s SharedSession, nodes: &'s [SocketAddr], number: usize) -> Self {
+    fn new(
+        session: &'s SharedSession,
+        nodes: &'s [SocketAddr],
+        http: Client,
+        number: usize,
+    ) -> Self {
         Self {
             session,
             all_nodes: nodes,
             nodes,
-            http: Client::new(),
+            http,
             register: format!("k{number}"),
             value: None,
             latencies: Vec::new(),
@@ -446,12 +545,17 @@ fn random_node(nodes: &[SocketAddr]) -> SocketAddr {
     nodes[fastrand::usize(..nodes.len())]
 }
 
+/// As long as a usual e-mail address.
+fn new_user(client: usize) -> String {
+    format!("user{client}-{}", fastrand::u64(..))
+}
+
 /// A login with three attributes and 200 bytes: what most sessions have.
 fn login_path(user: &str) -> String {
     scaled_login_path(user, 1)
 }
 
 fn scaled_login_path(user: &str, scale: usize) -> String {
-    let [cart, language, last_page] = [120, 10, 70].map(|bytes| "x".repeat(scale * bytes));
+    let [cart, language, last_page] = ATTRIBUTE_BYTES.map(|bytes| "x".repeat(scale * bytes));
     format!("/login?user={user}&cart={cart}&language={language}&last_page={last_page}")
 }

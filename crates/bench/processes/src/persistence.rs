@@ -318,8 +318,12 @@ fn report(settings: &Settings, figures: &Figures) -> Result<()> {
     ]
     .concat();
     let rates = vec![Bar::new("without a log", without), Bar::new("with a log", with)];
-    let times = vec![Bar::new("replica", restore.seconds), Bar::new("Redis", redis.seconds)];
-    let svg = bars::svg(&[("requests per processor second", rates), ("seconds to load", times)])?;
+    let redis = Bar { is_ours: false, ..Bar::new("Redis", redis.seconds) };
+    let times = vec![Bar::new("replica", restore.seconds), redis];
+    let svg = bars::svg(&[
+        ("requests per processor second", rates),
+        ("seconds to load (less is better)", times),
+    ])?;
     let json = serde_json::to_value(figures)?;
     settings.output.write("persistence", &Results { markdown, json, svg })
 }

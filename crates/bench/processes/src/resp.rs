@@ -230,9 +230,17 @@ fn report(settings: &Settings, rows: &[Row]) -> Result<()> {
     for Row { title, port, redis } in rows {
         markdown += &format!("| {title} | {port:.0} | {redis:.0} | {:.2} |\n", port / redis);
         let redis = Bar { is_ours: false, ..Bar::new("Redis", *redis) };
-        panels.push((*title, vec![Bar::new("the port", *port), redis]));
+        panels.push((chart_title(title), vec![Bar::new("the port", *port), redis]));
     }
     let json = serde_json::to_value(rows)?;
     let svg = bars::svg(&panels)?;
     settings.output.write("resp", &Results { markdown, json, svg })
+}
+
+/// A panel has no Markdown, no heading with the unit, and no row above it.
+fn chart_title(title: &str) -> String {
+    match title.strip_prefix("the same, ") {
+        Some(unit) => format!("SET: requests {unit}"),
+        None => format!("{}: requests per second", title.replace('`', "")),
+    }
 }

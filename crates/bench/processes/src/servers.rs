@@ -62,6 +62,10 @@ impl Kind {
         matches!(self, Self::AllToAll | Self::PrimaryBackup)
     }
 
+    pub(crate) const fn is_tomcat(self) -> bool {
+        matches!(self, Self::TomcatDelta | Self::TomcatBackup)
+    }
+
     /// Number of copies of each session.
     pub(crate) const fn copies_per_session(self) -> usize {
         match self {
@@ -100,7 +104,7 @@ pub(crate) struct Servers {
 
 enum Backend {
     Replica(Cluster),
-    Others { processes: Vec<Process>, redis: Vec<SocketAddr> },
+    Others { processes: Vec<Process>, redis: Vec<SocketAddr>, has_sessions: bool },
 }
 
 impl Servers {
@@ -154,6 +158,10 @@ impl Servers {
         cluster.wait_until_connected()?;
         let addresses = (0..NODES).map(|node| cluster.http(node)).collect();
         Ok(Self { addresses, backend: Backend::Replica(cluster) })
+    }
+
+    pub(crate) fn has_sessions(&self) -> bool {
+        !matches!(self.backend, Backend::Others { has_sessions: false, .. })
     }
 
     /// The cluster, if the service is `replica-node`.
@@ -261,7 +269,8 @@ fn axum_nodes(
         addresses.push(ready_address(&node)?);
         processes.push(node);
     }
-    Ok(Servers { addresses, backend: Backend::Others { processes, redis } })
+    let has_sessions = !redis.is_empty();
+    Ok(Servers { addresses, backend: Backend::Others { processes, redis, has_sessions } })
 }
 
 fn tomcat(manager: &str) -> Result<Servers> {
@@ -276,7 +285,8 @@ fn tomcat(manager: &str) -> Result<Servers> {
         processes.push(java);
     }
     let addresses = processes.iter().map(ready_address).collect::<Result<_>>()?;
-    Ok(Servers { addresses, backend: Backend::Others { processes, redis: Vec::new() } })
+    let backend = Backend::Others { processes, redis: Vec::new(), has_sessions: true };
+    Ok(Servers { addresses, backend })
 }
 
 fn ready_address(process: &Process) -> Result<SocketAddr> {

@@ -1,95 +1,177 @@
 //! The loads that users run, and how the services compare under each.
 
 use std::fmt::Write as _;
-use std::time::Duration;
 
-use anyhow::Result;
+use bench::Ratio;
 use bench::bars::Bar;
+use clap::ValueEnum;
 use serde::Serialize;
+use serde_json::{Value, json};
 
 use super::{Contender, Round};
-use crate::load::{self, Load, Measurement, Mix};
+use crate::load::Measurement;
 use crate::servers::Kind;
 
-/// The time for a message and its answer between two machines of a data centre.
-pub(super) const ROUND_TRIP: Duration = Duration::from_micros(500);
-
-/// Few enough that requests wait for the network, and not for the processor.
-const DISTANT_CLIENTS: usize = 8;
-
-/// The loads beside the one with half writes and the logins.
-#[derive(Debug, Serialize)]
-pub(super) struct OtherLoads {
-    few_writes: Measurement,
-    large: Measurement,
-    reads: Measurement,
-    /// Only for services that talk to other machines.
-    distant: Option<Measurement>,
+/// A part of the benchmark.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum LoadName {
+    /// Half of the requests write
+    HalfWrites,
+    /// One request in ten writes
+    FewWrites,
+    /// The same in sessions of 4 kB
+    Large,
+    /// No request writes
+    Reads,
+    /// Logins without a cookie
+    Logins,
+    /// Logins that replace an anonymous session
+    ReplacingLogins,
+    /// One request in ten writes, and the machines are 0.5 ms apart
+    Distant,
+    /// Two clients use each session at once; only checked
+    Parallel,
+    /// The time until a write is on another node
+    Propagation,
+    /// The memory of a session
+    Memory,
 }
 
-impl OtherLoads {
-    pub(super) fn measure(contender: &Contender, load: Load) -> Result<Self> {
-        let run = |servers, load| load::use_sessions(servers, load, || Ok(()));
-        let few_writes = Load { mix: Mix::FewWrites, ..load };
-        let distant = Load { clients: DISTANT_CLIENTS, ..few_writes };
-        Ok(Self {
-            few_writes: run(&contender.servers, few_writes)?,
-            large: run(&contender.servers, Load { mix: Mix::FewWritesLarge, ..load })?,
-            reads: run(&contender.servers, Load { mix: Mix::OnlyReads, ..load })?,
-            distant: contender.distant.as_ref().map(|it| run(it, distant)).transpose()?,
-        })
-    }
-
-    pub(super) fn all(&self) -> impl Iterator<Item = &Measurement> {
-        [&self.few_writes, &self.large, &self.reads].into_iter().chain(&self.distant)
+impl LoadName {
+    /// Without sticky sessions, Tomcat refuses too many requests for most loads.
+    pub(super) const fn suits(self, kind: Kind) -> bool {
+        match self {
+            Self::HalfWrites | Self::Logins | Self::Parallel => true,
+            Self::FewWrites | Self::Large | Self::Reads | Self::ReplacingLogins => {
+                !kind.is_tomcat()
+            }
+            Self::Distant => !kind.is_tomcat() && kind.copies_per_session() > 0,
+            Self::Propagation | Self::Memory => kind.copies_per_session() > 0,
+        }
     }
 }
 
-/// A title, and the figure of a round. More is better.
-type Figure = (&'static str, fn(&Round) -> Option<f64>);
-
-const FIGURES: [Figure; 6] = [
-    ("half writes", |round| Some(round.mixed.per_cpu_second())),
-    ("one write in ten", |round| Some(round.others.as_ref()?.few_writes.per_cpu_second())),
-    ("the same, 4 kB sessions", |round| Some(round.others.as_ref()?.large.per_cpu_second())),
-    ("reads only", |round| Some(round.others.as_ref()?.reads.per_cpu_second())),
-    ("logins", |round| Some(round.logins.per_cpu_second())),
-    ("one write in ten, 0.5 ms apart", |round| {
-        Some(round.others.as_ref()?.distant.as_ref()?.per_cpu_second())
-    }),
+/// The loads that are compared by their requests per processor second, and their titles.
+const COMPARED: [(LoadName, &str); 7] = [
+    (LoadName::HalfWrites, "half writes"),
+    (LoadName::FewWrites, "one write in ten"),
+    (LoadName::Large, "one write in ten, 4 kB sessions"),
+    (LoadName::Reads, "reads only"),
+    (LoadName::Logins, "logins"),
+    (LoadName::ReplacingLogins, "logins that replace a session"),
+    (LoadName::Distant, "one write in ten, 0.5 ms apart"),
 ];
 
+/// The requests per processor second of a service, divided by those of `base` in the same rounds.
+pub(super) struct Comparison<'c> {
+    load: LoadName,
+    contender: &'c Contender,
+    base: &'c Contender,
+    pub(super) ratio: Ratio,
+}
+
+/// Compares every service with one Redis, and ours also with its baseline. Our reads are also
+/// compared with the service without sessions.
+pub(super) fn compare(contenders: &[Contender], load: LoadName) -> Vec<Comparison<'_>> {
+    let mut comparisons = Vec::new();
+    if COMPARED.iter().all(|(compared, _)| *compared != load) {
+        return comparisons;
+    }
+    let figure = |round: &Round| round.loads.get(&load).map(Measurement::per_cpu_second);
+    for contender in contenders {
+        let is_base = |base: &&Contender| {
+            let is_upper_limit = base.kind == Kind::NoSessions && load == LoadName::Reads;
+            (base.kind == Kind::Redis && contender.kind != Kind::Redis)
+                || (base.is_baseline && !contender.is_baseline && base.kind == contender.kind)
+                || (is_upper_limit && contender.kind.is_ours())
+        };
+        for base in contenders.iter().filter(is_base) {
+            let rounds = contender.rounds.iter().zip(&base.rounds);
+            let ratio = Ratio::of(rounds.filter_map(|(own, base)| figure(own).zip(figure(base))));
+            comparisons.extend(ratio.map(|ratio| Comparison { load, contender, base, ratio }));
+        }
+    }
+    comparisons
+}
+
+pub(super) fn ratios_json(contenders: &[Contender]) -> Vec<Value> {
+    let to_json = |Comparison { load, contender, base, ratio }| {
+        json!({
+            "load": load,
+            "title": contender.title,
+            "base": base.title,
+            "ratio": ratio.value,
+            "interval": ratio.interval,
+            "rounds": ratio.pairs,
+        })
+    };
+    COMPARED.iter().flat_map(|(load, _)| compare(contenders, *load)).map(to_json).collect()
+}
+
+/// Those of [`COMPARED`] that have run.
+fn measured(contenders: &[Contender]) -> Vec<(LoadName, &'static str)> {
+    let has_run = |load| contenders.iter().any(|it| it.measurements(load).next().is_some());
+    COMPARED.into_iter().filter(|(load, _)| has_run(*load)).collect()
+}
+
 /// A column for each load, with the requests per processor second and their ratio to one Redis.
+/// The other ratios follow in a second table.
 pub(super) fn markdown(contenders: &[Contender]) -> String {
-    let titles = FIGURES.map(|(title, _)| title).join(" | ");
-    let line = "---|".repeat(FIGURES.len() + 2);
-    let mut text = format!("| per processor second | {titles} | p50 there |\n|{line}\n");
-    let redis = contenders.iter().find(|it| it.kind == Kind::Redis);
+    let loads = measured(contenders);
+    if loads.is_empty() {
+        return String::new();
+    }
+    let has_distant = loads.iter().any(|(load, _)| *load == LoadName::Distant);
+    let mut titles: Vec<&str> = loads.iter().map(|(_, title)| *title).collect();
+    titles.extend(has_distant.then_some("p50 there"));
+    let line = "---|".repeat(titles.len() + 1);
+    let mut text = format!("| per processor second | {} |\n|{line}\n", titles.join(" | "));
+    let mut others = String::new();
     for contender in contenders {
         let _ = write!(text, "| {} |", contender.title);
-        for (_, figure) in FIGURES {
-            let _ = match (contender.median(figure), redis.and_then(|it| it.median(figure))) {
-                (Some(value), Some(base)) => write!(text, " {value:.0} ({:.2} ×) |", value / base),
-                (Some(value), None) => write!(text, " {value:.0} |"),
-                (None, _) => write!(text, " |"),
-            };
+        for (load, title) in &loads {
+            if let Some(value) = contender.median_of(*load, Measurement::per_cpu_second) {
+                let _ = write!(text, " {value:.0}");
+            }
+            let comparisons = compare(contenders, *load).into_iter();
+            for Comparison { base, ratio, .. } in
+                comparisons.filter(|it| it.contender.title == contender.title)
+            {
+                let _ = match base.kind == Kind::Redis {
+                    true => write!(text, " ({ratio})"),
+                    false => writeln!(
+                        others,
+                        "| {} | {} | {title} | {ratio} |",
+                        contender.title, base.title
+                    ),
+                };
+            }
+            text += " |";
         }
-        let p50 = contender.median(|round| Some(round.others.as_ref()?.distant.as_ref()?.p50_ms));
-        let _ = writeln!(text, " {} |", p50.map(|ms| format!("{ms:.2} ms")).unwrap_or_default());
+        if has_distant {
+            let p50 = contender.median_of(LoadName::Distant, |it| it.p50_ms);
+            let _ = write!(text, " {} |", p50.map(|ms| format!("{ms:.2} ms")).unwrap_or_default());
+        }
+        text.push('\n');
+    }
+    if !others.is_empty() {
+        let _ = write!(text, "\n| | divided by | load | ratio |\n|---|---|---|---|\n{others}");
     }
     text
 }
 
 /// A panel for each load, with the services that store sessions, the best one first.
 pub(super) fn panels(contenders: &[Contender]) -> Vec<(String, Vec<Bar>)> {
-    let panel = |(title, figure): Figure| {
+    let panel = |(load, title)| {
         let bar = |it: &Contender| {
-            Some(Bar { is_ours: it.kind.is_ours(), ..Bar::new(&it.title, it.median(figure)?) })
+            let value = it.median_of(load, Measurement::per_cpu_second)?;
+            Some(Bar { is_ours: it.kind.is_ours(), ..Bar::new(&it.title, value) })
         };
         let with_sessions = contenders.iter().filter(|it| it.kind != Kind::NoSessions);
         let mut bars: Vec<Bar> = with_sessions.filter_map(bar).collect();
         bars.sort_by(|a, b| b.value.total_cmp(&a.value));
-        (format!("{title}: per processor second"), bars)
+        (format!("{title}: requests per processor second"), bars)
     };
-    FIGURES.map(panel).into()
+    measured(contenders).into_iter().map(panel).collect()
 }

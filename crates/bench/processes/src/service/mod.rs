@@ -3,6 +3,7 @@
 mod loads;
 mod report;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -15,7 +16,13 @@ use serde::Serialize;
 
 use crate::load::{self, Load, Measurement, Mix, quantile_ms};
 use crate::servers::{Kind, Servers};
-use loads::{OtherLoads, ROUND_TRIP};
+use loads::LoadName;
+
+/// The time for a message and its answer between two machines of a data centre.
+const ROUND_TRIP: Duration = Duration::from_micros(500);
+
+/// Few enough that requests wait for the network, and not for the processor.
+const DISTANT_CLIENTS: usize = 8;
 
 /// Length of the short load with several clients in each session. It is only checked.
 const PARALLEL_LENGTH: Duration = Duration::from_secs(1);
@@ -26,6 +33,12 @@ const PROPAGATION_LENGTH: Duration = Duration::from_secs(1);
 /// Time for copies to arrive after the logins, before memory is measured.
 const REPLICATION_TIME: Duration = Duration::from_millis(500);
 
+/// Only stops a service that hangs while it creates the sessions whose memory is measured.
+const MEMORY_LENGTH_MAX: Duration = Duration::from_secs(3_600);
+
+/// Tomcat creates sessions this many times more slowly, so it gets fewer.
+const TOMCAT_SLOWDOWN: u64 = 10;
+
 /// Compares services that differ only in how they store sessions: requests, logins, memory, and
 /// what was lost. Needs the Debian packages redis-server, libtomcat10-java and
 /// default-jdk-headless.
@@ -34,11 +47,24 @@ pub(crate) struct Settings {
     /// Measure only these, separated by commas
     #[arg(long, value_enum, value_delimiter = ',')]
     only: Vec<Kind>,
-    /// Interleaved rounds per service. The results are medians
-    #[arg(long, default_value_t = 5)]
+    /// Run only these loads, separated by commas
+    #[arg(long, value_enum, value_delimiter = ',')]
+    loads: Vec<LoadName>,
+    /// Rounds after the one that warms up. In each, the services take turns at every load
+    #[arg(long, default_value_t = 10)]
     rounds: usize,
+    /// After these rounds, repeat a load until the 95 % interval of each of its ratios is within
+    /// this share of the ratio: 0.05 for ± 5 %
+    #[arg(long, value_name = "SHARE")]
+    half_width: Option<f64>,
+    /// The most rounds that --half-width may lead to
+    #[arg(long, default_value_t = 60)]
+    rounds_max: usize,
+    /// Sessions whose memory is measured
+    #[arg(long, default_value_t = 100_000)]
+    sessions: u64,
     /// Length of each load, in seconds
-    #[arg(long, default_value_t = 4.0)]
+    #[arg(long, default_value_t = 1.0)]
     seconds: f64,
     /// Concurrent clients
     #[arg(long, default_value_t = 64)]
@@ -50,20 +76,41 @@ pub(crate) struct Settings {
     /// node
     #[arg(long)]
     sticky: bool,
-    /// Another build of `replica-node`, to compare with this one
+    /// Another build of `replica-node` or of this benchmark, to compare with this one
     #[arg(long, value_name = "PROGRAM")]
     baseline: Option<PathBuf>,
     #[command(flatten)]
     output: Output,
 }
 
+impl Settings {
+    fn asks_for(&self, load: LoadName) -> bool {
+        self.loads.is_empty() || self.loads.contains(&load)
+    }
+
+    /// The load that the others vary.
+    fn half_writes(&self) -> Result<Load> {
+        Ok(Load {
+            clients: self.clients,
+            clients_per_session: 1,
+            length: Duration::try_from_secs_f64(self.seconds).context("--seconds")?,
+            mix: Mix::HalfWrites,
+            is_sticky: self.sticky,
+        })
+    }
+}
+
 /// A service and its results.
 struct Contender {
     title: String,
     kind: Kind,
+    is_baseline: bool,
     servers: Servers,
     /// The same service with [`ROUND_TRIP`] between its machines.
     distant: Option<Servers>,
+    /// Memory of all processes together, for each session.
+    bytes_per_session: Option<f64>,
+    /// Rounds with the same index ran at the same time in all services.
     rounds: Vec<Round>,
 }
 
@@ -74,21 +121,22 @@ impl Contender {
         values.sort_unstable_by(f64::total_cmp);
         values.get(values.len() / 2).copied()
     }
+
+    fn median_of(&self, load: LoadName, figure: fn(&Measurement) -> f64) -> Option<f64> {
+        self.median(|round| round.loads.get(&load).map(figure))
+    }
+
+    fn measurements(&self, load: LoadName) -> impl Iterator<Item = &Measurement> {
+        self.rounds.iter().filter_map(move |round| round.loads.get(&load))
+    }
 }
 
 /// The results of one round.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default)]
 struct Round {
-    mixed: Measurement,
-    parallel: Measurement,
-    /// Not measured for Tomcat, which refuses too many requests without sticky sessions.
-    others: Option<OtherLoads>,
-    logins: Measurement,
-    /// Memory of all processes together, for each session that was created.
-    bytes_per_session: f64,
-    /// Not measured without sessions.
+    loads: BTreeMap<LoadName, Measurement>,
     propagation: Option<Propagation>,
-    /// Sent between nodes for each write of `mixed`, reads included.
+    /// Sent between nodes for each write of the load with half writes, reads included.
     bytes_per_write: Option<f64>,
 }
 
@@ -107,15 +155,30 @@ pub(crate) fn run(settings: &Settings) -> Result<()> {
         false => &settings.only,
     };
     kinds.iter().try_for_each(|kind| kind.check_requirements())?;
-    let progress = Progress::new(kinds.len() * (settings.rounds + 2));
+    let loads = LoadName::value_variants().iter().copied();
+    let mut loads: Vec<LoadName> =
+        loads.filter(|load| *load != LoadName::Memory && settings.asks_for(*load)).collect();
+    let rounds_max = match settings.half_width {
+        Some(_) => settings.rounds_max.max(settings.rounds),
+        None => settings.rounds,
+    };
+    let baselines = kinds.iter().filter(|kind| kind.is_ours() && settings.baseline.is_some());
+    let progress = Progress::new(kinds.len() + baselines.count() + loads.len() * (rounds_max + 1));
     let mut contenders = start(settings, kinds, &progress)?;
-    // The first round warms up connections, caches and the JIT compiler.
-    for round in 0..=settings.rounds {
-        for contender in &mut contenders {
-            progress.step(&contender.title);
-            let result = measure(contender, settings)
-                .with_context(|| format!("cannot measure {}", contender.title))?;
-            contender.rounds.extend((round > 0).then_some(result));
+    // This round warms up connections, caches and the JIT compiler.
+    run_round(&contenders, &loads, 0, settings, &progress)?;
+    for number in 1..=rounds_max {
+        if let Some(share) = settings.half_width.filter(|_| number > settings.rounds) {
+            loads.retain(|load| {
+                loads::compare(&contenders, *load).iter().any(|it| !it.ratio.is_within(share))
+            });
+        }
+        if loads.is_empty() {
+            break;
+        }
+        let rounds = run_round(&contenders, &loads, number, settings, &progress)?;
+        for (contender, round) in contenders.iter_mut().zip(rounds) {
+            contender.rounds.push(round);
         }
     }
     progress.finish();
@@ -125,44 +188,115 @@ pub(crate) fn run(settings: &Settings) -> Result<()> {
 fn start(settings: &Settings, kinds: &[Kind], progress: &Progress) -> Result<Vec<Contender>> {
     let this = NodeProgram::this()?;
     let mut contenders = Vec::new();
-    for kind in kinds {
-        let mut add = |title: String, program: &NodeProgram| {
+    for &kind in kinds {
+        let needs = |load: LoadName| settings.asks_for(load) && load.suits(kind);
+        let mut add = |title: String, program: &NodeProgram, is_baseline| {
             progress.step(&format!("starting {title}"));
-            let servers = Servers::start(*kind, program);
+            let memory = needs(LoadName::Memory).then(|| measure_memory(kind, program, settings));
+            let bytes_per_session =
+                memory.transpose().with_context(|| format!("cannot measure {title}"))?;
+            let servers = Servers::start(kind, program);
             let servers = servers.with_context(|| format!("cannot start {title}"))?;
-            let distant = Servers::start_distant(*kind, program, ROUND_TRIP / 2)?;
-            contenders.push(Contender { title, kind: *kind, servers, distant, rounds: Vec::new() });
+            let distant = match needs(LoadName::Distant) {
+                true => Servers::start_distant(kind, program, ROUND_TRIP / 2)?,
+                false => None,
+            };
+            contenders.push(Contender {
+                title,
+                kind,
+                is_baseline,
+                servers,
+                distant,
+                bytes_per_session,
+                rounds: Vec::new(),
+            });
             anyhow::Ok(())
         };
-        add(kind.title().to_owned(), &this)?;
+        add(kind.title().to_owned(), &this, false)?;
         if let (true, Some(baseline)) = (kind.is_ours(), &settings.baseline) {
-            add(format!("{}, baseline", kind.title()), &NodeProgram::at(baseline))?;
+            add(format!("{}, baseline", kind.title()), &NodeProgram::at(baseline), true)?;
         }
     }
     Ok(contenders)
 }
 
-fn measure(contender: &Contender, settings: &Settings) -> Result<Round> {
-    let servers = &contender.servers;
-    let length = Duration::try_from_secs_f64(settings.seconds).context("--seconds")?;
-    let clients = settings.clients;
-    let is_sticky = settings.sticky;
-    let load = Load { clients, clients_per_session: 1, length, mix: Mix::HalfWrites, is_sticky };
-    let sent = servers.bytes_between_nodes()?;
-    let mixed = load::use_sessions(servers, load, || Ok(()))?;
-    let bytes_per_write = servers.bytes_per_write(sent, mixed.checked.writes)?;
-    let parallel = Load { clients_per_session: 2, length: PARALLEL_LENGTH, ..load };
-    let parallel = load::use_sessions(servers, parallel, || Ok(()))?;
-    let is_tomcat = matches!(contender.kind, Kind::TomcatDelta | Kind::TomcatBackup);
-    let others = (!is_tomcat).then(|| OtherLoads::measure(contender, load)).transpose()?;
-    let stores_sessions = contender.kind.copies_per_session() > 0;
-    let propagation = stores_sessions.then(|| Propagation::measure(servers)).transpose()?;
-    let memory = servers.memory_bytes()?;
-    let logins = load::log_in(servers, Load { clients: settings.login_clients, ..load })?;
+/// Bytes of all processes for each session. Tables and trees grow in steps, so every service starts
+/// empty and gets the same number of sessions.
+fn measure_memory(kind: Kind, program: &NodeProgram, settings: &Settings) -> Result<f64> {
+    let servers = Servers::start(kind, program)?;
+    let load = Load { clients: settings.login_clients, ..settings.half_writes()? };
+    // Buffers reach their working size, which does not depend on the number of sessions.
+    load::use_sessions(&servers, load, || Ok(()))?;
     run_for(REPLICATION_TIME);
-    let memory = servers.memory_bytes()?.saturating_sub(memory);
-    let bytes_per_session = memory as f64 / logins.requests as f64;
-    Ok(Round { mixed, parallel, others, logins, bytes_per_session, propagation, bytes_per_write })
+    let before = servers.memory_bytes()?;
+    let sessions = settings.sessions.div_ceil(if kind.is_tomcat() { TOMCAT_SLOWDOWN } else { 1 });
+    let logins = load::log_in(&servers, Load { length: MEMORY_LENGTH_MAX, ..load }, sessions)?;
+    run_for(REPLICATION_TIME);
+    Ok(servers.memory_bytes()?.saturating_sub(before) as f64 / logins.requests as f64)
+}
+
+/// Returns a round for each service. All run a load before the next load begins, so that the two
+/// figures of a ratio are close in time. Every other round has the reverse order.
+fn run_round(
+    contenders: &[Contender],
+    loads: &[LoadName],
+    number: usize,
+    settings: &Settings,
+    progress: &Progress,
+) -> Result<Vec<Round>> {
+    let mut rounds: Vec<Round> = contenders.iter().map(|_| Round::default()).collect();
+    for load in loads {
+        progress.step(&format!("round {number}: {load:?}"));
+        let turns = contenders.iter().zip(&mut rounds);
+        let mut turns: Vec<_> = turns.filter(|(it, _)| load.suits(it.kind)).collect();
+        if number % 2 == 1 {
+            turns.reverse();
+        }
+        for (contender, round) in turns {
+            measure(contender, *load, settings, round)
+                .with_context(|| format!("cannot measure {}", contender.title))?;
+        }
+    }
+    Ok(rounds)
+}
+
+fn measure(
+    contender: &Contender,
+    name: LoadName,
+    settings: &Settings,
+    round: &mut Round,
+) -> Result<()> {
+    let servers = &contender.servers;
+    let load = settings.half_writes()?;
+    let logins = Load { clients: settings.login_clients, ..load };
+    let run = |servers, load| load::use_sessions(servers, load, || Ok(()));
+    let measured = match name {
+        LoadName::HalfWrites => {
+            let sent = servers.bytes_between_nodes()?;
+            let measured = run(servers, load)?;
+            round.bytes_per_write = servers.bytes_per_write(sent, measured.checked.writes)?;
+            measured
+        }
+        LoadName::FewWrites => run(servers, Load { mix: Mix::FewWrites, ..load })?,
+        LoadName::Large => run(servers, Load { mix: Mix::FewWritesLarge, ..load })?,
+        LoadName::Reads => run(servers, Load { mix: Mix::OnlyReads, ..load })?,
+        LoadName::Logins => load::log_in(servers, logins, u64::MAX)?,
+        LoadName::ReplacingLogins => load::replace_sessions(servers, logins)?,
+        LoadName::Distant => {
+            let distant = contender.distant.as_ref().context("it has no distant machines")?;
+            run(distant, Load { clients: DISTANT_CLIENTS, mix: Mix::FewWrites, ..load })?
+        }
+        LoadName::Parallel => {
+            run(servers, Load { clients_per_session: 2, length: PARALLEL_LENGTH, ..load })?
+        }
+        LoadName::Propagation => {
+            round.propagation = Some(Propagation::measure(servers)?);
+            return Ok(());
+        }
+        LoadName::Memory => unreachable!("memory is measured once, before the rounds"),
+    };
+    round.loads.insert(name, measured);
+    Ok(())
 }
 
 impl Propagation {

@@ -5,94 +5,129 @@ use std::fmt::Write as _;
 use anyhow::Result;
 use bench::Results;
 use bench::bars::{self, Bar};
-use serde::Serialize;
-use serde_json::json;
+use clap::ValueEnum as _;
+use serde::{Serialize, Serializer};
+use serde_json::{Value, json};
 
-use super::loads::{self, OtherLoads};
+use super::loads::{self, LoadName};
 use super::{Contender, Propagation, Round, Settings};
 use crate::load::{CONVERGENCE_TIMEOUT, CheckCounts, Measurement};
 use crate::servers::{Kind, NODES};
 
-/// The results of a service: medians of all rounds, and error totals.
+/// The results of a service: medians of all rounds, and error totals. A figure is `None` if its
+/// load has not run.
 #[derive(Debug, Serialize)]
 struct Row {
     title: String,
     kind: Kind,
-    requests_per_second: f64,
-    requests_per_cpu_second: f64,
-    p50_ms: f64,
-    p99_ms: f64,
-    logins_per_second: f64,
-    logins_per_cpu_second: f64,
-    /// Memory. This and the next two figures are `None` without sessions.
+    requests_per_second: Option<f64>,
+    requests_per_cpu_second: Option<f64>,
+    p50_ms: Option<f64>,
+    p99_ms: Option<f64>,
+    logins_per_second: Option<f64>,
+    logins_per_cpu_second: Option<f64>,
+    replacing_logins_per_second: Option<f64>,
+    replacing_logins_per_cpu_second: Option<f64>,
+    /// Memory of all copies together.
+    bytes_per_session: Option<f64>,
     bytes_per_copy: Option<f64>,
     /// Time from a write's response until another node serves it: p50, p99, p99.9.
-    propagation_ms: Option<[f64; 3]>,
+    #[serde(serialize_with = "null_if_empty")]
+    propagation_ms: [Option<f64>; 3],
     /// Network traffic for each copy on another node: without other load, and under load.
-    bytes_per_write: Option<[f64; 2]>,
+    #[serde(serialize_with = "null_if_empty")]
+    bytes_per_write: [Option<f64>; 2],
     checked: CheckCounts,
     checked_parallel: CheckCounts,
 }
 
 impl Row {
     fn new(contender: &Contender) -> Self {
-        let Contender { title, kind, rounds, .. } = contender;
-        let median = |value: &dyn Fn(&Round) -> f64| {
-            contender.median(|round| Some(value(round))).unwrap_or_default()
+        let Contender { title, kind, bytes_per_session, .. } = contender;
+        let mut checked = CheckCounts::default();
+        let mut checked_parallel = CheckCounts::default();
+        for load in LoadName::value_variants() {
+            let is_parallel = *load == LoadName::Parallel;
+            let sum = if is_parallel { &mut checked_parallel } else { &mut checked };
+            contender.measurements(*load).for_each(|measured| sum.add(measured.checked));
+        }
+        let copies = kind.copies_per_session() as f64;
+        let alone = |value: fn(&Propagation) -> Option<f64>| {
+            contender.median(|round| round.propagation.as_ref().and_then(value))
         };
-        let sum = |load: fn(&Round) -> &Measurement| {
-            let mut sum = CheckCounts::default();
-            rounds.iter().for_each(|round| sum.add(load(round).checked));
-            sum
-        };
-        let mut checked = sum(|round| &round.mixed);
-        let others = rounds.iter().filter_map(|round| round.others.as_ref());
-        others.flat_map(OtherLoads::all).for_each(|load| checked.add(load.checked));
-        let copies = kind.copies_per_session();
-        let memory = median(&|round| round.bytes_per_session) / copies as f64;
-        let alone = |value: fn(&Propagation) -> f64| {
-            median(&|round| round.propagation.as_ref().map(value).unwrap_or_default())
-        };
-        let propagation: [fn(&Propagation) -> f64; 3] =
-            [|it| it.p50_ms, |it| it.p99_ms, |it| it.p999_ms];
-        let traffic = [
-            alone(|it| it.bytes_per_write.unwrap_or_default()),
-            median(&|round| round.bytes_per_write.unwrap_or_default()),
+        let propagation_ms = [
+            alone(|it| Some(it.p50_ms)),
+            alone(|it| Some(it.p99_ms)),
+            alone(|it| Some(it.p999_ms)),
         ];
-        let others = copies.saturating_sub(1) as f64;
+        let traffic = [alone(|it| it.bytes_per_write), contender.median(|it| it.bytes_per_write)];
+        let mixed = |figure| contender.median_of(LoadName::HalfWrites, figure);
+        let logins = |figure| contender.median_of(LoadName::Logins, figure);
+        let replacing = |figure| contender.median_of(LoadName::ReplacingLogins, figure);
         Self {
             title: title.clone(),
             kind: *kind,
-            requests_per_second: median(&|round| round.mixed.per_second()),
-            requests_per_cpu_second: median(&|round| round.mixed.per_cpu_second()),
-            p50_ms: median(&|round| round.mixed.p50_ms),
-            p99_ms: median(&|round| round.mixed.p99_ms),
-            logins_per_second: median(&|round| round.logins.per_second()),
-            logins_per_cpu_second: median(&|round| round.logins.per_cpu_second()),
-            bytes_per_copy: (copies > 0).then_some(memory),
-            propagation_ms: (copies > 0).then(|| propagation.map(alone)),
-            bytes_per_write: kind.is_ours().then(|| traffic.map(|bytes| bytes / others)),
+            requests_per_second: mixed(Measurement::per_second),
+            requests_per_cpu_second: mixed(Measurement::per_cpu_second),
+            p50_ms: mixed(|it| it.p50_ms),
+            p99_ms: mixed(|it| it.p99_ms),
+            logins_per_second: logins(Measurement::per_second),
+            logins_per_cpu_second: logins(Measurement::per_cpu_second),
+            replacing_logins_per_second: replacing(Measurement::per_second),
+            replacing_logins_per_cpu_second: replacing(Measurement::per_cpu_second),
+            bytes_per_session: *bytes_per_session,
+            bytes_per_copy: bytes_per_session.map(|bytes| bytes / copies),
+            propagation_ms,
+            bytes_per_write: traffic.map(|bytes| Some(bytes? / (copies - 1.0))),
             checked,
-            checked_parallel: sum(|round| &round.parallel),
+            checked_parallel,
         }
     }
 }
 
+/// A list without any figure is `null`.
+fn null_if_empty<S: Serializer>(list: &[Option<f64>], serializer: S) -> Result<S::Ok, S::Error> {
+    list.iter().any(Option::is_some).then_some(list).serialize(serializer)
+}
+
 pub(super) fn write(settings: &Settings, contenders: &[Contender]) -> Result<()> {
     let rows: Vec<Row> = contenders.iter().map(Row::new).collect();
-    let rounds = contenders.iter().map(|it| (&it.title, &it.rounds));
-    let rounds: Vec<_> =
-        rounds.map(|(title, rounds)| json!({ "title": title, "rounds": rounds })).collect();
     let json = json!({
         "clients": settings.clients,
         "login_clients": settings.login_clients,
         "seconds": settings.seconds,
+        "sessions": settings.sessions,
         "results": rows,
-        "rounds": rounds,
+        "ratios": loads::ratios_json(contenders),
+        "rounds": contenders.iter().map(rounds_json).collect::<Vec<_>>(),
     });
     let markdown = markdown(settings, contenders, &rows);
     let results = Results { markdown, json, svg: svg(contenders, &rows)? };
     settings.output.write("service", &results)
+}
+
+fn rounds_json(contender: &Contender) -> Value {
+    let to_json = |round: &Round| {
+        let load = |name| round.loads.get(&name);
+        let others = json!({
+            "few_writes": load(LoadName::FewWrites),
+            "large": load(LoadName::Large),
+            "reads": load(LoadName::Reads),
+            "distant": load(LoadName::Distant),
+        });
+        json!({
+            "mixed": load(LoadName::HalfWrites),
+            "parallel": load(LoadName::Parallel),
+            "others": (!contender.kind.is_tomcat()).then_some(others),
+            "logins": load(LoadName::Logins),
+            "replacing_logins": load(LoadName::ReplacingLogins),
+            "bytes_per_session": contender.bytes_per_session,
+            "propagation": round.propagation,
+            "bytes_per_write": round.bytes_per_write,
+        })
+    };
+    let rounds: Vec<Value> = contender.rounds.iter().map(to_json).collect();
+    json!({ "title": contender.title, "rounds": rounds })
 }
 
 fn svg(contenders: &[Contender], rows: &[Row]) -> Result<String> {
@@ -106,55 +141,90 @@ fn svg(contenders: &[Contender], rows: &[Row]) -> Result<String> {
         (format!("{title} (less is better)"), bars)
     };
     let mut panels = loads::panels(contenders);
-    panels.push(panel("half writes: slowest 1 %, in ms", |row| Some(row.p99_ms)));
+    panels.push(panel("half writes: slowest 1 %, in ms", |row| row.p99_ms));
     panels.push(panel("bytes per copy of a session", |row| row.bytes_per_copy));
-    let (titles, panels): (Vec<String>, Vec<Vec<Bar>>) = panels.into_iter().unzip();
-    bars::svg(&titles.iter().map(String::as_str).zip(panels).collect::<Vec<_>>())
+    panels.push(panel("bytes of all copies of a session", |row| row.bytes_per_session));
+    panels.retain(|(_, bars)| !bars.is_empty());
+    bars::svg(&panels)
 }
 
 fn markdown(settings: &Settings, contenders: &[Contender], rows: &[Row]) -> String {
-    let Settings { clients, login_clients, rounds, seconds, sticky, .. } = settings;
+    let Settings { clients, login_clients, seconds, sticky, .. } = settings;
     let nodes = if *sticky { "each client on one of them" } else { "a random one each time" };
+    let rounds = match contenders.first().map_or(0, |it| it.rounds.len()) {
+        most if most > settings.rounds => format!("{} to {most}", settings.rounds),
+        all => all.to_string(),
+    };
     let mut text = format!(
         "{clients} clients ({login_clients} for logins), {NODES} nodes ({nodes}), \
-         medians of {rounds} rounds of {seconds} s.\n\n{}\n\
-         | | requests/s, half writes | p50 | p99 | logins/s |\n|---|---|---|---|---|\n",
+         medians of {rounds} rounds of {seconds} s. In brackets: the ratio to one Redis in the \
+         same rounds, and its 95 % interval.\n\n{}",
         loads::markdown(contenders)
     );
-    for Row { title, requests_per_second, p50_ms, p99_ms, logins_per_second, .. } in rows {
-        let _ = writeln!(
-            text,
-            "| {title} | {requests_per_second:.0} | {p50_ms:.1} ms | {p99_ms:.1} ms | \
-             {logins_per_second:.0} |"
-        );
-    }
-    let with_sessions = || rows.iter().filter(|row| row.kind != Kind::NoSessions);
-    text += "\n| | memory per copy of a session | a new value is on another node: p50 | p99 | \
-             p99.9 | traffic per write and copy | the same under load |\n\
-             |---|---|---|---|---|---|---|\n";
-    for row in with_sessions() {
-        let _ = write!(text, "| {} | {:.0} B |", row.title, row.bytes_per_copy.unwrap_or_default());
-        for ms in row.propagation_ms.iter().flatten() {
-            if *ms < CONVERGENCE_TIMEOUT.as_secs_f64() * 1e3 {
-                let _ = write!(text, " {ms:.2} ms |");
-            } else {
-                text += " timeout |";
-            }
-        }
-        let traffic = row.bytes_per_write.map(|traffic| traffic.map(|it| format!("{it:.0} B")));
-        let [alone, loaded] = traffic.unwrap_or_else(|| ["", ""].map(str::to_owned));
-        let _ = writeln!(text, " {alone} | {loaded} |");
-    }
+    let whole = |value: Option<f64>| value.map(|value| format!("{value:.0}"));
+    let ms = |value: Option<f64>| value.map(|ms| format!("{ms:.1} ms"));
+    let bytes = |value: Option<f64>| value.map(|bytes| format!("{bytes:.0} B"));
+    let delay = |value: Option<f64>| {
+        value.map(|ms| match ms < CONVERGENCE_TIMEOUT.as_secs_f64() * 1e3 {
+            true => format!("{ms:.2} ms"),
+            false => "timeout".to_owned(),
+        })
+    };
+    text += &table(
+        rows,
+        &[
+            ("requests/s, half writes", &|row| whole(row.requests_per_second)),
+            ("p50", &|row| ms(row.p50_ms)),
+            ("p99", &|row| ms(row.p99_ms)),
+            ("logins/s", &|row| whole(row.logins_per_second)),
+            ("those that replace a session", &|row| whole(row.replacing_logins_per_second)),
+        ],
+    );
+    text += &table(
+        rows,
+        &[
+            ("memory per copy of a session", &|row| bytes(row.bytes_per_copy)),
+            ("of all copies", &|row| bytes(row.bytes_per_session)),
+            ("a new value is on another node: p50", &|row| delay(row.propagation_ms[0])),
+            ("p99", &|row| delay(row.propagation_ms[1])),
+            ("p99.9", &|row| delay(row.propagation_ms[2])),
+            ("traffic per write and copy", &|row| bytes(row.bytes_per_write[0])),
+            ("the same under load", &|row| bytes(row.bytes_per_write[1])),
+        ],
+    );
     text += "\nWhat went wrong in the same runs, first with one request at a time in each session, \
              then with two:\n\n\
              | | writes | refused | stale reads | lost writes | writes | refused | stale reads | \
              lost writes |\n|---|---|---|---|---|---|---|---|---|\n";
-    for row in with_sessions() {
+    for row in rows.iter().filter(|row| row.kind != Kind::NoSessions) {
         let _ = write!(text, "| {} |", row.title);
         for CheckCounts { writes, refused, stale, lost } in [row.checked, row.checked_parallel] {
             let _ = write!(text, " {writes} | {refused} | {stale} | {lost} |");
         }
         text.push('\n');
+    }
+    text
+}
+
+/// A title, and the cell of a row.
+type Column<'c> = (&'c str, &'c dyn Fn(&Row) -> Option<String>);
+
+/// Leaves out empty columns and rows.
+fn table(rows: &[Row], columns: &[Column<'_>]) -> String {
+    let is_filled = |(_, cell): &&Column<'_>| rows.iter().any(|row| cell(row).is_some());
+    let columns: Vec<&Column<'_>> = columns.iter().filter(is_filled).collect();
+    if columns.is_empty() {
+        return String::new();
+    }
+    let titles: Vec<&str> = columns.iter().map(|(title, _)| *title).collect();
+    let mut text =
+        format!("\n| | {} |\n|{}\n", titles.join(" | "), "---|".repeat(titles.len() + 1));
+    for row in rows {
+        let cells: Vec<String> =
+            columns.iter().map(|(_, cell)| cell(row).unwrap_or_default()).collect();
+        if cells.iter().any(|cell| !cell.is_empty()) {
+            let _ = writeln!(text, "| {} | {} |", row.title, cells.join(" | "));
+        }
     }
     text
 }
