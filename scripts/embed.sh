@@ -2,13 +2,18 @@
 # Follows README.md and the guide like a new user: creates a project outside of this workspace, copies
 # their code, and runs the commands as they are printed, on free ports. If a step fails, prints the
 # logs and exits with an error.
-# With --only-build, it ends after the build.
+#
+# To save builds, it uses the node and the examples that the tests have built. With --long, cargo
+# builds and installs them as printed, the library comes from the last commit, and the containers of
+# `cargo x compose up` run too; that removes any that you have started. With --only-build, it ends
+# after the build.
 # shellcheck source=/dev/null
 set -euo pipefail
 shopt -s expand_aliases
 
 repo=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 readonly repo
+readonly option=${1:-}
 readonly PATIENCE_SECONDS=60
 
 work=$(mktemp -d)
@@ -17,6 +22,7 @@ finish() {
     local status=$?
     jobs -p | xargs -r kill -KILL 2>/dev/null || true
     if ((status != 0)); then
+        [[ ! -e $work/containers.log ]] || in_clone README.md 'x compose down' || true
         tail -n +1 "$work"/*.log >&2 2>/dev/null || true
         echo "embed: FAILED" >&2
     fi
@@ -46,11 +52,35 @@ follow() {
     source "$work/commands"
 }
 
+# cargo_command PAGE WORDS: prints the first command of the page that begins with cargo and these words.
+cargo_command() {
+    grep -om1 "cargo $2[^\`#]*" "$repo/$1" || fail "$1 has no command: cargo $2"
+}
+
+# in_clone PAGE WORDS: runs that command in the clone.
+in_clone() {
+    local command
+    command=$(cargo_command "$1" "$2")
+    (cd "$repo" && eval "$command")
+}
+
+# start PAGE WORDS [ARGUMENT]: starts that `cargo run` in the clone, in the background.
+start() {
+    local command
+    command=$(cargo_command "$1" "$2")
+    if [[ $option != --long ]]; then
+        command=${command/cargo run --release -p replica-node --/\"\$programs\"/replica-node}
+        command=${command/cargo run --example /\"\$programs\"/examples/}
+    fi
+    (cd "$repo" && eval "exec $command ${3:-}") &
+}
+
 # add_dependencies PAGE TEXT: runs the commands of that block with this clone instead of a copy from
-# the network, so that uncommitted changes count.
+# the network. Without --long, it names the folder, so that uncommitted changes count.
 add_dependencies() {
     local commands
     commands=$(block "$1" "$2")
+    [[ $option != --long ]] || commands=${commands/REPOSITORY/\"file://\$repo\"}
     source <(echo "${commands/--git REPOSITORY replica-sessions/--path \"\$repo\"/crates/replica}")
 }
 
@@ -84,6 +114,12 @@ expect() {
     echo "  $1: $3"
 }
 
+# expect_part WHAT WANTED FOUND
+expect_part() {
+    [[ $3 == *"$2"* ]] || fail "$1: expected \"$2\" in \"$3\""
+    echo "  $1: $2"
+}
+
 # wait_for WHAT COMMAND…: waits until the command succeeds.
 wait_for() {
     local what=$1 until=$((SECONDS + PATIENCE_SECONDS))
@@ -107,10 +143,100 @@ expect_clean_end() {
     expect "status of a node that was asked to end" 0 "$status"
 }
 
+# demo_has_three_nodes URL
+demo_has_three_nodes() {
+    [[ $(curl --silent --max-time 20 "${1}demo/state" | grep -o '"phase":"up"' | wc -l) == 3 ]]
+}
+
+demo() {
+    echo "== the demo"
+    TMPDIR=$work start README.md 'run --release' >"$work/demo.log" 2>&1
+    wait_for "the demo prints its address" grep -q 'Open  *http' "$work/demo.log"
+    local page
+    page=$(grep -oPm1 'Open +\K\S+' "$work/demo.log")
+    wait_for "the demo has three nodes" demo_has_three_nodes "$page"
+    expect_part "its page" "Kill a server" "$(curl --silent --max-time 20 "$page")"
+    kill $!
+    expect_clean_end $!
+}
+
+say_and_hear() {
+    visit 0 /say --data text=hello && grep -q "ada: hello" events
+}
+
+# use_example NAME: does what the first lines of that example suggest.
+use_example() {
+    local token
+    case $1 in
+    cart)
+        token=$(visit 0 / | grep -oP '^.*?name=csrf value=\K[^>]+')
+        expect_part cart "remove pears" "$(visit 0 /add --location --data "item=pears&csrf=$token")"
+        ;;
+    login)
+        expect_part login "Hello, ada." "$(visit 0 /login --location --data 'user=ada&password=lovelace')"
+        ;;
+    devices)
+        expect_part devices "(this one)" "$(visit 0 /login --location --data user=ada)"
+        ;;
+    chat)
+        visit 0 /login --data user=ada
+        # Its own copy, because each visit empties the file for a moment.
+        cp other listener
+        curl --silent --show-error --fail --no-buffer --max-time "$PATIENCE_SECONDS" --cookie listener \
+            "http://127.0.0.1:${ports}0/events" >events &
+        wait_for "a message arrives" say_and_hear
+        visit 0 /logout --request POST
+        wait $! || fail "the logout does not end the event stream"
+        ;;
+    jwt)
+        token=$(visit 0 /login --data user=ada | grep -oP '"access":"\K[^"]+')
+        expect jwt ada "$(visit 0 /me --header "Authorization: Bearer $token")"
+        ;;
+    *) fail "nothing uses the guide's example $1" ;;
+    esac
+}
+
+examples() {
+    echo "== the examples of the guide"
+    local names name server
+    names=$(grep -oP 'cargo run --example \K\w+' "$repo/docs/guide.md" | grep -vx job)
+    for name in $names; do
+        start docs/guide.md "run --example $name" "127.0.0.1:${ports}0" >"$work/$name.log" 2>&1
+        server=$!
+        wait_for "$name serves" visit 0 /health
+        use_example "$name"
+        kill "$server"
+        expect_clean_end "$server"
+        rm other
+    done
+    start docs/guide.md "run --example job" >report 2>"$work/job.log"
+    wait $!
+    expect job "100 %: Q1 Q2 Q3 Q4" "$(<report)"
+}
+
+containers() {
+    echo "== containers"
+    local log=$work/containers.log balancer node left
+    in_clone README.md 'x compose up' >"$log" 2>&1
+    expect "nodes" 5 "$(grep -cP '^n\d +http' "$log")"
+    balancer=$(grep -oP '^balancer +\K\S+' "$log")
+    local browser=(curl --silent --fail --max-time 20 --cookie containers --cookie-jar containers)
+    wait_for "the balancer serves" "${browser[@]}" "$balancer/login?user=ada"
+    "${browser[@]}" "$balancer/incr" >/dev/null
+    while read -r node; do
+        expect "the count on $node" 1 "$("${browser[@]}" "$node/count")"
+    done < <(grep -oP '^n\d +\K\S+' "$log")
+    in_clone README.md 'x compose down'
+    left=$(docker ps --all --quiet --filter label=replica.compose=yes)
+    expect "containers that are left" "" "$left"
+    rm "$log"
+}
+
 # three_nodes MODE
 three_nodes() {
     echo "== three nodes, $1"
-    rm -f jar other
+    # The README's browser keeps the cookies of the earlier steps, as it does for a user.
+    rm -f other
     follow REPLICA__CLUSTER__SEEDS >"$work/$1.log" 2>&1
     mapfile -t nodes <<<"$(jobs -pr)"
     for node in 1 2 3; do
@@ -143,7 +269,7 @@ flask_beside_a_node() {
     mapfile -t commands <<<"$(block README.md 'flask run')"
     bash -c "${commands[0]}" >"$work/pip.log" 2>&1
     for command in "${commands[@]:1}"; do
-        PATH="$programs:$PATH" REPLICA__APP__HTTP=127.0.0.1:${ports}7 \
+        PATH="$work/bin:$programs:$PATH" REPLICA__APP__HTTP=127.0.0.1:${ports}7 \
             bash -c "exec env ${command% &}" >>"$work/flask.log" 2>&1 &
         processes+=($!)
     done
@@ -158,12 +284,24 @@ flask_beside_a_node() {
 
 cd "$repo"
 programs=$(realpath -m "${CARGO_TARGET_DIR:-target}/debug")
-# The tests of the workspace build replica-node too, so after them this does nothing.
-[[ ${1:-} == --only-build ]] || cargo test --quiet --workspace --test program --no-run
+# The tests of the workspace build these too, so after them this does nothing.
+[[ $option == --only-build ]] || cargo build --quiet --workspace --bin replica-node --examples
+# It takes longer than we wait for the demo.
+[[ $option != --long ]] || cargo build --quiet --release -p replica-node
 
-echo "== a project in an empty folder"
 cd "$work"
 ports=$(free_ports)
+if [[ $option != --only-build ]]; then
+    demo
+    examples
+fi
+if [[ $option == --long ]]; then
+    CARGO_INSTALL_ROOT=$work in_clone README.md install
+    [[ -x bin/replica-node ]] || fail "cargo install has not installed replica-node"
+    containers
+fi
+
+echo "== a project in an empty folder"
 # A separate target folder, because the profiles of the workspace do not apply to this project. It is
 # inside the workspace's folder, so that the next run can reuse it.
 export CARGO_TERM_QUIET=true CARGO_PROFILE_DEV_DEBUG=0 CARGO_TARGET_DIR="$repo/target/embed"
@@ -177,9 +315,13 @@ cargo build
 mkdir tests
 guide_modules | cat "$repo/scripts/guide_tests.rs" - >tests/guide.rs
 cargo test --test guide --no-run
-[[ ${1:-} != --only-build ]] || exit 0
+[[ $option != --only-build ]] || exit 0
 
 echo "== the guide"
+if [[ $option == --long ]]; then
+    documentation=$(cargo_command docs/guide.md doc)
+    expect "the reference" "$CARGO_TARGET_DIR/doc/replica/index.html" "$(BROWSER='ls' bash -c "$documentation")"
+fi
 DEMO_PASSWORD=$(openssl rand -hex 8) timeout $((10 * PATIENCE_SECONDS)) \
     cargo test --test guide -- --nocapture >"$work/guide.log" 2>&1
 grep -q "ada signed in" "$work/guide.log" || fail "the guide's audit prints no sign-in"

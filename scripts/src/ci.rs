@@ -37,7 +37,10 @@ pub(crate) const STEPS: &[(&str, Step)] = &[
 /// The long forms of what `.ci/run` does. Together they take several hours.
 pub(crate) const LONG_STEPS: &[(&str, Step)] = &[
     ("package", |workspace| {
-        cargo(workspace, "package --workspace --exclude cluster-sim --allow-dirty")
+        // The tools of this repository are not published, and need its other files.
+        let tools = ["bench", "cluster-sim", "cluster-tests", "scripts", "virtual-os"];
+        let without_tools = tools.map(|tool| format!("--exclude {tool}")).join(" ");
+        cargo(workspace, &format!("package --workspace --allow-dirty {without_tools}"))
     }),
     ("sim-fixed", |workspace| cargo(workspace, "x sim --seeds 10000")),
     ("sim-five", |workspace| cargo(workspace, "x sim --seeds 1000 --nodes 5")),
@@ -45,6 +48,9 @@ pub(crate) const LONG_STEPS: &[(&str, Step)] = &[
     ("sim-backup", |workspace| cargo(workspace, "x sim --seeds 10000 --mode primary-backup")),
     ("replicas", |workspace| cargo(workspace, "x simulate --seeds 20")),
     ("storms", |workspace| cargo(workspace, "x simulate storm --seeds 2000")),
+    ("flood", |workspace| {
+        cargo(workspace, "test --release -p replica-sim --test flood -- --ignored")
+    }),
     ("explore", |workspace| cargo(workspace, "x explore")),
     ("mutants", |workspace| cargo(workspace, "x mutants")),
     ("compat", |workspace| cargo(workspace, "x compat --earlier")),
@@ -61,6 +67,7 @@ pub(crate) const LONG_STEPS: &[(&str, Step)] = &[
     ("applications", |workspace| cargo(workspace, "x applications")),
     ("systems", |workspace| cargo(workspace, "x systems")),
     ("compose", |workspace| cargo(workspace, "x compose test --full")),
+    ("embed", |workspace| cargo(workspace, "x embed --long")),
 ];
 
 /// The steps with these names, or all steps if there is no name.

@@ -98,7 +98,7 @@ const TABLE: [Passthrough; 16] = [
     ),
     (
         "embed",
-        "Builds and runs the program of the README outside the workspace",
+        "Runs the commands and programs of the README and the guide: [--long]",
         Program::Script("scripts/embed.sh"),
     ),
 ];
