@@ -1,4 +1,4 @@
-//! Nodes join a cluster with many sessions.
+//! Many nodes join a cluster with many sessions.
 
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -19,14 +19,12 @@ const MANY: usize = 20;
 /// processes do not start at the same moment, one layout for every two nodes is allowed.
 const LAYOUTS_MAX: usize = MANY / 2;
 
-/// Two nodes join.
-pub(super) fn join(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
-    with_joining_nodes(run, 2, start_joining)
-}
-
 /// Twenty nodes join together.
 pub(super) fn join_many(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
-    with_joining_nodes(run, MANY, |test| {
+    let mut cluster =
+        run.start_with(FOUNDERS, Setup { joining_later: MANY, ..Setup::default() })?;
+    let sessions = UntouchedSessions::create(&cluster, run.settings.sessions, run.status)?;
+    run.under_load(&mut cluster, Some(&sessions), |test| {
         test.measure_for("before the joins", run.settings.fault)?;
         let lists = test
             .measure("during the joins", |test| test.watch_status(0, "layouts", start_joining))?;
@@ -39,16 +37,6 @@ pub(super) fn join_many(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
         ensure!((1..=LAYOUTS_MAX).contains(&new), "{MANY} nodes joined in {new} layouts");
         Ok(())
     })
-}
-
-fn with_joining_nodes(
-    run: &ScenarioRun<'_>,
-    joining_later: usize,
-    act: impl FnOnce(&mut LoadTest<'_>) -> Result<()>,
-) -> Result<ScenarioReport> {
-    let mut cluster = run.start_with(FOUNDERS, Setup { joining_later, ..Setup::default() })?;
-    let sessions = UntouchedSessions::create(&cluster, run.settings.sessions, run.status)?;
-    run.under_load(&mut cluster, Some(&sessions), act)
 }
 
 /// Starts the other nodes and waits until they have full copies.

@@ -75,8 +75,6 @@ pub enum Scenario {
     KillRestart,
     /// An operator changes the mode of the running cluster, and changes it back
     ModeChange,
-    /// Two more nodes join while there are many sessions
-    Join,
     /// Twenty nodes join a cluster of three at the same time
     JoinMany,
     /// An operator drains nodes
@@ -206,7 +204,6 @@ impl Scenario {
             Self::Rollouts => rollouts::rollouts(run),
             Self::KillRestart => process_faults::kill_and_restart(run),
             Self::ModeChange => mode_change::mode_change(run),
-            Self::Join => joins::join(run),
             Self::JoinMany => joins::join_many(run),
             Self::Drain => process_faults::drain(run),
             Self::Bootstrap => bootstrap::bootstrap(run),
