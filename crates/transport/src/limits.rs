@@ -56,9 +56,10 @@ pub(crate) const RECEIVED_AT_ONCE_MAX: usize =
 /// How often a connection tries larger datagrams again. A search on Ethernet loses about 50 kB.
 pub(crate) const MTU_SEARCH_INTERVAL: Duration = Duration::from_secs(60 * 60);
 
-/// The first congestion window. With the usual 12,000 bytes, one large datagram would fill it, and
-/// wait for [`ACK_DELAY_MAX`].
-pub(crate) const INITIAL_WINDOW_BYTES: u64 = 8 * DATAGRAM_BYTES_MAX as u64;
+/// The congestion window before the first loss is at least this many datagrams (RFC 9002, 7.2). It
+/// follows their size: one large datagram would fill a window for small ones, and a window for
+/// large ones would block a slow link for seconds.
+pub(crate) const INITIAL_WINDOW_DATAGRAMS: u64 = 10;
 
 /// A packet counts as lost when this many later ones have arrived. With QUIC's usual 3, a jitter of
 /// 0.3 ms on a fast link looks like constant loss, and the congestion window stays at its minimum.
@@ -123,6 +124,17 @@ pub(crate) const STALL_CHECK_INTERVAL: Duration = Duration::from_millis(400);
 /// A link is replaced if only its data connection gets no answer for this long. With heartbeats
 /// that is seven pings, which a lossy path hardly loses in a row.
 pub(crate) const DATA_STALL_MAX: Duration = Duration::from_secs(4);
+
+/// Data makes room for heartbeats only if its round trip has grown by more than this. Otherwise no
+/// queue has held them up: on a long path, a late or lost one looks the same.
+pub(crate) const QUEUE_DELAY_MIN: Duration = Duration::from_millis(50);
+
+/// How long data makes room: until after the next heartbeat.
+pub(crate) const YIELD_TIME: Duration = Duration::from_millis(600);
+
+/// A round trip that stays longer for this time belongs to the path. A queue of our own data would
+/// have been emptied meanwhile.
+pub(crate) const PATH_AGE_MAX: Duration = Duration::from_secs(30);
 
 /// Initial estimate of the round trip time. Losing the first packet costs a small multiple of it.
 /// With less, a handshake repeats its packets faster than a link of 128 kbit/s carries them.
@@ -202,7 +214,7 @@ pub struct Limits {
     /// Idle time before a keep-alive packet is sent. In a large cluster most links are idle, and a
     /// node has two connections with every other node.
     pub keep_alive_interval: Duration,
-    /// Time limit of one connection attempt, from the first packet to the exchanged hellos.
+    /// Time limit of each step of a connection attempt: a handshake, or the exchange of hellos.
     pub connect_timeout: Duration,
     /// Shortest pause between two connection attempts.
     pub backoff_min: Duration,

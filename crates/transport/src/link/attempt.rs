@@ -98,7 +98,7 @@ impl Attempt {
             }
         };
         self.peer.record_host(Side::Client, remote.ip());
-        with_timeout(limit, remote, self.dial_remote(remote)).await
+        self.dial_remote(remote).await
     }
 
     async fn resolve(&self, address: &str, nth: usize) -> Result<SocketAddr, AttemptError> {
@@ -115,12 +115,18 @@ impl Attempt {
 
     async fn dial_remote(&self, remote: SocketAddr) -> Result<Candidate, AttemptError> {
         let link = random::nonzero()?;
-        // Dial one after the other, so that an unreachable peer costs only one timeout.
-        let control = self.dial_connection(remote, link, Lane::Control).await?;
-        let data = self.dial_connection(remote, link, Lane::Live).await?;
-        let control = receive_answer(control, link, Lane::Control).await?;
-        let data = receive_answer(data, link, Lane::Live).await?;
-        self.finish(Candidate { control, data }).await
+        // Dial one after the other, so that an unreachable peer costs only one timeout. Each step
+        // has the whole time, because a slow link needs seconds for one handshake.
+        let limit = self.shared.limits.connect_timeout;
+        let dial = |lane| with_timeout(limit, remote, self.dial_connection(remote, link, lane));
+        let control = dial(Lane::Control).await?;
+        let data = dial(Lane::Live).await?;
+        let answers = async {
+            let control = receive_answer(control, link, Lane::Control).await?;
+            let data = receive_answer(data, link, Lane::Live).await?;
+            self.finish(Candidate { control, data }).await
+        };
+        with_timeout(limit, remote, answers).await
     }
 
     async fn dial_connection(

@@ -6,6 +6,7 @@ pub(crate) mod lane;
 pub(crate) mod pair;
 pub(crate) mod stall;
 pub(crate) mod stream_header;
+pub(crate) mod window;
 
 use std::net::SocketAddr;
 use std::pin::pin;

@@ -39,7 +39,7 @@ use crate::limits::{
     MTU_SEARCH_INTERVAL, REORDERED_PACKETS_MAX, STREAM_WINDOW_BYTES, STREAMS_MAX,
     UNACKNOWLEDGED_PACKETS_MAX,
 };
-use crate::link::stall::WindowFactory;
+use crate::link::window::WindowFactory;
 use crate::name::{ClusterName, NodeName};
 use crate::tls::credentials::{Credentials, provider};
 use crate::tls::identity::{Holder, Identity, OperatorIdentity};
@@ -236,27 +236,7 @@ pub(crate) fn chain_of(connection: &Connection) -> Vec<CertificateDer<'static>> 
 
 #[cfg(test)]
 mod tests {
-    use std::net::Ipv4Addr;
-
-    use super::issue::{Ca, Validity};
     use super::*;
-    use crate::limits::INITIAL_WINDOW_BYTES;
-
-    #[tokio::test]
-    async fn bound_initial_window_bytes() {
-        let ca = Ca::create(&"c1".parse().unwrap(), Validity::days(2)).unwrap();
-        let identity = Identity::in_memory(&ca, &"n1".parse().unwrap(), Validity::days(1)).unwrap();
-        let Settings { server, lanes, .. } = Settings::new(&identity, &Limits::default()).unwrap();
-        let endpoint = quinn::Endpoint::server(server, (Ipv4Addr::LOCALHOST, 0).into()).unwrap();
-        let address = endpoint.local_addr().unwrap();
-        let dial = endpoint.connect_with(lanes, address, "n1.c1.replica.internal").unwrap();
-        let accept = async { endpoint.accept().await.unwrap().await };
-        let (dialed, accepted) = tokio::try_join!(dial, accept).unwrap();
-        for connection in [dialed, accepted] {
-            // Unlike the current window, this does not depend on losses.
-            assert_eq!(connection.congestion_state().initial_window(), INITIAL_WINDOW_BYTES);
-        }
-    }
 
     /// quinn has no getter for it.
     #[test]
