@@ -1,6 +1,6 @@
 //! A load balancer as clients see it: new requests go only to nodes whose `/health` is 200.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use crate::addresses::{NodeAddresses, Nodes};
@@ -19,15 +19,16 @@ pub struct Balancer<N = NodeAddresses> {
     checks_health: bool,
     /// The result of the last health check of each node.
     is_healthy: Vec<AtomicBool>,
-    /// Nodes on the smaller side of a partition, which separates clients too.
-    is_cut_off: Vec<AtomicBool>,
+    /// The side of each node in a partition, which separates clients too.
+    sides: Vec<AtomicUsize>,
 }
 
 impl<N: Nodes> Balancer<N> {
     pub fn new(addresses: &N) -> Self {
-        let flags = |value| (0..addresses.node_count()).map(|_| AtomicBool::new(value)).collect();
-        let (is_healthy, is_cut_off) = (flags(true), flags(false));
-        Self { addresses: addresses.clone(), checks_health: true, is_healthy, is_cut_off }
+        let nodes = 0..addresses.node_count();
+        let is_healthy = nodes.clone().map(|_| AtomicBool::new(true)).collect();
+        let sides = nodes.map(|_| AtomicUsize::new(0)).collect();
+        Self { addresses: addresses.clone(), checks_health: true, is_healthy, sides }
     }
 
     /// Sends requests to all nodes, even to those that do not run.
@@ -56,8 +57,15 @@ impl<N: Nodes> Balancer<N> {
 
     /// Separates these nodes and their clients from all others.
     pub fn cut_off(&self, nodes: &[usize]) {
-        for (node, is_cut_off) in self.is_cut_off.iter().enumerate() {
-            is_cut_off.store(nodes.contains(&node), Ordering::Relaxed);
+        for (node, side) in self.sides.iter().enumerate() {
+            side.store(nodes.contains(&node).into(), Ordering::Relaxed);
+        }
+    }
+
+    /// Keeps each client on one node, until the next [`cut_off`](Self::cut_off).
+    pub fn separate_all(&self) {
+        for (node, side) in self.sides.iter().enumerate() {
+            side.store(node, Ordering::Relaxed);
         }
     }
 
@@ -65,12 +73,11 @@ impl<N: Nodes> Balancer<N> {
     /// `home` is. If none is healthy, the next node on that side.
     pub fn choose(&self, home: usize, first: usize) -> usize {
         let nodes = self.is_healthy.len();
-        let is_set = |flags: &[AtomicBool], node: usize| flags[node].load(Ordering::Relaxed);
-        let side = is_set(&self.is_cut_off, home % nodes);
-        let mut reachable = (first..first + nodes)
-            .map(|node| node % nodes)
-            .filter(|node| is_set(&self.is_cut_off, *node) == side);
-        let healthy = reachable.clone().find(|node| is_set(&self.is_healthy, *node));
+        let side_of = |node: usize| self.sides[node].load(Ordering::Relaxed);
+        let side = side_of(home % nodes);
+        let mut reachable =
+            (first..first + nodes).map(|node| node % nodes).filter(|node| side_of(*node) == side);
+        let healthy = reachable.clone().find(|node| self.is_healthy[*node].load(Ordering::Relaxed));
         healthy.or_else(|| reachable.next()).unwrap_or(home % nodes)
     }
 }

@@ -15,8 +15,8 @@
 //!
 //! A session is gone once all processes that held it have ended. Until the cluster has healed, its
 //! client may be unable to sign in. The old cookies may get 503 for longer, because nodes wait for
-//! a holder to return. No fault excuses the 503 of a running node for longer than promise P1 lets
-//! that wait last.
+//! a holder to return. No fault excuses the 503 of a running node for longer than the promise about
+//! its cause allows (`excuse.rs`).
 //!
 //! While a node waits for a log, a login says that it begins without the data of its old session
 //! (promise P15). That is right only where a 503 would be.
@@ -28,6 +28,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
+use crate::excuse::Cause;
 use crate::history::{Call, History, Op, Outcome, REGISTERS};
 use crate::program::node_name;
 
@@ -220,6 +221,8 @@ impl ClientModel<'_> {
 
     fn handle_outcome(&mut self, call: &Call) {
         let history = self.history;
+        // A node that is catching up says so, also when it waits for a holder.
+        let cause = if self.asks_for_lost_data(call) { Cause::Holder } else { Cause::of(call) };
         match &call.outcome {
             Outcome::Done { value, .. } => return self.handle_done(call, *value),
             Outcome::NoSession => return self.handle_no_session(call),
@@ -232,11 +235,13 @@ impl ClientModel<'_> {
             }
             // This limits all the excuses below.
             Outcome::Refused { status: 503, .. } | Outcome::ForwardUnanswered { .. }
-                if !history.may_await_member(call) =>
+                if !cause.may_last_until(call, history) =>
             {
-                let expected = "a response, because no fault is recent";
+                let expected = "a response, because no fault is recent enough for that cause";
                 self.report(ViolationKind::UnexpectedError, 1, call, expected);
             }
+            Outcome::Refused { status: 503, .. }
+                if cause == Cause::FullMemory && history.is_memory_full => {}
             Outcome::Refused { status: 503, .. } if history.was_disrupted(call) => {
                 self.findings.refused_while_disrupted += 1;
             }
@@ -337,7 +342,7 @@ impl ClientModel<'_> {
         if self.session.take().is_none() {
             return;
         }
-        if self.history.was_disrupted(call) && self.history.may_await_member(call) {
+        if self.history.was_disrupted(call) && Cause::Holder.may_last_until(call, self.history) {
             self.findings.refused_while_disrupted += 1;
         } else {
             self.report(ViolationKind::LostSession, 1, call, "the data of the old session");

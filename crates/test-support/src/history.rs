@@ -11,16 +11,6 @@ pub const REGISTERS: usize = 4;
 /// This long after a crash, all nodes know that the node is down and forward nothing to it.
 pub const CRASH_DETECTED_WITHIN: Duration = Duration::from_secs(6);
 
-/// `cluster.return_within`, as promise P1 names it.
-const RETURN_WITHIN_DEFAULT: Duration = Duration::from_secs(120);
-
-/// Nodes that have lost their cluster found one after this time at most (promise P7, rule G2).
-const RECOVERED_WITHIN: Duration = Duration::from_secs(10);
-
-/// For this long after a founding, unknown sessions get 503 (promise P1). Clusters that meet have
-/// the same time to merge.
-const SETTLED_WITHIN: Duration = Duration::from_secs(30);
-
 /// Number of calls in the explanation of a violation.
 const RELATED_CALLS_MAX: usize = 10;
 
@@ -110,7 +100,7 @@ impl FaultPeriod {
     }
 
     /// Whether it overlaps a call.
-    fn overlaps(&self, call: &Call) -> bool {
+    pub(crate) fn overlaps(&self, call: &Call) -> bool {
         self.from <= call.answered && call.sent <= self.until
     }
 }
@@ -138,6 +128,11 @@ pub struct History {
     /// The disruptions silence members again and again, as packet loss does, and each time
     /// `return_within` begins anew.
     pub disruptions_recur: bool,
+    /// When sessions began to move without a new fault: the network worked again, or a node
+    /// started or was asked to stop.
+    pub repairs: Vec<Duration>,
+    /// The nodes have so many sessions that they evict some.
+    pub is_memory_full: bool,
     /// `cluster.return_within` of the nodes, unless it is the default.
     pub return_within: Option<Duration>,
     /// When sessions lost all their copies.
@@ -191,24 +186,6 @@ impl History {
     /// Whether any node may not have reached all others, and so may have lost a forwarded write.
     pub fn was_any_disrupted(&self, call: &Call) -> bool {
         self.disruptions.iter().any(|fault| fault.overlaps(call))
-    }
-
-    /// Whether nodes may still have waited for a member during a call. Promise P1 ends that wait
-    /// `return_within` after they have noticed a fault, however long the fault lasts. A node that
-    /// returns may begin a wait of its own, for the logs of the others (P15).
-    pub(crate) fn may_await_member(&self, call: &Call) -> bool {
-        let return_within = self.return_within.unwrap_or(RETURN_WITHIN_DEFAULT);
-        let limit = CRASH_DETECTED_WITHIN + return_within + RECOVERED_WITHIN + SETTLED_WITHIN;
-        let periods = self.downtimes.iter().chain(&self.disruptions);
-        let mut changes = periods
-            .flat_map(|period| [period.from, period.until])
-            .chain(self.outages.iter().map(|outage| outage.from));
-        // The period of a disruption includes the merge that follows it.
-        let is_unsettled = |period: &FaultPeriod| {
-            self.disruptions_recur || period.until <= call.answered + SETTLED_WITHIN
-        };
-        changes.any(|change| change <= call.answered && call.sent <= change + limit)
-            || self.disruptions.iter().any(|period| period.overlaps(call) && is_unsettled(period))
     }
 
     /// The outages that took the sessions of a client before it sent a call.

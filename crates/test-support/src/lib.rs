@@ -6,6 +6,7 @@ pub mod addresses;
 pub mod balancer;
 pub mod check;
 pub mod client;
+mod excuse;
 pub mod history;
 pub mod load;
 pub mod ports;

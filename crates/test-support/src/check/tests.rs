@@ -334,40 +334,63 @@ fn excuses(faults: &History, step: &Step, seconds: u64) -> bool {
     check(&History { clients, ..faults.clone() }).violations.is_empty()
 }
 
+fn refused_as(reason: &str) -> Outcome {
+    Outcome::Refused { status: 503, reason: reason.to_owned() }
+}
+
+fn awaits_holder(op: Op) -> Step {
+    (op, refused_as("a removed member may return with its sessions"))
+}
+
+fn long_cut() -> History {
+    History { disruptions: fault(&[0], 1, 1_000_000), ..History::default() }
+}
+
 #[test]
-fn each_excuse_for_a_503_ends_when_nodes_stop_waiting_for_a_member() {
+fn each_excuse_for_a_503_ends_at_the_limit_of_its_cause() {
     let from = Duration::from_millis(1);
     let outage = |until| {
         let outages = vec![Outage { clients: vec![0], from, until }];
         History { outages, ..History::default() }
     };
-    let cut = History { disruptions: fault(&[0], 1, 1_000_000), ..History::default() };
+    let brief_wait = History { return_within: Some(Duration::from_secs(10)), ..long_cut() };
     let unanswered = (Op::Increment, Outcome::ForwardUnanswered { reason: String::new() });
-    for (faults, step) in [
-        (cut.clone(), (GET, refused(503))),
-        (cut, unanswered.clone()),
-        (outage(Duration::MAX), (Op::Login { value: 2 }, refused(503))),
-        (outage(Duration::MAX), unanswered),
-        (outage(from), (GET, refused(503))),
-        (outage(from), (Op::CountEnded, refused(503))),
+    for (faults, step, seconds) in [
+        (long_cut(), awaits_holder(GET), 136),
+        (brief_wait, awaits_holder(GET), 26),
+        (long_cut(), (GET, refused_as("nodes outside of this cluster may hold sessions")), 46),
+        (long_cut(), (GET, refused_as("joining the cluster")), 16),
+        (long_cut(), unanswered.clone(), 16),
+        (outage(Duration::MAX), (Op::Login { value: 2 }, refused(503)), 136),
+        (outage(Duration::MAX), unanswered, 136),
+        (outage(from), awaits_holder(GET), 136),
+        (outage(from), awaits_holder(Op::CountEnded), 136),
     ] {
-        assert!(excuses(&faults, &step, 166), "{step:?} {faults:?}");
-        assert!(!excuses(&faults, &step, 167), "{step:?} {faults:?}");
-        let faults = History { return_within: Some(Duration::from_secs(10)), ..faults };
-        assert!(excuses(&faults, &step, 56), "{step:?} {faults:?}");
-        assert!(!excuses(&faults, &step, 57), "{step:?} {faults:?}");
+        assert!(excuses(&faults, &step, seconds), "{step:?} {faults:?}");
+        assert!(!excuses(&faults, &step, seconds + 1), "{step:?} {faults:?}");
     }
 }
 
 #[test]
 fn a_long_disruption_excuses_a_503_again_after_another_fault_and_while_it_heals() {
-    let cut = History { disruptions: fault(&[0], 1, 1_000_000), ..History::default() };
     let excused =
-        |faults| [400, 600, 900, 990, 1_001].map(|at| excuses(&faults, &(GET, refused(503)), at));
-    let crash = History { downtimes: fault(&[1], 500_000, 510_000), ..cut.clone() };
+        |faults| [400, 600, 900, 990, 1_001].map(|at| excuses(&faults, &awaits_holder(GET), at));
+    let crash = History { downtimes: fault(&[1], 500_000, 510_000), ..long_cut() };
     assert_eq!(excused(crash), [false, true, false, true, false]);
-    let loss = History { disruptions_recur: true, ..cut };
+    let repaired = History { repairs: vec![Duration::from_secs(800)], ..long_cut() };
+    assert_eq!(excused(repaired), [false, false, true, false, false]);
+    let loss = History { disruptions_recur: true, ..long_cut() };
     assert_eq!(excused(loss), [true, true, true, true, false]);
+}
+
+#[test]
+fn a_full_memory_excuses_only_its_own_503_and_only_while_sessions_move() {
+    let stop = History { repairs: vec![Duration::from_secs(100)], ..History::default() };
+    let full = History { is_memory_full: true, ..stop.clone() };
+    let no_room = (Op::Login { value: 2 }, refused_as("memory for sessions is full"));
+    assert_eq!([99, 130, 131].map(|at| excuses(&full, &no_room, at)), [false, true, false]);
+    assert!(!excuses(&stop, &no_room, 110));
+    assert!(!excuses(&full, &awaits_holder(GET), 110));
 }
 
 #[test]
