@@ -6,6 +6,7 @@ use anyhow::Result;
 
 use super::conditions::Conditions;
 use super::full_stop::full_stop;
+use super::relay::relay;
 use super::round::Round;
 use crate::cluster::{End, RETURN_WITHIN};
 use crate::network::both_ways;
@@ -13,7 +14,7 @@ use crate::scenario::{SECOND, one_of, shuffled, up_to};
 
 type Event = fn(&mut Round<'_>, &Conditions) -> Result<()>;
 
-pub(super) const ALL: [Event; 9] = [
+pub(super) const ALL: [Event; 10] = [
     crash,
     restart,
     pause,
@@ -23,6 +24,7 @@ pub(super) const ALL: [Event; 9] = [
     long_partial_cut,
     end_during_cut,
     full_stop,
+    relay_or_restart,
 ];
 
 /// Nodes crash and return. One may crash again while it catches up.
@@ -50,6 +52,11 @@ fn restart(round: &mut Round<'_>, conditions: &Conditions) -> Result<()> {
         end_sessions(round);
         nodes.iter().try_for_each(|node| bring_back(round, *node))
     })
+}
+
+/// Without logs, a relay would leave nothing to check.
+fn relay_or_restart(round: &mut Round<'_>, conditions: &Conditions) -> Result<()> {
+    if round.setup.has_logs { relay(round, conditions) } else { restart(round, conditions) }
 }
 
 fn pause(round: &mut Round<'_>, conditions: &Conditions) -> Result<()> {
@@ -101,7 +108,7 @@ fn partial_cut(round: &mut Round<'_>, conditions: &Conditions) -> Result<()> {
 }
 
 /// The same, or a split in three, for up to minutes. Nobody can tell which clusters form, so no
-/// client moves between nodes. Users sign in and out on each.
+/// client moves between nodes until they have merged. Users sign in and out on each.
 fn long_partial_cut(round: &mut Round<'_>, conditions: &Conditions) -> Result<()> {
     let Round { cluster, setup, .. } = *round;
     let nodes = shuffled(0..setup.nodes);
@@ -112,8 +119,9 @@ fn long_partial_cut(round: &mut Round<'_>, conditions: &Conditions) -> Result<()
         round.users.try_to_sign_in(cluster, node, 1);
         round.users.end(cluster, node, 1);
     }
-    conditions.apply(cluster);
-    round.heal(conditions)
+    round.sometimes_without_clients();
+    round.separate_clients();
+    round.under_load(conditions, |_| Ok(()))
 }
 
 /// A node on the larger side of a partition stops or crashes.
@@ -157,5 +165,5 @@ fn bring_back(round: &mut Round<'_>, node: usize) -> Result<()> {
             host.disk.clear();
         }
     });
-    round.cluster.start(node)
+    round.start(node)
 }

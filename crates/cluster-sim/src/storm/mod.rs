@@ -6,6 +6,7 @@
 mod conditions;
 mod events;
 mod full_stop;
+mod relay;
 mod round;
 
 use anyhow::Result;

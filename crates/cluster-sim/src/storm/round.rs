@@ -13,7 +13,7 @@ use test_support::load::{LoadProgress, LoadSettings, run_during};
 use super::Setup;
 use super::conditions::Conditions;
 use crate::cluster::{Cluster, End, HEALS_WITHIN, RETURN_WITHIN};
-use crate::scenario::{SECOND, up_to};
+use crate::scenario::{SECOND, one_of, up_to};
 use crate::users::Users;
 
 const CLIENTS: usize = 8;
@@ -27,7 +27,8 @@ pub(crate) struct Round<'a> {
     pub(super) setup: Setup,
     pub(super) users: &'a mut Users,
     balancer: Arc<Balancer<&'a Cluster>>,
-    began: Instant,
+    clients: usize,
+    progress: Arc<LoadProgress>,
     /// Only its faults.
     history: History,
     /// Nodes that have returned under a new name. The others still wait for the old one.
@@ -39,6 +40,7 @@ impl<'a> Round<'a> {
         let balancer = Arc::new(Balancer::new(&cluster));
         let history = History {
             removed_nodes_keep_writes: true,
+            is_memory_full: setup.is_memory_full,
             return_within: Some(RETURN_WITHIN),
             ..History::default()
         };
@@ -47,7 +49,8 @@ impl<'a> Round<'a> {
             setup,
             users,
             balancer,
-            began: Instant::now(),
+            clients: CLIENTS,
+            progress: Arc::new(LoadProgress::since(Instant::now())),
             history,
             renamed: Vec::new(),
         }
@@ -59,15 +62,26 @@ impl<'a> Round<'a> {
         conditions: &Conditions,
         event: impl FnOnce(&mut Self) -> Result<()>,
     ) -> Result<()> {
+        self.under_load_from_now(conditions, |round| {
+            sleep(SECOND + up_to(SECOND));
+            event(round)
+        })
+    }
+
+    /// The same for an event that has begun.
+    pub(super) fn under_load_from_now(
+        &mut self,
+        conditions: &Conditions,
+        event: impl FnOnce(&mut Self) -> Result<()>,
+    ) -> Result<()> {
         let load =
-            LoadSettings { clients: CLIENTS, seed: fastrand::u64(..), think_time: THINK_TIME };
-        let progress = LoadProgress::since(self.began);
-        let (clients, healed) = run_during(&self.balancer.clone(), &load, &progress, || {
+            LoadSettings { clients: self.clients, seed: fastrand::u64(..), think_time: THINK_TIME };
+        let (balancer, progress) = (self.balancer.clone(), self.progress.clone());
+        let (clients, healed) = run_during(&balancer, &load, &progress, || {
             conditions.apply(self.cluster);
             if conditions.may_break_links() {
-                self.note_disruption();
+                self.note_recurring_disruption();
             }
-            sleep(SECOND + up_to(SECOND));
             event(self)?;
             self.heal(conditions)?;
             sleep(SECOND);
@@ -77,16 +91,30 @@ impl<'a> Round<'a> {
         let history = History { clients: clients.into_history().clients, ..self.history.clone() };
         tracing::info!("checking {} requests", history.calls().count());
         let mut violations = check(&history).violations;
-        // The fewer nodes that are left of a full cluster must first evict (rule M1).
-        violations.retain(|it| !(self.setup.is_memory_full && is_refused_as_full(&it.call)));
         violations.retain(|it| !awaits_only_copy(it, &history, &self.renamed));
         match violations.iter().min_by_key(|violation| violation.call.sent) {
             None => Ok(()),
             Some(first) => {
-                let began = virtual_os::now() - self.began.elapsed();
+                let began = virtual_os::now() - self.elapsed();
                 bail!("in the round from {began:.3?}: {}", first.explain(&history))
             }
         }
+    }
+
+    /// Requests repair what they read, which could hide that a restore or a merge is stuck.
+    pub(super) fn sometimes_without_clients(&mut self) {
+        self.clients = one_of([0, CLIENTS, CLIENTS]);
+    }
+
+    /// The clients are away meanwhile.
+    pub(super) fn without_requests<T>(&mut self, act: impl FnOnce(&mut Self) -> T) -> T {
+        self.progress.clone().between_requests(|| act(self))
+    }
+
+    /// Each client stays on one node until the cluster has healed.
+    pub(super) fn separate_clients(&mut self) {
+        self.note_disruption();
+        self.balancer.separate_all();
     }
 
     /// Cuts these nodes off, with their clients.
@@ -97,10 +125,17 @@ impl<'a> Round<'a> {
     }
 
     pub(crate) fn end(&mut self, nodes: &[usize], end: End) -> Result<()> {
-        if end != End::Sigterm {
+        if end == End::Sigterm {
+            self.note_repair();
+        } else {
             self.note_downtime(nodes);
         }
         self.cluster.end(nodes, end)
+    }
+
+    pub(super) fn start(&mut self, node: usize) -> Result<()> {
+        self.note_repair();
+        self.cluster.start(node)
     }
 
     /// From now until the cluster has healed, nodes may not reach each other.
@@ -108,16 +143,31 @@ impl<'a> Round<'a> {
         self.note_disruption_of((0..self.setup.nodes).collect());
     }
 
+    /// The same for a fault that silences members again and again.
+    pub(crate) fn note_recurring_disruption(&mut self) {
+        self.history.disruptions_recur = true;
+        self.note_disruption();
+    }
+
     pub(crate) fn note_disruption_of(&mut self, nodes: Vec<usize>) {
-        self.history.disruptions.push(FaultPeriod::begin(nodes, self.began.elapsed()));
+        self.history.disruptions.push(FaultPeriod::begin(nodes, self.elapsed()));
     }
 
     /// From now until the cluster has healed, these nodes may not answer.
     pub(super) fn note_downtime(&mut self, nodes: &[usize]) {
-        self.history.downtimes.push(FaultPeriod::begin(nodes.to_vec(), self.began.elapsed()));
+        self.history.downtimes.push(FaultPeriod::begin(nodes.to_vec(), self.elapsed()));
     }
 
-    pub(super) fn heal(&mut self, conditions: &Conditions) -> Result<()> {
+    fn note_repair(&mut self) {
+        self.history.repairs.push(self.elapsed());
+    }
+
+    fn elapsed(&self) -> Duration {
+        self.progress.started.elapsed()
+    }
+
+    fn heal(&mut self, conditions: &Conditions) -> Result<()> {
+        self.note_repair();
         self.cluster.network.cut([]);
         // Clusters begin to heal under the conditions.
         sleep(up_to(3 * SECOND));
@@ -125,15 +175,12 @@ impl<'a> Round<'a> {
         let has_failed_log = self.setup.has_logs && !conditions.full_disks.is_empty();
         self.cluster.await_health(HEALS_WITHIN + LOG_RETRY * has_failed_log.into())?;
         self.balancer.cut_off(&[]);
+        let now = self.elapsed();
         for fault in self.history.downtimes.iter_mut().chain(&mut self.history.disruptions) {
-            fault.until = self.began.elapsed();
+            fault.until = now;
         }
         Ok(())
     }
-}
-
-fn is_refused_as_full(call: &Call) -> bool {
-    matches!(&call.outcome, Outcome::Refused { reason, .. } if reason.contains("sessions is full"))
 }
 
 /// True for the 503 that promise P1 names: a member may have the only copy of one of this client's
