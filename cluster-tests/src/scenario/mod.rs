@@ -3,11 +3,10 @@
 //! Settings decide how long a fault lasts. Everything after it is awaited as a condition. Each
 //! scenario runs in both replication modes, unless it concerns only one of them.
 
+mod all_down;
 mod applications;
-mod bootstrap;
 mod cpu_starvation;
 mod disks;
-mod double_crash;
 mod duplicate_name;
 mod flood;
 mod full_stop;
@@ -24,8 +23,8 @@ mod measurements;
 mod minority;
 mod mode_change;
 mod operations;
-mod partitions;
 mod process_faults;
+mod rebinding;
 mod recipes;
 mod report;
 mod retries;
@@ -38,7 +37,6 @@ mod suspend;
 mod untouched_sessions;
 mod upgrade;
 mod users;
-mod writes_after_crash;
 
 use std::time::Duration;
 
@@ -79,9 +77,6 @@ pub enum Scenario {
     JoinMany,
     /// An operator drains nodes
     Drain,
-    /// Clusters are formed: in any order, with a node that is late, one that restarts, one that
-    /// crashes
-    Bootstrap,
     /// All nodes are stopped and started, then killed and started
     AllDown,
     /// Nodes with persistence.dir get full and slow disks; then all are killed at once, again and
@@ -101,14 +96,8 @@ pub enum Scenario {
     MinorityCrash,
     /// One of three nodes is cut off, receives 300 MB of new sessions, and returns
     MinorityLarge,
-    /// Each node crashes, and 100 ms later the others are written to
-    AfterCrash,
-    /// Two of five nodes crash at once: two of three voters, then a voter and another
-    DoubleCrash,
     /// Sessions are large, and the network loses 2 % or carries 400 kB/s
     LargeSessions,
-    /// The connections of one node fail and return, once a second
-    Flapping,
     /// The UDP ports of the nodes change
     Rebinding,
     /// No node can write to its disk while a member is replaced
@@ -174,7 +163,7 @@ impl Scenario {
     /// The modes that the scenario concerns.
     pub const fn modes(self) -> &'static [Mode] {
         // In all-to-all, every node has a copy, so nodes do not forward edits.
-        if self.has_large_cluster() || matches!(self, Self::Retries | Self::DoubleCrash) {
+        if self.has_large_cluster() || matches!(self, Self::Retries) {
             return &[Mode::PrimaryBackup];
         }
         if matches!(self, Self::Flood | Self::UpgradeFixed) {
@@ -206,8 +195,7 @@ impl Scenario {
             Self::ModeChange => mode_change::mode_change(run),
             Self::JoinMany => joins::join_many(run),
             Self::Drain => process_faults::drain(run),
-            Self::Bootstrap => bootstrap::bootstrap(run),
-            Self::AllDown => bootstrap::all_down(run),
+            Self::AllDown => all_down::all_down(run),
             Self::FullStop => full_stop::full_stops(run),
             Self::Scale => scale::crashes(run),
             Self::Idle => idle::traffic(run),
@@ -215,11 +203,8 @@ impl Scenario {
             Self::MinorityHangs => minority::hang(run),
             Self::MinorityCrash => minority::crash(run),
             Self::MinorityLarge => minority::large(run),
-            Self::AfterCrash => writes_after_crash::writes(run),
-            Self::DoubleCrash => double_crash::double_crash(run),
             Self::LargeSessions => large_sessions::large_sessions(run),
-            Self::Flapping => partitions::flapping(run),
-            Self::Rebinding => partitions::rebinding(run),
+            Self::Rebinding => rebinding::rebinding(run),
             Self::FullDisk => disks::full_disk(run),
             Self::SlowDisk => disks::slow_disk(run),
             Self::DuplicateName => duplicate_name::duplicate_name(run),
@@ -297,9 +282,6 @@ pub struct Options {
     /// Length of each fault, attack, load or measurement, in seconds: 12, in most scenarios
     #[arg(long, value_name = "SECONDS")]
     fault_seconds: Option<u64>,
-    /// Number of clusters that `bootstrap` forms
-    #[arg(long, value_name = "N", default_value_t = 5)]
-    rounds: usize,
     /// Visits in `flood`; one in five logs in and out
     #[arg(long, value_name = "N", default_value_t = 5_000_000)]
     visits: usize,
@@ -369,7 +351,6 @@ impl Settings {
             Scenario::Kubernetes => Self { clients: 8, sessions: 500, ..default },
             Scenario::MoveKeys => Self { sessions: 1_000_000, ..default },
             Scenario::Surge => Self { fault: fault(20), ..default },
-            Scenario::Flapping => Self { fault: fault(30), ..default },
             _ => default,
         };
         Self {

@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, ensure};
 use test_support::addresses::Nodes as _;
 use test_support::client::Client;
 
-use super::{SECOND, shuffled};
+use super::{SECOND, shuffled, up_to};
 use crate::cluster::{Cluster, End, HEALS_WITHIN};
 use crate::network::Link;
 use crate::users::Users;
@@ -20,6 +20,35 @@ pub(super) fn one_founder(cluster: &Cluster) -> Result<()> {
     cluster.await_health(HEALS_WITHIN)?;
     let last = cluster.status(0)?.group;
     ensure!(first.iter().all(|status| status.group == last), "there were several clusters");
+    Ok(())
+}
+
+/// Nodes start in any order, and one may crash meanwhile. Neither a late node nor the restart of a
+/// founder replaces their cluster.
+pub(super) fn untidy_start(cluster: &Cluster) -> Result<()> {
+    let mut founders = shuffled(0..fastrand::usize(3..=5));
+    let late = founders.split_off(founders.len() - usize::from(fastrand::bool()));
+    cluster.set_seeds(0..founders.len() + late.len());
+    cluster.set("cluster.expect", founders.len());
+    let restart_one = || {
+        let node = cluster.any_running();
+        cluster.end(&[node], End::Sigkill)?;
+        cluster.start(node)
+    };
+    for node in &founders {
+        cluster.start(*node)?;
+        sleep(up_to(SECOND * 2 / 5));
+    }
+    if fastrand::bool() {
+        restart_one()?;
+    }
+    cluster.await_health(HEALS_WITHIN)?;
+    let group = cluster.status(founders[0])?.group;
+    late.into_iter().try_for_each(|node| cluster.start(node))?;
+    cluster.await_status(founders[0], "three nodes vote", |status| status.voters.len() >= 3)?;
+    restart_one()?;
+    cluster.await_health(HEALS_WITHIN)?;
+    ensure!(cluster.status(0)?.group == group, "a second cluster has replaced the first");
     Ok(())
 }
 

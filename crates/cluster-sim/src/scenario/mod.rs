@@ -2,6 +2,7 @@
 
 mod brief_cuts;
 mod clocks;
+mod crashes;
 mod keys;
 mod members;
 mod memory;
@@ -34,10 +35,16 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "pair-cut", run: under_load::pair_cut },
     Scenario { name: "cut-off", run: under_load::bridge_and_cut_off },
     Scenario { name: "even-split", run: under_load::even_split },
+    Scenario { name: "flapping", run: under_load::flapping },
     Scenario { name: "crashes", run: under_load::crashes },
+    Scenario { name: "after-crash", run: crashes::writes_after_a_crash },
+    Scenario { name: "two-voters-crash", run: crashes::two_voters },
+    Scenario { name: "double-crash", run: crashes::a_voter_and_another },
     Scenario { name: "join-2-mbit", run: slow_links::join_at_2_mbit },
     Scenario { name: "join-10-mbit", run: slow_links::join_at_10_mbit },
     Scenario { name: "join-128-kbit", run: slow_links::join_at_128_kbit },
+    Scenario { name: "join-64-kbit", run: slow_links::join_at_64_kbit },
+    Scenario { name: "join-long-queue", run: slow_links::join_with_a_long_queue },
     Scenario { name: "join-reordered", run: slow_links::join_with_reordering },
     Scenario { name: "write-burst", run: slow_links::write_burst },
     Scenario { name: "write-far", run: slow_links::write_far },
@@ -63,6 +70,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "leader-drains", run: members::leader_drains },
     Scenario { name: "holder-gone", run: members::holder_never_returns },
     Scenario { name: "one-founder", run: merges::one_founder },
+    Scenario { name: "bootstrap", run: merges::untidy_start },
     Scenario { name: "twins", run: merges::twins },
     Scenario { name: "doubt-ends", run: merges::doubt_ends },
     Scenario { name: "larger-stays", run: merges::larger_cluster_stays },

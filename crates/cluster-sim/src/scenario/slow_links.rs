@@ -29,6 +29,19 @@ pub(super) fn join_at_128_kbit(cluster: &Cluster) -> Result<()> {
     join(cluster, 20_000, 128_000, 250)
 }
 
+/// One datagram almost fills the queue, so data can crowd the heartbeats out. The first link may
+/// take many handshakes.
+pub(super) fn join_at_64_kbit(cluster: &Cluster) -> Result<()> {
+    join(cluster, 10_000, 64_000, 300)
+}
+
+/// The queue holds two seconds, as long as a peer may be silent.
+pub(super) fn join_with_a_long_queue(cluster: &Cluster) -> Result<()> {
+    const BITS_PER_SECOND: u64 = 128_000;
+    let link = Link { queue: 2 * SECOND, ..slow_link(BITS_PER_SECOND) };
+    join_over(cluster, link, 10_000, BITS_PER_SECOND, 250)
+}
+
 /// A fast link between two regions, on which datagrams overtake each other. None is lost.
 pub(super) fn join_with_reordering(cluster: &Cluster) -> Result<()> {
     /// Half of what the window of one stream allows. quinn drops a packet that overtakes the
@@ -41,9 +54,11 @@ pub(super) fn join_with_reordering(cluster: &Cluster) -> Result<()> {
 }
 
 fn join(cluster: &Cluster, sessions: usize, bits_per_second: u64, percent_max: u64) -> Result<()> {
-    let delay = Duration::from_millis(fastrand::u64(1..20));
-    let link = Link { bits_per_second, delay, ..Link::LAN };
-    join_over(cluster, link, sessions, bits_per_second, percent_max)
+    join_over(cluster, slow_link(bits_per_second), sessions, bits_per_second, percent_max)
+}
+
+fn slow_link(bits_per_second: u64) -> Link {
+    Link { bits_per_second, delay: Duration::from_millis(fastrand::u64(1..20)), ..Link::LAN }
 }
 
 /// A node joins in twice the time that the data needs, with at most this percentage of its bytes.
@@ -77,8 +92,7 @@ pub(super) fn write_burst(cluster: &Cluster) -> Result<()> {
     const BYTES: usize = 4_000;
     cluster.set("replication.ack", "local");
     cluster.form(2)?;
-    let delay = Duration::from_millis(fastrand::u64(1..20));
-    cluster.network.set_link(Link { bits_per_second: 1_000_000, delay, ..Link::LAN });
+    cluster.network.set_link(slow_link(1_000_000));
     let before = cluster.network.bytes();
     visit(cluster, 0, SESSIONS, BYTES)?;
     wait_for_within("all writes are acknowledged", 32 * SECOND, SECOND / 5, || {

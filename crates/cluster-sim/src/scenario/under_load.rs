@@ -17,7 +17,7 @@ const FAULT_TIME: Duration = Duration::from_secs(12);
 const LONG_FAULT_TIME: Duration = Duration::from_secs(20);
 
 /// With three voters, five nodes include each role.
-fn five_nodes(cluster: &Cluster) -> Result<()> {
+pub(super) fn five_nodes(cluster: &Cluster) -> Result<()> {
     cluster.set("cluster.voters", 3);
     cluster.form(5)?;
     cluster.await_status(0, "three nodes vote", |status| status.voters.len() == 3).map(drop)
@@ -110,6 +110,29 @@ pub(super) fn even_split(cluster: &Cluster) -> Result<()> {
     cut_for(cluster, both_ways(&[0, 1], &[2, 3]), LONG_FAULT_TIME)?;
     ensure!(cluster.status(0)?.generation > before, "no half has recovered");
     Ok(())
+}
+
+/// The links of one node fail and return once a second. The members change at most every 10 s.
+pub(super) fn flapping(cluster: &Cluster) -> Result<()> {
+    const FLAPS: u32 = 30;
+    five_nodes(cluster)?;
+    let node = fastrand::usize(1..5);
+    under_load(cluster, |round| {
+        round.note_recurring_disruption();
+        let (mut members, mut changes) = (incarnations(cluster)?, 0);
+        for _ in 0..FLAPS {
+            for side in [&[node][..], &[]] {
+                cluster.partition(side);
+                sleep(SECOND / 2);
+            }
+            let now = incarnations(cluster)?;
+            changes += u32::from(now != members);
+            members = now;
+        }
+        // The first change may come at once.
+        ensure!(changes <= 1 + FLAPS / 10, "the members have changed {changes} times");
+        Ok(())
+    })
 }
 
 /// A crashed node is removed within seconds. Then the leader crashes too.
