@@ -21,8 +21,8 @@ pub(crate) struct WindowFactory;
 impl ControllerFactory for WindowFactory {
     fn build(self: Arc<Self>, now: Instant, current_mtu: u16) -> Box<dyn Controller> {
         let cubic = first_window(now, current_mtu);
-        let (acks, flags) = (Acks::new(now), Arc::default());
-        Box::new(Window { cubic, answered: now, acks, yields_until: now, flags })
+        let acks = Acks::new(now);
+        Box::new(Window { cubic, answered: now, acks, yields_until: now, flags: Arc::default() })
     }
 }
 
