@@ -109,6 +109,26 @@ async fn a_voter_ignores_raft_requests_of_unknown_voters() {
     }
 }
 
+/// Nobody should be told to revoke its certificate.
+#[tokio::test]
+async fn the_entries_of_a_former_leader_are_rejected_without_a_warning() {
+    let voter = single_voter().await;
+    let status = voter.status();
+    let header = RequestHeader { group: voter.group(), from: RaftId(9), to: status.raft_id };
+    let term = status.raft.unwrap().term;
+    for (term, warns) in [(term - 1, false), (term, true)] {
+        let request = RaftRequest::Append(AppendEntriesRequest {
+            vote: Vote::new_committed(term, RaftId(9)),
+            prev_log_id: None,
+            entries: Vec::new(),
+            leader_commit: None,
+        });
+        let rejection = rejection_of(&voter, header, request).await;
+        assert_eq!(rejection, Some(RequestRejection::UnknownVoter));
+        assert_eq!(voter.has_noted_a_denial(), warns, "term {term}");
+    }
+}
+
 /// A member that cannot be stored would stop every voter.
 #[tokio::test]
 async fn an_address_or_zone_that_is_too_long_is_rejected() {

@@ -91,6 +91,11 @@ struct RepeatedDenial {
 }
 
 impl DenialLog {
+    #[cfg(test)]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Returns true if this denial should be logged: once it has been repeated for `grace`, without
     /// a pause of half that time.
     pub(crate) fn note(

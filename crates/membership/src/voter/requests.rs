@@ -117,8 +117,19 @@ impl Voter {
                 RaftRequest::Append(_) | RaftRequest::Vote(_) | RaftRequest::Snapshot { .. },
             ) => RequestRejection::UnknownVoter,
         };
-        self.log_denied(sender, UNKNOWN_VOTER, NEW_VOTERS_GRACE);
+        // A leader that has handed its vote over may miss the last acknowledgement. It then repeats
+        // that entry, in its old term, until it stops.
+        let is_former_leader = matches!(request, RaftRequest::Append(append)
+            if append.vote.leader_id().term < metrics.current_term);
+        if rejection == RequestRejection::SenderMismatch || !is_former_leader {
+            self.log_denied(sender, UNKNOWN_VOTER, NEW_VOTERS_GRACE);
+        }
         Err(rejection)
+    }
+
+    #[cfg(test)]
+    pub(crate) fn has_noted_a_denial(&self) -> bool {
+        !self.shared.denials.lock().is_empty()
     }
 
     /// Logs a denial that lasts longer than `grace`, rate limited.
