@@ -81,6 +81,10 @@ pub(crate) const FLUSH_RECONNECT_WAIT: Duration = Duration::from_secs(1);
 /// How long a clean close of the connections may take.
 pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The same after the flush has timed out. The links are too slow for their queues, and only have
+/// to tell the peers of the stop.
+pub(crate) const UNFLUSHED_CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// Attempts to generate an id in a slot of this node. With one copy on each of 64 nodes, one in
 /// fifty sessions needs more, and is kept on another node. A node that has just joined owns no
 /// slot, so all its attempts fail.

@@ -25,7 +25,7 @@ use crate::config::{Config, CookieSection};
 use crate::error::StopError;
 use crate::limits::{
     CLOSE_TIMEOUT, FLUSH_POLL_INTERVAL, FLUSH_RECONNECT_WAIT, FLUSH_REPORT_INTERVAL, FLUSH_TIMEOUT,
-    NAME_INTERVAL,
+    NAME_INTERVAL, UNFLUSHED_CLOSE_TIMEOUT,
 };
 use crate::persistence::LogThread;
 use crate::read_mostly::ReadMostly;
@@ -184,7 +184,8 @@ impl Replica {
             membership.finish().await;
             membership.stop().await;
         }
-        self.shared.driver.endpoint.shutdown(CLOSE_TIMEOUT).await;
+        let limit = if flushed.is_ok() { CLOSE_TIMEOUT } else { UNFLUSHED_CLOSE_TIMEOUT };
+        self.shared.driver.endpoint.shutdown(limit).await;
         self.shared.tasks.lock().abort_all();
         let logged = match &self.shared.log {
             Some(log) => log.close().await,

@@ -46,6 +46,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "join-64-kbit", run: slow_links::join_at_64_kbit },
     Scenario { name: "join-long-queue", run: slow_links::join_with_a_long_queue },
     Scenario { name: "join-reordered", run: slow_links::join_with_reordering },
+    Scenario { name: "slow-stop", run: slow_links::stop_during_a_join },
     Scenario { name: "write-burst", run: slow_links::write_burst },
     Scenario { name: "write-far", run: slow_links::write_far },
     Scenario { name: "brief-cuts", run: brief_cuts::many },

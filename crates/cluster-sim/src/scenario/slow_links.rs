@@ -1,6 +1,6 @@
 //! Data moves as fast as the link allows, and only once.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use test_support::addresses::Nodes as _;
@@ -8,7 +8,7 @@ use test_support::client::Client;
 use test_support::wait::wait_for_within;
 
 use super::SECOND;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, End, HEALS_WITHIN};
 use crate::network::Link;
 use crate::users::visit;
 
@@ -83,6 +83,24 @@ fn join_over(
     tracing::info!("{result}");
     ensure!(arrived == sessions && 100 * sent <= percent_max * data, result);
     health
+}
+
+/// The handover would take minutes. The stop ends within its limits, and the other node goes on.
+pub(super) fn stop_during_a_join(cluster: &Cluster) -> Result<()> {
+    /// The grace, the handover and the flush. The links get one second, and the polls another.
+    const STOPS_WITHIN: Duration = Duration::from_secs(1 + 60 + 30 + 2);
+    cluster.form(1)?;
+    visit(cluster, 0, 10_000, VALUE_BYTES)?;
+    cluster.network.set_link(slow_link(128_000));
+    cluster.start(1)?;
+    cluster.await_status(1, "it is a member", |status| status.members.len() == 2)?;
+    let began = Instant::now();
+    cluster.end(&[0], End::Sigterm)?;
+    ensure!(began.elapsed() <= STOPS_WITHIN, "the stop took {:?}", began.elapsed());
+    cluster.await_health(HEALS_WITHIN)?;
+    let arrived = cluster.status(1)?.sessions;
+    ensure!((1..10_000).contains(&arrived), "{arrived} sessions were handed over");
+    Ok(())
 }
 
 /// A burst of writes needs the link for 16 s, far longer than any timer.
