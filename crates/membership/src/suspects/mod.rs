@@ -249,7 +249,12 @@ impl SuspectTracker {
             self.members.values().map(|record| &record.name).collect();
         let mut removed = BTreeSet::new();
         for (incarnation, record) in before {
-            if self.members.contains_key(incarnation) || record.leaving {
+            if self.members.contains_key(incarnation) {
+                continue;
+            }
+            if record.leaving {
+                // Its next process must not wait for removals that a cut has caused earlier.
+                self.quarantine.forget(&record.name);
                 continue;
             }
             let lived_ms = record.since_ms.map_or(u64::MAX, |since_ms| now_ms - since_ms);

@@ -47,6 +47,10 @@ impl Quarantine {
         self.flaps.insert(name.clone(), RemovalHistory { count, until_ms, expires_ms });
     }
 
+    pub(super) fn forget(&mut self, name: &MemberName) {
+        self.flaps.remove(name);
+    }
+
     pub(super) fn wait_ms(&self, name: &MemberName, now_ms: u64) -> Option<u64> {
         let until_ms = self.flaps.get(name)?.until_ms;
         until_ms.checked_sub(now_ms).filter(|wait_ms| *wait_ms > 0)

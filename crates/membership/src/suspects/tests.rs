@@ -401,6 +401,12 @@ fn bound_life_ms() {
 #[test]
 fn a_node_that_left_may_return_at_once() {
     let mut node = FlappingNode::new();
+    // It was removed twice, and has returned with its sessions.
+    for now_ms in [100, 200] {
+        node.gone(now_ms);
+        node.joins(now_ms);
+    }
+    assert!(node.wait_ms(1_100).is_some());
     for round in 1..9 {
         node.change(round * 1_000, |members| members[2].leaving = true);
         node.gone(round * 1_000 + 100);
