@@ -131,7 +131,7 @@ pub struct History {
     /// When sessions began to move without a new fault: the network worked again, or a node
     /// started or was asked to stop.
     pub repairs: Vec<Duration>,
-    /// The nodes have so many sessions that they evict some.
+    /// The memory for sessions is full, so the nodes evict some.
     pub is_memory_full: bool,
     /// `cluster.return_within` of the nodes, unless it is the default.
     pub return_within: Option<Duration>,
