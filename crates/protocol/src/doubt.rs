@@ -14,6 +14,8 @@
 //! the range is complete        a log that the whole cluster needs, another cluster, an absent owner
 //! ```
 //!
+//! For a node that refuses writes, the majority is another cluster in the claims of a loss.
+//!
 //! The other causes keep a read from finishing in time, or concern all shards; the driver knows
 //! those.
 
@@ -139,6 +141,8 @@ pub(crate) struct Doubts {
     absent: BTreeMap<Incarnation, Time>,
     /// Until when another cluster may hold sessions that this one lacks (rule V16).
     pub(crate) other_cluster_until: Time,
+    /// True while this node refuses writes. The majority may go on without it (rule V16).
+    pub(crate) is_minority: bool,
     /// What may yet return from logs (rule J7).
     pub(crate) unrestored: Unrestored,
     /// Members of this process's previous cluster that have not followed it yet (rule V15).
@@ -152,6 +156,7 @@ impl Doubts {
     pub(crate) fn about(&self, claim: Claim<'_>, cluster: &Cluster, now: Time) -> Option<Doubt> {
         let rules = cluster.rules;
         let other_cluster = (now < self.other_cluster_until).then_some(Doubt::OtherCluster);
+        let majority = self.is_minority.then_some(Doubt::OtherCluster);
         let awaited_logs = self.awaits_logs(rules).then_some(Doubt::Logs);
         let needed_logs = (self.unrestored == Unrestored::Needed).then_some(Doubt::Logs);
         match claim {
@@ -159,17 +164,20 @@ impl Doubts {
             Claim::SessionLost => silent_member(cluster, now)
                 .or(awaited_logs)
                 .or_else(|| other_cluster.filter(|_| !rules.off(Rule::OtherClusterAwaited)))
-                .or_else(|| self.absent_member(cluster, now, |_| true)),
+                .or_else(|| self.absent_member(cluster, now, |_| true))
+                .or(majority),
             Claim::NoSuchSession => needed_logs,
             Claim::WritesLost(writes) if writes.is_empty() => None,
             // A recovery may keep only a minority, which lacks even writes with all their
             // acknowledgements.
-            Claim::WritesLost(writes) => awaited_logs.or(other_cluster).or_else(|| {
-                self.absent_member(cluster, now, |absent| {
-                    absent.0 < cluster.view.generation
-                        && writes.iter().any(|(writer, _)| writer.process() == absent)
+            Claim::WritesLost(writes) => {
+                awaited_logs.or(other_cluster).or(majority).or_else(|| {
+                    self.absent_member(cluster, now, |absent| {
+                        absent.0 < cluster.view.generation
+                            && writes.iter().any(|(writer, _)| writer.process() == absent)
+                    })
                 })
-            }),
+            }
             // Only a process that was a member before the slot was lost can have been its owner.
             Claim::RangeComplete(slot) => needed_logs.or(other_cluster).or_else(|| {
                 let lost_in = cluster.view.losses.get(&slot)?;
@@ -322,6 +330,16 @@ mod tests {
         assert_eq!(about_all(&doubts, &cluster, NOW), [None, other, None, other, other]);
         assert_eq!(doubts.about(Claim::WritesLost(&VersionVector::new()), &cluster, NOW), None);
         assert_eq!(about_all(&doubts, &cluster, NOW.plus(1)), [None; 5]);
+    }
+
+    #[test]
+    fn a_minority_that_refuses_writes_never_gives_the_majority_up() {
+        let (mut doubts, mut cluster) = member_of(pair());
+        cluster.handle_reachable(Incarnation(2), false, NOW);
+        doubts.is_minority = true;
+        let other = Some(Doubt::OtherCluster);
+        let later = NOW.plus(RETURN_WITHIN_MS);
+        assert_eq!(about_all(&doubts, &cluster, later), [None, other, None, other, None]);
     }
 
     #[test]

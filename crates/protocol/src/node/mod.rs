@@ -353,6 +353,13 @@ impl Node {
         self.doubts.other_cluster_until = until;
     }
 
+    /// This process begins or ceases to refuse writes for lack of a majority. Meanwhile it calls
+    /// nothing lost, because the majority may have it.
+    // Rule unknown-is-not-absent (V16).
+    pub const fn handle_minority(&mut self, is_minority: bool) {
+        self.doubts.is_minority = is_minority;
+    }
+
     /// A message arrived on the connection to the process `from`.
     pub fn handle_message(&mut self, from: Incarnation, envelope: Envelope, now: Time) {
         if !self.is_member() || !self.accepts_envelope(from, &envelope, now) {

@@ -62,6 +62,7 @@ impl Node {
         let earlier = std::mem::replace(self, Self::before_join(self.options.clone()));
         self.reporter.is_enabled = earlier.reporter.is_enabled;
         self.doubts.other_cluster_until = earlier.doubts.other_cluster_until;
+        self.doubts.is_minority = earlier.doubts.is_minority;
         self.doubts.unrestored = earlier.doubts.unrestored;
     }
 }

@@ -77,7 +77,7 @@ impl Knowledge<'_> {
     pub(crate) fn evaluate(&self, read: &PendingRead, now: Time) -> Option<ReadResult> {
         let confirmed = self.cluster.is_authoritative_for(read.key)
             || read.is_confirmed()
-            || self.cluster.has_only_dead_owners(read.key.slot(), now)
+            || !self.doubts.is_minority && self.cluster.has_only_dead_owners(read.key.slot(), now)
             || self.cluster.rules.off(Rule::OnlyAuthoritativeDeny);
         let confirmed = confirmed && self.is_confirmed_by_newest_owner(read);
         let all_answered = self.has_all_answers_for(read, now);

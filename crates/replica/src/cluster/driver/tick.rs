@@ -95,7 +95,9 @@ impl Driver {
             Reachability { members, reached }
         };
         if self.majority.note(reach, Instant::now()) {
-            match self.majority.refusal() {
+            let refusal = self.majority.refusal();
+            self.call_all(|node, _| node.handle_minority(refusal.is_some()));
+            match refusal {
                 Some(refusal) => tracing::error!("{refusal}"),
                 None => tracing::info!("this node reaches a majority of the members again"),
             }
