@@ -124,6 +124,10 @@ impl Healing {
         let reached = known.reached_nodes();
         // Another node may remember a later list of members than this one.
         let agrees = |name| known.peers.details(name).is_none_or(|it| it.has_founding_majority);
+        let is_back = |it: &Member| it.name == known.local.name || reached.contains_key(&it.name);
+        // `expect` may be less than half of the view. Without records, a majority of its names is
+        // not enough either: the restarted ones have forgotten any later view.
+        let needs_every_member = known.record.size().is_none() && known.can_continue_view();
         Surroundings {
             name: &known.local.name,
             view: known.cluster.view(),
@@ -134,8 +138,7 @@ impl Healing {
             outranked_ms: self.outranked_ms,
             seeds: known.seeds.answers(&reached.keys().cloned().collect()),
             has_founding_majority: known.has_founding_majority()
-                // `expect` may be less than half of a cluster that has grown.
-                && (known.record.size().is_some() || !known.can_continue_view())
+                && (!needs_every_member || known.cluster.members().iter().all(is_back))
                 && reached.keys().all(agrees),
             reached,
         }

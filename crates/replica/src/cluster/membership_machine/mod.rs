@@ -369,8 +369,14 @@ impl MembershipMachine {
                 self.found();
             }
             ClusterStep::Recover => {
-                self.former_members.raise(known, known.cluster.members().len(), &mut self.output);
-                self.recover();
+                let members = known.cluster.members().len();
+                let in_reach = 1 + known.reached_nodes().len();
+                self.former_members.raise(known, members, &mut self.output);
+                // Survivors with different views may recover at once, and share the restarted
+                // nodes. Only one of them can get most of all nodes.
+                if 2 * self.recover().len() <= members {
+                    self.former_members.raise(&self.known, in_reach, &mut self.output);
+                }
             }
         }
     }

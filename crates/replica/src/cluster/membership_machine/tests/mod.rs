@@ -221,6 +221,21 @@ fn a_minority_that_needs_a_majority_recovers_only_for_an_operator() {
     assert_eq!(members(&node), ["b"]);
 }
 
+/// Tests rule recover-without-leader (G2).
+#[test]
+fn a_minority_without_a_record_recovers_once_every_member_has_restarted() {
+    let mut node = Node::member("b", Refuse);
+    node.disconnect("a");
+    node.disconnect("c");
+    node.peers = [("a", Peer::default()), ("x", Peer::default())].into();
+    node.run_for(30);
+    assert_eq!(node.snapshot().group.generation, 1, "c may be part of a majority elsewhere");
+    node.peers.insert("c", Peer::default());
+    node.tick();
+    assert_eq!(members(&node), ["b"]);
+    assert!(node.has(|action| matches!(action, Action::RequireMajorityOf(4))), "x counts too");
+}
+
 #[test]
 fn former_members_count_until_most_of_their_number_have_joined() {
     let mut node = Node::new("a", Refuse);
