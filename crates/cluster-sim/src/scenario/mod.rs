@@ -4,6 +4,7 @@ mod brief_cuts;
 mod clocks;
 mod crashes;
 mod keys;
+mod majority;
 mod members;
 mod memory;
 mod merges;
@@ -56,6 +57,9 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "overtaken-login", run: round_trips::overtaken_login },
     Scenario { name: "killed-owner", run: round_trips::to_a_killed_owner },
     Scenario { name: "required-acks", run: required_acks::cut_and_shrink },
+    Scenario { name: "minority-refuses", run: majority::cut },
+    Scenario { name: "majority-returns", run: majority::crash_and_return },
+    Scenario { name: "majority-changes", run: majority::changing_sides },
     Scenario { name: "eviction", run: memory::idle_sessions_go_first },
     Scenario { name: "jump-alone", run: clocks::jump_alone },
     Scenario { name: "jump-survivor", run: clocks::jump_on_the_last_survivor },

@@ -1,0 +1,165 @@
+//! With `cluster.without_majority = "refuse"`, only a majority accepts writes. The cluster heals
+//! without an operator once the others are back.
+
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use test_support::addresses::Nodes as _;
+use test_support::client::Client;
+use test_support::program::node_name;
+
+use super::{SECOND, one_of, shuffled, up_to};
+use crate::cluster::{Cluster, End, HEALS_WITHIN, Mode, RETURN_WITHIN};
+use crate::users::Users;
+
+/// A node that loses most peers at once suspects them after 4 s (rule D1). It refuses writes a
+/// second later.
+const REFUSES_WITHIN: Duration = Duration::from_secs(6);
+
+/// Returns the nodes in a random order.
+fn form(cluster: &Cluster, nodes: usize) -> Result<Vec<usize>> {
+    cluster.set("cluster.without_majority", "refuse");
+    cluster.set("cluster.expect", nodes);
+    if fastrand::bool() {
+        cluster.set_seeds(0..nodes);
+    }
+    if fastrand::bool() {
+        cluster.set("node.data_dir", ".");
+    }
+    cluster.form(nodes)?;
+    Ok(shuffled(0..nodes))
+}
+
+/// These nodes refuse every write and say so. None calls the session unknown, also if this takes
+/// longer than they wait for a member.
+fn expect_refusals(cluster: &Cluster, nodes: &[usize], user: &Client) -> Result<()> {
+    let until = Instant::now() + SECOND + up_to(3 * RETURN_WITHIN);
+    while Instant::now() < until {
+        let node = nodes[fastrand::usize(..nodes.len())];
+        let name = node_name(node);
+        let health = cluster.status(node)?.health;
+        ensure!(!health.starts_with("ok"), "{name} has no majority, and says {health:?}");
+        let mut client = Client::with_jar(user.jar.clone());
+        if fastrand::bool() {
+            client.jar.forget_token();
+        }
+        let path = one_of(["/incr", "/logout", "/login?user=bob"]);
+        let status = cluster.get(&mut client, node, path)?.status;
+        ensure!(status == 503, "{name} has no majority, and answers {path} with {status}");
+        sleep(SECOND / 2);
+    }
+    Ok(())
+}
+
+/// Returns when all copies of the session exist.
+fn sign_in(cluster: &Cluster) -> Result<Client> {
+    let mut user = Client::new();
+    let status = cluster.get(&mut user, cluster.any_running(), "/login?user=ada")?.status;
+    ensure!(status == 200, "the login gets {status}");
+    sleep(SECOND);
+    Ok(user)
+}
+
+fn expect_no_effect(cluster: &Cluster, user: &mut Client) -> Result<()> {
+    let response = cluster.get(user, cluster.any_running(), "/count")?;
+    let answer = (response.status, response.body.as_str());
+    ensure!(answer == (200, "0"), "a refused request has taken effect: {answer:?}");
+    Ok(())
+}
+
+/// Half of the nodes or fewer are cut off. One of them may restart meanwhile.
+pub(super) fn cut(cluster: &Cluster) -> Result<()> {
+    let count = fastrand::usize(3..=5);
+    if cluster.mode == Mode::PrimaryBackup {
+        // A majority has every session, and a minority lacks some.
+        cluster.set("replication.backups", (count - 1) / 2);
+    }
+    let nodes = form(cluster, count)?;
+    let mut users = Users::signed_in(cluster, 20)?;
+    let mut user = sign_in(cluster)?;
+    let (minority, others) = nodes.split_at(fastrand::usize(1..=nodes.len() / 2));
+    let refusing = if others.len() > minority.len() { minority } else { &nodes };
+    cluster.partition(minority);
+    sleep(REFUSES_WITHIN);
+    expect_refusals(cluster, refusing, &user)?;
+    if cluster.mode == Mode::AllToAll {
+        users.check_on(cluster, minority[0])?;
+    }
+    if fastrand::bool() {
+        cluster.end(&minority[..1], one_of([End::Sigterm, End::Sigkill, End::PowerLoss]))?;
+        cluster.start(minority[0])?;
+        sleep(REFUSES_WITHIN);
+        expect_refusals(cluster, refusing, &user)?;
+    }
+    if others.len() > minority.len() {
+        cluster.await_health_of(others, HEALS_WITHIN)?;
+        users.end_all_confirmed(cluster, others[0], 10)?;
+        users.sign_in(cluster, others, 10)?;
+    }
+    cluster.partition(&[]);
+    cluster.await_health(HEALS_WITHIN)?;
+    expect_no_effect(cluster, &mut user)?;
+    users.check(cluster)
+}
+
+/// Half of the nodes or more crash, and start again without their memory.
+pub(super) fn crash_and_return(cluster: &Cluster) -> Result<()> {
+    let count = fastrand::usize(3..=5);
+    if cluster.mode == Mode::PrimaryBackup {
+        // Any survivor has every session.
+        cluster.set("replication.backups", count - 1);
+    }
+    let nodes = form(cluster, count)?;
+    let (survivors, crashed) = nodes.split_at(fastrand::usize(1..=nodes.len() / 2));
+    let mut users = Users::signed_in(cluster, 20)?;
+    users.end_all_confirmed(cluster, survivors[0], 10)?;
+    let mut user = sign_in(cluster)?;
+    cluster.end(crashed, one_of([End::Sigkill, End::PowerLoss]))?;
+    sleep(REFUSES_WITHIN);
+    expect_refusals(cluster, survivors, &user)?;
+    for &node in crashed {
+        cluster.start(node)?;
+        sleep(up_to(RETURN_WITHIN));
+    }
+    cluster.await_health(HEALS_WITHIN)?;
+    expect_no_effect(cluster, &mut user)?;
+    users.check(cluster)
+}
+
+/// Cuts, crashes and starts follow each other, so that nodes know different lists of members. Never
+/// do two sides accept writes, and the cluster heals in the end.
+pub(super) fn changing_sides(cluster: &Cluster) -> Result<()> {
+    const STEPS: usize = 6;
+    let nodes = form(cluster, fastrand::usize(3..=5))?;
+    for _ in 0..STEPS {
+        let node = nodes[fastrand::usize(..nodes.len())];
+        if !cluster.running().contains(&node) {
+            cluster.start(node)?;
+        } else if fastrand::bool() {
+            cluster.end(&[node], one_of([End::Sigterm, End::Sigkill, End::PowerLoss]))?;
+            if fastrand::bool() {
+                cluster.start(node)?;
+            }
+        }
+        let side = shuffled(nodes.clone()).split_off(fastrand::usize(1..=nodes.len()));
+        cluster.partition(&side);
+        sleep(REFUSES_WITHIN + up_to(RETURN_WITHIN));
+        let mut writers = cluster.running();
+        writers.retain(|&node| accepts_logins(cluster, node));
+        let on_side = writers.iter().filter(|node| side.contains(node)).count();
+        let names = Vec::from_iter(writers.into_iter().map(node_name));
+        ensure!(on_side == 0 || on_side == names.len(), "both sides accept writes: {names:?}");
+    }
+    cluster.partition(&[]);
+    for node in nodes {
+        if !cluster.running().contains(&node) {
+            cluster.start(node)?;
+        }
+    }
+    cluster.await_health(HEALS_WITHIN)
+}
+
+fn accepts_logins(cluster: &Cluster, node: usize) -> bool {
+    cluster.get(&mut Client::new(), node, "/login?user=ada").is_ok_and(|it| it.status == 200)
+}
