@@ -124,6 +124,12 @@ impl Users {
         self.users.iter_mut().for_each(|user| user.expected = Expected::Ended);
     }
 
+    /// The names and cookies of the sessions that must never work again.
+    pub(crate) fn ended(&self) -> Vec<(String, CookieJar)> {
+        let ended = self.users.iter().filter(|user| user.expected == Expected::Ended);
+        ended.map(|user| (user.name.clone(), user.jar.clone())).collect()
+    }
+
     /// Asks every node for every session.
     pub(crate) fn check(&self, cluster: &Cluster) -> Result<()> {
         cluster.running().into_iter().try_for_each(|node| self.check_on(cluster, node))

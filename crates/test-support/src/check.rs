@@ -15,8 +15,8 @@
 //!
 //! A session is gone once all processes that held it have ended. Until the cluster has healed, its
 //! client may be unable to sign in. The old cookies may get 503 for longer, because nodes wait for
-//! a holder to return. No fault excuses the 503 of a running node for longer than the promise about
-//! its cause allows (`excuse.rs`).
+//! a holder to return. A node that crashed or hung may fail until its downtime ends. No fault
+//! excuses the 503 of another node for longer than the promise about its cause allows (`excuse.rs`).
 //!
 //! While a node waits for a log, a login says that it begins without the data of its old session
 //! (promise P15). That is right only where a 503 would be.

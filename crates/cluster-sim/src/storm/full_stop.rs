@@ -7,6 +7,7 @@ use anyhow::Result;
 
 use super::conditions::Conditions;
 use super::round::Round;
+use super::watch::Watch;
 use crate::cluster::{Cluster, End, RETURN_WITHIN};
 use crate::scenario::{SECOND, one_of, shuffled, up_to};
 use Activity::{CatchUp, Merge, Nothing, Partition};
@@ -52,16 +53,19 @@ pub(super) fn full_stop(round: &mut Round<'_>, conditions: &Conditions) -> Resul
     let stop = FullStop::draw(round);
     tracing::info!("{stop:?}");
     round.sometimes_without_clients();
-    if stop.signs_nobody_out() {
-        round.under_load(conditions, |round| {
-            round.without_requests(|round| stop.until_a_node_serves(round, conditions))?;
-            stop.start_the_rest(round)
-        })
-    } else {
-        conditions.apply(round.cluster);
-        stop.until_a_node_serves(round, conditions)?;
-        round.under_load_from_now(conditions, |round| stop.start_the_rest(round))
-    }
+    Watch::during(round.cluster, |watch| {
+        if stop.signs_nobody_out() {
+            round.under_load(conditions, |round| {
+                round
+                    .without_requests(|round| stop.until_a_node_serves(round, conditions, watch))?;
+                stop.start_the_rest(round)
+            })
+        } else {
+            conditions.apply(round.cluster);
+            stop.until_a_node_serves(round, conditions, watch)?;
+            round.under_load_from_now(conditions, |round| stop.start_the_rest(round))
+        }
+    })
 }
 
 impl FullStop {
@@ -91,8 +95,21 @@ impl FullStop {
     }
 
     /// Writes that are confirmed from then on must stay. Before a crash, they may have one copy.
-    fn until_a_node_serves(&self, round: &mut Round<'_>, conditions: &Conditions) -> Result<()> {
+    fn until_a_node_serves(
+        &self,
+        round: &mut Round<'_>,
+        conditions: &Conditions,
+        watch: &Watch,
+    ) -> Result<()> {
+        let ended_before = round.users.ended();
         self.stop_all(round, conditions)?;
+        if round.has_clients() {
+            watch.begin(match self.activity {
+                Nothing | CatchUp => round.users.ended(),
+                // A node that was cut off serves a session until it hears of the end (P3).
+                Partition | Merge => ended_before,
+            });
+        }
         round.note_disruption();
         if self.has_crash {
             self.start(round, &self.order)?;

@@ -8,6 +8,7 @@ mod events;
 mod full_stop;
 mod relay;
 mod round;
+mod watch;
 
 use anyhow::Result;
 

@@ -106,6 +106,10 @@ impl<'a> Round<'a> {
         self.clients = one_of([0, CLIENTS, CLIENTS]);
     }
 
+    pub(super) const fn has_clients(&self) -> bool {
+        self.clients > 0
+    }
+
     /// The clients are away meanwhile.
     pub(super) fn without_requests<T>(&mut self, act: impl FnOnce(&mut Self) -> T) -> T {
         self.progress.clone().between_requests(|| act(self))
