@@ -2,9 +2,12 @@
 
 use sim::{CoveragePoint, FaultKind, Scenario, Views};
 
+/// Nodes repeat a request only after a barrier, so every other seed does.
+// Tests rule repeat-only-dropped (B7), on a network that also loses and reorders the barriers.
 fn storm(scenario: &Scenario, seeds: std::ops::Range<u64>) {
     for seed in seeds {
-        if let Err(violation) = sim::run(scenario, seed) {
+        let scenario = Scenario { barriers: seed % 2 == 1, ..scenario.clone() };
+        if let Err(violation) = sim::run(&scenario, seed) {
             panic!("{violation}\nreproduce: {}", scenario.command(seed));
         }
     }
@@ -34,14 +37,6 @@ fn no_promise_breaks_in_500_storms_that_begin_with_a_copy_at_every_member() {
 #[test]
 fn no_promise_breaks_in_500_storms_that_begin_with_a_copy_at_some_members() {
     storm(&Scenario::of(Views::AgreedBackups), 0..500);
-}
-
-/// Tests rule repeat-only-dropped (B7), on a network that also loses and reorders the barriers.
-#[test]
-fn no_promise_breaks_in_90_storms_with_barriers() {
-    for views in [Views::Fixed, Views::AgreedAll, Views::AgreedBackups] {
-        storm(&Scenario { barriers: true, ..Scenario::of(views) }, 4_000..4_030);
-    }
 }
 
 #[test]

@@ -17,6 +17,9 @@ use crate::simulation::Simulation;
 /// milliseconds: it repeats a request after one second without an answer.
 const REQUEST_INTERVAL_MS: u64 = 3_000;
 
+/// The same after a barrier: if its answers are lost, the next one follows within 5 s (rule B7).
+const BARRIER_INTERVAL_MS: u64 = 5_000;
+
 /// A required comparison must begin within this time, in milliseconds: after a stalled comparison,
 /// the next one begins half a second later.
 const COMPARE_WITHIN_MS: u64 = 1_000;
@@ -26,14 +29,21 @@ const COMPARE_WITHIN_MS: u64 = 1_000;
 struct Exchange {
     /// The last memory pressure that the peer reported, and when.
     pressure: Option<(MemoryPressure, Time)>,
-    /// When a comparison request was last sent to the peer.
-    last_request: Option<Time>,
+    /// Until when a running comparison with the peer may send nothing.
+    may_compare_until: Time,
     /// Since when a comparison with the peer is due because another peer is suspected.
     due_since: Option<Time>,
     /// Batches without an acknowledgement: when each was sent, and whether it is overdue.
     in_flight: BTreeMap<u64, (Time, bool)>,
     /// How often the retransmission delay has doubled since the last acknowledgement.
     backoffs: u32,
+}
+
+impl Exchange {
+    const fn note_request(&mut self, next_by: Time) {
+        self.may_compare_until = next_by;
+        self.due_since = None;
+    }
 }
 
 /// The messages between one process and its peers, and the state of its store.
@@ -75,10 +85,13 @@ impl Exchanges {
     fn note_envelope(&mut self, envelope: &Envelope, now: Time) {
         let peer = self.peers.entry(envelope.to).or_default();
         match &envelope.message {
+            Message::Need { wants, .. } if wants.is_empty() => {
+                peer.note_request(now.plus(BARRIER_INTERVAL_MS));
+            }
             Message::Root { .. }
             | Message::Compare { .. }
             | Message::Need { .. }
-            | Message::Compared { .. } => (peer.last_request, peer.due_since) = (Some(now), None),
+            | Message::Compared { .. } => peer.note_request(now.plus(REQUEST_INTERVAL_MS)),
             Message::Deltas(batch) => {
                 peer.in_flight.insert(batch.number, (now, false));
             }
@@ -166,7 +179,7 @@ impl Simulation {
         for (_, peer) in
             process.exchanges.peers.iter_mut().filter(|(incarnation, _)| **incarnation != silent)
         {
-            if peer.last_request.is_none_or(|at| now.since(at) >= REQUEST_INTERVAL_MS) {
+            if now >= peer.may_compare_until {
                 peer.due_since = peer.due_since.or(Some(now));
             }
         }
