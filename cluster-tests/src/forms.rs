@@ -42,7 +42,7 @@ pub fn test(programs: &BrowserPrograms) -> Result<()> {
     };
 
     browser.open(&url)?;
-    browser.run(DOUBLE_CLICK)?;
+    browser.leave_with(DOUBLE_CLICK)?;
     shows("Log out")?;
     let listed = sessions()?;
     ensure!(*clicks.borrow() == 2 && listed.len() == 1, "{clicks:?} clicks, sessions {listed:?}");

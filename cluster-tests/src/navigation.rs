@@ -85,7 +85,7 @@ impl Visitor {
             self.browser.run(&format!("open('http://{OWN_HOST}:{port}/tab?{name}', '{name}')"))?;
         }
         // Unlike `open`, a script keeps the names of the tabs in reach.
-        self.browser.run(&format!("location = 'http://{OWN_HOST}:{port}/plain'"))?;
+        self.browser.leave_with(&format!("location = 'http://{OWN_HOST}:{port}/plain'"))?;
         self.expect("/plain", "plain")?;
         self.browser.run("window.tabs = [open('', 'one'), open('', 'two')]")?;
         let send = || self.browser.run(SEND_BOTH_FORMS);
@@ -133,7 +133,7 @@ impl Visitor {
             self.browser.click("button")?;
             self.expect("/", "nobody")?;
             for path in pages.iter().rev() {
-                self.browser.run("history.back()")?;
+                self.browser.leave_with("history.back()")?;
                 self.expect(path, "nobody")?;
             }
         }

@@ -116,6 +116,13 @@ impl Browser {
         self.wait(self.client.execute(script, Vec::new()))
     }
 
+    /// Runs a script that leaves the page. If the next page arrives before the script's result,
+    /// the driver runs the script there again, so Back would go back twice.
+    pub fn leave_with(&self, script: &str) -> Result<()> {
+        self.run("window.mayLeave = true")?;
+        self.run(&format!("if (window.mayLeave) {{ window.mayLeave = false; {script} }}")).map(drop)
+    }
+
     /// The visible text of an element.
     pub fn text(&self, selector: &str) -> Result<String> {
         self.wait(self.element(selector)?.text())
