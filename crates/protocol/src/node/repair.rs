@@ -146,7 +146,9 @@ impl Node {
         if deltas.len() + absent.len() + deferred.len() > NEED_KEYS_MAX {
             return self.report_violation(from, Violation::LimitExceeded);
         }
-        if self.repair.round_needing(from, request).is_none() {
+        // The comparison may have ended with a suspicion. On a slow link, the sessions that were
+        // in transit then take minutes to send again.
+        if !self.repair.has_sent(request) {
             return;
         }
         if !supply.deltas.iter().all(|delta| self.accepts_delta(from, delta, now)) {

@@ -381,6 +381,11 @@ impl Repair {
         Some((number, step))
     }
 
+    /// True if a request for sessions has had this number.
+    pub(crate) fn has_sent(&self, request: u64) -> bool {
+        (1..=self.requests).contains(&request)
+    }
+
     /// The comparison that sent this request.
     pub(crate) fn round_needing(&mut self, peer: Incarnation, request: u64) -> Option<&mut Round> {
         let round = self.peers.get_mut(&peer)?.round.as_mut()?;

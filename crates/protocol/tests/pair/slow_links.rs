@@ -31,9 +31,8 @@ fn lose_first(net: &mut Net, matching: fn(&Envelope) -> bool) {
     net.lose(move |envelope| matching(envelope) && std::mem::take(&mut is_first));
 }
 
-/// Tests rules repeat-only-dropped (B7) and pull-repair (R1): one answer takes 13 s.
-#[test]
-fn a_node_catches_up_over_a_slow_link_and_gets_each_session_once() {
+/// The second node lacks 100 sessions. One answer with some of them takes 13 s.
+fn catching_up() -> Net {
     let mut net = Net::synced_with(2, reliable);
     for number in 1..=100 {
         net.create_with(0, key(number), value_of(2_000));
@@ -41,13 +40,35 @@ fn a_node_catches_up_over_a_slow_link_and_gets_each_session_once() {
     net.run_until_converged();
     net.bytes_per_second = Some(5_000);
     net.restart(1);
-    net.run_until("it has caught up", |net| net.node(1).is_synced());
+    net
+}
+
+fn sessions_supplied(net: &Net) -> usize {
     let supplied = net.log.iter().map(|envelope| match &envelope.message {
         Message::Supplied { supply, .. } => supply.deltas.len(),
         _ => 0,
     });
-    assert_eq!(supplied.sum::<usize>(), 100);
+    supplied.sum()
+}
+
+/// Tests rules repeat-only-dropped (B7) and pull-repair (R1).
+#[test]
+fn a_node_catches_up_over_a_slow_link_and_gets_each_session_once() {
+    let mut net = catching_up();
+    net.run_until("it has caught up", |net| net.node(1).is_synced());
+    assert_eq!(sessions_supplied(&net), 100);
     assert_eq!(net.node(1).counters().rounds_failed, 0);
+}
+
+/// Tests rule pull-repair (R1).
+#[test]
+fn sessions_in_transit_outlast_a_suspicion() {
+    let mut net = catching_up();
+    net.run_until("sessions are in transit", |net| sessions_supplied(net) > 0);
+    net.set_link(0, 1, false);
+    net.set_link(0, 1, true);
+    net.run_until("all have arrived", |net| net.node(1).store().iter().count() == 100);
+    assert_eq!(sessions_supplied(&net), 100);
 }
 
 /// Tests rules repeat-only-dropped (B7) and dirty-until-acked (B1).
