@@ -1,7 +1,7 @@
 //! The task that resolves the seeds and asks the addresses which node runs there. It never stops:
 //! another cluster may appear behind them at any time.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -29,6 +29,13 @@ const ROUND_INTERVAL: Duration = Duration::from_millis(500);
 /// Once in this many rounds, the address of one lost member is asked. Most belong to machines that
 /// are gone, so their number must not raise the traffic.
 const ROUNDS_PER_LOST: usize = 4;
+
+/// A node that has answered is not asked again for this many times as long as its answer took. On a
+/// slow link, more handshakes would crowd out those that connect to it.
+const REST_FACTOR: u32 = 10;
+
+/// The longest such rest. Meanwhile, another node at that address is not found.
+const REST_MAX: Duration = Duration::from_secs(10);
 
 /// How long an answer is awaited before the path is probed.
 const PROBE_DELAY: Duration = Duration::from_millis(250);
@@ -78,6 +85,7 @@ async fn search(
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut lookups = KeyedTasks::default();
     let mut questions = KeyedTasks::default();
+    let mut resting_until = BTreeMap::new();
     let mut resolved_at = Instant::now();
     let mut round = 0;
     loop {
@@ -87,13 +95,17 @@ async fn search(
                 found.send_modify(|found| found.record_lookup(seed, resolved));
                 false
             }
-            Some((address, Some((answer, cause)))) = questions.next() => {
+            Some((address, Some((asked, (answer, cause))))) = questions.next() => {
+                if matches!(answer, Answer::Node(_)) {
+                    resting_until.insert(address, end_of_rest(asked, Instant::now()));
+                }
                 found.send_modify(|found| found.record_answer(address, answer, cause));
                 continue;
             }
         };
         let Wanted { absent, lost, known, is_member } = wanted.borrow().clone();
         let targets: BTreeSet<&Address> = seeds.iter().chain(&absent).chain(&lost).collect();
+        resting_until.retain(|_, until| *until > Instant::now());
         round += usize::from(is_round);
         let in_turn = lost.get(round / ROUNDS_PER_LOST % lost.len().max(1));
         let in_turn = in_turn.filter(|_| round.is_multiple_of(ROUNDS_PER_LOST));
@@ -114,14 +126,19 @@ async fn search(
                 let is_due = match answers.get(&address) {
                     None => true,
                     Some(Answer::Node(name)) if known.contains(name) => false,
-                    Some(_) => is_round,
+                    Some(_) => is_round && !resting_until.contains_key(&address),
                 };
                 if is_due {
-                    questions.start(address, ask(endpoint.clone(), address));
+                    let question = ask(endpoint.clone(), address);
+                    questions.start(address, async { (Instant::now(), question.await) });
                 }
             }
         });
     }
+}
+
+fn end_of_rest(asked: Instant, answered: Instant) -> Instant {
+    answered + ((answered - asked) * REST_FACTOR).min(REST_MAX)
 }
 
 async fn resolve(seed: Address) -> Result<Vec<SocketAddr>, String> {
@@ -135,6 +152,11 @@ async fn resolve(seed: Address) -> Result<Vec<SocketAddr>, String> {
 
 /// The answer, and the cause if there is none.
 async fn ask(endpoint: Endpoint, address: SocketAddr) -> (Answer, Option<String>) {
+    // The node may have dialled this one. A handshake would only take room from their link.
+    let is_there = |at: SocketAddr| SocketAddr::new(at.ip().to_canonical(), at.port()) == address;
+    if let Some(linked) = endpoint.status().iter().find(|peer| peer.remote.is_some_and(is_there)) {
+        return (Answer::Node(member_name(&linked.name)), None);
+    }
     let mut cause = None;
     let until_closed = async {
         tokio::time::sleep(PROBE_DELAY).await;
@@ -169,5 +191,19 @@ async fn ask(endpoint: Endpoint, address: SocketAddr) -> (Answer, Option<String>
         Err(error @ (IdentifyError::Refused { .. } | IdentifyError::RefusedByPeer { .. })) => {
             (Answer::Refused(error.to_string()), None)
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bound_rest_factor_and_rest_max() {
+        let asked = Instant::now();
+        let rest_after = |took| end_of_rest(asked, asked + took) - (asked + took);
+        assert!(rest_after(Duration::from_millis(10)) < ROUND_INTERVAL, "a fast link needs none");
+        assert_eq!(rest_after(ROUND_INTERVAL), REST_FACTOR * ROUND_INTERVAL);
+        assert_eq!(rest_after(REST_MAX), REST_MAX);
     }
 }
