@@ -90,6 +90,7 @@ impl KnownCluster {
 
     pub(super) fn insert_other(&mut self, snapshot: ClusterSnapshot) {
         self.others.insert(snapshot.group.generation, snapshot);
+        self.requested = None;
     }
 
     pub(super) fn take_other(&mut self, generation: u64) -> Option<ClusterSnapshot> {
@@ -98,13 +99,18 @@ impl KnownCluster {
 
     /// The peers to ask for a newer snapshot. For each generation in sight it is the peer whose
     /// status arrived last, so that one peer cannot keep this node from asking others.
+    ///
+    /// A snapshot can need a slow link for seconds, and later statuses wait behind it. So a peer is
+    /// asked again only after another status.
+    // Rule repeat-only-dropped (B7).
     pub(super) fn poll_requests(
         &mut self,
         peers: &PeerStatuses,
         leads: bool,
         now: Duration,
     ) -> Vec<MemberName> {
-        if self.requested.is_some_and(|at| now < at + REQUEST_INTERVAL) {
+        let due = self.requested.map_or(Duration::ZERO, |at| at + REQUEST_INTERVAL);
+        if now < due {
             return Vec::new();
         }
         let reports = peers.reported_versions();
@@ -114,6 +120,7 @@ impl KnownCluster {
         let mut asked = Vec::new();
         for (name, version) in reports {
             if self.lacks(version)
+                && peers.get(name).is_some_and(|peer| peer.received >= due)
                 && self.accepts(name, version.group, peers, leads)
                 && generations.insert(version.group.generation)
             {

@@ -70,6 +70,23 @@ fn a_node_joins_the_cluster_that_it_hears_of_and_serves_once_its_view_is_logged(
     assert!(node.proposed(ProposalKind::Synced(joined.view.epoch)).is_some());
 }
 
+/// Tests rule repeat-only-dropped (B7).
+#[test]
+fn a_snapshot_is_requested_again_only_after_another_status() {
+    let is_request =
+        |it: &&Action| matches!(it, Action::Send(_, MembershipMessage::SnapshotRequest));
+    let leader = Peer::of(&cluster(1, &["b", "c"]), true);
+    let mut node = Node::new("a", Serve);
+    node.peers.insert("b", leader.clone());
+    node.tick();
+    node.peers.insert("b", Peer { is_held_up: true, ..leader.clone() });
+    node.run_for(2);
+    assert_eq!(node.actions.iter().filter(is_request).count(), 1);
+    node.peers.insert("b", leader);
+    node.tick();
+    assert_eq!(node.actions.iter().filter(is_request).count(), 2);
+}
+
 /// A snapshot that is newer than `known` only by its voters, and has the members of `other`.
 fn forged(known: &ClusterSnapshot, other: &ClusterSnapshot) -> ClusterSnapshot {
     let view = View { epoch: known.view.epoch, ..other.view.clone() };

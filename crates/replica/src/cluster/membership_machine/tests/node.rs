@@ -44,6 +44,8 @@ pub(super) struct Peer {
     pub(super) keeps_sessions: bool,
     pub(super) needed: BTreeSet<Incarnation>,
     pub(super) log_report: Option<LogReport>,
+    /// True while its statuses wait behind a long message.
+    pub(super) is_held_up: bool,
 }
 
 impl Node {
@@ -144,8 +146,10 @@ impl Node {
         };
         let connections = self.peers.keys().map(|name| ((*name).into(), connection)).collect();
         self.machine.observe(Observation { now: self.now, connections, ..Observation::default() });
-        for (name, peer) in self.peers.clone() {
-            let Peer { snapshot, leads, reaches_leader, keeps_sessions, needed, log_report } = peer;
+        for (name, peer) in self.peers.clone().into_iter().filter(|(_, it)| !it.is_held_up) {
+            let Peer {
+                snapshot, leads, reaches_leader, keeps_sessions, needed, log_report, ..
+            } = peer;
             let incarnation = snapshot.as_ref().and_then(|it| incarnation(&it.view, name));
             let seen = snapshot.as_ref().map(ClusterSnapshot::version);
             let status = NodeStatus { seen, leads, ..NodeStatus::default() };
