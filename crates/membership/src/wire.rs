@@ -2,6 +2,9 @@
 //! Raft group and both voters. Invalid messages are rejected here, before openraft sees them.
 //! `golden.txt` records the bytes.
 
+use miniz_oxide::deflate::{CompressionLevel, compress_to_vec};
+use miniz_oxide::inflate::stream::{InflateState, inflate};
+use miniz_oxide::{DataFormat, MZFlush, MZStatus};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
 use protocol::wire::{WIRE_VERSION, WIRE_VERSION_MIN};
 use protocol::{MembershipCommand, MembershipState, codec, limits};
@@ -13,6 +16,20 @@ use crate::voter::access::AccessDenied;
 
 /// Maximum size of a request or response, in bytes.
 pub(crate) const MESSAGE_BYTES_MAX: usize = limits::FRAME_BYTES_MAX;
+
+/// Longer messages are compressed. A view in which all slots are lost has 49 kB, and 7 kB after
+/// that. On a slow link, the heartbeats behind it would be late enough to end the link.
+const PLAIN_BYTES_MAX: usize = 4 * 1024;
+
+/// Longer messages stay plain. A node charges a message of any length up to this as one, so a peer
+/// cannot exceed its quota by compression.
+const INFLATED_BYTES_MAX: usize = 64 * 1024;
+
+/// Set in the version byte if the rest is compressed with DEFLATE.
+const COMPRESSED: u8 = 0x80;
+
+/// The first wire version with [`COMPRESSED`].
+const COMPRESSION_VERSION: u8 = 6;
 
 /// Raft group, sender and receiver of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -88,21 +105,41 @@ pub(crate) enum RequestRejection {
 pub(crate) fn encode(version: u8, message: &impl Serialize) -> Vec<u8> {
     let mut bytes = vec![version];
     codec::encode(message, &mut bytes);
+    let is_long = bytes.len() > PLAIN_BYTES_MAX && bytes.len() <= INFLATED_BYTES_MAX;
+    if is_long && version >= COMPRESSION_VERSION {
+        let body = compress_to_vec(&bytes[1..], CompressionLevel::BestSpeed as u8);
+        return [&[version | COMPRESSED], &body[..]].concat();
+    }
     bytes
 }
 
 /// Decodes a message of any supported version.
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, RequestRejection> {
-    let (version, body) = bytes.split_first().ok_or(RequestRejection::Undecodable)?;
-    if !(WIRE_VERSION_MIN..=WIRE_VERSION).contains(version) {
+    let (first, body) = bytes.split_first().ok_or(RequestRejection::Undecodable)?;
+    if !(WIRE_VERSION_MIN..=WIRE_VERSION).contains(&(first & !COMPRESSED)) {
         return Err(RequestRejection::UnsupportedVersion);
     }
-    codec::decode(body).map_err(|_| RequestRejection::Undecodable)
+    let message = if first & COMPRESSED == 0 {
+        codec::decode(body).ok()
+    } else {
+        decompress(body).and_then(|plain| codec::decode(&plain).ok())
+    };
+    message.ok_or(RequestRejection::Undecodable)
+}
+
+/// `None` unless the bytes are exactly one DEFLATE stream within the limit.
+fn decompress(bytes: &[u8]) -> Option<Vec<u8>> {
+    let mut plain = vec![0; INFLATED_BYTES_MAX];
+    let mut state = InflateState::new_boxed(DataFormat::Raw);
+    let result = inflate(&mut state, bytes, &mut plain, MZFlush::Finish);
+    plain.truncate(result.bytes_written);
+    let is_whole = result.status == Ok(MZStatus::StreamEnd) && result.bytes_consumed == bytes.len();
+    is_whole.then_some(plain)
 }
 
 /// Version for the response to these bytes: their own if supported.
 pub(crate) fn version_of(bytes: &[u8]) -> u8 {
-    let version = bytes.first().copied().unwrap_or(WIRE_VERSION_MIN);
+    let version = bytes.first().map_or(WIRE_VERSION_MIN, |first| first & !COMPRESSED);
     version.clamp(WIRE_VERSION_MIN, WIRE_VERSION)
 }
 
@@ -157,6 +194,7 @@ mod tests {
         for (bytes, version) in [
             (vec![WIRE_VERSION_MIN], WIRE_VERSION_MIN),
             (vec![WIRE_VERSION, 1], WIRE_VERSION),
+            (vec![WIRE_VERSION_MIN | COMPRESSED], WIRE_VERSION_MIN),
             (vec![], WIRE_VERSION_MIN),
             (vec![0], WIRE_VERSION_MIN),
             (vec![WIRE_VERSION + 1], WIRE_VERSION),
@@ -190,6 +228,35 @@ mod tests {
         assert!(decode::<(RequestHeader, RaftRequest)>(&bytes).is_ok());
     }
 
+    /// Tests rules frame-format (W1) and version-overlap (W2).
+    #[test]
+    fn bound_plain_bytes_max_and_inflated_bytes_max() {
+        let first_byte = |version, bytes: usize| {
+            // The version and the length take four bytes.
+            let text = "a".repeat(bytes - 4);
+            let encoded = encode(version, &text);
+            assert!(decode(&encoded) == Ok(text));
+            encoded[0]
+        };
+        let lengths =
+            [PLAIN_BYTES_MAX, PLAIN_BYTES_MAX + 1, INFLATED_BYTES_MAX, INFLATED_BYTES_MAX + 1];
+        assert_eq!(lengths.map(|bytes| first_byte(6, bytes)), [6, 0x86, 0x86, 6]);
+        assert_eq!(lengths.map(|bytes| first_byte(5, bytes)), [5; 4]);
+    }
+
+    /// Tests rule frame-format (W1).
+    #[test]
+    fn a_compressed_message_is_one_deflate_stream_within_the_limit() {
+        let read = |body: &[u8]| decode::<String>(&[&[0x86], body].concat());
+        // One stored block (RFC 1951, 3.2.4) with the length and the text.
+        let block = [1, 3, 0, 0xfc, 0xff, 2, b'o', b'k'];
+        assert_eq!(read(&block).as_deref(), Ok("ok"));
+        let too_long = compress_to_vec(&encode(5, &"a".repeat(INFLATED_BYTES_MAX))[1..], 1);
+        for body in [&block[..7], &[&block[..], &[0]].concat(), &[0xff; 9], &[], &too_long] {
+            assert_eq!(read(body), Err(RequestRejection::Undecodable));
+        }
+    }
+
     proptest! {
         #![proptest_config(ProptestConfig { cases: 1_000, failure_persistence: None, ..ProptestConfig::default() })]
 
@@ -210,7 +277,7 @@ mod tests {
 
     /// A rejection names the right cause, and an accepted message can be passed on unchanged.
     fn check_decoding<T: Serialize + DeserializeOwned>(bytes: &[u8]) {
-        let version = bytes[0];
+        let version = bytes[0] & !COMPRESSED;
         let pass_on = |bytes: &[u8]| decode::<T>(bytes).map(|message| encode(version, &message));
         let result = pass_on(bytes);
         if !(WIRE_VERSION_MIN..=WIRE_VERSION).contains(&version) {
