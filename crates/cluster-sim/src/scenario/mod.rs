@@ -45,6 +45,8 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "join-10-mbit", run: slow_links::join_at_10_mbit },
     Scenario { name: "join-128-kbit", run: slow_links::join_at_128_kbit },
     Scenario { name: "join-64-kbit", run: slow_links::join_at_64_kbit },
+    Scenario { name: "join-32-kbit", run: slow_links::join_at_32_kbit },
+    Scenario { name: "join-cut", run: slow_links::cut_during_a_join },
     Scenario { name: "join-long-queue", run: slow_links::join_with_a_long_queue },
     Scenario { name: "join-reordered", run: slow_links::join_with_reordering },
     Scenario { name: "slow-stop", run: slow_links::stop_during_a_join },

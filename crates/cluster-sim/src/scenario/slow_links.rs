@@ -9,12 +9,15 @@ use test_support::wait::wait_for_within;
 
 use super::SECOND;
 use crate::cluster::{Cluster, End, HEALS_WITHIN};
-use crate::network::Link;
+use crate::network::{Link, both_ways};
 use crate::users::visit;
 
 /// A session with a value of `VALUE_BYTES`, with its key, header and version.
 const SESSION_BYTES: u64 = 300;
 const VALUE_BYTES: usize = 180;
+
+/// For joins that test what comes before the data.
+const FEW_SESSIONS: usize = 200;
 
 pub(super) fn join_at_2_mbit(cluster: &Cluster) -> Result<()> {
     join(cluster, 20_000, 2_000_000, 150)
@@ -29,10 +32,43 @@ pub(super) fn join_at_128_kbit(cluster: &Cluster) -> Result<()> {
     join(cluster, 20_000, 128_000, 250)
 }
 
-/// One datagram almost fills the queue, so data can crowd the heartbeats out. The first link may
-/// take many handshakes.
+/// One datagram almost fills the queue, so data can crowd the heartbeats out.
 pub(super) fn join_at_64_kbit(cluster: &Cluster) -> Result<()> {
     join(cluster, 10_000, 64_000, 300)
+}
+
+/// Handshakes alone could fill this link. Its queue holds three datagrams.
+pub(super) fn join_at_32_kbit(cluster: &Cluster) -> Result<()> {
+    begin_small_join(cluster, Link { queue: SECOND, ..slow_link(32_000) })?;
+    await_small_join(cluster, 300 * SECOND)
+}
+
+/// A cut interrupts a join, so the new node goes on alone, with a view in which all slots are lost.
+/// That long view must reach the other node. With a third node, Raft sends it to two new voters.
+pub(super) fn cut_during_a_join(cluster: &Cluster) -> Result<()> {
+    const JOINS_WITHIN: Duration = Duration::from_secs(120);
+    begin_small_join(cluster, slow_link(64_000))?;
+    cluster.network.cut(both_ways(&[0], &[1]));
+    cluster.await_status(1, "it goes on alone", |status| status.members.len() == 1)?;
+    cluster.network.cut([]);
+    await_small_join(cluster, JOINS_WITHIN)?;
+    cluster.start(2)?;
+    cluster.await_health(JOINS_WITHIN)
+}
+
+fn begin_small_join(cluster: &Cluster, link: Link) -> Result<()> {
+    cluster.form(1)?;
+    visit(cluster, 0, FEW_SESSIONS, VALUE_BYTES)?;
+    cluster.network.set_link(link);
+    cluster.start(1)?;
+    cluster.await_status(1, "it is a member", |status| status.members.len() == 2).map(drop)
+}
+
+fn await_small_join(cluster: &Cluster, limit: Duration) -> Result<()> {
+    cluster.await_health(limit)?;
+    let arrived = cluster.status(1)?.sessions;
+    ensure!(arrived == FEW_SESSIONS, "{arrived} of {FEW_SESSIONS} sessions have arrived");
+    Ok(())
 }
 
 /// The queue holds two seconds, as long as a peer may be silent.
