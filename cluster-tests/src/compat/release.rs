@@ -12,7 +12,12 @@ use crate::node_program::NodeProgram;
 use crate::process;
 
 /// All releases, the latest first. Add one after each release.
-const RELEASES: [ReleaseTraits; 2] = [
+const RELEASES: [ReleaseTraits; 3] = [
+    ReleaseTraits {
+        commit: "86ca96bafe9c0cf88e95eccf88d82eb5bb561a11",
+        wire_version: 6,
+        storage: Storage::SessionLog,
+    },
     ReleaseTraits {
         commit: "83c7cfb5e00f322914919af6bafb48df72cde650",
         wire_version: 5,
