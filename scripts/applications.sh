@@ -33,6 +33,6 @@ fi
 [[ ${1-} != --install-python ]] || exit 0
 
 debian "${PACKAGES[@]}"
-cargo build -q --locked --manifest-path "$APPLICATIONS/rust-apps/Cargo.toml" \
+cargo build -q --locked --manifest-path cluster-tests/comparisons/rust-apps/Cargo.toml \
     --target-dir "$TOOLS/rust-apps"
 exec cargo x cluster --scenario applications --scenario leave-redis "$@"

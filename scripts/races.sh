@@ -3,4 +3,4 @@
 # report needs Redis clients.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
-exec cargo run -q --manifest-path crates/session-conformance/races/Cargo.toml
+exec cargo run -q --manifest-path cluster-tests/comparisons/races/Cargo.toml

@@ -41,7 +41,7 @@ enum Task {
         #[arg(long)]
         bless: bool,
     },
-    /// Runs the fuzz targets of `crates/*/fuzz` one after another.
+    /// Runs the fuzz targets of `cluster-tests/fuzz` one after another.
     Fuzz {
         /// Minutes per target.
         #[arg(long, default_value_t = 1)]

@@ -134,7 +134,7 @@ pub(crate) fn run(workspace: &Workspace, words: &[OsString]) -> Result<ExitCode>
         Program::ClusterTests(program) => {
             let mut command = workspace.command(&build(workspace, program)?, &[]);
             // As `cargo run` sets it.
-            command.env("CARGO_MANIFEST_DIR", workspace.root().join("cluster-tests"));
+            command.env("CARGO_MANIFEST_DIR", workspace.root().join("cluster-tests/processes"));
             command
         }
     };

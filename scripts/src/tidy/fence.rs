@@ -11,7 +11,8 @@ const PURE: [&str; 4] = ["session", "protocol", "sim", "resp"];
 const LINTS: [&str; 2] = ["disallowed_methods", "disallowed_types"];
 
 /// The programs of the simulator measure time and read files; the simulator itself does not.
-const OUTSIDE: [&str; 2] = ["crates/sim/src/bin/", "crates/sim/src/main.rs"];
+const OUTSIDE: [&str; 2] =
+    ["cluster-tests/protocol-sim/src/bin/", "cluster-tests/protocol-sim/src/main.rs"];
 
 /// The `clippy.toml` of a crate replaces this one, so it must repeat its content.
 const ROOT: &str = "clippy.toml";
@@ -103,26 +104,27 @@ mod tests {
     const FENCE: &str = "max = 70\ndisallowed-methods = [\"a\"]\ndisallowed-types = [\"b\"]\n";
 
     fn messages(files: &[(&str, &str)]) -> Vec<String> {
-        let mut all = vec![("clippy.toml", "max = 70\n"), ("crates/session/Cargo.toml", "")];
+        let mut all =
+            vec![("clippy.toml", "max = 70\n"), ("crates/internal/session/Cargo.toml", "")];
         all.extend(files);
         check(&planted(&all)).into_iter().map(|finding| finding.message).collect()
     }
 
     #[test]
     fn a_whole_fence_is_accepted() {
-        assert!(messages(&[("crates/session/clippy.toml", FENCE)]).is_empty());
+        assert!(messages(&[("crates/internal/session/clippy.toml", FENCE)]).is_empty());
     }
 
     #[test]
     fn a_missing_or_incomplete_fence_is_found() {
         assert_eq!(messages(&[]), ["a pure crate needs its determinism fence"]);
-        let thin = [("crates/session/clippy.toml", "max = 71\ndisallowed-types = []\n")];
+        let thin = [("crates/internal/session/clippy.toml", "max = 71\ndisallowed-types = []\n")];
         assert_eq!(messages(&thin).len(), 3);
         let differing = format!("{FENCE}# and more\n");
         let found = messages(&[
-            ("crates/session/clippy.toml", FENCE),
-            ("crates/sim/Cargo.toml", ""),
-            ("crates/sim/clippy.toml", &differing),
+            ("crates/internal/session/clippy.toml", FENCE),
+            ("cluster-tests/protocol-sim/Cargo.toml", ""),
+            ("cluster-tests/protocol-sim/clippy.toml", &differing),
         ]);
         assert_eq!(found, ["clippy.toml must be identical in all pure crates"]);
     }
@@ -131,17 +133,20 @@ mod tests {
     fn the_membership_machine_has_no_clock_and_no_task() {
         let path = format!("{PURE_MODULE}leader.rs");
         let code = "async fn f(now: Duration) { Instant::now(); } // tokio";
-        assert_eq!(messages(&[("crates/session/clippy.toml", FENCE), (&path, code)]).len(), 2);
+        assert_eq!(
+            messages(&[("crates/internal/session/clippy.toml", FENCE), (&path, code)]).len(),
+            2
+        );
     }
 
     #[test]
     fn a_waived_lint_is_found_outside_of_tests_and_programs() {
         let waived = "//! .\n#[allow(clippy::disallowed_methods)]\nfn f() {}\n";
-        let fence = ("crates/session/clippy.toml", FENCE);
+        let fence = ("crates/internal/session/clippy.toml", FENCE);
         let found = |path| messages(&[fence, (path, waived)]).len();
-        assert_eq!(found("crates/protocol/src/store/mod.rs"), 1);
-        assert_eq!(found("crates/sim/src/bin/sim.rs"), 0);
-        assert_eq!(found("crates/protocol/tests/golden.rs"), 0);
+        assert_eq!(found("crates/internal/protocol/src/store/mod.rs"), 1);
+        assert_eq!(found("cluster-tests/protocol-sim/src/bin/sim.rs"), 0);
+        assert_eq!(found("crates/internal/protocol/tests/golden.rs"), 0);
         assert_eq!(found("crates/replica/src/driver.rs"), 0);
     }
 }

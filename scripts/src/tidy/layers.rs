@@ -9,7 +9,7 @@ type Layers = (&'static str, &'static str);
 
 const CRATES: [Layers; 2] = [
     (
-        "crates/protocol/src/",
+        "crates/internal/protocol/src/",
         "limits rules counters violation ack range session_events wire_version retry_budget codec \
          membership liveness options persistence store cluster doubt event message wire lanes \
          users outbox reporter unsynced commit repair handoff memory read node",

@@ -206,7 +206,7 @@ mod tests {
     #[test]
     fn an_edge_of_the_table_is_allowed() {
         let rest = "[dependencies]\nsession = { workspace = true }\nbincode = \"2\"\n";
-        assert!(messages("crates/protocol/Cargo.toml", "protocol", rest).is_empty());
+        assert!(messages("crates/internal/protocol/Cargo.toml", "protocol", rest).is_empty());
     }
 
     #[test]
@@ -214,7 +214,7 @@ mod tests {
         for section in ["dependencies", "dev-dependencies", "target.'cfg(unix)'.build-dependencies"]
         {
             let rest = format!("[{section}]\nprotocol = {{ workspace = true }}\n");
-            let found = messages("crates/session/Cargo.toml", "session", &rest);
+            let found = messages("crates/internal/session/Cargo.toml", "session", &rest);
             assert_eq!(found, ["`session` must not depend on `protocol`"], "{section}");
         }
     }
@@ -228,7 +228,7 @@ mod tests {
         );
         let shared = "[dependencies]\nwire = { workspace = true }\n";
         assert_eq!(
-            messages("crates/session/Cargo.toml", "session", shared),
+            messages("crates/internal/session/Cargo.toml", "session", shared),
             ["only `protocol` may depend on `bincode`"]
         );
     }
@@ -236,9 +236,11 @@ mod tests {
     #[test]
     fn fuzz_targets_may_use_their_crate_and_its_dependencies() {
         let rest = "[dependencies]\nprotocol = { path = \"..\" }\nsession = { path = \"../s\" }\n";
-        assert!(messages("crates/protocol/fuzz/Cargo.toml", "protocol-fuzz", rest).is_empty());
+        assert!(
+            messages("crates/internal/protocol/fuzz/Cargo.toml", "protocol-fuzz", rest).is_empty()
+        );
         let rest = "[dependencies]\nreplica = { path = \"../r\" }\n";
-        let found = messages("crates/protocol/fuzz/Cargo.toml", "protocol-fuzz", rest);
+        let found = messages("crates/internal/protocol/fuzz/Cargo.toml", "protocol-fuzz", rest);
         assert_eq!(found, ["`protocol` must not depend on `replica`"]);
     }
 
@@ -249,16 +251,19 @@ mod tests {
             ["`cache` is missing in the table of crate edges"]
         );
         assert_eq!(
-            messages("crates/session/Cargo.toml", "sessions", ""),
+            messages("crates/internal/session/Cargo.toml", "sessions", ""),
             ["the package must be named `replica-session`"]
         );
-        let tree = planted(&[("crates/sim/Cargo.toml", "[package]\nname = \"replica-sim\"\n")]);
+        let tree = planted(&[(
+            "cluster-tests/protocol-sim/Cargo.toml",
+            "[package]\nname = \"replica-sim\"\n",
+        )]);
         assert_eq!(check(&tree)[0].message, "`[lints] workspace = true` is missing");
     }
 
     #[test]
     fn a_broken_manifest_is_a_finding() {
-        let tree = planted(&[("crates/sim/Cargo.toml", "[package\n")]);
+        let tree = planted(&[("cluster-tests/protocol-sim/Cargo.toml", "[package\n")]);
         assert_eq!(check(&tree).len(), 1);
     }
 }

@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 use super::Finding;
 use super::tree::Tree;
 
-const MESSAGES: &str = "crates/protocol/src/message.rs";
+const MESSAGES: &str = "crates/internal/protocol/src/message.rs";
 const DOCUMENT: &str = "docs/protocol.md";
 const LABEL: &str = "message.rs hash: ";
 

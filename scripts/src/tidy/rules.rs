@@ -104,7 +104,7 @@ fn is_name(text: &str) -> bool {
 
 fn citations<'a>(file: &'a File, rust: &'a RustSource) -> Vec<Citation<'a>> {
     // The checks of the simulator are tests of the protocol, although they are not test code.
-    let is_checker = file.path.starts_with("crates/sim/");
+    let is_checker = file.path.starts_with("cluster-tests/protocol-sim/");
     let mut citations = Vec::new();
     // A citation may continue on the next line of the comment.
     for block in rust.comments.chunk_by(|before, comment| before.line + 1 == comment.line) {
@@ -166,8 +166,8 @@ mod tests {
     use super::super::tree::planted;
     use super::*;
 
-    const CODE: &str = "crates/protocol/src/store/mod.rs";
-    const TEST: &str = "crates/protocol/tests/apply.rs";
+    const CODE: &str = "crates/internal/protocol/src/store/mod.rs";
+    const TEST: &str = "crates/internal/protocol/tests/apply.rs";
 
     fn messages(files: &[(&str, &str)]) -> Vec<String> {
         check(&planted(files)).into_iter().map(|finding| finding.message).collect()
@@ -188,7 +188,7 @@ mod tests {
         let files = [
             (DOCUMENT, document),
             (CODE, "//! It merges (rule merge-needs-base, R3).\n"),
-            ("crates/protocol/src/sweep.rs", inline),
+            ("crates/internal/protocol/src/sweep.rs", inline),
         ];
         assert!(messages(&files).is_empty());
     }
@@ -221,7 +221,7 @@ mod tests {
     fn checkers_of_the_simulator_are_tests() {
         let document = (DOCUMENT, "**R3 merge-needs-base** A.\n");
         let code = (CODE, "//! Rule R3.\n");
-        let checker = ("crates/sim/src/check.rs", "//! Tests rule R3.\n");
+        let checker = ("cluster-tests/protocol-sim/src/check.rs", "//! Tests rule R3.\n");
         assert!(messages(&[document, code, checker]).is_empty());
     }
 

@@ -10,7 +10,8 @@ use super::tree::{File, Tree};
 const SWITCHES: [&str; 3] = ["mutants", "hostile-testing", "simulation"];
 
 /// Packages that contain only tests.
-const TESTS: [&str; 3] = ["cluster-sim/Cargo.toml", "cluster-tests/Cargo.toml", "fuzz/Cargo.toml"];
+const TESTS: [&str; 3] =
+    ["cluster-sim/Cargo.toml", "cluster-tests/processes/Cargo.toml", "fuzz/Cargo.toml"];
 
 pub(super) fn check(tree: &Tree) -> Vec<Finding> {
     // Invalid manifests are reported by the check of crate edges.
@@ -75,9 +76,9 @@ mod tests {
     fn a_test_feature_in_a_shipped_package_is_found() {
         let dependency = "[dependencies]\nsim = { workspace = true, features = [\"mutants\"] }\n";
         assert_eq!(findings("crates/node/Cargo.toml", dependency), 1);
-        assert_eq!(findings("cluster-tests/Cargo.toml", dependency), 0);
+        assert_eq!(findings("cluster-tests/processes/Cargo.toml", dependency), 0);
         let default = "[features]\ndefault = [\"protocol/mutants\"]\n";
-        assert_eq!(findings("crates/sim/Cargo.toml", default), 1);
+        assert_eq!(findings("cluster-tests/protocol-sim/Cargo.toml", default), 1);
         let shared = "[workspace.dependencies]\nsim = { path = \"a\", features = [\"mutants\"] }\n";
         assert_eq!(findings("Cargo.toml", shared), 1);
     }
@@ -85,8 +86,8 @@ mod tests {
     #[test]
     fn a_test_feature_may_enable_the_same_feature_of_a_dependency() {
         let features = "[features]\nmutants = [\"protocol/mutants\"]\n";
-        assert_eq!(findings("crates/sim/Cargo.toml", features), 0);
+        assert_eq!(findings("cluster-tests/protocol-sim/Cargo.toml", features), 0);
         let tests = "[dev-dependencies]\nsim = { path = \"a\", features = [\"mutants\"] }\n";
-        assert_eq!(findings("crates/sim/Cargo.toml", tests), 0);
+        assert_eq!(findings("cluster-tests/protocol-sim/Cargo.toml", tests), 0);
     }
 }

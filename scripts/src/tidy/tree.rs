@@ -83,8 +83,8 @@ impl File {
     pub(crate) fn is_test(&self) -> bool {
         let mut parts = self.path.split('/');
         self.path.starts_with("cluster-tests/")
-            || self.path.starts_with("crates/cluster-sim/")
-            || self.path.starts_with("crates/test-support/")
+            || self.path.starts_with("cluster-tests/cluster-sim/")
+            || self.path.starts_with("cluster-tests/support/")
             || parts.any(|part| matches!(part, "tests" | "tests.rs" | "fuzz" | "benches"))
     }
 
@@ -160,7 +160,7 @@ mod tests {
         let is_test = |path: &str| planted(&[(path, "")]).files()[0].is_test();
         assert!(is_test("crates/a/tests/b.rs"));
         assert!(is_test("crates/a/src/store/tests.rs"));
-        assert!(is_test("cluster-tests/src/lib.rs"));
+        assert!(is_test("cluster-tests/processes/src/lib.rs"));
         assert!(!is_test("crates/a/src/store.rs"));
     }
 }

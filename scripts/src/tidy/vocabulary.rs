@@ -15,10 +15,11 @@ struct Fence {
     is_free_in_tests: bool,
 }
 
-const WIRE: &[&str] = &["crates/protocol/src/codec", "crates/protocol/src/wire"];
-const MEMBERSHIP: &[&str] = &["crates/membership/"];
-const TRANSPORT: &[&str] = &["crates/transport/"];
-const QUIC: &[&str] = &["crates/transport/", "crates/bench/processes/src/quic"];
+const WIRE: &[&str] = &["crates/internal/protocol/src/codec", "crates/internal/protocol/src/wire"];
+const MEMBERSHIP: &[&str] = &["crates/internal/membership/"];
+const TRANSPORT: &[&str] = &["crates/internal/transport/"];
+const QUIC: &[&str] =
+    &["crates/internal/transport/", "cluster-tests/comparisons/benchmarks/src/quic"];
 
 const FENCES: [Fence; 10] = [
     named("bincode", WIRE),
@@ -28,19 +29,19 @@ const FENCES: [Fence; 10] = [
     named("rustls", QUIC),
     named("webpki", TRANSPORT),
     named("rcgen", QUIC),
-    named("hashbrown", &["crates/protocol/src/store"]),
+    named("hashbrown", &["crates/internal/protocol/src/store"]),
     Fence {
         word: "mode",
         is_match: says_mode,
         places: &[
             "cluster-tests/",
-            "crates/bench/processes/",
-            "crates/cluster-sim/",
+            "cluster-tests/comparisons/benchmarks/",
+            "cluster-tests/cluster-sim/",
             "crates/node/",
             "crates/replica/src/config",
             "crates/replica/tests/config",
             "crates/replica/tests/loopback/users",
-            "crates/sim/src/bin/sim/main",
+            "cluster-tests/protocol-sim/src/bin/sim/main",
         ],
         is_free_in_tests: false,
     },
@@ -48,9 +49,9 @@ const FENCES: [Fence; 10] = [
         word: "copies",
         is_match: reads_copies,
         places: &[
-            "crates/protocol/src/membership/placement",
+            "crates/internal/protocol/src/membership/placement",
             "crates/replica/src/config",
-            "crates/sim/",
+            "cluster-tests/protocol-sim/",
         ],
         is_free_in_tests: true,
     },
@@ -130,9 +131,12 @@ mod tests {
 
     #[test]
     fn a_fenced_crate_is_named_in_its_place_only() {
-        assert_eq!(findings("crates/protocol/src/message.rs", "#[derive(bincode::Encode)]"), 1);
-        assert_eq!(findings("crates/protocol/tests/golden.rs", "use bincode::config;"), 1);
-        assert_eq!(findings("crates/protocol/src/wire.rs", "use bincode::config;"), 0);
+        assert_eq!(
+            findings("crates/internal/protocol/src/message.rs", "#[derive(bincode::Encode)]"),
+            1
+        );
+        assert_eq!(findings("crates/internal/protocol/tests/golden.rs", "use bincode::config;"), 1);
+        assert_eq!(findings("crates/internal/protocol/src/wire.rs", "use bincode::config;"), 0);
         assert_eq!(findings("crates/replica/src/driver.rs", "use quinn::Endpoint; use rustls;"), 2);
         assert_eq!(findings("crates/replica/src/driver.rs", "// quinn\nlet a = \"rustls\";"), 0);
     }
@@ -144,21 +148,30 @@ mod tests {
             assert_eq!(findings("crates/replica/src/driver.rs", code), 1, "{code}");
             assert_eq!(findings("crates/replica/src/config/file.rs", code), 0, "{code}");
         }
-        assert_eq!(findings("crates/sim/src/model.rs", "struct Model; let modern = 1;"), 0);
+        assert_eq!(
+            findings("cluster-tests/protocol-sim/src/model.rs", "struct Model; let modern = 1;"),
+            0
+        );
     }
 
     #[test]
     fn permissions_of_files_are_not_the_mode() {
         let code = "options.mode(bits); Permissions::from_mode(0o700); file.permissions().mode();";
-        assert_eq!(findings("crates/transport/src/identity.rs", code), 0);
+        assert_eq!(findings("crates/internal/transport/src/identity.rs", code), 0);
     }
 
     #[test]
     fn copies_are_read_by_placement_only() {
-        assert_eq!(findings("crates/protocol/src/repair.rs", "if view.copies > 2 {}"), 1);
-        assert_eq!(findings("crates/protocol/src/membership/view.rs", "View { copies: 3 }"), 0);
-        assert_eq!(findings("crates/protocol/src/membership/placement.rs", "view.copies"), 0);
+        assert_eq!(findings("crates/internal/protocol/src/repair.rs", "if view.copies > 2 {}"), 1);
+        assert_eq!(
+            findings("crates/internal/protocol/src/membership/view.rs", "View { copies: 3 }"),
+            0
+        );
+        assert_eq!(
+            findings("crates/internal/protocol/src/membership/placement.rs", "view.copies"),
+            0
+        );
         let test = "#[cfg(test)]\nmod tests {\n fn a() { view.copies; }\n}\n";
-        assert_eq!(findings("crates/protocol/src/membership/view.rs", test), 0);
+        assert_eq!(findings("crates/internal/protocol/src/membership/view.rs", test), 0);
     }
 }

@@ -1,0 +1,97 @@
+//! Whole replicas under faults, in simulated time: the layer, the shards, the membership task,
+//! openraft, quinn and the log, as they ship. [`virtual_os`] gives them threads, clocks, disks and
+//! DNS. So `sleep` and `Instant` in this crate are simulated too.
+//!
+//! ```text
+//! campaign   runs many seeds, each in a process of its own
+//! mutants    checks that the scenarios notice a missing rule
+//! run        one scenario with one seed, and its trace
+//! scenario   stories with a known end
+//! storm      the scenario that draws its faults
+//! users      sessions that are checked after the faults
+//! cluster    starts and ends processes, and waits until they are healthy
+//! process    a replica and its service on one machine
+//! network    datagrams between the machines
+//! ```
+#![cfg(all(target_os = "linux", target_env = "gnu"))]
+
+mod campaign;
+mod cluster;
+mod mutants;
+mod network;
+mod process;
+mod run;
+mod scenario;
+mod storm;
+mod users;
+
+use anyhow::{Context as _, Result};
+use clap::Parser;
+use clap::builder::{PossibleValuesParser, TypedValueParser as _};
+use protocol::Rule;
+
+use crate::cluster::Mode;
+use crate::run::Run;
+use crate::scenario::{SCENARIOS, Scenario};
+
+/// Runs whole replicas under faults, in simulated time.
+#[derive(Parser)]
+struct Arguments {
+    /// All of them, if none is named.
+    #[arg(value_parser = PossibleValuesParser::new(SCENARIOS.iter().map(|it| it.name))
+        .map(|name| scenario::named(&name)))]
+    scenarios: Vec<Scenario>,
+    /// Both, if it is not given.
+    #[arg(long)]
+    mode: Option<Mode>,
+    /// Number of seeds for each scenario and mode.
+    #[arg(long, default_value_t = 1)]
+    seeds: u64,
+    /// The first seed.
+    #[arg(long, default_value_t = 0)]
+    from: u64,
+    /// Repeats one run of one scenario, and prints its faults.
+    #[arg(long, requires_all = ["scenarios", "mode"], conflicts_with_all = ["seeds", "from"])]
+    seed: Option<u64>,
+    /// Also prints the logs of all nodes, with this filter. `request=debug` shows the requests.
+    #[arg(long, requires = "seed", num_args = 0..=1, default_missing_value = "info,openraft=off")]
+    trace: Option<String>,
+    /// Switches a rule of the protocol off.
+    #[arg(long, value_parser = rule)]
+    without: Option<Rule>,
+    /// Checks that the scenarios notice each rule that is switched off.
+    #[arg(long, exclusive = true)]
+    mutants: bool,
+}
+
+fn rule(name: &str) -> Result<Rule> {
+    let rule = Rule::ALL.into_iter().find(|rule| format!("{rule:?}") == name);
+    rule.context("there is no such rule; see crates/internal/protocol/src/rules.rs")
+}
+
+/// The program.
+///
+/// # Errors
+/// A run has found a violation.
+pub fn main() -> Result<()> {
+    let Arguments { mut scenarios, mode, seeds, from, seed, trace, without, mutants } =
+        Arguments::parse();
+    if mutants {
+        return mutants::run_all();
+    }
+    if let (Some(seed), Some(mode)) = (seed, mode) {
+        anyhow::ensure!(scenarios.len() == 1, "--seed repeats one run; name one scenario");
+        return Run { scenario: scenarios[0], mode, seed, without }.simulate(trace.as_deref());
+    }
+    if scenarios.is_empty() {
+        scenarios = SCENARIOS.to_vec();
+    }
+    let modes = mode.map_or_else(|| Mode::BOTH.to_vec(), |mode| vec![mode]);
+    let mut runs = Vec::new();
+    for seed in from..from.saturating_add(seeds) {
+        for &scenario in &scenarios {
+            runs.extend(modes.iter().map(|&mode| Run { scenario, mode, seed, without }));
+        }
+    }
+    campaign::run_all(runs)
+}

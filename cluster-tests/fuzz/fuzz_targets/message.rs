@@ -1,0 +1,5 @@
+//! Membership messages as a peer may send them.
+
+#![no_main]
+
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| fuzz::membership::message(bytes));

@@ -1,0 +1,115 @@
+//! Starts the programs in `applications/`, which keep their sessions in Redis.
+
+use std::net::{SocketAddr, TcpStream};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use clap::ValueEnum;
+
+use crate::ports::free_tcp_ports;
+use crate::process::Process;
+use crate::wait::wait_for_within;
+
+const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+
+/// Where Debian installs the modules of Node.js.
+pub(crate) const NODE_MODULES: &str = "/usr/share/nodejs";
+
+/// Rails takes seconds of processor time to start.
+const START_TIMEOUT: Duration = Duration::from_secs(180);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Application {
+    Flask,
+    Django,
+    DjangoRedis,
+    Php,
+    PhpLocks,
+    Laravel,
+    Symfony,
+    Rails,
+    Express,
+    TowerSessions,
+    ActixSession,
+}
+
+/// Running instances of an application. Dropping this kills them.
+pub struct Instances {
+    pub addresses: Vec<SocketAddr>,
+    processes: Vec<Process>,
+    /// Their working directory.
+    _folder: tempfile::TempDir,
+}
+
+impl Application {
+    pub fn name(self) -> String {
+        self.to_possible_value().map_or_else(String::new, |value| value.get_name().to_owned())
+    }
+
+    /// Starts one instance for each address of a Redis, and waits until they listen.
+    pub fn start(self, stores: &[SocketAddr]) -> Result<Instances> {
+        let folder = tempfile::tempdir()?;
+        let addresses = free_tcp_ports(stores.len())?;
+        let mut processes = Vec::new();
+        for (http, store) in addresses.iter().zip(stores) {
+            let mut command = self.command(*http);
+            for (name, address) in [("HTTP", http), ("REDIS", store)] {
+                command.env(format!("{name}_HOST"), address.ip().to_string());
+                command.env(format!("{name}_PORT"), address.port().to_string());
+            }
+            let started = Process::start(command.current_dir(&folder));
+            processes.push(started.context("`cargo x applications` installs what is needed")?);
+        }
+        for (http, process) in addresses.iter().zip(&processes) {
+            let connect = || TcpStream::connect(http).ok();
+            wait_for_within("the application listens", START_TIMEOUT, POLL_INTERVAL, connect)
+                .with_context(|| process.errors())?;
+        }
+        Ok(Instances { addresses, processes, _folder: folder })
+    }
+
+    fn command(self, http: SocketAddr) -> Command {
+        let http = http.to_string();
+        let python = tools().join("python/bin/python");
+        let rust = tools().join("rust-apps/debug/rust-apps");
+        let file = |name: &str| format!("{ROOT}/applications/{name}");
+        let with = |program: &Path, arguments: &[&str]| {
+            let mut command = Command::new(program);
+            command.args(arguments).env("NODE_PATH", NODE_MODULES);
+            command
+        };
+        let php = |name: &str, setting: &str| {
+            with("php".as_ref(), &["-d", setting, "-q", "-S", &http, &file(name)])
+        };
+        let django = |backend| with(&python, &[&file("django_app.py"), backend]);
+        match self {
+            Self::Flask => with(&python, &[&file("flask_app.py")]),
+            Self::Django => django("django.core.cache.backends.redis.RedisCache"),
+            Self::DjangoRedis => django("django_redis.cache.RedisCache"),
+            Self::Php => php("php_app.php", "redis.session.locking_enabled=0"),
+            Self::PhpLocks => php("php_app.php", "redis.session.locking_enabled=1"),
+            Self::Laravel => php("laravel_app.php", "error_log=/dev/stderr"),
+            Self::Symfony => php("symfony_app.php", "error_log=/dev/stderr"),
+            Self::Rails => with("ruby".as_ref(), &[&file("rails_app.rb")]),
+            Self::Express => with("node".as_ref(), &[&file("express_app.js")]),
+            Self::TowerSessions | Self::ActixSession => with(&rust, &[&self.name()]),
+        }
+    }
+}
+
+impl Instances {
+    /// The last lines that they have logged.
+    pub fn errors(&self) -> String {
+        self.processes.iter().map(Process::errors).collect()
+    }
+}
+
+/// Where `scripts/applications.sh` installs.
+fn tools() -> PathBuf {
+    let target = std::env::var_os("CARGO_TARGET_DIR");
+    target.map_or_else(|| Path::new(ROOT).join("../target"), PathBuf::from).join("tools")
+}

@@ -1,0 +1,177 @@
+//! The releases, taken from git history and built once.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context as _, Result, ensure};
+use protocol::wire::WIRE_VERSION_MIN;
+use test_support::program::cargo;
+
+use crate::node_program::NodeProgram;
+use crate::process;
+
+/// All releases, the latest first. Add one after each release.
+const RELEASES: [ReleaseTraits; 3] = [
+    ReleaseTraits {
+        commit: "86ca96bafe9c0cf88e95eccf88d82eb5bb561a11",
+        wire_version: 6,
+        storage: Storage::SessionLog,
+    },
+    ReleaseTraits {
+        commit: "83c7cfb5e00f322914919af6bafb48df72cde650",
+        wire_version: 5,
+        storage: Storage::SessionLog,
+    },
+    ReleaseTraits {
+        commit: "19bb8b67c151750ce5b6e41ee1197d40bfc5608b",
+        wire_version: 4,
+        storage: Storage::RaftLog,
+    },
+];
+
+/// What the checks must know about a release.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ReleaseTraits {
+    commit: &'static str,
+    /// The newest one that it speaks.
+    pub(crate) wire_version: u8,
+    pub(crate) storage: Storage,
+}
+
+/// What a release keeps on disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Storage {
+    /// The members, in `raft.redb`.
+    RaftLog,
+    /// Sessions and the keys of the Redis port, in `persistence.dir`.
+    SessionLog,
+}
+
+/// The source of a release, below the target folder.
+#[derive(Debug)]
+pub struct Release {
+    pub(crate) traits: ReleaseTraits,
+    /// The root of the current source.
+    pub(super) workspace: PathBuf,
+    pub(super) target: PathBuf,
+    /// Everything that belongs to this release.
+    pub(super) folder: PathBuf,
+}
+
+impl Release {
+    pub fn latest() -> Result<Self> {
+        Self::export(RELEASES[0])
+    }
+
+    /// The latest first.
+    pub fn all() -> Result<Vec<Self>> {
+        RELEASES.into_iter().map(Self::export).collect()
+    }
+
+    /// The beginning of its commit's hash.
+    pub fn name(&self) -> &'static str {
+        &self.traits.commit[..8]
+    }
+
+    /// True if it keeps the members in `raft.redb`.
+    pub fn has_raft_log(&self) -> bool {
+        self.traits.storage == Storage::RaftLog
+    }
+
+    /// True if its nodes can be in one cluster with those of the current source.
+    pub const fn shares_wire_version(&self) -> bool {
+        self.traits.wire_version >= WIRE_VERSION_MIN
+    }
+
+    /// Exports the source, unless an earlier run did.
+    fn export(traits: ReleaseTraits) -> Result<Self> {
+        let commit = traits.commit;
+        let package = std::env::var_os("CARGO_MANIFEST_DIR")
+            .context("CARGO_MANIFEST_DIR is not set: start this program with `cargo x`")?;
+        let workspace = Path::new(&package).join("../..");
+        let program = std::env::current_exe().context("cannot find this program")?;
+        let target = program.ancestors().nth(2).context("this program has no target folder")?;
+        let folder = target.join("released").join(commit);
+        let release = Self { traits, workspace, target: target.to_owned(), folder };
+        if !release.source().exists() {
+            // An interrupted export must not count as finished.
+            let partial = release.folder.join("partial");
+            release.unpack(&partial).with_context(|| {
+                format!("cannot export {commit}; in a shallow clone, run `git fetch --unshallow`")
+            })?;
+            mark_version(&partial, &format!("released-{}", release.name()))?;
+            fs::rename(partial, release.source())?;
+        }
+        Ok(release)
+    }
+
+    pub(super) fn source(&self) -> PathBuf {
+        self.folder.join("source")
+    }
+
+    /// The released `replica-node`. Builds it, unless an earlier run did.
+    pub fn program(&self) -> Result<NodeProgram> {
+        let program = self.folder.join("target/debug/replica-node");
+        if !program.exists() {
+            let mut build = self.cargo("build", &self.source());
+            // With an example, the dependencies get the features that the tests have built.
+            build.args(["--bin=replica-node", "--example=counter"]);
+            // Optimising takes longer than it saves in these short runs.
+            for package in ["replica-protocol", "replica-session", "redb"] {
+                build.arg(format!("--config=profile.dev.package.{package}.opt-level=0"));
+            }
+            process::run(&mut build).context("cannot build the release")?;
+        }
+        Ok(NodeProgram::at(program))
+    }
+
+    /// A command for a copy of the workspace. It shares compiled dependencies with the current
+    /// source, but puts its programs elsewhere.
+    pub(super) fn cargo(&self, command: &str, workspace: &Path) -> Command {
+        let mut cargo = cargo();
+        cargo.args([command, "--quiet", "--workspace"]).current_dir(workspace);
+        cargo.env("CARGO_BUILD_BUILD_DIR", &self.target);
+        cargo.env("CARGO_TARGET_DIR", self.folder.join("target"));
+        cargo
+    }
+
+    pub(super) fn git(&self) -> Command {
+        let mut git = Command::new("git");
+        git.current_dir(&self.workspace);
+        git
+    }
+
+    fn unpack(&self, folder: &Path) -> Result<()> {
+        fs::create_dir_all(folder)?;
+        let archive = self.folder.join("source.tar");
+        process::run(self.git().args(["archive", self.traits.commit, "--output"]).arg(&archive))?;
+        process::run(Command::new("tar").arg("-xf").arg(&archive).current_dir(folder))?;
+        Ok(fs::remove_file(archive)?)
+    }
+}
+
+/// Appends build metadata to the version of a copy of the workspace. Cargo names its output by
+/// version and relative path, so it would otherwise confuse the copy with the original.
+pub(super) fn mark_version(workspace: &Path, mark: &str) -> Result<()> {
+    let path = workspace.join("Cargo.toml");
+    let text = fs::read_to_string(&path)?;
+    let line = text.lines().find(|line| line.starts_with("version = ")).unwrap_or_default();
+    ensure!(line.ends_with('"'), "{} has no version", path.display());
+    let marked = format!("{}+{mark}\"", line.trim_end_matches('"'));
+    Ok(fs::write(path, text.replacen(line, &marked, 1))?)
+}
+
+/// All files in a folder and below it.
+pub(super) fn files_below(folder: &Path) -> Result<Vec<PathBuf>> {
+    let mut files = Vec::new();
+    for entry in fs::read_dir(folder).with_context(|| format!("no {}", folder.display()))? {
+        let path = entry?.path();
+        if path.is_dir() {
+            files.extend(files_below(&path)?);
+        } else {
+            files.push(path);
+        }
+    }
+    Ok(files)
+}

@@ -1,5 +1,0 @@
-//! Membership messages as a peer may send them.
-
-#![no_main]
-
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| membership_fuzz::message(bytes));

@@ -1,5 +1,0 @@
-//! Frames from a hostile peer.
-
-#![no_main]
-
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| protocol_fuzz::frame(bytes));

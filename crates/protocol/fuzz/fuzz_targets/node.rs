@@ -1,5 +1,0 @@
-//! Two nodes and any events.
-
-#![no_main]
-
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| protocol_fuzz::node(bytes));

@@ -1,5 +1,0 @@
-//! Nodes under changing views and any events.
-
-#![no_main]
-
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| protocol_fuzz::views(bytes));

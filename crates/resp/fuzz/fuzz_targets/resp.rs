@@ -1,5 +1,0 @@
-//! The Redis port: requests, commands and patterns.
-
-#![no_main]
-
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| resp_fuzz::connection(bytes));

@@ -1,5 +1,0 @@
-//! Cookies: ids and tokens.
-
-#![no_main]
-
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| session_fuzz::token(bytes));
