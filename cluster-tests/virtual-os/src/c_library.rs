@@ -267,6 +267,9 @@ unsafe extern "C" fn getaddrinfo(
             return real(name, service, hints, list);
         };
         thread.sleep(dns::QUERY_TIME);
+        if dns::is_down() {
+            return libc::EAI_AGAIN;
+        }
         let mut end = list;
         for address in dns::resolve(&CStr::from_ptr(name).to_string_lossy()) {
             let address = CString::new(address.to_string()).expect("an address has no null byte");

@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use crate::{lock, now};
@@ -10,6 +11,8 @@ use crate::{lock, now};
 pub(crate) const QUERY_TIME: Duration = Duration::from_millis(1);
 
 static RECORDS: Mutex<Vec<Record>> = Mutex::new(Vec::new());
+
+static IS_DOWN: AtomicBool = AtomicBool::new(false);
 
 struct Record {
     name: String,
@@ -20,6 +23,15 @@ struct Record {
 /// After `lag`, the name resolves to these addresses.
 pub fn publish(name: &str, addresses: Vec<IpAddr>, lag: Duration) {
     lock(&RECORDS).push(Record { name: name.to_owned(), addresses, from: now() + lag });
+}
+
+/// While the name server is down, every query ends with a temporary failure.
+pub fn set_down(is_down: bool) {
+    IS_DOWN.store(is_down, Relaxed);
+}
+
+pub(crate) fn is_down() -> bool {
+    IS_DOWN.load(Relaxed)
 }
 
 pub(crate) fn resolve(name: &str) -> Vec<IpAddr> {
