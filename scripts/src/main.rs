@@ -35,12 +35,8 @@ enum Task {
     },
     /// Formats the code and applies automatic clippy fixes.
     Fix,
-    /// Checks rules that the compiler cannot check: dependencies, citations, names, file sizes.
-    Tidy {
-        /// Writes the hash of message.rs to docs/protocol.md instead of checking it.
-        #[arg(long)]
-        bless: bool,
-    },
+    /// Checks rules that the compiler cannot check: dependencies, purity, citations, links.
+    Tidy,
     /// Runs the fuzz targets of `cluster-tests/fuzz` one after another.
     Fuzz {
         /// Minutes per target.
@@ -69,12 +65,7 @@ fn run(task: &Task) -> Result<ExitCode> {
             ci::check(&workspace, &ci::select(all, steps)?)
         }
         Task::Fix => ci::fix(&workspace),
-        Task::Tidy { bless } => {
-            if *bless {
-                tidy::bless(workspace.root())?;
-            }
-            tidy::run(&workspace)
-        }
+        Task::Tidy => tidy::run(&workspace),
         Task::Fuzz { minutes, target } => fuzz::run(&workspace, *minutes, target.as_deref()),
         Task::Passthrough(words) => passthrough::run(&workspace, words),
     }

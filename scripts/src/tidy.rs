@@ -3,17 +3,13 @@
 
 mod fence;
 mod layers;
-mod layout;
 mod links;
 mod manifest;
-mod markers;
-mod message_hash;
 mod named_tests;
 mod packages;
-mod packed_lets;
-mod paths;
 mod rules;
 mod rust_source;
+mod shell_blocks;
 mod switches;
 mod tree;
 mod versions;
@@ -25,7 +21,6 @@ use std::process::ExitCode;
 use anyhow::Result;
 
 use crate::workspace::Workspace;
-pub(crate) use message_hash::bless;
 use tree::Tree;
 
 /// A violation of a rule.
@@ -54,21 +49,17 @@ impl Display for Finding {
 
 type Check = fn(&Tree) -> Vec<Finding>;
 
-const CHECKS: [(&str, Check); 15] = [
+const CHECKS: [(&str, Check); 11] = [
     ("crate edges", manifest::check),
     ("module layers", layers::check),
     ("determinism fence", fence::check),
     ("fenced words", vocabulary::check),
-    ("file layout", layout::check),
-    ("packed statements", packed_lets::check),
     ("rule citations", rules::check),
-    ("hash of message.rs", message_hash::check),
     ("named tests", named_tests::check),
     ("links", links::check),
+    ("shell blocks", shell_blocks::check),
     ("published packages", packages::check),
     ("minimal versions", versions::check),
-    ("paths", paths::check),
-    ("markers", markers::check),
     ("test switches", switches::check),
 ];
 

@@ -7,7 +7,12 @@ use toml::Table;
 use super::Finding;
 use super::tree::Tree;
 
-const PURE: [&str; 4] = ["session", "protocol", "sim", "resp"];
+const PURE: [&str; 4] = [
+    "crates/internal/session",
+    "crates/internal/protocol",
+    "crates/internal/resp",
+    "cluster-tests/protocol-sim",
+];
 const LINTS: [&str; 2] = ["disallowed_methods", "disallowed_types"];
 
 /// The programs of the simulator measure time and read files; the simulator itself does not.
@@ -27,7 +32,7 @@ const IMPURE_WORDS: &str = "Arc Clock Driver Instant SystemTime Voter async fast
 pub(super) fn check(tree: &Tree) -> Vec<Finding> {
     let mut findings = Vec::new();
     for name in PURE {
-        let has_crate = tree.file(&format!("crates/{name}/Cargo.toml")).is_some();
+        let has_crate = tree.file(&format!("{name}/Cargo.toml")).is_some();
         if has_crate {
             findings.extend(check_table(tree, name));
         }
@@ -38,7 +43,7 @@ pub(super) fn check(tree: &Tree) -> Vec<Finding> {
 }
 
 fn check_table(tree: &Tree, name: &str) -> Vec<Finding> {
-    let path = format!("crates/{name}/clippy.toml");
+    let path = format!("{name}/clippy.toml");
     let Some(file) = tree.file(&path) else {
         return vec![Finding::new(&path, 0, "a pure crate needs its determinism fence")];
     };
@@ -59,7 +64,7 @@ fn check_table(tree: &Tree, name: &str) -> Vec<Finding> {
             findings.push(Finding::new(&path, 0, format!("`{key}` is missing")));
         }
     }
-    let model = tree.file(&format!("crates/{}/clippy.toml", PURE[0]));
+    let model = tree.file(&format!("{}/clippy.toml", PURE[0]));
     if model.is_some_and(|model| model.text != file.text) {
         findings.push(Finding::new(&path, 0, "clippy.toml must be identical in all pure crates"));
     }
@@ -69,7 +74,7 @@ fn check_table(tree: &Tree, name: &str) -> Vec<Finding> {
 fn waived_lints(tree: &Tree) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (file, rust) in tree.rust() {
-        let is_pure = PURE.iter().any(|name| file.path.starts_with(&format!("crates/{name}/")));
+        let is_pure = PURE.iter().any(|name| file.path.starts_with(&format!("{name}/")));
         if !is_pure || file.is_test() || OUTSIDE.iter().any(|path| file.path.starts_with(path)) {
             continue;
         }

@@ -8,49 +8,51 @@ use super::tree::{File, Tree};
 
 /// Each crate of the workspace with the workspace crates that it may use, including tests and
 /// builds. Add a new edge in a separate commit that explains it.
-const EDGES: [(&str, &[&str]); 22] = [
+const EDGES: [(&str, &[&str]); 23] = [
     ("session", &[]),
     ("protocol", &["session"]),
     ("transport", &[]),
     ("membership", &["session", "protocol"]),
-    ("sim", &["session", "protocol"]),
+    ("protocol-sim", &["session", "protocol"]),
     ("keyspace", &["session", "protocol"]),
-    ("replica", &["session", "protocol", "membership", "transport", "keyspace", "test-support"]),
+    ("replica", &["session", "protocol", "membership", "transport", "keyspace", "support"]),
     ("replica-stores", &["replica", "session-conformance"]),
     ("session-conformance", &[]),
     ("races", &["replica", "replica-stores", "session-conformance"]),
     ("resp", &[]),
     ("resp-server", &["keyspace", "replica", "resp"]),
     ("service", &["replica"]),
-    ("node", &["replica", "resp-server", "service", "transport", "test-support"]),
+    ("node", &["replica", "resp-server", "service", "transport", "support"]),
     (
-        "cluster-tests",
-        &["session", "protocol", "membership", "replica", "node", "transport", "test-support"],
+        "processes",
+        &["session", "protocol", "membership", "replica", "node", "transport", "support"],
     ),
     ("virtual-os", &[]),
-    ("cluster-sim", &["protocol", "replica", "service", "transport", "test-support", "virtual-os"]),
+    ("cluster-sim", &["protocol", "replica", "service", "transport", "support", "virtual-os"]),
     ("rust-apps", &[]),
-    ("test-support", &[]),
-    ("bench", &["session", "protocol", "sim", "replica", "virtual-os"]),
-    ("processes", &["bench", "cluster-tests", "replica", "service"]),
+    ("support", &[]),
+    ("bench", &["session", "protocol", "protocol-sim", "replica", "virtual-os"]),
+    ("benchmarks", &["bench", "processes", "replica", "service"]),
+    ("fuzz", &["session", "protocol", "membership", "replica", "resp"]),
     ("scripts", &[]),
 ];
 
-/// Folders of crates whose names were taken on crates.io, or are too general for it, and the names of
-/// their packages. The libraries are named as the folders.
-const PACKAGES: [(&str, &str); 12] = [
+/// Folders whose packages have other names, mostly because a name was taken on crates.io.
+const PACKAGES: [(&str, &str); 14] = [
     ("session", "replica-session"),
     ("protocol", "replica-protocol"),
     ("transport", "replica-transport"),
     ("membership", "replica-membership"),
     ("replica", "replica-sessions"),
-    ("sim", "replica-sim"),
+    ("protocol-sim", "replica-sim"),
     ("keyspace", "replica-keyspace"),
     ("resp", "replica-resp"),
     ("resp-server", "replica-resp-server"),
     ("service", "replica-service"),
     ("node", "replica-node"),
-    ("test-support", "replica-test-support"),
+    ("support", "replica-test-support"),
+    ("processes", "cluster-tests"),
+    ("benchmarks", "processes"),
 ];
 
 /// External crates that only one crate may use.
@@ -104,24 +106,22 @@ pub(super) fn parse_all(tree: &Tree) -> (Vec<(&File, Table)>, Vec<Finding>) {
 }
 
 fn check_package(file: &File, table: &Table, root: &Table) -> Vec<Finding> {
-    let folder = folder_of(&file.path);
+    let owner = folder_of(&file.path);
     let name = table.get("package").and_then(|package| package.get("name")?.as_str());
-    let is_fuzz = folder == "fuzz";
-    if !is_fuzz && name != Some(package_of(folder)) {
-        let message = format!("the package must be named `{}`", package_of(folder));
+    if name != Some(package_of(owner)) {
+        let message = format!("the package must be named `{}`", package_of(owner));
         return vec![Finding::new(&file.path, 0, message)];
     }
-    let owner = if is_fuzz { folder_of(parent(&file.path)) } else { folder };
     let Some((_, allowed)) = EDGES.iter().find(|(name, _)| *name == owner) else {
         let message = format!("`{owner}` is missing in the table of crate edges");
         return vec![Finding::new(&file.path, 0, message)];
     };
     let mut findings = Vec::new();
-    if !is_fuzz && owner != WITH_UNSAFE_CODE && !takes_workspace_lints(table) {
+    if owner != WITH_UNSAFE_CODE && !takes_workspace_lints(table) {
         findings.push(Finding::new(&file.path, 0, "`[lints] workspace = true` is missing"));
     }
     for dependency in dependencies(table, root) {
-        // Fuzz targets use their own crate, and the tests of a crate may enable its own features.
+        // The tests of a crate may enable its own features.
         let is_itself = dependency.package == owner;
         if !is_itself && let Some(message) = edge_violation(owner, allowed, &dependency.package) {
             findings.push(Finding::new(&file.path, 0, message));
@@ -137,7 +137,7 @@ fn edge_violation(owner: &str, allowed: &[&str], package: &str) -> Option<String
     }
     let (_, keeper) = FENCED.iter().find(|(fenced, _)| *fenced == package)?;
     // Benchmarks compare this project with the libraries that it uses.
-    let is_free = *keeper == owner || owner == "processes";
+    let is_free = *keeper == owner || owner == "benchmarks";
     (!is_free).then(|| format!("only `{keeper}` may depend on `{package}`"))
 }
 
@@ -231,17 +231,6 @@ mod tests {
             messages("crates/internal/session/Cargo.toml", "session", shared),
             ["only `protocol` may depend on `bincode`"]
         );
-    }
-
-    #[test]
-    fn fuzz_targets_may_use_their_crate_and_its_dependencies() {
-        let rest = "[dependencies]\nprotocol = { path = \"..\" }\nsession = { path = \"../s\" }\n";
-        assert!(
-            messages("crates/internal/protocol/fuzz/Cargo.toml", "protocol-fuzz", rest).is_empty()
-        );
-        let rest = "[dependencies]\nreplica = { path = \"../r\" }\n";
-        let found = messages("crates/internal/protocol/fuzz/Cargo.toml", "protocol-fuzz", rest);
-        assert_eq!(found, ["`protocol` must not depend on `replica`"]);
     }
 
     #[test]

@@ -79,13 +79,12 @@ impl File {
     }
 
     /// True if the whole file is test code: integration tests, fuzz targets, a `tests.rs` module,
-    /// and the crates `cluster-tests`, `cluster-sim` and `test-support`.
+    /// and the rigs. The simulator of the protocol is pure, so the rules for code apply to it.
     pub(crate) fn is_test(&self) -> bool {
         let mut parts = self.path.split('/');
-        self.path.starts_with("cluster-tests/")
-            || self.path.starts_with("cluster-tests/cluster-sim/")
-            || self.path.starts_with("cluster-tests/support/")
-            || parts.any(|part| matches!(part, "tests" | "tests.rs" | "fuzz" | "benches"))
+        let is_rig = self.path.starts_with("cluster-tests/")
+            && !self.path.starts_with("cluster-tests/protocol-sim/");
+        is_rig || parts.any(|part| matches!(part, "tests" | "tests.rs" | "fuzz" | "benches"))
     }
 
     /// Lines with their numbers, starting at 1.

@@ -35,13 +35,10 @@ const FENCES: [Fence; 10] = [
         is_match: says_mode,
         places: &[
             "cluster-tests/",
-            "cluster-tests/comparisons/benchmarks/",
-            "cluster-tests/cluster-sim/",
             "crates/node/",
             "crates/replica/src/config",
             "crates/replica/tests/config",
             "crates/replica/tests/loopback/users",
-            "cluster-tests/protocol-sim/src/bin/sim/main",
         ],
         is_free_in_tests: false,
     },
