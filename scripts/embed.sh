@@ -9,7 +9,6 @@
 # after the build.
 # shellcheck source=/dev/null
 set -euo pipefail
-shopt -s expand_aliases
 
 repo=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 readonly repo
@@ -69,7 +68,7 @@ start() {
     local command
     command=$(cargo_command "$1" "$2")
     if [[ $option != --long ]]; then
-        command=${command/cargo run --release -p replica-node --/\"\$programs\"/replica-node}
+        command=${command/cargo run -p replica-node --/\"\$programs\"/replica-node}
         command=${command/cargo run --example /\"\$programs\"/examples/}
     fi
     (cd "$repo" && eval "exec $command ${3:-}") &
@@ -150,7 +149,7 @@ demo_has_three_nodes() {
 
 demo() {
     echo "== the demo"
-    TMPDIR=$work start README.md 'run --release' >"$work/demo.log" 2>&1
+    TMPDIR=$work start README.md 'run -p' >"$work/demo.log" 2>&1
     wait_for "the demo prints its address" grep -q 'Open  *http' "$work/demo.log"
     local page
     page=$(grep -oPm1 'Open +\K\S+' "$work/demo.log")
@@ -287,7 +286,7 @@ programs=$(realpath -m "${CARGO_TARGET_DIR:-target}/debug")
 # The tests of the workspace build these too, so after them this does nothing.
 [[ $option == --only-build ]] || cargo build --quiet --workspace --bin replica-node --examples
 # It takes longer than we wait for the demo.
-[[ $option != --long ]] || cargo build --quiet --release -p replica-node
+[[ $option != --long ]] || cargo build --quiet -p replica-node
 
 cd "$work"
 ports=$(free_ports)
@@ -331,7 +330,7 @@ echo "== alone, with metrics and with settings that it does not read"
 echo 'replication.ack = "all"' >node.toml
 METRICS=127.0.0.1:${ports}9 REPLICA__PERSISTENCE__DIR=sessions cargo run >"$work/alone.log" 2>&1 &
 wait_for "it serves" visit 0 /health
-follow 'alias browse' >answer 2>"$work/curl.log"
+follow 'browse()' >answer 2>"$work/curl.log"
 expect "after the login" "Hello, ada. Visit 1, theme light." "$(<answer)"
 expect "a metric" "replica_members 1" "$(visit 9 /metrics | grep '^replica_members')"
 for setting in REPLICA__PERSISTENCE__DIR node.toml; do
