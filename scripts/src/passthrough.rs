@@ -18,8 +18,8 @@ enum Program {
     ClusterSim,
     /// The program of `bench`.
     Bench,
-    /// A program of `cluster-tests`.
-    ClusterTests(&'static str),
+    /// The command of this name in `cluster-tests/processes`.
+    ClusterTests,
     Script(&'static str),
 }
 
@@ -49,26 +49,26 @@ const TABLE: [Passthrough; 16] = [
         "Speed and memory: gate | record | micro | memory | service | cluster | scale | growth | resp",
         Program::Bench,
     ),
-    ("browser", "Tests the demo in the system's browser", Program::ClusterTests("browser")),
+    ("browser", "Tests the demo in the system's browser", Program::ClusterTests),
     (
         "cluster",
         "Faults on real processes: [--scenario NAME] [--mode M] [--quick]",
-        Program::ClusterTests("cluster"),
+        Program::ClusterTests,
     ),
     (
         "chaos",
         "Random faults on five nodes, with a report: [--minutes N] [--mode M] [--seed S]",
-        Program::ClusterTests("chaos"),
+        Program::ClusterTests,
     ),
     (
         "compose",
         "The same with containers: up [--mode M] | test [--full] [--scenario NAME] | down",
-        Program::ClusterTests("compose"),
+        Program::ClusterTests,
     ),
     (
         "compat",
         "Checks against the releases: [programs] [interfaces] [files] [clusters] [--earlier]",
-        Program::ClusterTests("compat"),
+        Program::ClusterTests,
     ),
     (
         "races",
@@ -131,8 +131,9 @@ pub(crate) fn run(workspace: &Workspace, words: &[OsString]) -> Result<ExitCode>
             workspace.command("cargo", &["run", "--release", "-q", "-p", "bench", "--"])
         }
         Program::Script(path) => workspace.command("bash", &[path]),
-        Program::ClusterTests(program) => {
-            let mut command = workspace.command(&build(workspace, program)?, &[]);
+        Program::ClusterTests => {
+            let mut command = workspace.command(&build(workspace, "cluster-tests")?, &[]);
+            command.arg(name);
             // As `cargo run` sets it.
             command.env("CARGO_MANIFEST_DIR", workspace.root().join("cluster-tests/processes"));
             command

@@ -8,6 +8,7 @@
 //!    │         ▼                    └── kill -9, SIGSTOP (scenario, chaos), attacks (hostile)
 //!    └──► History ──► check ──► report
 //! ```
+#![cfg(target_os = "linux")]
 #![allow(missing_docs, reason = "no other crate uses this one; most names need no explanation")]
 
 pub mod applications;

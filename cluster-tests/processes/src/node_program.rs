@@ -1,4 +1,4 @@
-//! The programs of this package also run as nodes, so a node is never an outdated build.
+//! The program of this package also runs as a node, so a node is never an outdated build.
 
 use std::process::ExitCode;
 

@@ -75,7 +75,8 @@ pub fn build_image(engine: &Engine, folders: &BuildFolders) -> Result<()> {
     std::fs::create_dir_all(context.join("data"))?;
     let root = context.join("root");
     compile_node(folders, &root)?;
-    copy_with_libraries(&compile_balancer(folders)?, &root, "balancer")?;
+    // This program is the balancer too.
+    copy_with_libraries(&std::env::current_exe()?, &root, "cluster-tests")?;
     let file = folders.cluster_tests.join("Dockerfile");
     let (file, context) = (path_text(&file)?, path_text(&context)?);
     let user = format!("OWNER={}", container_user());
@@ -89,12 +90,6 @@ pub(super) fn compile_node(folders: &BuildFolders, folder: &Path) -> Result<()> 
     let mut script = folders.script("scripts/packaging/static.sh");
     script.arg(PROFILE).arg(folder.join("replica-node"));
     process::run(&mut script).context("cannot build replica-node").map(drop)
-}
-
-/// As the tests build it. A static balancer would need another build of most dependencies.
-fn compile_balancer(folders: &BuildFolders) -> Result<PathBuf> {
-    let arguments = ["build", "-q", "--workspace", "--bin", "balancer", "--example", "counter"];
-    compile(folders, "balancer", &arguments)
 }
 
 /// As the tests build it.

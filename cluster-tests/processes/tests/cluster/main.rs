@@ -1,5 +1,6 @@
 //! Promises on real processes: each test starts its own nodes on loopback.
 
+#![cfg(target_os = "linux")]
 // A failure in a helper fails the test.
 #![allow(clippy::unwrap_used)]
 
@@ -16,7 +17,7 @@ use cluster_tests::node_program::NodeProgram;
 use tokio::runtime::Runtime;
 
 fn program() -> NodeProgram {
-    NodeProgram::at(env!("CARGO_BIN_EXE_test_node"))
+    NodeProgram::at(env!("CARGO_BIN_EXE_cluster-tests"))
 }
 
 fn runtime() -> Runtime {

@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result};
 use clap::Parser;
 use cluster_tests::chaos::{self, ChaosRun, ChaosSettings, PartitionLength, Summary};
 use cluster_tests::cluster::Credentials;
-use cluster_tests::node_program::{NodeProgram, main_or_node};
+use cluster_tests::node_program::NodeProgram;
 use cluster_tests::scenario::{Mode, StatusLine};
 use serde_json::json;
 
@@ -19,8 +19,7 @@ use serde_json::json;
 /// a running node held, an answer is stale, an ended session returns, or a request fails that must
 /// not fail. Writes a report, a plot, and all faults as JSON.
 #[derive(Parser)]
-#[command(bin_name = "cargo x chaos")]
-struct Arguments {
+pub(super) struct Arguments {
     /// How long to inject faults, in minutes
     #[arg(long, default_value_t = 2.0)]
     minutes: f64,
@@ -47,11 +46,7 @@ struct Arguments {
     out: PathBuf,
 }
 
-fn main() -> ExitCode {
-    main_or_node(|| run(&Arguments::parse()))
-}
-
-fn run(arguments: &Arguments) -> Result<ExitCode> {
+pub(super) fn run(arguments: &Arguments) -> Result<ExitCode> {
     let (program, status) = (NodeProgram::this()?, StatusLine::default());
     let seed = arguments.seed.unwrap_or_else(|| fastrand::u64(..1 << 32));
     let mut has_passed = true;

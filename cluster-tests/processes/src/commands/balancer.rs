@@ -3,6 +3,7 @@
 //! `balancer --listen 0.0.0.0:8080 n1:8080 n2:8080 n3:8080`
 
 use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs as _};
+use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,7 +22,7 @@ const NO_NODE: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\nRetry-After: 1\r\n\
 
 /// Passes each connection to a node whose /health is 200.
 #[derive(Parser)]
-struct Arguments {
+pub(super) struct Arguments {
     /// Address to listen on
     #[arg(long)]
     listen: SocketAddr,
@@ -31,8 +32,7 @@ struct Arguments {
 }
 
 #[tokio::main]
-async fn main() -> Result<()> {
-    let Arguments { listen, nodes } = Arguments::parse();
+pub(super) async fn run(Arguments { listen, nodes }: Arguments) -> Result<ExitCode> {
     let listener = TcpListener::bind(listen).await;
     let listener = listener.with_context(|| format!("cannot listen on {listen}"))?;
     let addresses = NodeAddresses::unknown(nodes.len());
@@ -45,7 +45,7 @@ async fn main() -> Result<()> {
         let (client, _) = listener.accept().await?;
         tokio::spawn(forward(client, Arc::clone(&balancer), number));
     }
-    Ok(())
+    Ok(ExitCode::SUCCESS)
 }
 
 /// Forwards a connection to the next healthy node that accepts it.

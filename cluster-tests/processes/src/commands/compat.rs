@@ -9,15 +9,14 @@ use clap::{Parser, ValueEnum};
 use cluster_tests::compat::{
     Release, check_files, check_interfaces, check_programs, check_recorded_files,
 };
-use cluster_tests::node_program::{NodeProgram, main_or_node};
+use cluster_tests::node_program::NodeProgram;
 use cluster_tests::scenario::{
     Options, Scenario, ScenarioRun, Settings, StatusLine, print_table, upgrade_from,
 };
 
 /// Takes the releases from git history, and checks that what worked with them still works.
 #[derive(Parser)]
-#[command(bin_name = "cargo x compat")]
-struct Arguments {
+pub(super) struct Arguments {
     /// Check only these parts
     parts: Vec<Part>,
     /// Build and run the earlier releases instead of the latest one
@@ -37,11 +36,7 @@ enum Part {
     Clusters,
 }
 
-fn main() -> ExitCode {
-    main_or_node(|| run(&Arguments::parse()))
-}
-
-fn run(arguments: &Arguments) -> Result<ExitCode> {
+pub(super) fn run(arguments: &Arguments) -> Result<ExitCode> {
     let releases = Release::all()?;
     let current = NodeProgram::this()?;
     let parts = match arguments.parts.as_slice() {

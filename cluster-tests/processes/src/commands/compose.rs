@@ -12,7 +12,7 @@ use cluster_tests::compose::{
     BuildFolders, ContainerScenario, Containers, Engine, InstallOptions, build_image,
     project_prefix,
 };
-use cluster_tests::node_program::{NodeProgram, main_or_node};
+use cluster_tests::node_program::NodeProgram;
 use cluster_tests::scenario::{Mode, Options, ScenarioRun, Settings, StatusLine, print_table};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -25,8 +25,7 @@ const INTERRUPTED: i32 = 130;
 /// Runs nodes as containers with cluster-tests/compose.yaml. Needs a container engine and Compose,
 /// and no registry: the image is built from this source.
 #[derive(Parser)]
-#[command(bin_name = "cargo x compose")]
-struct Arguments {
+pub(super) struct Arguments {
     #[command(subcommand)]
     command: Task,
 }
@@ -67,22 +66,10 @@ struct TestArgs {
     install: InstallOptions,
 }
 
-fn main() -> ExitCode {
-    main_or_node(|| run(&Arguments::parse().command))
-}
-
-fn run(task: &Task) -> Result<ExitCode> {
-    // In continuous integration, a missing engine is a failure.
-    let is_ci = std::env::var_os("CI").is_some_and(|value| value == "true");
-    let engine = match (Engine::find(), task) {
-        (Err(missing), Task::Test(_)) if !is_ci => {
-            println!("compose NOT run: {missing:#}");
-            return Ok(ExitCode::SUCCESS);
-        }
-        (found, _) => found?,
-    };
+pub(super) fn run(arguments: &Arguments) -> Result<ExitCode> {
+    let engine = Engine::find()?;
     let folders = BuildFolders::find()?;
-    match task {
+    match &arguments.command {
         Task::Up(args) => up(&engine, &folders, args),
         Task::Test(args) => test(&engine, &folders, args),
         Task::Down => {

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context as _, Result};
 use clap::Parser;
-use cluster_tests::node_program::{NodeProgram, build_optimised, main_or_node};
+use cluster_tests::node_program::{NodeProgram, build_optimised};
 use cluster_tests::scenario::{
     Mode, Options, Scenario, ScenarioRun, Settings, StatusLine, print_table,
 };
@@ -15,8 +15,7 @@ use cluster_tests::scenario::{
 /// Runs clusters of real processes under load and injects faults. The exit status is 1 if anything
 /// is lost or stale, or a request fails that must not fail.
 #[derive(Parser)]
-#[command(bin_name = "cargo x cluster")]
-struct Arguments {
+pub(super) struct Arguments {
     /// Run only this scenario; can be given more than once
     #[arg(long = "scenario", value_name = "NAME")]
     scenarios: Vec<Scenario>,
@@ -31,11 +30,7 @@ struct Arguments {
     options: Options,
 }
 
-fn main() -> ExitCode {
-    main_or_node(|| run(&Arguments::parse()))
-}
-
-fn run(arguments: &Arguments) -> Result<ExitCode> {
+pub(super) fn run(arguments: &Arguments) -> Result<ExitCode> {
     let status = &StatusLine::default();
     let scenarios = match arguments.scenarios.as_slice() {
         [] if arguments.options.quick => Scenario::quick(),

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::{Context as _, Result, ensure};
-use cluster_tests::node_program::{NodeProgram, main_or_node};
+use cluster_tests::node_program::NodeProgram;
 use cluster_tests::process::Process;
 use cluster_tests::wait::{TIMEOUT, wait_for, wait_until};
 use cluster_tests::webdriver::{Browser, BrowserPrograms};
@@ -39,24 +39,15 @@ const LOGIN_AMONG_REQUESTS: &str = "
         (_, number) => number % 2 ? send('/shop/visit', {}) : send('/shop/state'));
     return Promise.all([...ten(), send('/shop/login', { user: 'grace' }), ...ten()]);";
 
-fn main() -> ExitCode {
-    main_or_node(|| {
-        let is_ci = std::env::var("CI").is_ok_and(|value| value == "true");
-        let programs = match BrowserPrograms::find() {
-            Err(missing) if !is_ci => {
-                println!("browser: skipped: {missing}");
-                return Ok(ExitCode::SUCCESS);
-            }
-            found => found?,
-        };
-        forms::test(&programs)?;
-        navigation::test(&programs)?;
-        let mut process = Process::start(&mut NodeProgram::this()?.command(["demo"]))?;
-        let tested = test(&programs, &process).and_then(|()| stop(&mut process));
-        tested.with_context(|| format!("log of the demo:\n{}", process.errors()))?;
-        println!("browser: ok; screenshots are in {SCREENSHOTS}");
-        Ok(ExitCode::SUCCESS)
-    })
+pub(super) fn run() -> Result<ExitCode> {
+    let programs = BrowserPrograms::find()?;
+    forms::test(&programs)?;
+    navigation::test(&programs)?;
+    let mut process = Process::start(&mut NodeProgram::this()?.command(["demo"]))?;
+    let tested = test(&programs, &process).and_then(|()| stop(&mut process));
+    tested.with_context(|| format!("log of the demo:\n{}", process.errors()))?;
+    println!("browser: ok; screenshots are in {SCREENSHOTS}");
+    Ok(ExitCode::SUCCESS)
 }
 
 fn test(programs: &BrowserPrograms, process: &Process) -> Result<()> {
