@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, Read, Write as _};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,10 +12,12 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use parking_lot::Mutex;
+#[cfg(unix)]
 pub use rustix::process::Signal;
+#[cfg(unix)]
 use rustix::process::{Pid, kill_process};
 
-use crate::wait::{TIMEOUT, wait_for, wait_for_within, wait_until};
+use crate::wait::{TIMEOUT, wait_for, wait_for_within};
 
 /// The last lines of standard error that are kept in memory, and that a failure shows.
 pub const ERROR_LINES_MAX: usize = 20_000;
@@ -105,16 +107,18 @@ impl Process {
         self.panics.load(Ordering::Relaxed)
     }
 
+    #[cfg(unix)]
     pub fn signal(&self, signal: Signal) -> Result<()> {
         kill_process(Pid::from_child(&self.child), signal).context("the process has ended")
     }
 
     /// Stops the process with SIGSTOP, and waits until all threads have stopped. Otherwise a thread
     /// could still answer a peer.
+    #[cfg(target_os = "linux")]
     pub fn pause(&self) -> Result<()> {
         self.signal(Signal::STOP)?;
         let threads = self.proc("task");
-        wait_until("all threads have stopped", || {
+        crate::wait::wait_until("all threads have stopped", || {
             let threads = std::fs::read_dir(&threads).into_iter().flatten().flatten();
             threads.map(|thread| thread.path().join("stat")).all(|stat| is_stopped(&stat))
         })
@@ -143,11 +147,6 @@ impl Process {
         let limit = Rlimit { current: bytes_max.or(maximum), maximum };
         prlimit(Some(Pid::from_child(&self.child)), Resource::Fsize, limit)?;
         Ok(())
-    }
-
-    #[cfg(not(target_os = "linux"))]
-    pub fn limit_file_size(&self, _: Option<u64>) -> Result<()> {
-        anyhow::bail!("this needs Linux")
     }
 
     /// Processor time of all threads so far, in user and kernel mode.
@@ -206,7 +205,8 @@ fn cpu_ticks(stat: &str) -> Option<u64> {
 }
 
 /// True if the thread with this `stat` file has stopped, or has ended.
-fn is_stopped(stat: &Path) -> bool {
+#[cfg(target_os = "linux")]
+fn is_stopped(stat: &std::path::Path) -> bool {
     let Ok(text) = std::fs::read_to_string(stat) else { return true };
     text.rsplit_once(") ").is_none_or(|(_, rest)| rest.starts_with('T'))
 }

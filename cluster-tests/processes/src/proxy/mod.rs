@@ -17,7 +17,7 @@
 mod link;
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Weak};
@@ -28,7 +28,6 @@ use parking_lot::Mutex;
 
 use link::LinkState;
 
-use crate::ports::random_loopback_ip;
 pub use link::{Conditions, DatagramCounts};
 
 /// One direction between two nodes: sender and receiver.
@@ -77,7 +76,7 @@ impl Proxy {
     /// Connects nodes that listen on these addresses, with perfect conditions.
     pub fn start(nodes: &[SocketAddr], seed: u64) -> Result<Self> {
         // Differs from the address of the nodes, so that no port collides with theirs.
-        let ip = random_loopback_ip();
+        let ip = IpAddr::from(Ipv4Addr::LOCALHOST);
         let pair = |from: usize, to: usize| {
             let seed = seed.wrapping_mul(1_000_003) ^ (from as u64) << 16 ^ to as u64;
             anyhow::Ok(Pair {

@@ -10,7 +10,7 @@ struct TwoNodes {
 
 impl TwoNodes {
     fn start() -> Self {
-        let nodes = [0, 1].map(|_| bind(random_loopback_ip()).unwrap());
+        let nodes = [0, 1].map(|_| bind(Ipv4Addr::LOCALHOST.into()).unwrap());
         for node in &nodes {
             node.set_read_timeout(Some(TIMEOUT)).unwrap();
         }
@@ -128,7 +128,7 @@ fn after_a_change_the_old_port_leads_nowhere() {
 #[test]
 fn datagrams_from_unknown_addresses_are_dropped() {
     let pair = TwoNodes::start();
-    let unknown = bind(random_loopback_ip()).unwrap();
+    let unknown = bind(Ipv4Addr::LOCALHOST.into()).unwrap();
     unknown.send_to(&[1], pair.proxy.address_of(1).unwrap()).unwrap();
     assert!(pair.receive_all().is_empty());
 }

@@ -1,5 +1,6 @@
 //! Memory that the decoder uses for hostile frames. This is a separate program, because it measures
 //! the peak memory of the whole process.
+#![cfg(target_os = "linux")]
 
 use protocol::limits::{COMPACT_BYTES_MAX, FRAME_BYTES_MAX};
 use protocol::wire::{Frame, WIRE_VERSION};
@@ -94,10 +95,7 @@ fn compact_bomb() -> Vec<u8> {
 #[test]
 fn no_frame_makes_the_decoder_take_much_memory() {
     let bombs = bombs();
-    let Some(before) = peaks() else {
-        println!("skipped: this system does not report peak memory");
-        return;
-    };
+    let before = peaks().expect("Linux reports the peak memory");
     assert!(Frame::decode(&compact_bomb()).is_ok());
     for (label, bytes) in &bombs {
         assert_eq!(bytes.len(), FRAME_BYTES_MAX, "{label}");

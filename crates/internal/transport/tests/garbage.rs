@@ -1,6 +1,7 @@
 //! Arbitrary datagrams do no harm and use no memory. Alone in its file, because it measures the
 //! memory of the process.
 
+#![cfg(target_os = "linux")]
 // A failure in a helper fails the test.
 #![allow(clippy::unwrap_used)]
 
@@ -20,7 +21,6 @@ const BURST: u64 = 100;
 /// Maximum growth of the process's memory, in bytes.
 const GROWTH_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-#[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn garbage_is_counted_and_costs_no_memory() {
     let (a, mut b) = Cluster::new("c1").pair().await;

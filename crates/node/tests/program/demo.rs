@@ -65,9 +65,16 @@ fn is_up(node: &Value) -> bool {
 }
 
 /// Returns false for a zombie as well.
+#[cfg(target_os = "linux")]
 fn is_running(pid: i64) -> bool {
     let status = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     status.rsplit(')').next().is_some_and(|rest| !rest.trim().is_empty() && !rest.starts_with(" Z"))
+}
+
+#[cfg(not(target_os = "linux"))]
+fn is_running(pid: i64) -> bool {
+    let pid = rustix::process::Pid::from_raw(pid.try_into().unwrap()).unwrap();
+    rustix::process::test_kill_process(pid).is_ok()
 }
 
 /// A visitor of the page.

@@ -67,6 +67,7 @@ fn wait_until_draining(http: SocketAddr) {
     wait_until("draining", || Client::new().get(http, "/health").unwrap().status == 503).unwrap();
 }
 
+#[cfg(target_os = "linux")]
 #[test]
 fn ctrl_c_in_a_terminal_waits_for_no_balancer() {
     let cluster = Cluster::new(1);

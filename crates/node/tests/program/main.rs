@@ -1,5 +1,6 @@
 //! Tests of the program from the user's view: commands, messages, life cycle, pages.
 
+#![cfg(unix)]
 // A failure in a helper fails the test.
 #![allow(unreachable_pub, clippy::unwrap_used)]
 

@@ -3,14 +3,11 @@
 //! `RESP_COMMANDS` sets their number for each mode, and `RESP_SEED` repeats a run.
 
 use std::net::SocketAddr;
-use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use fastrand::Rng;
-use test_support::ports::free_tcp_ports;
-use test_support::process::Process;
+use test_support::redis::Redis;
 use test_support::resp::{Reply, RespClient, Text};
-use test_support::wait::wait_for;
 
 use super::support::{
     MODES, UNLOCK_DIGEST, cluster_commands, start_all, wait_until_connected,
@@ -210,20 +207,6 @@ fn is_same_time(command: &[u8], expected: &Reply, got: &Reply) -> bool {
     matches!((expected, got), (Reply::Integer(a @ 1..), Reply::Integer(b @ 1..)) if a.abs_diff(*b) <= tolerance)
 }
 
-/// `None` if Redis is not installed.
-fn start_redis() -> Option<(Process, SocketAddr)> {
-    let address = free_tcp_ports(1).unwrap()[0];
-    let mut command = Command::new("redis-server");
-    command.args(["--bind", &address.ip().to_string(), "--port", &address.port().to_string()]);
-    command.args(["--save", "", "--protected-mode", "no"]);
-    let Ok(redis) = Process::start(&mut command) else {
-        assert!(std::env::var("CI").as_deref() != Ok("true"), "install redis-server");
-        return None;
-    };
-    wait_for("Redis listens", || RespClient::connect(address).ok()).unwrap();
-    Some((redis, address))
-}
-
 /// A connection in RESP2 to database 0, one in RESP3 to the same, and one to another.
 fn connect(address: SocketAddr) -> [RespClient; 3] {
     ["HELLO 2", "HELLO 3", "SELECT 15"].map(|command| {
@@ -234,18 +217,15 @@ fn connect(address: SocketAddr) -> [RespClient; 3] {
 }
 
 #[test]
+#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
 fn three_nodes_answer_like_redis() {
-    let Some((_redis, address)) = start_redis() else {
-        // Unlike `eprintln!`, this is shown for a test that passes.
-        let skipped = b"skipped three_nodes_answer_like_redis: redis-server is not installed\n";
-        return std::io::Write::write_all(&mut std::io::stderr(), skipped).unwrap();
-    };
+    let server = Redis::start(&[]).unwrap();
     let variable = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
     let began = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
     let seed = variable("RESP_SEED").unwrap_or_else(|| began.subsec_nanos().into());
     println!("RESP_SEED={seed}");
     let mut commands = Commands { rng: Rng::with_seed(seed), began: began.as_secs().cast_signed() };
-    let mut redis = connect(address);
+    let mut redis = connect(server.address);
     for mode in MODES {
         let nodes = start_all(&mut cluster_commands(3, mode, &[]));
         let mut clients: Vec<_> = nodes.iter().map(|node| connect(node.resp)).collect();

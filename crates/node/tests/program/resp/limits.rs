@@ -58,6 +58,7 @@ fn ask_without_reading(node: &Node) -> RespClient {
     client
 }
 
+#[cfg(target_os = "linux")]
 #[test]
 fn a_client_that_does_not_read_is_not_served_further_until_it_does() {
     let node = Node::alone(&[]);

@@ -3,6 +3,7 @@
 mod access;
 mod commands;
 mod differential;
+#[cfg(target_os = "linux")]
 mod fairness;
 mod lifecycle;
 mod limits;
