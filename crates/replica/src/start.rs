@@ -1,5 +1,6 @@
 //! Starts a node: builds its parts in order, and runs their tasks.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
@@ -61,7 +62,19 @@ impl Replica {
     }
 
     /// `host` is advertised instead of the address of the socket.
-    async fn start_at(
+    ///
+    /// The future is boxed, so that the node is compiled once here, and not again in each program
+    /// and each test that starts one.
+    fn start_at(
+        host: Option<&str>,
+        config: Config,
+        secrets: Secrets,
+        folder: Option<Folder>,
+    ) -> Pin<Box<dyn Future<Output = Result<Self, StartError>> + Send + Sync + '_>> {
+        Box::pin(Self::assemble(host, config, secrets, folder))
+    }
+
+    async fn assemble(
         host: Option<&str>,
         config: Config,
         secrets: Secrets,
