@@ -39,10 +39,6 @@ impl Tree {
         Ok(Self { files })
     }
 
-    pub(crate) fn files(&self) -> &[File] {
-        &self.files
-    }
-
     pub(crate) fn file(&self, path: &str) -> Option<&File> {
         self.files.iter().find(|file| file.path == path)
     }
@@ -150,13 +146,13 @@ mod tests {
         fs::write(root.path().join("docs/picture.png"), [0xff, 0xfe, 0x00]).unwrap();
         fs::write(root.path().join("docs/a.md"), "text").unwrap();
         let tree = Tree::load(root.path()).unwrap();
-        let paths: Vec<&str> = tree.files().iter().map(|file| file.path.as_str()).collect();
+        let paths: Vec<&str> = tree.files.iter().map(|file| file.path.as_str()).collect();
         assert_eq!(paths, ["docs/a.md"]);
     }
 
     #[test]
     fn test_files_are_recognized_by_their_path() {
-        let is_test = |path: &str| planted(&[(path, "")]).files()[0].is_test();
+        let is_test = |path: &str| planted(&[(path, "")]).files[0].is_test();
         assert!(is_test("crates/a/tests/b.rs"));
         assert!(is_test("crates/a/src/store/tests.rs"));
         assert!(is_test("cluster-tests/processes/src/lib.rs"));

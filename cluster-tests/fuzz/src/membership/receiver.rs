@@ -26,7 +26,7 @@ const NEIGHBOURS: usize = 1;
 const GROUP: RaftGroup = RaftGroup { generation: 1, founder: RaftId(1) };
 
 /// A cluster with three members. One member has not caught up.
-pub fn state() -> MembershipState {
+pub(super) fn state() -> MembershipState {
     static STATE: OnceLock<MembershipState> = OnceLock::new();
     STATE.get_or_init(begin).clone()
 }
@@ -50,14 +50,14 @@ fn begin() -> MembershipState {
 }
 
 /// The cluster snapshot that a voter sends for this state.
-pub fn snapshot_of(state: &MembershipState) -> ClusterSnapshot {
+pub(super) fn snapshot_of(state: &MembershipState) -> ClusterSnapshot {
     let voters = BTreeMap::from([(RaftId(1), RaftNode { name: "b".into(), zone: "".into() })]);
     let group = RaftGroup { generation: state.view().generation, ..GROUP };
     ClusterSnapshot { group, view: state.view().clone(), voters, voters_index: 1 }
 }
 
 /// The node "a" and its state.
-pub struct Receiver {
+pub(super) struct Receiver {
     suspects: SuspectTracker,
     known: Option<ClusterSnapshot>,
     /// One shard, if the node is a member.
@@ -67,20 +67,20 @@ pub struct Receiver {
 
 impl Receiver {
     /// A node that has not joined a cluster.
-    pub fn not_joined() -> Self {
+    pub(super) fn not_joined() -> Self {
         let suspects = SuspectTracker::new(RemovalPolicy::default());
         Self { suspects, known: None, shard: None, now: START }
     }
 
     /// A member of the cluster of [`state`].
-    pub fn member() -> Self {
+    pub(super) fn member() -> Self {
         let mut member = Self::not_joined();
         member.adopt(&snapshot_of(&state()));
         member
     }
 
     /// Handles a message from the node "b".
-    pub fn handle(&mut self, message: &MembershipMessage) {
+    pub(super) fn handle(&mut self, message: &MembershipMessage) {
         match message {
             MembershipMessage::NodeStatus(status)
             | MembershipMessage::DetailedStatus(status, _)
@@ -106,7 +106,7 @@ impl Receiver {
     }
 
     /// Adopts a valid snapshot.
-    pub fn adopt(&mut self, snapshot: &ClusterSnapshot) {
+    pub(super) fn adopt(&mut self, snapshot: &ClusterSnapshot) {
         self.suspects.handle_view(&snapshot.view, self.now.0);
         self.known = Some(snapshot.clone());
         self.decide();

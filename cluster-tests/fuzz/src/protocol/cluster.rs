@@ -22,7 +22,7 @@ fn small(options: &mut Options) {
 }
 
 /// Nodes whose links are cut: a message arrives when an event says so.
-pub struct FuzzedCluster<'a> {
+pub(super) struct FuzzedCluster<'a> {
     pub net: Net,
     /// True if a membership log decides who is a member.
     is_agreed: bool,
@@ -36,7 +36,7 @@ pub struct FuzzedCluster<'a> {
 
 impl<'a> FuzzedCluster<'a> {
     /// Two nodes under a fixed view that have just started.
-    pub fn fixed(input: &'a [u8]) -> Self {
+    pub(super) fn fixed(input: &'a [u8]) -> Self {
         let net = Net::down(2, small);
         let created = BTreeSet::new();
         let mut cluster = Self { net, is_agreed: false, input, sessions: 128, created };
@@ -47,7 +47,7 @@ impl<'a> FuzzedCluster<'a> {
 
     /// Two synced members with `count` copies of each session (0: all), and a host that may join.
     /// There is one session in each slot.
-    pub fn agreed(count: u16, input: &'a [u8]) -> Self {
+    pub(super) fn agreed(count: u16, input: &'a [u8]) -> Self {
         let mut net = Net::agreed_with(2, count, 1, small);
         let keys = [0, 1].map(|slot| key_in(slot, 0));
         (0..).zip(keys).for_each(|(host, key)| drop(net.create(host, key)));
@@ -128,7 +128,7 @@ impl<'a> FuzzedCluster<'a> {
     // --- events ---
 
     /// Applies all events of the input, and checks the invariants after each.
-    pub fn run(&mut self) {
+    pub(super) fn run(&mut self) {
         while !self.input.is_empty() {
             let choice = self.byte();
             if choice >= 0xa0 && self.is_agreed {
@@ -265,7 +265,7 @@ impl<'a> FuzzedCluster<'a> {
     }
 
     /// Time passes, and all nodes get one tick.
-    pub fn pass(&mut self, ms: u64) {
+    pub(super) fn pass(&mut self, ms: u64) {
         self.net.now = self.net.now.plus(ms);
         let now = self.net.now;
         (0..self.net.hosts.len()).for_each(|host| self.drive(host, |node| node.handle_tick(now)));
@@ -371,7 +371,7 @@ impl<'a> FuzzedCluster<'a> {
     // --- the end ---
 
     /// The network heals. Soon all copies must be equal.
-    pub fn calm(&mut self) {
+    pub(super) fn calm(&mut self) {
         if self.is_agreed {
             self.settle_members();
         }

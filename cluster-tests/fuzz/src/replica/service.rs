@@ -16,16 +16,16 @@ use tower::ServiceExt as _;
 const COUNT: Counter = Counter::new("count");
 
 /// The shared instance of this process.
-pub static SERVICE: LazyLock<Service> = LazyLock::new(Service::start);
+pub(super) static SERVICE: LazyLock<Service> = LazyLock::new(Service::start);
 
 /// Response to a request.
-pub struct Answer {
+pub(super) struct Answer {
     pub body: String,
     pub cookies: BTreeMap<String, String>,
 }
 
 /// A node with a program that counts requests.
-pub struct Service {
+pub(super) struct Service {
     runtime: Runtime,
     app: Router,
     pub replica: Replica,
@@ -53,7 +53,7 @@ impl Service {
     }
 
     /// Sends a request with these cookies; `None` if they are not a valid header value.
-    pub fn ask(&self, cookies: &[u8]) -> Option<Answer> {
+    pub(super) fn ask(&self, cookies: &[u8]) -> Option<Answer> {
         let cookies = HeaderValue::from_bytes(cookies).ok()?;
         Some(self.send("/count", Some(cookies)))
     }
