@@ -13,6 +13,12 @@ groups:
         for: 5m
         annotations:
           summary: "{{ $labels.instance }} needs an operator: its /health says why"
+      # A second failure would sign users out, or logouts do not reach all nodes.
+      - alert: SessionsAtRisk
+        expr: replica_risk{kind=~"few_copies|missing_nodes|seeds"} == 1
+        for: 1m
+        annotations:
+          summary: "{{ $labels.instance }} reports {{ $labels.kind }}: its /health says what to do"
       - alert: CertificateExpires
         expr: replica_certificate_expires_in_seconds < 14 * 86400
         annotations:

@@ -1,5 +1,6 @@
 # Run by `promtool test rules`: each alert fires for the node `bad`, and not for the node `good`.
 rule_files: [alerts.yml]
+evaluation_interval: 15s
 tests:
   - interval: 1m
     input_series:
@@ -48,3 +49,25 @@ tests:
           - exp_labels: {instance: bad}
             exp_annotations:
               summary: "bad misses data: raise replication.backups or replication.ack"
+  # A split of 150 s, a node that stays alone, and one whose peer is back after 45 s.
+  - interval: 15s
+    input_series:
+      - {series: 'replica_risk{instance="split", kind="missing_nodes"}', values: 0 1x9 0x30}
+      - {series: 'replica_risk{instance="alone", kind="few_copies"}', values: 0x11 1x30}
+      - {series: 'replica_risk{instance="good", kind="few_copies"}', values: 0x2 1x2 0x35}
+      - {series: 'replica_risk{instance="good", kind="settings_differ"}', values: 1x40}
+    alert_rule_test:
+      - alertname: SessionsAtRisk
+        eval_time: 75s
+        exp_alerts: &split
+          - exp_labels: {instance: split, kind: missing_nodes}
+            exp_annotations:
+              summary: "split reports missing_nodes: its /health says what to do"
+      - {alertname: SessionsAtRisk, eval_time: 150s, exp_alerts: *split}
+      - {alertname: SessionsAtRisk, eval_time: 165s, exp_alerts: []}
+      - alertname: SessionsAtRisk
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {instance: alone, kind: few_copies}
+            exp_annotations:
+              summary: "alone reports few_copies: its /health says what to do"

@@ -50,7 +50,7 @@ pub(crate) enum Command {
     #[command(name = "mode")]
     Mode(ModeArgs),
     /// Make a node hand over its data, leave the cluster and exit
-    Drain(OperateArgs),
+    Drain(DrainArgs),
     /// Enable the features of a new release once all nodes run it. The old release can then no
     /// longer join
     Upgrade(OperateArgs),
@@ -173,6 +173,19 @@ pub(crate) struct ModeArgs {
     /// How long to wait until all sessions have moved
     #[arg(long, value_name = "SECONDS", default_value_t = 300)]
     pub(crate) wait: u64,
+    #[command(flatten)]
+    pub(crate) operate: OperateArgs,
+}
+
+/// Arguments of `drain`.
+#[derive(Debug, Args)]
+pub(crate) struct DrainArgs {
+    /// Only say whether it is safe to stop the node now; status 0 if it is
+    #[arg(long, conflicts_with = "accept_loss")]
+    pub(crate) check: bool,
+    /// Drain the node even if sessions are lost
+    #[arg(long)]
+    pub(crate) accept_loss: bool,
     #[command(flatten)]
     pub(crate) operate: OperateArgs,
 }

@@ -2,6 +2,7 @@
 //! connect to the QUIC port of a node with the secret of the cluster, or a certificate from `cert
 //! operator`.
 
+mod drain;
 mod keys;
 mod restore;
 mod sessions;
@@ -20,6 +21,7 @@ use transport::{ClusterName, Limits, Operator, OperatorIdentity, TlsPaths};
 
 use crate::cli::{MembersCommand, ModeArgs, OperateArgs};
 use crate::{Result, print_line, runtime};
+pub(crate) use drain::drain;
 pub(crate) use restore::restore;
 pub(crate) use sessions::sessions;
 
@@ -199,23 +201,6 @@ pub(crate) fn set_mode(args: &ModeArgs) -> Result<ExitCode> {
     })
 }
 
-/// `drain`
-pub(crate) fn drain(args: &OperateArgs) -> Result<ExitCode> {
-    run(connect(args, &args.node), async |operator| {
-        ask(operator, &Request::Drain).await?;
-        let node = operator.node();
-        print_line(&format!(
-            "{node} is draining: it hands over its data, leaves the cluster and exits"
-        ));
-        // The node answers until it closes its connections.
-        while ask(operator, &Request::Status).await.is_ok() {
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-        print_line(&format!("{node} has stopped"));
-        Ok(ExitCode::SUCCESS)
-    })
-}
-
 /// `upgrade`
 pub(crate) fn upgrade(args: &OperateArgs) -> Result<ExitCode> {
     run(connect_to_voter(args), async |operator| {
@@ -280,6 +265,9 @@ fn status_text(status: &Value) -> String {
     if let Value::String(pending) = &status["pending_replication"] {
         lines.push(format!("pending   {pending}"));
     }
+    for difference in status["differing_settings"].as_array().into_iter().flatten() {
+        lines.push(format!("differs   {}", text(difference)));
+    }
     lines.extend(restore::restore_text(&status["restore"]).map(|it| format!("restore   {it}")));
     let network = &status["network"];
     if network["revocation_list"] != 0 {
@@ -321,8 +309,10 @@ fn upgrade_hint(status: &Value) -> String {
 }
 
 fn members_table(status: &Value) -> String {
-    let mut table =
-        format!("{:<12} {:<24} {:<10} REACHABLE LOG LAG\n", "MEMBER", "ADDRESS", "ZONE");
+    let mut table = format!(
+        "{:<12} {:<24} {:<10} REACHABLE LOG RELEASE {:<16} LAG\n",
+        "MEMBER", "ADDRESS", "ZONE", "MEMORY"
+    );
     let peers = status["peers"].as_array().into_iter().flatten();
     let peers: Vec<&Value> = peers.collect();
     for member in status["members"].as_array().into_iter().flatten() {
@@ -341,13 +331,22 @@ fn members_table(status: &Value) -> String {
         let log = member["has_log"].as_bool().map_or("-", |has| if has { "yes" } else { "no" });
         let (name, address) = (text(&member["name"]), text(&member["address"]));
         let line = format!(
-            "{name:<12} {address:<24} {:<10} {reachable:<9} {log:<3} {lag}{leaving}",
-            text(&member["zone"])
+            "{name:<12} {address:<24} {:<10} {reachable:<9} {log:<3} {:<7} {:<16} {lag}{leaving}",
+            text(&member["zone"]),
+            text(&member["release"]),
+            memory(member)
         );
         table += line.trim_end();
         table.push('\n');
     }
     table.trim_end().to_owned()
+}
+
+fn memory(member: &Value) -> String {
+    match (member["bytes"].as_u64(), member["bytes_max"].as_u64()) {
+        (Some(bytes), Some(bytes_max)) => format!("{}/{} MiB", bytes >> 20, bytes_max >> 20),
+        _ => "-".to_owned(),
+    }
 }
 
 #[cfg(test)]

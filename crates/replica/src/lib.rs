@@ -72,6 +72,7 @@ pub use session::users::{EndedAll, ParseHandleError, SessionHandle, SessionSumma
 pub use signal::shutdown_signal;
 pub use status::health::Health;
 pub use status::network::{LaneStatus, NetworkStatus};
+pub use status::risks::{Risk, RiskKind};
 pub use status::{MemberStatus, PeerStatus, Status};
 #[cfg(feature = "local")]
 pub use transport::issue::IssueError;

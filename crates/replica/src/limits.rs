@@ -78,6 +78,14 @@ pub(crate) const FLUSH_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// being replaced, which takes a few round trips.
 pub(crate) const FLUSH_RECONNECT_WAIT: Duration = Duration::from_secs(1);
 
+/// How long a node whose drain has failed still answers, so that `replica-node drain` learns of it.
+/// That command asks five times a second.
+pub(crate) const STOP_FAILURE_SHOWN: Duration = Duration::from_secs(2);
+
+/// A state that a healthy rollout passes through is a risk only after this time. The restart of a
+/// node, or a DNS name that lags behind, takes less.
+pub(crate) const ROLLOUT_GRACE: Duration = Duration::from_secs(45);
+
 /// How long a clean close of the connections may take.
 pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 

@@ -8,6 +8,7 @@ mod keys;
 mod sessions;
 
 use std::sync::Weak;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use membership::ProposeError;
@@ -35,7 +36,7 @@ pub enum Request {
         copies: Copies,
     },
     /// Drain the node: it accepts no more requests, hands over its sessions, leaves the cluster and
-    /// ends.
+    /// ends. It does so despite any [`stop_risks`](crate::Status::stop_risks).
     Drain,
     /// Remove a member that does not answer.
     Remove {
@@ -132,7 +133,13 @@ impl Replica {
     async fn execute(&self, request: Request, who: &str) -> Answer {
         match request {
             Request::Sessions(request) => self.execute_for_sessions(request, who).await,
-            Request::Status => Ok(self.status().to_json()),
+            Request::Status => {
+                let status = self.status();
+                if self.shared.is_closing.load(Ordering::Relaxed) {
+                    return Err("it has stopped".to_owned());
+                }
+                Ok(status.to_json())
+            }
             Request::Drain => {
                 self.shared.drain_requested.send_replace(true);
                 Ok(json!({ "draining": self.name() }))

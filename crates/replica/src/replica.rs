@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use parking_lot::Mutex;
-use session::TokenKeys;
+use session::{Incarnation, TokenKeys};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use transport::NodeName;
@@ -25,7 +25,7 @@ use crate::config::{Config, CookieSection};
 use crate::error::StopError;
 use crate::limits::{
     CLOSE_TIMEOUT, FLUSH_POLL_INTERVAL, FLUSH_RECONNECT_WAIT, FLUSH_REPORT_INTERVAL, FLUSH_TIMEOUT,
-    NAME_INTERVAL, UNFLUSHED_CLOSE_TIMEOUT,
+    NAME_INTERVAL, STOP_FAILURE_SHOWN, UNFLUSHED_CLOSE_TIMEOUT,
 };
 use crate::persistence::LogThread;
 use crate::read_mostly::ReadMostly;
@@ -53,7 +53,13 @@ pub(crate) struct Shared {
     pub(crate) keys: Arc<ReadMostly<TokenKeys>>,
     pub(crate) applications: Applications,
     pub(crate) fatal: watch::Receiver<Option<String>>,
+    /// The members that answer, and since when they have been the same.
+    pub(crate) answering_members: Mutex<(Vec<Incarnation>, Instant)>,
+    /// Why the other nodes lack data of this node, which is about to exit.
+    pub(crate) stop_failure: Mutex<Option<String>>,
     pub(crate) is_draining: AtomicBool,
+    /// True once this node closes its links. Its status would then blame the peers.
+    pub(crate) is_closing: AtomicBool,
     /// True once an operator has asked this node to drain.
     pub(crate) drain_requested: watch::Sender<bool>,
     /// True once `drain_on` has completed: the server is stopping.
@@ -180,10 +186,17 @@ impl Replica {
         self.shared.driver.close();
         let left = self.leave().await;
         let flushed = self.flush().await;
+        if let Err(error) = left.as_ref().and(flushed.as_ref())
+            && *self.shared.drain_requested.borrow()
+        {
+            *self.shared.stop_failure.lock() = Some(error.to_string());
+            tokio::time::sleep(STOP_FAILURE_SHOWN).await;
+        }
         if let Some(membership) = &self.shared.membership {
             membership.finish().await;
             membership.stop().await;
         }
+        self.shared.is_closing.store(true, Ordering::Relaxed);
         let limit = if flushed.is_ok() { CLOSE_TIMEOUT } else { UNFLUSHED_CLOSE_TIMEOUT };
         self.shared.driver.endpoint.shutdown(limit).await;
         self.shared.tasks.lock().abort_all();

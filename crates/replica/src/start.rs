@@ -26,6 +26,7 @@ use crate::read_mostly::ReadMostly;
 use crate::replica::{Replica, Shared};
 use crate::secrets::Secrets;
 use crate::session::namespace::Applications;
+use crate::status::risks::watch_risks;
 
 impl Replica {
     /// Starts this node. It finds the other nodes, joins their cluster or founds a new one with
@@ -111,7 +112,7 @@ impl Replica {
             clock,
             endpoint,
             membership_events,
-            cluster,
+            &config,
             loaded,
         ));
         let fatal = Fatal::new();
@@ -139,7 +140,10 @@ impl Replica {
             keys,
             applications: Applications::default(),
             fatal: fatal.subscribe(),
+            answering_members: Mutex::new((Vec::new(), std::time::Instant::now())),
+            stop_failure: Mutex::default(),
             is_draining: AtomicBool::new(false),
+            is_closing: AtomicBool::new(false),
             drain_requested: watch::Sender::new(false),
             is_drained: watch::Sender::new(false),
             #[cfg(feature = "keyspace")]
@@ -151,6 +155,7 @@ impl Replica {
             log,
         };
         let shared = Arc::new(shared);
+        shared.tasks.lock().spawn(fatal.on_panic(watch_risks(Arc::downgrade(&shared))));
         if let Some(operators) = shared.driver.endpoint.operators() {
             // The task ends with the endpoint.
             tokio::spawn(operate::serve(Arc::downgrade(&shared), operators));

@@ -11,6 +11,7 @@ mod merges;
 mod outages;
 mod required_acks;
 mod restores;
+mod risks;
 mod round_trips;
 mod slow_links;
 mod under_load;
@@ -76,6 +77,12 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "first-of-two", run: members::first_of_two },
     Scenario { name: "leader-drains", run: members::leader_drains },
     Scenario { name: "holder-gone", run: members::holder_never_returns },
+    Scenario { name: "new-secret", run: risks::new_secret },
+    Scenario { name: "dns-outage", run: risks::dns_outage },
+    Scenario { name: "long-split", run: risks::long_split },
+    Scenario { name: "canary-limit", run: risks::canary_limit },
+    Scenario { name: "canary-leader", run: risks::canary_leader },
+    Scenario { name: "one-zone", run: risks::one_zone },
     Scenario { name: "one-founder", run: merges::one_founder },
     Scenario { name: "bootstrap", run: merges::untidy_start },
     Scenario { name: "twins", run: merges::twins },

@@ -53,6 +53,7 @@ mod node;
 mod options;
 mod outbox;
 pub mod persistence;
+mod profile;
 mod range;
 mod read;
 mod repair;
@@ -83,6 +84,7 @@ pub use message::{
 };
 pub use node::{Lag, Node};
 pub use options::{Options, UserLimit};
+pub use profile::{AppliedLimit, MemoryUse, NodeProfile};
 pub use range::{KeyRange, RangePage};
 pub use rules::{Rule, Rules};
 pub use session_events::{SessionChange, SessionDetails, SessionEvent};

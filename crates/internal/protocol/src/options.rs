@@ -1,5 +1,6 @@
 //! Settings of a shard.
 
+use serde::{Deserialize, Serialize};
 use session::{Incarnation, SessionLimits, Slot};
 
 use crate::ack::Ack;
@@ -10,7 +11,7 @@ use crate::membership::MemberName;
 use crate::rules::Rules;
 
 /// Limit for the sessions of one user.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct UserLimit {
     /// Number of sessions, at least 1.
     pub sessions_max: usize,
@@ -19,7 +20,8 @@ pub struct UserLimit {
 }
 
 /// Settings of a shard, fixed when its process starts. Only a [join](crate::Node::handle_join)
-/// replaces `incarnation` and `jitter_seed`.
+/// replaces `incarnation` and `jitter_seed`, and an [agreement](crate::Node::handle_user_limit)
+/// replaces `user_limit`.
 #[derive(Clone, Debug, Hash)]
 pub struct Options {
     /// Incarnation of this process.

@@ -9,7 +9,8 @@ use crate::limits::{COMPACT_BYTES_MAX, FRAME_BYTES_MAX};
 use crate::liveness::Heartbeat;
 use crate::membership::Copies;
 use crate::message::{Batch, Envelope, Message};
-pub use crate::wire_version::{KEYS_VERSION, WIRE_VERSION, WIRE_VERSION_MIN};
+use crate::profile::NodeProfile;
+pub use crate::wire_version::{KEYS_VERSION, PROFILE_VERSION, WIRE_VERSION, WIRE_VERSION_MIN};
 
 /// The first wire version with compact batches.
 const COMPACT_VERSION: u8 = 5;
@@ -26,6 +27,7 @@ const HEARTBEAT: u8 = 2;
 const HELLO: u8 = 3;
 const MEMBERSHIP_MESSAGE: u8 = 4;
 const PUBLICATION: u8 = 5;
+const PROFILE: u8 = 6;
 
 /// Introduction that two processes exchange when they connect.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,6 +60,8 @@ pub enum Frame {
     MembershipMessage(Vec<u8>),
     /// A message for the applications of all members. Needs [`KEYS_VERSION`].
     Publication(Publication),
+    /// What the sender says about itself. Needs [`PROFILE_VERSION`].
+    Profile(Box<NodeProfile>),
 }
 
 /// A message that one member sends to all others, at most once. No state machine reads it.
@@ -130,6 +134,7 @@ impl Frame {
             Self::Publication(publication) => {
                 codec::encode(&(version, PUBLICATION, publication), bytes);
             }
+            Self::Profile(profile) => codec::encode(&(version, PROFILE, profile), bytes),
         }
     }
 
@@ -150,6 +155,7 @@ impl Frame {
             HEARTBEAT => Ok(Self::Heartbeat(decode(body)?)),
             MEMBERSHIP_MESSAGE => Ok(Self::MembershipMessage(decode(body)?)),
             PUBLICATION if version >= KEYS_VERSION => Ok(Self::Publication(decode(body)?)),
+            PROFILE if version >= PROFILE_VERSION => Ok(Self::Profile(decode_profile(body)?)),
             kind => Err(WireError::Kind(kind)),
         }
     }
@@ -237,4 +243,12 @@ fn split(bytes: &[u8]) -> Result<(u8, u8, &[u8]), WireError> {
 
 fn decode<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<T, WireError> {
     codec::decode(body).map_err(|_| WireError::Undecodable)
+}
+
+fn decode_profile(body: &[u8]) -> Result<Box<NodeProfile>, WireError> {
+    if body.len() > NodeProfile::BYTES_MAX {
+        return Err(WireError::Undecodable);
+    }
+    let profile: Box<NodeProfile> = decode(body)?;
+    if profile.is_well_formed() { Ok(profile) } else { Err(WireError::Undecodable) }
 }

@@ -125,7 +125,7 @@ fn frames_are_understood_in_both_versions() {
 /// Tests rule frame-format (W1).
 #[test]
 fn an_unknown_kind_of_frame_or_message_is_refused() {
-    for kind in [0, 3, 6, u8::MAX] {
+    for kind in [0, 3, 8, u8::MAX] {
         assert_eq!(Frame::decode(&[WIRE_VERSION, kind, 0]), Err(WireError::Kind(kind)));
     }
     assert_eq!(Hello::decode(&[WIRE_VERSION, 1, 0]), Err(WireError::Kind(1)));

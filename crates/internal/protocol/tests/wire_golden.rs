@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 
 use protocol::wire::{Frame, Hello, WIRE_VERSION_MIN};
 
-use values::{frames, frames_since_5, frames_since_6, hellos, kind};
+use values::{frames, frames_since_5, frames_since_6, frames_since_7, hellos, kind};
 
 const GOLDEN: &str = include_str!("wire_golden.txt");
 const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/wire_golden.txt");
@@ -66,6 +66,18 @@ fn the_frames_of_version_6_keep_their_bytes() {
     }
 }
 
+/// Tests rule frame-format (W1).
+#[test]
+fn the_frames_of_version_7_keep_their_bytes() {
+    const GOLDEN: &str = include_str!("wire_golden_7.txt");
+    const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/wire_golden_7.txt");
+    let frames = frames_since_7().into_iter().map(|(label, frame)| (label, frame.encode(7)));
+    golden::check(FILE, GOLDEN, &golden::text_of(7, frames));
+    for (label, frame) in frames_since_7() {
+        assert_eq!(Frame::decode(&frame.encode(7)), Ok(frame), "{label}");
+    }
+}
+
 #[test]
 fn every_kind_of_message_is_recorded() {
     let kinds: BTreeSet<usize> = frames()
@@ -74,7 +86,10 @@ fn every_kind_of_message_is_recorded() {
         .chain(&frames_since_6())
         .filter_map(|(_, frame)| match frame {
             Frame::Envelope(envelope) => Some(kind(&envelope.message)),
-            Frame::Heartbeat(_) | Frame::MembershipMessage(_) | Frame::Publication(_) => None,
+            Frame::Heartbeat(_)
+            | Frame::MembershipMessage(_)
+            | Frame::Publication(_)
+            | Frame::Profile(_) => None,
         })
         .collect();
     assert!(kinds.into_iter().eq(0..19));

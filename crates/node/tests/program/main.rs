@@ -13,6 +13,7 @@ mod lifecycle;
 mod open_files;
 mod operator;
 mod resp;
+mod risks;
 mod secrecy;
 mod secret;
 mod sessions;

@@ -10,11 +10,11 @@ use test_support::wait::wait_for;
 
 use super::support::{exit_code, program, refused, run_ok, start, wait_until_ready};
 
-fn new_secret() -> String {
+pub fn new_secret() -> String {
     run_ok(["secret"]).trim().to_owned()
 }
 
-fn node(secret: &str, seeds: &[SocketAddr], listen: SocketAddr) -> Command {
+pub fn node(secret: &str, seeds: &[SocketAddr], listen: SocketAddr) -> Command {
     let seeds: Vec<String> = seeds.iter().map(ToString::to_string).collect();
     let mut command = program(["run"]);
     command.env("REPLICA__CLUSTER__SECRET", secret).env("REPLICA__CLUSTER__SEEDS", seeds.join(","));

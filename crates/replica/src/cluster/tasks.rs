@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use transport::{Event, Events};
 
-use crate::cluster::driver::{Driver, PAUSE_MIN};
+use crate::cluster::driver::{Driver, PAUSE_MIN, PROFILE_INTERVAL};
 use crate::cluster::peers::Mismatch;
 use crate::config::TokenKeyFile;
 use crate::fatal::Fatal;
@@ -28,6 +28,7 @@ pub(crate) fn start(
 ) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
     tasks.spawn(fatal.on_panic(tick(driver.clone())));
+    tasks.spawn(fatal.on_panic(publish_profile(driver.clone())));
     for events in events {
         tasks.spawn(fatal.on_panic(read(driver.clone(), events, fatal.clone())));
     }
@@ -99,6 +100,13 @@ async fn tick(driver: Arc<Driver>) {
                 port_checks.spawn(async move { driver.check_port(peer).await });
             }
         }
+    }
+}
+
+async fn publish_profile(driver: Arc<Driver>) {
+    loop {
+        driver.publish_profile();
+        tokio::time::sleep(PROFILE_INTERVAL).await;
     }
 }
 

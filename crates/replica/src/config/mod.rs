@@ -35,6 +35,7 @@ mod resp_redis;
 mod secret;
 mod section;
 mod session;
+pub(crate) mod shared;
 mod source;
 mod strict;
 mod token_keys;
@@ -88,6 +89,7 @@ pub(crate) use host::name as host_name;
 pub(crate) use replication::{describe_cluster, describe_copies, pending_replication};
 pub(crate) use section::Backups;
 use source::{Layers, Text};
+pub(crate) use warnings::EMPTY_SEEDS;
 
 /// The file in `node.data_dir` with the newest revocation lists.
 const KEPT_REVOCATIONS: &str = "revoked.pem";

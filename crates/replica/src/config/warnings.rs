@@ -11,6 +11,9 @@ use super::{Address, Config, Memory, cluster, limits, memory, resp, secret};
 /// The file that `replica-node` reads without being asked. The library does not.
 const USUAL_FILE: &str = "node.toml";
 
+pub(crate) const EMPTY_SEEDS: &str = "REPLICA__CLUSTER__SEEDS is empty, so this node looks for no \
+    other node: set cluster.seeds to a DNS name of all nodes, or for a single node to its own address";
+
 impl Config {
     /// One line for each doubtful setting, with its remedy. A start logs them.
     #[doc(hidden)]
@@ -23,7 +26,15 @@ impl Config {
         for key in [secret::SECRET_FILE, secret::RETIRED_FILE, resp::PASSWORD_FILE] {
             warnings.extend(self.exposed_file(key));
         }
+        if self.has_empty_seeds_variable() {
+            warnings.push(EMPTY_SEEDS.to_owned());
+        }
         warnings
+    }
+
+    /// A template whose value is missing gives an empty variable. In a file, `[]` is deliberate.
+    pub(crate) fn has_empty_seeds_variable(&self) -> bool {
+        self.cluster.seeds.is_empty() && self.layers.find(cluster::SEEDS).is_some_and(is_variable)
     }
 
     fn missing_memory(&self) -> Option<String> {

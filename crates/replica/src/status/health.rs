@@ -6,10 +6,10 @@ use std::sync::atomic::Ordering;
 use protocol::Doubt;
 
 use crate::cluster::clock::wrong_clock;
-use crate::cluster::driver::FULL;
 use crate::cluster::majority::MAJORITY_REMEDY;
 use crate::cluster::peers::name_in_use;
 use crate::replica::Replica;
+use crate::status::risks::{Risk, find_risks};
 
 /// Health of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -101,6 +101,10 @@ impl Replica {
     /// Whether this node can serve every session.
     #[must_use]
     pub fn health(&self) -> Health {
+        self.health_with(&find_risks(&self.shared.facts()))
+    }
+
+    pub(super) fn health_with(&self, risks: &[Risk]) -> Health {
         let driver = &self.shared.driver;
         if self.shared.is_draining.load(Ordering::Relaxed) {
             return Health::Draining;
@@ -111,24 +115,17 @@ impl Replica {
         if let Some(reason) = name_in_use(&driver.endpoint.status()) {
             return Health::Unhealthy { reason };
         }
-        let progress = self.shared.progress();
-        let certificate = driver.endpoint.certificate_problem();
-        let lockout = certificate.filter(|it| it.prevents_links()).map(|it| it.to_string());
         if let Some(doubt) = driver.doubt() {
-            return Health::in_doubt(doubt, progress.waits_for, lockout);
+            let certificate = driver.endpoint.certificate_problem();
+            let lockout = certificate.filter(|it| it.prevents_links()).map(|it| it.to_string());
+            return Health::in_doubt(doubt, self.shared.progress().waits_for, lockout);
         }
-        let full = driver.is_full().then(|| FULL.to_owned());
-        let log = driver.log.as_ref().and_then(|log| log.status().problem);
-        let log = progress.restore.problem().or(log);
-        let worst = lockout.or(log).or(progress.stuck).or(progress.isolation).or(full);
-        let problem = worst.or_else(|| certificate.map(|problem| problem.to_string()));
-        let doubt = driver.recent_doubt().map(|doubt| format!("some requests get 503: {doubt}"));
-        match (problem, doubt) {
-            (Some(problem), Some(doubt)) => {
-                Health::Degraded { reason: format!("{problem}; {doubt}") }
-            }
-            (Some(reason), None) | (None, Some(reason)) => Health::Degraded { reason },
-            (None, None) => Health::Ready,
+        let present = risks.iter().filter(|risk| !risk.kind.concerns_stop());
+        let messages: Vec<&str> = present.map(|risk| risk.message.as_str()).collect();
+        if messages.is_empty() {
+            Health::Ready
+        } else {
+            Health::Degraded { reason: messages.join("; ") }
         }
     }
 }

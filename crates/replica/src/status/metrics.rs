@@ -7,6 +7,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use self::Values::{By, Durations, One};
 use crate::cluster::histogram::HistogramSnapshot;
 use crate::replica::Replica;
+use crate::status::risks::RiskKind;
 use crate::status::{PeerStatus, Status};
 
 /// A family of metrics.
@@ -47,6 +48,17 @@ const METRICS: &[Metric] = &[
             ["starting", "unhealthy", "ready", "degraded", "draining"]
                 .map(|state| (state, f64::from(state == status.state)))
                 .into()
+        }),
+    ),
+    gauge(
+        "replica_risk",
+        "1 while this node sees a risk of that kind, else 0. `GET /health` has cause and remedy.",
+        By("kind", |status| {
+            let has = |kind| status.risks.iter().any(|risk| risk.kind == kind);
+            RiskKind::WHILE_RUNNING
+                .iter()
+                .map(|kind| (kind.label(), f64::from(has(*kind))))
+                .collect()
         }),
     ),
     gauge(

@@ -4,10 +4,11 @@
 pub(crate) mod health;
 pub(crate) mod metrics;
 pub(crate) mod network;
+pub(crate) mod risks;
 
 use std::collections::BTreeMap;
 
-use protocol::{ClockState, Counters, Member};
+use protocol::{ClockState, Counters, Member, NodeProfile};
 use serde::Serialize;
 use session::SessionId;
 
@@ -20,6 +21,7 @@ use crate::persistence::{PersistenceStatus, RestoreProgress, RestoreStatus};
 use crate::refusals::RefusalStatus;
 use crate::replica::{Replica, Shared};
 use crate::status::network::NetworkStatus;
+use crate::status::risks::{Risk, differing_settings, find_risks};
 
 /// The status of this node at one point in time.
 #[derive(Clone, Debug, Serialize)]
@@ -36,6 +38,12 @@ pub struct Status {
     pub health: String,
     /// The kind of `health`: `starting`, `unhealthy`, `ready`, `degraded` or `draining`.
     pub state: &'static str,
+    /// What endangers the sessions, the most urgent first. `/health` has them after `ok, but`.
+    pub risks: Vec<Risk>,
+    /// Why it is not safe to stop this node now; empty if it is.
+    pub stop_risks: Vec<Risk>,
+    /// One line for each setting that should be equal on all members, and is not.
+    pub differing_settings: Vec<String>,
     /// The members, sorted by name.
     pub members: Vec<MemberStatus>,
     /// Number of the current view; 0 before the first one.
@@ -119,6 +127,12 @@ pub struct MemberStatus {
     pub version: u8,
     /// True if it writes a log of its sessions; `None` if it has not said, as earlier releases.
     pub has_log: Option<bool>,
+    /// Its release; `None` if it is not connected, or older than 0.3.0.
+    pub release: Option<String>,
+    /// Memory of its sessions and tombstones, in bytes, within 3 % or 64 KiB; `None` as for `release`.
+    pub bytes: Option<u64>,
+    /// Its `limits.memory`; `None` as for `release`.
+    pub bytes_max: Option<u64>,
 }
 
 /// Another node, as seen from this one.
@@ -180,14 +194,18 @@ impl Replica {
                 *counters.entry(name).or_default() += count;
             }
         });
-        let progress = self.shared.progress();
+        let facts = self.shared.facts();
+        let (stop_risks, risks): (Vec<_>, Vec<_>) =
+            find_risks(&facts).into_iter().partition(|risk| risk.kind.concerns_stop());
+        let differing_settings = differing_settings(&facts);
+        let progress = facts.progress;
         let (view, local_health, clock_fault) = {
             let ClusterState { view, liveness, .. } = &*driver.peers.cluster();
             let clock_fault = matches!(liveness.clock(), ClockState::Wrong { .. });
             (view.clone(), liveness.local_health(), clock_fault)
         };
         let backups = Backups::of(&view);
-        let health = self.health();
+        let health = self.health_with(&risks);
         let own_name = member_name(&self.shared.name);
         let has_log = |member: &Member| match progress.members.get(&member.name) {
             Some(settings) => settings.has_log,
@@ -198,8 +216,15 @@ impl Replica {
         };
         let configured =
             progress.members.iter().filter_map(|(name, it)| Some((name, it.configured?)));
+        let members = view.members.iter().map(|member| {
+            let profile = facts.profiles.get(&member.name).map(AsRef::as_ref);
+            MemberStatus::of(member, has_log(member), profile)
+        });
         Status {
-            members: view.members.iter().map(|it| MemberStatus::of(it, has_log(it))).collect(),
+            risks,
+            stop_risks,
+            differing_settings,
+            members: members.collect(),
             pending_replication: pending_replication(&view, configured),
             restore: progress.restore.status(driver.clock.cluster_time()),
             epoch: view.epoch,
@@ -264,7 +289,7 @@ impl Shared {
 }
 
 impl MemberStatus {
-    fn of(member: &Member, has_log: Option<bool>) -> Self {
+    fn of(member: &Member, has_log: Option<bool>, profile: Option<&NodeProfile>) -> Self {
         Self {
             name: member.name.to_string(),
             incarnation: member.incarnation.map(|incarnation| incarnation.0),
@@ -273,6 +298,9 @@ impl MemberStatus {
             leaving: member.leaving,
             version: member.version,
             has_log,
+            release: profile.map(|profile| profile.release.clone()),
+            bytes: profile.map(|profile| profile.memory.bytes),
+            bytes_max: profile.map(|profile| profile.memory.bytes_max),
         }
     }
 }

@@ -8,12 +8,19 @@ use super::Node;
 use crate::commit::{Displaced, Quorum, Requester, Target};
 use crate::event::CommitOutcome;
 use crate::message::Commit;
+use crate::profile::AppliedLimit;
 use crate::read::{PendingRead, Purpose};
 use crate::rules::Rule;
 use crate::store::{ApplyOutcome, StateRef};
 use crate::users::{ends_linked_to, ends_of_user, list_sessions, sign_out_tombstone};
 
 impl Node {
+    /// Replaces the limit for the sessions of one user.
+    pub fn handle_user_limit(&mut self, applied: AppliedLimit, now: Time) {
+        self.options.user_limit = applied.limit;
+        self.user_limits.replace(applied, &self.store, now);
+    }
+
     /// Lists the sessions of a user, after asking the next owner if this node may have missed some.
     // Rule confirm-with-next-owner (N4).
     pub(super) fn start_list(

@@ -12,6 +12,7 @@ use crate::event::CommitOutcome;
 use crate::limits::USER_LIMIT_GRACE_MS;
 use crate::message::{Commit, Lifecycle};
 use crate::options::UserLimit;
+use crate::profile::AppliedLimit;
 use crate::rules::{Rule, Rules};
 use crate::store::Store;
 
@@ -20,6 +21,8 @@ use crate::store::Store;
 #[derive(Clone, Hash)]
 pub(crate) struct UserLimits {
     limit: Option<UserLimit>,
+    /// False while the limit applies only to sign-ins.
+    ends_surplus: bool,
     /// A session that was replaced ends within this time, once the new one is acknowledged.
     wait_ms: u64,
     rules: Rules,
@@ -30,7 +33,20 @@ pub(crate) struct UserLimits {
 impl UserLimits {
     pub(crate) const fn new(limit: Option<UserLimit>, ack_timeout_ms: u64, rules: Rules) -> Self {
         let wait_ms = ack_timeout_ms + USER_LIMIT_GRACE_MS;
-        Self { limit, wait_ms, rules, over_limit: BTreeMap::new() }
+        Self { limit, ends_surplus: true, wait_ms, rules, over_limit: BTreeMap::new() }
+    }
+
+    /// Replaces the limit, and finds the users who exceed the new one.
+    // Rule limit-needs-agreement (D15).
+    pub(crate) fn replace(&mut self, applied: AppliedLimit, store: &Store, now: Time) {
+        self.limit = applied.limit;
+        self.ends_surplus = applied.is_agreed;
+        self.over_limit.clear();
+        if self.ends_surplus && self.limit.is_some() {
+            for (key, _) in store.iter() {
+                self.note_created(store, key, now);
+            }
+        }
     }
 
     /// The session that must end so that this new one can begin, or an error if it may not. There
@@ -85,7 +101,7 @@ impl UserLimits {
         let Some(user) = store.session(key).and_then(Session::user_key) else {
             return;
         };
-        if store.sessions_of(user).count() > limit.sessions_max {
+        if self.ends_surplus && store.sessions_of(user).nth(limit.sessions_max).is_some() {
             self.over_limit.entry(user).or_insert(now);
         }
     }

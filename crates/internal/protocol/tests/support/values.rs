@@ -266,6 +266,18 @@ pub(crate) fn frames_since_6() -> Vec<(String, Frame)> {
     vec![("confirm".into(), frame_of(confirm)), ("confirmed".into(), frame_of(confirmed))]
 }
 
+/// The frames that wire version 7 has added.
+pub(crate) fn frames_since_7() -> Vec<(String, Frame)> {
+    let profile = protocol::NodeProfile {
+        release: "0.3.0".to_owned(),
+        memory: protocol::MemoryUse { bytes: 300, bytes_max: 1 << 24 },
+        settings: [("cluster.voters".to_owned(), "5".to_owned())].into(),
+        configured_limit: Some(protocol::UserLimit { sessions_max: 3, refuses: true }),
+        applied_limit: protocol::AppliedLimit { limit: None, is_agreed: true },
+    };
+    vec![("profile".into(), Frame::Profile(Box::new(profile)))]
+}
+
 /// One introduction per kind.
 pub(crate) fn hellos() -> Vec<(String, Hello)> {
     let two = NonZeroU16::new(2).expect("two");

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use super::pause_recovery::PAUSE_MIN;
 use super::{Driver, millis};
+use crate::config::shared;
 
 /// `/health` names the cause of a 503 for this time at most: longer than the interval of a probe.
 const DOUBT_SHOWN: Duration = Duration::from_secs(15);
@@ -121,6 +122,10 @@ impl Driver {
     /// An absent process whose entry the leader should drop.
     // Rule absent-entries-expire (V17).
     pub(crate) fn expired_absent(&self) -> Option<Incarnation> {
+        // Each member ends its own wait. The leader must not cut a longer one short.
+        if self.is_disputed(shared::RETURN_WITHIN) {
+            return None;
+        }
         let node = &self.shards[0].lock().node;
         node.expired_absent(self.clock.now()).next().filter(|_| node.is_member())
     }

@@ -39,7 +39,10 @@ impl Driver {
             if let Some(incarnation) = incarnation {
                 cluster.liveness.handle_up(&name, incarnation, now);
             }
+            self.profiles.lock().forget(&name);
             cluster.connections.insert(name, Connection { announced, incarnation });
+            // Under the lock, so that the profile precedes the first status.
+            self.send_profiles(cluster);
         });
         self.notify_membership(MembershipEvent::Connected(peer.clone()));
     }
@@ -49,6 +52,7 @@ impl Driver {
         self.with_cluster(|cluster, _| {
             let name = member_name(peer);
             cluster.connections.remove(&name);
+            self.profiles.lock().forget(&name);
             self.peers.note_version(peer, None);
             cluster.liveness.handle_down(&name);
         });

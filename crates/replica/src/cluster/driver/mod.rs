@@ -12,6 +12,7 @@ mod keys;
 mod log;
 mod members;
 mod pause_recovery;
+mod profiles;
 mod serving;
 mod session_events;
 mod shard;
@@ -39,6 +40,8 @@ use transport::{Endpoint, NodeName, SendError};
 pub(crate) use self::create::Creation;
 pub(crate) use self::pause_recovery::PAUSE_MIN;
 use self::pause_recovery::PauseRecovery;
+pub(crate) use self::profiles::PROFILE_INTERVAL;
+use self::profiles::Profiles;
 use self::serving::Standing;
 pub(crate) use self::session_events::Report;
 use self::shard::{Output, Pending, Shard};
@@ -48,7 +51,7 @@ use crate::cluster::majority::Majority;
 use crate::cluster::meters::Meters;
 use crate::cluster::peer_quota::PeerQuota;
 use crate::cluster::peers::{ClusterState, PeerDirectory, member_name};
-use crate::config::ClusterSection;
+use crate::config::Config;
 use crate::limits::{COMMIT_TIMEOUT, OPEN_TIMEOUT, SHARDS};
 use crate::persistence::LogControl;
 
@@ -67,6 +70,7 @@ pub(crate) struct Driver {
     started: Instant,
     pub(crate) endpoint: Endpoint,
     pub(crate) peers: PeerDirectory,
+    profiles: Mutex<Profiles>,
     pub(crate) majority: Majority,
     pub(crate) meters: Meters,
     /// `None` without `persistence.dir`.
@@ -120,12 +124,16 @@ impl Driver {
         clock: Clock,
         endpoint: Endpoint,
         membership_events: Option<mpsc::Sender<MembershipEvent>>,
-        cluster: &ClusterSection,
+        config: &Config,
         loaded: Option<(Arc<LogControl>, Vec<Node>)>,
     ) -> Self {
         let (log, nodes) = loaded.unzip();
         let empty = |shard| Node::before_join(Options { shard, ..options.clone() });
-        let nodes = nodes.unwrap_or_else(|| (0..SHARDS).map(empty).collect());
+        let mut nodes = nodes.unwrap_or_else(|| (0..SHARDS).map(empty).collect());
+        let profiles = Profiles::new(&options, config.shared_settings());
+        for node in &mut nodes {
+            node.handle_user_limit(profiles.applied_limit(), clock.now());
+        }
         let driver = Self {
             shards: nodes.into_iter().map(Shard::new).map(Mutex::new).collect(),
             unrestored: Mutex::default(),
@@ -135,7 +143,8 @@ impl Driver {
             clock,
             endpoint,
             peers,
-            majority: Majority::new(cluster.without_majority),
+            profiles: Mutex::new(profiles),
+            majority: Majority::new(config.cluster().without_majority),
             meters: Meters::default(),
             log,
             standing: watch::Sender::default(),
@@ -345,6 +354,9 @@ impl Driver {
                 let shard = usize::from(envelope.shard);
                 self.call_shard(shard, |node, now| node.handle_message(incarnation, envelope, now));
             }
+            (Ok(Frame::Profile(profile)), transport::Lane::Control) => {
+                self.handle_profile(peer, *profile);
+            }
             (Ok(Frame::MembershipMessage(message)), transport::Lane::Control)
                 if self.membership_events.is_some() =>
             {
@@ -367,7 +379,8 @@ impl Driver {
                     Frame::Heartbeat(_)
                     | Frame::Envelope(_)
                     | Frame::MembershipMessage(_)
-                    | Frame::Publication(_),
+                    | Frame::Publication(_)
+                    | Frame::Profile(_),
                 ),
                 _,
             ) => {

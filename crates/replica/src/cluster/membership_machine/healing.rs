@@ -11,10 +11,15 @@ use super::inputs::{Stage, TICK, millis};
 use super::knowledge::Knowledge;
 use super::mixed_restore::awaits_released_founder;
 use super::new_group::{NewGroup, Origin};
+use super::seeds::FoundingObstacle;
 
 /// After a founding for which not all seeds answered, another cluster may hold the sessions of
 /// visitors. They get "unavailable" for this time, and are not signed out.
 const BLIND_FOUNDING_DOUBT: Duration = Duration::from_secs(30);
+
+/// Nodes that start together wait this long for the first answer of each seed, in milliseconds. A
+/// refusal takes a few round trips.
+const FIRST_ANSWER_WAIT_MS: u64 = 1_000;
 
 /// The times in milliseconds are sums of ticks, so they stand still while this process is paused.
 #[derive(Default)]
@@ -24,11 +29,30 @@ pub(super) struct Healing {
     /// Time with a leader of a higher generation in reach.
     outranked_ms: u64,
     founded_blindly: Option<Duration>,
+    obstacle: Option<FoundingObstacle>,
 }
 
 impl Healing {
     pub(super) const fn stuck_ms(&self) -> u64 {
         self.stuck_ms
+    }
+
+    pub(super) const fn obstacle(&self) -> Option<&FoundingObstacle> {
+        self.obstacle.as_ref()
+    }
+
+    /// Notes what keeps this node from founding. The usual wait begins when the obstacle ends, so that
+    /// the seeds have time to answer.
+    // Rule no-blind-founding (G11).
+    pub(super) fn review_seeds(&mut self, known: &Knowledge, has_sessions: bool) {
+        self.obstacle = None;
+        if known.cluster.view().is_none() {
+            let reached = known.reached_nodes().into_keys().collect();
+            self.obstacle = known.seeds.founding_obstacle(&reached, has_sessions);
+        }
+        if self.obstacle.is_some() {
+            self.stuck_ms = 0;
+        }
     }
 
     pub(super) fn has_founded_blindly(&self, now: Duration) -> bool {
@@ -80,6 +104,8 @@ impl Healing {
             ClusterStep::Recover => is_name_in_use(),
             ClusterStep::Found => {
                 is_name_in_use()
+                    || self.obstacle.is_some()
+                    || self.stuck_ms < FIRST_ANSWER_WAIT_MS && known.seeds.has_open_question()
                     || has_nothing_to_hand_over
                     || awaits_released_founder(known, self.stuck_ms)
             }

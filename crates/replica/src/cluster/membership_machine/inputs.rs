@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use membership::{RaftGroup, RaftStatus, SnapshotVersion, VoterStatus};
 use protocol::persistence::ListId;
-use protocol::{MemberName, Zone};
+use protocol::{MemberName, MemoryUse, Zone};
 use session::{Incarnation, Time};
 
 use crate::config::ReplicationSection;
@@ -43,6 +43,10 @@ pub(crate) struct Observation {
     /// The time by which sessions expire. It limits the indexes of Raft logs.
     pub(crate) session_time: Time,
     pub(crate) connections: BTreeMap<MemberName, Connection>,
+    #[expect(dead_code, reason = "for the check whether a node has room to join")]
+    pub(crate) memory: MemoryUse,
+    /// True if a connected node has another `cluster.voters`.
+    pub(crate) are_voters_disputed: bool,
 }
 
 /// The connection with a process of another node.
@@ -55,6 +59,9 @@ pub(crate) struct Connection {
     /// True if the view of the shards lists that process.
     pub(crate) is_member: bool,
     pub(crate) exchanges_heartbeats: bool,
+    /// `None` for a release before wire version 7.
+    #[expect(dead_code, reason = "for the check whether a node has room to join")]
+    pub(crate) memory: Option<MemoryUse>,
 }
 
 /// The voter of this node. It only listens until the leader gives it a vote.

@@ -13,6 +13,7 @@ use session::Incarnation;
 use super::inputs::{Connection, LocalNode, LocalVoter, Observation, Stage};
 use super::known_cluster::{KnownCluster, is_plausible};
 use super::member_record::MemberRecord;
+use super::missing_nodes::MissingNodes;
 use super::peer_statuses::{PeerStatus, PeerStatuses};
 use super::seeds::Seeds;
 use super::shard_view::ShardView;
@@ -27,6 +28,7 @@ pub(super) struct Knowledge {
     pub(super) observed: Observation,
     pub(super) voter: Option<LocalVoter>,
     pub(super) seeds: Seeds,
+    pub(super) missing: MissingNodes,
     pub(super) peers: PeerStatuses,
     pub(super) suspected: SuspectedMembers,
     pub(super) cluster: KnownCluster,
@@ -52,6 +54,7 @@ impl Knowledge {
             stage: Stage::Serving,
             observed: Observation::default(),
             voter: None,
+            missing: MissingNodes::default(),
             peers: PeerStatuses::default(),
             suspected: SuspectedMembers::default(),
             cluster: KnownCluster::default(),

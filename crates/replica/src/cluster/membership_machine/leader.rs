@@ -191,10 +191,13 @@ fn change_voters(known: &Knowledge, own: &LocalVoter, raft: &RaftStatus, output:
         leader: own.status.raft_id,
         now_ms: millis(known.now()),
     };
-    let policy = VoterPolicy {
-        voters_max: known.config.voters,
-        replace_after_ms: millis(known.config.voter_replace_after),
-    };
+    let mut voters_max = known.config.voters;
+    if known.observed.are_voters_disputed {
+        // An even number is a step between two odd ones.
+        voters_max = voters_max.max(raft.voters.len() | 1).min(VoterPolicy::default().voters_max);
+    }
+    let policy =
+        VoterPolicy { voters_max, replace_after_ms: millis(known.config.voter_replace_after) };
     if let Some(change) = next_change(&input, &policy)
         && output.proposals.start(ProposalKind::ChangeVoters)
     {

@@ -11,7 +11,7 @@
 //!  known_cluster       the latest snapshots            departure         drain, leave, exit
 //!  shard_view          the view of the shards          leader            remove, choose voters
 //!  member_record       the members before the start    outsiders         sessions elsewhere
-//!                                                      restore           sessions in logs
+//!  missing_nodes       who should be a member          restore           sessions in logs
 //!                                                      discovery         whom to connect with
 //!                                                      status_broadcast  what to tell the peers
 //!                                                      progress          what to tell operators
@@ -31,6 +31,7 @@ mod knowledge;
 mod known_cluster;
 mod leader;
 mod member_record;
+mod missing_nodes;
 mod mixed_restore;
 mod new_group;
 mod output;
@@ -84,7 +85,7 @@ use progress::ProgressReporter;
 pub(crate) use proposals::ProposalKind;
 use proposals::Proposals;
 use restore::{LogSurroundings, Restore};
-pub(crate) use seeds::{Answer, Found};
+pub(crate) use seeds::{Answer, Found, LookupError};
 use status_broadcast::{OwnStatus, StatusBroadcast};
 
 /// The membership of this process.
@@ -198,6 +199,10 @@ impl MembershipMachine {
         }
         self.leader.handle_tick(known, expired_absent, &mut self.output);
         self.healing.handle_tick(known);
+        if let Some(view) = known.cluster.view() {
+            known.missing.handle_tick(&known.seeds, view, known.observed.now);
+            self.output.push(Action::NoteLackOfMembers(known.missing.has_failed_member()));
+        }
         self.doubt_missing_sessions();
         self.known.peers.forget_silent(self.known.cluster.members());
     }
@@ -360,6 +365,8 @@ impl MembershipMachine {
     /// process, because another one has its name.
     pub(crate) fn choose_cluster(&mut self, is_name_in_use: impl Fn() -> bool) {
         let known = &self.known;
+        let has_sessions = self.restore.report().is_some_and(|log| log.sessions > 0);
+        self.healing.review_seeds(known, has_sessions);
         match self.healing.decide(known, self.leader.blocked_ms(known), is_name_in_use) {
             ClusterStep::Stay => self.stay(),
             ClusterStep::Follow(generation) => self.follow(generation),
@@ -421,7 +428,13 @@ impl MembershipMachine {
         &mut self,
         certificate_problem: impl Fn() -> Option<String>,
     ) -> Progress {
-        self.progress.report(&self.known, &self.joining, &self.restore, certificate_problem)
+        self.progress.report(
+            &self.known,
+            &self.joining,
+            self.healing.obstacle(),
+            &self.restore,
+            certificate_problem,
+        )
     }
 
     // --- internals ---
@@ -441,6 +454,15 @@ impl MembershipMachine {
         }
         self.leader.handle_view(&snapshot.view, known.now());
         self.discovery.handle_view(&snapshot.view, &snapshot.voters);
+        if let Some(before) = known.cluster.view() {
+            known.missing.handle_view(
+                &known.local.name,
+                before,
+                &snapshot.view,
+                known.observed.now,
+            );
+            self.output.push(Action::NoteLackOfMembers(known.missing.has_failed_member()));
+        }
         known.seeds.forget_remembered();
         known.shard_view.handle_newer_snapshot();
         let was_listed = known.listed_incarnation().is_some();

@@ -50,6 +50,8 @@ pub(crate) enum Action {
     ExpectOtherCluster(Duration),
     /// This much may yet return from logs.
     ExpectSessions(Unrestored),
+    /// Whether members have failed that may still run elsewhere.
+    NoteLackOfMembers(bool),
     /// Refuse writes unless most of this number of nodes answer; 0 leaves it to the view.
     RequireMajorityOf(usize),
 

@@ -13,14 +13,10 @@ use super::joining::Joining;
 use super::knowledge::Knowledge;
 use super::peer_statuses::PeerStatus;
 use super::restore::Restore;
-use super::seeds::joined;
+use super::seeds::{FoundingObstacle, joined};
 use crate::config::Backups;
-use crate::limits::FIRST_JOIN_TIMEOUT;
+use crate::limits::{FIRST_JOIN_TIMEOUT, ROLLOUT_GRACE};
 use crate::persistence::RestoreProgress;
-
-/// A member reports that no seed runs after this time. A restart of the seed, or a DNS name that
-/// lags behind a rollout, takes less.
-const NO_SEED_GRACE: Duration = Duration::from_secs(45);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Progress {
@@ -35,6 +31,10 @@ pub(crate) struct Progress {
     pub(crate) stuck: Option<String>,
     /// Why this member has never reached another node, or no longer reaches a seed.
     pub(crate) isolation: Option<String>,
+    /// The names or addresses of nodes that should be members, and are not.
+    pub(crate) missing: Vec<String>,
+    /// True if a failure has made the cluster smaller.
+    pub(crate) has_shrunk: bool,
     /// Why Raft is not running on this node.
     pub(crate) problem: Option<String>,
     pub(crate) restore: RestoreProgress,
@@ -71,6 +71,7 @@ impl ProgressReporter {
         &mut self,
         known: &Knowledge,
         joining: &Joining,
+        obstacle: Option<&FoundingObstacle>,
         restore: &Restore,
         certificate_problem: impl Fn() -> Option<String>,
     ) -> Progress {
@@ -83,12 +84,14 @@ impl ProgressReporter {
         let problem = known.voter.as_ref().and_then(|voter| voter.status.problem.as_ref());
         let settings = |name: &MemberName| (name.clone(), settings_of(known, restore, name));
         let progress = Progress {
-            waits_for: waits_for(known, joining).map(cause),
+            waits_for: waits_for(known, joining, obstacle).map(cause),
             group: known.cluster.group().map(|it| format!("{}.{}", it.generation, it.founder)),
             voters: known.cluster.snapshot().map(voter_names).unwrap_or_default(),
             leader: known.leader().cloned(),
             stuck: stuck(known).map(cause),
             isolation: self.isolation(known),
+            missing: known.missing.overdue(&known.seeds, known.now()),
+            has_shrunk: known.missing.has_shrunk(),
             problem: problem.map(ToString::to_string),
             restore: restore.progress().clone(),
             members: known.cluster.members().iter().map(|it| settings(&it.name)).collect(),
@@ -105,8 +108,8 @@ impl ProgressReporter {
         known.cluster.view()?;
         let problem = if !self.has_met_peer {
             "this node runs alone and shares no sessions"
-        } else if known.now() >= self.seed_seen + NO_SEED_GRACE {
-            "no seed runs, so a new node would found a second cluster: update cluster.seeds"
+        } else if known.now() >= self.seed_seen + ROLLOUT_GRACE {
+            "no seed runs, so a new node would not find this cluster: update cluster.seeds"
         } else {
             return None;
         };
@@ -172,7 +175,11 @@ fn stuck(known: &Knowledge) -> Option<String> {
     stuck_membership(&voters, &silent, known.needs_majority())
 }
 
-fn waits_for(known: &Knowledge, joining: &Joining) -> Option<String> {
+fn waits_for(
+    known: &Knowledge,
+    joining: &Joining,
+    obstacle: Option<&FoundingObstacle>,
+) -> Option<String> {
     if known.is_member() || known.stage == Stage::Leaving {
         return None;
     }
@@ -198,6 +205,8 @@ fn waits_for(known: &Knowledge, joining: &Joining) -> Option<String> {
     Some(if reached.values().any(|node| node.generation.is_some()) {
         let remedy = if known.needs_majority() { RECOVER_BY_HAND } else { "" };
         format!("waiting for the cluster to elect a leader{missing}{remedy}")
+    } else if let Some(obstacle) = obstacle {
+        format!("looking for a cluster, and founding none: {obstacle}{missing}")
     } else if known.needs_majority() && !known.has_founding_majority() {
         format!(
             "waiting for nodes: {answered} are up, which is not known to be a \

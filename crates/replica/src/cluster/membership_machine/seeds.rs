@@ -1,6 +1,7 @@
 //! What the addresses behind the seeds have answered, and what an operator must do about the rest.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::net::SocketAddr;
 
 use protocol::MemberName;
@@ -20,13 +21,59 @@ pub(crate) enum Answer {
     Node(MemberName),
 }
 
+/// Why a name has no address.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct LookupError {
+    pub(crate) message: String,
+    /// True if the name server has answered that there is none, false if the lookup has failed.
+    pub(crate) is_definite: bool,
+}
+
+/// Why a cluster may run although this node reaches none.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum FoundingObstacle {
+    /// A process at a seed has other credentials, or refuses this node.
+    Refused,
+    /// This node answers at a seed, but there is no link with it.
+    NoLink(MemberName),
+    Unresolved,
+    /// The DNS name that lists this node lists others too, and none of them answers.
+    Silent,
+}
+
+impl fmt::Display for FoundingObstacle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Refused => f.write_str(
+                "another cluster runs at its seeds. Deploy the earlier cluster.secret and \
+                 cluster.name, or the earlier certificates. To replace a secret, deploy \
+                 \"old,new\", then \"new,old\", then \"new\"; or stop all old nodes, which signs \
+                 everybody out",
+            ),
+            Self::NoLink(name) => write!(
+                f,
+                "{name} runs, and has no link with this node yet. If that lasts, see the log of \
+                 {name}, and compare cluster.secret, cluster.members and the releases"
+            ),
+            Self::Unresolved => f.write_str(
+                "a cluster may run behind seeds that do not resolve. Repair DNS; the name must \
+                 also list nodes that are not ready",
+            ),
+            Self::Silent => f.write_str(
+                "DNS lists other nodes, and none answers. If they are gone, remove their \
+                 records, or run `replica-node members recover --yes`",
+            ),
+        }
+    }
+}
+
 /// The results of the search so far.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Found {
     /// The addresses of each seed and wanted member. One that is missing was not resolved yet.
     pub(crate) resolved: BTreeMap<Address, Vec<SocketAddr>>,
     /// Why a name has resolved to no address.
-    pub(crate) lookup_errors: BTreeMap<Address, String>,
+    pub(crate) lookup_errors: BTreeMap<Address, LookupError>,
     pub(crate) answers: BTreeMap<SocketAddr, Answer>,
     /// Why an address is silent or closed, with the remedy, if the system reveals it.
     pub(crate) causes: BTreeMap<SocketAddr, String>,
@@ -36,7 +83,7 @@ impl Found {
     pub(crate) fn record_lookup(
         &mut self,
         seed: Address,
-        resolved: Result<Vec<SocketAddr>, String>,
+        resolved: Result<Vec<SocketAddr>, LookupError>,
     ) {
         self.lookup_errors.remove(&seed);
         self.lookup_errors.extend(resolved.clone().err().map(|error| (seed.clone(), error)));
@@ -101,7 +148,7 @@ impl Seeds {
     }
 
     /// The addresses that the seeds resolve to, each with its answer.
-    fn addresses(&self) -> BTreeMap<SocketAddr, &Answer> {
+    pub(super) fn addresses(&self) -> BTreeMap<SocketAddr, &Answer> {
         let addresses = self.listed.iter().filter_map(|seed| self.found.resolved.get(seed));
         let answer = |address| self.found.answers.get(address).unwrap_or(&Answer::Silent);
         addresses.flatten().map(|address| (*address, answer(address))).collect()
@@ -111,6 +158,70 @@ impl Seeds {
         let is_unresolved =
             |seed: &&Address| self.found.resolved.get(seed).is_none_or(Vec::is_empty);
         self.listed.iter().filter(is_unresolved).collect()
+    }
+
+    /// True if a lookup has failed or is pending, so that the seeds may list further addresses.
+    pub(super) fn has_failed_lookup(&self) -> bool {
+        let errors = &self.found.lookup_errors;
+        self.unresolved().iter().any(|seed| errors.get(seed).is_none_or(|it| !it.is_definite))
+    }
+
+    /// True if an address has yet to answer its first question.
+    pub(super) fn has_open_question(&self) -> bool {
+        self.addresses().keys().any(|address| !self.found.answers.contains_key(address))
+    }
+
+    /// True if a question to this address, of a seed or of a lost member, has timed out.
+    pub(super) fn is_silent(&self, target: &Address) -> bool {
+        let mut addresses = self.found.resolved.get(target).into_iter().flatten();
+        addresses.any(|address| self.found.answers.get(address) == Some(&Answer::Silent))
+    }
+
+    /// Why this node must not found a cluster. `has_sessions` is true if its log has sessions: then
+    /// its secret is the one that they were written with, and its cluster would not be empty.
+    // Rule no-blind-founding (G11).
+    pub(super) fn founding_obstacle(
+        &self,
+        reached: &BTreeSet<MemberName>,
+        has_sessions: bool,
+    ) -> Option<FoundingObstacle> {
+        let addresses = self.addresses();
+        let mut strangers = Vec::new();
+        for answer in addresses.values() {
+            match answer {
+                Answer::Refused(_) => strangers.push(FoundingObstacle::Refused),
+                Answer::Node(name) if *name != self.own && !reached.contains(name) => {
+                    strangers.push(FoundingObstacle::NoLink(name.clone()));
+                }
+                Answer::Node(_) | Answer::Silent | Answer::Closed => {}
+            }
+        }
+        // One node with a wrong secret must not keep the others from restoring their sessions.
+        let tolerated = if has_sessions { reached.len() } else { 0 };
+        if strangers.len() > tolerated {
+            return strangers.pop();
+        }
+        let is_alone = reached.is_empty();
+        if addresses.is_empty() && !self.listed.is_empty() || is_alone && self.has_failed_lookup() {
+            return Some(FoundingObstacle::Unresolved);
+        }
+        if is_alone && !has_sessions && self.listed.iter().any(|it| self.lists_silent_peer(it)) {
+            return Some(FoundingObstacle::Silent);
+        }
+        None
+    }
+
+    /// True if one name has the address of this node, and a silent one of the same family. Such a
+    /// name follows the nodes that run, while a list of seeds may name machines that are off.
+    fn lists_silent_peer(&self, seed: &Address) -> bool {
+        let Some(addresses) = self.found.resolved.get(seed) else { return false };
+        let answers = &self.found.answers;
+        let own = Answer::Node(self.own.clone());
+        let Some(own) = addresses.iter().find(|it| answers.get(it) == Some(&own)) else {
+            return false;
+        };
+        let mut family = addresses.iter().filter(|it| it.is_ipv4() == own.is_ipv4());
+        family.any(|address| answers.get(address) == Some(&Answer::Silent))
     }
 
     /// What the seeds have answered, if this node has the status of the nodes in `reached`.
@@ -199,7 +310,8 @@ impl Seeds {
             ));
         }
         if let unresolved @ [first, ..] = &*self.unresolved() {
-            let error = self.found.lookup_errors.get(first).map(|error| format!(" ({error})"));
+            let error =
+                self.found.lookup_errors.get(first).map(|error| format!(" ({})", error.message));
             let names = joined(unresolved) + &error.unwrap_or_default();
             problems.push(format!("cannot resolve {names}: check cluster.seeds"));
         }
@@ -275,6 +387,40 @@ mod tests {
         assert_eq!(answers(Answer::Closed, &[]), SeedAnswers::NoSeeds);
     }
 
+    /// Tests rule no-blind-founding (G11).
+    #[test]
+    fn a_seed_that_runs_or_may_run_is_an_obstacle_to_founding() {
+        let obstacle = |other: Answer, reached: &[&str], has_sessions| {
+            let seeds = seeds(&[("192.0.2.1:7", node("a")), ("192.0.2.2:7", other)]);
+            seeds.founding_obstacle(&reached.iter().map(|it| (*it).into()).collect(), has_sessions)
+        };
+        let refused = || Answer::Refused(String::new());
+        assert_eq!(obstacle(refused(), &["c", "d"], false), Some(FoundingObstacle::Refused));
+        assert_eq!(obstacle(refused(), &[], true), Some(FoundingObstacle::Refused));
+        assert_eq!(obstacle(refused(), &["c"], true), None, "two of three restore their logs");
+        assert_eq!(obstacle(node("b"), &[], false), Some(FoundingObstacle::NoLink("b".into())));
+        assert_eq!(obstacle(node("b"), &["b"], false), None);
+        assert_eq!(obstacle(Answer::Silent, &[], false), Some(FoundingObstacle::Silent));
+        assert_eq!(obstacle(Answer::Closed, &[], false), None);
+    }
+
+    /// Tests rule no-blind-founding (G11).
+    #[test]
+    fn a_name_without_an_address_is_no_obstacle_only_beside_a_seed_that_resolves() {
+        let obstacle = |mut seeds: Seeds, is_definite| {
+            let other: Address = "other:7".parse().unwrap();
+            seeds.listed.push(other.clone());
+            seeds
+                .found
+                .record_lookup(other, Err(LookupError { message: String::new(), is_definite }));
+            seeds.founding_obstacle(&[].into(), false)
+        };
+        let own = [("192.0.2.1:7", node("a"))];
+        assert_eq!(obstacle(seeds(&own), true), None, "the other container has not started");
+        assert_eq!(obstacle(seeds(&own), false), Some(FoundingObstacle::Unresolved));
+        assert_eq!(obstacle(seeds(&[]), true), Some(FoundingObstacle::Unresolved));
+    }
+
     #[test]
     fn missing_seeds_are_named_with_their_cause() {
         let refused = Answer::Refused("another secret".to_owned());
@@ -284,7 +430,8 @@ mod tests {
         assert_eq!(missing.unwrap(), expected);
         assert_eq!(seeds(&[]).missing().unwrap(), "cannot resolve app:7: check cluster.seeds");
         let mut unknown = seeds(&[]);
-        unknown.found.lookup_errors.insert(unknown.listed[0].clone(), "no such name".to_owned());
+        let error = LookupError { message: "no such name".to_owned(), is_definite: true };
+        unknown.found.lookup_errors.insert(unknown.listed[0].clone(), error);
         assert!(unknown.missing().unwrap().starts_with("cannot resolve app:7 (no such name): "));
     }
 }

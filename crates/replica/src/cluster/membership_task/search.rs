@@ -11,7 +11,7 @@ use tokio::time::{Instant, MissedTickBehavior, timeout};
 use transport::{Endpoint, IdentifyError, Obstacle};
 
 use super::keyed_tasks::KeyedTasks;
-use crate::cluster::membership_machine::{Answer, Found, Wanted};
+use crate::cluster::membership_machine::{Answer, Found, LookupError, Wanted};
 use crate::cluster::peers::member_name;
 use crate::config::Address;
 
@@ -19,6 +19,16 @@ use crate::config::Address;
 const ADDRESSES_PER_SEED_MAX: usize = 64;
 
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How glibc, macOS, musl and Windows say that a name has no address. The standard library gives
+/// only the text of the error. Any other text counts as a failure of the name server.
+const NO_SUCH_NAME: [&str; 5] = [
+    "not known",
+    "No address associated",
+    "does not resolve",
+    "no usable address",
+    "os error 11001",
+];
 
 /// How often a member resolves its seeds. Other nodes do so in each round.
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(5);
@@ -141,12 +151,19 @@ fn end_of_rest(asked: Instant, answered: Instant) -> Instant {
     answered + ((answered - asked) * REST_FACTOR).min(REST_MAX)
 }
 
-async fn resolve(seed: Address) -> Result<Vec<SocketAddr>, String> {
+async fn resolve(seed: Address) -> Result<Vec<SocketAddr>, LookupError> {
     let resolved = tokio::net::lookup_host((seed.host(), seed.port()));
     match timeout(RESOLVE_TIMEOUT, resolved).await {
         Ok(Ok(addresses)) => Ok(addresses.take(ADDRESSES_PER_SEED_MAX).collect()),
-        Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err("the name server does not answer".to_owned()),
+        Ok(Err(error)) => {
+            let message = error.to_string();
+            let is_definite = NO_SUCH_NAME.iter().any(|words| message.contains(words));
+            Err(LookupError { message, is_definite })
+        }
+        Err(_) => {
+            let message = "the name server does not answer".to_owned();
+            Err(LookupError { message, is_definite: false })
+        }
     }
 }
 

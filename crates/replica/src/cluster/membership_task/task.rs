@@ -19,7 +19,7 @@ use crate::cluster::membership_machine::{
     Observation, Progress, ProposalKind, ShardStatus, Stage, TICK,
 };
 use crate::cluster::peers::{member_name, name_in_use};
-use crate::config::{ClusterSection, WithoutMajority};
+use crate::config::{ClusterSection, WithoutMajority, shared};
 use crate::persistence::RestoreProgress;
 
 #[derive(Debug)]
@@ -169,6 +169,7 @@ impl MembershipTask {
                 version: peers.common_version(&node_name(name)?),
                 is_member: connected.incarnation.is_some(),
                 exchanges_heartbeats: cluster.liveness.is_neighbour(name),
+                memory: self.driver.memory_of(name),
             };
             Some((name.clone(), connection))
         });
@@ -176,6 +177,8 @@ impl MembershipTask {
             now: self.started.elapsed(),
             session_time: self.driver.clock.now(),
             connections: connections.collect(),
+            memory: self.driver.memory_of(&peers.own_name()).unwrap_or_default(),
+            are_voters_disputed: self.driver.is_disputed(shared::VOTERS),
         });
     }
 
@@ -368,6 +371,7 @@ impl MembershipTask {
             Action::AdmitRequests => driver.hold_requests(false),
             Action::ExpectOtherCluster(time) => driver.expect_other_cluster(time),
             Action::ExpectSessions(unrestored) => driver.expect_sessions(unrestored),
+            Action::NoteLackOfMembers(lacks) => driver.note_lack_of_members(lacks),
             Action::RequireMajorityOf(members) => driver.majority.require_majority_of(members),
 
             Action::SendList(peer, id) => {

@@ -143,6 +143,7 @@ impl Node {
             version: WIRE_VERSION,
             is_member: true,
             exchanges_heartbeats: true,
+            memory: None,
         };
         let connections = self.peers.keys().map(|name| ((*name).into(), connection)).collect();
         self.machine.observe(Observation { now: self.now, connections, ..Observation::default() });

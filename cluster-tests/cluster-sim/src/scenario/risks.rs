@@ -1,0 +1,154 @@
+//! Slips and lasting faults: they stall a rollout or are reported, and sign nobody out.
+
+use std::thread::sleep;
+
+use anyhow::{Result, ensure};
+use replica::RiskKind;
+use replica::config::generate_secret;
+use test_support::addresses::Nodes as _;
+use test_support::client::Client;
+use virtual_os::dns;
+
+use super::{SECOND, one_of};
+use crate::cluster::{Cluster, End, HEALS_WITHIN, Mode, RETURN_WITHIN};
+use crate::users::Users;
+
+/// Two nodes come with a new secret. They found a cluster only when the old nodes are gone.
+// Tests rule no-blind-founding (G11).
+pub(super) fn new_secret(cluster: &Cluster) -> Result<()> {
+    let old = generate_secret();
+    let new = generate_secret();
+    cluster.set("cluster.secret", &old);
+    cluster.set("cluster.expect", one_of([1, 2]));
+    cluster.form(2)?;
+    let users = Users::signed_in(cluster, 10)?;
+    // The second list skips the first deploy of a rotation.
+    cluster.set("cluster.secret", one_of([vec![&new], vec![&new, &old]]));
+    cluster.start(2)?;
+    cluster.start(3)?;
+    expect_stall(cluster, 2, "cluster.secret")?;
+    cluster.check_health(&[0, 1])?;
+    users.check_on(cluster, 0)?;
+    cluster.end(&[0, 1], End::Sigterm)?;
+    cluster.await_health(HEALS_WITHIN)
+}
+
+/// The name server fails at the first start, and again during a rollout.
+// Tests rule no-blind-founding (G11).
+pub(super) fn dns_outage(cluster: &Cluster) -> Result<()> {
+    let mut users = Users::default();
+    for node in 0..2 {
+        dns::set_down(true);
+        cluster.start(node)?;
+        expect_stall(cluster, node, "cannot resolve")?;
+        dns::set_down(false);
+        cluster.await_health(HEALS_WITHIN)?;
+        users.sign_in(cluster, &[node], 10)?;
+    }
+    cluster.end(&[0], End::Sigterm)?;
+    users.check(cluster)
+}
+
+pub(super) fn long_split(cluster: &Cluster) -> Result<()> {
+    if fastrand::bool() {
+        cluster.set_seeds(0..one_of([1, 4]));
+    }
+    cluster.form(4)?;
+    cluster.partition(&[0, 1]);
+    sleep(20 * SECOND);
+    for _ in 0..13 {
+        sleep(10 * SECOND);
+        expect_risk(cluster, RiskKind::MissingNodes)?;
+    }
+    cluster.partition(&[]);
+    cluster.await_health(HEALS_WITHIN)?;
+    for node in 0..4 {
+        cluster.await_status(node, "the risk ends", |status| status.health == "ok")?;
+    }
+    Ok(())
+}
+
+/// A stricter limit ends no session until all members have it, even if its node is cut off.
+// Tests rule limit-needs-agreement (D15).
+pub(super) fn canary_limit(cluster: &Cluster) -> Result<()> {
+    cluster.form(2)?;
+    let mut devices = Vec::new();
+    for number in 0..40 {
+        let mut device = Client::new();
+        cluster.get(&mut device, 0, &format!("/login?user=u{}", number / 2))?;
+        devices.push(device);
+    }
+    cluster.set("session.max_per_user", 1);
+    cluster.start(2)?;
+    sleep(50 * SECOND);
+    expect_signed_in(cluster, &mut devices, 40)?;
+    expect_risk(cluster, RiskKind::SettingsDiffer)?;
+
+    cluster.partition(&[2]);
+    sleep(2 * RETURN_WITHIN);
+    cluster.partition(&[]);
+    for old in 0..2 {
+        cluster.await_health(HEALS_WITHIN)?;
+        expect_signed_in(cluster, &mut devices, 40)?;
+        cluster.end(&[old], End::Sigterm)?;
+        cluster.start(old)?;
+    }
+    sleep(20 * SECOND);
+    expect_signed_in(cluster, &mut devices, 20)
+}
+
+/// A leader that waits for no absent member does not end the wait of the others.
+pub(super) fn canary_leader(cluster: &Cluster) -> Result<()> {
+    cluster.set("cluster.return_within", "0s");
+    cluster.form(1)?;
+    cluster.set("cluster.return_within", "2m");
+    cluster.start(1)?;
+    cluster.start(2)?;
+    cluster.await_health(HEALS_WITHIN)?;
+    cluster.partition(&[2]);
+    cluster.await_health_of(&[2], HEALS_WITHIN)?;
+    let mut client = Client::new();
+    cluster.get(&mut client, 2, "/login?user=ada")?;
+    sleep(10 * SECOND);
+    let status = cluster.get(&mut client, 1, "/count")?.status;
+    ensure!(status == 503, "a session beyond the cut gets {status}");
+    Ok(())
+}
+
+pub(super) fn one_zone(cluster: &Cluster) -> Result<()> {
+    cluster.form(3)?;
+    cluster.set("node.zone", "eu-1");
+    cluster.start(3)?;
+    cluster.await_health(HEALS_WITHIN)?;
+    if cluster.mode == Mode::PrimaryBackup {
+        return expect_risk(cluster, RiskKind::UnevenZones);
+    }
+    let health = cluster.status(0)?.health;
+    ensure!(health == "ok", "every member holds every session, and /health says {health:?}");
+    Ok(())
+}
+
+fn expect_stall(cluster: &Cluster, node: usize, cause: &str) -> Result<()> {
+    sleep(RETURN_WITHIN + 15 * SECOND);
+    let health = cluster.status(node)?.health;
+    ensure!(health.starts_with("starting") && health.contains(cause), "/health says {health:?}");
+    Ok(())
+}
+
+fn expect_risk(cluster: &Cluster, kind: RiskKind) -> Result<()> {
+    for node in cluster.running() {
+        let status = cluster.status(node)?;
+        let has_risk = status.risks.iter().any(|risk| risk.kind == kind);
+        ensure!(has_risk && status.state == "degraded", "{} says {:?}", status.name, status.health);
+    }
+    Ok(())
+}
+
+fn expect_signed_in(cluster: &Cluster, devices: &mut [Client], expected: usize) -> Result<()> {
+    let mut count = 0;
+    for device in devices {
+        count += usize::from(cluster.get(device, 0, "/count")?.status == 200);
+    }
+    ensure!(count == expected, "{count} devices are signed in instead of {expected}");
+    Ok(())
+}
