@@ -20,7 +20,6 @@ use transport::NodeName;
 
 use crate::cluster::driver::Driver;
 use crate::cluster::membership_task::MembershipHandle;
-use crate::cluster::peers::name_in_use;
 use crate::config::{Config, CookieSection};
 use crate::error::StopError;
 use crate::limits::{
@@ -117,7 +116,7 @@ impl Replica {
         // The sender lives as long as the driver, which this handle holds.
         let _ = self.shared.driver.synced().wait_for(|synced| *synced).await;
         // A node without connections has no one to catch up with, so it would seem ready.
-        while name_in_use(&self.shared.driver.endpoint.status()).is_some() {
+        while self.shared.driver.exclusion().is_some() {
             tokio::time::sleep(NAME_INTERVAL).await;
         }
     }

@@ -78,6 +78,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "leader-drains", run: members::leader_drains },
     Scenario { name: "holder-gone", run: members::holder_never_returns },
     Scenario { name: "new-secret", run: risks::new_secret },
+    Scenario { name: "fixed-stranger", run: risks::fixed_stranger },
     Scenario { name: "dns-outage", run: risks::dns_outage },
     Scenario { name: "long-split", run: risks::long_split },
     Scenario { name: "canary-limit", run: risks::canary_limit },

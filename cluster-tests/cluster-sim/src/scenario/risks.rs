@@ -33,6 +33,31 @@ pub(super) fn new_secret(cluster: &Cluster) -> Result<()> {
     cluster.await_health(HEALS_WITHIN)
 }
 
+/// A fixed member starts with another list or secret. It is ready only when the other is gone.
+// Tests rule no-blind-founding (G11).
+pub(super) fn fixed_stranger(cluster: &Cluster) -> Result<()> {
+    cluster.fix_members(2);
+    cluster.start(0)?;
+    cluster.await_status(0, "it is ready alone", |status| status.health == "ok")?;
+    let users = Users::signed_in(cluster, 5)?;
+    if fastrand::bool() {
+        cluster.fix_members(3);
+    } else {
+        cluster.set("cluster.secret", generate_secret());
+    }
+    cluster.start(1)?;
+    for _ in 0..200 {
+        sleep(SECOND / 10);
+        let old = cluster.status(0)?.health;
+        let new = cluster.status(1)?.health;
+        ensure!(old.starts_with("ok") && !new.starts_with("ok"), "n1 says {old:?}, n2 {new:?}");
+    }
+    users.check_on(cluster, 0)?;
+    cluster.end(&[0], End::Sigterm)?;
+    cluster.await_status(1, "it is ready alone", |status| status.health.starts_with("ok"))?;
+    Ok(())
+}
+
 /// The name server fails at the first start, and again during a rollout.
 // Tests rule no-blind-founding (G11).
 pub(super) fn dns_outage(cluster: &Cluster) -> Result<()> {

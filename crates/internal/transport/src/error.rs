@@ -117,6 +117,12 @@ impl AttemptError {
         Close::of(close.error_code)
     }
 
+    /// True if this node or the dialled one has refused the connection.
+    pub(crate) fn is_refusal(&self) -> bool {
+        self.refusal(Side::Client).is_some()
+            || matches!(self, Self::Connection(error) if peer_reason_text(error).is_some())
+    }
+
     /// Why this side refused a server that may be any node.
     pub(crate) fn refusal_of_any_node(&self) -> Option<Refusal> {
         // The client expects no particular name, so "bad certificate" has another cause here.

@@ -7,7 +7,6 @@ use protocol::Doubt;
 
 use crate::cluster::clock::wrong_clock;
 use crate::cluster::majority::MAJORITY_REMEDY;
-use crate::cluster::peers::name_in_use;
 use crate::replica::Replica;
 use crate::status::risks::{Risk, find_risks};
 
@@ -112,7 +111,7 @@ impl Replica {
         if let Some(reason) = self.shared.fatal.borrow().clone() {
             return Health::Unhealthy { reason };
         }
-        if let Some(reason) = name_in_use(&driver.endpoint.status()) {
+        if let Some(reason) = driver.exclusion() {
             return Health::Unhealthy { reason };
         }
         if let Some(doubt) = driver.doubt() {

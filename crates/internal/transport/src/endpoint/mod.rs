@@ -109,6 +109,8 @@ pub struct PeerStatus {
     pub last_error: Option<String>,
     /// True if it refuses this process because another one runs under the same name.
     pub name_in_use: bool,
+    /// True if one side has refused or cut the previous link or attempt, so a process ran there.
+    pub was_refused: bool,
     /// Round trip time; `None` while there is no link.
     pub rtt: Option<Duration>,
 }
@@ -378,6 +380,7 @@ fn peer_status(peer: &Peer) -> PeerStatus {
         up: state.link.is_some(),
         last_error: state.last_error.clone(),
         name_in_use: state.name_in_use,
+        was_refused: state.was_refused,
         rtt: state.link.as_ref().map(|link| link.rtt()),
     }
 }

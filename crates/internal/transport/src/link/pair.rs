@@ -62,7 +62,8 @@ impl Peer {
     pub(crate) fn record_down(&self, reason: &DownReason) {
         let last_error = Some(format!("{}: {reason}", self.name));
         let name_in_use = matches!(reason, DownReason::NameInUse(_));
-        *self.state.lock() = PeerState { link: None, last_error, name_in_use };
+        let was_refused = matches!(reason, DownReason::Disconnected(_) | DownReason::PeerClosed(_));
+        *self.state.lock() = PeerState { link: None, last_error, name_in_use, was_refused };
     }
 
     /// Ends the link and all attempts.
@@ -78,6 +79,8 @@ pub(crate) struct PeerState {
     pub(crate) last_error: Option<String>,
     /// True if the peer last refused this process because another one runs under its name.
     pub(crate) name_in_use: bool,
+    /// True if one side has refused or cut the previous link or attempt, so a process ran there.
+    pub(crate) was_refused: bool,
 }
 
 /// Whether and how to connect to a node.
@@ -252,6 +255,7 @@ impl LinkTask {
         let last = {
             let mut state = self.peer.state.lock();
             state.name_in_use = close == Some(Close::NameInUse);
+            state.was_refused = error.is_refusal();
             state.last_error.replace(reason_text.clone())
         };
         // The attempts are repeated, so log each reason only once.
@@ -279,7 +283,9 @@ impl LinkTask {
             joined(task.await);
         }
         let link = Arc::new(Link::new(&candidate, &self.shared.limits));
-        *self.peer.state.lock() = PeerState { link: Some(link.clone()), ..PeerState::default() };
+        let was_refused = self.peer.state.lock().was_refused;
+        *self.peer.state.lock() =
+            PeerState { link: Some(link.clone()), was_refused, ..PeerState::default() };
         let (shared, peer, inbox) = (self.shared.clone(), self.peer.clone(), self.inbox.clone());
         let task = self.shared.spawn(link.clone().run(candidate, shared, peer, inbox));
         self.current = Some((link, Instant::now(), task));

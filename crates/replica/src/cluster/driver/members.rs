@@ -12,7 +12,7 @@ use transport::NodeName;
 
 use super::{Driver, MembershipEvent};
 use crate::cluster::peers::{
-    ClusterState, Connection, Mismatch, PeerHello, member_incarnation, member_name,
+    ClusterState, Connection, Mismatch, PeerHello, member_incarnation, member_name, name_in_use,
 };
 use crate::config::describe_cluster;
 use crate::limits::SHARDS;
@@ -153,6 +153,32 @@ impl Driver {
     // Rule remove-confirmed-failures (D5).
     pub(crate) fn probe(&self, reported_suspects: &BTreeSet<Incarnation>) {
         self.with_cluster(|cluster, now| cluster.liveness.ask(reported_suspects, now));
+    }
+
+    /// Why this process must not be ready: it would serve beside a cluster that refuses it.
+    // Rule no-blind-founding (G11).
+    pub(crate) fn exclusion(&self) -> Option<String> {
+        let peers = self.endpoint.status();
+        if let Some(reason) = name_in_use(&peers) {
+            return Some(reason);
+        }
+        // With seeds, the membership machine founds no cluster in this case.
+        if !self.peers.is_fixed() {
+            return None;
+        }
+        let refusing = peers.iter().find(|peer| peer.was_refused)?;
+        let has_met_member =
+            peers.iter().any(|peer| self.peers.incarnation_of(&peer.name).is_some());
+        let (sessions, _) = self.count_entries();
+        if has_met_member || sessions > 0 {
+            return None;
+        }
+        Some(format!(
+            "no member has accepted this node, and {} runs with other settings: give all nodes the \
+             same cluster.members, [replication], and secret or authority. To change these, stop \
+             all old nodes",
+            refusing.name
+        ))
     }
 
     /// The other members that do not answer.

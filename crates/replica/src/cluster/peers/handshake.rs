@@ -211,6 +211,7 @@ mod tests {
             up: !name_in_use,
             last_error: name_in_use.then(|| format!("{name}: another process runs as n1")),
             name_in_use,
+            was_refused: name_in_use,
             rtt: None,
         };
         let warning = |refusing: usize, of: usize| {
