@@ -79,6 +79,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "holder-gone", run: members::holder_never_returns },
     Scenario { name: "new-secret", run: risks::new_secret },
     Scenario { name: "fixed-stranger", run: risks::fixed_stranger },
+    Scenario { name: "walled-surge", run: risks::walled_surge },
     Scenario { name: "dns-outage", run: risks::dns_outage },
     Scenario { name: "long-split", run: risks::long_split },
     Scenario { name: "canary-limit", run: risks::canary_limit },

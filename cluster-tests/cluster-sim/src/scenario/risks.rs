@@ -58,6 +58,19 @@ pub(super) fn fixed_stranger(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
+/// Two new nodes reach each other, but a firewall hides the three old ones.
+// Tests rule no-blind-founding (G11).
+pub(super) fn walled_surge(cluster: &Cluster) -> Result<()> {
+    cluster.set("cluster.expect", 2);
+    cluster.form(3)?;
+    cluster.network.cut(crate::network::both_ways(&[0, 1, 2], &[3, 4]));
+    cluster.start(3)?;
+    cluster.start(4)?;
+    expect_stall(cluster, 3, "open UDP port")?;
+    cluster.partition(&[]);
+    cluster.await_health(HEALS_WITHIN)
+}
+
 /// The name server fails at the first start, and again during a rollout.
 // Tests rule no-blind-founding (G11).
 pub(super) fn dns_outage(cluster: &Cluster) -> Result<()> {
@@ -112,6 +125,14 @@ pub(super) fn canary_limit(cluster: &Cluster) -> Result<()> {
     cluster.partition(&[2]);
     sleep(2 * RETURN_WITHIN);
     cluster.partition(&[]);
+    cluster.await_health(HEALS_WITHIN)?;
+
+    // The canary is the only member for a moment.
+    cluster.end(&[0, 1], End::Sigterm)?;
+    sleep(15 * SECOND);
+    cluster.set("session.max_per_user", 2);
+    cluster.form(2)?;
+    cluster.set("session.max_per_user", 1);
     for old in 0..2 {
         cluster.await_health(HEALS_WITHIN)?;
         expect_signed_in(cluster, &mut devices, 40)?;

@@ -1,6 +1,7 @@
 //! `drain`: stops a node unless that loses sessions, or only says whether a stop is safe.
 
 use std::process::ExitCode;
+use std::time::{Duration, Instant};
 
 use replica::RiskKind;
 use replica::operate::{Request, read_answer};
@@ -11,6 +12,9 @@ use super::{POLL_INTERVAL, ask, connect, run, text};
 use crate::cli::DrainArgs;
 use crate::{Result, print_line};
 
+/// How long a drain waits for an earlier change of the members: the default `node.drain_timeout`.
+const TRANSITION_WAIT: Duration = Duration::from_secs(60);
+
 /// `drain`
 pub(crate) fn drain(args: &DrainArgs) -> Result<ExitCode> {
     run(connect(&args.operate, &args.operate.node), async |operator| {
@@ -19,6 +23,7 @@ pub(crate) fn drain(args: &DrainArgs) -> Result<ExitCode> {
         if args.check {
             return check(&status, args.operate.json);
         }
+        let status = if args.accept_loss { status } else { await_shares(operator, status).await? };
         let plan = match loss(&status) {
             Some(loss) if !args.accept_loss => {
                 return Err(
@@ -60,6 +65,27 @@ fn check(status: &Value, is_json: bool) -> Result<ExitCode> {
         }
     }
     Ok(if risks.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// In `primary-backup`, a node knows whether the others have room only while no sessions move.
+async fn await_shares(operator: &Operator, mut status: Value) -> Result<Value> {
+    let began = Instant::now();
+    while status["is_in_transition"] == true
+        && !status["backups"].is_null()
+        && status["state"] != "draining"
+    {
+        if began.elapsed() > TRANSITION_WAIT {
+            return Err(format!(
+                "{} keeps running, because sessions are still moving and the others may lack room: \
+                 try again later, or add --accept-loss",
+                operator.node()
+            )
+            .into());
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+        status = ask(operator, &Request::Status).await?;
+    }
+    Ok(status)
 }
 
 /// Asks for the status until the node closes its connections.

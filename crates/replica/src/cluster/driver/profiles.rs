@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use protocol::wire::{Frame, PROFILE_VERSION};
 use protocol::{AppliedLimit, MemberName, MemoryUse, NodeProfile, Options};
@@ -10,6 +10,7 @@ use transport::NodeName;
 
 use super::Driver;
 use crate::cluster::peers::{ClusterState, member_name};
+use crate::limits::ROLLOUT_GRACE;
 
 /// The time between two calls of [`Driver::publish_profile`].
 pub(crate) const PROFILE_INTERVAL: Duration = Duration::from_secs(1);
@@ -28,6 +29,8 @@ pub(super) struct Profiles {
     informed: BTreeSet<MemberName>,
     /// True while removed members may run elsewhere, with other settings.
     lacks_members: bool,
+    /// When the link with a peer that had sent a profile last ended.
+    last_departure: Option<Instant>,
 }
 
 impl Profiles {
@@ -40,7 +43,13 @@ impl Profiles {
             configured_limit: options.user_limit,
             applied_limit: AppliedLimit { limit: options.user_limit, is_agreed: false },
         };
-        Self { own, peers: BTreeMap::new(), informed: BTreeSet::new(), lacks_members: false }
+        Self {
+            own,
+            peers: BTreeMap::new(),
+            informed: BTreeSet::new(),
+            lacks_members: false,
+            last_departure: None,
+        }
     }
 
     pub(super) const fn applied_limit(&self) -> AppliedLimit {
@@ -48,8 +57,15 @@ impl Profiles {
     }
 
     pub(super) fn forget(&mut self, peer: &MemberName) {
-        self.peers.remove(peer);
+        if self.peers.remove(peer).is_some() {
+            self.last_departure = Some(Instant::now());
+        }
         self.informed.remove(peer);
+    }
+
+    /// True while the only other node may be restarting, with the settings that it had.
+    fn is_briefly_alone(&self) -> bool {
+        self.peers.is_empty() && self.last_departure.is_some_and(|at| at.elapsed() < ROLLOUT_GRACE)
     }
 }
 
@@ -125,6 +141,7 @@ impl Driver {
             let mut nodes = members.chain(cluster.connections.keys());
             let has_heard_all = is_settled
                 && !profiles.lacks_members
+                && !profiles.is_briefly_alone()
                 && nodes.all(|name| *name == own_name || profiles.peers.contains_key(name));
             let peers: Vec<&NodeProfile> = profiles.peers.values().map(Arc::as_ref).collect();
             let applied = profiles.own.next_limit(&peers, has_heard_all);

@@ -51,7 +51,7 @@ impl MissingNodes {
     pub(super) fn overdue(&self, seeds: &Seeds, now: Duration) -> Vec<String> {
         let mut nodes = Vec::new();
         for FailedMember { name, address, since, .. } in &self.failed {
-            let is_silent = address.parse().is_ok_and(|address| seeds.is_silent(&address));
+            let is_silent = seeds.has_answer(address, &Answer::Silent);
             if is_silent || now >= *since + ROLLOUT_GRACE {
                 nodes.push(format!("{} at {}", name.0.escape_debug(), address.escape_debug()));
             }
@@ -120,11 +120,14 @@ impl MissingNodes {
             }
         }
         self.unanswered = unanswered;
-        // The seeds say whether a node is still expected. If they never listed it, the size does.
+        // The seeds say whether a node is still expected. If they never listed it, it is expected
+        // until it is replaced or its port is closed.
         self.failed.retain(|failed| {
             let is_absent = view.absent.iter().any(|absent| absent.name == failed.name);
+            let is_retired =
+                failed.was_listed || seeds.has_answer(&failed.address, &Answer::Closed);
             self.seen_at.values().any(|name| *name == failed.name)
-                || self.size_before_failure.is_some() && (is_absent || !failed.was_listed)
+                || self.size_before_failure.is_some() && (is_absent || !is_retired)
         });
     }
 }
@@ -206,6 +209,13 @@ mod tests {
         let mut missing = MissingNodes::default();
         assert_eq!(overdue(&mut missing, Some(Answer::Silent), START), "");
         assert_eq!(overdue(&mut missing, Some(Answer::Silent), LATER), "192.0.2.2:7");
+    }
+
+    #[test]
+    fn a_member_that_no_seed_has_listed_is_forgotten_once_its_port_is_closed() {
+        let mut missing = MissingNodes::default();
+        missing.handle_view(&"n1".into(), &view(1, &[1, 2]), &view(2, &[1]), START);
+        assert_eq!(overdue(&mut missing, Some(Answer::Closed), LATER), "");
     }
 
     #[test]

@@ -37,7 +37,7 @@ pub(super) enum FoundingObstacle {
     /// This node answers at a seed, but there is no link with it.
     NoLink(MemberName),
     Unresolved,
-    /// The DNS name that lists this node lists others too, and none of them answers.
+    /// The DNS name that lists this node lists others too, and most of them are silent.
     Silent,
 }
 
@@ -60,7 +60,7 @@ impl fmt::Display for FoundingObstacle {
                  also list nodes that are not ready",
             ),
             Self::Silent => f.write_str(
-                "DNS lists other nodes, and none answers. If they are gone, remove their \
+                "DNS lists nodes that do not answer. If they are gone, remove their \
                  records, or run `replica-node members recover --yes`",
             ),
         }
@@ -171,10 +171,11 @@ impl Seeds {
         self.addresses().keys().any(|address| !self.found.answers.contains_key(address))
     }
 
-    /// True if a question to this address, of a seed or of a lost member, has timed out.
-    pub(super) fn is_silent(&self, target: &Address) -> bool {
-        let mut addresses = self.found.resolved.get(target).into_iter().flatten();
-        addresses.any(|address| self.found.answers.get(address) == Some(&Answer::Silent))
+    /// True if this was the last answer at that address, of a seed or of a lost member.
+    pub(super) fn has_answer(&self, target: &str, answer: &Answer) -> bool {
+        let Ok(target) = target.parse() else { return false };
+        let mut addresses = self.found.resolved.get::<Address>(&target).into_iter().flatten();
+        addresses.any(|address| self.found.answers.get(address) == Some(answer))
     }
 
     /// Why this node must not found a cluster. `has_sessions` is true if its log has sessions: then
@@ -205,23 +206,26 @@ impl Seeds {
         if addresses.is_empty() && !self.listed.is_empty() || is_alone && self.has_failed_lookup() {
             return Some(FoundingObstacle::Unresolved);
         }
-        if is_alone && !has_sessions && self.listed.iter().any(|it| self.lists_silent_peer(it)) {
+        let silent =
+            self.listed.iter().map(|seed| self.count_silent_peers(seed)).max().unwrap_or(0);
+        let is_outnumbered = if is_alone { silent > 0 } else { silent > 1 + reached.len() };
+        if is_outnumbered && !has_sessions {
             return Some(FoundingObstacle::Silent);
         }
         None
     }
 
-    /// True if one name has the address of this node, and a silent one of the same family. Such a
-    /// name follows the nodes that run, while a list of seeds may name machines that are off.
-    fn lists_silent_peer(&self, seed: &Address) -> bool {
-        let Some(addresses) = self.found.resolved.get(seed) else { return false };
+    /// If this name has the address of this node: the addresses of that family that have not
+    /// answered. Such a name follows the nodes that run, while a list may name machines that are off.
+    fn count_silent_peers(&self, seed: &Address) -> usize {
+        let Some(addresses) = self.found.resolved.get(seed) else { return 0 };
         let answers = &self.found.answers;
         let own = Answer::Node(self.own.clone());
         let Some(own) = addresses.iter().find(|it| answers.get(it) == Some(&own)) else {
-            return false;
+            return 0;
         };
-        let mut family = addresses.iter().filter(|it| it.is_ipv4() == own.is_ipv4());
-        family.any(|address| answers.get(address) == Some(&Answer::Silent))
+        let family = addresses.iter().filter(|it| it.is_ipv4() == own.is_ipv4());
+        family.filter(|address| matches!(answers.get(address), None | Some(Answer::Silent))).count()
     }
 
     /// What the seeds have answered, if this node has the status of the nodes in `reached`.
