@@ -33,7 +33,7 @@ pub(crate) enum Command {
     Secret,
     /// Run one node
     Run(RunArgs),
-    /// Check a configuration and all files it names
+    /// Check a configuration and all files it names, and print the effective settings
     Check(ConfigArgs),
     /// Check whether a running node can serve every session; status 0 if it can
     Health(HealthArgs),

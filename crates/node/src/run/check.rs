@@ -3,6 +3,7 @@
 use std::io::ErrorKind;
 use std::net::TcpListener;
 
+use replica::Config;
 use replica::config::ClusterSection;
 
 use super::app::App;
@@ -30,9 +31,12 @@ pub(crate) fn check(args: &ConfigArgs) -> Result<String> {
     let resp_in_use = resp::check(source, &config)?;
     let resp = config.resp().listen.as_ref().map(|address| format!(", {address} (Redis)"));
     let ports = format!("{} (HTTP){}", app.http, resp.unwrap_or_default());
+    let settings = settings_table(&config, &app);
     if is_alone {
         warn_in_use([tcp, resp_in_use]);
-        return Ok(format!("{source} is valid: a node without a cluster\n  listens  {ports}"));
+        return Ok(format!(
+            "{source} is valid: a node without a cluster\n  listens  {ports}\n\n{settings}"
+        ));
     }
     let identity = config.identity()?;
     config.token_keys()?;
@@ -55,13 +59,28 @@ pub(crate) fn check(args: &ConfigArgs) -> Result<String> {
     };
     Ok(format!(
         "{source} is valid: {node} of the cluster {}\n  uses     {}\n  mode     {}\n  {}\n  \
-         listens  {} (QUIC, UDP), {ports}",
+         listens  {} (QUIC, UDP), {ports}\n\n{settings}",
         config.cluster().name,
         if config.has_secret() { "the cluster's secret" } else { "certificate files" },
         config.replication().describe_mode(),
         others(config.cluster()),
         config.node().listen,
     ))
+}
+
+/// One line for each key, with its value and its source.
+fn settings_table(config: &Config, app: &App) -> String {
+    let mut settings = vec![
+        config.effective_setting("app.contract", app.contract.to_string()),
+        config.effective_setting("app.http", format!("\"{}\"", app.http)),
+    ];
+    settings.extend(config.effective_settings());
+    let mut lines = Vec::new();
+    for setting in settings {
+        let assignment = format!("{} = {}", setting.key, setting.value);
+        lines.push(format!("{assignment:<48} # {}", setting.source));
+    }
+    lines.join("\n")
 }
 
 fn warn_in_use(ports: impl IntoIterator<Item = Option<String>>) {

@@ -97,7 +97,13 @@ fn check_needs_no_file_and_prints_the_mode() {
     let mut check = program(["check"]);
     check.env("REPLICA__CLUSTER__SECRET", new_secret()).env("REPLICA__CLUSTER__SEEDS", "app");
     let printed = process::run(check.env("REPLICA__REPLICATION__MODE", "primary-backup")).unwrap();
-    for part in ["the environment is valid", "app:7001", "\"primary-backup\""] {
+    for part in [
+        "the environment is valid",
+        "app:7001",
+        "\"primary-backup\"",
+        "cluster.secret = (hidden)",
+        "# environment variable REPLICA__REPLICATION__MODE",
+    ] {
         assert!(printed.contains(part), "{part} in {printed}");
     }
 }

@@ -14,7 +14,7 @@ const SCOPE_BYTES_MAX: usize = 255;
 
 /// Browsers accept a cookie with this prefix only over TLS, from its own host and for all paths. So
 /// no other host of the same domain can plant one.
-const HOST_PREFIX: &str = "__Host-";
+pub(super) const HOST_PREFIX: &str = "__Host-";
 
 /// Default suffix for the name of the token cookie.
 const TOKEN_SUFFIX: &str = "-token";

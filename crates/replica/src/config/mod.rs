@@ -21,6 +21,7 @@ mod cluster;
 mod cookie;
 mod credentials;
 mod data_dir_error;
+mod effective;
 mod error;
 mod host;
 mod keys;
@@ -60,6 +61,8 @@ pub use ::session::{SessionLimits, TokenKeys};
 #[doc(hidden)]
 pub use credentials::operator_from_env;
 pub use data_dir_error::{Corruption, OpenStoreError};
+#[doc(hidden)]
+pub use effective::EffectiveSetting;
 pub use memory::Memory;
 pub use persistence::{PersistenceSection, WithoutAllLogs};
 #[doc(hidden)]

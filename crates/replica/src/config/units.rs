@@ -24,7 +24,7 @@ const UNITS: [(&str, u64); 4] = [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 <
 /// The first letters of the units, in lower case.
 const UNIT_LETTERS: [(&str, u64); 3] = [("g", 1 << 30), ("m", 1 << 20), ("k", 1 << 10)];
 
-/// A number of bytes, written as a whole number or with a unit: `4096`, `"64KiB"`, `"512MiB"`.
+/// A number of bytes, written as a whole number or with a unit: `4096`, `"64KiB"`, `"1.5GiB"`.
 /// `Mi`, `MB` and `m` all mean `MiB`, as they do for the memory of Docker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ByteSize(pub(super) u64);
@@ -41,13 +41,26 @@ impl FromStr for ByteSize {
             .find_map(|(letter, bytes)| Some((with_letter.strip_suffix(letter)?, *bytes)))
             .unwrap_or((text, 1));
         let number = number.trim_end();
-        // `u64::from_str` would accept a sign.
-        if !number.bytes().all(|byte| byte.is_ascii_digit()) {
-            return Err(());
-        }
-        let number: u64 = number.parse().map_err(|_| ())?;
-        number.checked_mul(unit).map(Self).ok_or(())
+        let (whole, fraction) = match number.split_once('.') {
+            // "1.024MiB" may be meant as 1,024 MiB.
+            Some((whole, fraction)) if fraction.len() == 3 && whole != "0" => return Err(()),
+            Some(parts) if unit > 1 => parts,
+            Some(_) | None => (number, "0"),
+        };
+        let scale =
+            u32::try_from(fraction.len()).ok().and_then(|places| 10_u64.checked_pow(places));
+        let of_whole = parse_digits(whole)?.checked_mul(unit).ok_or(())?;
+        let of_fraction = parse_digits(fraction)?.checked_mul(unit).ok_or(())? / scale.ok_or(())?;
+        of_whole.checked_add(of_fraction).map(Self).ok_or(())
     }
+}
+
+fn parse_digits(text: &str) -> Result<u64, ()> {
+    // `u64::from_str` would accept a sign.
+    if !text.bytes().all(|byte| byte.is_ascii_digit()) {
+        return Err(());
+    }
+    text.parse().map_err(|_| ())
 }
 
 impl fmt::Display for ByteSize {
@@ -268,7 +281,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_are_whole_numbers_with_binary_units() {
+    fn sizes_are_numbers_with_binary_units() {
         for (text, bytes) in [
             ("0", 0),
             ("12", 12),
@@ -276,10 +289,16 @@ mod tests {
             ("64KiB", 65_536),
             ("2 MiB", 2 << 20),
             ("1GiB", 1 << 30),
+            ("1.5Gi", 3 << 29),
+            ("0.125 g", 1 << 27),
+            ("1.1k", 1_126),
         ] {
             assert_eq!(text.parse(), Ok(ByteSize(bytes)), "{text}");
         }
-        for wrong in ["", "KiB", "1.5MiB", "-1", "+1", "1iB", "1MM", "99999999999GiB", "0x10"] {
+        for wrong in ["", "KiB", "-1", "+1", "1iB", "1MM", "99999999999GiB", "0x10"] {
+            assert!(wrong.parse::<ByteSize>().is_err(), "{wrong:?}");
+        }
+        for wrong in ["1.5", "1.5B", "1,5Gi", "1.024Mi", "1.Gi", ".Gi", "1.+5Gi", "1.5.55Gi"] {
             assert!(wrong.parse::<ByteSize>().is_err(), "{wrong:?}");
         }
         let shown = [0, 1_000, 1_024, 3 << 20, 5 << 30].map(|bytes| ByteSize(bytes).to_string());

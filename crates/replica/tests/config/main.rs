@@ -3,6 +3,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod effective;
 mod mistakes;
 mod secret;
 mod shipped_files;

@@ -82,8 +82,8 @@ const TABLE: &[(&str, &str)] = &[
         "limits.memory = \"50%\" must be \"auto\" or a number of bytes such as \"512MiB\"",
     ),
     (
-        "[limits]\nframe_bytes_max = \"1.5MiB\"\n",
-        "limits.frame_bytes_max = \"1.5MiB\" must be a number of bytes such as 4096, \
+        "[limits]\nframe_bytes_max = \"1,5MiB\"\n",
+        "limits.frame_bytes_max = \"1,5MiB\" must be a number of bytes such as 4096, \
          \"64KiB\", \"32MiB\" or \"1GiB\"",
     ),
     // Addresses and names.

@@ -8,7 +8,7 @@ use replica::config::Config;
 
 use super::{read, with_cluster, with_variables};
 
-fn shipped(name: &str) -> String {
+pub(super) fn shipped(name: &str) -> String {
     let configs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../configs");
     fs::read_to_string(configs.join(name)).unwrap()
 }
