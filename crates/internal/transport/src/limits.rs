@@ -200,7 +200,8 @@ pub struct Limits {
     /// the limit, the stream is not read. A single larger frame is accepted.
     pub lane_inbox_bytes_max: usize,
     /// Concurrent incoming handshakes. More are refused, except a few from the addresses of
-    /// members. One address may use half of them.
+    /// members. One address may use half of them. Each member greets a new node with up to three,
+    /// and the default has room for 64 members on one host.
     pub handshakes_max: usize,
     /// Number of concurrent handshakes at which address validation (QUIC Retry) starts.
     pub handshakes_before_retry: usize,
@@ -236,7 +237,7 @@ impl Default for Limits {
             frame_bytes_max: 4 * 1024 * 1024,
             lane_queue_bytes_max: 6 * 1024 * 1024,
             lane_inbox_bytes_max: 1024 * 1024,
-            handshakes_max: 64,
+            handshakes_max: 384,
             handshakes_before_retry: 16,
             connections_max: 2048,
             idle_timeout: Duration::from_secs(30),

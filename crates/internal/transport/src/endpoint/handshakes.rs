@@ -118,6 +118,12 @@ mod tests {
         assert!(handshakes.0.lock().is_empty(), "every slot is released");
     }
 
+    /// Each asks for the name of the new node, and opens the two connections of a link.
+    #[test]
+    fn fifty_members_on_one_host_can_greet_a_new_node_at_once() {
+        assert!(take(&Handshakes::default(), address(1), false).len() >= 50 * 3);
+    }
+
     #[test]
     fn unvalidated_addresses_cannot_use_the_reserve_of_members() {
         let (handshakes, limits) = (Handshakes::default(), Limits::default());
