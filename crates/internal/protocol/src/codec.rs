@@ -7,6 +7,8 @@ use bincode::error::EncodeError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::limits::LONG_MESSAGE_BYTES_MAX;
+
 /// The bytes are not exactly one value, or exceed the limit. Their sender has another version, or
 /// they were damaged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,6 +56,18 @@ pub fn encode(value: &impl Serialize, bytes: &mut Vec<u8>) {
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Undecodable> {
     let (value, rest) = decode_first(bytes)?;
     if rest.is_empty() { Ok(value) } else { Err(Undecodable) }
+}
+
+/// Decodes all of `bytes` as one value that may be longer than a frame.
+///
+/// # Errors
+/// [`Undecodable`] if they are not exactly one value, or longer than [`LONG_MESSAGE_BYTES_MAX`].
+pub fn decode_long<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Undecodable> {
+    let config = bincode::config::standard().with_limit::<LONG_MESSAGE_BYTES_MAX>();
+    match bincode::serde::decode_from_slice(bytes, config) {
+        Ok((value, read)) if read == bytes.len() => Ok(value),
+        Ok(_) | Err(_) => Err(Undecodable),
+    }
 }
 
 /// Decodes the value at the start of `bytes`, and returns the bytes after it.

@@ -6,6 +6,14 @@ use session::{RECORD_BYTES_MAX, SESSION_BYTES_MAX, SKEW_MS_MAX};
 /// before anything is allocated.
 pub const FRAME_BYTES_MAX: usize = 4 * 1024 * 1024;
 
+/// A longer message between shards travels in parts of this many bytes (rule W4). Every node accepts
+/// such a frame, whatever its `limits.frame_bytes_max`.
+pub const PART_BYTES_MAX: usize = 384 * 1024;
+
+/// Size of a message in parts, and of a session in a log, in bytes. Concurrent writes to one session
+/// add up beyond its limit; this is enough for the largest write on each of a hundred nodes.
+pub const LONG_MESSAGE_BYTES_MAX: usize = 256 * 1024 * 1024;
+
 /// Bytes of deltas in one batch, unless a single delta is larger. Large enough to amortise the cost
 /// of a frame, small enough to delay an urgent delta by less than a millisecond.
 pub const BATCH_BYTES_MAX: usize = 64 * 1024;
@@ -324,6 +332,10 @@ pub const READ_RETRY_MS: u64 = 10_000;
 
 const _: () = assert!(FRAME_BYTES_MAX >= 16 * SESSION_BYTES_MAX);
 const _: () = assert!(FRAME_BYTES_MAX > RECORD_BYTES_MAX + 16 * BATCH_BYTES_MAX);
+const _: () = assert!(LONG_MESSAGE_BYTES_MAX > 100 * RECORD_BYTES_MAX);
+// The decoder counts up to eight bytes for a number of one byte.
+const _: () =
+    assert!(8 * PART_BYTES_MAX < FRAME_BYTES_MAX && PART_BYTES_MAX > 2 * COMPACT_BYTES_MAX);
 const _: () = assert!(BATCH_BYTES_MAX * 2 < FRAME_BYTES_MAX);
 const _: () = assert!(BATCHES_IN_FLIGHT_MAX < BATCHES_REMEMBERED_MAX);
 const _: () = assert!(RETRANSMIT_MS_MIN > TICK_MS && RETRANSMIT_MS_MAX >= RETRANSMIT_MS_MIN);

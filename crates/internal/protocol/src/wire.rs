@@ -1,6 +1,8 @@
 //! Encoding of frames: a version, a kind, and the content. Golden bytes are in
 //! `tests/wire_golden.rs`.
 
+pub mod parts;
+
 use serde::{Deserialize, Serialize};
 use session::{Delta, EncodedValue, Incarnation, compact};
 
@@ -28,6 +30,8 @@ const HELLO: u8 = 3;
 const MEMBERSHIP_MESSAGE: u8 = 4;
 const PUBLICATION: u8 = 5;
 const PROFILE: u8 = 6;
+const PART: u8 = 7;
+const LAST_PART: u8 = 8;
 
 /// Introduction that two processes exchange when they connect.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -19,3 +19,6 @@ pub(crate) const MERGE_VERSION: u8 = 5;
 
 /// The first wire version in which backups acknowledge to the node that forwarded a commit.
 pub(crate) const DIRECT_ACK_VERSION: u8 = 6;
+
+/// The first wire version in which a long message travels in parts.
+pub const PARTS_VERSION: u8 = 7;

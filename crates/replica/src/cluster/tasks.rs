@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use protocol::limits::TICK_MS;
+use protocol::wire::parts::{Assembler, is_part};
 use session::TokenKeys;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval};
-use transport::{Event, Events};
+use transport::{Event, Events, Lane, NodeName};
 
 use crate::cluster::driver::{Driver, PAUSE_MIN, PROFILE_INTERVAL};
 use crate::cluster::peers::Mismatch;
@@ -44,6 +45,7 @@ async fn read(driver: Arc<Driver>, mut events: Events, fatal: Fatal) {
     let mut connected = BTreeSet::new();
     // Why each peer was last refused. Repeated refusals are logged once.
     let mut refused = BTreeMap::new();
+    let mut long_messages: BTreeMap<(NodeName, Lane), Assembler> = BTreeMap::new();
     while let Some(event) = events.next().await {
         match event {
             Event::Up { peer, hello } => match driver.peers.accept(&peer, &hello) {
@@ -66,10 +68,16 @@ async fn read(driver: Arc<Driver>, mut events: Events, fatal: Fatal) {
             },
             Event::Down { peer, reason } if connected.remove(&peer) => {
                 tracing::info!("link with {peer} ended: {reason}");
+                long_messages.retain(|(sender, _), _| *sender != peer);
                 driver.handle_down(&peer);
             }
             Event::Frame { peer, lane, frame } if connected.contains(&peer) => {
-                driver.handle_frame(&peer, lane, &frame);
+                if is_part(&frame) && lane != Lane::Control {
+                    let earlier = long_messages.entry((peer.clone(), lane)).or_default();
+                    driver.handle_part(&peer, lane, earlier, &frame);
+                } else {
+                    driver.handle_frame(&peer, lane, &frame);
+                }
             }
             Event::Down { .. } | Event::Frame { .. } => {}
         }

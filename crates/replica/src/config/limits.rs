@@ -33,6 +33,7 @@ const HANDSHAKES: RangeInclusive<usize> = 1..=65_536;
 const REPAIR_RATE: RangeInclusive<u64> = 64 << 10..=16 << 30;
 
 const _: () = assert!(*FRAME_BYTES.start() >= 2 * session::SESSION_BYTES_MAX as u64);
+const _: () = assert!(*FRAME_BYTES.start() > protocol::limits::PART_BYTES_MAX as u64 + 2);
 const _: () = assert!(*CONNECTIONS.start() >= 4 * (super::cluster::MEMBERS_MAX - 1));
 
 pub(super) fn read(checker: &mut Checker<'_>) -> LimitsSection {

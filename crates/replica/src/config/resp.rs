@@ -28,8 +28,7 @@ const WAIT_MAX_DEFAULT: Duration = Duration::from_secs(4);
 /// A key travels in one frame, with room to spare.
 const KEY_BYTES: RangeInclusive<u64> = 16 << 10..=2 << 20;
 
-/// 1 MiB of data, and the names of its fields. Three nodes that each write as much to one hash at
-/// the same time do not exceed a frame.
+/// 1 MiB of data, and the names of its fields.
 const KEY_BYTES_DEFAULT: usize = 1_280 << 10;
 
 const _: () = assert!(*KEY_BYTES.end() < session::RECORD_BYTES_MAX as u64);

@@ -158,7 +158,7 @@ fn for_each_record(mut states: &[u8], mut take: impl FnMut(LogRecord) -> Option<
     while !states.is_empty() {
         let (length, rest) = states.split_first_chunk()?;
         let (record, rest) = rest.split_at_checked(u32::from_be_bytes(*length) as usize)?;
-        match codec::decode(record) {
+        match codec::decode_long(record) {
             Ok(record) => take(record)?,
             // Only concurrent writes add up to this size. It must not cost all other sessions.
             Err(_) if record.len() > RECORD_BYTES_MAX => tracing::warn!(
@@ -194,9 +194,16 @@ mod tests {
     }
 
     #[test]
-    fn a_session_that_has_outgrown_a_frame_costs_no_other_session() {
-        let records = [1, FRAME_BYTES_MAX, 2].map(session_of).map(LogRecord::Stored);
-        let read = read_sessions(&of_states(0, &records));
-        assert_eq!(read, Some((0, vec![session_of(1), session_of(2)])));
+    fn a_session_that_has_outgrown_a_frame_is_loaded() {
+        let sessions = [1, FRAME_BYTES_MAX, 2].map(session_of);
+        let read = read_sessions(&of_states(0, &sessions.clone().map(LogRecord::Stored)));
+        assert_eq!(read, Some((0, sessions.to_vec())));
+    }
+
+    #[test]
+    fn a_long_session_that_cannot_be_decoded_costs_no_other_session() {
+        let mut states = of_states(0, &[FRAME_BYTES_MAX, 2].map(session_of).map(LogRecord::Stored));
+        states[2 + size_of::<u32>()] = u8::MAX;
+        assert_eq!(read_sessions(&states), Some((0, vec![session_of(2)])));
     }
 }

@@ -17,6 +17,7 @@ mod hostile_views;
 mod keys;
 mod late;
 mod logs;
+mod long_messages;
 mod losses;
 mod memory_pressure;
 mod opening;

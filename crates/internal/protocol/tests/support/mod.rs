@@ -13,6 +13,7 @@ mod requests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::limits::{HEARTBEAT_MS, TICK_MS};
+use protocol::wire::parts::{self, Assembler};
 use protocol::wire::{Frame, WIRE_VERSION};
 use protocol::{
     CommitOutcome, Copies, Envelope, Event, Heartbeat, Liveness, LivenessEvent, MemberName,
@@ -362,6 +363,14 @@ impl Net {
         };
         match packet.sent {
             Payload::Heartbeat(beat) => target.liveness.handle_heartbeat(&name, beat, now),
+            Payload::Frame(bytes) if parts::needs_parts(&bytes) => {
+                let mut assembler = Assembler::default();
+                for part in parts::split(&bytes) {
+                    if let Some(envelope) = assembler.handle_part(&part).expect("a valid part") {
+                        node.handle_message(packet.incarnation, envelope, now);
+                    }
+                }
+            }
             Payload::Frame(bytes) => match Frame::decode(&bytes) {
                 Ok(Frame::Envelope(envelope)) => {
                     node.handle_message(packet.incarnation, envelope, now);

@@ -229,7 +229,7 @@ impl Endpoint {
         lane: Lane,
         frame: &[u8],
     ) -> Result<(), SendError> {
-        if frame.len() > self.shared.limits.frame_bytes_max || frame::header(frame).is_none() {
+        if self.is_too_large(frame) {
             return Err(SendError::TooLarge);
         }
         let link = self.shared.peers.link(peer).ok_or(SendError::NotConnected)?;
@@ -238,6 +238,32 @@ impl Endpoint {
             count(&self.shared.meters.lanes[lane.index()].full);
         }
         sent
+    }
+
+    /// Adds all of these frames to the send queue of a lane, or none. No other frame comes between
+    /// them.
+    ///
+    /// # Errors
+    /// As for [`try_send`](Self::try_send).
+    pub fn try_send_all(
+        &self,
+        peer: &NodeName,
+        lane: Lane,
+        frames: &[Vec<u8>],
+    ) -> Result<(), SendError> {
+        if frames.iter().any(|frame| self.is_too_large(frame)) {
+            return Err(SendError::TooLarge);
+        }
+        let link = self.shared.peers.link(peer).ok_or(SendError::NotConnected)?;
+        let sent = link.send_all(lane, frames);
+        if sent == Err(SendError::Full) {
+            count(&self.shared.meters.lanes[lane.index()].full);
+        }
+        sent
+    }
+
+    fn is_too_large(&self, frame: &[u8]) -> bool {
+        frame.len() > self.shared.limits.frame_bytes_max || frame::header(frame).is_none()
     }
 
     /// Replaces the list of peers. Connects to new peers and disconnects removed ones. A changed

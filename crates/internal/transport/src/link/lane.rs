@@ -82,6 +82,24 @@ struct QueuedFrames {
     closed: bool,
 }
 
+impl QueuedFrames {
+    /// Returns true if the frame begins a batch.
+    #[inline]
+    fn append(&mut self, frame: &[u8]) -> bool {
+        self.bytes += frame.len() + FRAME_OVERHEAD_BYTES;
+        if let Some(last) = self.batches.back_mut()
+            && !last.is_full()
+        {
+            last.push(frame, &mut self.encoder);
+            return false;
+        }
+        let mut batch = Batch { encoded: mem::take(&mut self.spare), frames: 0, frame_bytes: 0 };
+        batch.push(frame, &mut self.encoder);
+        self.batches.push_back(batch);
+        true
+    }
+}
+
 /// Frames that are written together.
 #[derive(Debug)]
 struct Batch {
@@ -130,18 +148,29 @@ impl LaneQueue {
         if waiting.bytes > 0 && bytes > self.bytes_max {
             return Err(SendError::Full);
         }
-        waiting.bytes = bytes;
-        let QueuedFrames { batches, encoder, spare, .. } = &mut *waiting;
-        match batches.back_mut() {
-            Some(last) if !last.is_full() => last.push(frame, encoder),
-            Some(_) | None => {
-                let mut batch = Batch { encoded: mem::take(spare), frames: 0, frame_bytes: 0 };
-                batch.push(frame, encoder);
-                batches.push_back(batch);
-                drop(waiting);
-                self.changed.notify_one();
-            }
+        let is_new_batch = waiting.append(frame);
+        drop(waiting);
+        if is_new_batch {
+            self.changed.notify_one();
         }
+        Ok(())
+    }
+
+    /// Appends all of these frames or none. A queue with any room accepts them, because together
+    /// they may exceed its limit, and a busy queue is never empty.
+    pub(crate) fn push_all(&self, frames: &[Vec<u8>]) -> Result<(), SendError> {
+        let mut waiting = self.waiting.lock();
+        if waiting.closed {
+            return Err(SendError::NotConnected);
+        }
+        if waiting.bytes >= self.bytes_max {
+            return Err(SendError::Full);
+        }
+        for frame in frames {
+            waiting.append(frame);
+        }
+        drop(waiting);
+        self.changed.notify_one();
         Ok(())
     }
 
@@ -357,6 +386,16 @@ mod tests {
         assert_eq!(queue.push(&[]), Err(SendError::NotConnected));
         assert_eq!(queue.discard(), accepted);
         assert_eq!(queue.waiting.lock().bytes, 0);
+    }
+
+    #[test]
+    fn a_queue_takes_all_frames_of_a_group_or_none() {
+        let queue = plain_queue(1000);
+        let group = vec![vec![0; 600]; 3];
+        queue.push(&[0; 600]).unwrap();
+        assert_eq!(queue.push_all(&group), Ok(()));
+        assert_eq!(queue.push_all(&group), Err(SendError::Full));
+        assert_eq!(queue.discard(), 4);
     }
 
     /// The turns for which the first frame waits, if other tasks add one frame in each turn until

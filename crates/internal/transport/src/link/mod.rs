@@ -87,6 +87,10 @@ impl Link {
         self.queues[lane.index()].push(frame)
     }
 
+    pub(crate) fn send_all(&self, lane: Lane, frames: &[Vec<u8>]) -> Result<(), SendError> {
+        self.queues[lane.index()].push_all(frames)
+    }
+
     pub(crate) fn rtt(&self) -> Duration {
         self.control.rtt()
     }

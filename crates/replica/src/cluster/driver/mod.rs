@@ -28,7 +28,8 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use protocol::limits::COMPACT_BYTES_MAX;
 use protocol::persistence::Unrestored;
-use protocol::wire::Frame;
+use protocol::wire::parts::{self, Assembler, PARTS_VERSION};
+use protocol::wire::{Frame, WireError};
 use protocol::{
     Commit, CommitOutcome, Doubt, Event, Lane, LivenessEvent, Node, OpenOutcome, Options, StateRef,
     Ticket, Transmit,
@@ -335,7 +336,29 @@ impl Driver {
     /// Dispatches a frame of a peer. `cargo x bench gate` finds this function by its name.
     #[inline(never)]
     pub(crate) fn handle_frame(&self, peer: &NodeName, lane: transport::Lane, bytes: &[u8]) {
-        match (Frame::decode(bytes), lane) {
+        self.handle_decoded(peer, lane, Frame::decode(bytes));
+    }
+
+    /// Takes a part of a long message. `earlier` has the parts before it on that lane.
+    pub(crate) fn handle_part(
+        &self,
+        peer: &NodeName,
+        lane: transport::Lane,
+        earlier: &mut Assembler,
+        part: &[u8],
+    ) {
+        if let Some(decoded) = earlier.handle_part(part).transpose() {
+            self.handle_decoded(peer, lane, decoded.map(Frame::Envelope));
+        }
+    }
+
+    fn handle_decoded(
+        &self,
+        peer: &NodeName,
+        lane: transport::Lane,
+        decoded: Result<Frame, WireError>,
+    ) {
+        match (decoded, lane) {
             (Ok(Frame::Heartbeat(beat)), transport::Lane::Control) => {
                 let name = member_name(peer);
                 self.with_cluster(|cluster, now| {
@@ -534,7 +557,12 @@ impl Driver {
         }
         let (sent, bytes) = BUFFER.with_borrow_mut(|buffer| {
             frame.encode_into(version, buffer);
-            let sent = self.endpoint.try_send_slice(peer, lane, buffer);
+            let sent =
+                if parts::needs_parts(buffer) && self.peers.common_version(peer) >= PARTS_VERSION {
+                    self.endpoint.try_send_all(peer, lane, &parts::split(buffer))
+                } else {
+                    self.endpoint.try_send_slice(peer, lane, buffer)
+                };
             let bytes = buffer.len();
             buffer.clear();
             buffer.shrink_to(COMPACT_BYTES_MAX);
@@ -547,7 +575,8 @@ impl Driver {
             Err(SendError::TooLarge) => {
                 self.meters.sends_too_large.count();
                 tracing::error!(
-                    "a message of {bytes} bytes for {peer} exceeds limits.frame_bytes_max: raise it"
+                    "a message of {bytes} bytes is too long for {peer}: upgrade that node if it has \
+                     an earlier release, or else delete the key that has grown to this size"
                 );
             }
         }
