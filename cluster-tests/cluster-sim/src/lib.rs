@@ -9,6 +9,7 @@
 //! scenario   stories with a known end
 //! storm      the scenario that draws its faults
 //! users      sessions that are checked after the faults
+//! warnings   what the nodes have logged
 //! cluster    starts and ends processes, and waits until they are healthy
 //! process    a replica and its service on one machine
 //! network    datagrams between the machines
@@ -24,6 +25,7 @@ mod run;
 mod scenario;
 mod storm;
 mod users;
+mod warnings;
 
 use anyhow::{Context as _, Result};
 use clap::Parser;

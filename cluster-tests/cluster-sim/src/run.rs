@@ -8,11 +8,14 @@ use protocol::{Rule, Rules};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustix::thread::{CpuSet, sched_getcpu, sched_setaffinity};
 use rustix::time::{ClockId, clock_gettime};
+use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::prelude::*;
 use virtual_os::Machine;
 
 use crate::cluster::{Cluster, Mode};
 use crate::scenario::Scenario;
+use crate::warnings;
 
 /// A loop that never blocks stops the simulated time. The system ends it after this much real work.
 const PROCESSOR_SECONDS_MAX: u64 = 600;
@@ -36,12 +39,12 @@ impl Run {
         virtual_os::take_over(self.seed);
         // Scenarios draw with the functions of `fastrand`, on this thread.
         fastrand::seed(self.seed ^ (self.mode as u64) << 63);
-        tracing_subscriber::fmt()
-            .with_env_filter(trace.unwrap_or("cluster_sim=info"))
+        let printed = tracing_subscriber::fmt::layer()
             .with_timer(time_and_machine as fn(&mut Writer<'_>) -> fmt::Result)
             .with_target(false)
             .with_ansi(false)
-            .init();
+            .with_filter(EnvFilter::new(trace.unwrap_or("cluster_sim=info")));
+        tracing_subscriber::registry().with(printed).with(warnings::layer()).init();
 
         let cluster = Cluster::new(self.mode);
         let result = (self.scenario.run)(&cluster);

@@ -1,6 +1,7 @@
 //! Stories with a known end. Their seeds vary the timing, and which nodes are affected.
 
 mod brief_cuts;
+mod capacity;
 mod clocks;
 mod crashes;
 mod keys;
@@ -64,6 +65,12 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "majority-returns", run: majority::crash_and_return },
     Scenario { name: "majority-changes", run: majority::changing_sides },
     Scenario { name: "eviction", run: memory::idle_sessions_go_first },
+    Scenario { name: "small-node", run: capacity::small_node },
+    Scenario { name: "small-fixed-member", run: capacity::small_fixed_member },
+    Scenario { name: "scale-in-without-room", run: capacity::scale_in_without_room },
+    Scenario { name: "mode-without-room", run: capacity::mode_without_room },
+    Scenario { name: "large-hash", run: capacity::large_hash },
+    Scenario { name: "quiet-rollout", run: capacity::quiet_rollout },
     Scenario { name: "jump-alone", run: clocks::jump_alone },
     Scenario { name: "jump-survivor", run: clocks::jump_on_the_last_survivor },
     Scenario { name: "jump-cut-off", run: clocks::jump_while_cut_off },

@@ -11,6 +11,8 @@ const DAY_MS: u64 = 24 * 60 * MINUTE_MS;
 /// Number of databases, as in Redis.
 pub const DATABASES: u8 = 16;
 
+const _: () = assert!(DATABASES == 16, "`session::reserved::PORT_NAMESPACE` names the next one");
+
 /// Length of a name in bytes. Session stores use about a hundred.
 pub const NAME_BYTES_MAX: usize = 1_024;
 

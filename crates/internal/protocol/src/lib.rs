@@ -34,6 +34,7 @@
 //! [`Liveness`] runs once per process, beside the shards: heartbeats, suspicion, clock offsets.
 
 mod ack;
+mod capacity;
 mod cluster;
 pub mod codec;
 mod commit;
@@ -69,6 +70,7 @@ pub mod wire;
 mod wire_version;
 
 pub use ack::{Ack, AckReport};
+pub use capacity::SurplusGuard;
 pub use counters::Counters;
 pub use doubt::Doubt;
 pub use event::{CommitOutcome, CommitReceipt, Event, OpenOutcome, Ticket, UserSession};

@@ -216,6 +216,21 @@ pub const EVICT_ABOVE_PERCENT: usize = 90;
 /// A sign-in ends the session that it replaces, so 5 % is enough.
 pub const RESERVED_ABOVE_PERCENT: usize = 95;
 
+/// Percentage of the memory limit above which a process that takes sessions over evicts those of
+/// signed-in users too (rule M2). By default its container has 200 %, and the process needs up to
+/// half as much again as its sessions.
+pub const SURPLUS_ABOVE_PERCENT: u64 = 125;
+
+/// Percentage of the memory limit down to which a surplus is evicted. Users must be able to sign in
+/// again, and a login form needs an anonymous session.
+pub const SURPLUS_KEPT_PERCENT: usize = EVICT_ABOVE_PERCENT - 2;
+
+/// Evictions of a surplus in one call. They free more than one answer to a repair request brings.
+pub const SURPLUS_EVICTIONS_MAX: usize = 4 * NEED_KEYS_MAX;
+
+/// Sessions that such a call examines: twice what its evictions need on average.
+pub const SURPLUS_SEARCH_MAX: usize = 8 * EVICT_SEARCH_MAX;
+
 /// How long a reported memory pressure is valid, in milliseconds. Every message repeats it, and
 /// owners compare several times a minute. After that, one new session per shard probes whether the
 /// peer has room again.

@@ -8,7 +8,8 @@ use session::{EndReason, Incarnation, Session, SessionKey, Slot, Time, Tombstone
 use crate::cluster::Cluster;
 use crate::limits::{
     EVICT_ABOVE_PERCENT, EVICT_PER_TICK_MAX, EVICTED_KEPT_MS, EXPIRED_KEPT_MS,
-    MEMORY_PRESSURE_VALID_MS, RECORD_KEPT_MS, RESERVED_ABOVE_PERCENT, TOMBSTONES_PERCENT,
+    MEMORY_PRESSURE_VALID_MS, RECORD_KEPT_MS, RESERVED_ABOVE_PERCENT, SURPLUS_KEPT_PERCENT,
+    TOMBSTONES_PERCENT,
 };
 use crate::message::MemoryPressure;
 use crate::outbox::Outbox;
@@ -103,7 +104,7 @@ impl Memory {
         now: Time,
     ) -> Tombstone {
         let tombstone = Tombstone { deadline: session.header.tombstone_deadline(now), reason };
-        let kept_until = if reason == EndReason::Evicted {
+        let kept_until = if reason == EndReason::Evicted && session.header.user.is_none() {
             now.plus(EVICTED_KEPT_MS)
         } else if let Some(expiry) = expires_at(session) {
             // Rule tombstone-until-expiry (T6).
@@ -146,6 +147,14 @@ impl Memory {
         } else {
             limit.saturating_sub(store.bytes())
         }
+    }
+
+    /// True while the eviction of a surplus goes on. Tombstones cannot be evicted, and must not
+    /// crowd out all sessions.
+    // Rule keep-what-fits (M2).
+    pub(crate) const fn has_surplus(&self, store: &Store) -> bool {
+        store.bytes() > self.bytes_max / 100 * SURPLUS_KEPT_PERCENT
+            && store.bytes() - store.tombstone_bytes() > self.bytes_max / 2
     }
 
     /// True if this node or a peer is short of memory.

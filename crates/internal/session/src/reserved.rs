@@ -49,5 +49,9 @@ pub const REFRESH_REPEATS: &str = "replica.refresh-repeats";
 /// are ignored.
 pub const EXPIRES_AT: &str = "replica.expires-at";
 
+/// The [`NAMESPACE`] of the keys that the port keeps for itself, such as the phase of a move. They
+/// are never evicted.
+pub const PORT_NAMESPACE: &str = "resp.16";
+
 /// Makes a creation fail if the user has a live session. Nodes before wire version 5 ignore it.
 pub const SOLE: &str = "replica.sole";

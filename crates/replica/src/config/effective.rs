@@ -93,7 +93,7 @@ impl Config {
             "session.at_max" => choice(session.at_max),
             "session.attributes_max" => session.limits.attributes_max.to_string(),
             "session.session_bytes_max" => size(session.limits.session_bytes_max),
-            "session.token_keys" => path(&session.token_keys),
+            "session.token_keys" if !self.has_secret() => path(&session.token_keys),
             "session.cookie.name" => text(cookie.name.trim_start_matches(HOST_PREFIX)),
             "session.cookie.token_name" => text(cookie.token_name.trim_start_matches(HOST_PREFIX)),
             "session.cookie.host_prefix" => cookie.name.starts_with(HOST_PREFIX).to_string(),

@@ -8,7 +8,7 @@ use protocol::Doubt;
 use crate::cluster::clock::wrong_clock;
 use crate::cluster::majority::MAJORITY_REMEDY;
 use crate::replica::Replica;
-use crate::status::risks::{Risk, find_risks};
+use crate::status::risks::{Risk, RiskKind, find_risks};
 
 /// Health of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -113,6 +113,9 @@ impl Replica {
         }
         if let Some(reason) = driver.exclusion() {
             return Health::Unhealthy { reason };
+        }
+        if let Some(risk) = risks.iter().find(|risk| risk.kind == RiskKind::TooSmall) {
+            return Health::Unhealthy { reason: risk.message.clone() };
         }
         if let Some(doubt) = driver.doubt() {
             let certificate = driver.endpoint.certificate_problem();

@@ -115,6 +115,11 @@ const METRICS: &[Metric] = &[
         One(|status| status.counters["evicted"] as f64),
     ),
     counter(
+        "replica_signed_in_evictions_total",
+        "Sessions of signed-in users and keys of the Redis port that this node evicted.",
+        One(|status| status.counters["evicted_signed_in"] as f64),
+    ),
+    counter(
         "replica_opens_total",
         "Sessions that requests asked for: a `hit` on this node, `fetched` from another node, \
          `unknown`, `ended`, or `unavailable` (503).",

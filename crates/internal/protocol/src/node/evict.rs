@@ -2,17 +2,33 @@
 
 use std::collections::BTreeSet;
 
-use session::{EndReason, Slot, Time};
+use session::{EndReason, SessionKey, Slot, Time};
 
 use super::Node;
-use crate::limits::{EVICT_PER_TICK_MAX, EVICT_SEARCH_MAX};
+use crate::limits::{
+    EVICT_PER_TICK_MAX, EVICT_SEARCH_MAX, SURPLUS_EVICTIONS_MAX, SURPLUS_SEARCH_MAX,
+};
 use crate::rules::Rule;
-use crate::store::{BudgetSpent, LastUse};
+use crate::store::{BudgetSpent, EvictionClass, LastUse};
 
 impl Node {
+    /// Evicts some sessions, if need be of signed-in users, unless this shard has room for new ones.
+    /// Returns true if more must follow. Call it only when [`SurplusGuard`](crate::SurplusGuard)
+    /// says so.
+    // Rule keep-what-fits (M2).
+    pub fn evict_surplus(&mut self, now: Time) -> bool {
+        if self.memory.has_surplus(&self.store)
+            && self.is_member()
+            && !self.cluster.has_clock_fault()
+        {
+            let (Ok(()) | Err(BudgetSpent)) = self.evict_of_all_classes(now);
+        }
+        self.memory.has_surplus(&self.store)
+    }
+
     /// Evicts anonymous sessions, the least recently used first, while an owner has less than a
     /// tenth of its memory left. Owners that evict at the same time choose the same sessions.
-    /// Sessions of signed-in users are never evicted; at the memory limit, no session is created.
+    /// Sessions of signed-in users stay; at the memory limit, no session is created.
     // Rule memory-pressure (M1).
     pub(super) fn tick_evict(&mut self, now: Time) {
         let is_short = self.memory.is_short(&self.store, now);
@@ -31,7 +47,7 @@ impl Node {
         // One session of each slot.
         let mut queue = BTreeSet::new();
         for slot in slots {
-            queue.extend(self.store.least_recent(slot, &mut budget)?);
+            queue.extend(self.least_recent_anonymous(slot, &mut budget)?);
         }
         let is_reversed = self.options.rules.off(Rule::LeastRecentFirst);
         let mut evicted = 0;
@@ -44,10 +60,55 @@ impl Node {
                 self.memory.note_eviction(&self.cluster, key, now);
                 self.counters.evicted += 1;
                 evicted += 1;
-                queue.extend(self.store.least_recent(key.slot(), &mut budget)?);
+                queue.extend(self.least_recent_anonymous(key.slot(), &mut budget)?);
             }
         }
         Ok(())
+    }
+
+    /// A new owner evicts too: it could not hold all sessions until it is authoritative.
+    fn evict_of_all_classes(&mut self, now: Time) -> Result<(), BudgetSpent> {
+        let mut budget = SURPLUS_SEARCH_MAX;
+        let mut queue = BTreeSet::new();
+        for slot in Vec::from_iter(self.store.slots_in_use()) {
+            queue.extend(self.store.least_recent(slot, &mut budget)?);
+        }
+        for _ in 0..SURPLUS_EVICTIONS_MAX {
+            let Some(LastUse { class, key, .. }) = queue.pop_first() else { break };
+            if class == EvictionClass::Exempt || !self.memory.has_surplus(&self.store) {
+                break;
+            }
+            self.evict_whole(key, now);
+            queue.extend(self.store.least_recent(key.slot(), &mut budget)?);
+        }
+        Ok(())
+    }
+
+    /// Evicts a session, or all records of a key: the rest would read as an older or a partial value.
+    fn evict_whole(&mut self, key: SessionKey, now: Time) {
+        let Some(session) = self.store.session(key) else { return };
+        let mut keys = BTreeSet::from([key]);
+        if session.header.is_record()
+            && let Some(name) = session.user_key()
+        {
+            keys.extend(self.store.sessions_of(name).map(|(record, _)| record));
+        }
+        let sessions_before = self.store.sessions();
+        let signed_in_before = self.store.signed_in();
+        for key in keys {
+            self.end_session(key, EndReason::Evicted, now);
+        }
+        self.counters.evicted += (sessions_before - self.store.sessions()) as u64;
+        self.counters.evicted_signed_in += (signed_in_before - self.store.signed_in()) as u64;
+    }
+
+    fn least_recent_anonymous(
+        &mut self,
+        slot: Slot,
+        budget: &mut usize,
+    ) -> Result<Option<LastUse>, BudgetSpent> {
+        let first = self.store.least_recent(slot, budget)?;
+        Ok(first.filter(|first| first.class == EvictionClass::Anonymous))
     }
 
     fn evicts_from(&self, slot: Slot, now: Time) -> bool {

@@ -1,11 +1,14 @@
-//! Finds the anonymous session of a slot that was used least recently.
+//! Finds the session of a slot that is evicted first: the least recently used one of the lowest class.
 //!
 //! An index of all sessions would cost memory, and time in every write. Instead, a search of the
 //! slot keeps a few candidates, and the next search follows when they are gone or used again.
 
+use session::reserved::{EXPIRES_AT, NAMESPACE, PORT_NAMESPACE, REFRESH_TOKEN, STARTED_BY};
 use session::{Session, SessionKey, Slot, Time};
 
 use super::Store;
+use super::entry::Entry;
+use super::sorted_list::SortedList;
 
 /// A search keeps one of this many sessions, so an eviction costs the same in a slot of any size.
 const SESSIONS_PER_CANDIDATE: usize = 32;
@@ -13,20 +16,70 @@ const SESSIONS_PER_CANDIDATE: usize = 32;
 /// It keeps this many more, so that a small slot is not searched for each eviction.
 const CANDIDATES_MIN: usize = 4;
 
-/// When an anonymous session was last used. It never goes back.
+/// Sessions of the same user that are examined for a later use. Only shared accounts and large sets
+/// have more, and the time for them would grow with the square of their number.
+const RELATED_SESSIONS_MAX: usize = 64;
+
+/// All sessions of an earlier class are evicted before any of a later one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) enum EvictionClass {
+    Anonymous,
+    /// Also refresh tokens, and keys with an expiry.
+    SignedIn,
+    /// Such a key is seldom a session, and often an index of sessions.
+    KeyWithoutExpiry,
+    /// The state of the Redis port, which is never evicted.
+    Exempt,
+}
+
+impl EvictionClass {
+    fn of(session: &Session) -> Self {
+        if session.header.user.is_none() {
+            Self::Anonymous
+        } else if !session.header.is_record() {
+            Self::SignedIn
+        } else if session.attributes.register(NAMESPACE) == Some(PORT_NAMESPACE.as_bytes()) {
+            Self::Exempt
+        } else if session.attributes.register(EXPIRES_AT).is_some() {
+            Self::SignedIn
+        } else {
+            Self::KeyWithoutExpiry
+        }
+    }
+}
+
+/// The place of a session in the order of evictions. That of an anonymous session never goes back.
+/// Another session whose place goes back may keep the later one until the next search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct LastUse {
+    pub(crate) class: EvictionClass,
     pub(crate) time: Time,
     pub(crate) key: SessionKey,
 }
 
 impl LastUse {
-    /// `None` if a user is signed in.
-    fn of(key: SessionKey, session: &Session) -> Option<Self> {
-        // The last access lags by up to a minute (rule E1), but every write has a stamp.
-        let time = session.last_access.max(session.version.newest().time());
-        session.header.user.is_none().then_some(Self { time, key })
+    /// A refresh token ends with the sessions that it started, and a record with the other records
+    /// of its key. So their uses in `slot` count too.
+    pub(super) fn of(key: SessionKey, session: &Session, slot: &SortedList<Entry>) -> Self {
+        let class = EvictionClass::of(session);
+        let mut time = used_at(session);
+        let is_record = session.header.is_record();
+        if is_record || session.attributes.register(REFRESH_TOKEN).is_some() {
+            for entry in slot.range(key.prefix_range()).take(RELATED_SESSIONS_MAX) {
+                let other = &entry.session;
+                let is_same_key = is_record && other.header.user == session.header.user;
+                if is_same_key || other.attributes.register(STARTED_BY) == Some(&key.0[..]) {
+                    time = time.max(used_at(other));
+                }
+            }
+        }
+        Self { class, time, key }
     }
+}
+
+/// The last access lags by up to a minute (rule E1), but every write has a stamp.
+fn used_at(session: &Session) -> Time {
+    session.last_access.max(session.version.newest().time())
 }
 
 /// The slot must be searched, and the budget for that is spent.
@@ -51,8 +104,7 @@ impl Candidates {
     }
 
     /// Lists a session, if it is among the least recently used.
-    pub(super) fn offer(&mut self, key: SessionKey, session: &Session) {
-        let Some(used) = LastUse::of(key, session) else { return };
+    pub(super) fn offer(&mut self, used: LastUse) {
         if self.first_unlisted.is_some_and(|first| first <= used) {
             return;
         }
@@ -71,7 +123,7 @@ impl Store {
         self.slots.iter().filter_map(|slot| Some(slot.sessions.iter().next()?.key.slot()))
     }
 
-    /// The least recently used anonymous session of the slot. A search takes the sessions that it
+    /// The session of the slot that is evicted first. A search takes the sessions that it
     /// examines from `budget`.
     // Rule memory-pressure (M1).
     pub(crate) fn least_recent(
@@ -84,12 +136,13 @@ impl Store {
         if let Some(candidates) = &mut slot.candidates {
             while let Some(&first) = candidates.listed.first() {
                 let entry = slot.sessions.get(first.key);
-                if entry.and_then(|entry| LastUse::of(entry.key, &entry.session)) == Some(first) {
+                let used = entry.map(|it| LastUse::of(it.key, &it.session, &slot.sessions));
+                if used == Some(first) {
                     return Ok(Some(first));
                 }
                 candidates.listed.remove(0);
-                if let Some(entry) = entry {
-                    candidates.offer(entry.key, &entry.session);
+                if let Some(used) = used {
+                    candidates.offer(used);
                 }
             }
             if candidates.first_unlisted.is_none() {
@@ -102,7 +155,7 @@ impl Store {
         *budget = budget.saturating_sub(slot.sessions.len());
         let candidates = slot.candidates.insert(Box::new(Candidates::new(slot.sessions.len())));
         for entry in slot.sessions.iter() {
-            candidates.offer(entry.key, &entry.session);
+            candidates.offer(LastUse::of(entry.key, &entry.session, &slot.sessions));
         }
         Ok(candidates.listed.first().copied())
     }
@@ -126,7 +179,9 @@ mod tests {
             store.apply(whole(&session(1, NOW), key(0, number)), NOW);
         }
         store.apply(whole(&session(1, NOW), key(1, 0)), NOW);
-        let first_of = |slot| Ok(Some(LastUse { time: NOW, key: key(slot, 0) }));
+        let first_of = |slot| {
+            Ok(Some(LastUse { class: EvictionClass::Anonymous, time: NOW, key: key(slot, 0) }))
+        };
         let mut tick = || {
             let mut budget = EVICT_SEARCH_MAX;
             [0, 1].map(|slot| store.least_recent(key(slot, 0).slot(), &mut budget))
@@ -140,17 +195,17 @@ mod tests {
 
         /// Tests rule memory-pressure (M1): copies arrive in any order of their reads and writes.
         #[test]
-        fn the_least_recently_used_anonymous_session_is_found(
+        fn the_least_recently_used_session_of_the_lowest_class_is_found(
             steps in prop::collection::vec((0_u8..5, 0_u32..60, 0_u64..1_000), 0..200),
         ) {
             let now = NOW.plus(1_000);
             let mut store = store();
-            let mut uses: BTreeMap<SessionKey, Time> = BTreeMap::new();
+            let mut uses: BTreeMap<SessionKey, LastUse> = BTreeMap::new();
             for (step, number, ms) in steps {
                 let key = key(0, number);
                 let time = NOW.plus(ms);
                 if step == 0 {
-                    let expected = uses.iter().map(|(&key, &time)| LastUse { time, key }).min();
+                    let expected = uses.values().copied().min();
                     prop_assert_eq!(store.least_recent(key.slot(), &mut 1), Ok(expected));
                     if let Some(LastUse { key, .. }) = expected {
                         let body = DeltaBody::End(session(1, NOW).end(EndReason::Evicted));
@@ -167,8 +222,11 @@ mod tests {
                     copy = written(copy, 1, time, 1);
                 }
                 store.apply(whole(&copy, key), now);
-                if number >= 10 && store.session(key).is_some() {
-                    uses.entry(key).and_modify(|used| *used = time.max(*used)).or_insert(time);
+                if store.session(key).is_some() {
+                    let class =
+                        if number < 10 { EvictionClass::SignedIn } else { EvictionClass::Anonymous };
+                    let used = uses.entry(key).or_insert(LastUse { class, time, key });
+                    used.time = used.time.max(time);
                 }
             }
         }

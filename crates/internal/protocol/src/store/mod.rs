@@ -23,7 +23,7 @@ pub use digest::Digest;
 use entry::{Due, Entry, memory_of};
 pub(crate) use journal::Journal;
 use least_recent::Candidates;
-pub(crate) use least_recent::{BudgetSpent, LastUse};
+pub(crate) use least_recent::{BudgetSpent, EvictionClass, LastUse};
 use sorted_list::SortedList;
 pub use state_ref::StateRef;
 use tombstones::{TOMBSTONE_BYTES, Tombstones};
@@ -365,7 +365,7 @@ impl Store {
             slot.editions.insert(key, edition);
         }
         if let Some(candidates) = &mut slot.candidates {
-            candidates.offer(key, &session);
+            candidates.offer(LastUse::of(key, &session, &slot.sessions));
         }
         slot.sessions.insert(Entry { key, session, due });
         self.toggle(index, key, hash);
@@ -373,6 +373,7 @@ impl Store {
 
     /// Stores a tombstone in place of whatever is under the key, and updates everything derived.
     fn put_tombstone(&mut self, index: usize, key: SessionKey, tombstone: Tombstone) {
+        let signed_in_before = self.signed_in;
         if let Some((session, edition)) = self.remove(index, key)
             && tombstone.deadline < session.header.hard_deadline
         {
@@ -385,9 +386,9 @@ impl Store {
         self.tombstones_due = self.tombstones_due.min(tombstone.deadline);
         self.slots[index].tombstones.insert(key, tombstone);
         self.toggle(index, key, hash);
-        // An evicted session may return. Rule ends-synced-first (J2).
-        if let Some(journal) = self.log_journal().filter(|_| tombstone.reason != EndReason::Evicted)
-        {
+        // An anonymous session that was evicted may return. Rule ends-synced-first (J2).
+        let must_last = tombstone.reason != EndReason::Evicted || self.signed_in < signed_in_before;
+        if must_last && let Some(journal) = self.log_journal() {
             journal.await_all();
         }
     }

@@ -31,6 +31,7 @@ mod required_acks;
 mod returns;
 mod session_events;
 mod slow_links;
+mod surplus;
 mod unreachable_owners;
 mod users;
 mod views;

@@ -16,6 +16,7 @@ mod profiles;
 mod serving;
 mod session_events;
 mod shard;
+mod surplus;
 mod tick;
 mod time;
 
@@ -32,7 +33,7 @@ use protocol::wire::parts::{self, Assembler, PARTS_VERSION};
 use protocol::wire::{Frame, WireError};
 use protocol::{
     Commit, CommitOutcome, Doubt, Event, Lane, LivenessEvent, Node, OpenOutcome, Options, StateRef,
-    Ticket, Transmit,
+    SurplusGuard, Ticket, Transmit,
 };
 use session::{EndReason, SessionKey, Slot, Time, VersionToken};
 use tokio::sync::{OwnedSemaphorePermit, broadcast, mpsc, watch};
@@ -46,6 +47,7 @@ use self::profiles::Profiles;
 use self::serving::Standing;
 pub(crate) use self::session_events::Report;
 use self::shard::{Output, Pending, Shard};
+pub(crate) use self::surplus::EVICTED;
 pub(crate) use self::tick::FULL;
 use crate::cluster::clock::Clock;
 use crate::cluster::majority::Majority;
@@ -102,6 +104,9 @@ pub(crate) struct Driver {
     messages: OnceLock<broadcast::Sender<keyspace::Message>>,
     /// True from when memory for sessions runs out until enough is free again.
     is_full: AtomicBool,
+    /// Locked after [`ClusterState`].
+    surplus_guard: Mutex<SurplusGuard>,
+    has_evicted_users: AtomicBool,
     /// Each shard gives up its own slots. The next tick logs them in one line.
     unreported_lost_slots: AtomicUsize,
 }
@@ -159,6 +164,8 @@ impl Driver {
             refuses_wall_clock: AtomicBool::new(false),
             has_heard_time: AtomicBool::new(false),
             is_full: AtomicBool::new(false),
+            surplus_guard: Mutex::default(),
+            has_evicted_users: AtomicBool::new(false),
             unreported_lost_slots: AtomicUsize::new(0),
             session_events: OnceLock::new(),
             #[cfg(feature = "keyspace")]
@@ -374,6 +381,9 @@ impl Driver {
                     self.meters.frames_of_strangers.count();
                     return;
                 };
+                if lane == transport::Lane::Bulk {
+                    return self.handle_repair_message(incarnation, envelope);
+                }
                 let shard = usize::from(envelope.shard);
                 self.call_shard(shard, |node, now| node.handle_message(incarnation, envelope, now));
             }

@@ -155,7 +155,7 @@ impl Driver {
         });
     }
 
-    fn used_bytes(&self) -> u64 {
+    pub(super) fn used_bytes(&self) -> u64 {
         self.shards.iter().map(|shard| shard.lock().node.store().bytes() as u64).sum()
     }
 

@@ -68,6 +68,7 @@ impl Driver {
             self.call_all(|node, _| node.abandon_requests());
         }
         self.check_memory();
+        self.tick_surplus();
         self.report_lost_slots();
         self.review_fixed_log();
         silent

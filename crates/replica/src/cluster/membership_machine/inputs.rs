@@ -43,7 +43,6 @@ pub(crate) struct Observation {
     /// The time by which sessions expire. It limits the indexes of Raft logs.
     pub(crate) session_time: Time,
     pub(crate) connections: BTreeMap<MemberName, Connection>,
-    #[expect(dead_code, reason = "for the check whether a node has room to join")]
     pub(crate) memory: MemoryUse,
     /// True if a connected node has another `cluster.voters`.
     pub(crate) are_voters_disputed: bool,
@@ -60,7 +59,6 @@ pub(crate) struct Connection {
     pub(crate) is_member: bool,
     pub(crate) exchanges_heartbeats: bool,
     /// `None` for a release before wire version 7.
-    #[expect(dead_code, reason = "for the check whether a node has room to join")]
     pub(crate) memory: Option<MemoryUse>,
 }
 

@@ -7,10 +7,11 @@ use protocol::wire::WIRE_VERSION;
 use protocol::{CommandError, MembershipCommand, View};
 use smol_str::SmolStr;
 
-use super::inputs::LocalNode;
+use super::inputs::{LocalNode, ShardStatus};
 use super::knowledge::Knowledge;
 use super::output::Output;
 use super::proposals::ProposalKind;
+use crate::config::too_little_memory;
 
 #[derive(Default)]
 pub(super) struct Joining {
@@ -60,12 +61,7 @@ impl Joining {
     }
 
     /// Proposes the next step towards a member that has caught up.
-    pub(super) fn advance(
-        &mut self,
-        known: &Knowledge,
-        synced_epochs: &[u64],
-        output: &mut Output,
-    ) {
+    pub(super) fn advance(&mut self, known: &Knowledge, shards: &ShardStatus, output: &mut Output) {
         let Some(view) = known.cluster.view() else { return };
         if let Some(incarnation) = known.retired_incarnation() {
             // Rule no-incarnation-reuse (G6). The process keeps its data and joins with it.
@@ -73,26 +69,27 @@ impl Joining {
             output.propose(ProposalKind::Remove(incarnation), remove);
         } else if let Some(incarnation) = known.shard_view.incarnation() {
             self.reported.retain(|epoch| view.layouts.iter().any(|layout| layout.epoch == *epoch));
-            for &epoch in synced_epochs.iter().filter(|epoch| !self.reported.contains(epoch)) {
+            for &epoch in shards.synced_epochs.iter().filter(|epoch| !self.reported.contains(epoch))
+            {
                 let synced = MembershipCommand::Synced { incarnation, epoch };
                 output.propose(ProposalKind::Synced(epoch), synced);
             }
-        } else if known.listed_incarnation().is_none() && self.may_join(known, view) {
+        } else if known.listed_incarnation().is_none() && self.may_join(known, view, shards) {
             output.propose(ProposalKind::Join, join(&known.local));
         }
     }
 
     /// Checks whether this node may join a cluster with that view, and logs a new reason if not.
     /// Peers may report a wrong view, so the process keeps running and joins once it can.
-    fn may_join(&mut self, known: &Knowledge, view: &View) -> bool {
-        let blocker = find_blocker(known, view);
+    fn may_join(&mut self, known: &Knowledge, view: &View, shards: &ShardStatus) -> bool {
+        let blocker = find_blocker(known, view).or_else(|| lack_of_room(known, view, shards));
         if self.blocker != blocker {
             if let Some(why) = &blocker {
                 tracing::error!("this node does not join the cluster: {why}");
             }
             self.blocker = blocker;
         }
-        self.blocker.is_none()
+        self.blocker.is_none() && has_heard_a_member(known, view)
     }
 }
 
@@ -113,6 +110,24 @@ fn find_blocker(known: &Knowledge, view: &View) -> Option<String> {
          its certificate; stop one of the two",
         other.address
     ))
+}
+
+/// A member that is short of memory makes all owners evict sessions and refuse sign-ins.
+// Rule join-with-room (M3).
+fn lack_of_room(known: &Knowledge, view: &View, shards: &ShardStatus) -> Option<String> {
+    let may_bring_logouts = known.shard_view.has_been_member() && shards.has_data_to_return;
+    if may_bring_logouts || shards.has_sessions_to_return {
+        return None;
+    }
+    // Once all larger members are leaving, a small node saves more sessions than none.
+    let staying = view.members.iter().filter(|member| !member.leaving);
+    let reported = staying.filter_map(|it| known.observed.connections.get(&it.name)?.memory);
+    too_little_memory(known.observed.memory, reported)
+}
+
+/// The view may have come from another new node. A member reports its memory before its status.
+fn has_heard_a_member(known: &Knowledge, view: &View) -> bool {
+    known.has_leader() || view.members.iter().any(|member| known.peers.get(&member.name).is_some())
 }
 
 pub(super) fn join(local: &LocalNode) -> MembershipCommand {

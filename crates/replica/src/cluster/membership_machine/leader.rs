@@ -169,11 +169,21 @@ impl Leader {
         if known.local.replication.is_in_force(view) {
             self.last_unanimous = Some(copies);
         } else if view.next_layout().is_none()
+            && have_room_for(copies, known, view)
             && output.propose(ProposalKind::Resize, MembershipCommand::Resize { copies })
         {
             tracing::info!("all members have a new [replication]; changing the cluster");
         }
     }
+}
+
+/// True if no member would run short of memory with this number of copies.
+// Rule join-with-room (M3).
+fn have_room_for(copies: Copies, known: &Knowledge, view: &View) -> bool {
+    let Some(layout) = view.layouts.last() else { return true };
+    let members = known.observed.connections.values().filter(|peer| peer.is_member);
+    let mut reported = members.filter_map(|peer| peer.memory).chain([known.observed.memory]);
+    reported.all(|memory| memory.has_room_for(copies, layout))
 }
 
 /// Starts the next change of the voters, if one is due.

@@ -399,7 +399,7 @@ impl MembershipMachine {
         if has_nothing_to_leave(known, shards, stuck_ms) {
             output.push(Action::ReportLeft);
         } else {
-            self.joining.advance(known, &shards.synced_epochs, output);
+            self.joining.advance(known, shards, output);
             self.departure.advance(known, shards, stuck_ms, output);
         }
         self.hidden_version.advance(known, output);

@@ -130,7 +130,11 @@ impl ProgressReporter {
 
     fn log_problems(&mut self, known: &Knowledge, progress: &Progress) {
         let now = known.now();
-        let shortage = known.cluster.view().and_then(Backups::of).and_then(Backups::shortage);
+        let shortage = match known.cluster.view().and_then(Backups::of) {
+            // A rollout takes one node away. If that lasts, it is logged as a risk.
+            Some(backups) if backups.possible + 1 < backups.wanted => backups.shortage(),
+            Some(_) | None => None,
+        };
         let warnings = [
             self.few_backups.update(shortage, now),
             self.isolation.update(progress.isolation.clone(), now),

@@ -8,9 +8,9 @@ use protocol::{Doubt, Member, MemberName, NodeProfile, View};
 use transport::CertificateProblem;
 
 use super::{Risk, RiskKind};
-use crate::cluster::driver::FULL;
+use crate::cluster::driver::{EVICTED, FULL};
 use crate::cluster::membership_task::Progress;
-use crate::config::{Backups, EMPTY_SEEDS};
+use crate::config::{Backups, EMPTY_SEEDS, too_little_memory};
 
 /// Zones are uneven if a member holds this many times its share. Three nodes in two zones stay
 /// below it.
@@ -33,6 +33,7 @@ pub(crate) struct Facts {
     pub(super) sessions: usize,
     pub(super) tombstones: usize,
     pub(super) is_full: bool,
+    pub(super) has_evicted_users: bool,
     pub(super) has_log: bool,
     pub(super) log_problem: Option<String>,
     pub(super) certificate: Option<CertificateProblem>,
@@ -54,11 +55,14 @@ pub(crate) fn find_risks(facts: &Facts) -> Vec<Risk> {
         (RiskKind::Persistence, progress.restore.problem().or_else(|| facts.log_problem.clone())),
         (RiskKind::NoQuorum, stuck),
         (RiskKind::Seeds, useless_seeds(facts)),
+        (RiskKind::TooSmall, too_small(facts)),
+        (RiskKind::UsersEvicted, facts.has_evicted_users.then(|| EVICTED.to_owned())),
         (RiskKind::MemoryFull, facts.is_full.then(|| FULL.to_owned())),
         (RiskKind::Certificate, certificate),
         (RiskKind::FewCopies, few_copies(facts)),
         (RiskKind::MissingNodes, missing_nodes(facts)),
         (RiskKind::UnevenZones, uneven_zones(facts)),
+        (RiskKind::ModeWithoutRoom, mode_without_room(facts)),
         (RiskKind::SettingsDiffer, lasting_differences(facts)),
         (
             RiskKind::Unavailable,
@@ -117,6 +121,27 @@ fn useless_seeds(facts: &Facts) -> Option<String> {
         return Some(EMPTY_SEEDS.to_owned());
     }
     facts.progress.isolation.clone()
+}
+
+/// A fixed member cannot stay out of its cluster, as other nodes do. The larger member has all sessions.
+// Rule join-with-room (M3).
+fn too_small(facts: &Facts) -> Option<String> {
+    let own = facts.profiles.get(&facts.name)?.memory;
+    if !facts.view.is_fixed() || own.bytes <= own.bytes_max {
+        return None;
+    }
+    too_little_memory(own, facts.profiles.values().map(|profile| profile.memory))
+}
+
+fn mode_without_room(facts: &Facts) -> Option<String> {
+    let [layout] = facts.view.layouts.as_slice() else { return None };
+    let configured = facts.progress.members.get(&facts.name)?.configured?;
+    if facts.profiles.values().all(|profile| profile.memory.has_room_for(configured, layout)) {
+        return None;
+    }
+    let message = "the members have no room for the new [replication], so the earlier one stays: \
+                   give them more memory, or take the change back";
+    Some(message.to_owned())
 }
 
 fn few_copies(facts: &Facts) -> Option<String> {

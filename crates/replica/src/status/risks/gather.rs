@@ -13,8 +13,14 @@ use crate::replica::Shared;
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The kinds that no other part of the node logs.
-const LOGGED: &[RiskKind] =
-    &[RiskKind::FewCopies, RiskKind::MissingNodes, RiskKind::UnevenZones, RiskKind::SettingsDiffer];
+const LOGGED: &[RiskKind] = &[
+    RiskKind::FewCopies,
+    RiskKind::MissingNodes,
+    RiskKind::UnevenZones,
+    RiskKind::ModeWithoutRoom,
+    RiskKind::TooSmall,
+    RiskKind::SettingsDiffer,
+];
 
 impl Shared {
     pub(crate) fn facts(&self) -> Facts {
@@ -44,6 +50,7 @@ impl Shared {
             sessions,
             tombstones,
             is_full: driver.is_full(),
+            has_evicted_users: driver.has_evicted_users(),
             has_log: driver.log.is_some(),
             log_problem: driver.log.as_ref().and_then(|log| log.status().problem),
             certificate: driver.endpoint.certificate_problem(),

@@ -39,6 +39,12 @@ pub enum RiskKind {
     Seeds,
     /// Memory for sessions is full.
     MemoryFull,
+    /// Sessions of signed-in users were evicted, and memory is still short.
+    UsersEvicted,
+    /// The members lack the memory for the replication that this node is configured for.
+    ModeWithoutRoom,
+    /// This fixed member has too little memory for the sessions of the others. It is not ready.
+    TooSmall,
     /// Sessions have fewer copies than they should.
     FewCopies,
     /// Nodes have failed, or run beyond a partition.
@@ -65,6 +71,9 @@ impl RiskKind {
         Self::NoQuorum,
         Self::Seeds,
         Self::MemoryFull,
+        Self::UsersEvicted,
+        Self::ModeWithoutRoom,
+        Self::TooSmall,
         Self::FewCopies,
         Self::MissingNodes,
         Self::UnevenZones,
@@ -81,6 +90,9 @@ impl RiskKind {
             Self::NoQuorum => "no_quorum",
             Self::Seeds => "seeds",
             Self::MemoryFull => "memory_full",
+            Self::UsersEvicted => "users_evicted",
+            Self::ModeWithoutRoom => "mode_without_room",
+            Self::TooSmall => "too_small",
             Self::FewCopies => "few_copies",
             Self::MissingNodes => "missing_nodes",
             Self::UnevenZones => "uneven_zones",
