@@ -28,6 +28,10 @@ groups:
         for: 5m
         annotations:
           summary: "Give {{ $labels.instance }} more memory, or shorten session.idle_timeout"
+      - alert: UsersEvicted
+        expr: increase(replica_signed_in_evictions_total[10m]) > 0
+        annotations:
+          summary: "{{ $labels.instance }} has signed users out: start more nodes, or add memory"
       - alert: DataLost
         expr: increase(replica_slots_lost_total[10m]) + increase(replica_writes_lost_total[10m]) > 0
         annotations:

@@ -18,7 +18,15 @@ tests:
       - {series: 'replica_slots_lost_total{instance="bad"}', values: 0x10}
       - {series: 'replica_writes_lost_total{instance="good"}', values: 0x10}
       - {series: 'replica_writes_lost_total{instance="bad"}', values: 0x5 1x5}
+      - {series: 'replica_signed_in_evictions_total{instance="good"}', values: 2x10}
+      - {series: 'replica_signed_in_evictions_total{instance="bad"}', values: 0x5 900x5}
     alert_rule_test:
+      - alertname: UsersEvicted
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {instance: bad}
+            exp_annotations:
+              summary: "bad has signed users out: start more nodes, or add memory"
       - alertname: NodeNotReady
         eval_time: 10m
         exp_alerts:

@@ -98,12 +98,12 @@ pub(super) fn scale_in_without_room(cluster: &Cluster) -> Result<()> {
     users.check(cluster)
 }
 
-/// A rollout asks for `all-to-all`, in which each node would be full.
+/// A rollout asks for `all-to-all`, in which each node would be at 150 %.
 // Tests rule join-with-room (M3).
 pub(super) fn mode_without_room(cluster: &Cluster) -> Result<()> {
-    form_filled(cluster, 3, 65)?;
+    form_filled(cluster, 5, 60)?;
     cluster.set("replication.mode", Mode::AllToAll.to_string());
-    for node in 0..3 {
+    for node in 0..5 {
         cluster.end(&[node], End::Sigterm)?;
         cluster.start(node)?;
         cluster.await_health(HEALS_WITHIN)?;

@@ -17,8 +17,8 @@ use crate::cluster::{Cluster, node_name};
 /// Concurrent clients that the node refuses at once: enough that it requires address validation.
 const REFUSED_CLIENTS: usize = 24;
 
-/// Concurrent clients that keep their connections: more than a node's handshake limit.
-const WAITING_CLIENTS: usize = 160;
+/// Concurrent clients that keep their connections: more than the handshakes that one host may have.
+const WAITING_CLIENTS: usize = 256;
 
 /// Pause between two groups of half-open handshakes.
 const HALF_OPEN_INTERVAL: Duration = Duration::from_secs(1);

@@ -13,7 +13,7 @@ const EQUAL_LIMIT_PERCENT: u64 = 95;
 /// One full shard, a flood of sign-ins or a large log is no reason.
 #[derive(Debug, Default)]
 pub struct SurplusGuard {
-    /// False if the process had too much before this transition, and has survived that.
+    /// False while the process has a surplus that it did not take over, and has survived that.
     has_fitted: bool,
     is_evicting: bool,
 }
@@ -31,7 +31,9 @@ impl SurplusGuard {
     ) -> bool {
         if own.bytes <= (own.bytes_max / 100).saturating_mul(SURPLUS_ABOVE_PERCENT) {
             self.has_fitted = true;
-        } else if let [_, .., newest] = view.layouts.as_slice() {
+        } else if let [oldest, .., newest] = view.layouts.as_slice()
+            && !joins_survivors(name, oldest, newest)
+        {
             let mut stays = false;
             let mut not_larger = 0;
             for member in &newest.members {
@@ -55,6 +57,21 @@ impl SurplusGuard {
     pub fn handle_no_surplus(&mut self, view: &View) {
         self.is_evicting &= view.next_layout().is_some();
     }
+}
+
+/// True if the process is a new owner, and some earlier owner stays. That owner knows whether the
+/// sessions have fitted before, and its evictions reach the new one.
+fn joins_survivors(name: &MemberName, oldest: &Layout, newest: &Layout) -> bool {
+    let mut has_survivor = false;
+    for member in &newest.members {
+        if oldest.members.iter().any(|earlier| earlier.incarnation == member.incarnation) {
+            if member.name == *name {
+                return false;
+            }
+            has_survivor = true;
+        }
+    }
+    has_survivor
 }
 
 impl MemoryUse {
@@ -136,6 +153,17 @@ mod tests {
         {
             let mut guard = SurplusGuard::default();
             assert!(!evicts(&mut guard, 0, &view, limit) && !evicts(&mut guard, 900, &view, limit));
+        }
+    }
+
+    /// Tests rule keep-what-fits (M2).
+    #[test]
+    fn a_new_owner_evicts_only_if_no_earlier_one_stays() {
+        for (newest, must_evict) in [(&[1, 2, 3][..], false), (&[1], true)] {
+            let view = agreed(7, &[&[2, 3], newest]);
+            let mut guard = SurplusGuard::default();
+            assert!(!evicts(&mut guard, 0, &view, Some(100)));
+            assert_eq!(evicts(&mut guard, 900, &view, Some(100)), must_evict);
         }
     }
 

@@ -14,15 +14,26 @@ pub use crate::wire_version::PARTS_VERSION;
 #[derive(Default)]
 pub struct Assembler {
     bytes: Vec<u8>,
+    /// True until the last part of a message that is dropped.
+    is_dropping: bool,
 }
 
 impl Assembler {
+    /// Drops the whole message to which the next part belongs.
+    pub fn drop_part(&mut self, part: &[u8]) {
+        *self = Self { bytes: Vec::new(), is_dropping: matches!(part, [_, PART, ..]) };
+    }
+
     /// Takes the next part, and returns the message if it is complete.
     ///
     /// # Errors
     /// The parts are no message, or exceed [`LONG_MESSAGE_BYTES_MAX`]. They are dropped.
     // Rule long-messages (W4).
     pub fn handle_part(&mut self, part: &[u8]) -> Result<Option<Envelope>, WireError> {
+        if self.is_dropping {
+            self.drop_part(part);
+            return Ok(None);
+        }
         let mut bytes = std::mem::take(&mut self.bytes);
         let [PARTS_VERSION, kind @ (PART | LAST_PART), content @ ..] = part else {
             return Err(WireError::Undecodable);
@@ -88,10 +99,20 @@ mod tests {
     fn bound_long_message_bytes_max() {
         let mut bytes = vec![0; LONG_MESSAGE_BYTES_MAX];
         bytes.pop();
-        let mut assembler = Assembler { bytes };
+        let mut assembler = Assembler { bytes, is_dropping: false };
         assert_eq!(assembler.handle_part(&[PARTS_VERSION, PART, 0]), Ok(None));
         assert_eq!(assembler.handle_part(&[PARTS_VERSION, PART, 0]), Err(WireError::TooLong));
         assert_eq!(assembler.bytes.capacity(), 0);
+    }
+
+    #[test]
+    fn the_rest_of_a_dropped_message_takes_no_memory() {
+        let mut assembler = Assembler::default();
+        assembler.drop_part(&[PARTS_VERSION, PART, 0]);
+        for (kind, kept) in [(PART, 0), (LAST_PART, 0), (PART, 1)] {
+            assert_eq!(assembler.handle_part(&[PARTS_VERSION, kind, 0]), Ok(None));
+            assert_eq!(assembler.bytes.len(), kept);
+        }
     }
 
     #[test]

@@ -354,7 +354,10 @@ impl Driver {
         earlier: &mut Assembler,
         part: &[u8],
     ) {
-        if let Some(decoded) = earlier.handle_part(part).transpose() {
+        if self.peers.sender(peer).is_none() {
+            self.meters.frames_of_strangers.count();
+            earlier.drop_part(part);
+        } else if let Some(decoded) = earlier.handle_part(part).transpose() {
             self.handle_decoded(peer, lane, decoded.map(Frame::Envelope));
         }
     }

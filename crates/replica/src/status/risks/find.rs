@@ -62,7 +62,7 @@ pub(crate) fn find_risks(facts: &Facts) -> Vec<Risk> {
         (RiskKind::FewCopies, few_copies(facts)),
         (RiskKind::MissingNodes, missing_nodes(facts)),
         (RiskKind::UnevenZones, uneven_zones(facts)),
-        (RiskKind::ModeWithoutRoom, mode_without_room(facts)),
+        (RiskKind::CopiesWithoutRoom, copies_without_room(facts)),
         (RiskKind::SettingsDiffer, lasting_differences(facts)),
         (
             RiskKind::Unavailable,
@@ -133,7 +133,7 @@ fn too_small(facts: &Facts) -> Option<String> {
     too_little_memory(own, facts.profiles.values().map(|profile| profile.memory))
 }
 
-fn mode_without_room(facts: &Facts) -> Option<String> {
+fn copies_without_room(facts: &Facts) -> Option<String> {
     let [layout] = facts.view.layouts.as_slice() else { return None };
     let configured = facts.progress.members.get(&facts.name)?.configured?;
     if facts.profiles.values().all(|profile| profile.memory.has_room_for(configured, layout)) {

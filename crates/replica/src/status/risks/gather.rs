@@ -17,7 +17,7 @@ const LOGGED: &[RiskKind] = &[
     RiskKind::FewCopies,
     RiskKind::MissingNodes,
     RiskKind::UnevenZones,
-    RiskKind::ModeWithoutRoom,
+    RiskKind::CopiesWithoutRoom,
     RiskKind::TooSmall,
     RiskKind::SettingsDiffer,
 ];

@@ -42,7 +42,7 @@ pub enum RiskKind {
     /// Sessions of signed-in users were evicted, and memory is still short.
     UsersEvicted,
     /// The members lack the memory for the replication that this node is configured for.
-    ModeWithoutRoom,
+    CopiesWithoutRoom,
     /// This fixed member has too little memory for the sessions of the others. It is not ready.
     TooSmall,
     /// Sessions have fewer copies than they should.
@@ -72,7 +72,7 @@ impl RiskKind {
         Self::Seeds,
         Self::MemoryFull,
         Self::UsersEvicted,
-        Self::ModeWithoutRoom,
+        Self::CopiesWithoutRoom,
         Self::TooSmall,
         Self::FewCopies,
         Self::MissingNodes,
@@ -91,7 +91,7 @@ impl RiskKind {
             Self::Seeds => "seeds",
             Self::MemoryFull => "memory_full",
             Self::UsersEvicted => "users_evicted",
-            Self::ModeWithoutRoom => "mode_without_room",
+            Self::CopiesWithoutRoom => "copies_without_room",
             Self::TooSmall => "too_small",
             Self::FewCopies => "few_copies",
             Self::MissingNodes => "missing_nodes",
