@@ -188,7 +188,7 @@ impl Simulation {
         outcome: &CommitOutcome,
     ) -> Result<(), Violation> {
         let calm = self.must_serve_since(request);
-        if calm && matches!(outcome, CommitOutcome::Unavailable | CommitOutcome::Unknown) {
+        if calm && matches!(outcome, CommitOutcome::Unavailable(_) | CommitOutcome::Unknown) {
             let detail = format!("request {id} ended with {outcome:?} in calm");
             return Err(Violation::new("L-SERVE", detail));
         }

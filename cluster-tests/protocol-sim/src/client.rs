@@ -367,7 +367,7 @@ impl Simulation {
                 | CommitOutcome::Full
                 | CommitOutcome::TooManySessions
                 | CommitOutcome::Sessions(_)
-                | CommitOutcome::Unavailable
+                | CommitOutcome::Unavailable(_)
                 | CommitOutcome::Unknown,
             ) => {
                 self.note_refused(id);
@@ -375,7 +375,7 @@ impl Simulation {
             }
             (
                 Stage::Normal | Stage::Creating,
-                CommitOutcome::Unavailable | CommitOutcome::Unknown,
+                CommitOutcome::Unavailable(_) | CommitOutcome::Unknown,
             ) => {
                 self.note_refused(id);
                 self.done(id);

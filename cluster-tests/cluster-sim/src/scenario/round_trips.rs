@@ -32,8 +32,8 @@ pub(super) fn of_each_request(cluster: &Cluster) -> Result<()> {
     cluster.network.set_link(Link { delay: ROUND_TRIP / 2, ..Link::LAN });
     cluster.form(3)?;
     let limits = match cluster.mode {
-        Mode::AllToAll => [("/count", 0.0), ("/incr", 1.0), ("/login", 1.0), ("/logout", 1.0)],
-        Mode::PrimaryBackup => [("/count", 1.0), ("/incr", 2.5), ("/login", 4.5), ("/logout", 2.5)],
+        Mode::AllToAll => [("/count", 0.0), ("/incr", 1.0), ("/login", 2.0), ("/logout", 1.0)],
+        Mode::PrimaryBackup => [("/count", 1.0), ("/incr", 2.5), ("/login", 4.5), ("/logout", 3.5)],
     };
     let mut slowest = limits.map(|_| Duration::ZERO);
     for visitor in 0..VISITORS {

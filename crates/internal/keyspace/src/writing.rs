@@ -283,7 +283,7 @@ impl<H: Host> Keyspace<H> {
             CommitOutcome::Gone => Ok(None),
             CommitOutcome::Full => Err(KeyspaceError::Full),
             CommitOutcome::Refused(error) => Err(refusal(&error)),
-            CommitOutcome::Unavailable
+            CommitOutcome::Unavailable(_)
             | CommitOutcome::Unknown
             | CommitOutcome::TooManySessions
             | CommitOutcome::Sessions(_) => Err(KeyspaceError::Unavailable),

@@ -16,8 +16,8 @@
 //!
 //! For a node that refuses writes, the majority is another cluster in the claims of a loss.
 //!
-//! The other causes keep a read from finishing in time, or concern all shards; the driver knows
-//! those.
+//! The other causes keep a read or a commit from finishing, or concern all shards; the driver knows
+//! the latter.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -62,7 +62,7 @@ pub enum Doubt {
         /// The members that it must still compare with.
         members: usize,
     },
-    /// Too many reads wait already.
+    /// Too many requests wait already.
     Overloaded,
     /// The answer would confirm an end that the log cannot store (rule J2).
     FailingDisk,
@@ -81,6 +81,14 @@ pub enum Doubt {
     },
     /// This process is about to stop.
     Draining,
+    /// No owner has accepted a commit before its deadline (rule N2).
+    NoCoordinator,
+    /// A commit needs an acknowledgement, and its session has no other owner (rule C2).
+    NoSecondOwner,
+    /// The timestamps of a commit disagree with cluster time (rules A5, H4).
+    SkewedTimestamps,
+    /// A logout names a session that no node knows, and there were too many of those (rule D13).
+    UnprovenLogouts,
 }
 
 impl fmt::Display for Doubt {
@@ -115,6 +123,14 @@ impl fmt::Display for Doubt {
                  writes without a majority"
             ),
             Self::Draining => f.write_str("draining"),
+            Self::NoCoordinator => {
+                f.write_str("no owner of the session accepted the write in time")
+            }
+            Self::NoSecondOwner => {
+                f.write_str("replication.ack_required needs a second node for the session")
+            }
+            Self::SkewedTimestamps => f.write_str("this machine's clock is or was wrong"),
+            Self::UnprovenLogouts => f.write_str("too many logouts name unknown sessions"),
         }
     }
 }

@@ -38,8 +38,9 @@ pub enum CommitOutcome {
     /// An owner lacks the memory for a new session or for the growth of this one; nothing took
     /// effect.
     Full,
-    /// No owner that could execute the commit answered; nothing took effect.
-    Unavailable,
+    /// The commit cannot be executed now, for this reason; nothing took effect. The reason is never
+    /// sent: after a refusal, the node of the request tries another owner.
+    Unavailable(#[serde(skip, default = "cause_at_peer")] Doubt),
     /// The commit was sent to an owner that did not answer, or it lacks required acknowledgements
     /// (rule C2): it may or may not take effect.
     Unknown,
@@ -47,6 +48,10 @@ pub enum CommitOutcome {
     TooManySessions,
     /// The sessions of a user, the latest first.
     Sessions(Vec<UserSession>),
+}
+
+const fn cause_at_peer() -> Doubt {
+    Doubt::NoCoordinator
 }
 
 /// A session in the list of its user.

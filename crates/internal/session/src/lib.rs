@@ -60,8 +60,8 @@ pub use expiry::{purge_after, touch_granularity_ms};
 pub use id::{IdPrefix, Incarnation, ParseIdError, SessionId, SessionKey, Slot};
 pub use limits::{
     ABSOLUTE_TIMEOUT_MS_MAX, ATTRIBUTES_MAX, NAME_BYTES_MAX, RECORD_ATTRIBUTES_MAX,
-    RECORD_BYTES_MAX, RECORD_LIFE_MS_MAX, SESSION_BYTES_MAX, SKEW_MS_MAX, SessionLimits,
-    TOKEN_ENTRIES_MAX, USER_NAME_BYTES_MAX,
+    RECORD_BYTES_MAX, RECORD_LIFE_MS_MAX, ROLLING_LIFE_MS, SESSION_BYTES_MAX, SKEW_MS_MAX,
+    SessionLimits, TOKEN_ENTRIES_MAX, USER_NAME_BYTES_MAX,
 };
 pub use name::{AttributeName, NameError, UserName};
 pub use refresh_token::{RefreshSecret, RefreshVerdict, StoredRefreshToken};

@@ -27,6 +27,10 @@ pub const SESSION_BYTES_MAX: usize = 256 * 1024;
 /// because a named key need not expire. More than [`ABSOLUTE_TIMEOUT_MS_MAX`] needs wire version 6.
 pub const RECORD_LIFE_MS_MAX: u64 = 36_525 * 24 * 3_600_000;
 
+/// The life that marks a session as [rolling](crate::SessionHeader::is_rolling), in milliseconds.
+/// Nodes before wire version 7 refuse such a session.
+pub const ROLLING_LIFE_MS: u64 = RECORD_LIFE_MS_MAX;
+
 /// Attributes of a record. Spring Session keeps a field for every name that a session ever had.
 /// Each edit searches them all, so far more would delay the other requests of a shard.
 pub const RECORD_ATTRIBUTES_MAX: usize = 8_192;

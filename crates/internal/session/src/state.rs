@@ -5,7 +5,9 @@ use std::cmp::Reverse;
 use serde::{Deserialize, Serialize};
 
 use crate::expiry::idle_deadline;
-use crate::limits::{ABSOLUTE_TIMEOUT_MS_MAX, CLOCK_ERROR_MS_MAX, RECORD_LIFE_MS_MAX};
+use crate::limits::{
+    ABSOLUTE_TIMEOUT_MS_MAX, CLOCK_ERROR_MS_MAX, RECORD_LIFE_MS_MAX, ROLLING_LIFE_MS,
+};
 use crate::{
     Attribute, AttributeMap, AttributeName, AttributeValue, Edit, SessionKey, Time, Timestamp,
     UserName, VersionVector, purge_after, touch_granularity_ms,
@@ -34,20 +36,30 @@ impl SessionHeader {
         self.user.as_ref().is_some_and(|user| user.as_str().starts_with(RECORD_USER_PREFIX))
     }
 
+    /// True if only the idle timeout ends the session: it lives as long as it is used.
+    #[must_use]
+    pub fn is_rolling(&self) -> bool {
+        self.hard_deadline.since(self.created.hlc.time()) == ROLLING_LIFE_MS
+            && self.idle_ms <= ABSOLUTE_TIMEOUT_MS_MAX
+    }
+
     /// False if the hard deadline is further from the creation than any such session can live.
     // Rule hard-deadline (T1).
     #[must_use]
     pub fn has_valid_lifetime(&self) -> bool {
         let life_ms = self.hard_deadline.since(self.created.hlc.time());
-        life_ms <= ABSOLUTE_TIMEOUT_MS_MAX || (self.is_record() && life_ms <= RECORD_LIFE_MS_MAX)
+        life_ms <= ABSOLUTE_TIMEOUT_MS_MAX
+            || (self.is_record() && life_ms <= RECORD_LIFE_MS_MAX)
+            || self.is_rolling()
     }
 
     /// The deadline of the tombstone if the session ends at `ended`. No tombstone is kept for
-    /// longer than [`ABSOLUTE_TIMEOUT_MS_MAX`], although a record may live longer.
+    /// longer than [`ABSOLUTE_TIMEOUT_MS_MAX`], although a record or a rolling session may live
+    /// longer.
     // Rule keep-tombstones (T3).
     #[must_use]
     pub fn tombstone_deadline(&self, ended: Time) -> Time {
-        match self.is_record() {
+        match self.is_record() || self.is_rolling() {
             true => self.hard_deadline.min(ended.plus(ABSOLUTE_TIMEOUT_MS_MAX)),
             false => self.hard_deadline,
         }
@@ -316,7 +328,7 @@ mod tests {
 
     /// Tests rules hard-deadline (T1) and keep-tombstones (T3).
     #[test]
-    fn only_a_record_outlives_30_days_and_its_tombstone_does_not() {
+    fn only_records_and_rolling_sessions_outlive_30_days_and_their_tombstones_do_not() {
         let header = |user: &str, life_ms| SessionHeader {
             created: Timestamp { hlc: HybridTime::at(Time(5)), incarnation: Incarnation(1) },
             hard_deadline: Time(5).plus(life_ms),
@@ -326,6 +338,10 @@ mod tests {
         assert!(header("ada", ABSOLUTE_TIMEOUT_MS_MAX).has_valid_lifetime());
         assert!(!header("ada", ABSOLUTE_TIMEOUT_MS_MAX + 1).has_valid_lifetime());
         assert!(!header(RECORD_USER_PREFIX, RECORD_LIFE_MS_MAX + 1).has_valid_lifetime());
+        let rolling = |idle_ms| SessionHeader { idle_ms, ..header("ada", ROLLING_LIFE_MS) };
+        assert!(rolling(ABSOLUTE_TIMEOUT_MS_MAX).has_valid_lifetime());
+        assert!(!rolling(ABSOLUTE_TIMEOUT_MS_MAX + 1).has_valid_lifetime());
+        assert_eq!(rolling(1).tombstone_deadline(Time(9)), Time(9 + ABSOLUTE_TIMEOUT_MS_MAX));
         let record = header(RECORD_USER_PREFIX, RECORD_LIFE_MS_MAX);
         assert!(record.has_valid_lifetime());
         assert_eq!(record.tombstone_deadline(Time(9)), Time(9 + ABSOLUTE_TIMEOUT_MS_MAX));

@@ -69,7 +69,7 @@ impl Replica {
     pub async fn open_one(&self, user: &str, session: SessionHandle) -> Result<Option<Session>> {
         let user = self.repository.user_name(user)?;
         let session = self.open_by_handle(session).await?;
-        Ok(session.filter(|session| session.working().user() == Some(&user)))
+        Ok(session.filter(|session| session.belongs_to(&user)))
     }
 
     /// Like [`open_one`](Self::open_one), whoever the user is. For adapters, which must not show the
@@ -82,6 +82,6 @@ impl Replica {
         &self,
         SessionHandle(key): SessionHandle,
     ) -> Result<Option<Session>> {
-        Ok(Session::open_by_key(&self.repository, key).await?)
+        Session::open_by_key(&self.repository, key).await
     }
 }

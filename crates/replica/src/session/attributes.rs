@@ -107,9 +107,7 @@ impl Session {
     /// `replica.`: this crate sets them.
     #[must_use]
     pub fn names(&self) -> Vec<AttributeName> {
-        let working = self.working();
-        let names = working.data.present().map(|(name, _)| name);
-        names.filter(|name| !name.as_str().starts_with(reserved::PREFIX)).collect()
+        self.working().names().collect()
     }
 
     // --- edits ---

@@ -7,24 +7,24 @@ use sha2::{Digest as _, Sha256};
 use crate::session::working_copy::WorkingCopy;
 
 /// The key for the forms of the session with this id.
-pub(crate) fn of_id(id: &SessionId) -> SessionKey {
+pub(super) fn of_id(id: &SessionId) -> SessionKey {
     derive("form of ", id.to_cookie().as_bytes())
 }
 
 /// The key for the forms of all sessions that a refresh token starts.
 #[cfg(feature = "axum")]
-pub(crate) fn of_refresh_token(key: SessionKey) -> SessionKey {
+pub(super) fn of_refresh_token(key: SessionKey) -> SessionKey {
     derive("form of the device ", &key.0)
 }
 
 /// The key that the session has inherited from the ids before it.
-pub(crate) fn inherited(working: &WorkingCopy) -> Option<SessionKey> {
+pub(super) fn inherited(working: &WorkingCopy) -> Option<SessionKey> {
     working.data.attributes.register(RENEWED)?.try_into().ok().map(SessionKey)
 }
 
 /// The key that a renewal passes on: that of the first id since the sign-in. Whoever has planted an
 /// anonymous id, or is signed out by `sign_out_others`, may know its CSRF token.
-pub(crate) fn to_pass_on(working: &WorkingCopy) -> Option<SessionKey> {
+pub(super) fn to_pass_on(working: &WorkingCopy) -> Option<SessionKey> {
     if working.user().is_none() || working.plan.end_others_of.is_some() {
         return None;
     }

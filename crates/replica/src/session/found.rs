@@ -5,18 +5,18 @@ use session::{EndReason, SessionId, SessionKey, VersionToken, VersionVector};
 
 /// What a request knows about its session, apart from the content.
 #[derive(Default)]
-pub(crate) struct Found {
+pub(super) struct Found {
     pub(super) presence: Presence,
     /// Why the session, or the refresh token that would start it, cannot be read. It then looks
     /// empty and can only be replaced or ended (rule D7).
-    pub(crate) doubt: Option<Doubt>,
+    pub(super) doubt: Option<Doubt>,
     /// The session that the client named and no node knows, with its version token. It may live in
     /// another cluster, so it is remembered even after this request has created a session.
     pub(super) unknown: Option<(SessionKey, Option<VersionToken>)>,
     /// The version at which the request read the session.
     pub(super) context: VersionVector,
     /// The versions that the client has seen, including this request (rule K1).
-    pub(crate) seen: VersionVector,
+    pub(super) seen: VersionVector,
     /// The version token that the client holds for this session.
     pub(super) version_token: Option<VersionToken>,
 }
@@ -44,36 +44,36 @@ impl Default for Presence {
 }
 
 impl Found {
-    pub(crate) const fn is_unavailable(&self) -> bool {
+    pub(super) const fn is_unavailable(&self) -> bool {
         self.doubt.is_some()
     }
 
-    pub(crate) fn exists(&self) -> bool {
+    pub(super) fn exists(&self) -> bool {
         self.key().is_some()
     }
 
-    pub(crate) fn key(&self) -> Option<SessionKey> {
+    pub(super) fn key(&self) -> Option<SessionKey> {
         match self.presence {
             Presence::Exists { key, .. } => Some(key),
             Presence::Absent { .. } => None,
         }
     }
 
-    pub(crate) fn id(&self) -> Option<&SessionId> {
+    pub(super) fn id(&self) -> Option<&SessionId> {
         match &self.presence {
             Presence::Exists { id, .. } => id.as_ref(),
             Presence::Absent { .. } => None,
         }
     }
 
-    pub(crate) fn ended(&self) -> Option<EndReason> {
+    pub(super) fn ended(&self) -> Option<EndReason> {
         match self.presence {
             Presence::Exists { .. } => None,
             Presence::Absent { ended, .. } => ended,
         }
     }
 
-    pub(crate) fn replaced_id(&self) -> Option<&SessionId> {
+    pub(super) fn replaced_id(&self) -> Option<&SessionId> {
         match &self.presence {
             Presence::Exists { .. } => None,
             Presence::Absent { replaced_id, .. } => replaced_id.as_ref(),

@@ -1,26 +1,34 @@
 //! The session handle: applications read and edit a session through it.
 //!
 //! A [`Session`] holds a [`WorkingCopy`], in which the handler makes a [`plan`]. [`commit`] carries
-//! the plan out through the [`Repository`], which asks the driver.
+//! the plan out through the [`Repository`], which asks the driver; [`login`] and [`logout`] have the
+//! steps that change the id. The working copy is private to this module: the web layer hands a
+//! `Client` to `request`, and gets a `Reply`.
 
 mod attributes;
 mod commit;
+#[cfg(feature = "axum")]
+mod csrf;
 mod ended;
 pub(crate) mod events;
+mod failure;
 pub(crate) mod finish_on_drop;
-pub(crate) mod form_key;
+mod form_key;
 mod found;
 pub(crate) mod key;
+mod login;
+mod logout;
 pub(crate) mod namespace;
 mod new_id;
 mod open;
 pub(crate) mod plan;
-pub(crate) mod refresh_cookie;
+mod refresh_cookie;
 pub(crate) mod refresh_token;
 mod remember;
 mod repeats;
-mod replace;
 pub(crate) mod repository;
+#[cfg(feature = "axum")]
+pub(crate) mod request;
 #[cfg(feature = "axum")]
 mod resume;
 mod rotated_ids;
@@ -28,7 +36,7 @@ pub(crate) mod sign_in;
 mod successor;
 pub(crate) mod time;
 pub(crate) mod users;
-pub(crate) mod working_copy;
+mod working_copy;
 
 use std::fmt;
 use std::sync::Arc;
@@ -72,7 +80,7 @@ impl Session {
         }))
     }
 
-    pub(crate) fn working(&self) -> MutexGuard<'_, WorkingCopy> {
+    fn working(&self) -> MutexGuard<'_, WorkingCopy> {
         self.0.working.lock()
     }
 
@@ -100,6 +108,11 @@ impl Session {
     #[must_use]
     pub fn is_signed_in(&self) -> bool {
         self.user().is_some()
+    }
+
+    /// `user` is the stored name, with its namespace.
+    pub(crate) fn belongs_to(&self, user: &UserName) -> bool {
+        self.working().user() == Some(user)
     }
 
     // --- commits ---

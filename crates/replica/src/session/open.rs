@@ -10,7 +10,7 @@ use session::{
 };
 
 use crate::cluster::driver::millis;
-use crate::error::OpenError;
+use crate::error::Result;
 use crate::session::Session;
 use crate::session::found::Presence;
 use crate::session::repository::{Loaded, Repository};
@@ -103,7 +103,7 @@ impl Session {
     pub(crate) async fn open_by_key(
         repository: &Arc<Repository>,
         key: SessionKey,
-    ) -> Result<Option<Self>, OpenError> {
+    ) -> Result<Option<Self>> {
         let Loaded::Session { data, .. } = repository.load(key, None).await? else {
             return Ok(None);
         };

@@ -7,7 +7,7 @@ use std::time::SystemTime;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use protocol::AckReport;
+use protocol::{AckReport, Doubt};
 use session::reserved::{LABEL, REFRESH_TOKEN, STARTED_BY};
 use session::{
     AttributeName, Edit, EditError, EncodedValue, EndReason, RefreshSecret, RefreshVerdict,
@@ -16,8 +16,9 @@ use session::{
 };
 
 use crate::cluster::driver::{Creation, millis};
-use crate::error::{CommitError, RefreshError, Result};
+use crate::error::{CommitError, Error, RefreshError, Result};
 use crate::limits::{REFRESH_GRACE, REFRESH_TRIES_MAX};
+use crate::session::failure::Failure;
 use crate::session::key::{Codec as _, Json};
 use crate::session::new_id::random;
 use crate::session::repeats;
@@ -213,7 +214,7 @@ impl Repository {
         };
         let level = self.config.replication().ack;
         let created = self.create(key, &creation, edits, level).await;
-        let (header, receipt) = created.map_err(|failed| failed.error)?;
+        let (header, receipt) = created.map_err(|failed| failed.failure)?;
         let may_expire = header.hard_deadline;
         let version_token = self.sign(key, &VersionToken { version: receipt.version, may_expire });
         Ok(RefreshToken { key, secret, version_token })
@@ -230,7 +231,7 @@ impl Repository {
         &self,
         token: RefreshToken,
         step: ExchangeStep,
-    ) -> Result<Exchanged> {
+    ) -> Result<Exchanged, Failure<Error>> {
         let key = token.key;
         for _ in 0..REFRESH_TRIES_MAX {
             let loaded = self.load(key, self.verify(key, &token.version_token)).await?;
@@ -256,9 +257,13 @@ impl Repository {
                     match self.store_successor(key, &data, &next).await {
                         Ok(version) => (secret, version),
                         // Another request was faster.
-                        Err(CommitError::Refused(EditError::Changed(_))) => continue,
-                        Err(CommitError::Gone(_)) => return Err(RefreshError::Ended.into()),
-                        Err(error) => return Err(error.into()),
+                        Err(Failure {
+                            error: CommitError::Refused(EditError::Changed(_)), ..
+                        }) => continue,
+                        Err(Failure { error: CommitError::Gone(_), .. }) => {
+                            return Err(RefreshError::Ended.into());
+                        }
+                        Err(failure) => return Err(failure.into()),
                     }
                 }
                 RefreshVerdict::Reused
@@ -286,7 +291,7 @@ impl Repository {
             let refreshed = Refreshed { user, token, label, expires };
             return Ok(Exchanged { refreshed, id, lifetime, earlier });
         }
-        Err(CommitError::Unavailable.into())
+        Err(Failure::unavailable(Some(Doubt::Overloaded)).into())
     }
 
     /// Stores the successor, unless another request has done so since `data` was read.
@@ -295,7 +300,7 @@ impl Repository {
         key: SessionKey,
         data: &Data,
         next: &StoredRefreshToken,
-    ) -> Result<VersionVector, CommitError> {
+    ) -> Result<VersionVector, Failure> {
         let expected = data.attributes.get(&TOKEN_ATTRIBUTE).and_then(|attribute| attribute.since);
         let edit =
             Edit::CompareAndSet { name: TOKEN_ATTRIBUTE, value: next.encode().into(), expected };
@@ -324,7 +329,7 @@ impl Repository {
         key: SessionKey,
         data: &Data,
         edit: Edit,
-    ) -> Result<VersionVector, CommitError> {
+    ) -> Result<VersionVector, Failure> {
         let level = self.config.replication().ack;
         Ok(self.write(key, data.version.clone(), vec![edit], level).await?.version)
     }
@@ -334,7 +339,7 @@ impl Repository {
         &self,
         token: &RefreshToken,
         reason: EndReason,
-    ) -> impl Future<Output = Result<Option<AckReport>, CommitError>> + use<> {
+    ) -> impl Future<Output = Result<Option<AckReport>, Failure>> + use<> {
         let seen = self.verify(token.key, &token.version_token).unwrap_or_default().version;
         self.end(token.key, seen, reason)
     }

@@ -5,8 +5,8 @@ use std::time::Duration;
 use session::reserved::LABEL;
 use session::{Edit, EncodedValue, EndReason, SessionKey, UserName};
 
-use crate::error::CommitError;
 use crate::session::Session;
+use crate::session::failure::Failure;
 use crate::session::plan::Step;
 use crate::session::refresh_cookie::CookieChange;
 use crate::session::refresh_token::{LINK, NewRefreshToken, link_to, stored_refresh_token};
@@ -80,7 +80,9 @@ impl Session {
     pub(super) async fn end_replaced_refresh_token(&self, new: &NewSession) {
         let is_replaced =
             matches!(new.step, Step::SignIn { .. }) || self.working().plan.refresh_token.is_some();
-        if is_replaced && let Err(error) = self.end_refresh_tokens(EndReason::Rotated).await {
+        if is_replaced
+            && let Err(Failure { error, .. }) = self.end_refresh_tokens(EndReason::Rotated).await
+        {
             tracing::warn!("a replaced refresh token may stay valid: {error}");
         }
     }
@@ -106,7 +108,7 @@ impl Session {
     pub(super) fn end_refresh_tokens(
         &self,
         reason: EndReason,
-    ) -> impl Future<Output = Result<(), CommitError>> + use<> {
+    ) -> impl Future<Output = Result<(), Failure>> + use<> {
         let tokens = self.working().refresh_cookie.delete(reason);
         let end = |token| self.repository().end_refresh_token(token, reason);
         let endings: Vec<_> = tokens.iter().map(end).collect();

@@ -17,6 +17,7 @@ use crate::config::Config;
 use crate::error::{CommitError, OpenError};
 use crate::limits::LOST_MAX;
 use crate::read_mostly::ReadMostly;
+use crate::session::failure::Failure;
 use crate::session::namespace::Application;
 
 /// All that a session needs of its node.
@@ -79,9 +80,10 @@ impl Repository {
         &self,
         key: SessionKey,
         version_token: Option<VersionToken>,
-    ) -> Result<Loaded, OpenError> {
+    ) -> Result<Loaded, Failure<OpenError>> {
         let loaded = self.load_any(key, version_token).await;
-        let loaded = loaded.map_err(|_| OpenError::Unavailable)?;
+        let loaded = loaded
+            .map_err(|doubt| Failure { error: OpenError::Unavailable, cause: Some(doubt) })?;
         let is_foreign = matches!(&loaded, Loaded::Session { data, .. }
             if !self.application.namespace.has(&data.attributes));
         Ok(if is_foreign { Loaded::NotFound } else { loaded })
@@ -102,12 +104,13 @@ impl Repository {
     }
 
     /// The live sessions of the user with this key, latest first.
-    pub(crate) async fn list(&self, user: SessionKey) -> Result<Vec<UserSession>, CommitError> {
+    pub(crate) async fn list(&self, user: SessionKey) -> Result<Vec<UserSession>, Failure> {
         let outcome = self.ask_all(user, Lifecycle::List, VersionVector::new()).await;
         if let CommitOutcome::Sessions(sessions) = outcome {
             return Ok(sessions);
         }
-        Err(into_receipt(outcome).err().unwrap_or(CommitError::Unknown))
+        into_receipt(outcome)?;
+        Err(CommitError::Unknown.into())
     }
 
     /// True if a request that names this replaced session or refresh token may have started before
@@ -135,14 +138,14 @@ impl Repository {
         level: Ack,
     ) -> Result<(SessionHeader, CommitReceipt), FailedCreation> {
         let (header, outcome) = self.driver.create(key, creation, edits, level).await;
-        let Some(header) = header else {
-            return Err(FailedCreation { error: CommitError::Unavailable, remains: None });
-        };
-        let receipt = into_receipt(outcome).map_err(|error| {
-            let remains = (error == CommitError::Unknown).then(|| header.created.into());
-            FailedCreation { error, remains }
-        })?;
-        Ok((header, receipt))
+        match (into_receipt(outcome), header) {
+            (Ok(receipt), Some(header)) => Ok((header, receipt)),
+            (Err(failure), Some(header)) if failure.error == CommitError::Unknown => {
+                Err(FailedCreation { failure, remains: Some(header.created.into()) })
+            }
+            (Err(failure), _) => Err(FailedCreation { failure, remains: None }),
+            (Ok(_), None) => unreachable!("a shard that takes a creation makes its header"),
+        }
     }
 
     /// Writes edits that were made at the version `context`.
@@ -152,7 +155,7 @@ impl Repository {
         context: VersionVector,
         edits: Vec<Edit>,
         level: Ack,
-    ) -> impl Future<Output = Result<CommitReceipt, CommitError>> + use<> {
+    ) -> impl Future<Output = Result<CommitReceipt, Failure>> + use<> {
         let commit = Commit { key, lifecycle: Lifecycle::Keep, context, edits, level };
         let outcome = self.driver.commit(commit);
         async { into_receipt(outcome.await) }
@@ -172,22 +175,19 @@ impl Repository {
         key: SessionKey,
         context: VersionVector,
         reason: EndReason,
-    ) -> impl Future<Output = Result<Option<AckReport>, CommitError>> + use<> {
+    ) -> impl Future<Output = Result<Option<AckReport>, Failure>> + use<> {
         let outcome = self.ask_all(key, Lifecycle::End(reason), context);
         async {
             match into_receipt(outcome.await) {
                 Ok(receipt) => Ok(Some(receipt.report)),
-                Err(CommitError::Gone(_)) => Ok(None),
-                Err(error) => Err(error),
+                Err(Failure { error: CommitError::Gone(_), .. }) => Ok(None),
+                Err(failure) => Err(failure),
             }
         }
     }
 
     /// Ends a session without its visitor; `None` if it has already ended.
-    pub(crate) async fn force_end(
-        &self,
-        key: SessionKey,
-    ) -> Result<Option<AckReport>, CommitError> {
+    pub(crate) async fn force_end(&self, key: SessionKey) -> Result<Option<AckReport>, Failure> {
         self.end(key, VersionVector::new(), EndReason::Forced).await
     }
 
@@ -196,7 +196,7 @@ impl Repository {
         &self,
         user: &UserName,
         time: Time,
-    ) -> Result<AckReport, CommitError> {
+    ) -> Result<AckReport, Failure> {
         let outcome = self.ask_all(user.key(), Lifecycle::EndAll(time), VersionVector::new()).await;
         Ok(into_receipt(outcome)?.report)
     }
@@ -214,21 +214,24 @@ impl Repository {
 
 /// Why [`Repository::create`] has failed.
 pub(crate) struct FailedCreation {
-    pub(crate) error: CommitError,
+    pub(crate) failure: Failure,
     /// The version of the session, if it may exist nevertheless.
     pub(crate) remains: Option<VersionVector>,
 }
 
-fn into_receipt(outcome: CommitOutcome) -> Result<CommitReceipt, CommitError> {
+fn into_receipt(outcome: CommitOutcome) -> Result<CommitReceipt, Failure> {
     match outcome {
         CommitOutcome::Done(receipt) => Ok(receipt),
-        CommitOutcome::Gone => Err(CommitError::Gone(None)),
-        CommitOutcome::Refused(error) => Err(CommitError::Refused(error)),
-        CommitOutcome::Full => Err(CommitError::Full),
-        CommitOutcome::Unavailable => Err(CommitError::Unavailable),
+        CommitOutcome::Gone => Err(CommitError::Gone(None).into()),
+        CommitOutcome::Refused(error) => Err(CommitError::Refused(error).into()),
+        CommitOutcome::Full => Err(CommitError::Full.into()),
+        CommitOutcome::Unavailable(doubt) => {
+            tracing::debug!("a session cannot be written: {doubt}");
+            Err(Failure::unavailable(Some(doubt)))
+        }
         // Only a request for a list is answered with one.
-        CommitOutcome::Unknown | CommitOutcome::Sessions(_) => Err(CommitError::Unknown),
-        CommitOutcome::TooManySessions => Err(CommitError::TooManySessions),
+        CommitOutcome::Unknown | CommitOutcome::Sessions(_) => Err(CommitError::Unknown.into()),
+        CommitOutcome::TooManySessions => Err(CommitError::TooManySessions.into()),
     }
 }
 

@@ -7,6 +7,7 @@ use session::{EditError, EndReason, SessionId, SessionKey, VersionVector};
 
 use crate::error::{CommitError, Error, RefreshError, Result};
 use crate::session::Session;
+use crate::session::failure::Failure;
 use crate::session::found::Presence;
 use crate::session::plan::{Scope, Step};
 use crate::session::refresh_cookie::{CookieChange, Sent};
@@ -16,7 +17,7 @@ use crate::session::repository::Loaded;
 impl Session {
     /// Takes a refresh token that the browser sent, before the handler sees the session. If nobody
     /// is signed in, signs its user in.
-    pub(crate) async fn take_refresh_token(&self, token: RefreshToken) {
+    pub(super) async fn take_refresh_token(&self, token: RefreshToken) {
         let key = token.key();
         self.working().refresh_cookie.sent = Sent::Valid(token.clone());
         // A parallel request has just given the browser new cookies.
@@ -35,35 +36,30 @@ impl Session {
             }
             return;
         }
-        let resumed = self.resume(&token).await;
-        let is_replaced =
-            matches!(resumed, Err(Error::Refresh(_))) && self.was_just_replaced(key).await;
+        let Err(Failure { error, cause }) = self.resume(&token).await else { return };
+        let is_refused = matches!(error, Error::Refresh(_));
+        let is_replaced = is_refused && self.was_just_replaced(key).await;
         let mut working = self.working();
-        match resumed {
-            Ok(()) => {}
+        if is_replaced {
             // As with a replaced id, the response must not touch the browser's new cookies.
-            Err(Error::Refresh(_)) if is_replaced => {
-                working.refresh_cookie.sent = Sent::Replaced(key);
-                if let Presence::Absent { ended, .. } = &mut working.found.presence {
-                    *ended = Some(EndReason::Rotated);
-                }
+            working.refresh_cookie.sent = Sent::Replaced(key);
+            if let Presence::Absent { ended, .. } = &mut working.found.presence {
+                *ended = Some(EndReason::Rotated);
             }
-            Err(Error::Refresh(_)) => {
-                let cookie = &mut working.refresh_cookie;
-                cookie.sent = Sent::Nothing;
-                cookie.refused = Some(token);
-                // Rule unrestored-is-not-absent (J7).
-                let may_return = self.repository().driver.may_restore_sessions();
-                cookie.change = if may_return { CookieChange::Keep } else { CookieChange::Delete };
-            }
-            Err(Error::Commit(CommitError::TooManySessions)) => working.discard(),
+        } else if is_refused {
+            let cookie = &mut working.refresh_cookie;
+            cookie.sent = Sent::Nothing;
+            cookie.refused = Some(token);
+            // Rule unrestored-is-not-absent (J7).
+            let may_return = self.repository().driver.may_restore_sessions();
+            cookie.change = if may_return { CookieChange::Keep } else { CookieChange::Delete };
+        } else if matches!(error, Error::Commit(CommitError::TooManySessions)) {
+            working.discard();
+        } else {
             // The visitor must not be asked for a password only because a node does not answer.
-            Err(error) => {
-                tracing::debug!("a visitor cannot be signed in again now: {error}");
-                working.discard();
-                let doubt = self.repository().driver.likely_doubt();
-                working.found.doubt = Some(doubt.unwrap_or(Doubt::NoAnswer));
-            }
+            tracing::debug!("a visitor cannot be signed in again now: {error}");
+            working.discard();
+            working.found.doubt = Some(cause.unwrap_or(Doubt::NoAnswer));
         }
     }
 
@@ -83,7 +79,7 @@ impl Session {
             && repository.is_recently_replaced(key)
     }
 
-    async fn resume(&self, token: &RefreshToken) -> Result<()> {
+    async fn resume(&self, token: &RefreshToken) -> Result<(), Failure<Error>> {
         let repository = self.repository();
         let exchanged = repository.exchange(token.clone(), ExchangeStep::First).await?;
         {
@@ -99,7 +95,10 @@ impl Session {
         }
         if !matches!(repository.load(id.key(), None).await, Ok(Loaded::Ended(_))) {
             match self.start_session(&exchanged, id.clone()).await {
-                Err(Error::Commit(CommitError::Refused(EditError::Changed(_)))) => {}
+                Err(Failure {
+                    error: Error::Commit(CommitError::Refused(EditError::Changed(_))),
+                    ..
+                }) => {}
                 started => return started,
             }
             if self.join_session(id).await {
@@ -111,14 +110,18 @@ impl Session {
         self.start_session(&exchanged, fresh_id).await
     }
 
-    async fn start_session(&self, exchanged: &Exchanged, id: SessionId) -> Result<()> {
+    async fn start_session(
+        &self,
+        exchanged: &Exchanged,
+        id: SessionId,
+    ) -> Result<(), Failure<Error>> {
         let Exchanged { refreshed, lifetime, .. } = exchanged;
         {
             let mut working = self.working();
             working.plan.step = Step::Resume(refreshed.user.clone());
             working.plan.lifetime = *lifetime;
             working.plan.promised_id = Some(id);
-            working.edit(link_to(refreshed.token.key()))?;
+            working.edit(link_to(refreshed.token.key())).map_err(Error::from)?;
         }
         if let Some(label) = &refreshed.label {
             self.set_label(label)?;
@@ -143,7 +146,7 @@ impl Session {
 
     /// The response is about to leave. If the refresh token has signed the visitor in, exchanges it
     /// for its successor. A refused form leaves the browser as it was.
-    pub(crate) async fn exchange_refresh_token(&self) {
+    pub(super) async fn exchange_refresh_token(&self) {
         let token = {
             let mut working = self.working();
             let Sent::Used(token) = &working.refresh_cookie.sent else { return };
@@ -155,7 +158,8 @@ impl Session {
             token
         };
         let repository = self.repository();
-        match Box::pin(repository.exchange(token, ExchangeStep::Second)).await {
+        match Box::pin(repository.exchange(token, ExchangeStep::Second)).await.map_err(Error::from)
+        {
             Ok(Exchanged { refreshed, .. }) => {
                 let cookie = &mut self.working().refresh_cookie;
                 cookie.sent = Sent::Valid(refreshed.token.clone());

@@ -6,6 +6,7 @@ use session::Edit;
 
 use crate::error::{OpenError, Result};
 use crate::session::Session;
+use crate::session::failure::Failure;
 use crate::session::key::{Key as _, Register};
 use crate::session::plan::{Attributes, Scope};
 use crate::session::time::{Lifetime, clamp_timeout_ms};
@@ -129,14 +130,6 @@ impl Session {
         self.get(PERSISTENT).is_ok_and(|value| value == Some(true))
     }
 
-    /// How long the cookies of this session last; `None` if until the browser is closed.
-    #[cfg(feature = "axum")]
-    pub(crate) fn cookie_age(&self) -> Option<Duration> {
-        let now = self.repository().now();
-        let left_ms = self.working().data.header.hard_deadline.since(now);
-        self.is_persistent().then(|| Duration::from_millis(left_ms))
-    }
-
     /// Gives the session a fresh id and keeps its user, attributes and absolute timeout. Call it
     /// after a privilege change. As with [`sign_in`](Self::sign_in), a session that ends elsewhere
     /// before the commit stays ended.
@@ -180,7 +173,7 @@ impl Session {
                 Some(user) => session.end_others(&user).await.map(drop),
                 None => Ok(()),
             };
-            if let Err(error) = ended {
+            if let Err(Failure { error, .. }) = ended {
                 tracing::error!("a sign-out after the response has failed: {error}");
             }
         });

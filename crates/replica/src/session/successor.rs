@@ -4,8 +4,8 @@
 use session::reserved::{self, LABEL, MADE_FROM, RENEWED};
 use session::{Edit, EndReason, Session as Data, SessionKey, Timestamp, VersionVector};
 
-use crate::error::CommitError;
 use crate::limits::{ROTATION_MS, SUCCESSOR_CANDIDATES_MAX};
+use crate::session::failure::Failure;
 use crate::session::refresh_token::linked_refresh_token;
 use crate::session::repository::{Loaded, Repository};
 
@@ -43,7 +43,7 @@ impl Repository {
         &self,
         key: SessionKey,
         is_meant: fn(&Successor) -> bool,
-    ) -> Result<(), CommitError> {
+    ) -> Result<(), Failure> {
         let earliest = self.now().minus(ROTATION_MS);
         if let Some(found) = self.find_successor(key.any_user(), &[key], None).await?
             && is_meant(&found)
@@ -60,11 +60,12 @@ impl Repository {
         user: SessionKey,
         replaced: &[SessionKey],
         except: Option<SessionKey>,
-    ) -> Result<Option<Successor>, CommitError> {
+    ) -> Result<Option<Successor>, Failure> {
         if replaced.is_empty() {
             return Ok(None);
         }
-        let sessions = self.list(user).await.map_err(|_| CommitError::Unavailable)?;
+        let sessions =
+            self.list(user).await.map_err(|failure| Failure::unavailable(failure.cause))?;
         let keys = sessions.into_iter().map(|session| session.key);
         for key in keys.filter(|key| Some(*key) != except).take(SUCCESSOR_CANDIDATES_MAX) {
             let Ok(Loaded::Session { data, .. }) = self.load(key, None).await else { continue };

@@ -3,18 +3,20 @@
 
 mod attempt;
 #[cfg(feature = "axum")]
-mod reply;
+mod changes;
+mod new_session;
 
-use protocol::{Ack, AckReport, limits::EDITS_MAX};
+use protocol::{Ack, AckReport, Doubt, limits::EDITS_MAX};
 use session::{
     AttributeMap, AttributeName, DeltaBody, Edit, EndReason, HybridTime, Incarnation,
     Session as Data, SessionHeader, SessionId, SessionKey, SessionLimits, Time, Timestamp,
     UserName, VersionToken, VersionVector, purge_after,
 };
 
-pub(super) use self::attempt::{Action, Attempt, NewSession};
+pub(super) use self::attempt::{Action, Undo};
 #[cfg(feature = "axum")]
-pub(crate) use self::reply::{Carrier, Reply};
+pub(super) use self::changes::ClientChanges;
+pub(super) use self::new_session::{NewSession, OldSession};
 use crate::error::{CommitError, WriteError};
 use crate::session::found::{Found, Presence};
 use crate::session::plan::{Attributes, Plan, Scope, Step};
@@ -26,33 +28,35 @@ use crate::session::time::Lifetime;
 const DRAFT_WRITER: Incarnation = Incarnation(u64::MAX);
 
 /// The session of a request as its handler sees it.
-pub(crate) struct WorkingCopy {
-    pub(crate) found: Found,
-    pub(crate) plan: Plan,
-    pub(crate) done: Done,
+pub(super) struct WorkingCopy {
+    pub(super) found: Found,
+    pub(super) plan: Plan,
+    pub(super) done: Done,
     /// The data that reads see: the session with the planned edits.
-    pub(crate) data: Data,
+    pub(super) data: Data,
     /// The attributes without the plan, if it has changed them.
     before: Option<AttributeMap>,
     pub(super) options: Options,
-    pub(crate) refresh_cookie: RefreshCookie,
+    pub(super) refresh_cookie: RefreshCookie,
     #[cfg(feature = "axum")]
-    pub(crate) forms: Forms,
+    pub(super) forms: Forms,
 }
 
 /// What a request has done. No failure takes it back.
 #[derive(Default)]
-pub(crate) struct Done {
+pub(super) struct Done {
     /// True once a commit has tried to sign the visitor out.
-    pub(crate) has_signed_out: bool,
+    pub(super) has_signed_out: bool,
     /// The user whose session this request has ended.
     ended_user: Option<UserName>,
     /// True once the client holds another id than it must.
     is_client_id_stale: bool,
     /// The worst acknowledgement among the commits.
     report: Option<AckReport>,
+    /// Why the last failed commit found the session unavailable.
+    pub(super) failure_cause: Option<Doubt>,
     /// True once the response is sent: later edits are lost unless they are saved.
-    pub(crate) is_answered: bool,
+    pub(super) is_answered: bool,
 }
 
 /// How a request commits. Discarding its plan does not change this.
@@ -69,13 +73,13 @@ pub(super) struct Options {
 /// What a request knows about the forms of its browser.
 #[cfg(feature = "axum")]
 #[derive(Default)]
-pub(crate) struct Forms {
+pub(super) struct Forms {
     /// True once the request has made or checked a CSRF token.
-    pub(crate) has_form: bool,
+    pub(super) has_form: bool,
     /// True if the CSRF token of the request is wrong, or could not be read.
-    pub(crate) is_refused: bool,
+    pub(super) is_refused: bool,
     /// The form keys of other sessions that the browser was given at the same time.
-    pub(crate) other_keys: Vec<SessionKey>,
+    pub(super) other_keys: Vec<SessionKey>,
 }
 
 impl WorkingCopy {
@@ -103,7 +107,7 @@ impl WorkingCopy {
     // --- reads ---
 
     /// The user that is signed in, or will be after the next commit.
-    pub(crate) fn user(&self) -> Option<&UserName> {
+    pub(super) fn user(&self) -> Option<&UserName> {
         match &self.plan.step {
             Step::Keep | Step::Renew => self.stored_user(),
             Step::SignIn { user, .. } | Step::Resume(user) => Some(user),
@@ -112,20 +116,31 @@ impl WorkingCopy {
     }
 
     /// The user that is signed in, whatever the plan is.
-    pub(crate) fn stored_user(&self) -> Option<&UserName> {
+    pub(super) fn stored_user(&self) -> Option<&UserName> {
         self.data.header.user.as_ref()
     }
 
     /// The user that is signed in, or was until this request ended the session.
-    pub(crate) fn proven_user(&self) -> Option<&UserName> {
+    pub(super) fn proven_user(&self) -> Option<&UserName> {
         self.stored_user().or(self.done.ended_user.as_ref())
     }
 
     /// True if another request has just given the client a new id, and this one does not sign in or
     /// out. It must create no session: those cookies may still be on their way.
-    #[cfg(feature = "axum")]
-    pub(crate) fn is_just_replaced(&self) -> bool {
+    pub(super) fn is_just_replaced(&self) -> bool {
         self.plan.step == Step::Keep && self.found.ended() == Some(EndReason::Rotated)
+    }
+
+    /// The keys of what the client has named and another request has replaced.
+    pub(super) fn replaced_keys(&self) -> Vec<SessionKey> {
+        let session = self.found.replaced_id().map(SessionId::key);
+        session.into_iter().chain(self.refresh_cookie.replaced()).collect()
+    }
+
+    /// The names of the application's attributes.
+    pub(super) fn names(&self) -> impl Iterator<Item = AttributeName> {
+        let names = self.data.present().map(|(name, _)| name);
+        names.filter(|name| !name.as_str().starts_with(session::reserved::PREFIX))
     }
 
     // Rule token-is-version (K1).
@@ -151,7 +166,7 @@ impl WorkingCopy {
 
     /// The id on which a form of an earlier response depends.
     #[cfg(feature = "axum")]
-    pub(crate) fn present_id(&self) -> Option<&SessionId> {
+    pub(super) fn present_id(&self) -> Option<&SessionId> {
         self.found.id().or(self.plan.promised_id.as_ref())
     }
 
@@ -204,7 +219,7 @@ impl WorkingCopy {
     }
 
     /// The id that the client will have in its next request, for a form that depends on it.
-    pub(crate) fn next_id(
+    pub(super) fn next_id(
         &mut self,
         generate: impl FnOnce(Option<&UserName>) -> SessionId,
     ) -> SessionId {
@@ -218,7 +233,7 @@ impl WorkingCopy {
     }
 
     /// Discards the part of the plan that is outside of `scope`.
-    pub(crate) fn limit_to(&mut self, scope: Scope) {
+    pub(super) fn limit_to(&mut self, scope: Scope) {
         if scope == Scope::Endings {
             self.plan = self.plan.endings(self.proven_user(), self.found.exists());
             self.undo_edits();

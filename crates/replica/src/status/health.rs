@@ -68,6 +68,10 @@ impl Health {
             | Doubt::NoAnswer
             | Doubt::UncheckedClock
             | Doubt::Overloaded
+            | Doubt::NoCoordinator
+            | Doubt::NoSecondOwner
+            | Doubt::SkewedTimestamps
+            | Doubt::UnprovenLogouts
             | Doubt::FailingDisk => Self::Starting { reason: doubt.to_string() },
         }
     }

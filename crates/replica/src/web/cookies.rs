@@ -1,13 +1,21 @@
-//! The cookies: session id, version token, refresh token.
+//! The names and attributes of the cookies: reads `Cookie` and writes `Set-Cookie`.
 
 use std::time::Duration;
 
-use axum::http::header::{CACHE_CONTROL, COOKIE, SET_COOKIE};
+use axum::http::header::{COOKIE, SET_COOKIE};
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use cookie::{Cookie, SameSite as Same};
 use memchr::memchr;
 
 use crate::config::{CookieSection, SameSite};
+use crate::session::request::{CookieKind, SetCookie};
+
+// What the spare cookies append to the name of the session cookie. No configured name and no
+// namespace contains `~`.
+const LOGIN: &str = "~login";
+const ANONYMOUS: &str = "~anonymous";
+const GUEST: &str = "~guest";
+const FORM: &str = "~form-";
 
 /// The `Cookie` headers of a request. They are parsed when a handler asks for the session.
 #[derive(Debug)]
@@ -30,26 +38,20 @@ impl Cookies {
         Self(cookies.and_then(|text| HeaderValue::try_from(text).ok()).into_iter().collect())
     }
 
-    /// The values of all cookies with this name, in the order of the browser: the closest path
-    /// first.
+    /// The name and the value of each cookie, in the order of the browser.
     ///
-    /// Values are bytes, because cookies of other programs may contain any bytes. Nothing is
-    /// copied, so the server's limit for headers is sufficient.
-    pub(super) fn values<'c>(&'c self, name: &'c str) -> impl Iterator<Item = &'c [u8]> {
-        self.0.iter().flat_map(|header| pairs(header.as_bytes())).filter_map(move |pair| {
-            let rest = pair.trim_ascii_start().strip_prefix(name.as_bytes())?;
-            Some(rest.trim_ascii_start().strip_prefix(b"=")?.trim_ascii())
+    /// Both are bytes, because cookies of other programs may contain any bytes. Nothing is copied,
+    /// so the server's limit for headers is sufficient.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        self.0.iter().flat_map(|header| pairs(header.as_bytes())).filter_map(|pair| {
+            let (name, rest) = pair.split_at(memchr(b'=', pair)?);
+            Some((name.trim_ascii(), rest[1..].trim_ascii()))
         })
     }
 
-    /// The names and values of all cookies whose names begin with `prefix`.
-    pub(super) fn with_prefix<'c>(
-        &'c self,
-        prefix: &'c str,
-    ) -> impl Iterator<Item = (&'c str, &'c str)> {
-        let all = self.0.iter().flat_map(|header| pairs(header.as_bytes())).map(<[u8]>::trim_ascii);
-        all.filter(|pair| pair.starts_with(prefix.as_bytes()))
-            .filter_map(|pair| str::from_utf8(pair).ok()?.split_once('='))
+    /// The values of all cookies with this name.
+    pub(super) fn values<'c>(&'c self, name: &'c str) -> impl Iterator<Item = &'c [u8]> {
+        self.iter().filter(|(sent, _)| *sent == name.as_bytes()).map(|(_, value)| value)
     }
 }
 
@@ -61,50 +63,78 @@ fn pairs(mut header: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// Sets and deletes cookies with the configured attributes.
+/// Which of the cookies of `section` has this name.
+pub(super) fn kind_of(name: &[u8], section: &CookieSection) -> Option<CookieKind> {
+    if name == section.token_name.as_bytes() {
+        return Some(CookieKind::VersionToken);
+    }
+    if name == section.refresh_token_name.as_bytes() {
+        return Some(CookieKind::RefreshToken);
+    }
+    match str::from_utf8(name.strip_prefix(section.name.as_bytes())?).ok()? {
+        "" => Some(CookieKind::Id),
+        LOGIN => Some(CookieKind::Login),
+        ANONYMOUS => Some(CookieKind::Anonymous),
+        GUEST => Some(CookieKind::Guest),
+        suffix => Some(CookieKind::Form(suffix.strip_prefix(FORM)?.to_owned())),
+    }
+}
+
+/// Sets and deletes cookies with the configured names and attributes.
 #[derive(Clone)]
 pub(super) struct CookieWriter {
+    section: CookieSection,
     /// What follows the value: `; HttpOnly; …`.
     attributes: String,
+    /// Links of other sites must bring the form cookies, or nothing would limit their number.
+    form_attributes: String,
 }
 
 impl CookieWriter {
     pub(super) fn new(section: &CookieSection) -> Self {
-        let mut cookie = Cookie::build(("", ""))
-            .path(section.path.as_str())
-            .http_only(true)
-            .secure(section.secure)
-            .partitioned(section.partitioned)
-            .same_site(match section.same_site {
-                SameSite::Lax => Same::Lax,
-                SameSite::Strict => Same::Strict,
-                SameSite::None => Same::None,
-            })
-            .build();
-        if let Some(domain) = &section.domain {
-            cookie.set_domain(domain.as_str());
+        let (same_site, for_forms) = match section.same_site {
+            SameSite::Lax => (Same::Lax, Same::Lax),
+            SameSite::Strict => (Same::Strict, Same::Lax),
+            SameSite::None => (Same::None, Same::None),
+        };
+        Self {
+            section: section.clone(),
+            attributes: attributes(section, same_site),
+            form_attributes: attributes(section, for_forms),
         }
-        Self { attributes: cookie.to_string().trim_start_matches('=').to_owned() }
     }
 
-    /// Sets a cookie that lasts for `max_age`, or until the browser is closed. An empty value
-    /// deletes the cookie. No cache may store the response then.
-    pub(super) fn set(
-        &self,
-        headers: &mut HeaderMap,
-        name: &str,
-        value: &str,
-        max_age: Option<Duration>,
-    ) {
-        let max_age = if value.is_empty() { Some(Duration::ZERO) } else { max_age };
+    pub(super) fn write(&self, cookie: &SetCookie, headers: &mut HeaderMap) {
+        let SetCookie { kind, value, max_age } = cookie;
+        let Self { section, attributes, form_attributes } = self;
+        let (name, suffix, attributes) = match kind {
+            CookieKind::Id => (&section.name, "", attributes),
+            CookieKind::VersionToken => (&section.token_name, "", attributes),
+            CookieKind::RefreshToken => (&section.refresh_token_name, "", attributes),
+            CookieKind::Login => (&section.name, LOGIN, attributes),
+            CookieKind::Anonymous => (&section.name, ANONYMOUS, attributes),
+            CookieKind::Guest => (&section.name, GUEST, attributes),
+            CookieKind::Form(end) => (&[&section.name, FORM].concat(), &**end, form_attributes),
+        };
+        let max_age = if value.is_empty() { Some(Duration::ZERO) } else { *max_age };
         let max_age = max_age.map(|age| format!("; Max-Age={}", age.as_secs())).unwrap_or_default();
-        headers.append(SET_COOKIE, secret([name, "=", value, &self.attributes, &max_age].concat()));
-        headers.insert(CACHE_CONTROL, const { HeaderValue::from_static("no-store") });
+        headers
+            .append(SET_COOKIE, secret([name, suffix, "=", value, attributes, &max_age].concat()));
     }
+}
 
-    pub(super) fn delete(&self, headers: &mut HeaderMap, name: &str) {
-        self.set(headers, name, "", None);
+fn attributes(section: &CookieSection, same_site: Same) -> String {
+    let mut cookie = Cookie::build(("", ""))
+        .path(section.path.as_str())
+        .http_only(true)
+        .secure(section.secure)
+        .partitioned(section.partitioned)
+        .same_site(same_site)
+        .build();
+    if let Some(domain) = &section.domain {
+        cookie.set_domain(domain.as_str());
     }
+    cookie.to_string().trim_start_matches('=').to_owned()
 }
 
 /// Returns a header value that logs do not show.

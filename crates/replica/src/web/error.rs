@@ -2,9 +2,10 @@
 //! the request details that the application gets to render them.
 
 use std::fmt::Write as _;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
-use axum::body::{Body, HttpBody as _};
+use axum::Extension;
+use axum::body::{Body, Bytes, HttpBody as _};
 use axum::extract::{OriginalUri, Request};
 use axum::http::header::{ACCEPT, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_TYPE, RETRY_AFTER};
 use axum::http::{HeaderValue, Method, StatusCode, Uri};
@@ -62,11 +63,17 @@ impl Error {
     }
 }
 
-/// Puts `message` into the response for `error`, unless the application has replaced its body.
-pub(super) fn reword(response: &mut Response, error: &Error, message: String) {
-    let content_type = response.headers().get(CONTENT_TYPE);
-    let is_plain = content_type.is_some_and(|it| it.as_bytes().starts_with(b"text/plain"));
-    if is_plain && response.body().size_hint().exact() == Some(error.to_string().len() as u64) {
+/// Response extension that points to the text in the body of an error. An application may keep the
+/// extensions and replace the body; the text is then gone.
+#[derive(Clone)]
+struct OwnBody(Weak<[u8]>);
+
+/// Puts `message` into the response for an error, unless the application has replaced its body.
+pub(super) fn reword(response: &mut Response, message: String) {
+    let is_own = response.extensions().get().is_some_and(|OwnBody(text)| text.strong_count() > 0);
+    // A middleware that compresses the body keeps the text inside of a stream.
+    let is_streamed = response.body().size_hint().exact().is_none();
+    if is_own && !is_streamed {
         response.headers_mut().remove(CONTENT_LENGTH);
         *response.body_mut() = Body::from(message);
     }
@@ -78,7 +85,10 @@ impl IntoResponse for Error {
         if status == StatusCode::INTERNAL_SERVER_ERROR {
             tracing::error!("{self}");
         }
-        let mut response = (status, self.to_string()).into_response();
+        let text = Arc::<[u8]>::from(self.to_string().into_bytes());
+        let marker = Extension(OwnBody(Arc::downgrade(&text)));
+        let content_type = [(CONTENT_TYPE, "text/plain; charset=utf-8")];
+        let mut response = (status, marker, content_type, Bytes::from_owner(text)).into_response();
         // Browsers cache a 410 indefinitely, but this one concerns a single session.
         response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
         if status == StatusCode::SERVICE_UNAVAILABLE {
@@ -167,9 +177,10 @@ mod tests {
         let error = || Error::Open(OpenError::Unavailable);
         let length = |response: &Response| response.body().size_hint().exact().unwrap();
         let mut own = error().into_response();
-        let mut page = axum::response::Html(error().to_string()).into_response();
-        reword(&mut own, &error(), "why".to_owned());
-        reword(&mut page, &error(), "why".to_owned());
+        let mut page =
+            error().into_response().map(|_| Body::from(error().to_string().to_uppercase()));
+        reword(&mut own, "why".to_owned());
+        reword(&mut page, "why".to_owned());
         assert_eq!((length(&own), length(&page)), (3, error().to_string().len() as u64));
     }
 

@@ -5,7 +5,6 @@ use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::response::Response;
 use http_body_util::BodyExt as _;
-use session::EndReason;
 
 use super::error::percent_encode;
 use crate::error::Error;
@@ -81,11 +80,8 @@ pub(super) fn refusal(
 pub(super) fn end_at_failure(response: Response, session: Session) -> Response {
     response.map(|body| {
         Body::new(body.map_frame(move |frame| {
-            if frame.trailers_ref().and_then(failure).is_some()
-                && let Some(handle) = session.handle()
-            {
-                let seen = session.working().found.seen.clone();
-                drop(session.repository().end(handle.0, seen, EndReason::Logout));
+            if frame.trailers_ref().and_then(failure).is_some() {
+                session.undo_login();
             }
             frame
         }))

@@ -14,7 +14,6 @@ use tracing::Instrument as _;
 use super::cookies::CookieWriter;
 use super::error::FailedRequest;
 use super::request::{NestedRequest, RequestSession, SignOutOnDrop};
-use super::spare_cookies::SpareSettings;
 use crate::error::Error;
 use crate::replica::Replica;
 
@@ -67,7 +66,7 @@ pub(super) struct Settings {
     /// Carries the session instead of cookies.
     pub(super) session_header: Option<HeaderName>,
     pub(super) writer: CookieWriter,
-    pub(super) spare: SpareSettings,
+    pub(super) keeps_user: bool,
 }
 
 /// Renders errors for the application.
@@ -88,7 +87,7 @@ impl SessionLayer {
             on_error: None,
             session_header: None,
             writer: CookieWriter::new(replica.cookie()),
-            spare: SpareSettings::new(replica.cookie()),
+            keeps_user: false,
         };
         Self { settings: Arc::new(settings) }
     }
@@ -132,7 +131,7 @@ impl SessionLayer {
     /// the outermost decides.
     #[must_use]
     pub fn keep_user_across_sites(mut self) -> Self {
-        Arc::make_mut(&mut self.settings).spare.keeps_user = true;
+        Arc::make_mut(&mut self.settings).keeps_user = true;
         self
     }
 

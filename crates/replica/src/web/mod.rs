@@ -16,7 +16,6 @@ mod origin;
 mod request;
 mod same_origin;
 mod serve;
-mod spare_cookies;
 
 pub use csrf::Csrf;
 pub use error::FailedRequest;

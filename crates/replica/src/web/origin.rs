@@ -5,22 +5,12 @@ use axum::http::header::{FORWARDED, HOST, ORIGIN, REFERER, UPGRADE_INSECURE_REQU
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, HeaderName};
 
+use crate::session::request::Initiator;
+
 /// Browsers send it only over TLS and to the local machine. Scripts cannot set it.
 static SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
 static FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
-
-/// Who has caused a request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Initiator {
-    /// The user, as with a bookmark, or a client that does not say.
-    Unknown,
-    SameOrigin,
-    /// A page on another subdomain or port.
-    SameSite,
-    /// A page of another site. Without `Sec-Fetch-Site`, of any other origin.
-    CrossSite,
-}
 
 impl Initiator {
     pub(super) fn of<B>(request: &Request<B>) -> Self {

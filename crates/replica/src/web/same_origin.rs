@@ -10,8 +10,8 @@ use axum::http::header::{ORIGIN, UPGRADE};
 use axum::response::{IntoResponse, Response};
 use tower::{Layer, Service};
 
-use super::origin::Initiator;
 use crate::error::Error;
+use crate::session::request::Initiator;
 
 /// Refuses forms, scripts and WebSockets of other origins with 403, also those of your other
 /// subdomains. Forms need no token, so a login page creates no session.

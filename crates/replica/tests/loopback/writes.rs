@@ -1,10 +1,11 @@
 //! Concurrent and consecutive reads and writes on several nodes.
 
 use axum::http::StatusCode;
+use replica::Session;
 use replica::testing::Browser;
 
 use crate::cluster::Cluster;
-use crate::support::{BrowserExt as _, set_cookies, visited};
+use crate::support::{BrowserExt as _, COUNT, app, page, set_cookies, visited};
 
 /// Promise P4.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -100,4 +101,18 @@ async fn an_invalid_edit_is_refused() {
     browser.expect(cluster.app(1), "/set?k=count&v=1", StatusCode::CONFLICT).await;
     let name = "n".repeat(129);
     browser.expect(cluster.app(1), &format!("/set?k={name}&v=1"), StatusCode::BAD_REQUEST).await;
+}
+
+#[tokio::test]
+async fn a_failed_write_names_its_own_cause() {
+    let cluster = Cluster::agreed(1, "replication = { ack_required = true }").await;
+    let node = cluster.node(1);
+    let save = page(node, async |session: Session| {
+        session.add(COUNT, 1)?;
+        session.save().await.map(drop)
+    });
+    for (app, path) in [(app(node), "/incr"), (app(node), "/login?user=ada"), (save, "/")] {
+        let answer = Browser::default().expect(&app, path, StatusCode::SERVICE_UNAVAILABLE).await;
+        assert!(answer.body().contains("ack_required needs a second node"), "{}", answer.body());
+    }
 }

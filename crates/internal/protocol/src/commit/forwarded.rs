@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use session::{Incarnation, SKEW_MS_MAX, Time};
 
 use super::departed::DepartedMembers;
+use crate::doubt::Doubt;
 use crate::event::{CommitOutcome, Event, Ticket};
 use crate::limits::{
     FORWARD_HOLD_MS, FORWARD_RETRY_MS, FORWARDED_COMMITS_MAX, FORWARDED_COMMITS_PER_PEER_MAX,
@@ -64,7 +65,11 @@ impl OutgoingCommit {
 
     /// The outcome if this node gives up now.
     pub(crate) const fn failure(&self) -> CommitOutcome {
-        if self.target.is_some() { CommitOutcome::Unknown } else { CommitOutcome::Unavailable }
+        if self.target.is_some() {
+            CommitOutcome::Unknown
+        } else {
+            CommitOutcome::Unavailable(Doubt::NoCoordinator)
+        }
     }
 
     /// The target did nothing. It is not asked again for a while.

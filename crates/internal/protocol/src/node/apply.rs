@@ -17,7 +17,8 @@ use crate::violation::Violation;
 impl Node {
     /// Applies a delta to the store, with all that follows from it.
     pub(super) fn apply_delta(&mut self, delta: Delta, now: Time) -> ApplyOutcome {
-        let linked_ends = linked_ends(&self.store, self.options.rules, &delta);
+        let time = self.cluster.clock_state.to_cluster(now);
+        let linked_ends = linked_ends(&self.store, self.options.rules, &delta, time);
         self.apply_with_linked_ends(delta, &linked_ends, false, now)
     }
 
@@ -98,7 +99,8 @@ impl Node {
         now: Time,
     ) -> ApplyOutcome {
         let key = delta.key;
-        let linked_ends = linked_ends(&self.store, self.options.rules, &delta);
+        let time = self.cluster.clock_state.to_cluster(now);
+        let linked_ends = linked_ends(&self.store, self.options.rules, &delta, time);
         self.outbox.note_write(delta.clone());
         let outcome = self.apply_with_linked_ends(delta, &linked_ends, true, now);
         if outcome != ApplyOutcome::FromFuture {

@@ -13,6 +13,7 @@ use crate::commit::{
     lacks_other_owner, limits_for, may_begin, may_still_acknowledge, refusal_of, required_level,
     touched,
 };
+use crate::doubt::Doubt;
 use crate::event::{CommitOutcome, CommitReceipt, Event, OpenOutcome, Ticket};
 use crate::limits::FORWARD_RETRY_MS;
 use crate::message::{Commit, Lane, Lifecycle, Message};
@@ -116,8 +117,11 @@ impl Node {
             (OpenOutcome::NotFound, _) if self.ends_unknown_session(&commit) => {
                 self.execute_locally(requester, &commit, now);
             }
-            (OpenOutcome::Session { .. } | OpenOutcome::Unavailable(_), _) => {
-                self.answer(requester, CommitOutcome::Unavailable);
+            (OpenOutcome::Unavailable(doubt), _) => {
+                self.answer(requester, CommitOutcome::Unavailable(*doubt));
+            }
+            (OpenOutcome::Session { .. }, _) => {
+                self.answer(requester, CommitOutcome::Unavailable(Doubt::NoCoordinator));
             }
             (OpenOutcome::Ended(_) | OpenOutcome::NotFound, _) => {
                 self.answer(requester, CommitOutcome::Gone);
@@ -129,7 +133,7 @@ impl Node {
         match (&commit.lifecycle, commit.lifecycle.header()) {
             (Lifecycle::End(reason), _) => self.end(requester, commit, *reason, now),
             _ if lacks_other_owner(&self.cluster, &self.options, commit) => {
-                self.answer(requester, CommitOutcome::Unavailable);
+                self.answer(requester, CommitOutcome::Unavailable(Doubt::NoSecondOwner));
             }
             (_, Some(header)) if self.store.get(commit.key).is_none() => {
                 self.create(requester, commit, header.clone(), now);
@@ -153,7 +157,7 @@ impl Node {
             return self.answer(requester, CommitOutcome::Full);
         }
         if !may_begin(&header, now) {
-            return self.answer(requester, CommitOutcome::Unavailable);
+            return self.answer(requester, CommitOutcome::Unavailable(Doubt::SkewedTimestamps));
         }
         self.clock.observe(&header.created.into());
         let mut session = Session::new(header);
@@ -278,7 +282,8 @@ impl Node {
                     && (self.memory.has_many_tombstones(&self.store)
                         || !self.unproven_ends.admit(now))
                 {
-                    return self.answer(requester, CommitOutcome::Unavailable);
+                    return self
+                        .answer(requester, CommitOutcome::Unavailable(Doubt::UnprovenLogouts));
                 }
                 // The tombstone outlives every possible session.
                 let deadline = now.plus(ABSOLUTE_TIMEOUT_MS_MAX);
@@ -324,7 +329,7 @@ impl Node {
         let key = commit.key;
         if self.apply_local_write(delta, before, now) == ApplyOutcome::FromFuture {
             // This clock was ahead, and its stamps still are. Another owner may write.
-            return self.answer(requester, CommitOutcome::Unavailable);
+            return self.answer(requester, CommitOutcome::Unavailable(Doubt::SkewedTimestamps));
         }
         let version = self.store.version(key);
         self.answer_when_acknowledged(requester, commit, version, target, now);
@@ -386,8 +391,8 @@ impl Node {
         match requester {
             Requester::Local(ticket) => self.events.push_back(Event::Committed(ticket, outcome)),
             Requester::Peer(peer, request) => {
-                let outcome =
-                    Some(outcome).filter(|outcome| *outcome != CommitOutcome::Unavailable);
+                let is_refused = matches!(outcome, CommitOutcome::Unavailable(_));
+                let outcome = if is_refused { None } else { Some(outcome) };
                 self.forwarded_commits.answer(peer, request, &outcome);
                 self.send(peer, Lane::Live, Message::Forwarded { request, outcome });
             }

@@ -4,6 +4,7 @@ use session::{Incarnation, Time};
 
 use super::Node;
 use crate::commit::{ForwardState, Requester, ends_without_copy, may_begin, next_coordinator};
+use crate::doubt::Doubt;
 use crate::event::{CommitOutcome, Ticket};
 use crate::limits::{EDITS_MAX, FORWARD_HOLD_MS, FORWARD_RETRY_MS, REQUEST_MS_MAX};
 use crate::liveness::ClockState;
@@ -44,7 +45,9 @@ impl Node {
                 }
                 self.advance_forward(number, now);
             }
-            None => self.answer(Requester::Local(ticket), CommitOutcome::Unavailable),
+            None => {
+                self.answer(Requester::Local(ticket), CommitOutcome::Unavailable(Doubt::Overloaded));
+            }
         }
     }
 
@@ -83,8 +86,12 @@ impl Node {
             }
             return;
         }
-        if outgoing.is_too_late(now) || self.is_creation_refused_everywhere(&outgoing.commit, now) {
-            return self.finish_forward(number, CommitOutcome::Unavailable);
+        if outgoing.is_too_late(now) {
+            return self.finish_forward(number, CommitOutcome::Unavailable(Doubt::NoCoordinator));
+        }
+        if self.is_creation_refused_everywhere(&outgoing.commit, now) {
+            return self
+                .finish_forward(number, CommitOutcome::Unavailable(Doubt::SkewedTimestamps));
         }
         match next_coordinator(&self.cluster, &self.options, &self.outbox, outgoing, now) {
             Some(next) if next == self.cluster.local => {
@@ -168,7 +175,7 @@ impl Node {
                 }
                 return;
             }
-            self.finish_forward(number, CommitOutcome::Unavailable);
+            self.finish_forward(number, CommitOutcome::Unavailable(Doubt::SilentMember));
         }
     }
 
@@ -282,7 +289,10 @@ impl Node {
             // sender asks again, or its request times out.
             ForwardState::Dropped => self.counters.answers_dropped += 1,
             ForwardState::New if !self.cluster.can_coordinate(commit.key) => {
-                self.answer(Requester::Peer(from, request), CommitOutcome::Unavailable);
+                self.answer(
+                    Requester::Peer(from, request),
+                    CommitOutcome::Unavailable(Doubt::NoCoordinator),
+                );
             }
             ForwardState::New => {
                 self.observe(&commit.context, now);

@@ -6,6 +6,7 @@ use super::Node;
 use crate::cluster::{Cluster, ViewChange};
 use crate::commit::{PendingCommits, Quorum, Requester, UnprovenEnds};
 use crate::counters::Counters;
+use crate::doubt::Doubt;
 use crate::event::{CommitOutcome, Event};
 use crate::lanes::Lanes;
 use crate::membership::{Placement, View};
@@ -88,7 +89,10 @@ impl Node {
         self.answer_all(written);
         for peer in Vec::from_iter(self.cluster.peers()) {
             for request in self.pending_reads.forget(peer) {
-                self.answer(Requester::Peer(peer, request), CommitOutcome::Unavailable);
+                self.answer(
+                    Requester::Peer(peer, request),
+                    CommitOutcome::Unavailable(Doubt::Joining),
+                );
             }
         }
         debug_assert_eq!(self.pending_commits.len(), 0, "no executed commit outlasts a removal");

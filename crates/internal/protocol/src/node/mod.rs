@@ -286,15 +286,6 @@ impl Node {
         self.outbox.peer(peer).is_some_and(|outbox| outbox.may_lack(key))
     }
 
-    /// True if a batch takes the session to every other member now. What this node sends later
-    /// arrives after it.
-    #[must_use]
-    pub fn is_on_its_way_to_all(&self, key: SessionKey) -> bool {
-        let mut outboxes = self.outbox.iter().peekable();
-        outboxes.peek().is_some()
-            && outboxes.all(|(_, outbox)| outbox.version_in_flight(key).is_some())
-    }
-
     /// The store, for logs and checkers that take its changes.
     pub fn store_mut(&mut self) -> &mut Store {
         &mut self.store

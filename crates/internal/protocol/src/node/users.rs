@@ -6,6 +6,7 @@ use session::{
 
 use super::Node;
 use crate::commit::{Displaced, Quorum, Requester, Target};
+use crate::doubt::Doubt;
 use crate::event::CommitOutcome;
 use crate::message::Commit;
 use crate::profile::AppliedLimit;
@@ -64,7 +65,9 @@ impl Node {
                 self.answer_list(requester, commit.key, now);
             }
             Requester::Local(ticket) => self.forward(ticket, commit, read.deadline, now),
-            Requester::Peer(..) => self.answer(requester, CommitOutcome::Unavailable),
+            Requester::Peer(..) => {
+                self.answer(requester, CommitOutcome::Unavailable(Doubt::NoCoordinator));
+            }
         }
     }
 
@@ -126,6 +129,7 @@ impl Node {
             delta.key,
             tombstone.reason,
             Some((header, &change.attributes)),
+            self.cluster.clock_state.to_cluster(now),
         );
         // No other node may have noticed that it ends, so the event counts as caused by this node.
         self.apply_with_linked_ends(end, &linked_ends, true, now);

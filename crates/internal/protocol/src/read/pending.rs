@@ -285,7 +285,7 @@ impl PendingReads {
             }
             Purpose::Range(ticket, _) => Some(Event::RangeRead(ticket, None)),
             Purpose::Commit(Requester::Local(ticket), _) => {
-                Some(Event::Committed(ticket, CommitOutcome::Unavailable))
+                Some(Event::Committed(ticket, CommitOutcome::Unavailable(Doubt::Joining)))
             }
             Purpose::Commit(Requester::Peer(..), _) => None,
         };

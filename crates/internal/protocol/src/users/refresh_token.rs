@@ -54,7 +54,7 @@ pub(super) fn device_of(store: &Store, key: SessionKey) -> SessionKey {
 /// others that it started. The delta is the end of a session, or a live copy of one that
 /// has ended: the node that ended it without a copy could not know which.
 // Rules end-without-copy (D7), refresh-token-ends (D10).
-pub(crate) fn linked_ends(store: &Store, rules: Rules, delta: &Delta) -> Vec<Delta> {
+pub(crate) fn linked_ends(store: &Store, rules: Rules, delta: &Delta, now: Time) -> Vec<Delta> {
     if delta.key.is_user() || rules.off(Rule::RefreshTokenEnds) {
         return Vec::new();
     }
@@ -62,24 +62,32 @@ pub(crate) fn linked_ends(store: &Store, rules: Rules, delta: &Delta) -> Vec<Del
         DeltaBody::End(tombstone) => {
             let session = store.session(delta.key);
             let session = session.map(|session| (&session.header, &session.attributes));
-            ends_linked_to(store, delta.key, tombstone.reason, session)
+            ends_linked_to(store, delta.key, tombstone.reason, session, now)
         }
         DeltaBody::Fragment(change) => {
             let Some(header) = &change.header else { return Vec::new() };
             let Some(StateRef::Ended(tombstone)) = store.get(delta.key) else {
                 return Vec::new();
             };
-            ends_linked_to(store, delta.key, tombstone.reason, Some((header, &change.attributes)))
+            ends_linked_to(
+                store,
+                delta.key,
+                tombstone.reason,
+                Some((header, &change.attributes)),
+                now,
+            )
         }
     }
 }
 
-/// What ends together with the session `key`. `session` is the copy of it, if there is one.
+/// What ends together with the session `key`. `session` is the copy of it, if there is one, and
+/// `now` is cluster time.
 pub(crate) fn ends_linked_to(
     store: &Store,
     key: SessionKey,
     reason: EndReason,
     session: Option<(&SessionHeader, &AttributeMap)>,
+    now: Time,
 ) -> Vec<Delta> {
     let by = session.and_then(|(_, attributes)| started_by(attributes));
     let by = by.filter(|refresh_token| refresh_token.prefix() == key.prefix());
@@ -94,7 +102,7 @@ pub(crate) fn ends_linked_to(
         let body = DeltaBody::End(Tombstone { deadline, reason });
         Delta { key, body }
     };
-    let deadline = |it: &SessionHeader| it.tombstone_deadline(it.created.hlc.time());
+    let deadline = |it: &SessionHeader| it.tombstone_deadline(now);
     let same_prefix = store.sessions_with_prefix(key);
     let started =
         same_prefix.filter(|(_, other)| started_by(&other.attributes) == Some(refresh_token));

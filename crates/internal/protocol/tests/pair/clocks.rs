@@ -1,6 +1,6 @@
 //! Nodes with wrong clocks: by a minute, or by more than the idle timeout.
 
-use protocol::{ClockState, Message, Node, OpenOutcome};
+use protocol::{ClockState, Doubt, Message, Node, OpenOutcome};
 use session::Edit;
 
 use crate::support::{IDLE_MS, LIFE_MS, Net, REQUEST_MS, is_forward, key, name, set};
@@ -92,7 +92,10 @@ fn a_login_that_every_owner_would_refuse_fails_at_once() {
     net.node_mut(1).handle_clock(ClockState::Wrong { cluster_ahead_ms: 0 });
     let begin = net.now;
     let creation = net.creation(1, key(1), vec![set("register", "x")]);
-    assert_eq!(net.try_commit(1, creation), protocol::CommitOutcome::Unavailable);
+    assert_eq!(
+        net.try_commit(1, creation),
+        protocol::CommitOutcome::Unavailable(Doubt::SkewedTimestamps)
+    );
     assert_eq!(net.now, begin);
 }
 

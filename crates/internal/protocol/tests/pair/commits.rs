@@ -307,7 +307,7 @@ fn without_an_owner_that_may_stamp_a_commit_is_unavailable() {
     assert!(
         matches!(
             outcome,
-            CommitOutcome::Unknown | CommitOutcome::Unavailable | CommitOutcome::Gone
+            CommitOutcome::Unknown | CommitOutcome::Unavailable(_) | CommitOutcome::Gone
         ),
         "{outcome:?}"
     );

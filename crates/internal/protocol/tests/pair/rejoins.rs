@@ -113,7 +113,7 @@ fn with_held_addition() -> (Net, SessionKey, Ticket) {
 fn bound_forward_hold_ms() {
     let (mut net, key, ticket) = with_held_addition();
     net.lose(|_| true);
-    assert_eq!(net.outcome(2, ticket), CommitOutcome::Unavailable);
+    assert_eq!(net.outcome(2, ticket), CommitOutcome::Unavailable(Doubt::NoAnswer));
     assert_eq!(net.counter(0, key, "visits"), 0);
 }
 
@@ -137,7 +137,10 @@ fn a_write_is_not_offered_again_and_again_to_an_owner_without_the_copy() {
     [0, 2].into_iter().for_each(|host| net.set_link(host, 1, false));
     let before = net.count(is_forward);
     let outcome = net.try_commit(2, net.edits(1, key, vec![Edit::Add(name("visits"), 1)]));
-    assert_eq!((outcome, net.count(is_forward) - before), (CommitOutcome::Unavailable, 2));
+    assert_eq!(
+        (outcome, net.count(is_forward) - before),
+        (CommitOutcome::Unavailable(Doubt::AbsentMember), 2)
+    );
 }
 
 /// Tests rule requests-outlast-removal (V15): the answer might miss the deadline.
@@ -149,7 +152,7 @@ fn a_write_that_has_waited_is_not_forwarded_at_the_last_moment() {
     net.run_ms(REQUEST_MS - 4 * TICK_MS);
     net.lose(|envelope| is_answer(&envelope.message));
     net.rejoin(2);
-    assert_eq!(net.outcome(2, ticket), CommitOutcome::Unavailable);
+    assert_eq!(net.outcome(2, ticket), CommitOutcome::Unavailable(Doubt::NoCoordinator));
 }
 
 /// Tests rule execute-once (F1): a released owner forgets a sender that is removed.
@@ -183,7 +186,7 @@ fn requests_fail_at_their_deadline_if_the_process_does_not_return() {
     assert_eq!(events_at(net.now), []);
     let answers = [
         Event::Committed(sent, CommitOutcome::Unknown),
-        Event::Committed(unsent, CommitOutcome::Unavailable),
+        Event::Committed(unsent, CommitOutcome::Unavailable(Doubt::NoCoordinator)),
         Event::Opened(read, OpenOutcome::Unavailable(Doubt::Joining)),
     ];
     assert_eq!(events_at(net.now.plus(REQUEST_MS)), answers);

@@ -70,7 +70,10 @@ fn a_removed_process_is_ignored() {
     assert!(keys().all(|key| !net.node(2).is_authoritative_for(key)) && !net.node(2).is_synced());
     let ticket = net.ask_save(2, key(1), Ack::Local, vec![set("register", "x")]);
     let outcome = net.outcome(2, ticket);
-    assert!(matches!(outcome, CommitOutcome::Unknown | CommitOutcome::Unavailable), "{outcome:?}");
+    assert!(
+        matches!(outcome, CommitOutcome::Unknown | CommitOutcome::Unavailable(_)),
+        "{outcome:?}"
+    );
     assert_eq!(net.open(2, key(2), None), OpenOutcome::Unavailable(Doubt::Joining));
     assert_eq!((net.version(0, key(1)), net.version(2, key(1))), (before.clone(), before));
     let later = net.view().clone();

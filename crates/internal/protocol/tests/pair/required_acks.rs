@@ -1,7 +1,7 @@
 //! Commits that fail without their acknowledgements.
 
 use protocol::limits::{STALLED_MS, SUSPECT_MS, TICK_MS};
-use protocol::{Ack, AckReport, Commit, CommitOutcome, Lifecycle};
+use protocol::{Ack, AckReport, Commit, CommitOutcome, Doubt, Lifecycle};
 use session::reserved::REFRESH_TOKEN;
 use session::{Edit, EndReason, SessionKey};
 
@@ -109,7 +109,10 @@ fn the_last_member_refuses_edits_and_still_ends_sessions() {
     net.remove(other);
     net.settle();
     let before = net.version(0, key);
-    assert_eq!(try_save(&mut net, 0, key, set("a", "b")), CommitOutcome::Unavailable);
+    assert_eq!(
+        try_save(&mut net, 0, key, set("a", "b")),
+        CommitOutcome::Unavailable(Doubt::NoSecondOwner)
+    );
     assert_eq!(net.version(0, key), before);
     let logout = net.end(0, key, Ack::All);
     assert_eq!(net.try_commit(0, logout), CommitOutcome::Unknown);

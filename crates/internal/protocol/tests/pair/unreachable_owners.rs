@@ -45,7 +45,7 @@ fn no_request_waits_for_an_owner_that_is_known_to_be_down() {
     let before = net.now;
     let (open, edit) = (net.ask_open(1, key(1), Some(seen.clone())), ask_edit(&mut net, 1, &seen));
     assert_eq!(net.opened(1, open), OpenOutcome::Unavailable(Doubt::SilentMember));
-    assert_eq!(net.outcome(1, edit), CommitOutcome::Unavailable);
+    assert_eq!(net.outcome(1, edit), CommitOutcome::Unavailable(Doubt::SilentMember));
     assert_eq!(net.now, before);
 }
 
@@ -90,7 +90,7 @@ fn bound_reconnect_grace_ms() {
     });
     assert_grace_period(took);
     assert_eq!(net.opened(1, open), OpenOutcome::Unavailable(Doubt::SilentMember));
-    assert_eq!(net.outcome(1, edit), CommitOutcome::Unavailable);
+    assert_eq!(net.outcome(1, edit), CommitOutcome::Unavailable(Doubt::SilentMember));
     assert_eq!(net.node(1).waiting(), (0, 0, 0));
 }
 

@@ -411,7 +411,7 @@ fn a_session_without_an_owner_is_unavailable() {
     net.deliver_given_view(1, view);
     assert_eq!(net.open(1, key(1), None), OpenOutcome::Unavailable(Doubt::NoAnswer));
     let ticket = net.ask_save(1, key(1), Ack::Local, vec![set("register", "x")]);
-    assert_eq!(net.outcome(1, ticket), CommitOutcome::Unavailable);
+    assert_eq!(net.outcome(1, ticket), CommitOutcome::Unavailable(Doubt::SilentMember));
 }
 
 /// Tests rule view-epochs (V1): late, repeated and skipped views lead to the same result.

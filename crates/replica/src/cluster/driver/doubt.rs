@@ -49,12 +49,6 @@ impl Driver {
         (at.elapsed() < DOUBT_SHOWN && self.shard_doubt().is_some()).then_some(doubt)
     }
 
-    /// The likely cause of a failure that came without one, as that of a commit does.
-    #[cfg(feature = "axum")]
-    pub(crate) fn likely_doubt(&self) -> Option<Doubt> {
-        self.doubt().or_else(|| self.shard_doubt())
-    }
-
     /// Who else may have sessions. All shards know the same of that.
     fn shard_doubt(&self) -> Option<Doubt> {
         self.shards[0].lock().node.doubt(self.clock.now())

@@ -284,19 +284,18 @@ impl Driver {
         self.read_shard(key, |node| node.owns(key)) == Some(true)
     }
 
-    /// True if the session is on its way to every other member, ahead of all that this node sends
-    /// from now on.
-    pub(crate) fn is_on_its_way_to_all(&self, key: SessionKey) -> bool {
-        self.read_shard(key, |node| node.is_on_its_way_to_all(key)) == Some(true)
-    }
-
     /// Runs a write command, unless this node refuses writes.
     fn ask_to_write(
         &self,
         key: SessionKey,
         command: impl FnOnce(&mut Node, Ticket, Time),
     ) -> Pending {
-        if self.majority.refuses() { Pending::Closed } else { self.ask(key, command) }
+        if self.majority.refuses()
+            && let Some(doubt) = self.majority.doubt()
+        {
+            return Pending::Refused(doubt);
+        }
+        self.ask(key, command)
     }
 
     /// Runs a command on one shard. The answer is available at once or arrives later.
@@ -305,7 +304,7 @@ impl Driver {
             let mut shard = self.shards[shard_of(key)].lock();
             // `close` relies on this check under the lock.
             if self.is_closed() {
-                return Pending::Closed;
+                return Pending::Refused(Doubt::Draining);
             }
             if self.holds_requests() || !shard.node.is_member() {
                 return Pending::NotServing;

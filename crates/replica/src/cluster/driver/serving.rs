@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use protocol::Doubt;
 use session::Time;
 
 use super::shard::Pending;
@@ -58,11 +59,12 @@ impl Driver {
         let mut deadline = self.clock.now().plus(millis(timeout));
         loop {
             let pending = ask(deadline);
-            // Boxed, so that the future of every other request stays small.
-            if !matches!(pending, Pending::NotServing)
-                || !Box::pin(self.wait_until_member(&mut deadline)).await
-            {
+            if !matches!(pending, Pending::NotServing) {
                 return pending;
+            }
+            // Boxed, so that the future of every other request stays small.
+            if !Box::pin(self.wait_until_member(&mut deadline)).await {
+                return Pending::Refused(self.doubt().unwrap_or(Doubt::Joining));
             }
         }
     }

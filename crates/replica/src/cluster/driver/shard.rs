@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use protocol::{CommitOutcome, Event, Node, Ticket, Transmit};
+use protocol::{CommitOutcome, Doubt, Event, Node, Ticket, Transmit};
 use session::Time;
 use smallvec::SmallVec;
 use tokio::sync::oneshot;
@@ -61,8 +61,8 @@ impl Shard {
 
 /// The answer to a command, or the channel on which it will arrive.
 pub(super) enum Pending {
-    /// This process accepts no more commands, or no writes.
-    Closed,
+    /// This process does not accept the command, for this reason.
+    Refused(Doubt),
     /// This process does not serve now: it is not a member, or holds its first requests.
     NotServing,
     Answered(Event),
@@ -73,15 +73,17 @@ impl Pending {
     /// `None` if no shard took the command, or if the shard has ended meanwhile.
     pub(super) async fn answer(self) -> Option<Event> {
         match self {
-            Self::Closed | Self::NotServing => None,
+            Self::Refused(_) | Self::NotServing => None,
             Self::Answered(answer) => Some(answer),
             Self::Waiting(answer) => answer.await.ok(),
         }
     }
 
     pub(super) async fn commit_outcome(self) -> CommitOutcome {
-        if matches!(self, Self::Closed | Self::NotServing) {
-            return CommitOutcome::Unavailable;
+        match self {
+            Self::Refused(doubt) => return CommitOutcome::Unavailable(doubt),
+            Self::NotServing => return CommitOutcome::Unavailable(Doubt::Joining),
+            Self::Answered(_) | Self::Waiting(_) => {}
         }
         match self.answer().await {
             Some(Event::Committed(_, outcome)) => outcome,

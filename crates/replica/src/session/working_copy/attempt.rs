@@ -5,16 +5,16 @@ use std::mem::take;
 
 use protocol::{AckReport, CommitReceipt};
 use session::{
-    ABSOLUTE_TIMEOUT_MS_MAX, AttributeMap, Edit, EndReason, SessionHeader, SessionId, SessionKey,
-    Time, UserName, VersionVector,
+    AttributeMap, Edit, EndReason, SessionHeader, SessionId, SessionKey, Time, UserName,
+    VersionVector,
 };
 
-use super::WorkingCopy;
+use super::{NewSession, WorkingCopy};
 use crate::error::CommitError;
+use crate::session::failure::Failure;
 use crate::session::found::Presence;
 use crate::session::plan::Step;
 use crate::session::repository::worst_report;
-use crate::session::time::Lifetime;
 
 /// The input of one commit. It is moved out of the working copy, which therefore stays unlocked
 /// while the commit waits for other nodes.
@@ -22,9 +22,20 @@ pub(crate) struct Attempt {
     pub(crate) action: Action,
     /// The user whose other sessions end too.
     pub(crate) end_others_of: Option<UserName>,
-    /// The planned edits and the attributes without them, in case the commit fails.
+    pub(crate) undo: Undo,
+}
+
+/// What the working copy gets back if an attempt fails.
+#[derive(Default)]
+pub(crate) struct Undo {
+    step: Step,
+    /// The planned edits, and the attributes without them.
     edits: Vec<Edit>,
     before: Option<AttributeMap>,
+    /// True if a form or a refresh token depends on the id of the new session.
+    has_promised_id: bool,
+    /// The user of the new session.
+    user: Option<UserName>,
 }
 
 /// What a commit does with the session of its request.
@@ -34,7 +45,7 @@ pub(crate) enum Action {
         context: VersionVector,
         edits: Vec<Edit>,
     },
-    Create(NewSession),
+    Create(Box<NewSession>),
     End {
         key: SessionKey,
         context: VersionVector,
@@ -43,37 +54,7 @@ pub(crate) enum Action {
     Nothing,
 }
 
-/// A session that is to be created.
-pub(crate) struct NewSession {
-    /// The step that creates it; never a sign-out.
-    pub(crate) step: Step,
-    pub(crate) user: Option<UserName>,
-    pub(crate) promised_id: Option<SessionId>,
-    pub(crate) content: Vec<Edit>,
-    pub(crate) lifetime: Lifetime,
-    /// Its hard deadline, if it inherits one.
-    pub(crate) deadline: Option<Time>,
-    /// The session that it replaces.
-    pub(crate) old: Option<OldSession>,
-}
-
-/// A session that is to be replaced.
-pub(crate) struct OldSession {
-    pub(crate) key: SessionKey,
-    pub(crate) context: VersionVector,
-    /// True if it is signed in, as the user of the new session.
-    pub(crate) has_same_user: bool,
-}
-
 impl Action {
-    fn step(&self) -> &Step {
-        match self {
-            Self::Write { .. } => &Step::Keep,
-            Self::Create(new) => &new.step,
-            Self::End { .. } | Self::Nothing => &Step::SignOut,
-        }
-    }
-
     pub(crate) fn edit_count(&self) -> usize {
         match self {
             Self::Write { edits, .. } => edits.len(),
@@ -90,7 +71,7 @@ impl WorkingCopy {
     }
 
     /// Takes out what the next commit does; `None` if there is nothing.
-    pub(crate) fn take_attempt(&mut self) -> Result<Option<Attempt>, CommitError> {
+    pub(crate) fn take_attempt(&mut self) -> Result<Option<Attempt>, Failure> {
         let step = &self.plan.step;
         if !self.is_dirty() {
             // There is no session to end, but the client still holds an id that no node knows.
@@ -99,7 +80,7 @@ impl WorkingCopy {
         }
         // Both need the content of the session.
         if self.found.is_unavailable() && matches!(step, Step::Keep | Step::Renew) {
-            return Err(CommitError::Unavailable);
+            return Err(Failure::unavailable(self.found.doubt));
         }
         let context = || self.found.context.clone();
         let action = match (step, self.found.key()) {
@@ -108,43 +89,25 @@ impl WorkingCopy {
             }
             (Step::SignOut, Some(key)) => Action::End { key, context: context() },
             // After the response, the client could not learn its new id.
-            _ if self.done.is_answered => return Err(CommitError::TooLate),
+            _ if self.done.is_answered => return Err(CommitError::TooLate.into()),
             (Step::SignOut, None) => Action::Nothing,
             (Step::Keep, None) | (Step::SignIn { .. } | Step::Resume(_) | Step::Renew, _) => {
-                Action::Create(self.new_session())
+                Action::Create(Box::new(self.new_session()))
             }
         };
         let end_others_of = self.plan.end_others_of.clone();
-        let mut attempt = Attempt { action, end_others_of, edits: Vec::new(), before: None };
+        let mut undo = Undo { step: step.clone(), ..Undo::default() };
+        if let Action::Create(new) = &action {
+            undo.has_promised_id = new.promised_id.is_some();
+            undo.user.clone_from(&new.user);
+        }
         // What follows a sign-out belongs to the next session.
         if *step != Step::SignOut {
-            attempt.edits = take(&mut self.plan.edits);
-            attempt.before = self.before.take();
+            undo.edits = take(&mut self.plan.edits);
+            undo.before = self.before.take();
             self.plan.promised_id = None;
         }
-        Ok(Some(attempt))
-    }
-
-    fn new_session(&self) -> NewSession {
-        let step = self.plan.step.clone();
-        let user = self.user().filter(|_| step != Step::Keep).cloned();
-        let mut lifetime = self.plan.lifetime;
-        let mut deadline = None;
-        if step == Step::Renew {
-            // It inherits the timeouts that the request has not changed.
-            let header = &self.data.header;
-            deadline = lifetime.absolute_ms.is_none().then_some(header.hard_deadline);
-            lifetime.idle_ms.get_or_insert(header.idle_ms);
-            lifetime.absolute_ms.get_or_insert(ABSOLUTE_TIMEOUT_MS_MAX);
-        }
-        let old = self.found.key().map(|key| OldSession {
-            key,
-            context: self.found.context.clone(),
-            has_same_user: user.is_some() && user.as_ref() == self.stored_user(),
-        });
-        let promised_id = self.plan.promised_id.clone();
-        let content = self.data.to_edits();
-        NewSession { step, user, promised_id, content, lifetime, deadline, old }
+        Ok(Some(Attempt { action, end_others_of, undo }))
     }
 
     /// Records that a commit has written to the session.
@@ -214,23 +177,17 @@ impl WorkingCopy {
     /// Records that an attempt has failed. Edits that the request has made meanwhile stay.
     pub(crate) fn note_failure(
         &mut self,
-        attempt: Attempt,
+        undo: Undo,
         error: &CommitError,
         generate: impl FnOnce(Option<&UserName>) -> SessionId,
     ) {
-        self.before = attempt.before.or_else(|| self.before.take());
-        let step = attempt.action.step();
-        if step.is_retried_after(error) {
-            let fresh_id = match &attempt.action {
-                Action::Create(new) => {
-                    new.promised_id.as_ref().map(|_| generate(new.user.as_ref()))
-                }
-                Action::Write { .. } | Action::End { .. } | Action::Nothing => None,
-            };
-            return self.plan.retry(attempt.edits, fresh_id);
+        self.before = undo.before.or_else(|| self.before.take());
+        if undo.step.is_retried_after(error) {
+            let fresh_id = undo.has_promised_id.then(|| generate(undo.user.as_ref()));
+            return self.plan.retry(undo.edits, fresh_id);
         }
         let later = take(&mut self.plan.edits);
-        self.plan.give_up(step);
+        self.plan.give_up(&undo.step);
         self.undo_edits();
         self.replay(later);
     }

@@ -5,6 +5,7 @@ use session::AttributeValue;
 
 use super::*;
 use crate::session::refresh_cookie::CookieChange;
+use crate::session::request::Carrier;
 
 const WRITER: Incarnation = Incarnation(1);
 
@@ -188,7 +189,7 @@ fn a_refused_commit_drops_only_its_own_edits() {
         let attempt = working.take_attempt().unwrap().unwrap();
         assert!(!working.is_dirty());
         working.edit(Edit::Add(name("c"), 2)).unwrap();
-        working.note_failure(attempt, &error, |_| unreachable!("no id is promised"));
+        working.note_failure(attempt.undo, &error, |_| unreachable!("no id is promised"));
         assert_eq!(visible(&working.data)[0], (name("c"), count.to_owned()), "{error}");
         assert_eq!(working.plan.edits.len(), left, "{error}");
         working.discard();
@@ -227,7 +228,9 @@ fn a_refused_commit_does_not_bring_back_attributes_that_were_left_meanwhile() {
         working.edit(Edit::Add(name("c"), 1)).unwrap();
         let attempt = working.take_attempt().unwrap().unwrap();
         leave(&mut working);
-        working.note_failure(attempt, &CommitError::Unknown, |_| unreachable!("no id is promised"));
+        working.note_failure(attempt.undo, &CommitError::Unknown, |_| {
+            unreachable!("no id is promised")
+        });
         assert_eq!(visible(&working.data), []);
         working.discard();
         assert_eq!(visible(&working.data), visible(&stored()));
@@ -247,7 +250,8 @@ fn a_repeated_sign_in_never_inherits_the_attributes_of_another_user() {
     working.sign_in(user("bob"), None, Lifetime::default());
     let attempt = working.take_attempt().unwrap().unwrap();
     working.sign_in(user("bob"), None, Lifetime::default());
-    working.note_failure(attempt, &CommitError::Unknown, |_| unreachable!("no id is promised"));
+    working
+        .note_failure(attempt.undo, &CommitError::Unknown, |_| unreachable!("no id is promised"));
     assert_eq!((working.user(), working.is_dirty()), (Some(&user("ada")), false));
 }
 
@@ -274,14 +278,14 @@ fn other_devices_are_signed_out_although_the_request_fails_after_its_own_sign_ou
 }
 
 /// The reply after a sign-in that is committed, and a last commit with this error.
-fn reply_after_sign_in(error: Option<&CommitError>, plan: fn(&mut WorkingCopy)) -> Reply {
+fn reply_after_sign_in(error: Option<&CommitError>, plan: fn(&mut WorkingCopy)) -> ClientChanges {
     let mut working = opened();
     let header = SessionHeader { user: Some(user("ada")), ..stored().header };
     let id = SessionId::from_random([2; 32]);
     working.note_creation(&Step::Keep, id.key(), id, header, stored().version);
     plan(&mut working);
     working.note_answer(error);
-    working.take_reply(error, Carrier::Cookies, Time(1))
+    working.take_changes(error, Carrier::Cookies, Time(1))
 }
 
 #[test]
@@ -301,6 +305,6 @@ fn a_failed_sign_out_still_deletes_the_cookies() {
 
 #[test]
 fn a_session_that_has_ended_elsewhere_leaves_the_cookies_alone() {
-    let reply = opened().take_reply(Some(&CommitError::Gone(None)), Carrier::Cookies, Time(1));
+    let reply = opened().take_changes(Some(&CommitError::Gone(None)), Carrier::Cookies, Time(1));
     assert_eq!((reply.id, reply.version_token), (CookieChange::Keep, CookieChange::Keep));
 }

@@ -1,19 +1,21 @@
 //! What the response must tell the client, as plain data.
 
 use std::mem::take;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use protocol::AckReport;
+use session::reserved::PERSISTENT;
 use session::{SessionId, SessionKey, Time, VersionToken};
 
 use super::WorkingCopy;
 use crate::error::CommitError;
 use crate::session::refresh_cookie::CookieChange;
 use crate::session::refresh_token::RefreshToken;
+use crate::session::request::Carrier;
 
 /// What changes in the client.
 #[derive(Default)]
-pub(crate) struct Reply {
+pub(crate) struct ClientChanges {
     pub(crate) id: CookieChange<SessionId>,
     /// A new version token comes with the key for which it is to be signed.
     pub(crate) version_token: CookieChange<(SessionKey, VersionToken)>,
@@ -22,13 +24,6 @@ pub(crate) struct Reply {
     /// True if the response may contain a form that must stay valid.
     pub(crate) has_form: bool,
     pub(crate) report: Option<AckReport>,
-}
-
-/// How the client holds its session.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Carrier {
-    Cookies,
-    Header,
 }
 
 impl WorkingCopy {
@@ -53,12 +48,12 @@ impl WorkingCopy {
 
     /// Takes out what the response says; `error` is that of the last commit. A save before a failed
     /// commit stays valid, so the client must learn a new id even then.
-    pub(crate) fn take_reply(
+    pub(crate) fn take_changes(
         &mut self,
         error: Option<&CommitError>,
         carrier: Carrier,
         now: Time,
-    ) -> Reply {
+    ) -> ClientChanges {
         let refresh_token = match take(&mut self.refresh_cookie.change) {
             // The browser may have a refresh token that this request lacks.
             CookieChange::Keep if self.done.has_signed_out && carrier == Carrier::Cookies => {
@@ -69,7 +64,7 @@ impl WorkingCopy {
         let is_stale = take(&mut self.done.is_client_id_stale);
         // The session has ended elsewhere; the browser may already have a newer cookie.
         if matches!(error, Some(CommitError::Gone(_))) && !is_stale {
-            return Reply { refresh_token, ..Reply::default() };
+            return ClientChanges { refresh_token, ..ClientChanges::default() };
         }
         let id = match self.found.id() {
             _ if !is_stale => CookieChange::Keep,
@@ -82,7 +77,13 @@ impl WorkingCopy {
             _ => CookieChange::Keep,
         };
         let report = self.done.report.filter(|_| error.is_none());
-        Reply { id, version_token, refresh_token, has_form: self.forms.has_form, report }
+        ClientChanges { id, version_token, refresh_token, has_form: self.forms.has_form, report }
+    }
+
+    /// How long the cookies of this session last; `None` if until the browser is closed.
+    pub(crate) fn cookie_age(&self, now: Time) -> Option<Duration> {
+        let is_persistent = self.data.attributes.register(PERSISTENT) == Some(b"true");
+        is_persistent.then(|| Duration::from_millis(self.data.header.hard_deadline.since(now)))
     }
 
     /// The version token that the client must get; `None` if its own will do. With `Vary: Cookie`,

@@ -1,0 +1,96 @@
+//! A logout from its first write to its last, and the end of a user's other sessions.
+
+use protocol::AckReport;
+use session::{EndReason, SessionKey, Time, UserName, VersionVector};
+
+use crate::session::Session;
+use crate::session::failure::Failure;
+use crate::session::repository::worst_report;
+use crate::session::successor::Successor;
+
+impl Session {
+    /// Ends the session, and all that could sign the visitor in again.
+    pub(super) async fn log_out(&self) -> Result<Option<AckReport>, Failure> {
+        self.working().done.has_signed_out = true;
+        // This begins at once, so it holds even if the next step fails.
+        let refresh_tokens_ended = self.end_refresh_tokens(EndReason::Logout);
+        let report = self.run_next_action().await?;
+        self.end_unknown().await?;
+        refresh_tokens_ended.await?;
+        self.end_renewal().await?;
+        self.working().note_sign_out();
+        Ok(report)
+    }
+
+    /// Ends the session of this request.
+    pub(super) async fn end(
+        &self,
+        key: SessionKey,
+        context: VersionVector,
+    ) -> Result<AckReport, Failure> {
+        let repository = self.repository();
+        let is_signed_in = self.working().stored_user().is_some();
+        // A parallel request may have renewed the session since this one opened it. The logout
+        // would hide that, so ask first.
+        let is_replaced =
+            is_signed_in && repository.driver.end_reason(key).await == Some(EndReason::Rotated);
+        let report = repository.end(key, context, EndReason::Logout).await?;
+        let mut working = self.working();
+        let replaced_id = if is_replaced { working.found.id().cloned() } else { None };
+        working.note_end(replaced_id);
+        Ok(report.unwrap_or_default())
+    }
+
+    /// Starts to end the session of a login whose response has failed after its headers.
+    #[cfg(feature = "axum")]
+    pub(crate) fn undo_login(&self) {
+        let working = self.working();
+        let Some(key) = working.found.key() else { return };
+        let seen = working.found.seen.clone();
+        drop(working);
+        drop(self.repository().end(key, seen, EndReason::Logout));
+    }
+
+    /// Ends the session that the client named, although no node knew it: another cluster may.
+    // Rule logout-outlasts-merge (D13).
+    pub(super) async fn end_unknown(&self) -> Result<(), Failure> {
+        let Some((key, version_token)) = self.working().found.unknown.clone() else {
+            return Ok(());
+        };
+        let seen = version_token.unwrap_or_default().version;
+        self.repository().end(key, seen, EndReason::Logout).await?;
+        self.working().found.unknown = None;
+        Ok(())
+    }
+
+    /// For a sign-out with a replaced id: ends the session whose cookies may still be on their way,
+    /// unless it began with a sign-in. Otherwise a planted id could sign its victim out.
+    async fn end_renewal(&self) -> Result<(), Failure> {
+        let replaced_keys = self.working().replaced_keys();
+        for key in replaced_keys {
+            self.repository().sign_out_successor(key, Successor::is_renewal).await?;
+        }
+        Ok(())
+    }
+
+    /// Ends all sessions of the user that began before this one, then any others that are known. If
+    /// this one has ended too, ends all.
+    // Rule sign-out-everywhere (D8).
+    pub(super) async fn end_others(&self, user: &UserName) -> Result<AckReport, Failure> {
+        let (own, time) = {
+            let working = self.working();
+            let own = working.found.key().filter(|_| working.stored_user() == Some(user));
+            (own, own.map_or(Time(u64::MAX), |_| working.data.header.created.hlc.time()))
+        };
+        let repository = self.repository();
+        let mut report = repository.end_before(user, time).await?;
+        // The clock of another node may have been ahead when they began.
+        for session in repository.list(user.key()).await? {
+            if Some(session.key) != own {
+                let ended = repository.force_end(session.key).await?;
+                report = worst_report(report, ended.unwrap_or_default());
+            }
+        }
+        Ok(report)
+    }
+}

@@ -1,0 +1,114 @@
+//! What the web layer hands in: the cookies of a request, and where it comes from.
+
+use session::SessionId;
+use smallvec::SmallVec;
+
+use crate::limits::COOKIES_PER_NAME_MAX;
+
+/// Form cookies that a browser keeps, and that a response deletes: more than the tabs that people
+/// open at once, and few enough for the 4 kB that nginx allows the headers of a response.
+pub(super) const FORMS_MAX: usize = 16;
+
+/// Characters of its key that make the name of a form cookie unique: 36 bits.
+pub(super) const FORM_NAME_CHARACTERS: usize = 6;
+
+/// All that a request says about its session.
+pub(crate) struct Client {
+    pub(crate) cookies: SentCookies,
+    pub(crate) carrier: Carrier,
+    pub(crate) initiator: Initiator,
+    pub(crate) is_method_safe: bool,
+    /// True if attributes that a request of another site sets do not displace a user.
+    pub(crate) keeps_user: bool,
+}
+
+/// How the client holds its session.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Carrier {
+    Cookies,
+    Header,
+}
+
+/// Who has caused a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Initiator {
+    /// The user, as with a bookmark, or a client that does not say.
+    Unknown,
+    SameOrigin,
+    /// A page on another subdomain or port.
+    SameSite,
+    /// A page of another site. Without `Sec-Fetch-Site`, of any other origin.
+    CrossSite,
+}
+
+/// One of our cookies, whatever name the configuration gives it.
+pub(crate) enum CookieKind {
+    Id,
+    VersionToken,
+    RefreshToken,
+    /// `ID.TOKEN` of the last sign-in.
+    Login,
+    /// Shows that the anonymous session in the session cookie came from a request that lacked the
+    /// last sign-in. Only then does `Login` count: release 83c7cfb5 leaves it behind at a logout.
+    Anonymous,
+    /// `ID.TOKEN` of an anonymous session that a request of another site has started.
+    Guest,
+    /// The form key of a new anonymous session. The name of the cookie ends with this text.
+    Form(String),
+}
+
+/// The values of our cookies, in the order of the browser: the closest path first.
+#[derive(Default)]
+pub(crate) struct SentCookies {
+    pub(super) ids: SmallVec<[SessionId; 1]>,
+    /// The number of session cookies whose value is no id.
+    pub(super) invalid_ids: usize,
+    pub(super) version_tokens: SmallVec<[String; 1]>,
+    pub(super) refresh_tokens: Vec<String>,
+    pub(super) login: Option<String>,
+    pub(super) anonymous: Option<String>,
+    pub(super) guest: Option<String>,
+    /// The end of the name and the value of each form cookie.
+    pub(super) forms: Vec<(String, String)>,
+}
+
+impl SentCookies {
+    /// Takes the next cookie of the request, unless there are too many of its kind.
+    pub(crate) fn add(&mut self, kind: CookieKind, value: &[u8]) {
+        // An empty text is just as invalid.
+        let value = str::from_utf8(value).unwrap_or_default();
+        match kind {
+            CookieKind::Id if self.ids.len() < COOKIES_PER_NAME_MAX => match value.parse() {
+                Ok(id) => self.ids.push(id),
+                Err(_) => self.invalid_ids += 1,
+            },
+            CookieKind::VersionToken if self.version_tokens.len() < COOKIES_PER_NAME_MAX => {
+                self.version_tokens.push(value.to_owned());
+            }
+            CookieKind::RefreshToken if self.refresh_tokens.len() < COOKIES_PER_NAME_MAX => {
+                self.refresh_tokens.push(value.to_owned());
+            }
+            CookieKind::Login if self.login.is_none() => self.login = Some(value.to_owned()),
+            CookieKind::Anonymous if self.anonymous.is_none() => {
+                self.anonymous = Some(value.to_owned());
+            }
+            CookieKind::Guest if self.guest.is_none() => self.guest = Some(value.to_owned()),
+            CookieKind::Form(name)
+                if name.len() == FORM_NAME_CHARACTERS && self.forms.len() < FORMS_MAX =>
+            {
+                self.forms.push((name, value.to_owned()));
+            }
+            CookieKind::Id
+            | CookieKind::VersionToken
+            | CookieKind::RefreshToken
+            | CookieKind::Login
+            | CookieKind::Anonymous
+            | CookieKind::Guest
+            | CookieKind::Form(_) => {}
+        }
+    }
+
+    pub(super) fn has_session_cookie(&self) -> bool {
+        !self.ids.is_empty() || self.invalid_ids > 0
+    }
+}

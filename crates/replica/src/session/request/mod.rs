@@ -1,0 +1,187 @@
+//! The session of a web request, from the cookies that arrive to the cookies that leave.
+//!
+//! ```text
+//! Client ──► ClientSession::open ──► the handler plans ──► ClientSession::finish ──► Reply
+//! ```
+
+mod client;
+mod find;
+mod reply;
+mod spare_cookies;
+
+use std::sync::Arc;
+
+use protocol::Doubt;
+
+pub(crate) use self::client::{Carrier, Client, CookieKind, Initiator, SentCookies};
+pub(crate) use self::reply::{Reply, SetCookie};
+use crate::session::Session;
+use crate::session::failure::Failure;
+use crate::session::plan::{Scope, Step};
+use crate::session::repository::Repository;
+
+/// A session, and the request that has opened it.
+pub(crate) struct ClientSession {
+    session: Session,
+    /// Boxed, so that the futures of all handlers stay small.
+    client: Box<Client>,
+}
+
+/// What the status of a response says about its handler.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum HandlerOutcome {
+    Succeeded,
+    /// It has refused the request.
+    Refused,
+    /// It may have stopped at any point.
+    Failed,
+}
+
+impl HandlerOutcome {
+    /// Which part of the plan to carry out. `has_new_id` is true if the handler called `sign_in` or
+    /// `renew`.
+    pub(crate) const fn scope(self, has_new_id: bool) -> Scope {
+        match self {
+            // A refused login must not sign anyone in. Other refused requests may have edits, for
+            // example a count of failed attempts.
+            Self::Refused if has_new_id => Scope::Endings,
+            Self::Succeeded | Self::Refused => Scope::All,
+            Self::Failed => Scope::Endings,
+        }
+    }
+}
+
+impl ClientSession {
+    /// Opens the session that the cookies lead to. It may be new or unavailable.
+    pub(crate) async fn open(repository: &Arc<Repository>, client: Box<Client>) -> Self {
+        for _ in 0..client.cookies.invalid_ids {
+            repository.driver.meters.ids_refused.count();
+        }
+        let mut session = client.cookies.open_first_live(repository).await;
+        let spare = client.spare_cookies(repository);
+        if spare.may_replace(&session.working()) {
+            session = Box::pin(spare.open_instead_of(&session)).await.unwrap_or(session);
+        }
+        if !client.cookies.refresh_tokens.is_empty() {
+            Box::pin(client.cookies.use_refresh_tokens(&session)).await;
+        }
+        spare.accept_forms(&mut session.working());
+        Self { session, client }
+    }
+
+    /// Commits what the `outcome` allows of the plan. `is_page` tells whether a browser will show
+    /// the response.
+    pub(crate) async fn finish(
+        &self,
+        outcome: HandlerOutcome,
+        is_page: impl FnOnce() -> bool,
+    ) -> Reply {
+        let Self { session, client } = self;
+        if !client.cookies.refresh_tokens.is_empty() {
+            session.exchange_refresh_token().await;
+        }
+        let (scope, signs_in) = {
+            let mut working = session.working();
+            let spare = client.spare_cookies(session.repository());
+            if working.forms.is_refused && spare.have_led_to(&working) {
+                working.withhold_cookies();
+            }
+            // Edits with a replaced id cannot be stored. A script gets 410 and can repeat them. But
+            // if the new id was lost, pages and forms must work, or their user could not sign in.
+            if working.is_just_replaced()
+                && (working.forms.has_form || outcome == HandlerOutcome::Refused || is_page())
+            {
+                working.discard();
+            }
+            (
+                outcome.scope(working.plan.has_new_id),
+                matches!(working.plan.step, Step::SignIn { .. }),
+            )
+        };
+        let failure = self.commit_with_endings(scope).await.err();
+        let mut reply = self.reply(failure.map(|failure| session.note_cause(failure)));
+        match scope {
+            Scope::All => reply.has_signed_in = signs_in && reply.error.is_none(),
+            Scope::Endings => reply.report = None,
+        }
+        reply
+    }
+
+    pub(crate) const fn session(&self) -> &Session {
+        &self.session
+    }
+
+    /// The request counts as a use of the session.
+    pub(crate) fn touch(&self) {
+        self.session.touch();
+    }
+
+    /// Discards at once what the `outcome` does not allow.
+    pub(crate) fn limit_plan(&self, outcome: HandlerOutcome) {
+        let mut working = self.session.working();
+        let scope = outcome.scope(working.plan.has_new_id);
+        working.limit_to(scope);
+    }
+
+    /// Why a commit or the read of this request has found the session unavailable.
+    pub(crate) fn doubt(&self) -> Option<Doubt> {
+        let working = self.session.working();
+        working.done.failure_cause.or(working.found.doubt)
+    }
+
+    /// True if the handler has planned a sign-out, and no response has been sent.
+    pub(crate) fn has_pending_sign_out(&self) -> bool {
+        let working = self.session.working();
+        !working.done.is_answered && working.plan.ends_access()
+    }
+
+    /// Commits the sign-out of a request that ends without a response.
+    pub(crate) async fn abort(&self) {
+        if let Err(Failure { error, .. }) = self.commit_with_endings(Scope::Endings).await {
+            tracing::warn!("a request without a response could not sign out: {error}");
+        }
+    }
+
+    /// Nothing retries the last commit of a request. So if it fails, whatever ends access is
+    /// carried out on its own.
+    async fn commit_with_endings(&self, scope: Scope) -> Result<(), Failure> {
+        let session = &self.session;
+        let (signs_in, others_of) = {
+            let working = session.working();
+            let signs_in = matches!(working.plan.step, Step::SignIn { .. });
+            (signs_in, working.plan.must_end_others_of(working.proven_user()))
+        };
+        let mut committed = session.commit(scope).await.map(drop);
+        if committed.is_err() {
+            if let Some(user) = others_of {
+                // The other devices are signed out even without a new id for this one. The client
+                // gets the first error either way.
+                let _ = Box::pin(session.end_others(&user)).await;
+            }
+            if signs_in && session.working().plan.step.signs_out() {
+                committed = Box::pin(session.commit(Scope::Endings)).await.and(committed);
+            }
+        }
+        if session.working().done.has_signed_out {
+            committed = committed.and(Box::pin(self.end_duplicates()).await);
+        }
+        committed
+    }
+
+    /// Ends what further cookies with our names lead to. They belong to another path or domain, so
+    /// the response cannot delete them, and the next request would use them.
+    async fn end_duplicates(&self) -> Result<(), Failure> {
+        let repository = self.session.repository();
+        let cookies = &self.client.cookies;
+        if let Some((id, version_token)) = self.client.spare_cookies(repository).other_login() {
+            find::sign_out(repository, id, Some(version_token)).await?;
+        }
+        if cookies.ids.len() > 1 {
+            cookies.end_sessions(repository).await?;
+        }
+        if cookies.refresh_tokens.len() > 1 {
+            cookies.end_refresh_tokens(repository).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,116 @@
+//! What the web layer gets back: all that the response must say about the session.
+
+use std::time::Duration;
+
+use protocol::AckReport;
+use session::SessionId;
+
+use super::{Carrier, ClientSession, CookieKind};
+use crate::error::CommitError;
+use crate::session::refresh_cookie::CookieChange;
+use crate::session::time::system_time;
+use crate::session::working_copy::ClientChanges;
+
+/// The result of a request for its client.
+#[derive(Default)]
+pub(crate) struct Reply {
+    /// Why the last commit has failed. The cookies count nevertheless.
+    pub(crate) error: Option<CommitError>,
+    pub(crate) cookies: Vec<SetCookie>,
+    /// The new value of the session header; empty if the client must forget its value.
+    pub(crate) header: Option<String>,
+    /// The acknowledgements, if all changes of the request were written.
+    pub(crate) report: Option<AckReport>,
+    pub(crate) has_user: bool,
+    /// True if the last commit was a sign-in.
+    pub(crate) has_signed_in: bool,
+    pub(crate) has_signed_out: bool,
+}
+
+/// A change to one cookie of the browser.
+pub(crate) struct SetCookie {
+    pub(crate) kind: CookieKind,
+    /// An empty value deletes the cookie.
+    pub(crate) value: String,
+    /// `None` if the cookie lasts until the browser is closed.
+    pub(crate) max_age: Option<Duration>,
+}
+
+impl Reply {
+    pub(super) fn set(&mut self, kind: CookieKind, value: String, max_age: Option<Duration>) {
+        self.cookies.push(SetCookie { kind, value, max_age });
+    }
+
+    pub(super) fn delete(&mut self, kind: CookieKind) {
+        self.set(kind, String::new(), None);
+    }
+}
+
+impl ClientSession {
+    /// `error` is that of the last commit.
+    pub(super) fn reply(&self, error: Option<CommitError>) -> Reply {
+        let repository = self.session.repository();
+        let now = repository.now();
+        let mut working = self.session.working();
+        working.note_answer(error.as_ref());
+        let ClientChanges { id, version_token, refresh_token, has_form, report } =
+            working.take_changes(error.as_ref(), self.client.carrier, now);
+        let mut reply = Reply {
+            error,
+            report,
+            has_user: working.user().is_some(),
+            has_signed_out: working.done.has_signed_out,
+            ..Reply::default()
+        };
+        match refresh_token {
+            CookieChange::Keep => {}
+            CookieChange::Set((refresh_token, expires)) => {
+                let max_age = expires.duration_since(system_time(now)).ok();
+                reply.set(CookieKind::RefreshToken, refresh_token.secret(), max_age);
+            }
+            CookieChange::Delete => reply.delete(CookieKind::RefreshToken),
+        }
+        let id = new_value(&id, SessionId::to_cookie);
+        // A new id always has a new version token.
+        let version_token = new_value(&version_token, |(key, new)| repository.sign(*key, new));
+        if self.client.carrier == Carrier::Header {
+            if id.is_some() || version_token.is_some() {
+                let version_token = version_token.unwrap_or_default();
+                let value = working.found.id().map(|id| [id.to_cookie(), version_token].join("."));
+                reply.header = Some(value.unwrap_or_default());
+            }
+            return reply;
+        }
+        let spare = self.client.spare_cookies(repository);
+        match (id, version_token) {
+            (Some(id), Some(version_token)) if spare.is_guest(&working) => {
+                reply.set(CookieKind::Guest, [id, version_token].join("."), None);
+            }
+            (Some(id), version_token) => {
+                let max_age = working.cookie_age(now);
+                reply.set(CookieKind::Id, id, max_age);
+                if let Some(version_token) = &version_token {
+                    reply.set(CookieKind::VersionToken, version_token.clone(), max_age);
+                }
+                spare.follow(&working, &version_token.unwrap_or_default(), max_age, &mut reply);
+            }
+            (None, Some(version_token)) => {
+                reply.set(CookieKind::VersionToken, version_token, working.cookie_age(now));
+            }
+            (None, None) => {}
+        }
+        if has_form {
+            spare.keep_form(&working, &mut reply);
+        }
+        reply
+    }
+}
+
+/// The new value of a cookie: `None` if the client has it, empty if it must forget its value.
+fn new_value<T>(change: &CookieChange<T>, encode: impl FnOnce(&T) -> String) -> Option<String> {
+    match change {
+        CookieChange::Keep => None,
+        CookieChange::Set(value) => Some(encode(value)),
+        CookieChange::Delete => Some(String::new()),
+    }
+}

@@ -1,0 +1,121 @@
+//! All that a login needs from the working copy, read at one moment.
+
+use protocol::Ack;
+use session::reserved::{MADE_FROM, RENEWED};
+use session::{
+    ABSOLUTE_TIMEOUT_MS_MAX, AttributeName, Edit, SessionId, SessionKey, Time, UserName,
+    VersionToken, VersionVector,
+};
+
+use super::WorkingCopy;
+use crate::session::form_key;
+use crate::session::plan::Step;
+use crate::session::time::Lifetime;
+
+/// Maximum size of the attribute that marks a renewed session.
+const RENEWED_BYTES: usize = 64;
+
+/// Maximum size of the attribute that names what a session was made from.
+const MADE_FROM_BYTES: usize = 80;
+
+/// A session that is to be created.
+pub(crate) struct NewSession {
+    /// The step that creates it; never a sign-out.
+    pub(crate) step: Step,
+    pub(crate) user: Option<UserName>,
+    pub(crate) promised_id: Option<SessionId>,
+    pub(crate) content: Vec<Edit>,
+    /// The registers that say what the session continues.
+    pub(crate) marks: Vec<Edit>,
+    pub(crate) lifetime: Lifetime,
+    /// Lower limit for both timeouts.
+    pub(crate) lifetime_ms_min: u64,
+    /// Its hard deadline, if it inherits one.
+    pub(crate) deadline: Option<Time>,
+    /// `None` for the configured level.
+    pub(crate) ack_level: Option<Ack>,
+    /// The session that it replaces.
+    pub(crate) old: Option<OldSession>,
+    /// The session that the client has named and no node knows.
+    pub(crate) unknown: Option<(SessionKey, Option<VersionToken>)>,
+    /// The keys of what the client has named and another request has replaced.
+    pub(crate) replaced_keys: Vec<SessionKey>,
+    /// True if its id would overwrite the id that a parallel sign-in gives the client.
+    pub(crate) would_displace_login: bool,
+}
+
+/// A session that is to be replaced.
+pub(crate) struct OldSession {
+    pub(crate) key: SessionKey,
+    pub(crate) context: VersionVector,
+    pub(crate) user: Option<UserName>,
+    /// False if no node could serve it. The new session is then no copy of it.
+    pub(crate) is_available: bool,
+}
+
+impl WorkingCopy {
+    pub(super) fn new_session(&self) -> NewSession {
+        let step = self.plan.step.clone();
+        let user = if step == Step::Keep { None } else { self.user().cloned() };
+        let mut lifetime = self.plan.lifetime;
+        let mut deadline = None;
+        if step == Step::Renew {
+            // It inherits the timeouts that the request has not changed.
+            let header = &self.data.header;
+            deadline = lifetime.absolute_ms.is_none().then_some(header.hard_deadline);
+            lifetime.idle_ms.get_or_insert(header.idle_ms);
+            lifetime.absolute_ms.get_or_insert(ABSOLUTE_TIMEOUT_MS_MAX);
+        }
+        let old = self.found.key().map(|key| OldSession {
+            key,
+            context: self.found.context.clone(),
+            user: self.stored_user().cloned(),
+            is_available: !self.found.is_unavailable(),
+        });
+        let mut content = self.data.to_edits();
+        // The attributes of the old session include its marks.
+        content.retain(|edit| ![RENEWED, MADE_FROM].contains(&edit.name().as_str()));
+        NewSession {
+            marks: self.marks(user.as_ref()),
+            step,
+            user,
+            promised_id: self.plan.promised_id.clone(),
+            content,
+            lifetime,
+            lifetime_ms_min: self.options.lifetime_ms_min,
+            deadline,
+            ack_level: self.options.ack_level,
+            old,
+            unknown: self.found.unknown.clone(),
+            replaced_keys: self.replaced_keys(),
+            would_displace_login: self.is_just_replaced(),
+        }
+    }
+
+    /// A full session gets a new id too, without marks; its event then counts as a sign-in.
+    fn marks(&self, user: Option<&UserName>) -> Vec<Edit> {
+        let mut marks = Vec::new();
+        if self.plan.step == Step::Renew && self.has_room(1, RENEWED_BYTES) {
+            let key = form_key::to_pass_on(self).map(|key| key.0.to_vec());
+            let name = AttributeName::from_static(RENEWED);
+            marks.push(Edit::SetRegister(name, key.unwrap_or_default().into()));
+        }
+        if user.is_none() || matches!(self.plan.step, Step::Resume(_)) {
+            return marks;
+        }
+        // With these keys, a later request of the same client finds the new session.
+        let session = self.found.key().or_else(|| self.found.replaced_id().map(SessionId::key));
+        let keys = session.into_iter().chain(self.refresh_cookie.key());
+        let keys: Vec<u8> = keys.flat_map(|key| key.0).collect();
+        if !keys.is_empty() && self.has_room(2, RENEWED_BYTES + MADE_FROM_BYTES) {
+            marks.push(Edit::SetRegister(AttributeName::from_static(MADE_FROM), keys.into()));
+        }
+        marks
+    }
+
+    fn has_room(&self, attributes: usize, bytes: usize) -> bool {
+        let limits = &self.options.limits;
+        self.data.present().count() + attributes <= limits.attributes_max
+            && self.data.size_bytes() + bytes <= limits.session_bytes_max
+    }
+}
