@@ -86,7 +86,7 @@ add_dependencies() {
 # Prints each Rust block of the guide as a module with public items, such as `attributes_2`.
 guide_modules() {
     awk '
-        !on && /^#+ / { name = tolower($0); sub(/^#+ /, "", name); gsub(/ /, "_", name); number = 0 }
+        !on && /^#+ / { name = tolower($0); sub(/^#+ /, "", name); gsub(/[ -]/, "_", name); number = 0 }
         /^```rust/ { on = 1; printf "mod %s_%d {\n", name, ++number; next }
         /^```/ && on { on = 0; print "}" }
         on && /^(async fn|fn|const|struct) / { printf "pub " }
@@ -309,6 +309,7 @@ ln -s "$CARGO_TARGET_DIR" target
 block docs/recipes.md metrics_routes >metrics.rs
 block README.md 'fn main' | sed '/println!/r metrics.rs' >src/main.rs
 add_dependencies docs/guide.md "cargo add serde"
+add_dependencies docs/guide.md "cargo add tower-http"
 add_dependencies docs/guide.md "--features testing"
 cargo build
 mkdir tests

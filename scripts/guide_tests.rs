@@ -95,6 +95,7 @@ async fn a_value_of_the_previous_deploy_is_read() {
 async fn only_the_right_password_signs_in_and_only_an_own_page_signs_out() {
     let app = sign_in_and_out_1::app(&node().await);
     let mut browser = Browser::default();
+    assert!(browser.get(&app, "/login").await.body().starts_with("<form"));
     let right = std::env::var("DEMO_PASSWORD").unwrap();
     for (password, status) in [("wrong", 401), (right.as_str(), 303)] {
         let form = Form([("user", "ada"), ("password", password)]);
@@ -105,6 +106,95 @@ async fn only_the_right_password_signs_in_and_only_an_own_page_signs_out() {
     assert_eq!(browser.get(&app, "/account").await.body(), "Hello, ada.");
     browser.post(&app, "/logout", "").await;
     assert_eq!(browser.get(&app, "/account").await.status(), 401);
+}
+
+#[tokio::test]
+async fn a_protected_router_is_for_users() {
+    let node = node().await;
+    let app = protect_a_router_1::app(&node);
+    let mut ada = Browser::signed_in(&node, "ada").await.unwrap();
+    for (path, for_visitor) in [("/orders", 401), ("/invoices", 401), ("/", 200)] {
+        assert_eq!(Browser::default().get(&app, path).await.status(), for_visitor);
+        assert_eq!(ada.get(&app, path).await.status(), 200);
+    }
+}
+
+#[tokio::test]
+async fn only_the_role_admin_sees_all_orders() {
+    let node = node().await;
+    let app = roles_1::admin_routes().layer(SessionLayer::new(&node));
+    let mut browser = Browser::default();
+    assert_eq!(browser.get(&app, "/admin").await.status(), 401);
+    for (role, status) in [("admin", 200), ("customer", 403)] {
+        let login = async move |session: Session| roles_1::sign_in_as(&session, "ada", role);
+        browser.get(&page(&node, login), "/").await;
+        assert_eq!(browser.get(&app, "/admin").await.status(), status);
+    }
+}
+
+#[tokio::test]
+async fn a_message_is_shown_once() {
+    let node = node().await;
+    let home = page(&node, a_message_after_a_redirect_1::home);
+    let mut browser = Browser::default();
+    browser.get(&home, "/").await;
+    assert!(browser.cookies.is_empty(), "looking for a message starts no session");
+    browser.post(&page(&node, a_message_after_a_redirect_1::save), "/", "").await;
+    assert_eq!(browser.get(&home, "/").await.body(), "Your address is saved.");
+    assert_eq!(browser.get(&home, "/").await.body(), "");
+}
+
+#[tokio::test]
+async fn a_reader_of_articles_stays_signed_in() {
+    let node = node().await;
+    let articles = Router::new().fallback("an article").layer(timeouts_1::layer(&node));
+    let mut ada = Browser::signed_in(&node, "ada").await.unwrap();
+    for _ in 0..3 {
+        node.advance_clock(20 * MINUTE);
+        ada.get(&articles, "/").await;
+    }
+    assert!(is_signed_in(&mut ada, &node).await);
+}
+
+fn login_and_name() -> Router {
+    Router::new().route("/", get(name).post(async |session: Session| session.sign_in("ada")))
+}
+
+#[tokio::test]
+async fn only_the_front_end_uses_the_api_and_reads_its_errors() {
+    let app = single_page_applications_1::app(&node().await, login_and_name());
+    let front_end = single_page_applications_1::FRONT_END;
+    let mut browser = Browser::default();
+    let forged = with_header("POST", "/", "origin", "https://other.example");
+    assert_eq!(browser.send(&app, forged).await.status(), 403);
+    for (method, status) in [("GET", 401), ("OPTIONS", 200), ("POST", 200), ("GET", 200)] {
+        let answer = browser.send(&app, with_header(method, "/", "origin", front_end)).await;
+        assert_eq!(answer.status(), status);
+        assert_eq!(answer.headers()["access-control-allow-origin"], front_end);
+        assert_eq!(answer.headers()["access-control-allow-credentials"], "true");
+    }
+}
+
+#[tokio::test]
+async fn a_form_of_the_forum_signs_in_on_all_subdomains() {
+    let node = Replica::local_with("session.cookie.domain = 'example.com'").await.unwrap();
+    let app = subdomains_1::app(&node, login_and_name());
+    let form = with_header("POST", "/", "origin", "https://forum.example.com");
+    let answer = Browser::default().send(&app, form).await;
+    assert!(answer.headers()["set-cookie"].to_str().unwrap().contains("Domain=example.com"));
+    let form = with_header("POST", "/", "origin", "https://blog.example.com");
+    assert_eq!(Browser::default().send(&app, form).await.status(), 403);
+}
+
+#[tokio::test]
+async fn a_failed_mutation_signs_nobody_in_and_undoes_no_logout() {
+    let node = node().await;
+    let app = page(&node, graphql_1::graphql);
+    let mut browser = Browser::default();
+    for (query, has_user) in [("logIn fail", false), ("logIn", true), ("logOut fail", false)] {
+        assert_eq!(browser.post(&app, "/", query).await.status(), 200);
+        assert_eq!(is_signed_in(&mut browser, &node).await, has_user, "{query}");
+    }
 }
 
 #[tokio::test]
@@ -122,8 +212,8 @@ async fn a_form_needs_its_token() {
 #[tokio::test]
 async fn a_sign_in_chooses_how_long_it_lasts() {
     let node = node().await;
-    let short = async |session: Session| timeouts_1::sign_in_administrator(&session, "root");
-    let long = async |session: Session| stay_signed_in_1::sign_in_for_a_month(&session, "ada");
+    let short = async |session: Session| timeouts_2::sign_in_administrator(&session, "root");
+    let long = async |session: Session| stay_signed_in_1::sign_in_and_stay(&session, "ada");
     let mut administrator = Browser::default();
     administrator.get(&page(&node, short), "/").await;
     let mut ada = Browser::default();
@@ -131,8 +221,10 @@ async fn a_sign_in_chooses_how_long_it_lasts() {
     assert!(is_signed_in(&mut administrator, &node).await);
     node.advance_clock(10 * MINUTE);
     assert!(!is_signed_in(&mut administrator, &node).await);
-    node.advance_clock(7 * 24 * 60 * MINUTE);
-    assert!(is_signed_in(&mut ada, &node).await);
+    for _ in 0..53 {
+        node.advance_clock(7 * 24 * 60 * MINUTE);
+        assert!(is_signed_in(&mut ada, &node).await);
+    }
 }
 
 #[tokio::test]
@@ -189,9 +281,13 @@ async fn a_header_carries_the_session() {
 #[tokio::test]
 async fn a_browser_is_led_to_the_login_page_and_a_script_is_not() {
     let app = Router::new().fallback(name).layer(error_pages_1::layer(&node().await));
-    let request = with_header("GET", "/account", "accept", "text/html");
-    let answer = Browser::default().send(&app, request).await;
-    assert!(answer.headers()["location"].to_str().unwrap().starts_with("/login?next="));
+    for (method, login) in [("GET", "/login?next=/account"), ("POST", "/login?next=/cart")] {
+        let mut request = with_header(method, "/account", "accept", "text/html");
+        request.headers_mut().insert("referer", "https://example.com/cart".parse().unwrap());
+        let answer = Browser::default().send(&app, request).await;
+        assert_eq!(answer.status(), 303);
+        assert_eq!(answer.headers()["location"], login);
+    }
     assert_eq!(Browser::default().get(&app, "/account").await.status(), 401);
 }
 

@@ -14,7 +14,7 @@ use replica::{
 };
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
-use tokio::sync::Barrier;
+use tokio::sync::{Barrier, Notify};
 
 use crate::wait::wait_until;
 use crate::webdriver::{Browser, BrowserPrograms};
@@ -44,11 +44,20 @@ const LOG_IN_AMONG_WRITES: &str = "
     return post('/meet').then(() => post('/quick-login')).then(() => post('/meet'))
         .then(() => Promise.all(writes)).then((all) => all.every(({ ok }) => ok));";
 
+/// The browser loads a page ahead of time. Then a script signs out, and stays on the present page.
+const PRELOAD_AND_LOG_OUT: &str = "
+    const rules = document.createElement('script');
+    rules.type = 'speculationrules';
+    rules.textContent = JSON.stringify({ ACTION: [{ urls: ['/preloaded'] }] });
+    document.body.append(rules);
+    return fetch('/after-preload').then(() => fetch('/logout', { method: 'POST' })).then(() => null);";
+
 pub fn test(programs: &BrowserPrograms) -> Result<()> {
     let runtime = Runtime::new()?;
     let visitor = Visitor::start(programs, &runtime, "lax")?;
     visitor.open_two_tabs(OWN_HOST)?;
     visitor.go_back_after_a_logout()?;
+    visitor.follow_a_preloaded_link_after_a_logout()?;
     visitor.come_from_another_site()?;
     visitor.log_in_among_writes()?;
     drop(visitor);
@@ -122,9 +131,7 @@ impl Visitor {
     }
 
     fn go_back_after_a_logout(&self) -> Result<()> {
-        // Chromium stores the page with the logout form after it has obeyed `Clear-Site-Data`, so that
-        // page must ask for the session. Earlier pages need not.
-        for pages in [&["/account"][..], &["/own-shell"], &["/shell", "/account"]] {
+        for pages in [&["/account"][..], &["/own-shell"], &["/shell"], &["/shell", "/account"]] {
             self.log_in()?;
             for path in pages {
                 self.open(path)?;
@@ -138,6 +145,17 @@ impl Visitor {
             }
         }
         println!("  Back after a logout shows no page of the user");
+        Ok(())
+    }
+
+    fn follow_a_preloaded_link_after_a_logout(&self) -> Result<()> {
+        for action in ["prefetch", "prerender"] {
+            self.log_in()?;
+            self.browser.run(&PRELOAD_AND_LOG_OUT.replace("ACTION", action))?;
+            self.browser.leave_with("location = '/preloaded'")?;
+            self.expect("/preloaded", "nobody")?;
+        }
+        println!("  a page that was preloaded before a logout does not show the user");
         Ok(())
     }
 
@@ -223,6 +241,7 @@ fn app(sessions: SessionLayer) -> Router {
         .route("/code", get(code))
         .route("/quick-login", post(async |session: Session| session.sign_in("ada")))
         .merge(late_writes())
+        .merge(preloaded())
         .layer(sessions)
         .with_state(Arc::new(Barrier::new(2)))
 }
@@ -241,6 +260,23 @@ fn late_writes<S>() -> Router<S> {
         .route("/late-write", post(write))
         .route("/meet", post(meet))
         .with_state(Arc::new(Barrier::new(5 + 1)))
+}
+
+/// `/after-preload` returns when `/preloaded` has shown a user.
+fn preloaded<S>() -> Router<S> {
+    let preloaded = async |State(shown): State<Arc<Notify>>, session: Session| {
+        if session.is_signed_in() {
+            shown.notify_one();
+        }
+        page(session).await
+    };
+    Router::new()
+        .route("/preloaded", get(preloaded))
+        .route(
+            "/after-preload",
+            get(async |State(shown): State<Arc<Notify>>| shown.notified().await),
+        )
+        .with_state(Arc::new(Notify::new()))
 }
 
 async fn page(session: Session) -> Html<String> {

@@ -19,7 +19,8 @@ pub(crate) fn headers(
     let has_signed_out =
         (observed.is_logout || observed.loaded_user.is_some()) && observed.signed_in.is_none();
     if has_signed_out && !has("clear-site-data") {
-        headers.push(("clear-site-data", "\"cache\""));
+        // Chromium keeps these pages in spite of `no-store`. `"cache"` can stall it for seconds.
+        headers.push(("clear-site-data", r#""prefetchCache", "prerenderCache""#));
     }
     headers
 }

@@ -36,6 +36,9 @@ pub struct ReplicaStore {
     user_entry: Option<&'static str>,
     pub(crate) has_spare_cookies: bool,
     has_strict_logins: bool,
+    has_rolling_sessions: bool,
+    /// True once the store has warned that a session ends before its expiry.
+    has_reported_early_end: Arc<AtomicBool>,
     /// The latest sessions that this store has deleted and that had not ended before.
     deleted: Arc<Mutex<VecDeque<Deleted>>>,
     history: Arc<Mutex<SaveHistory>>,
@@ -63,6 +66,8 @@ impl ReplicaStore {
             user_entry: None,
             has_spare_cookies: false,
             has_strict_logins: false,
+            has_rolling_sessions: false,
+            has_reported_early_end: Arc::default(),
             deleted: Arc::default(),
             history: Arc::default(),
             has_deleted: Arc::default(),
@@ -109,6 +114,17 @@ impl ReplicaStore {
         self
     }
 
+    /// Lets a new session live as long as your library moves its expiry, as with
+    /// `Expiry::OnInactivity`. By default, it ends after `session.absolute_timeout` or at its first
+    /// expiry, whichever is later, however much it is used.
+    ///
+    /// Until the cluster speaks wire version 7, a new session lasts for at most 30 days.
+    #[must_use]
+    pub const fn with_rolling_sessions(mut self) -> Self {
+        self.has_rolling_sessions = true;
+        self
+    }
+
     /// Creates a session and returns its id. `generate_id` returns a random id that begins with the
     /// given bytes.
     pub(crate) async fn create_session(
@@ -141,6 +157,9 @@ impl ReplicaStore {
             self.warn_about_unknown_users();
         }
         let session = self.replica.new_session_with(user.as_deref(), lifetime, generate_id)?;
+        if self.has_rolling_sessions {
+            session.make_rolling();
+        }
         let continued = old.filter(|old| old.user.is_some() && old.user == session.user());
         if let Some(old) = &continued {
             session.continue_from(old.id.clone());
@@ -237,7 +256,22 @@ impl ReplicaStore {
         session.set_ack_level(ACK_LEVEL);
         session.save().await?;
         self.history.lock().extend(saved.unwrap_or_default());
+        self.warn_of_early_end(&session, expiry);
         Ok(())
+    }
+
+    /// Warns once if a session gets less than half of the time that the application has asked for.
+    /// The libraries move the expiry at every write, so a small difference is no mistake.
+    fn warn_of_early_end(&self, session: &Session, expiry: OffsetDateTime) {
+        let Some(end) = session.expires().map(OffsetDateTime::from) else { return };
+        let is_early = expiry > end && expiry - end > end - OffsetDateTime::now_utc();
+        if is_early && !self.has_reported_early_end.swap(true, Ordering::Relaxed) {
+            tracing::warn!(
+                "a session will end long before the expiry that the application has set: to keep \
+                 active users signed in, use ReplicaStore::with_rolling_sessions; to give a \
+                 session a longer expiry than its first one, also change its id"
+            );
+        }
     }
 
     /// Moves the expiry of a live session to `lease` from now, if less than half of that is left.

@@ -6,7 +6,7 @@ use axum::{
     Router,
     routing::{get, post},
 };
-use replica::{Config, Counter, Register, Replica, Session, SessionLayer};
+use replica::{Config, Counter, LoginSession, Register, Replica, Session, SessionLayer};
 
 const VISITS: Counter = Counter::new("visits"); // concurrent additions are summed
 const THEME: Register<String> = Register::new("theme"); // the last write wins
@@ -22,7 +22,7 @@ async fn set_theme(session: Session, theme: String) -> replica::Result<()> {
     session.set(THEME, theme)
 }
 
-async fn login(session: Session, user: String) -> replica::Result<()> {
+async fn login(LoginSession(session): LoginSession, user: String) -> replica::Result<()> {
     session.sign_in(&user) // a fresh id; the old one is refused from now on
 }
 

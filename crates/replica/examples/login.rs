@@ -79,7 +79,7 @@ async fn logout(LoginSession(session): LoginSession) -> Redirect {
 fn to_login(request: &FailedRequest) -> Redirect {
     match request.uri.path() {
         "/login" => Redirect::to(&request.uri.to_string()), // a wrong password: the same form again
-        _ => Redirect::to(&format!("/login?next={}", request.encoded_path())),
+        _ => Redirect::to(&format!("/login?next={}", request.encoded_page())),
     }
 }
 
@@ -96,7 +96,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         .route("/login", get(form).post(login))
         .route("/logout", post(logout))
         .layer(SameOriginLayer::new()) // against CSRF
-        .layer(sessions)
+        .layer(sessions.without_spare_cookies()) // no session begins before the login
         .with_state(Users::new(HashMap::from([("ada".to_owned(), hash)])));
     let address = std::env::args().nth(1).unwrap_or_else(|| "127.0.0.1:8080".to_owned());
     let listener = tokio::net::TcpListener::bind(address).await?;

@@ -1,12 +1,10 @@
 //! Web sessions that the nodes of a service share. Embed this crate, and any node can answer any
 //! request.
 //!
-//! - [`Replica`] is your node. [`Replica::start`] joins the cluster that a [`Config`] describes.
-//! - A [`Session`] holds [registers](Register), [counters](Counter) and [sets](Set). A request
-//!   edits its own copy without waiting, and commits all edits at once.
-//! - Programs without HTTP use [`Replica::open`] and [`Session::save`].
+//! A request edits its own copy of a [`Session`] without waiting, and commits all edits at once.
+//! Programs without HTTP use [`Replica::open`] and [`Session::save`].
 //!
-#![cfg_attr(feature = "axum", doc = include_str!("web/extractors.md"))]
+#![cfg_attr(feature = "axum", doc = include_str!("web/overview.md"))]
 #![cfg_attr(feature = "axum", doc = "\n# Example\n\n```no_run")]
 #![cfg_attr(feature = "axum", doc = include_str!("../examples/counter.rs"))]
 #![cfg_attr(feature = "axum", doc = "```")]

@@ -6,8 +6,17 @@ pub const PREFIX: &str = "replica.";
 
 /// The names that an application cannot write, because it may take names from its visitors. The
 /// others matter only in what it cannot open as a session, or belong to `replica-stores`.
-pub const READ_ONLY: [&str; 8] =
-    [LABEL, NAMESPACE, OVERFLOW, RENEWED, MADE_FROM, PERSISTENT, STARTED_BY, REFRESH_TOKEN];
+pub const READ_ONLY: [&str; 9] = [
+    LABEL,
+    NAMESPACE,
+    OVERFLOW,
+    RENEWED,
+    MADE_FROM,
+    PERSISTENT,
+    STARTED_BY,
+    PROLONGS_REFRESH_TOKEN,
+    REFRESH_TOKEN,
+];
 
 // --- in sessions ---
 
@@ -31,6 +40,9 @@ pub const PERSISTENT: &str = "replica.persistent";
 
 /// The key of the refresh token that started a session.
 pub const STARTED_BY: &str = "replica.started-by";
+
+/// Marks a session each use of which prolongs the refresh token that started it.
+pub const PROLONGS_REFRESH_TOKEN: &str = "replica.prolongs-refresh-token";
 
 /// The expiry that tower-sessions or actix-session has set, in milliseconds since 1970.
 pub const STORE_EXPIRY: &str = "replica.expiry";

@@ -198,7 +198,7 @@ async fn no_cache_keeps_a_page_of_a_user() {
                 (LOGIN, ["no-store", "Cookie", ""]),
                 ("/renew", ["no-store", "Cookie", ""]),
                 ("/get:user", ["no-store", "Cookie", ""]),
-                (logout, ["no-store", "Cookie", "\"cache\""]),
+                (logout, ["no-store", "Cookie", r#""prefetchCache", "prerenderCache""#]),
             ] {
                 let answer = jar.request(&site, "GET", path).await;
                 assert_eq!(answer.caching, expected, "{path}");

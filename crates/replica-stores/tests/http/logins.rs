@@ -214,6 +214,43 @@ async fn a_store_that_finds_no_user_at_a_login_warns_once() {
     }
 }
 
+#[tokio::test]
+async fn with_rolling_sessions_a_weekly_visitor_is_signed_in_after_a_year() {
+    let node = Replica::local().await.unwrap();
+    let rolling = default_store(&node).with_rolling_sessions();
+    for (store, expected) in [(default_store(&node), "-"), (rolling, "ada")] {
+        let setup =
+            Setup { layer: Some(store.clone()), lifetime: Duration::weeks(2), always_saves: true };
+        for site in sites(&store, &setup).await {
+            let mut jar = Jar::after(&site, LOGIN).await;
+            for week in 0..53 {
+                node.advance_clock(Duration::WEEK.unsigned_abs());
+                jar.ok(&site, &format!("/set:week={week}")).await;
+            }
+            assert_eq!(jar.ok(&site, "/get:user").await, expected);
+            node.end_all("ada").await.unwrap();
+            assert_eq!(jar.ok(&site, "/get:user").await, "-");
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_expiry_that_a_session_will_not_reach_is_logged_once() {
+    let log = Log::default();
+    let _capturing = log.capture();
+    let store = store(&Replica::local().await.unwrap());
+    let site = Site::tower(store.clone(), &Setup::new(None));
+    let mut jar = Jar::after(&site, LOGIN).await;
+    for (path, warnings) in [("/set:a=1", 0), ("/set:a=2/expiry", 1), ("/set:a=3/expiry", 1)] {
+        jar.ok(&site, path).await;
+        assert_eq!(log.count("with_rolling_sessions"), warnings, "{path}");
+    }
+    for site in sites(&store, &Setup { lifetime: Duration::days(45), ..Setup::new(None) }).await {
+        Jar::after(&site, LOGIN).await;
+        assert_eq!(log.count("is cut to 30days"), 1);
+    }
+}
+
 /// The store cannot tell a login from another change of id, so the logout wins.
 #[tokio::test]
 async fn a_logout_with_the_cookie_from_before_a_new_id_signs_the_browser_out() {

@@ -26,8 +26,8 @@ pub(super) fn read(checker: &mut Checker<'_>) -> CookieSection {
     let name_key = "session.cookie.name";
     let token_key = "session.cookie.token_name";
     let name = checker.parse(name_key, cookie_name).unwrap_or_else(|| "session".to_owned());
-    let token_name = checker.parse(token_key, cookie_name);
-    let token_name = token_name.unwrap_or_else(|| format!("{name}{TOKEN_SUFFIX}"));
+    let own_token_name = checker.parse(token_key, cookie_name);
+    let token_name = own_token_name.clone().unwrap_or_else(|| format!("{name}{TOKEN_SUFFIX}"));
     if token_name == name {
         checker.contradict(
             (token_key, &format!("{name:?}"), "is the same as"),
@@ -57,7 +57,22 @@ pub(super) fn read(checker: &mut Checker<'_>) -> CookieSection {
     let host_prefix = checker.get("session.cookie.host_prefix").unwrap_or(true);
     let is_bound = host_prefix && secure && path == "/" && domain.is_none();
     let prefix = if is_bound { HOST_PREFIX } else { "" };
-    CookieSection {
+    let former_key = "session.cookie.former_name";
+    let mut former_name = checker.parse(former_key, cookie_name);
+    // Below another path, the prefixed cookies may belong to the application at "/". There the
+    // configuration must claim them, by giving the present name as the former one.
+    let claims_prefix = former_name.take_if(|former| !is_bound && *former == name).is_some();
+    let had_prefix = claims_prefix || (!is_bound && path == "/");
+    for (key, present) in [(name_key, &name), (token_key, &token_name)] {
+        if former_name.as_ref() == Some(present) {
+            checker.contradict(
+                (former_key, &format!("{present:?}"), "is the same as"),
+                (key, &format!("{present:?}"), "is the same as"),
+                "set former_name only to a name that is no longer in use",
+            );
+        }
+    }
+    let mut section = CookieSection {
         name: format!("{prefix}{name}"),
         token_name: format!("{prefix}{token_name}"),
         refresh_token_name: format!("{prefix}{name}{REFRESH_TOKEN_SUFFIX}"),
@@ -66,6 +81,48 @@ pub(super) fn read(checker: &mut Checker<'_>) -> CookieSection {
         secure,
         same_site,
         partitioned,
+        former: None,
+    };
+    if let Some(name) = former_name {
+        let token_name = own_token_name.unwrap_or_else(|| format!("{name}{TOKEN_SUFFIX}"));
+        section.former = Some(Box::new(CookieSection {
+            name: format!("{prefix}{name}"),
+            token_name: format!("{prefix}{token_name}"),
+            refresh_token_name: format!("{prefix}{name}{REFRESH_TOKEN_SUFFIX}"),
+            ..section.clone()
+        }));
+    } else if had_prefix {
+        section.former = Some(Box::new(CookieSection {
+            domain: None,
+            path: "/".to_owned(),
+            secure: true,
+            ..section.renamed(|name| format!("{HOST_PREFIX}{name}"))
+        }));
+    }
+    section
+}
+
+impl CookieSection {
+    /// These cookies, and the former ones, under other names.
+    pub(crate) fn renamed(&self, rename: impl Fn(&str) -> String + Copy) -> Self {
+        Self {
+            name: rename(&self.name),
+            token_name: rename(&self.token_name),
+            refresh_token_name: rename(&self.refresh_token_name),
+            former: self.former.as_ref().map(|former| Box::new(former.renamed(rename))),
+            ..self.clone()
+        }
+    }
+
+    /// The names that these cookies would have if the prefix `__Host-` came or went. They stay the
+    /// same where the prefixed names may be those of another application.
+    #[cfg(feature = "axum")]
+    pub(crate) fn with_other_prefix(&self) -> Self {
+        self.renamed(|name| match name.strip_prefix(HOST_PREFIX) {
+            Some(rest) => rest.to_owned(),
+            None if self.path == "/" => format!("{HOST_PREFIX}{name}"),
+            None => name.to_owned(),
+        })
     }
 }
 

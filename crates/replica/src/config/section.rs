@@ -202,6 +202,8 @@ pub struct CookieSection {
     pub same_site: SameSite,
     /// `Partitioned`: in an iframe, the browser keeps separate cookies for each embedding site.
     pub partitioned: bool,
+    /// The cookies that browsers may have from an earlier configuration. They are never weaker.
+    pub(crate) former: Option<Box<Self>>,
 }
 
 /// Which cross-site requests carry the cookies.

@@ -8,9 +8,11 @@ use super::Replica;
 use crate::error::{OpenError, RefreshError, Result};
 use crate::session::key::{Codec as _, Json};
 use crate::session::namespace::without_namespace;
-use crate::session::refresh_token::{ExchangeStep, NewRefreshToken, RefreshToken, Refreshed};
+use crate::session::refresh_token::{
+    ExchangeStep, NewRefreshToken, RefreshToken, Refreshed, Validity,
+};
 use crate::session::repository::Loaded;
-use crate::session::time::{Lifetime, clamp_timeout_ms};
+use crate::session::time::Lifetime;
 use crate::session::users::SessionHandle;
 
 impl Replica {
@@ -28,11 +30,39 @@ impl Replica {
         lifetime: Duration,
         label: &str,
     ) -> Result<RefreshToken> {
+        self.issue_refresh_token(user, Validity::Fixed(lifetime), label).await
+    }
+
+    /// Like [`create_refresh_token`](Self::create_refresh_token), but each
+    /// [exchange](Self::refresh) starts the time again. The token expires if its client stays away
+    /// for longer than `pause`, at most 30 days.
+    ///
+    /// Until the cluster speaks wire version 7, a new token lasts for at most 30 days.
+    ///
+    /// # Errors
+    /// The user's name is empty or longer than 255 bytes, or [`CommitError`](crate::CommitError).
+    pub async fn create_rolling_refresh_token(
+        &self,
+        user: &str,
+        pause: Duration,
+        label: &str,
+    ) -> Result<RefreshToken> {
+        self.issue_refresh_token(user, Validity::Rolling(pause), label).await
+    }
+
+    async fn issue_refresh_token(
+        &self,
+        user: &str,
+        validity: Validity,
+        label: &str,
+    ) -> Result<RefreshToken> {
         let user = self.repository.user_name(user)?;
         let key = self.repository.generate_id(Some(&user)).key();
         let label = Json::encode(&label.to_owned()).expect("a string encodes as JSON");
-        let planned = NewRefreshToken::new(key, clamp_timeout_ms(lifetime), Lifetime::default());
-        self.repository.store_refresh_token(planned, &user, Some(label.into())).await
+        let planned = NewRefreshToken::new(key, validity, Lifetime::default());
+        let (token, _) =
+            self.repository.store_refresh_token(planned, &user, Some(label.into())).await?;
+        Ok(token)
     }
 
     /// Exchanges a refresh token for its successor. Give the successor to the client together with

@@ -96,11 +96,9 @@ impl Replica {
     #[must_use]
     pub fn namespace(&self, name: &str) -> Self {
         let namespace = Namespace::new(name).unwrap_or_else(|why| panic!("{why}"));
-        let mut cookie = self.shared.config.session().cookie.clone();
-        for cookie in [&mut cookie.name, &mut cookie.token_name, &mut cookie.refresh_token_name] {
-            // Configured names contain no dot, so no two applications share a name.
-            *cookie = format!("{cookie}.{name}");
-        }
+        // Configured names contain no dot, so no two applications share a name.
+        let cookie =
+            self.shared.config.session().cookie.renamed(|cookie| format!("{cookie}.{name}"));
         Self::of_application(self.shared.clone(), namespace, cookie)
     }
 

@@ -151,6 +151,22 @@ impl Session {
         self.edit(Edit::Remove(key.into_name()))
     }
 
+    /// Returns the value of a register and removes it, as for a message that is shown once. Without
+    /// a value, nothing is written.
+    ///
+    /// Parallel requests may each get the value. For a code that must count only once, use
+    /// [`update_if`](Self::update_if).
+    ///
+    /// # Errors
+    /// As for [`get`](Self::get) and [`remove`](Self::remove).
+    pub fn take<T, C: Codec<T>>(&self, key: Register<T, C>) -> Result<Option<T>> {
+        let value = self.get(key.clone())?;
+        if value.is_some() {
+            self.remove(key)?;
+        }
+        Ok(value)
+    }
+
     /// Adds to a counter (a negative amount subtracts). Returns the new value as this request sees
     /// it.
     ///

@@ -182,6 +182,7 @@ impl Session {
         if self.repository().touch(key, context) {
             self.working().data.last_access = now;
         }
+        self.touch_refresh_token();
     }
 
     fn ack_level(&self) -> Ack {
@@ -197,7 +198,10 @@ impl Session {
     ) -> Result<AckReport, Failure> {
         let now = self.repository().now();
         let receipt = self.repository().write(key, context, edits, self.ack_level()).await?;
-        self.working().note_write(&receipt, now);
+        let is_touched = self.working().note_write(&receipt, now);
+        if is_touched {
+            self.touch_refresh_token();
+        }
         Ok(receipt.report)
     }
 

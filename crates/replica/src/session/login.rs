@@ -16,6 +16,7 @@ use crate::session::plan::Step;
 use crate::session::refresh_token::start_once;
 use crate::session::repository::{FailedCreation, Loaded, Repository, worst_report};
 use crate::session::successor::Successor;
+use crate::session::time::TimeLimit;
 use crate::session::working_copy::{NewSession, OldSession};
 
 /// A new session whose id the client may learn.
@@ -136,6 +137,10 @@ impl Repository {
                 return Err(failure);
             }
         };
+        let life_ms = header.hard_deadline.since(header.created.hlc.time());
+        if new.chosen_idle_ms.is_some_and(|idle_ms| idle_ms > life_ms) {
+            self.warn_of_cut(TimeLimit::IdleBeyondAbsolute, life_ms);
+        }
         for edits in rest.chunks(EDITS_MAX) {
             let next = self.write(key, receipt.version.clone(), edits.to_vec(), level).await;
             let next = next.inspect_err(|_| self.abandon(key, receipt.version.clone()))?;

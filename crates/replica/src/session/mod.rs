@@ -131,6 +131,13 @@ impl Session {
         self.working().discard();
     }
 
+    /// Discards what a response with status 500 would discard: all uncommitted changes except
+    /// [`sign_out`](Self::sign_out) and [`sign_out_others`](Self::sign_out_others). Call it where a
+    /// failure has another status, as in GraphQL.
+    pub fn discard_except_sign_out(&self) {
+        self.working().limit_to(plan::Scope::Endings);
+    }
+
     /// Sets how many nodes must acknowledge the later commits of this request, instead of
     /// `replication.ack`. With [`Ack::All`], every node serves the new data from then on, even to
     /// clients without a [token](Self::token).

@@ -12,6 +12,7 @@ use session::{AttributeMap, AttributeName, Edit, NameError, SessionKey, UserName
 
 use crate::config::CookieSection;
 use crate::session::rotated_ids::RotatedIds;
+use crate::session::time::TimeLimit;
 
 /// Maximum length of a namespace's name in bytes.
 const NAME_BYTES_MAX: usize = 32;
@@ -35,6 +36,8 @@ pub(crate) struct Application {
     pub(crate) rotated: Mutex<RotatedIds>,
     /// Lost sessions that were reported.
     pub(crate) lost: Mutex<BTreeSet<SessionKey>>,
+    /// The limits that a warning has named.
+    pub(super) reported_limits: Mutex<BTreeSet<TimeLimit>>,
 }
 
 /// The applications that this process has served.
@@ -50,6 +53,7 @@ impl Applications {
                 cookie,
                 rotated: Mutex::default(),
                 lost: Mutex::default(),
+                reported_limits: Mutex::default(),
             })
         };
         applications.entry(namespace.clone()).or_insert_with(|| new(namespace)).clone()

@@ -4,17 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use protocol::Ack;
-use session::{
-    ABSOLUTE_TIMEOUT_MS_MAX, EndReason, IdPrefix, SKEW_MS_MAX, SessionId, SessionKey, Tombstone,
-    UserName,
-};
+use session::{EndReason, IdPrefix, SKEW_MS_MAX, SessionId, SessionKey, Tombstone, UserName};
 
 use crate::cluster::driver::millis;
 use crate::error::Result;
 use crate::session::Session;
 use crate::session::found::Presence;
 use crate::session::repository::{Loaded, Repository};
-use crate::session::time::Lifetime;
+use crate::session::time::{Lifetime, TimeLimit};
 use crate::session::working_copy::WorkingCopy;
 
 impl Session {
@@ -35,7 +32,7 @@ impl Session {
             working.sign_in(user, None, Lifetime::default());
         }
         working.next_id(|user| generate(repository.choose_prefix(user)));
-        working.options.lifetime_ms_min = millis(lifetime).min(ABSOLUTE_TIMEOUT_MS_MAX);
+        working.options.lifetime_ms_min = repository.clamp_ms(lifetime, TimeLimit::StoreExpiry);
         Self::new(repository, working)
     }
 
@@ -114,6 +111,13 @@ impl Session {
         working.done.is_answered = true;
         working.options.ack_level = Some(Ack::All);
         Ok(Some(Self::new(repository, working)))
+    }
+
+    /// This [new session](crate::Replica::new_session_with) gets no absolute timeout.
+    #[doc(hidden)]
+    pub fn make_rolling(&self) {
+        let life_ms = self.repository().rolling_life_ms();
+        self.working().plan.lifetime.absolute_ms = Some(life_ms);
     }
 
     /// Notes that this [new session](crate::Replica::new_session_with) continues an ended session

@@ -3,16 +3,16 @@
 
 use std::fmt;
 use std::str::FromStr;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use protocol::{AckReport, Doubt};
-use session::reserved::{LABEL, REFRESH_TOKEN, STARTED_BY};
+use session::reserved::{LABEL, PROLONGS_REFRESH_TOKEN, REFRESH_TOKEN, STARTED_BY};
 use session::{
-    AttributeName, Edit, EditError, EncodedValue, EndReason, RefreshSecret, RefreshVerdict,
-    Session as Data, SessionId, SessionKey, StoredRefreshToken, Time, UserName, VersionToken,
-    VersionVector, purge_after,
+    ABSOLUTE_TIMEOUT_MS_MAX, AttributeName, Edit, EditError, EncodedValue, EndReason,
+    RefreshSecret, RefreshVerdict, Session as Data, SessionHeader, SessionId, SessionKey,
+    StoredRefreshToken, Time, UserName, VersionToken, VersionVector, purge_after,
 };
 
 use crate::cluster::driver::{Creation, millis};
@@ -23,7 +23,7 @@ use crate::session::key::{Codec as _, Json};
 use crate::session::new_id::random;
 use crate::session::repeats;
 use crate::session::repository::{Loaded, Repository};
-use crate::session::time::{Lifetime, system_time};
+use crate::session::time::{Lifetime, TimeLimit, system_time};
 use crate::session::users::SessionHandle;
 
 const TOKEN_ATTRIBUTE: AttributeName = AttributeName::from_static(REFRESH_TOKEN);
@@ -91,8 +91,17 @@ pub struct Refreshed {
     pub token: RefreshToken,
     /// The label passed to [`Replica::create_refresh_token`](crate::Replica::create_refresh_token).
     pub label: Option<String>,
-    /// When the token and its successors expire.
+    /// When the token and its successors expire; for a rolling token, unless it is used again.
     pub expires: SystemTime,
+}
+
+/// How long a refresh token and its successors are valid.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Validity {
+    /// For this time from the creation.
+    Fixed(Duration),
+    /// For this time from the last use.
+    Rolling(Duration),
 }
 
 /// A refresh token that is to be created.
@@ -101,8 +110,7 @@ pub(crate) struct NewRefreshToken {
     pub(crate) key: SessionKey,
     secret: RefreshSecret,
     stored: StoredRefreshToken,
-    /// How long the token and its successors are valid.
-    pub(crate) valid_ms: u64,
+    validity: Validity,
 }
 
 /// The refresh token in a session, and the timeouts of the sessions that it starts.
@@ -113,11 +121,11 @@ pub(crate) fn stored_refresh_token(data: &Data) -> Option<(StoredRefreshToken, L
 
 impl NewRefreshToken {
     /// `session_lifetime` are the timeouts of the sessions that it starts.
-    pub(crate) fn new(key: SessionKey, valid_ms: u64, session_lifetime: Lifetime) -> Self {
+    pub(crate) fn new(key: SessionKey, validity: Validity, session_lifetime: Lifetime) -> Self {
         let Lifetime { idle_ms, absolute_ms } = session_lifetime;
         let secret = random();
         let stored = StoredRefreshToken::new(&secret, random(), [idle_ms, absolute_ms]);
-        Self { key, secret, stored, valid_ms }
+        Self { key, secret, stored, validity }
     }
 
     /// The id of the session that it starts.
@@ -129,6 +137,17 @@ impl NewRefreshToken {
 /// The edit that names the refresh token with this key in a session that it starts.
 pub(super) fn link_to(key: SessionKey) -> Edit {
     Edit::SetRegister(LINK, key.0.as_slice().into())
+}
+
+/// The edit that lets each use of a session prolong its rolling refresh token.
+pub(super) fn mark_as_prolonging() -> Edit {
+    Edit::SetRegister(AttributeName::from_static(PROLONGS_REFRESH_TOKEN), Vec::new().into())
+}
+
+/// Until when a browser keeps the refresh token with this header. The cookie is set again only with
+/// the next session, and the present session may prolong a rolling token until then.
+pub(super) fn cookie_expiry(header: &SessionHeader, now: Time) -> SystemTime {
+    system_time(now.plus(ABSOLUTE_TIMEOUT_MS_MAX).plus(header.idle_ms).min(header.hard_deadline))
 }
 
 /// The key of the refresh token that started this session.
@@ -154,6 +173,8 @@ pub(crate) struct Exchanged {
     pub(crate) lifetime: Lifetime,
     /// The session that the token started before, if it is another one.
     pub(crate) earlier: Option<SessionId>,
+    /// The header of the token itself.
+    pub(crate) header: SessionHeader,
 }
 
 /// When an exchange stores the successor of a token.
@@ -197,27 +218,36 @@ fn exchanged_at(data: &Data) -> Time {
 impl Repository {
     pub(crate) async fn store_refresh_token(
         &self,
-        NewRefreshToken { key, secret, stored, valid_ms }: NewRefreshToken,
+        NewRefreshToken { key, secret, stored, validity }: NewRefreshToken,
         user: &UserName,
         label: Option<EncodedValue>,
-    ) -> Result<RefreshToken> {
+    ) -> Result<(RefreshToken, SessionHeader)> {
+        let (idle_ms, absolute_ms) = match validity {
+            Validity::Fixed(time) => {
+                let valid_ms = self.clamp_ms(time, TimeLimit::RefreshToken);
+                (valid_ms, valid_ms)
+            }
+            Validity::Rolling(pause) => {
+                (self.clamp_ms(pause, TimeLimit::RollingPause), self.rolling_life_ms())
+            }
+        };
         let mut edits = vec![Edit::SetRegister(TOKEN_ATTRIBUTE, stored.encode().into())];
         let label_name = AttributeName::from_static(LABEL);
         edits.extend(label.map(|label| Edit::SetRegister(label_name, label)));
         edits.extend(self.application.namespace.mark());
         let creation = Creation {
             user: Some(user.clone()),
-            absolute_ms: valid_ms,
+            absolute_ms,
             deadline: None,
-            idle_ms: valid_ms,
+            idle_ms,
             replaces: None,
         };
         let level = self.config.replication().ack;
         let created = self.create(key, &creation, edits, level).await;
         let (header, receipt) = created.map_err(|failed| failed.failure)?;
-        let may_expire = header.hard_deadline;
+        let may_expire = purge_after(&header, header.created.hlc.time());
         let version_token = self.sign(key, &VersionToken { version: receipt.version, may_expire });
-        Ok(RefreshToken { key, secret, version_token })
+        Ok((RefreshToken { key, secret, version_token }, header))
     }
 
     /// Parses a refresh token and checks that this cluster issued it. Otherwise, anyone who knows a
@@ -281,15 +311,19 @@ impl Repository {
                     return Err(RefreshError::Reused.into());
                 }
             };
-            let may_expire = purge_after(&data.header, data.last_access);
+            // The write of an exchange counts as a use.
+            let is_touched = version != data.version && data.needs_touch(now);
+            let last_access = if is_touched { now } else { data.last_access };
+            let may_expire = purge_after(&data.header, last_access);
             let version_token = self.sign(key, &VersionToken { version, may_expire });
             let earlier = (secret != token.secret).then(|| stored.session_id(&token.secret, &user));
             let id = stored.session_id(&secret, &user);
             let token = RefreshToken { secret, version_token, ..token };
             let label = data.attributes.register(LABEL).and_then(|label| Json::decode(label).ok());
-            let expires = system_time(data.header.hard_deadline);
+            let header = data.header;
+            let expires = system_time(last_access.plus(header.idle_ms).min(header.hard_deadline));
             let refreshed = Refreshed { user, token, label, expires };
-            return Ok(Exchanged { refreshed, id, lifetime, earlier });
+            return Ok(Exchanged { refreshed, id, lifetime, earlier, header });
         }
         Err(Failure::unavailable(Some(Doubt::Overloaded)).into())
     }

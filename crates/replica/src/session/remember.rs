@@ -2,37 +2,42 @@
 
 use std::time::Duration;
 
-use session::reserved::LABEL;
-use session::{Edit, EncodedValue, EndReason, SessionKey, UserName};
+use session::reserved::{LABEL, PROLONGS_REFRESH_TOKEN};
+use session::{Edit, EncodedValue, EndReason, SessionKey, UserName, VersionVector};
 
 use crate::session::Session;
 use crate::session::failure::Failure;
 use crate::session::plan::Step;
 use crate::session::refresh_cookie::CookieChange;
-use crate::session::refresh_token::{LINK, NewRefreshToken, link_to, stored_refresh_token};
+use crate::session::refresh_token::{
+    LINK, NewRefreshToken, Validity, cookie_expiry, link_to, linked_refresh_token,
+    mark_as_prolonging, stored_refresh_token,
+};
 use crate::session::repository::Loaded;
-use crate::session::time::{Lifetime, system_time};
+use crate::session::time::Lifetime;
 use crate::session::working_copy::NewSession;
 
 impl Session {
-    /// The next commit signs `user` in. Plans the refresh token of the new session, if it gets one
-    /// that is valid for `valid_ms`.
+    /// The next commit signs `user` in. Plans the refresh token of the new session, if it gets one.
     pub(super) fn plan_refresh_token(
         &self,
         user: &UserName,
-        valid_ms: Option<u64>,
+        validity: Option<Validity>,
         lifetime: Lifetime,
     ) {
-        let planned = valid_ms.map(|valid_ms| {
+        let planned = validity.map(|validity| {
             let key = self.repository().generate_id(Some(user)).key();
-            NewRefreshToken::new(key, valid_ms, lifetime)
+            NewRefreshToken::new(key, validity, lifetime)
         });
         let edit = match &planned {
             Some(token) => link_to(token.key),
             None => Edit::Remove(LINK),
         };
         let mut working = self.working();
-        let linked = working.edit(edit);
+        let mut linked = working.edit(edit);
+        if linked.is_ok() && matches!(validity, Some(Validity::Rolling(_))) {
+            linked = working.edit(mark_as_prolonging());
+        }
         working.plan.refresh_token = planned.filter(|_| linked.is_ok());
         if let Some(token) = working.plan.refresh_token {
             // Unless a form already depends on another id.
@@ -65,11 +70,17 @@ impl Session {
         let sent = self.working().refresh_cookie.valid().cloned();
         let version_token = sent.and_then(|sent| repository.verify(key, &sent.version_token));
         if let Ok(Loaded::Session { data, .. }) = repository.load(key, version_token).await {
-            let valid_ms = data.header.hard_deadline.since(repository.now());
+            let header = &data.header;
+            let validity = if header.is_rolling() {
+                Validity::Rolling(Duration::from_millis(header.idle_ms))
+            } else {
+                let left_ms = header.hard_deadline.since(repository.now());
+                Validity::Fixed(Duration::from_millis(left_ms.min(header.idle_ms)))
+            };
             let key = repository.generate_id(Some(user)).key();
             new.content.push(link_to(key));
             let lifetime = stored_refresh_token(&data).map(|(_, lifetime)| lifetime);
-            let planned = NewRefreshToken::new(key, valid_ms, lifetime.unwrap_or_default());
+            let planned = NewRefreshToken::new(key, validity, lifetime.unwrap_or_default());
             new.promised_id.get_or_insert_with(|| planned.session_id(user));
             self.working().plan.refresh_token = Some(planned);
         }
@@ -94,12 +105,22 @@ impl Session {
         let Some(user) = &new.user else { return };
         let label = self.working().data.attributes.register(LABEL).map(EncodedValue::from);
         match Box::pin(repository.store_refresh_token(planned, user, label)).await {
-            Ok(token) => {
-                let valid = Duration::from_millis(planned.valid_ms);
-                let expires = system_time(repository.now()) + valid;
+            Ok((token, header)) => {
+                let expires = cookie_expiry(&header, header.created.hlc.time());
                 self.working().refresh_cookie.change = CookieChange::Set((token, expires));
             }
             Err(error) => tracing::warn!("a visitor will not stay signed in: {error}"),
+        }
+    }
+
+    /// A use of the session has been recorded. Records it for a rolling refresh token too.
+    pub(super) fn touch_refresh_token(&self) {
+        let working = self.working();
+        if working.data.attributes.register(PROLONGS_REFRESH_TOKEN).is_some()
+            && let Some(key) = linked_refresh_token(&working.data)
+        {
+            drop(working);
+            self.repository().touch(key, VersionVector::new());
         }
     }
 

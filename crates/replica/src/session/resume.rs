@@ -11,7 +11,9 @@ use crate::session::failure::Failure;
 use crate::session::found::Presence;
 use crate::session::plan::{Scope, Step};
 use crate::session::refresh_cookie::{CookieChange, Sent};
-use crate::session::refresh_token::{ExchangeStep, Exchanged, RefreshToken, link_to};
+use crate::session::refresh_token::{
+    ExchangeStep, Exchanged, RefreshToken, cookie_expiry, link_to, mark_as_prolonging,
+};
 use crate::session::repository::Loaded;
 
 impl Session {
@@ -122,6 +124,9 @@ impl Session {
             working.plan.lifetime = *lifetime;
             working.plan.promised_id = Some(id);
             working.edit(link_to(refreshed.token.key())).map_err(Error::from)?;
+            if exchanged.header.is_rolling() {
+                working.edit(mark_as_prolonging()).map_err(Error::from)?;
+            }
         }
         if let Some(label) = &refreshed.label {
             self.set_label(label)?;
@@ -160,10 +165,11 @@ impl Session {
         let repository = self.repository();
         match Box::pin(repository.exchange(token, ExchangeStep::Second)).await.map_err(Error::from)
         {
-            Ok(Exchanged { refreshed, .. }) => {
+            Ok(Exchanged { refreshed, header, .. }) => {
+                let expires = cookie_expiry(&header, repository.now());
                 let cookie = &mut self.working().refresh_cookie;
                 cookie.sent = Sent::Valid(refreshed.token.clone());
-                cookie.change = CookieChange::Set((refreshed.token, refreshed.expires));
+                cookie.change = CookieChange::Set((refreshed.token, expires));
                 if let Some(earlier) = &cookie.earlier_id {
                     drop(repository.end(earlier.key(), VersionVector::new(), EndReason::Rotated));
                 }

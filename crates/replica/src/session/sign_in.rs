@@ -9,7 +9,8 @@ use crate::session::Session;
 use crate::session::failure::Failure;
 use crate::session::key::{Key as _, Register};
 use crate::session::plan::{Attributes, Scope};
-use crate::session::time::{Lifetime, clamp_timeout_ms};
+use crate::session::refresh_token::Validity;
+use crate::session::time::{Lifetime, TimeLimit};
 
 /// Set in sessions whose cookies outlive the browser.
 const PERSISTENT: Register<bool> = Register::new(session::reserved::PERSISTENT);
@@ -29,16 +30,16 @@ const PERSISTENT: Register<bool> = Register::new(session::reserved::PERSISTENT);
 #[must_use]
 pub struct SignIn {
     attributes: Option<Attributes>,
-    lifetime: Lifetime,
+    idle: Option<Duration>,
+    absolute: Option<Duration>,
     is_persistent: bool,
-    remember_ms: Option<u64>,
+    remember: Option<Validity>,
 }
 
 impl SignIn {
     /// The configured timeouts, and cookies that last until the browser is closed.
     pub const fn new() -> Self {
-        let lifetime = Lifetime { idle_ms: None, absolute_ms: None };
-        Self { attributes: None, lifetime, is_persistent: false, remember_ms: None }
+        Self { attributes: None, idle: None, absolute: None, is_persistent: false, remember: None }
     }
 
     /// Whether the new session keeps the attributes. By default it does, unless another user was
@@ -63,19 +64,29 @@ impl SignIn {
     /// The new session starts without the attributes of the old one. Ask for the password again
     /// before a sensitive action.
     pub fn remember(mut self, time: Duration) -> Self {
-        self.remember_ms = Some(clamp_timeout_ms(time));
+        self.remember = Some(Validity::Fixed(time));
         self
     }
 
-    /// The session ends if it is not used for this time, at most 30 days.
+    /// Like [`remember`](Self::remember), but each use of the session starts the time again. The
+    /// visitor stays signed in until they stay away for longer than `pause`, at most 30 days.
+    ///
+    /// Until the cluster speaks wire version 7, such a login lasts for at most 30 days.
+    pub fn remember_rolling(mut self, pause: Duration) -> Self {
+        self.remember = Some(Validity::Rolling(pause));
+        self
+    }
+
+    /// The session ends if it is not used for this time, at most 30 days. It still ends at its
+    /// [absolute timeout](Self::absolute_timeout); a warning says so if that is shorter.
     pub fn idle_timeout(mut self, timeout: Duration) -> Self {
-        self.lifetime.idle_ms = Some(clamp_timeout_ms(timeout));
+        self.idle = Some(timeout);
         self
     }
 
     /// The session ends at this age, at most 30 days.
     pub fn absolute_timeout(mut self, timeout: Duration) -> Self {
-        self.lifetime.absolute_ms = Some(clamp_timeout_ms(timeout));
+        self.absolute = Some(timeout);
         self
     }
 }
@@ -115,8 +126,12 @@ impl Session {
             return Err(OpenError::Unavailable.into());
         }
         let user = self.repository().user_name(user)?;
-        self.working().sign_in(user.clone(), options.attributes, options.lifetime);
-        self.plan_refresh_token(&user, options.remember_ms, options.lifetime);
+        let lifetime = Lifetime {
+            idle_ms: options.idle.map(|timeout| self.timeout_ms(timeout)),
+            absolute_ms: options.absolute.map(|timeout| self.timeout_ms(timeout)),
+        };
+        self.working().sign_in(user.clone(), options.attributes, lifetime);
+        self.plan_refresh_token(&user, options.remember, lifetime);
         if options.is_persistent {
             self.set_reserved(PERSISTENT, true)
         } else if self.is_persistent() {
@@ -124,6 +139,10 @@ impl Session {
         } else {
             Ok(())
         }
+    }
+
+    fn timeout_ms(&self, timeout: Duration) -> u64 {
+        self.repository().clamp_ms(timeout, TimeLimit::Timeout)
     }
 
     fn is_persistent(&self) -> bool {
@@ -187,7 +206,7 @@ impl Session {
     pub fn set_idle_timeout(&self, timeout: Duration) {
         let mut working = self.working();
         working.renew();
-        working.plan.lifetime.idle_ms = Some(clamp_timeout_ms(timeout));
+        working.plan.lifetime.idle_ms = Some(self.timeout_ms(timeout));
     }
 
     /// The session ends after this time from now, at most 30 days. Like
@@ -195,7 +214,7 @@ impl Session {
     pub fn set_absolute_timeout(&self, timeout: Duration) {
         let mut working = self.working();
         working.renew();
-        working.plan.lifetime.absolute_ms = Some(clamp_timeout_ms(timeout));
+        working.plan.lifetime.absolute_ms = Some(self.timeout_ms(timeout));
     }
 }
 

@@ -7,13 +7,16 @@ use std::sync::{Arc, Weak};
 use axum::Extension;
 use axum::body::{Body, Bytes, HttpBody as _};
 use axum::extract::{OriginalUri, Request};
-use axum::http::header::{ACCEPT, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_TYPE, RETRY_AFTER};
+use axum::http::header::{
+    ACCEPT, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_TYPE, REFERER, RETRY_AFTER,
+};
 use axum::http::{HeaderValue, Method, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use protocol::Doubt;
 use session::EditError;
 
 use crate::error::{CommitError, Error, OpenError, ReadError, WriteError};
+use crate::session::request::Initiator;
 
 impl Error {
     /// The HTTP status of this error.
@@ -115,15 +118,19 @@ pub struct FailedRequest {
     /// The URI as the client sent it, even if the layer is in a nested router.
     pub uri: Uri,
     accept: Option<HeaderValue>,
+    /// The page of this origin that has sent a form.
+    form_page: Option<HeaderValue>,
 }
 
 impl FailedRequest {
     pub(super) fn of<B>(request: &Request<B>) -> Self {
         let original = request.extensions().get().map(|OriginalUri(uri)| uri);
+        let is_own_form = !request.method().is_safe() && !Initiator::of(request).is_other_origin();
         Self {
             method: request.method().clone(),
             uri: original.unwrap_or_else(|| request.uri()).clone(),
             accept: request.headers().get(ACCEPT).cloned(),
+            form_page: if is_own_form { request.headers().get(REFERER).cloned() } else { None },
         }
     }
 
@@ -134,11 +141,24 @@ impl FailedRequest {
         accepts(self.accept.as_ref(), media_type)
     }
 
-    /// Path and query, encoded as a value for the query of another URL: append it to `/login?next=`
-    /// so that the login page can redirect back.
+    /// The page to show after a login, encoded as a value for the query of another URL: append it to
+    /// `/login?next=`. For a GET, it is the path and query of the request. A redirect cannot repeat
+    /// a POST, so it is then the page with the form (`Referer`), or `/` if that is unknown.
     ///
     /// **The login page must check the value**, because anybody can make such a link. Redirect only
     /// to paths of your own site, as `cargo run --example login` does.
+    #[must_use]
+    pub fn encoded_page(&self) -> String {
+        if self.method.is_safe() {
+            return self.encoded_path();
+        }
+        let page = self.form_page.as_ref().and_then(|page| Uri::try_from(page.as_bytes()).ok());
+        let path = page.as_ref().and_then(Uri::path_and_query);
+        percent_encode(path.map_or("/", |path| path.as_str()))
+    }
+
+    /// Path and query, whatever the method, encoded as a value for the query of another URL. To
+    /// return after a login, use [`encoded_page`](Self::encoded_page).
     #[must_use]
     pub fn encoded_path(&self) -> String {
         percent_encode(self.uri.path_and_query().map_or("/", |path| path.as_str()))
@@ -193,6 +213,20 @@ mod tests {
             ("https://shop.example", "/"),
         ] {
             assert_eq!(of(uri, "").encoded_path(), encoded);
+        }
+    }
+
+    #[test]
+    fn a_login_returns_to_a_page_of_this_site() {
+        for (method, site, referer, page) in [
+            ("GET", "same-origin", "https://shop.example/cart", "/buy"),
+            ("POST", "same-origin", "https://shop.example/cart?a=1", "/cart%3Fa%3D1"),
+            ("POST", "cross-site", "https://other.example/cart", "/"),
+            ("POST", "same-origin", "", "/"),
+        ] {
+            let request = Request::builder().method(method).uri("/buy");
+            let request = request.header("sec-fetch-site", site).header(REFERER, referer);
+            assert_eq!(FailedRequest::of(&request.body(()).unwrap()).encoded_page(), page);
         }
     }
 

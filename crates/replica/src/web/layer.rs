@@ -14,6 +14,7 @@ use tracing::Instrument as _;
 use super::cookies::CookieWriter;
 use super::error::FailedRequest;
 use super::request::{NestedRequest, RequestSession, SignOutOnDrop};
+use crate::config::CookieSection;
 use crate::error::Error;
 use crate::replica::Replica;
 
@@ -48,8 +49,10 @@ use crate::replica::Replica;
 ///
 /// If the handler asked for the session, or a streamed body still can, the response has
 /// `Vary: Cookie`. Unless the handler set its own, `Cache-Control` is `no-store` for a signed-in
-/// user and `private` for others. A response that sets cookies always has `no-store`. A sign-out
-/// sends `Clear-Site-Data: "cache"`, unless the handler set that header.
+/// user and `private` for others. A response that sets cookies always has `no-store`. For a browser
+/// with a session, that is also the default of all other HTML pages: a script may fill them with
+/// user data. A sign-out sends `Clear-Site-Data: "prefetchCache", "prerenderCache"`, unless the
+/// handler set that header.
 ///
 /// Nested layers for the same sessions act as one, with the innermost `on_error`. A failure that any
 /// of them sees counts.
@@ -66,7 +69,12 @@ pub(super) struct Settings {
     /// Carries the session instead of cookies.
     pub(super) session_header: Option<HeaderName>,
     pub(super) writer: CookieWriter,
+    pub(super) former_writer: Option<CookieWriter>,
+    /// The names of the cookies that only a logout reads.
+    pub(super) dormant: CookieSection,
     pub(super) keeps_user: bool,
+    pub(super) has_spare_cookies: bool,
+    pub(super) prolongs_always: bool,
 }
 
 /// Renders errors for the application.
@@ -87,7 +95,11 @@ impl SessionLayer {
             on_error: None,
             session_header: None,
             writer: CookieWriter::new(replica.cookie()),
+            former_writer: replica.cookie().former.as_deref().map(CookieWriter::new),
+            dormant: replica.cookie().with_other_prefix(),
             keeps_user: false,
+            has_spare_cookies: true,
+            prolongs_always: false,
         };
         Self { settings: Arc::new(settings) }
     }
@@ -108,7 +120,7 @@ impl SessionLayer {
     ///     SessionLayer::new(replica).on_error(|error, request, response| match error {
     ///         _ if !request.accepts("text/html") => response, // for scripts
     ///         Error::NotSignedIn => {
-    ///             Redirect::to(&format!("/login?next={}", request.encoded_path())).into_response()
+    ///             Redirect::to(&format!("/login?next={}", request.encoded_page())).into_response()
     ///         }
     ///         _ => (response.status(), Html("<h1>Please try again</h1>")).into_response(),
     ///     })
@@ -120,6 +132,31 @@ impl SessionLayer {
         render: impl Fn(&Error, &FailedRequest, Response) -> Response + Send + Sync + 'static,
     ) -> Self {
         Arc::make_mut(&mut self.settings).on_error = Some(Arc::new(render));
+        self
+    }
+
+    /// Lets every request under this layer keep its session alive. By default, a request counts
+    /// only if its handler asks for the session or the user.
+    ///
+    /// The other requests then cost a read, but their responses do not wait for it and do not
+    /// change. [`do_not_prolong`](crate::Session::do_not_prolong) still exempts a request.
+    #[must_use]
+    pub fn prolong_on_every_request(mut self) -> Self {
+        Arc::make_mut(&mut self.settings).prolongs_always = true;
+        self
+    }
+
+    /// Sets only the id, its version token and, for "stay signed in", the refresh token.
+    ///
+    /// The other cookies keep a new anonymous session from displacing the session that a browser
+    /// has. So choose this if your application starts no session before the login: it sets no
+    /// attribute for an anonymous visitor, and calls no
+    /// [`csrf_token`](crate::Session::csrf_token) for one. It overrides
+    /// [`keep_user_across_sites`](Self::keep_user_across_sites). Of nested layers, the outermost
+    /// decides.
+    #[must_use]
+    pub fn without_spare_cookies(mut self) -> Self {
+        Arc::make_mut(&mut self.settings).has_spare_cookies = false;
         self
     }
 

@@ -8,7 +8,7 @@ use axum::http::{HeaderMap, HeaderName};
 use crate::session::request::Initiator;
 
 /// Browsers send it only over TLS and to the local machine. Scripts cannot set it.
-static SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
+pub(super) static SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
 static FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 
@@ -25,8 +25,7 @@ impl Initiator {
         }
         let Some(origin) = headers.get(ORIGIN) else { return Self::Unknown };
         let origin = origin.to_str().ok().and_then(|origin| origin.split_once("://"));
-        let host = request.uri().authority().map(Authority::as_str);
-        match origin.zip(host.or_else(|| text(headers, &HOST))) {
+        match origin.zip(host_of(request)) {
             Some(((_, origin), host)) if origin.eq_ignore_ascii_case(host) => Self::SameOrigin,
             _ => Self::CrossSite,
         }
@@ -35,6 +34,11 @@ impl Initiator {
     pub(super) fn is_other_origin(self) -> bool {
         matches!(self, Self::SameSite | Self::CrossSite)
     }
+}
+
+/// The host and port to which a request was sent, as the last proxy has left them.
+pub(super) fn host_of<B>(request: &Request<B>) -> Option<&str> {
+    request.uri().authority().map(Authority::as_str).or_else(|| text(request.headers(), &HOST))
 }
 
 /// True if a proxy or a browser shows that a client on another machine uses no TLS. A request
@@ -60,7 +64,7 @@ pub(super) fn is_plain_http(headers: &HeaderMap) -> bool {
     }
 }
 
-fn text<'h>(headers: &'h HeaderMap, name: &HeaderName) -> Option<&'h str> {
+pub(super) fn text<'h>(headers: &'h HeaderMap, name: &HeaderName) -> Option<&'h str> {
     headers.get(name)?.to_str().ok()
 }
 

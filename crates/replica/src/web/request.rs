@@ -4,7 +4,7 @@
 use std::sync::{Arc, Weak};
 
 use axum::extract::Request;
-use axum::http::header::{ACCEPT, CACHE_CONTROL, RETRY_AFTER, VARY};
+use axum::http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE, RETRY_AFTER, VARY};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use futures_util::FutureExt as _;
@@ -30,6 +30,11 @@ use crate::session::request::{
 const ACK: HeaderName = HeaderName::from_static("replica-ack");
 
 const CLEAR_SITE_DATA: HeaderName = HeaderName::from_static("clear-site-data");
+
+/// Chromium keeps these pages in spite of `no-store`. `"cache"` would clear them too, but can stall
+/// the browser for seconds.
+const PRELOADED_PAGES: HeaderValue =
+    HeaderValue::from_static(r#""prefetchCache", "prerenderCache""#);
 
 const NO_STORE: HeaderValue = HeaderValue::from_static("no-store");
 const PRIVATE: HeaderValue = HeaderValue::from_static("private");
@@ -110,15 +115,24 @@ impl RequestSession {
         let has_header = settings.session_header.is_some();
         let mut client = Box::new(Client {
             cookies: SentCookies::default(),
+            former: None,
+            dormant: None,
             carrier: if has_header { Carrier::Header } else { Carrier::Cookies },
             initiator: *initiator,
             is_method_safe: *is_method_safe,
             keeps_user: settings.keeps_user,
+            has_spare_cookies: settings.has_spare_cookies,
         });
         let section = settings.replica.cookie();
         for (name, value) in cookies.iter() {
             if let Some(kind) = cookies::kind_of(name, section) {
                 client.cookies.add(kind, value);
+            } else if let Some(former) = &section.former
+                && let Some(kind) = cookies::kind_of(name, former)
+            {
+                client.former.get_or_insert_default().add(kind, value);
+            } else if let Some(kind) = cookies::kind_of(name, &settings.dormant) {
+                client.dormant.get_or_insert_default().add(kind, value);
             }
         }
         client
@@ -134,6 +148,7 @@ impl RequestSession {
             if let Some(opened) = self.0.opened.get() {
                 opened.touch();
             }
+            self.prolong_if_asked(&self.0.settings);
         }
     }
 
@@ -146,6 +161,8 @@ impl RequestSession {
             Box::pin(self.session()).await.do_not_prolong();
         }
         let Some(opened) = self.0.opened.get() else {
+            self.prolong_if_asked(&self.0.settings);
+            self.keep_page_out_of_history(response.headers_mut());
             return self.end_event_stream(self.render(response));
         };
         let outcome = outcome_of(self.status_of(&response));
@@ -163,6 +180,28 @@ impl RequestSession {
             response.extensions_mut().insert(UpgradedSession(opened.session().clone()));
         }
         self.end_event_stream(response)
+    }
+
+    /// Counts a request that has not opened its session as a use, if these settings want that.
+    fn prolong_if_asked(&self, settings: &Settings) {
+        if settings.prolongs_always && !self.0.opened.initialized() {
+            let prolong =
+                ClientSession::prolong(settings.replica.repository.clone(), self.client());
+            // If another node has the session, a new task waits for it.
+            FinishOnDrop::new(prolong).now_or_never();
+        }
+    }
+
+    /// A script may fill a page with user data although its handler has not asked for the session.
+    /// After the logout, the Back button would show the page as the script has left it.
+    fn keep_page_out_of_history(&self, headers: &mut HeaderMap) {
+        let content_type = headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes).unwrap_or_default();
+        if content_type.starts_with(b"text/html")
+            && self.is_for_page()
+            && self.client().has_secret()
+        {
+            headers.entry(CACHE_CONTROL).or_insert(NO_STORE);
+        }
     }
 
     /// The status that decides what is committed.
@@ -236,7 +275,7 @@ impl RequestSession {
 
     /// Writes the reply of the session into cookies and other headers.
     fn write_reply(&self, reply: &Reply, headers: &mut HeaderMap) {
-        let Settings { replica, writer, session_header, .. } = &*self.0.settings;
+        let Settings { replica, writer, former_writer, session_header, .. } = &*self.0.settings;
         if let Some(report) = reply.report {
             headers.insert(ACK, ack_value(report));
         }
@@ -245,6 +284,12 @@ impl RequestSession {
         }
         for cookie in &reply.cookies {
             writer.write(cookie, headers);
+            if reply.updates_former
+                && cookie.applies_to_former()
+                && let Some(former_writer) = former_writer
+            {
+                former_writer.write(cookie, headers);
+            }
         }
         if self.0.is_exposed && !reply.cookies.is_empty() {
             replica.shared.plain_http_warning.call_once(|| {
@@ -270,10 +315,7 @@ impl RequestSession {
             headers.entry(CACHE_CONTROL).or_insert(if reply.has_user { NO_STORE } else { PRIVATE });
         }
         if reply.has_signed_out {
-            // For pages that may be stored, such as one that a script has filled with user data.
-            headers
-                .entry(CLEAR_SITE_DATA)
-                .or_insert(const { HeaderValue::from_static("\"cache\"") });
+            headers.entry(CLEAR_SITE_DATA).or_insert(PRELOADED_PAGES);
         }
     }
 }
@@ -314,6 +356,7 @@ impl NestedRequest {
     /// A layer with its own `on_error` renders here, so that middleware further out gets that page.
     pub(super) fn finish(mut self, settings: &Settings, mut response: Response) -> Response {
         self.status = self.request.status_of(&response);
+        self.request.prolong_if_asked(settings);
         if settings.on_error.is_some() {
             response = self.request.render(response);
             let status = RenderedStatus { before: self.status, after: response.status() };

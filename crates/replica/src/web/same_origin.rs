@@ -1,7 +1,8 @@
 //! CSRF protection without a token or a session: browsers say where a request comes from.
 
+use std::collections::BTreeSet;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 
 use axum::extract::Request;
@@ -10,8 +11,12 @@ use axum::http::header::{ORIGIN, UPGRADE};
 use axum::response::{IntoResponse, Response};
 use tower::{Layer, Service};
 
+use super::origin::{SEC_FETCH_SITE, host_of, text};
 use crate::error::Error;
 use crate::session::request::Initiator;
+
+/// Characters of a header that the log shows: enough for an ordinary origin.
+const LOGGED_CHARACTERS_MAX: usize = 100;
 
 /// Refuses forms, scripts and WebSockets of other origins with 403, also those of your other
 /// subdomains. Forms need no token, so a login page creates no session.
@@ -19,6 +24,9 @@ use crate::session::request::Initiator;
 /// It reads `Sec-Fetch-Site`. Without that header, it compares `Origin` with `Host`. A request with
 /// neither is not from a current browser, and passes. So do GET, HEAD and OPTIONS: their handlers
 /// must change nothing.
+///
+/// The first refusal for each cause is logged as a warning, with the headers and the remedy. Later
+/// ones are logged at the level `debug`.
 ///
 /// Add it before [`SessionLayer`](crate::SessionLayer), so that `on_error` renders its refusals.
 /// Routes that you add after it are open to other sites:
@@ -40,6 +48,40 @@ use crate::session::request::Initiator;
 #[derive(Clone, Debug, Default)]
 pub struct SameOriginLayer {
     trusted: Arc<Vec<String>>,
+    /// The causes that a warning has named.
+    reported: Arc<Mutex<BTreeSet<RefusalCause>>>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum RefusalCause {
+    OtherSite,
+    OtherSubdomain,
+    HiddenOrigin,
+    OtherHost,
+}
+
+impl RefusalCause {
+    const fn advice(self) -> &'static str {
+        match self {
+            Self::OtherSite => {
+                "the browser says that another site has sent it. If that site is yours, pass its \
+                 origin to SameOriginLayer::trust"
+            }
+            Self::OtherSubdomain => {
+                "the browser says that another subdomain or port has sent it. If that page is \
+                 yours, pass its origin to SameOriginLayer::trust"
+            }
+            Self::HiddenOrigin => {
+                "the browser hides the origin. If the page is yours, serve it over HTTPS, or \
+                 without Referrer-Policy: no-referrer"
+            }
+            Self::OtherHost => {
+                "Origin differs from Host. If that origin is yours, let your proxy pass Host on \
+                 unchanged, with its port (nginx: proxy_set_header Host $http_host), or pass the \
+                 origin to SameOriginLayer::trust"
+            }
+        }
+    }
 }
 
 impl SameOriginLayer {
@@ -73,6 +115,38 @@ impl SameOriginLayer {
             || !Initiator::of(request).is_other_origin()
             || headers.get(ORIGIN).is_some_and(is_trusted)
     }
+
+    fn log_refusal<B>(&self, request: &Request<B>) {
+        let site = text(request.headers(), &SEC_FETCH_SITE);
+        let origin = text(request.headers(), &ORIGIN);
+        let cause = match (site, origin) {
+            (Some("same-site"), _) => RefusalCause::OtherSubdomain,
+            (Some(_), _) => RefusalCause::OtherSite,
+            (None, Some("null")) => RefusalCause::HiddenOrigin,
+            (None, _) => RefusalCause::OtherHost,
+        };
+        let line = format!(
+            "refused a request (Origin: {}, Host: {}, Sec-Fetch-Site: {}): {}",
+            quoted(origin),
+            quoted(host_of(request)),
+            quoted(site),
+            cause.advice()
+        );
+        if self.reported.lock().is_ok_and(|mut reported| reported.insert(cause)) {
+            tracing::warn!("{line}");
+        } else {
+            tracing::debug!("{line}");
+        }
+    }
+}
+
+fn quoted(header: Option<&str>) -> String {
+    match header {
+        Some(value) => {
+            format!("{:?}", String::from_iter(value.chars().take(LOGGED_CHARACTERS_MAX)))
+        }
+        None => "missing".to_owned(),
+    }
 }
 
 impl<S> Layer<S> for SameOriginLayer {
@@ -105,12 +179,11 @@ where
     }
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
-        let handled = self.layer.accepts(&request).then(|| self.inner.call(request));
-        Box::pin(async move {
-            match handled {
-                Some(handled) => handled.await.map(IntoResponse::into_response),
-                None => Ok(Error::CrossOrigin.into_response()),
-            }
-        })
+        if !self.layer.accepts(&request) {
+            self.layer.log_refusal(&request);
+            return Box::pin(async { Ok(Error::CrossOrigin.into_response()) });
+        }
+        let handled = self.inner.call(request);
+        Box::pin(async { handled.await.map(IntoResponse::into_response) })
     }
 }

@@ -6,12 +6,13 @@ use axum::Router;
 use axum::http::header::{CACHE_CONTROL, VARY};
 use axum::http::{Response, StatusCode};
 
+use axum::response::Html;
 use axum::routing::get;
 use replica::testing::Browser;
 use replica::{Error, Replica, Session, SessionLayer};
 
 use crate::cluster::Cluster;
-use crate::support::{COUNT, app, page, set_cookies, visited};
+use crate::support::{COUNT, app, page, request, set_cookies, visited};
 
 fn cached_by(answer: &Response<String>) -> (Vec<&str>, Vec<&str>) {
     let all = |name| answer.headers().get_all(name).iter().map(|value| value.to_str().unwrap());
@@ -93,10 +94,27 @@ async fn a_browser_keeps_no_page_of_a_user_unless_the_application_wants_it() {
     assert_eq!(cached_by(&browser.get(&app, "/whoami").await).0, ["no-store"]);
     let own = page(&node, async |_: Session| [(CACHE_CONTROL, "private, max-age=60")]);
     assert_eq!(cached_by(&browser.get(&own, "/").await).0, ["private, max-age=60"]);
-    assert_eq!(browser.get(&app, "/logout").await.headers()["clear-site-data"], "\"cache\"");
+    let logout = browser.get(&app, "/logout").await;
+    assert_eq!(logout.headers()["clear-site-data"], r#""prefetchCache", "prerenderCache""#);
     let own = page(&node, async |session: Session| {
         session.sign_out();
         [("clear-site-data", "")]
     });
     assert_eq!(browser.get(&own, "/").await.headers()["clear-site-data"], "");
+}
+
+#[tokio::test]
+async fn a_browser_with_a_session_keeps_no_page_that_a_script_may_fill() {
+    let node = Replica::local().await.unwrap();
+    let ada = Browser::signed_in(&node, "ada").await.unwrap();
+    let cached = async || ([(CACHE_CONTROL, "max-age=60")], Html(""));
+    for (mut browser, app, expected) in [
+        (ada.clone(), page(&node, async || Html("")), vec!["no-store"]),
+        (ada.clone(), page(&node, cached), vec!["max-age=60"]),
+        (ada, page(&node, async || "text"), vec![]),
+        (Browser::default(), page(&node, async || Html("")), vec![]),
+    ] {
+        let answer = browser.send(&app, request("GET", "/", &[("accept", "text/html")])).await;
+        assert_eq!(cached_by(&answer), (expected, vec![]));
+    }
 }

@@ -2,7 +2,7 @@
 
 use tempfile::NamedTempFile;
 use tracing::subscriber::{DefaultGuard, set_default};
-use tracing::{Level, Metadata};
+use tracing::{Dispatch, Level, Metadata};
 use tracing_subscriber::filter::filter_fn;
 use tracing_subscriber::fmt::format::FmtSpan;
 use tracing_subscriber::layer::SubscriberExt as _;
@@ -11,6 +11,8 @@ use tracing_subscriber::layer::SubscriberExt as _;
 pub(crate) struct Log {
     file: NamedTempFile,
     _until: DefaultGuard,
+    /// With a single subscriber, tracing lets another thread decide that nobody wants a line.
+    _second: Dispatch,
 }
 
 impl Log {
@@ -22,7 +24,8 @@ impl Log {
             *it.level() <= Level::WARN || it.is_span() && it.target().starts_with("replica::")
         };
         let subscriber = tracing_subscriber::registry().with(filter_fn(is_wanted)).with(lines);
-        Self { file, _until: set_default(subscriber) }
+        let second = Dispatch::new(tracing_subscriber::registry());
+        Self { file, _until: set_default(subscriber), _second: second }
     }
 
     /// How often `part` occurs in the log.

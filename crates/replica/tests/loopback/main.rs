@@ -2,9 +2,11 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod active_users;
 mod agreed;
 mod caching;
 mod cluster;
+mod cookie_settings;
 mod cookies;
 mod cross_site;
 mod endings;

@@ -7,7 +7,6 @@
 
 use std::cell::RefCell;
 use std::rc::Rc;
-use std::time::Duration;
 
 use axum::Router;
 use axum::extract::{Path, Request};
@@ -23,13 +22,16 @@ use replica::{Error, LoginSession, Replica, Session, SessionLayer, SignIn};
 
 use crate::cluster::Cluster;
 use crate::support::{
-    COUNT, CROSS_SITE, MONTH, SAME_ORIGIN, THEME, follow_strict_link, log_out_on_old_node, request,
-    set_cookies, streamed, until, user_of,
+    COUNT, CROSS_SITE, MONTH, SAME_ORIGIN, THEME, advance_clocks, follow_strict_link,
+    log_out_on_old_node, request, set_cookies, streamed, user_of,
 };
 
 const BROWSERS: usize = 12;
 const STEPS: usize = 500;
 const TABS: usize = 2;
+
+/// The last digits of the users whose "stay signed in" is rolling.
+const ROLLING_USERS: [char; 4] = ['2', '4', '6', '8'];
 
 const MINUTE: u64 = 60;
 const HOUR: u64 = 60 * MINUTE;
@@ -146,7 +148,11 @@ fn app(sessions: SessionLayer) -> Router {
     let status = |code| Ok::<_, Error>(StatusCode::from_u16(code).unwrap());
     let login = async move |LoginSession(session), Path((csrf, user, remember, code)): Form| {
         session.check_csrf(&csrf)?;
-        let options = if remember { SignIn::new().remember(MONTH) } else { SignIn::new() };
+        let options = match remember {
+            true if user.ends_with(ROLLING_USERS) => SignIn::new().remember_rolling(MONTH),
+            true => SignIn::new().remember(MONTH),
+            false => SignIn::new(),
+        };
         session.sign_in_with(&user, options)?;
         status(code)
     };
@@ -355,7 +361,8 @@ impl Visitor {
 
     fn receive(&mut self, answer: &Response<String>) {
         self.browser.store_cookies(answer);
-        self.has_private_copy &= !answer.headers().contains_key("clear-site-data");
+        let cleared = answer.headers().get("clear-site-data");
+        self.has_private_copy &= cleared.is_none_or(|cleared| cleared != "\"cache\"");
         self.has_private_copy |= *answer.body() == self.name && !forbids(answer, "no-store");
     }
 
@@ -507,14 +514,6 @@ fn sets_secret(answer: &Response<String>) -> bool {
 
 fn forbids(answer: &Response<String>, directive: &str) -> bool {
     answer.headers().get(CACHE_CONTROL).is_some_and(|it| it.to_str().unwrap().contains(directive))
-}
-
-async fn advance_clocks(nodes: &[Replica], seconds: u64) {
-    for node in nodes {
-        let is_settled = || node.status().peers.iter().all(|peer| peer.lag_sessions == 0);
-        until("all nodes know the last uses", is_settled).await;
-    }
-    nodes.iter().for_each(|node| node.advance_clock(Duration::from_secs(seconds)));
 }
 
 /// Returns the history of each visitor who was let down.

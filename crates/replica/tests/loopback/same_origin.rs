@@ -4,6 +4,7 @@ use axum::Router;
 use replica::SameOriginLayer;
 use replica::testing::Browser;
 
+use crate::log::Log;
 use crate::support::{CROSS_SITE, SAME_ORIGIN, request};
 
 #[tokio::test]
@@ -39,4 +40,24 @@ fn only_an_origin_can_be_trusted() {
             "{wrong}"
         );
     }
+}
+
+#[tokio::test]
+async fn each_cause_of_a_refusal_is_logged_once_with_its_remedy() {
+    let log = Log::start();
+    let app = Router::new().fallback(async || ()).layer(SameOriginLayer::new());
+    let long = "x".repeat(5_000);
+    for (headers, remedy) in [
+        (&[("host", "app:3000"), ("origin", "http://shop.example")][..], "proxy_set_header Host"),
+        (&[("origin", "null")], "Referrer-Policy"),
+        (&[("sec-fetch-site", "same-site")], "If that page is yours"),
+        (&[CROSS_SITE, ("origin", &long)], "If that site is yours"),
+    ] {
+        for _ in 0..2 {
+            Browser::default().send(&app, request("POST", "/", headers)).await;
+            assert_eq!(log.count(remedy), 1, "{remedy}");
+        }
+    }
+    assert_eq!(log.count(r#"Origin: "http://shop.example", Host: "app:3000""#), 1);
+    assert_eq!(log.count(&long[..101]), 0);
 }

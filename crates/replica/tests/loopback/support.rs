@@ -54,6 +54,14 @@ pub(crate) async fn until_health_says(node: &Replica, text: &str) {
     until(text, || node.health().to_string().contains(text)).await;
 }
 
+pub(crate) async fn advance_clocks(nodes: &[Replica], seconds: u64) {
+    for node in nodes {
+        let is_settled = || node.status().peers.iter().all(|peer| peer.lag_sessions == 0);
+        until("all nodes know the last uses", is_settled).await;
+    }
+    nodes.iter().for_each(|node| node.advance_clock(Duration::from_secs(seconds)));
+}
+
 /// A saved session of this user.
 pub(crate) async fn signed_in(node: &Replica, user: &str) -> Session {
     let session = node.new_session();

@@ -1,9 +1,12 @@
 //! Tests of what a failure leaves of a plan.
 
+use std::time::Duration;
+
 use proptest::prelude::*;
 use session::AttributeName;
 
 use super::*;
+use crate::session::refresh_token::Validity;
 
 fn user(name: &str) -> UserName {
     UserName::new(name).unwrap()
@@ -22,7 +25,8 @@ fn sign_in(plan: &mut Plan, name: &str) {
     let lifetime = Lifetime { idle_ms: Some(1_000), absolute_ms: None };
     plan.sign_in(user(name), Attributes::Keep, lifetime);
     plan.promised_id = Some(id(1));
-    plan.refresh_token = Some(NewRefreshToken::new(id(2).key(), 1_000, lifetime));
+    plan.refresh_token =
+        Some(NewRefreshToken::new(id(2).key(), Validity::Fixed(Duration::ZERO), lifetime));
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -15,11 +15,24 @@ pub(super) const FORM_NAME_CHARACTERS: usize = 6;
 /// All that a request says about its session.
 pub(crate) struct Client {
     pub(crate) cookies: SentCookies,
+    /// The cookies with the names from before a change of the configuration.
+    pub(crate) former: Option<Box<SentCookies>>,
+    /// Further cookies whose names differ from ours by `__Host-`. They give no access here, but
+    /// would under another configuration, so a logout ends their sessions.
+    pub(crate) dormant: Option<Box<SentCookies>>,
     pub(crate) carrier: Carrier,
     pub(crate) initiator: Initiator,
     pub(crate) is_method_safe: bool,
     /// True if attributes that a request of another site sets do not displace a user.
     pub(crate) keeps_user: bool,
+    pub(crate) has_spare_cookies: bool,
+}
+
+impl Client {
+    /// True if a cookie may lead to a session.
+    pub(crate) fn has_secret(&self) -> bool {
+        self.cookies.has_secret() || self.former.as_ref().is_some_and(|former| former.has_secret())
+    }
 }
 
 /// How the client holds its session.
@@ -106,6 +119,10 @@ impl SentCookies {
             | CookieKind::Guest
             | CookieKind::Form(_) => {}
         }
+    }
+
+    pub(super) fn has_secret(&self) -> bool {
+        !self.ids.is_empty() || !self.refresh_tokens.is_empty()
     }
 
     pub(super) fn has_session_cookie(&self) -> bool {

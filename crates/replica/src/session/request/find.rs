@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use session::{EndReason, SessionId};
+use session::{EndReason, SessionId, SessionKey};
 
 use super::SentCookies;
 use crate::session::Session;
@@ -32,15 +32,20 @@ impl SentCookies {
         fallback.unwrap_or_else(|| Session::empty(repository))
     }
 
-    /// The version token for this session, among several cookies.
+    /// The newest version token for this session, among several cookies.
     fn version_token_of(&self, repository: &Repository, id: &SessionId) -> Option<&str> {
         let first = self.version_tokens.first()?;
         if self.version_tokens.len() == 1 {
             return Some(first);
         }
         let key = id.key();
-        let valid = self.version_tokens.iter().find(|text| repository.verify(key, text).is_some());
-        Some(valid.unwrap_or(first))
+        let mut newest = first;
+        for other in &self.version_tokens[1..] {
+            if is_newer(repository, key, other, newest) {
+                newest = other;
+            }
+        }
+        Some(newest)
     }
 
     /// Uses the first refresh token that has not ended. Without one, the cookie is deleted.
@@ -57,11 +62,22 @@ impl SentCookies {
         }
     }
 
-    fn verified_refresh_tokens(&self, repository: &Repository) -> Vec<RefreshToken> {
-        self.refresh_tokens
-            .iter()
-            .filter_map(|text| repository.verify_refresh_token(text))
-            .collect()
+    /// Of several cookies with one refresh token, only the newest counts. A response cannot replace
+    /// the cookie of another host or path, and its exchanged secret would look stolen.
+    pub(super) fn verified_refresh_tokens(&self, repository: &Repository) -> Vec<RefreshToken> {
+        let mut verified: Vec<RefreshToken> = Vec::new();
+        for text in &self.refresh_tokens {
+            let Some(token) = repository.verify_refresh_token(text) else { continue };
+            let key = token.key();
+            let Some(known) = verified.iter_mut().find(|known| known.key() == key) else {
+                verified.push(token);
+                continue;
+            };
+            if is_newer(repository, key, &token.version_token, &known.version_token) {
+                *known = token;
+            }
+        }
+        verified
     }
 
     /// Signs out of the sessions of all these ids.
@@ -78,6 +94,13 @@ impl SentCookies {
         }
         Ok(())
     }
+}
+
+/// True if `one` is a version token for `key`, and `other` is an older one or none.
+fn is_newer(repository: &Repository, key: SessionKey, one: &str, other: &str) -> bool {
+    let Some(one) = repository.verify(key, one) else { return false };
+    let Some(other) = repository.verify(key, other) else { return true };
+    (one.version.newest(), one.may_expire) > (other.version.newest(), other.may_expire)
 }
 
 pub(super) async fn sign_out(

@@ -6,18 +6,21 @@
 
 mod client;
 mod find;
+mod former_cookies;
 mod reply;
 mod spare_cookies;
 
 use std::sync::Arc;
 
 use protocol::Doubt;
+use session::VersionVector;
 
 pub(crate) use self::client::{Carrier, Client, CookieKind, Initiator, SentCookies};
 pub(crate) use self::reply::{Reply, SetCookie};
 use crate::session::Session;
 use crate::session::failure::Failure;
 use crate::session::plan::{Scope, Step};
+use crate::session::refresh_token::ExchangeStep;
 use crate::session::repository::Repository;
 
 /// A session, and the request that has opened it.
@@ -53,11 +56,15 @@ impl HandlerOutcome {
 
 impl ClientSession {
     /// Opens the session that the cookies lead to. It may be new or unavailable.
-    pub(crate) async fn open(repository: &Arc<Repository>, client: Box<Client>) -> Self {
+    pub(crate) async fn open(repository: &Arc<Repository>, mut client: Box<Client>) -> Self {
         for _ in 0..client.cookies.invalid_ids {
             repository.driver.meters.ids_refused.count();
         }
-        let mut session = client.cookies.open_first_live(repository).await;
+        let mut session = if client.former.is_some() {
+            Box::pin(client.open_with_former(repository)).await
+        } else {
+            client.cookies.open_first_live(repository).await
+        };
         let spare = client.spare_cookies(repository);
         if spare.may_replace(&session.working()) {
             session = Box::pin(spare.open_instead_of(&session)).await.unwrap_or(session);
@@ -105,6 +112,23 @@ impl ClientSession {
             Scope::Endings => reply.report = None,
         }
         reply
+    }
+
+    /// Counts a request whose handler has not asked for the session as a use. It starts no session
+    /// and changes no cookie.
+    pub(crate) async fn prolong(repository: Arc<Repository>, mut client: Box<Client>) {
+        let session = client.open_with_former(&repository).await;
+        session.touch();
+        if session.is_signed_in() {
+            return;
+        }
+        for token in client.cookies.verified_refresh_tokens(&repository) {
+            let key = token.key();
+            let peeked = repository.exchange(token, ExchangeStep::Peek).await;
+            if peeked.is_ok_and(|token| token.header.is_rolling()) {
+                repository.touch(key, VersionVector::new());
+            }
+        }
     }
 
     pub(crate) const fn session(&self) -> &Session {
@@ -168,15 +192,19 @@ impl ClientSession {
         committed
     }
 
-    /// Ends what further cookies with our names lead to. They belong to another path or domain, so
-    /// the response cannot delete them, and the next request would use them.
+    /// Ends what further cookies with our names lead to. They belong to another path, domain or
+    /// configuration. The response cannot delete all of them, and a later request could use them.
     async fn end_duplicates(&self) -> Result<(), Failure> {
         let repository = self.session.repository();
         let cookies = &self.client.cookies;
         if let Some((id, version_token)) = self.client.spare_cookies(repository).other_login() {
             find::sign_out(repository, id, Some(version_token)).await?;
         }
-        if cookies.ids.len() > 1 {
+        for others in [&self.client.former, &self.client.dormant].into_iter().flatten() {
+            others.end_sessions(repository).await?;
+            others.end_refresh_tokens(repository).await?;
+        }
+        if cookies.ids.len() > 1 || self.client.former.is_some() {
             cookies.end_sessions(repository).await?;
         }
         if cookies.refresh_tokens.len() > 1 {

@@ -17,6 +17,8 @@ pub(crate) struct Reply {
     /// Why the last commit has failed. The cookies count nevertheless.
     pub(crate) error: Option<CommitError>,
     pub(crate) cookies: Vec<SetCookie>,
+    /// True if the cookies also change under their former names.
+    pub(crate) updates_former: bool,
     /// The new value of the session header; empty if the client must forget its value.
     pub(crate) header: Option<String>,
     /// The acknowledgements, if all changes of the request were written.
@@ -34,6 +36,17 @@ pub(crate) struct SetCookie {
     pub(crate) value: String,
     /// `None` if the cookie lasts until the browser is closed.
     pub(crate) max_age: Option<Duration>,
+}
+
+impl SetCookie {
+    /// Spare cookies describe the other cookies of their own set, so only their deletion is copied.
+    pub(crate) const fn applies_to_former(&self) -> bool {
+        match self.kind {
+            CookieKind::Id | CookieKind::VersionToken | CookieKind::RefreshToken => true,
+            CookieKind::Login | CookieKind::Anonymous | CookieKind::Guest => self.value.is_empty(),
+            CookieKind::Form(_) => false,
+        }
+    }
 }
 
 impl Reply {
@@ -81,6 +94,7 @@ impl ClientSession {
             }
             return reply;
         }
+        reply.updates_former = self.client.updates_former(repository, reply.has_signed_out);
         let spare = self.client.spare_cookies(repository);
         match (id, version_token) {
             (Some(id), Some(version_token)) if spare.is_guest(&working) => {

@@ -38,7 +38,8 @@ impl Client {
 impl<'r> SpareCookies<'r> {
     /// True if one of these cookies names a session that may count instead of `named`.
     pub(super) fn may_replace(&self, named: &WorkingCopy) -> bool {
-        named.user().is_none()
+        self.client.has_spare_cookies
+            && named.user().is_none()
             && !named.found.is_unavailable()
             && (self.login().is_some() || self.guest().is_some())
     }
@@ -95,7 +96,10 @@ impl<'r> SpareCookies<'r> {
             Initiator::Unknown => working.user().is_none() && !working.found.is_unavailable(),
             Initiator::SameSite | Initiator::CrossSite => false,
         };
-        if is_accepted && (working.found.exists() || working.found.replaced_id().is_some()) {
+        if is_accepted
+            && self.client.has_spare_cookies
+            && (working.found.exists() || working.found.replaced_id().is_some())
+        {
             for (_, key) in &self.sent.forms {
                 let key = URL_SAFE_NO_PAD.decode(key).ok().and_then(|key| key.try_into().ok());
                 working.forms.other_keys.extend(key.map(SessionKey));
@@ -117,7 +121,7 @@ impl<'r> SpareCookies<'r> {
         // With forms or parallel frames, another site could fill the browser with these cookies.
         let may_flood = self.client.initiator == Initiator::CrossSite
             && (!self.client.is_method_safe || self.same_site() == SameSite::None);
-        if !is_new || may_flood || working.forms.is_refused {
+        if !self.client.has_spare_cookies || !is_new || may_flood || working.forms.is_refused {
             return;
         }
         let key = encoded_form_key(id);
@@ -141,6 +145,7 @@ impl<'r> SpareCookies<'r> {
         let may_yield =
             self.are_withheld() && (self.client.keeps_user || working.names().next().is_none());
         may_yield
+            && self.client.has_spare_cookies
             && !self.sent.has_session_cookie()
             && working.user().is_none()
             && !working.plan.has_new_id
@@ -155,6 +160,9 @@ impl<'r> SpareCookies<'r> {
         max_age: Option<Duration>,
         reply: &mut Reply,
     ) {
+        if !self.client.has_spare_cookies {
+            return self.delete_all(reply);
+        }
         let is_signed_in = working.user().is_some();
         let has_signed_out = working.done.has_signed_out;
         let is_from_spare = self.have_led_to(working);
@@ -181,9 +189,27 @@ impl<'r> SpareCookies<'r> {
             reply.delete(CookieKind::Guest);
         }
         if !is_from_spare {
-            for (name, _) in &self.sent.forms {
-                reply.delete(CookieKind::Form(name.clone()));
+            self.delete_forms(reply);
+        }
+    }
+
+    /// Deletes the spare cookies that the browser still has from an earlier deploy.
+    fn delete_all(&self, reply: &mut Reply) {
+        for (kind, sent) in [
+            (CookieKind::Login, &self.sent.login),
+            (CookieKind::Anonymous, &self.sent.anonymous),
+            (CookieKind::Guest, &self.sent.guest),
+        ] {
+            if sent.is_some() {
+                reply.delete(kind);
             }
+        }
+        self.delete_forms(reply);
+    }
+
+    fn delete_forms(&self, reply: &mut Reply) {
+        for (name, _) in &self.sent.forms {
+            reply.delete(CookieKind::Form(name.clone()));
         }
     }
 

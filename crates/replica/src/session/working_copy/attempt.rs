@@ -110,12 +110,14 @@ impl WorkingCopy {
         Ok(Some(Attempt { action, end_others_of, undo }))
     }
 
-    /// Records that a commit has written to the session.
-    pub(crate) fn note_write(&mut self, receipt: &CommitReceipt, now: Time) {
+    /// Records that a commit has written to the session; true if that has moved its last access.
+    pub(crate) fn note_write(&mut self, receipt: &CommitReceipt, now: Time) -> bool {
         self.found.seen.join(&receipt.version);
-        if self.data.needs_touch(now) {
+        let is_touched = self.data.needs_touch(now);
+        if is_touched {
             self.data.last_access = now;
         }
+        is_touched
     }
 
     /// Records that `step` has created the session `id` with this `key`, replacing the previous one.

@@ -28,6 +28,8 @@ pub(crate) struct NewSession {
     /// The registers that say what the session continues.
     pub(crate) marks: Vec<Edit>,
     pub(crate) lifetime: Lifetime,
+    /// The idle timeout, if the application has chosen it for this session.
+    pub(crate) chosen_idle_ms: Option<u64>,
     /// Lower limit for both timeouts.
     pub(crate) lifetime_ms_min: u64,
     /// Its hard deadline, if it inherits one.
@@ -82,6 +84,7 @@ impl WorkingCopy {
             promised_id: self.plan.promised_id.clone(),
             content,
             lifetime,
+            chosen_idle_ms: self.plan.lifetime.idle_ms,
             lifetime_ms_min: self.options.lifetime_ms_min,
             deadline,
             ack_level: self.options.ack_level,
