@@ -20,13 +20,14 @@ const MEMBERSHIP: &[&str] = &["crates/internal/membership/"];
 const TRANSPORT: &[&str] = &["crates/internal/transport/"];
 const QUIC: &[&str] =
     &["crates/internal/transport/", "cluster-tests/comparisons/benchmarks/src/quic"];
+const TLS: &[&str] = &[QUIC[0], QUIC[1], "crates/internal/resp-server/src/migration/stream"];
 
 const FENCES: [Fence; 10] = [
     named("bincode", WIRE),
     named("openraft", MEMBERSHIP),
     named("quinn", QUIC),
     named("quinn_proto", TRANSPORT),
-    named("rustls", QUIC),
+    named("rustls", TLS),
     named("webpki", TRANSPORT),
     named("rcgen", QUIC),
     named("hashbrown", &["crates/internal/protocol/src/store"]),

@@ -29,6 +29,12 @@ const APPLICATIONS: [Application; 3] =
 const BROWSERS: usize = 4;
 const USERS_EACH: usize = 10;
 
+/// Users who are signed in while the operator makes slips.
+const SLIP_USERS: usize = 30;
+
+/// Pause between two requests to a forgotten instance. PHP has no connection meanwhile.
+const VISIT_PAUSE: Duration = Duration::from_millis(200);
+
 /// Requests between two steps of the operator.
 const REQUESTS_PER_STEP: u64 = 150;
 
@@ -71,6 +77,13 @@ impl<'r> Stores<'r> {
         let mut command = self.run.program.command(line.split(' '));
         process::run(command.env("REPLICA__RESP__LISTEN", self.ports[0].to_string())).map(drop)
     }
+
+    /// Runs a command that must fail with this advice.
+    fn expect_refusal(&self, line: &str, advice: &str) -> Result<()> {
+        let error = self.operate(line).err().with_context(|| format!("`{line}` has succeeded"))?;
+        ensure!(format!("{error:#}").contains(advice), "`{line}` lacks {advice:?}: {error:#}");
+        Ok(())
+    }
 }
 
 /// Instances switch to the port one by one, the keys move in, and then all goes back.
@@ -80,6 +93,9 @@ pub(super) fn leave_redis(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
     for application in if chosen.is_empty() { &APPLICATIONS } else { chosen } {
         let name = format!("{}, {}", application.name(), run.settings.mode.name());
         run.status.step(&name);
+        if let Err(error) = make_slips(run, *application) {
+            report.fail(format!("{name}, with slips: {error:#}"));
+        }
         match switch_under_load(run, *application) {
             Ok(browsers) => {
                 let requests: u64 = browsers.iter().map(|it| it.requests).sum();
@@ -96,6 +112,54 @@ pub(super) fn leave_redis(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
         }
     }
     Ok(report)
+}
+
+/// The operator gets each step wrong at first. Nobody is signed out, and no logout is undone.
+fn make_slips(run: &ScenarioRun<'_>, application: Application) -> Result<()> {
+    let stores = Stores::start(run)?;
+    let forgotten = application.start(&[stores.redis.address])?;
+    let switched = application.start(&stores.ports[1..2])?;
+    let site = switched.addresses[0];
+    let mut users = Vec::new();
+    for _ in 0..SLIP_USERS {
+        users.push(Client::logged_in(forgotten.addresses[0], "ada")?.jar);
+    }
+    let expect_all = |users: &[CookieJar], site, path, answer| {
+        users.iter().try_for_each(|jar| expect(jar, site, path, answer).map(drop))
+    };
+    expect_all(&users, site, "/me", "ada 0")?;
+
+    let visit_forgotten = |_, is_over: IsOver<'_>| {
+        while !is_over() {
+            expect(&users[0], forgotten.addresses[0], "/me", "ada 0")?;
+            run_for(VISIT_PAUSE);
+        }
+        anyhow::Ok(())
+    };
+    let (mut visits, refusals) = in_background(1, visit_forgotten, || {
+        stores.expect_refusal("move-in", "other clients still use")?;
+        stores.expect_refusal(
+            "move-in --watch 3 --ignore-clients --accept-loss",
+            "point that instance",
+        )
+    });
+    visits.remove(0).and(refusals)?;
+    drop(forgotten);
+
+    stores.expect_refusal("move-in --watch 0 --match other:*", "would stay behind")?;
+    expect_all(&users, site, "/me", "ada 0").context("after the refusals")?;
+    stores.operate("move-in --watch 0 --match other:* --accept-loss")?;
+    stores.operate("move-back --delete-stale")?;
+    expect_all(&users, site, "/me", "ada 0").context("after a wrong move was taken back")?;
+
+    stores.operate("move-in --watch 0")?;
+    let (staying, leaving) = users.split_at(SLIP_USERS / 2);
+    expect_all(leaving, site, "/logout", "ok")?;
+    stores.expect_refusal("move-back", "add --delete-stale")?;
+    stores.expect_refusal("move-back --delete-stale --match other:*", "would stay behind")?;
+    stores.operate("move-back --delete-stale")?;
+    expect_all(staying, site, "/me", "ada 0").context("after the move back")?;
+    expect_all(leaving, site, "/me", "nobody").context("a logout was undone")
 }
 
 fn switch_under_load(run: &ScenarioRun<'_>, application: Application) -> Result<Vec<Browser>> {
@@ -134,7 +198,7 @@ fn switch_under_load(run: &ScenarioRun<'_>, application: Application) -> Result<
         observe("on Redis")?;
         switch_to(&new)?;
         drop(old);
-        stores.operate("move-in")?;
+        stores.operate("move-in --watch 1")?;
         observe("after move-in")?;
         stores.operate("move-back --delete-stale")?;
         observe("after move-back")?;
@@ -207,7 +271,9 @@ pub(super) fn move_keys(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
     run.status.step("filling Redis");
     let set = |key| encode(["SET", &name(key), &value(key), "EX", "86400"]);
     for_each_key(stores.redis.address, keys, set, |_| Reply::ok())?;
-    for (line, target) in [("move-in", stores.ports[1]), ("move-back", stores.redis.address)] {
+    for (line, target) in
+        [("move-in --watch 0", stores.ports[1]), ("move-back", stores.redis.address)]
+    {
         let probe = |_, is_over: IsOver<'_>| longest_write(stores.ports[2], is_over);
         let (mut longest, time) = in_background(1, probe, || {
             let since = Instant::now();

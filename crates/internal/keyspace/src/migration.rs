@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use session::{EndReason, Slot};
 use tokio::task::coop::consume_budget;
 
+use crate::limits::{FIELDS_MAX, NAME_BYTES_MAX, SET_BYTES_MAX};
 use crate::reading::{Needs, slot_keys};
-use crate::{DATABASES, Host, Key, Keyspace, Result};
+use crate::{DATABASES, Host, Key, Keyspace, Kind, Result};
 
 impl<H: Host> Keyspace<H> {
     /// The string of a key in this cluster. Unlike [`get`](Self::get), it does not wait for
@@ -34,6 +35,33 @@ impl<H: Host> Keyspace<H> {
             consume_budget().await;
         }
         used
+    }
+
+    /// True if this node has a record of a client's key. It asks no other node.
+    pub async fn holds_keys(&self) -> bool {
+        for slot in 0..Slot::COUNT {
+            let keys = slot_keys(slot);
+            let is_held = self.host().read_own_copies(*keys.start(), |node| {
+                let mut records = node.store().sessions_in(keys).filter_map(|(_, it)| Key::of(it));
+                records.any(|key| key.database < DATABASES)
+            });
+            if is_held == Some(true) {
+                return true;
+            }
+            consume_budget().await;
+        }
+        false
+    }
+
+    /// False if a key with so many fields or members, and bytes in them, exceeds a limit. Close to a
+    /// limit, only a write can tell.
+    #[must_use]
+    pub fn may_hold(&self, key: Key<'_>, kind: Kind, elements: usize, bytes: usize) -> bool {
+        let fits = match kind {
+            Kind::String | Kind::Hash => elements <= FIELDS_MAX && self.check_bytes(bytes).is_ok(),
+            Kind::Set | Kind::SortedSet => bytes <= SET_BYTES_MAX,
+        };
+        fits && key.name.len() <= NAME_BYTES_MAX
     }
 
     /// Removes the copy of a key. That is no logout: there is no event, and a final name stays open.

@@ -219,12 +219,15 @@ impl Client {
             }
             Err(error) => return self.refuse(&error.into()),
         };
-        let work = match self.shared.migration.as_ref().zip(call) {
+        let mut work = match self.shared.migration.as_ref().zip(call) {
             Some((migration, call)) => {
                 migration::route(self.shared.clone(), migration.clone(), call, work)
             }
             None => work,
         };
+        if !self.shared.agreement.serves() {
+            work = migration::guard(self.shared.clone(), work);
+        }
         self.pipeline.submit(Job { name, size, protocol, work });
     }
 
@@ -235,7 +238,8 @@ impl Client {
         let answer = |output: &mut Vec<u8>| {
             shared.keyspace.get_local(key, |value| Reply::encode_string(value, *protocol, output))
         };
-        shared.migration.as_ref().is_none_or(|migration| migration.may_read_locally())
+        shared.agreement.serves()
+            && shared.migration.as_ref().is_none_or(|migration| migration.may_read_locally())
             && !pipeline.is_busy(key.database, name)
             && pipeline.reply_with(answer).is_some()
     }

@@ -1,6 +1,7 @@
 //! The errors of the port: the reply to each, and what the log and the status say about it.
 
 use keyspace::KeyspaceError;
+use replica::keyspace::PortRisk;
 use resp::CommandError;
 
 use crate::limits::{BUFFERED_BYTES_MAX, COMMAND_BYTES_MAX, SUBSCRIPTIONS_MAX};
@@ -59,6 +60,8 @@ pub(crate) enum Refusal {
     /// The Redis of a move does not answer, or this node does not know who has the keys.
     #[error("{code} {1}", code = .0.code())]
     Upstream(Effect, String),
+    #[error("LOADING {0}")]
+    WrongSide(PortRisk),
 }
 
 /// What a command without an answer may have done. The reply is never empty, which would sign the
@@ -117,7 +120,7 @@ const USE_REDIS: &str = "give this part of the application a Redis of its own";
 impl Refusal {
     /// True if a node or the Redis did not answer.
     pub(crate) const fn is_unavailable(&self) -> bool {
-        matches!(self, Self::Upstream(..))
+        matches!(self, Self::Upstream(..) | Self::WrongSide(_))
             || matches!(self, Self::Keyspace(error) if Effect::of(error).is_some())
     }
 
@@ -159,6 +162,7 @@ impl Refusal {
             Self::NeedlessPassword
             | Self::ReplyTooLarge
             | Self::BuffersFull
+            | Self::WrongSide(_)
             | Self::FlushDuringMove => Reply,
         }
     }

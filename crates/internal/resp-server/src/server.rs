@@ -19,7 +19,7 @@ use crate::budget::Budget;
 use crate::limits::CLOSE_TIMEOUT;
 use crate::listener::Listener;
 use crate::metrics::{Disconnect, Metrics};
-use crate::migration::{self, Migration, Side, Upstream};
+use crate::migration::{self, Agreement, Migration, Side, Upstream};
 use crate::subscriptions::Subscribers;
 use crate::{connection, system};
 
@@ -38,7 +38,9 @@ pub struct Server(pub(crate) Arc<Shared>);
 
 /// What all connections share.
 pub(crate) struct Shared {
+    pub(crate) replica: Replica,
     pub(crate) keyspace: Keyspace,
+    pub(crate) agreement: Agreement,
     /// `None` without `resp.move_from` and `resp.move_to`.
     pub(crate) migration: Option<Arc<Migration>>,
     /// `resp.discard`
@@ -89,7 +91,9 @@ impl Server {
             });
         }
         Ok(Self(Arc::new(Shared {
+            replica: replica.clone(),
             keyspace,
+            agreement: Agreement::default(),
             migration,
             discarded: Patterns::new(&section.discard),
             password: password.map(Password::new),
@@ -111,9 +115,7 @@ impl Server {
     /// Why the port cannot serve although its node may be healthy.
     #[must_use]
     pub fn problem(&self) -> Option<&'static str> {
-        let lacks_redis =
-            self.0.migration.as_ref().is_some_and(|migration| migration.lacks_redis());
-        lacks_redis.then_some("cannot use the Redis that has the keys; see the log")
+        self.0.migration.as_ref()?.problem()
     }
 
     /// The metrics of the port in the text format of Prometheus.
@@ -132,10 +134,12 @@ impl Server {
 
     async fn accept_until(self, listener: Listener, mut stop: BoxFuture<'static, ()>) {
         let shared = self.0;
-        let _tasks = shared
+        let mut tasks = shared
             .migration
             .as_ref()
-            .map(|migration| migration::participate(migration, &shared.keyspace));
+            .map(|migration| migration::participate(migration, &shared.keyspace))
+            .unwrap_or_default();
+        tasks.spawn(migration::watch_other_ports(shared.clone()));
         let (closing, closed) = watch::channel(false);
         let mut connections = JoinSet::new();
         let mut refusals = JoinSet::new();

@@ -1,6 +1,7 @@
 //! `replica-node move-in` and `move-back`: move the keys of the Redis port from or to a Redis.
 
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::Args;
 use resp_server::{Move, Side, request_move};
@@ -17,9 +18,9 @@ pub(crate) struct MoveInArgs {
     /// Move although other clients use the Redis, because they use no sessions
     #[arg(long)]
     ignore_clients: bool,
-    /// Move although some keys are too large for the port; their users are signed out
-    #[arg(long)]
-    accept_loss: bool,
+    /// How long to watch the Redis for instances that still use it [default: 10]
+    #[arg(long, value_name = "SECONDS")]
+    watch: Option<u32>,
 }
 
 /// Arguments of `move-back`.
@@ -27,8 +28,8 @@ pub(crate) struct MoveInArgs {
 pub(crate) struct MoveBackArgs {
     #[command(flatten)]
     common: CommonArgs,
-    /// Delete the selected keys that only the Redis has, so that logouts hold; without this flag,
-    /// only list them
+    /// Delete the keys in the Redis that have moved in and ended since, so that logouts hold;
+    /// without this flag, only list them
     #[arg(long)]
     delete_stale: bool,
 }
@@ -46,13 +47,21 @@ struct CommonArgs {
     /// Do not wait for this member, which is down or has no Redis port; can be given more than once
     #[arg(long = "ignore-node", value_name = "NAME")]
     ignored_nodes: Vec<String>,
+    /// Print the plan and change no key; fails if the move would be refused
+    #[arg(long)]
+    dry_run: bool,
+    /// Move although the plan shows a loss, which may sign users out
+    #[arg(long)]
+    accept_loss: bool,
 }
 
 /// `move-in`
 pub(crate) fn move_in(args: &MoveInArgs) -> Result<ExitCode> {
     let mut request = args.common.request(Side::Cluster);
     request.ignores_clients = args.ignore_clients;
-    request.accepts_loss = args.accept_loss;
+    if let Some(seconds) = args.watch {
+        request.watch = Duration::from_secs(seconds.into());
+    }
     args.common.run(&request)
 }
 
@@ -69,6 +78,8 @@ impl CommonArgs {
             patterns: self.patterns.clone(),
             databases: self.databases.clone(),
             ignored_nodes: self.ignored_nodes.clone(),
+            is_dry_run: self.dry_run,
+            accepts_loss: self.accept_loss,
             ..Move::new(to)
         }
     }

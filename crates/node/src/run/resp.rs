@@ -75,6 +75,9 @@ pub(super) fn check(source: Source<'_>, config: &Config) -> Result<Option<String
     let runtime = runtime(Builder::new_current_thread())?;
     if let Some(upstream) = upstream(source, config)? {
         runtime.block_on(upstream.check()).map_err(|problem| format!("{source}: {problem}"))?;
+        if let Some(warning) = runtime.block_on(upstream.warning()) {
+            eprintln!("warning: {warning}");
+        }
     }
     match runtime.block_on(async { Listener::bind(address).map(drop) }) {
         Ok(()) => Ok(None),

@@ -8,6 +8,7 @@ pub use ::keyspace::{
     Kind, Message, NAME_BYTES_MAX, Result, ScanPage, ScoreIf, SetOutcome, Ttl,
 };
 use ::keyspace::{Host, NewSession, Settings, WeakKeyspace};
+use parking_lot::Mutex;
 use protocol::{Ack, Commit, CommitOutcome, KeyRange, Node, OpenOutcome, RangePage};
 use session::{SessionKey, Time};
 use tokio::sync::broadcast::Receiver;
@@ -23,6 +24,44 @@ pub type Keyspace = ::keyspace::Keyspace<Replica>;
 pub(crate) struct KeyspaceLink {
     keyspace: OnceLock<WeakKeyspace<Replica>>,
     has_keys: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
+    risk: Mutex<Option<PortRisk>>,
+}
+
+/// What is wrong with `resp.move_from` on this node or on another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum PortRisk {
+    /// This port would serve an empty store, or old keys.
+    #[error(
+        "a Redis has the keys of this cluster, and this node does not use it; set resp.move_from \
+         on all nodes until `replica-node move-in` has run"
+    )]
+    LacksMoveFrom,
+    /// This port would pass commands to a Redis that lacks the keys.
+    #[error(
+        "resp.move_from would hide the keys that the cluster has; use resp.move_to to move them to \
+         the Redis, or set resp.move_from on all nodes to give them up"
+    )]
+    HidesKeys,
+    /// The counterpart of `HidesKeys`, on the nodes that go on serving.
+    #[error(
+        "another node has resp.move_from, while this one serves the keys of the cluster; give all \
+         nodes the same setting"
+    )]
+    OtherPortForwards,
+    /// The move is over.
+    #[error(
+        "the keys have moved in; remove resp.move_from, or the Redis port needs that Redis again \
+         after a restart of all nodes without logs"
+    )]
+    MoveFromLeft,
+}
+
+impl PortRisk {
+    /// True if the port refuses all commands for keys, and the node is not ready.
+    #[must_use]
+    pub const fn stops_port(self) -> bool {
+        matches!(self, Self::LacksMoveFrom | Self::HidesKeys)
+    }
 }
 
 impl KeyspaceLink {
@@ -30,9 +69,14 @@ impl KeyspaceLink {
         self.keyspace.get()?.upgrade()
     }
 
+    pub(crate) fn risk(&self) -> Option<PortRisk> {
+        *self.risk.lock()
+    }
+
     /// True while a Redis may have the keys.
     pub(crate) fn is_moving(&self) -> bool {
-        self.has_keys.get().is_some_and(|has_keys| !has_keys())
+        self.risk().is_some_and(PortRisk::stops_port)
+            || self.has_keys.get().is_some_and(|has_keys| !has_keys())
     }
 }
 
@@ -42,6 +86,16 @@ pub fn refuse_operators_unless(
     has_keys: impl Fn() -> bool + Send + Sync + 'static,
 ) {
     replica.shared.keyspace.has_keys.get_or_init(|| Box::new(has_keys));
+}
+
+/// Replaces the entry of the Redis port in the node's list of risks.
+pub fn report_port_risk(replica: &Replica, risk: Option<PortRisk>) {
+    let before = std::mem::replace(&mut *replica.shared.keyspace.risk.lock(), risk);
+    if let Some(new) = risk
+        && risk != before
+    {
+        tracing::warn!("{new}");
+    }
 }
 
 /// Tells this cluster from others, also after it has lost all data. It follows from the key that

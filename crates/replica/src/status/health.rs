@@ -126,6 +126,12 @@ impl Replica {
             let lockout = certificate.filter(|it| it.prevents_links()).map(|it| it.to_string());
             return Health::in_doubt(doubt, self.shared.progress().waits_for, lockout);
         }
+        #[cfg(feature = "keyspace")]
+        if let Some(risk) = self.shared.keyspace.risk()
+            && risk.stops_port()
+        {
+            return Health::Unhealthy { reason: risk.to_string() };
+        }
         let present = risks.iter().filter(|risk| !risk.kind.concerns_stop());
         let messages: Vec<&str> = present.map(|risk| risk.message.as_str()).collect();
         if messages.is_empty() {

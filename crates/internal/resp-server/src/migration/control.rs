@@ -3,6 +3,7 @@
 //! `REPLICA.MOVE` with pairs of an option and a value starts it, and without arguments waits for
 //! its next line. The move ends with the connection.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use redis::{Client, ConnectionAddr, IntoConnectionInfo as _, RedisConnectionInfo
 use replica::config::RespAddress;
 use resp::{DATABASES, NAME_BYTES_MAX, Reply, Request};
 use tokio::sync::{Mutex, mpsc};
-use tokio::time::timeout;
+use tokio::time::sleep;
 
 use super::{Side, mover};
 use crate::server::Shared;
@@ -25,6 +26,10 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long one side of the connection waits for the other.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How long a move in watches for other clients, unless the operator names a time. Balancers check
+/// their instances at least this often.
+pub(super) const WATCH_DEFAULT: Duration = Duration::from_secs(10);
 
 /// Lines that wait for the client.
 const LINES_WAITING_MAX: usize = 16;
@@ -42,10 +47,14 @@ pub struct Move {
     pub ignored_nodes: Vec<String>,
     /// Move in although other clients use the Redis.
     pub ignores_clients: bool,
-    /// Move in although keys are too large.
+    /// Move although keys that may hold sessions stay behind, or may not fit.
     pub accepts_loss: bool,
     /// Move back although keys must be deleted in the Redis.
     pub deletes_stale: bool,
+    /// Only print the plan, and fail if the move would be refused.
+    pub is_dry_run: bool,
+    /// How long a move in watches the Redis for other clients, in whole seconds.
+    pub watch: Duration,
 }
 
 /// Runs a move on the node with this port, and passes each line of its report to `print`.
@@ -107,6 +116,8 @@ impl Move {
             ignores_clients: false,
             accepts_loss: false,
             deletes_stale: false,
+            is_dry_run: false,
+            watch: WATCH_DEFAULT,
         }
     }
 
@@ -117,6 +128,13 @@ impl Move {
             ("accept-loss", self.accepts_loss.to_string()),
             ("delete-stale", self.deletes_stale.to_string()),
         ];
+        // A node of an earlier release refuses these two.
+        if self.is_dry_run {
+            pairs.push(("dry-run", true.to_string()));
+        }
+        if self.watch != WATCH_DEFAULT {
+            pairs.push(("watch", self.watch.as_secs().to_string()));
+        }
         pairs.extend(self.patterns.iter().map(|it| ("match", it.clone())));
         pairs.extend(self.databases.iter().map(|it| ("database", it.to_string())));
         pairs.extend(self.ignored_nodes.iter().map(|it| ("ignore-node", it.clone())));
@@ -134,6 +152,8 @@ impl Move {
                 b"ignore-clients" => request.ignores_clients = value.parse().ok()?,
                 b"accept-loss" => request.accepts_loss = value.parse().ok()?,
                 b"delete-stale" => request.deletes_stale = value.parse().ok()?,
+                b"dry-run" => request.is_dry_run = value.parse().ok()?,
+                b"watch" => request.watch = Duration::from_secs(value.parse().ok()?),
                 b"match" => request.patterns.push(value.to_owned()),
                 b"database" => {
                     request.databases.push(value.parse().ok().filter(|it| *it < DATABASES)?);
@@ -222,8 +242,21 @@ impl Progress {
         }
     }
 
-    pub(super) async fn report_until_client_leaves(&self) {
-        while timeout(PROGRESS_INTERVAL, self.lines.closed()).await.is_err() {
+    /// Runs a step of the move, unless the client leaves before its end.
+    pub(super) async fn unless_interrupted<T>(
+        &self,
+        step: BoxFuture<'_, Result<T, String>>,
+    ) -> Result<T, String> {
+        tokio::select! {
+            biased;
+            outcome = step => outcome,
+            () = self.lines.closed() => Err("it was interrupted".to_owned()),
+        }
+    }
+
+    pub(super) async fn keep_reporting(&self) -> Infallible {
+        loop {
+            sleep(PROGRESS_INTERVAL).await;
             // A client that does not read misses it.
             let _ = self.lines.try_send(self.state.lock().clone().into_bytes().into());
         }

@@ -1,232 +1,315 @@
-//! Makes the keys of one side equal to those of the other.
+//! Makes the keys of the target equal to those of the source, verifies them, or takes them back.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use resp::{DATABASES, Pattern};
+use keyspace::{Condition, Expiry, Key};
 
-use super::control::{Move, Progress};
-use super::scripts;
-use super::store::{ABSENT, BATCH_KEYS, Content, Store, TYPES};
-use super::summary::Summary;
-use crate::server::Patterns;
+use super::content::{Content, Shape, TYPES};
+use super::ledger::{Deletable, Ledger};
+use super::plan::{IN_USE, ONLY_COPIES, Plan, TOO_LARGE, TOO_LARGE_TITLE};
+use super::scope::Scope;
+use super::store::{BATCH_KEYS, BATCH_TIMEOUT};
+use super::summary::{Group, Summary};
+use super::{Side, scripts};
+
+const UNEXPLAINED_TITLE: &str = "different on the two sides, although no node has changed them";
+
+/// A day. A team that gives up after a crashed move may use the cluster for other keys later.
+const ONLY_COPIES_LIFE: Expiry = Expiry::InMs(24 * 60 * 60 * 1_000);
+
+/// Keys by database and name.
+type Shapes = BTreeMap<(u8, Vec<u8>), Shape>;
 
 pub(super) struct Copier<'a> {
-    source: Store<'a>,
-    target: Store<'a>,
-    databases: &'a [u8],
-    patterns: Vec<Pattern>,
-    /// `resp.discard`
-    discarded: &'a Patterns,
-    progress: &'a Progress,
+    scope: &'a Scope<'a>,
+    plan: &'a Plan,
     /// Keys of the first pass.
     pub(super) copied: u64,
     /// Keys that only the target had.
     pub(super) deleted: u64,
-    not_selected: Summary,
-    other_types: Summary,
-    other_databases: Vec<String>,
-    /// By database and name, with their type. A later change may let one fit.
-    too_large: BTreeMap<(u8, Vec<u8>), String>,
-}
-
-/// What happens to the keys that only the target has.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Stale {
-    List,
-    /// Only after the first pass. Otherwise a key could expire between both, and keep its old value
-    /// in the target.
-    Delete,
-}
-
-/// Walks all names of some databases.
-struct Pages<'a> {
-    store: Store<'a>,
-    /// The present one is the last.
-    databases: Vec<u8>,
-    cursor: u64,
+    /// Each key that this move may have written to the target.
+    pub(super) written: Ledger,
+    /// The key with the most elements since the mover has last cleared this.
+    pub(super) largest: Option<(Group, Shape)>,
+    /// A later change may let one of these fit.
+    too_large: Shapes,
+    /// Keys that are not selected, and that clients have written during the move.
+    unselected: Shapes,
+    /// Keys that differed from their copies, and whose change no node has reported so far.
+    unexplained: Shapes,
 }
 
 impl<'a> Copier<'a> {
-    pub(super) fn new(
-        source: Store<'a>,
-        target: Store<'a>,
-        request: &'a Move,
-        discarded: &'a Patterns,
-        progress: &'a Progress,
-    ) -> Self {
+    pub(super) fn new(scope: &'a Scope<'a>, plan: &'a Plan) -> Self {
         Self {
-            source,
-            target,
-            databases: &request.databases,
-            patterns: request.patterns.iter().cloned().map(Pattern::new).collect(),
-            discarded,
-            progress,
+            scope,
+            plan,
             copied: 0,
             deleted: 0,
-            not_selected: Summary::default(),
-            other_types: Summary::default(),
-            other_databases: Vec::new(),
-            too_large: BTreeMap::new(),
+            written: Ledger::default(),
+            largest: None,
+            too_large: Shapes::new(),
+            unselected: Shapes::new(),
+            unexplained: Shapes::new(),
         }
     }
 
     /// The first pass: copies every key that exists from its beginning to its end.
     pub(super) async fn copy_all(&mut self) -> Result<(), String> {
-        let mut total = 0;
-        for (database, keys) in self.source.databases().await? {
-            match keys {
-                Some(keys) if self.selected_database(database).is_some() => total += keys,
-                Some(keys) => self.other_databases.push(format!(
-                    "left behind: {keys} keys in database {database}, which is not selected or \
-                     above {}",
-                    DATABASES - 1
-                )),
-                None => {}
-            }
+        let Self { scope, plan, .. } = *self;
+        if !plan.keys.stale.is_empty() {
+            // The plan counts on their memory.
+            self.delete_stale().await?;
         }
-        let of_total = if total > 0 { format!(" of about {total}") } else { String::new() };
-        let mut pages = self.pages(self.source).await?;
-        while let Some((database, names)) = pages.next().await? {
-            let (selected, others): (Vec<_>, Vec<_>) =
-                names.into_iter().partition(|name| self.is_selected(database, name));
-            for (name, kind) in others.iter().zip(self.source.types(database, &others).await?) {
-                if kind != ABSENT {
-                    self.not_selected.add(database, name, &kind);
-                }
-            }
-            for names in selected.chunks(BATCH_KEYS) {
-                for (name, content) in names.iter().zip(self.copy(database, names).await?) {
-                    if content.kind != ABSENT && !TYPES.contains(&&*content.kind) {
-                        self.other_types.add(database, name, &content.kind);
-                    }
-                    self.copied += u64::from(!content.items.is_empty());
-                }
-                self.progress.set(format!("copied {}{of_total} keys", self.copied));
-            }
+        if matches!(plan.deletable, Deletable::Selected) && !scope.keyspace.holds_keys().await {
+            // Without the mark, the next move only asks before it deletes.
+            let _ = scope.keyspace.set(ONLY_COPIES, b"", ONLY_COPIES_LIFE, Condition::Always).await;
+        }
+        let total = plan.keys.moving.keys();
+        let mut pages = scope.source_pages().await?;
+        while let Some((database, mut names)) = pages.next().await? {
+            names.retain(|name| scope.is_selected(database, name));
+            self.copied += self.copy(database, &names).await?;
+            plan.room.check_again(scope).await?;
+            scope.progress.set(format!("copied {} of about {total} keys", self.copied));
         }
         Ok(())
     }
 
-    /// Finds the keys that only the target has: their sessions have ended.
-    pub(super) async fn check_stale(&mut self, action: Stale) -> Result<Summary, String> {
-        let mut summary = Summary::default();
-        let mut checked = 0;
-        let mut pages = self.pages(self.target).await?;
-        while let Some((database, names)) = pages.next().await? {
-            checked += names.len();
-            let stale = self.stale(database, names).await?;
-            stale.iter().for_each(|(name, kind)| summary.add(database, name, kind));
-            if action == Stale::Delete {
-                let names: Vec<_> = stale.into_iter().map(|(name, _)| name).collect();
-                self.copy(database, &names).await?;
-                self.deleted += names.len() as u64;
+    /// Compares both sides, and mends what differs. Call it before the first
+    /// [`copy_changes`](Self::copy_changes), which tells the changes of clients from all others.
+    pub(super) async fn verify(&mut self) -> Result<(), String> {
+        let scope = self.scope;
+        let mut verified = 0;
+        let mut pages = scope.source_pages().await?;
+        while let Some((database, mut names)) = pages.next().await? {
+            names.retain(|name| scope.is_selected(database, name));
+            verified += names.len();
+            let in_source = self.read_source(database, &names).await?;
+            let in_target = scope.target.read(database, &names).await?;
+            let mut differing = Vec::new();
+            for ((name, original), copy) in names.into_iter().zip(in_source).zip(in_target) {
+                // `delete_stale` looks at the keys that have ended.
+                if !original.items.is_empty()
+                    && !original.equals(&copy)
+                    && !self.is_refused_by_target(database, &name).await
+                {
+                    self.note_difference(database, &name, &original);
+                    differing.push(name);
+                }
             }
-            self.progress.set(format!("checked {checked} keys for logouts"));
+            self.copy(database, &differing).await?;
+            scope.progress.set(format!("verified {verified} of about {} keys", self.copied));
         }
-        Ok(summary)
+        // A key may have expired before its copy, and would keep its old value in the target.
+        self.delete_stale().await
     }
 
     /// Copies keys that [`scripts::change`] has encoded.
-    pub(super) async fn copy_changes(&mut self, changes: &[Vec<u8>]) -> Result<(), String> {
-        let mut by_database: BTreeMap<u8, Vec<Vec<u8>>> = BTreeMap::new();
+    pub(super) async fn copy_changes(&mut self, changes: &BTreeSet<Vec<u8>>) -> Result<(), String> {
+        let mut batches: BTreeMap<(u8, bool), Vec<Vec<u8>>> = BTreeMap::new();
         for (&database, name) in changes.iter().filter_map(|change| change.split_first()) {
-            if self.is_selected(database, name) {
-                by_database.entry(database).or_default().push(name.to_vec());
-            }
+            self.unexplained.remove(&(database, name.to_vec()));
+            let is_selected = self.scope.is_selected(database, name);
+            batches.entry((database, is_selected)).or_default().push(name.to_vec());
         }
-        for (database, names) in by_database {
-            self.copy(database, &names).await?;
+        for ((database, is_selected), names) in batches {
+            for names in names.chunks(BATCH_KEYS) {
+                if is_selected {
+                    self.copy(database, names).await?;
+                } else if !self.scope.request.accepts_loss {
+                    self.note_unselected(database, names).await?;
+                }
+            }
         }
         Ok(())
     }
 
-    pub(super) fn has_too_large_keys(&self) -> bool {
-        !self.too_large.is_empty()
+    /// Fails if the copy has met a loss that the plan did not foresee.
+    pub(super) async fn refuse_loss(&self) -> Result<(), String> {
+        if !self.too_large.is_empty() && !self.scope.request.accepts_loss {
+            return Err(refusal(TOO_LARGE_TITLE, &self.too_large, TOO_LARGE));
+        }
+        if !self.unselected.is_empty() {
+            return Err(refusal("written during the move", &self.unselected, IN_USE));
+        }
+        self.plan.room.check_again(self.scope).await
     }
 
-    /// Describes all keys that were not copied.
-    pub(super) fn left_behind(&self) -> Vec<String> {
-        let mut too_large = Summary::default();
-        for ((database, name), kind) in &self.too_large {
-            too_large.add(*database, name, kind);
-        }
-        [
-            self.other_databases.clone(),
-            self.not_selected.lines("left behind, because no --match selects them"),
-            self.other_types.lines("left behind, because the port lacks their type"),
-            too_large.lines("left behind, because they are too large for the port"),
-        ]
-        .concat()
+    /// Fails if the verification has found a difference that no client of a node has caused. Only
+    /// during a cutover have the nodes reported all changes.
+    pub(super) fn refuse_differences(&self) -> Result<(), String> {
+        let remedy = match self.scope.request.to {
+            _ if self.unexplained.is_empty() => return Ok(()),
+            Side::Cluster if self.scope.request.accepts_loss => return Ok(()),
+            Side::Cluster => {
+                "an instance may use the Redis directly; point it at its node, or add \
+                 --accept-loss if the Redis only evicts keys"
+            }
+            Side::Redis => {
+                "the Redis evicts keys, or another client changes them; raise its maxmemory, or \
+                 stop that client"
+            }
+        };
+        Err(refusal(UNEXPLAINED_TITLE, &self.unexplained, remedy))
     }
 
-    /// Returns the keys as the target has them now, but with their type in the source.
-    async fn copy(&mut self, database: u8, names: &[Vec<u8>]) -> Result<Vec<Content>, String> {
-        if names.is_empty() {
-            return Ok(Vec::new());
+    /// What `--accept-loss` has covered beyond the plan.
+    pub(super) fn accepted_losses(&self) -> Vec<String> {
+        let mut lines = summarize(&self.unexplained).lines(UNEXPLAINED_TITLE);
+        if self.too_large.len() as u64 != self.plan.keys.too_large.keys() {
+            lines.extend(summarize(&self.too_large).lines(TOO_LARGE_TITLE));
         }
-        let mut contents = self.source.read(database, names).await?;
+        lines
+    }
+
+    /// Removes the keys that this move has added to the target. No cutover may be able to finish.
+    pub(super) async fn undo(&self) -> Result<(), String> {
+        self.scope.progress.set("removing the copied keys".to_owned());
+        let mut pages = self.scope.target_pages().await?;
+        while let Some((database, mut names)) = pages.next().await? {
+            names.retain(|name| self.written.contains(database, name));
+            if let Deletable::Moved(ledger) = &self.plan.deletable {
+                names.retain(|name| !ledger.contains(database, name));
+            }
+            self.scope.target.delete(database, &names).await?;
+        }
+        if matches!(self.plan.deletable, Deletable::Selected) {
+            // Otherwise it expires.
+            let _ = self.scope.keyspace.discard(ONLY_COPIES).await;
+        }
+        Ok(())
+    }
+
+    /// Deletes the keys that only the target has: their sessions have ended.
+    async fn delete_stale(&mut self) -> Result<(), String> {
+        let scope = self.scope;
+        let mut checked = 0;
+        let mut pages = scope.target_pages().await?;
+        while let Some((database, names)) = pages.next().await? {
+            checked += names.len();
+            let mut names = scope.surplus(database, names, &self.plan.deletable).await?;
+            names.retain(|name| self.may_delete(database, name));
+            let contents = scope.target.read(database, &names).await?;
+            let mut stale = Vec::new();
+            for (name, content) in names.into_iter().zip(contents) {
+                if self.written.contains(database, &name) && !content.equals(&Content::absent()) {
+                    self.note_difference(database, &name, &content);
+                }
+                if TYPES.contains(&&*content.kind) {
+                    stale.push(name);
+                }
+            }
+            scope.target.delete(database, &stale).await?;
+            self.deleted += stale.len() as u64;
+            scope.progress.set(format!("checked {checked} keys for logouts"));
+        }
+        Ok(())
+    }
+
+    /// Returns how many of these keys the target has now.
+    async fn copy(&mut self, database: u8, names: &[Vec<u8>]) -> Result<u64, String> {
+        let mut replaced = Vec::new();
+        let mut contents = Vec::new();
+        for (name, content) in names.iter().zip(self.read_source(database, names).await?) {
+            // Without a ledger, the change of a client is the only sign that a key has moved in.
+            let has_ledger = matches!(self.plan.deletable, Deletable::Moved(_));
+            if !content.items.is_empty() || !has_ledger || self.may_delete(database, name) {
+                replaced.push(name.clone());
+                contents.push(content);
+            }
+        }
+        self.note_written(database, &replaced, &contents).await?;
+        let fitting = self.scope.target.write(database, &replaced, &contents).await?;
+        let mut copied = 0;
+        for ((name, content), fits) in replaced.into_iter().zip(contents).zip(fitting) {
+            let shape = content.shape();
+            if !fits || (content.items.is_empty() && TYPES.contains(&&*content.kind)) {
+                self.written.remove(database, &name);
+                self.too_large.insert((database, name), shape);
+                continue;
+            }
+            if self.largest.as_ref().is_none_or(|(_, largest)| largest.elements < shape.elements) {
+                self.largest = Some((Group::of(database, &name), shape));
+            }
+            self.too_large.remove(&(database, name));
+            copied += u64::from(!content.items.is_empty());
+        }
+        Ok(copied)
+    }
+
+    async fn read_source(&self, database: u8, names: &[Vec<u8>]) -> Result<Vec<Content>, String> {
+        let mut contents = self.scope.source.read(database, names).await?;
         for (name, content) in names.iter().zip(&mut contents) {
-            if matches!(&*content.kind, "set" | "zset") && self.discarded.matches(name) {
+            if self.scope.is_discarded(name, &content.kind) {
                 *content = Content::absent();
-            } else if !TYPES.contains(&&*content.kind) {
-                content.items.clear();
-            }
-        }
-        let fitting = self.target.write(database, names, &contents).await?;
-        for ((name, content), fits) in names.iter().zip(&mut contents).zip(fitting) {
-            if !fits {
-                content.items.clear();
-            }
-            if content.items.is_empty() && TYPES.contains(&&*content.kind) {
-                self.too_large.insert((database, name.clone()), content.kind.clone());
-            } else if self.has_too_large_keys() {
-                self.too_large.remove(&(database, name.clone()));
             }
         }
         Ok(contents)
     }
 
-    /// Those of the target's keys that the source lacks and could have had, with their types.
-    async fn stale(
-        &self,
+    /// Comes before the write. If this node crashes during a move back, the next move must be
+    /// allowed to delete these keys, so they also enter the ledger of the Redis.
+    async fn note_written(
+        &mut self,
         database: u8,
-        mut names: Vec<Vec<u8>>,
-    ) -> Result<Vec<(Vec<u8>, String)>, String> {
-        names.retain(|name| self.is_selected(database, name));
-        let in_source = self.source.types(database, &names).await?;
-        let lacking = names.into_iter().zip(in_source).filter(|(_, kind)| kind == ABSENT);
-        let names: Vec<_> = lacking.map(|(name, _)| name).collect();
-        let in_target = self.target.types(database, &names).await?;
-        Ok(names.into_iter().zip(in_target).filter(|(_, kind)| TYPES.contains(&&**kind)).collect())
+        names: &[Vec<u8>],
+        contents: &[Content],
+    ) -> Result<(), String> {
+        let mut new = Ledger::default();
+        for (name, content) in names.iter().zip(contents) {
+            if !content.items.is_empty()
+                && self.written.insert(database, name)
+                && !self.plan.deletable.contains(database, name)
+            {
+                new.insert(database, name);
+            }
+        }
+        if new.is_empty() {
+            return Ok(());
+        }
+        let redis = self.scope.transfers;
+        let extend = scripts::extend_ledger(&redis.prefix, self.plan.phase, &new);
+        redis.ask(0, extend, BATCH_TIMEOUT).await
     }
 
-    async fn pages(&self, store: Store<'a>) -> Result<Pages<'a>, String> {
-        let databases = store.databases().await?.into_keys().rev();
-        let databases = databases.filter_map(|it| self.selected_database(it)).collect();
-        Ok(Pages { store, databases, cursor: 0 })
+    async fn note_unselected(&mut self, database: u8, names: &[Vec<u8>]) -> Result<(), String> {
+        for (name, shape) in names.iter().zip(self.scope.source.shapes(database, names).await?) {
+            if TYPES.contains(&&*shape.kind) && !self.scope.is_discarded(name, &shape.kind) {
+                self.unselected.insert((database, name.clone()), shape);
+            }
+        }
+        Ok(())
     }
 
-    fn selected_database(&self, database: u64) -> Option<u8> {
-        let database = u8::try_from(database).ok().filter(|it| *it < DATABASES)?;
-        (self.databases.is_empty() || self.databases.contains(&database)).then_some(database)
+    fn note_difference(&mut self, database: u8, name: &[u8], content: &Content) {
+        // The operator has said that other clients change keys which hold no sessions.
+        let is_expected = self.scope.request.ignores_clients
+            && !self.plan.usage.contains(&Group::of(database, name));
+        if !is_expected {
+            self.unexplained.insert((database, name.to_vec()), content.shape());
+        }
     }
 
-    fn is_selected(&self, database: u8, name: &[u8]) -> bool {
-        self.selected_database(database.into()).is_some()
-            && !name.starts_with(scripts::PREFIX.as_bytes())
-            && (self.patterns.is_empty() || self.patterns.iter().any(|it| it.matches(name)))
+    /// True if the key is too large, or if `resp.final` keeps it deleted.
+    async fn is_refused_by_target(&self, database: u8, name: &[u8]) -> bool {
+        self.too_large.contains_key(&(database, name.to_vec()))
+            || self.scope.keyspace.is_sealed(Key { database, name }).await == Ok(true)
+    }
+
+    fn may_delete(&self, database: u8, name: &[u8]) -> bool {
+        self.plan.deletable.contains(database, name) || self.written.contains(database, name)
     }
 }
 
-impl Pages<'_> {
-    async fn next(&mut self) -> Result<Option<(u8, Vec<Vec<u8>>)>, String> {
-        let Some(&database) = self.databases.last() else { return Ok(None) };
-        let (cursor, mut names) = self.store.scan(database, self.cursor).await?;
-        self.cursor = cursor;
-        if cursor == 0 {
-            self.databases.pop();
-        }
-        names.retain(|name| !name.starts_with(scripts::PREFIX.as_bytes()));
-        Ok(Some((database, names)))
+fn summarize(shapes: &Shapes) -> Summary {
+    let mut summary = Summary::default();
+    for ((database, name), shape) in shapes {
+        summary.add(*database, name, shape);
     }
+    summary
+}
+
+fn refusal(title: &str, shapes: &Shapes, remedy: &str) -> String {
+    format!("{}\n{remedy}", summarize(shapes).lines(title).join("\n"))
 }

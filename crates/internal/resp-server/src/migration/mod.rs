@@ -4,36 +4,53 @@
 //! moves: Redis has the keys in even phases, the cluster in odd ones. It only grows, and both sides
 //! store it, so a node still knows it after one side is gone.
 //!
-//! A move copies all keys while commands go on, and then the keys that have changed meanwhile. It
-//! copies the last of these in a *cutover*, during which all nodes hold their commands. One script
-//! in Redis then raises the phase, if the cutover still lasts and no changed key is left.
+//! A move first makes a *plan*, and stops if that shows a loss. It copies all keys while commands go
+//! on, compares both sides, and then copies the keys that have changed meanwhile. It copies the last
+//! of these in a *cutover*, during which all nodes hold their commands. One script in Redis then
+//! raises the phase, if the cutover still lasts and no changed key is left.
 //!
-//! - **In.** A forwarded command notes its keys and reads the phase in the same transaction. So it
-//!   is either copied, or sees the new phase and runs again in the cluster.
+//! - **In.** A script follows each forwarded command, notes its keys and reads the phase. So the
+//!   command is either copied, or sees the new phase and runs again in the cluster.
 //! - **Back.** Each node notes the keys itself, and sends them before it confirms the cutover. It
 //!   goes on only when it knows how that has ended. A restart loses the notes, and fails the move.
 //!
 //! ```text
-//! upstream     connections to the Redis, and their errors
-//! scripts      what is stored in the Redis, and the scripts that change it
-//! proxy        runs a client's command on the side that has the keys
-//! participant  every node: learns the phase, and confirms the steps of a move
-//! mover        one node: the steps of a move
-//! copy         makes the keys of one side equal to those of the other
-//! store        reads and writes whole keys on either side
-//! summary      describes keys without their names
-//! control      the command that starts a move, and its client
+//! every node   proxy        runs a client's command on the side that has the keys
+//!              usage        which prefixes those commands name
+//!              participant  learns the phase, and confirms the steps of a move
+//!              agreement    stops a port whose setting contradicts that of the others
+//! one node     control      the command that starts a move, and its client
+//!              mover        the steps of a move
+//!              lease        the move in Redis: confirmations, changes, cutovers
+//!              plan         what would move, stay and be deleted; asks clients and room
+//!              copy         copies, verifies, and takes back
+//! keys         scope        the two sides, and the selected keys
+//!              store        reads and writes whole keys (content) on either side
+//!              ledger       which keys have moved
+//!              summary      describes keys without their names
+//! the Redis    upstream     connections (stream), and their errors
+//!              scripts      what is stored there, and the scripts that change it
 //! ```
 
+mod agreement;
+mod clients;
+mod content;
 mod control;
 mod copy;
+mod lease;
+mod ledger;
 mod mover;
 mod participant;
+mod plan;
 mod proxy;
+mod room;
+mod scope;
 mod scripts;
 mod store;
+mod stream;
 mod summary;
 mod upstream;
+mod usage;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -44,11 +61,13 @@ use replica::keyspace::cluster_mark;
 use replica::{PeerStatus, Replica};
 use tokio::sync::{RwLock, broadcast, watch};
 
+pub(crate) use agreement::{Agreement, guard, watch_other_ports};
 pub(crate) use control::Control;
 pub use control::{Move, request_move};
 pub(crate) use participant::participate;
 pub(crate) use proxy::{Call, route};
 pub use upstream::Upstream;
+use usage::Usage;
 
 /// Most changed keys that wait for Redis during a move back: about 25 MB of usual names. Beyond it
 /// the move fails, and the commands do not.
@@ -78,6 +97,8 @@ pub(crate) struct Migration {
     gate: RwLock<()>,
     /// Keys that this node has changed during a move back, as [`scripts::change`] encodes them.
     unsent_changes: Mutex<BTreeSet<Vec<u8>>>,
+    /// The keys of the commands that this node has forwarded.
+    usage: Mutex<Usage>,
     /// How often `unsent_changes` has overflowed.
     overflows: AtomicU64,
     /// The messages of the side that has the keys.
@@ -116,6 +137,7 @@ impl Migration {
             state: watch::Sender::default(),
             gate: RwLock::default(),
             unsent_changes: Mutex::default(),
+            usage: Mutex::default(),
             overflows: AtomicU64::new(0),
             messages: broadcast::Sender::new(MESSAGES_WAITING_MAX),
         }
@@ -131,8 +153,22 @@ impl Migration {
         state.knows_side() && !state.is_moving && self.side() == Side::Cluster
     }
 
+    /// Why commands fail, for `/health`.
+    pub(crate) fn problem(&self) -> Option<&'static str> {
+        if !self.lacks_redis() {
+            None
+        } else if self.upstream.may_be_retired() {
+            Some(
+                "cannot use the Redis that has the keys; see the log; if the keys have moved in \
+                 already, remove resp.move_from",
+            )
+        } else {
+            Some("cannot use the Redis that has the keys; see the log")
+        }
+    }
+
     /// True if commands fail because of the Redis. After a move in, it may be gone for good.
-    pub(crate) fn lacks_redis(&self) -> bool {
+    fn lacks_redis(&self) -> bool {
         let state = self.state();
         state.redis != Contact::Answering && (self.side() == Side::Redis || state.is_in_doubt)
     }

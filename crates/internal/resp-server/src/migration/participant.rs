@@ -15,12 +15,12 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::mover::{CUTOVER_TIMEOUT, STEP_INTERVAL};
+use super::lease::{CUTOVER_TIMEOUT, STEP_INTERVAL};
 use super::upstream::ANSWER_TIMEOUT;
 use super::{Contact, Migration, Side, has_caught_up, scripts};
 
 /// How often a node asks both sides while no move is running.
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Where the cluster stores the phase. No client can select this database.
 const PHASE: Key<'static> = Key { database: DATABASES, name: b"phase" };
@@ -62,11 +62,17 @@ struct Participant<'a> {
     /// No command is running that began before this node knew of this step.
     step: Step,
     cutover: Option<RwLockWriteGuard<'a, ()>>,
+    /// The id of the last move that has got the usage of this node.
+    usage_sent_to: String,
 }
 
 async fn poll_redis(migration: Arc<Migration>) {
-    let mut participant =
-        Participant { migration: &migration, step: Step::default(), cutover: None };
+    let mut participant = Participant {
+        migration: &migration,
+        step: Step::default(),
+        cutover: None,
+        usage_sent_to: String::new(),
+    };
     let mut logged = None;
     loop {
         match participant.poll().await {
@@ -93,18 +99,24 @@ async fn poll_redis(migration: Arc<Migration>) {
 
 impl Participant<'_> {
     /// Sends the changed keys and the confirmation, and returns the present step.
-    async fn poll(&self) -> Result<Step, String> {
+    async fn poll(&mut self) -> Result<Step, String> {
         let migration = self.migration;
         let (changes, confirmation) = self.take_report();
+        let mut usage = String::new();
+        if !self.step.id.is_empty() && self.usage_sent_to != self.step.id {
+            usage = migration.usage.lock().to_report();
+        }
         let poll = scripts::poll(
             &migration.upstream.prefix,
             migration.replica.name(),
             &confirmation,
+            &usage,
             &changes,
         );
         let polled = migration.upstream.ask(0, poll, ANSWER_TIMEOUT).await;
         let (phase, id, cutover) = polled.inspect_err(|_| migration.note_changes(changes))?;
         migration.handle_phase(phase);
+        self.usage_sent_to.clone_from(&self.step.id);
         Ok(Step { id, cutover })
     }
 
@@ -165,11 +177,10 @@ impl Participant<'_> {
 
 async fn poll_cluster(migration: Arc<Migration>, keyspace: Keyspace) {
     loop {
-        let Ok(stored) = keyspace.peek(PHASE).await else {
+        let Ok(stored) = stored_phase(&keyspace).await else {
             sleep(STEP_INTERVAL).await;
             continue;
         };
-        let stored = stored.and_then(|it| str::from_utf8(&it).ok()?.parse().ok()).unwrap_or(0);
         let is_first = !migration.state().has_asked_cluster;
         migration.handle_phase(stored);
         migration.update(|state| state.has_asked_cluster = true);
@@ -198,16 +209,18 @@ async fn warn_of_earlier_move(migration: &Migration) {
     }
 }
 
+pub(super) async fn stored_phase(keyspace: &Keyspace) -> keyspace::Result<u64> {
+    let text = keyspace.peek(PHASE).await?.unwrap_or_default();
+    Ok(String::from_utf8_lossy(&text).parse().unwrap_or(0))
+}
+
 pub(super) async fn store_phase(keyspace: &Keyspace, phase: u64) -> keyspace::Result<()> {
     let text = phase.to_string();
     keyspace.set(PHASE, text.as_bytes(), Expiry::Never, Condition::Always).await.map(drop)
 }
 
 async fn keep_connections(migration: Arc<Migration>) {
-    loop {
-        sleep(POLL_INTERVAL).await;
-        migration.upstream.ping_all().await;
-    }
+    migration.upstream.keep_connections().await;
 }
 
 async fn pass_redis_messages(migration: Arc<Migration>) {

@@ -11,7 +11,9 @@ use redis::{Cmd, Pipeline, Value};
 use resp::{Command, KeyCommand, KeyspaceCommand, Protocol, Reply, Request, Score};
 use tokio::time::timeout;
 
-use super::upstream::ANSWER_TIMEOUT;
+use super::ledger::Ledger;
+use super::summary::Group;
+use super::upstream::{ANSWER_TIMEOUT, is_from_replica};
 use super::{Migration, Side, scripts};
 use crate::refusals::{Effect, Refusal};
 use crate::server::Shared;
@@ -86,6 +88,9 @@ async fn run_in_redis(
     call: &Call,
 ) -> Result<Option<Reply>, String> {
     let key = |name| Key { database: call.database, name };
+    for name in call.names() {
+        migration.usage.lock().add(Group::of(call.database, name));
+    }
     // The markers of `resp.final` stay in the cluster. A logout must not fail for lack of one.
     let deleted = call.deleted_names();
     for name in deleted {
@@ -126,30 +131,59 @@ async fn forward(
     call: &Call,
     command: Cmd,
 ) -> Result<Option<Reply>, String> {
-    let mut transaction = Pipeline::new();
-    transaction
-        .cmd("MULTI")
-        .add_command(scripts::note(&migration.upstream.prefix, &call.changes()));
-    transaction.add_command(command).cmd("EXEC");
-    let sent = migration.upstream.send(call.database, call.protocol, &transaction, ANSWER_TIMEOUT);
+    let sent = send(migration, call, command).await;
     let mut was_too_late = false;
-    let outcome = sent.await.and_then(|mut replies| {
-        let executed = replies.pop();
-        // These say why Redis has refused the transaction.
-        replies.into_iter().try_for_each(|queued| migration.upstream.parse::<()>(queued))?;
-        let results = executed.and_then(|it| it.into_sequence().ok()).unwrap_or_default();
-        let mut results = results.into_iter();
-        let phase = migration.upstream.parse(results.next().unwrap_or_default())?;
-        was_too_late = Side::in_phase(phase) == Side::Cluster;
+    if let Ok((_, phase)) = sent {
         migration.handle_phase(phase);
-        Ok(results.next().unwrap_or_default())
-    });
+        was_too_late = Side::in_phase(phase) == Side::Cluster;
+        if was_too_late {
+            add_to_ledger(migration, call, phase).await;
+        }
+    }
     // An addition that ran before the move was copied, and must not run again.
     let may_repeat = was_too_late || !call.adds();
     if migration.side() == Side::Cluster && may_repeat {
         return Ok(None);
     }
-    outcome.map(|value| Some(reply(value)))
+    sent.map(|(value, _)| Some(reply(value)))
+}
+
+/// Returns the reply of Redis, and the phase after the command. This is no transaction, because a
+/// full Redis refuses even reads and deletions in one.
+async fn send(migration: &Migration, call: &Call, command: Cmd) -> Result<(Value, u64), String> {
+    let redis = &migration.upstream;
+    let mut commands = Pipeline::new();
+    if call.adds() {
+        commands.add_command(scripts::note(&redis.prefix, &[]));
+    }
+    let position = commands.len();
+    commands.add_command(command).add_command(scripts::note(&redis.prefix, &call.changes()));
+    let mut replies = redis.send(call.database, call.protocol, &commands, ANSWER_TIMEOUT).await?;
+    if replies.get(position).is_some_and(is_from_replica) {
+        // This opens a new connection, which reaches the new primary.
+        replies = redis.send(call.database, call.protocol, &commands, ANSWER_TIMEOUT).await?;
+    }
+    let phase = redis.parse(replies.pop().unwrap_or_default())?;
+    let value = replies.pop().unwrap_or_default();
+    if let Some(before) = replies.pop()
+        && redis.parse::<u64>(before)? != phase
+    {
+        return Err("the keys have moved at the same moment".to_owned());
+    }
+    Ok((value, phase))
+}
+
+/// A late write has left a key in Redis, which a move back must delete if its session has ended.
+async fn add_to_ledger(migration: &Migration, call: &Call, phase: u64) {
+    let mut written = Ledger::default();
+    for name in call.changed_names() {
+        written.insert(call.database, name);
+    }
+    if !written.is_empty() {
+        let extend = scripts::extend_ledger(&migration.upstream.prefix, phase, &written);
+        // The command must not fail for a Redis that it no longer needs.
+        let _ = migration.upstream.ask::<()>(0, extend, ANSWER_TIMEOUT).await;
+    }
 }
 
 impl Call {
@@ -173,6 +207,17 @@ impl Call {
 
     fn changes(&self) -> Vec<Vec<u8>> {
         self.changed_names().into_iter().map(|name| scripts::change(self.database, name)).collect()
+    }
+
+    /// The names that the command reads or changes.
+    fn names(&self) -> Vec<&Bytes> {
+        match &self.command {
+            Command::Key(name, _) => vec![name],
+            Command::Keyspace(KeyspaceCommand::Get(names) | KeyspaceCommand::Exists(names)) => {
+                names.iter().collect()
+            }
+            Command::Keyspace(_) | Command::Connection(_) => self.changed_names(),
+        }
     }
 
     /// The names that the command may change. One too many only costs a copy.
@@ -264,9 +309,12 @@ mod tests {
     use super::*;
     use crate::Upstream;
 
-    /// Forwards a command to a Redis that runs it in `phase`, and answers 7 only after this node
-    /// has learned that the keys have moved in.
-    async fn forward_with_late_reply(name: &str, phase: u64) -> Option<Reply> {
+    /// Forwards a command to a Redis that has these phases before and after it, and answers 7 only
+    /// after this node has learned that the keys have moved in.
+    async fn forward_with_late_reply(
+        name: &str,
+        [mut phase, after]: [u64; 2],
+    ) -> Result<Option<Reply>, String> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("redis://{}", listener.local_addr().unwrap());
         let upstream = Upstream::new("resp.move_from", &url, Side::Redis).unwrap();
@@ -279,25 +327,33 @@ mod tests {
                 let Some(request) = parser.parse(&mut &byte[..], 1 << 20).unwrap() else {
                     continue;
                 };
-                if request.arguments()[0] == "EXEC" {
+                let reply = if request.arguments()[0] == name {
                     migration.handle_phase(1);
-                    stream.write_all(format!("*2\r\n:{phase}\r\n:7\r\n").as_bytes()).await.unwrap();
-                    return stream;
-                }
-                stream.write_all(b"+OK\r\n").await.unwrap();
+                    phase = after;
+                    ":7\r\n".to_owned()
+                } else if request.arguments()[0] == "EVAL" {
+                    format!(":{phase}\r\n")
+                } else {
+                    "+OK\r\n".to_owned()
+                };
+                stream.write_all(reply.as_bytes()).await.unwrap();
             }
         };
         let bytes = redis::cmd(name).arg("key").get_packed_command();
         let request = RequestParser::default().parse(&mut &bytes[..], 1 << 20).unwrap().unwrap();
         let command = Command::parse(request.clone()).unwrap();
         let call = Call { database: 0, protocol: Protocol::Resp2, request, command };
-        tokio::join!(forward(&migration, &call, call.to_redis()), redis).0.unwrap()
+        tokio::select! {
+            outcome = forward(&migration, &call, call.to_redis()) => outcome,
+            never = redis => never,
+        }
     }
 
     #[tokio::test]
     async fn an_addition_runs_again_in_the_cluster_only_if_the_move_has_not_copied_it() {
-        assert!(forward_with_late_reply("INCR", 0).await == Some(Reply::Integer(7)));
-        assert!(forward_with_late_reply("INCR", 1).await.is_none());
-        assert!(forward_with_late_reply("DEL", 0).await.is_none());
+        assert!(forward_with_late_reply("INCR", [0, 0]).await == Ok(Some(Reply::Integer(7))));
+        assert!(forward_with_late_reply("INCR", [1, 1]).await == Ok(None));
+        assert!(forward_with_late_reply("INCR", [0, 1]).await.is_err());
+        assert!(forward_with_late_reply("DEL", [0, 0]).await == Ok(None));
     }
 }

@@ -2,17 +2,23 @@
 //!
 //! ```text
 //! replica-node:phase    the phase; absent before the first move
-//! replica-node:move     during a move: its id, and the last confirmation of each node
+//! replica-node:moved:N  while the cluster has the keys in phase N: the ledger of the move in
+//! replica-node:move     during a move: its id, and the confirmation and the usage of each node
 //! replica-node:changed  during a move: keys to copy again, and "" so that a loss shows
 //! replica-node:cutover  during a cutover: its number
 //! ```
 //!
-//! All but the first expire unless the moving node renews them. A cluster puts its mark after
+//! The last three expire unless the moving node renews them. A cluster puts its mark after
 //! `replica-node:`, because the applications of several clusters may share a Redis.
+//!
+//! A full Redis lets a script write once it has deleted something. So scripts begin their writes
+//! with `call('del', KEYS[1])`, which names no key: otherwise nobody could leave a full Redis.
 
 use std::time::Duration;
 
 use redis::Cmd;
+
+use super::ledger::Ledger;
 
 /// Keys that begin like this never move.
 pub(super) const PREFIX: &str = "replica-node:";
@@ -41,7 +47,8 @@ macro_rules! script_of_move {
             $prefix,
             "if call('hget', move, 'id') ~= ARGV[1] or call('exists', changed) == 0 then
                 return redis.error_reply('MOVELOST the move has ended')
-            end ",
+            end
+            call('del', KEYS[1]) ",
             $body
         );
         command.arg($id);
@@ -59,6 +66,7 @@ pub(super) fn note(prefix: &str, changes: &[Vec<u8>]) -> Cmd {
     let mut command = script!(
         prefix,
         "if #ARGV > 0 and call('exists', changed) == 1 then \
+            call('del', KEYS[1]) \
             for i = 1, #ARGV do call('sadd', changed, ARGV[i]) end \
         end \
         return tonumber(call('get', phase) or 0)"
@@ -67,18 +75,27 @@ pub(super) fn note(prefix: &str, changes: &[Vec<u8>]) -> Cmd {
     command
 }
 
-/// Stores a node's confirmation and its changed keys if a move is running. Returns the phase, the
-/// id of the move and the number of the cutover; the last two may be empty.
-pub(super) fn poll(prefix: &str, node: &str, confirmation: &str, changes: &[Vec<u8>]) -> Cmd {
+/// Stores a node's confirmation, its changed keys and, unless that is empty, its usage, if a move is
+/// running. Returns the phase, the id of the move and the number of the cutover; the last two may be
+/// empty.
+pub(super) fn poll(
+    prefix: &str,
+    node: &str,
+    confirmation: &str,
+    usage: &str,
+    changes: &[Vec<u8>],
+) -> Cmd {
     let mut command = script!(
         prefix,
         "local now = tonumber(call('get', phase) or 0)
         if call('exists', move, changed) < 2 then return {now, '', ''} end
-        for i = 3, #ARGV do call('sadd', changed, ARGV[i]) end
+        call('del', KEYS[1])
+        if ARGV[3] ~= '' then call('hset', move, 'usage ' .. ARGV[1], ARGV[3]) end
+        for i = 4, #ARGV do call('sadd', changed, ARGV[i]) end
         call('hset', move, 'node ' .. ARGV[1], ARGV[2])
         return {now, call('hget', move, 'id'), call('get', cutover) or ''}"
     );
-    command.arg(node).arg(confirmation).arg(changes);
+    command.arg(node).arg(confirmation).arg(usage).arg(changes);
     command
 }
 
@@ -88,8 +105,8 @@ pub(super) fn begin(prefix: &str, id: &str, phase: u64, lease: Duration) -> Cmd 
         prefix,
         "local known, ours = tonumber(call('get', phase) or 0), tonumber(ARGV[2])
         if call('exists', move) == 1 or known > ours then return 0 end
-        if known < ours then call('set', phase, ARGV[2]) end
         call('del', changed, cutover)
+        if known < ours then call('set', phase, ARGV[2]) end
         call('hset', move, 'id', ARGV[1])
         call('sadd', changed, '')
         call('pexpire', move, ARGV[3])
@@ -122,6 +139,19 @@ pub(super) fn confirmations(prefix: &str, id: &str, nodes: &[String]) -> Cmd {
     command
 }
 
+/// Returns the usage of each of these nodes; empty for a node of an earlier release.
+pub(super) fn usages(prefix: &str, id: &str, nodes: &[String]) -> Cmd {
+    let mut command = script_of_move!(
+        prefix,
+        id,
+        "local all = {}
+        for i = 2, #ARGV do all[i - 1] = call('hget', move, 'usage ' .. ARGV[i]) or '' end
+        return all"
+    );
+    command.arg(nodes);
+    command
+}
+
 /// Removes and returns up to `count` changed keys. Returns none only if there is none.
 pub(super) fn take_changes(prefix: &str, id: &str, count: usize) -> Cmd {
     let mut command = script_of_move!(
@@ -143,6 +173,11 @@ pub(super) fn begin_cutover(prefix: &str, id: &str, number: &str, length: Durati
     command
 }
 
+/// Lets the nodes go on. If this succeeds, no [`finish`] has succeeded, nor will a delayed one.
+pub(super) fn end_cutover(prefix: &str, id: &str) -> Cmd {
+    script_of_move!(prefix, id, "call('del', cutover)")
+}
+
 /// Ends the move with a new phase. Returns false if the cutover is over, or a changed key is left.
 pub(super) fn finish(prefix: &str, id: &str, cutover: &str, phase: u64) -> Cmd {
     let mut command = script_of_move!(
@@ -150,10 +185,15 @@ pub(super) fn finish(prefix: &str, id: &str, cutover: &str, phase: u64) -> Cmd {
         id,
         "if call('get', cutover) ~= ARGV[2] or call('scard', changed) > 1 then return 0 end
         call('set', phase, ARGV[3])
-        call('del', move, changed, cutover)
+        call('del', move, changed, cutover, ARGV[4], ARGV[5])
         return 1"
     );
-    command.arg(cutover).arg(phase);
+    // A rehearsal may have left a ledger for the new phase.
+    command
+        .arg(cutover)
+        .arg(phase)
+        .arg(ledger_name(prefix, phase - 1))
+        .arg(ledger_name(prefix, phase));
     command
 }
 
@@ -164,6 +204,77 @@ pub(super) fn abandon(prefix: &str, id: &str) -> Cmd {
         "if call('hget', move, 'id') == ARGV[1] then call('del', move, changed, cutover) end"
     );
     command.arg(id);
+    command
+}
+
+pub(super) fn read_ledger(prefix: &str, phase: u64) -> Cmd {
+    let mut command = redis::cmd("GET");
+    command.arg(ledger_name(prefix, phase));
+    command
+}
+
+pub(super) fn write_ledger(prefix: &str, phase: u64, ledger: &Ledger) -> Cmd {
+    let mut command = script!(prefix, "call('del', KEYS[1]) call('set', ARGV[1], ARGV[2])");
+    command.arg(ledger_name(prefix, phase)).arg(ledger.to_bytes());
+    command
+}
+
+/// Does nothing if Redis has no ledger, because a part would pass for the whole.
+pub(super) fn extend_ledger(prefix: &str, phase: u64, more: &Ledger) -> Cmd {
+    let mut command = script!(
+        prefix,
+        "call('del', KEYS[1])
+        if call('exists', ARGV[1]) == 1 then call('append', ARGV[1], ARGV[2]) end"
+    );
+    command.arg(ledger_name(prefix, phase)).arg(more.to_bytes());
+    command
+}
+
+/// Runs each command of the scripts in this file on a key that it deletes again. Returns the names
+/// of those that fail.
+pub(super) fn try_commands(prefix: &str) -> Cmd {
+    script!(
+        prefix,
+        "local refused = {}
+        for _, command in ipairs({
+            {'append', 1}, {'exists'}, {'get'}, {'hget', 1}, {'hgetall'}, {'hlen'}, {'hscan', 0},
+            {'hset', 1, 1}, {'pexpire', 1}, {'pttl'}, {'sadd', 1}, {'scard'}, {'set', 1},
+            {'smembers'}, {'srandmember'}, {'srem', 1}, {'strlen'}, {'type'}, {'zadd', 1, 1},
+            {'zcard'}, {'zrange', 0, 0}
+        }) do
+            call('del', KEYS[1])
+            local reply = redis.pcall(command[1], KEYS[1], unpack(command, 2))
+            if type(reply) == 'table' and reply.err then refused[#refused + 1] = command[1] end
+        end
+        return refused"
+    )
+}
+
+/// Returns the type, the number of elements and the bytes of each key. It reads only about a
+/// hundred elements of a key, because Redis serves nobody else meanwhile.
+pub(super) fn measure(prefix: &str, database: u8, names: &[Vec<u8>]) -> Cmd {
+    let mut command = script!(
+        prefix,
+        "call('select', ARGV[1])
+        local keys = {}
+        for i = 2, #ARGV do
+            local name, count, bytes, sample, width = ARGV[i], 0, 0, {}, 2
+            local kind = redis.pcall('type', name).ok or 'forbidden'
+            if kind == 'string' then
+                count, bytes = 1, call('strlen', name)
+            elseif kind == 'hash' then
+                count, sample = call('hlen', name), call('hscan', name, 0, 'count', 100)[2]
+            elseif kind == 'set' then
+                count, sample, width = call('scard', name), call('srandmember', name, 100), 1
+            elseif kind == 'zset' then
+                count, sample = call('zcard', name), call('zrange', name, 0, 99, 'withscores')
+            end
+            for _, item in ipairs(sample) do bytes = bytes + #item * count * width / #sample end
+            keys[i - 1] = {kind, count, bytes}
+        end
+        return keys"
+    );
+    command.arg(database).arg(names);
     command
 }
 
@@ -182,7 +293,7 @@ pub(super) fn read(
         local bytes_max, items_max, keys = tonumber(ARGV[2]), tonumber(ARGV[3]), {}
         for i = 4, #ARGV do
             local name, items = ARGV[i], {}
-            local kind = call('type', name).ok
+            local kind = redis.pcall('type', name).ok or 'forbidden'
             if kind == 'string' and call('strlen', name) <= bytes_max then
                 items = {call('get', name)}
             elseif kind == 'hash' and call('hlen', name) <= items_max then
@@ -192,7 +303,7 @@ pub(super) fn read(
             elseif kind == 'zset' and call('zcard', name) <= items_max then
                 items = call('zrange', name, 0, -1, 'withscores')
             end
-            keys[i - 3] = {kind, call('pttl', name), items}
+            keys[i - 3] = {kind, #items > 0 and call('pttl', name) or -1, items}
         end
         return keys"
     );
@@ -223,6 +334,10 @@ pub(super) fn write(prefix: &str, id: &str, database: u8) -> Cmd {
     );
     command.arg(database);
     command
+}
+
+fn ledger_name(prefix: &str, phase: u64) -> String {
+    format!("{prefix}moved:{phase}")
 }
 
 fn millis(duration: Duration) -> u64 {

@@ -1,16 +1,18 @@
 //! Reads and writes whole keys, in the Redis or in the cluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use keyspace::{Condition, Expiry, Key, KeyspaceError};
 use keyspace::{Kind, ScoreIf, Ttl};
-use redis::Pipeline;
+use redis::{Pipeline, Value};
 use replica::keyspace::Keyspace;
 use resp::{ARGUMENTS_MAX, Protocol, Score};
 use tokio::task::coop::consume_budget;
+use tokio::task::yield_now;
 
+use super::content::{ABSENT, Content, FORBIDDEN, Shape, score};
 use super::{Upstream, scripts};
 use crate::execute::kind_name;
 use crate::limits::COMMAND_BYTES_MAX;
@@ -21,34 +23,14 @@ pub(super) const BATCH_KEYS: usize = 256;
 /// Keys that are read or written in the cluster at once. Each write waits for the other nodes.
 const KEYS_AT_ONCE: usize = 128;
 
-/// Items of a hash or set in one write. Even, so that a field stays with its value.
-const ITEMS_AT_ONCE: usize = 512;
+/// Fields of a hash in one write.
+const FIELDS_AT_ONCE: usize = 256;
+
+/// Members of a set in one write. Each write reads the whole set, and delays other commands.
+const MEMBERS_AT_ONCE: usize = 4_096;
 
 /// How long Redis may take for a batch.
-const BATCH_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// What `TYPE` says about a missing key.
-pub(super) const ABSENT: &str = "none";
-
-/// The types that the cluster can hold.
-pub(super) const TYPES: [&str; 4] = ["string", "hash", "set", "zset"];
-
-/// A key as Redis describes it.
-pub(super) struct Content {
-    /// The reply of `TYPE`.
-    pub(super) kind: String,
-    /// -1 if it does not expire.
-    ttl_ms: i64,
-    /// The string, the members, the fields with their values, or the members with their scores.
-    /// Empty if it cannot be copied.
-    pub(super) items: Vec<Vec<u8>>,
-}
-
-impl Content {
-    pub(super) fn absent() -> Self {
-        Self { kind: ABSENT.to_owned(), ttl_ms: -1, items: Vec::new() }
-    }
-}
+pub(super) const BATCH_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy)]
 pub(super) enum Store<'a> {
@@ -110,7 +92,15 @@ impl Store<'_> {
                     commands.cmd("TYPE").arg(name);
                 }
                 let types = redis.send(database, Protocol::Resp2, &commands, BATCH_TIMEOUT).await?;
-                types.into_iter().map(|kind| redis.parse(kind)).collect()
+                let mut kinds = Vec::new();
+                for kind in types {
+                    if matches!(&kind, Value::ServerError(error) if error.code() == "NOPERM") {
+                        kinds.push(FORBIDDEN.to_owned());
+                    } else {
+                        kinds.push(redis.parse(kind)?);
+                    }
+                }
+                Ok(kinds)
             }
             Self::Cluster(keys) => {
                 let kind = |at: usize| async move {
@@ -122,12 +112,36 @@ impl Store<'_> {
         }
     }
 
+    /// Unlike [`read`](Self::read), this transfers no values from Redis.
+    pub(super) async fn shapes(
+        self,
+        database: u8,
+        names: &[Vec<u8>],
+    ) -> Result<Vec<Shape>, String> {
+        match self {
+            _ if names.is_empty() => Ok(Vec::new()),
+            Self::Redis(redis, _) => {
+                let measure = scripts::measure(&redis.prefix, database, names);
+                let keys: Vec<(String, usize, usize)> =
+                    redis.ask(0, measure, BATCH_TIMEOUT).await?;
+                Ok(keys
+                    .into_iter()
+                    .map(|(kind, elements, bytes)| Shape { kind, elements, bytes })
+                    .collect())
+            }
+            Self::Cluster(_) => {
+                Ok(self.read(database, names).await?.iter().map(Content::shape).collect())
+            }
+        }
+    }
+
     pub(super) async fn read(
         self,
         database: u8,
         names: &[Vec<u8>],
     ) -> Result<Vec<Content>, String> {
         match self {
+            _ if names.is_empty() => Ok(Vec::new()),
             Self::Redis(redis, _) => {
                 // No client could write more with one command.
                 let read =
@@ -144,6 +158,11 @@ impl Store<'_> {
         }
     }
 
+    pub(super) async fn delete(self, database: u8, names: &[Vec<u8>]) -> Result<(), String> {
+        let contents: Vec<Content> = names.iter().map(|_| Content::absent()).collect();
+        self.write(database, names, &contents).await.map(drop)
+    }
+
     /// Replaces keys, and deletes those without items. Returns for each whether it fits.
     pub(super) async fn write(
         self,
@@ -152,6 +171,7 @@ impl Store<'_> {
         contents: &[Content],
     ) -> Result<Vec<bool>, String> {
         match self {
+            _ if names.is_empty() => Ok(Vec::new()),
             Self::Redis(redis, id) => {
                 let mut write = scripts::write(&redis.prefix, id, database);
                 for (name, Content { kind, ttl_ms, items }) in names.iter().zip(contents) {
@@ -227,21 +247,63 @@ async fn write_key(keys: &Keyspace, key: Key<'_>, content: &Content) -> keyspace
     if content.kind == "string" {
         return keys.set(key, items[0], expiry, Condition::Always).await.map(drop);
     }
-    keys.discard(key).await?;
-    for part in items.chunks(ITEMS_AT_ONCE) {
-        let pairs = part.chunks_exact(2).map(|pair| (pair[0], pair[1]));
-        match content.kind.as_str() {
-            "hash" => keys.hash_set(key, &pairs.collect::<Vec<_>>()).await?,
-            "zset" => {
-                let scored = |(member, score)| Some((member, Score::parse(score).ok()?.0));
-                let scores = pairs.map(scored).collect::<Option<Vec<_>>>();
-                let scores = scores.ok_or(KeyspaceError::NotAFloat)?;
-                keys.set_scores(key, &scores, ScoreIf::ALWAYS).await?.added
+    if content.kind != "hash" && keys.kind(key).await?.map(kind_name) == Some(&*content.kind) {
+        // A set can be too large to write within a cutover, so only its changes are written. It
+        // must not expire meanwhile.
+        keys.expire(key, expiry, Default::default()).await?;
+    } else {
+        keys.discard(key).await?;
+    }
+    let pairs: Vec<_> = items.chunks_exact(2).map(|pair| (pair[0], pair[1])).collect();
+    match content.kind.as_str() {
+        "hash" => {
+            for part in pairs.chunks(FIELDS_AT_ONCE) {
+                keys.hash_set(key, part).await?;
             }
-            _ => keys.add_members(key, part).await?,
-        };
+        }
+        "zset" => update_scores(keys, key, &pairs).await?,
+        _ => update_members(keys, key, &items).await?,
     }
     keys.expire(key, expiry, Default::default()).await.map(drop)
+}
+
+async fn update_members(keys: &Keyspace, key: Key<'_>, wanted: &[&[u8]]) -> keyspace::Result<()> {
+    let held = keys.members(key).await?;
+    let mut surplus: HashSet<&[u8]> = held.iter().map(Vec::as_slice).collect();
+    let mut missing = wanted.to_vec();
+    missing.retain(|member| !surplus.remove(member));
+    if !surplus.is_empty() {
+        keys.remove_members(key, &Vec::from_iter(surplus)).await?;
+    }
+    for part in missing.chunks(MEMBERS_AT_ONCE) {
+        keys.add_members(key, part).await?;
+        yield_now().await;
+    }
+    Ok(())
+}
+
+async fn update_scores(
+    keys: &Keyspace,
+    key: Key<'_>,
+    wanted: &[(&[u8], &[u8])],
+) -> keyspace::Result<()> {
+    let mut surplus: HashMap<Vec<u8>, f64> = keys.scores(key).await?.into_iter().collect();
+    let mut changed = Vec::new();
+    for &(member, text) in wanted {
+        let score = score(text).ok_or(KeyspaceError::NotAFloat)?;
+        if surplus.remove(member) != Some(score) {
+            changed.push((member, score));
+        }
+    }
+    if !surplus.is_empty() {
+        let members: Vec<&[u8]> = surplus.keys().map(Vec::as_slice).collect();
+        keys.remove_scores(key, &members).await?;
+    }
+    for part in changed.chunks(MEMBERS_AT_ONCE) {
+        keys.set_scores(key, part, ScoreIf::ALWAYS).await?;
+        yield_now().await;
+    }
+    Ok(())
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]

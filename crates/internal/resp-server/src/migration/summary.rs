@@ -1,6 +1,9 @@
 //! Describes keys by database, type and prefix. A whole name would give away a session.
 
 use std::collections::BTreeMap;
+use std::fmt;
+
+use super::content::Shape;
 
 /// Most lines of a summary. Further prefixes count as one.
 const GROUPS_MAX: usize = 40;
@@ -11,29 +14,72 @@ const WORD_BYTES_MAX: usize = 20;
 /// Most words of a prefix, as in `spring:session:sessions:`.
 const WORDS_MAX: usize = 3;
 
-/// How many keys each group has.
+/// The keys of a database that have the same prefix.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Group {
+    pub(super) database: u8,
+    /// It may be empty, and has neither blanks nor control characters.
+    pub(super) prefix: String,
+}
+
+/// How many keys of each type each group has, and the bytes of their values.
 #[derive(Default)]
-pub(super) struct Summary(BTreeMap<String, u64>);
+pub(super) struct Summary(BTreeMap<String, (u64, u64)>);
+
+impl Group {
+    pub(super) fn of(database: u8, name: &[u8]) -> Self {
+        Self { database, prefix: prefix(name) }
+    }
+}
+
+impl fmt::Display for Group {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "\"{}*\" in database {}", self.prefix, self.database)
+    }
+}
 
 impl Summary {
-    pub(super) fn add(&mut self, database: u8, name: &[u8], kind: &str) {
-        let kind = kind.escape_debug();
-        let mut group = format!("{kind} \"{}*\" in database {database}", prefix(name));
+    pub(super) fn add(&mut self, database: u8, name: &[u8], shape: &Shape) {
+        let mut group = format!("{} {}", shape.kind.escape_debug(), Group::of(database, name));
         if self.0.len() >= GROUPS_MAX && !self.0.contains_key(&group) {
             group = "with other prefixes".to_owned();
         }
-        *self.0.entry(group).or_default() += 1;
+        let (keys, bytes) = self.0.entry(group).or_default();
+        *keys += 1;
+        *bytes += shape.bytes as u64;
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
+    pub(super) fn keys(&self) -> u64 {
+        self.0.values().map(|(keys, _)| keys).sum()
+    }
+
     /// The title and one line for each group; nothing if there is no key.
     pub(super) fn lines(&self, title: &str) -> Vec<String> {
-        let title = (!self.is_empty()).then(|| format!("{title}:"));
-        let groups = self.0.iter().map(|(group, count)| format!("{count:>9} {group}"));
-        title.into_iter().chain(groups).collect()
+        if self.is_empty() {
+            return Vec::new();
+        }
+        let mut lines = vec![format!("{title}:")];
+        for (group, &(keys, bytes)) in &self.0 {
+            lines.push(match bytes {
+                0 => format!("{keys:>9} {group}"),
+                _ => format!("{keys:>9} {group}, {}", size(bytes)),
+            });
+        }
+        lines
+    }
+}
+
+pub(super) fn size(bytes: u64) -> String {
+    const KIB: u64 = 1 << 10;
+    const MIB: u64 = 1 << 20;
+    match bytes {
+        ..KIB => format!("{bytes} bytes"),
+        KIB..MIB => format!("{:.1} KiB", bytes as f64 / KIB as f64),
+        MIB.. => format!("{:.1} MiB", bytes as f64 / MIB as f64),
     }
 }
 
@@ -74,8 +120,9 @@ mod tests {
     #[test]
     fn bound_groups_max() {
         let mut summary = Summary::default();
+        let list = Shape { kind: "list".to_owned(), elements: 0, bytes: 0 };
         for number in 0..GROUPS_MAX + 5 {
-            summary.add(0, format!("{number}:id").as_bytes(), "list");
+            summary.add(0, format!("{number}:id").as_bytes(), &list);
         }
         let lines = summary.lines("left");
         assert_eq!(lines.len(), GROUPS_MAX + 2);

@@ -23,7 +23,7 @@ const SESSIONS: [(&str, u8, &str); 4] = [
 ];
 
 /// An operator command for the node that `node` has started.
-fn operate(node: &Command, line: &str, input: &str) -> Command {
+pub(super) fn operate(node: &Command, line: &str, input: &str) -> Command {
     let variable = |name: &str| node.get_envs().find(|it| it.0 == name).unwrap().1.unwrap();
     let mut command = program(line.split(' '));
     command.arg("--node").arg(variable("REPLICA__NODE__LISTEN"));

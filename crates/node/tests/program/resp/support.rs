@@ -18,6 +18,10 @@ pub const MODES: [&str; 2] = ["all-to-all", "primary-backup"];
 /// The digest of a script that the port knows. It deletes a key that holds a token.
 pub const UNLOCK_DIGEST: &str = "b70c2384248f88e6b75b9f89241a180f856ad852";
 
+/// The health of a node that still has its setting after a move.
+pub const MOVED_IN: &str = "ok, but the keys have moved in; remove resp.move_from, or the Redis port \
+    needs that Redis again after a restart of all nodes without logs";
+
 /// A node that is ready. Dropping it kills it.
 pub struct Node {
     pub process: Process,
@@ -107,7 +111,7 @@ pub fn wait_until_connected(nodes: &[Node]) {
         status["members"].as_array().unwrap().len() == nodes.len()
             && peers.count() == nodes.len() - 1
             && status["is_in_transition"] == false
-            && status["health"] == "ok"
+            && (status["health"] == "ok" || status["health"] == MOVED_IN)
     };
     wait_until("the nodes are one cluster", || nodes.iter().all(is_connected)).unwrap();
 }

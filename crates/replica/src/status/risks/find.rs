@@ -38,6 +38,8 @@ pub(crate) struct Facts {
     pub(super) log_problem: Option<String>,
     pub(super) certificate: Option<CertificateProblem>,
     pub(super) recent_doubt: Option<Doubt>,
+    /// What the Redis port has found out about `resp.move_from`.
+    pub(super) move_problem: Option<String>,
     pub(super) stop_failure: Option<String>,
 }
 
@@ -64,6 +66,7 @@ pub(crate) fn find_risks(facts: &Facts) -> Vec<Risk> {
         (RiskKind::UnevenZones, uneven_zones(facts)),
         (RiskKind::CopiesWithoutRoom, copies_without_room(facts)),
         (RiskKind::SettingsDiffer, lasting_differences(facts)),
+        (RiskKind::RedisMove, facts.move_problem.clone()),
         (
             RiskKind::Unavailable,
             facts.recent_doubt.map(|it| format!("some requests get 503: {it}")),

@@ -55,6 +55,10 @@ impl Shared {
             log_problem: driver.log.as_ref().and_then(|log| log.status().problem),
             certificate: driver.endpoint.certificate_problem(),
             recent_doubt: driver.recent_doubt(),
+            #[cfg(feature = "keyspace")]
+            move_problem: self.keyspace.risk().map(|risk| risk.to_string()),
+            #[cfg(not(feature = "keyspace"))]
+            move_problem: None,
             stop_failure: self.stop_failure.lock().clone(),
         };
         facts.is_settled = self.note_members(&facts) >= ROLLOUT_GRACE;

@@ -53,6 +53,8 @@ pub enum RiskKind {
     UnevenZones,
     /// The members differ in a setting that should be equal.
     SettingsDiffer,
+    /// `resp.move_from` is missing, wrong or left over.
+    RedisMove,
     /// A request has just got 503.
     Unavailable,
     /// A stop would lose data that no other node can take.
@@ -78,6 +80,7 @@ impl RiskKind {
         Self::MissingNodes,
         Self::UnevenZones,
         Self::SettingsDiffer,
+        Self::RedisMove,
         Self::Unavailable,
     ];
 
@@ -97,6 +100,7 @@ impl RiskKind {
             Self::MissingNodes => "missing_nodes",
             Self::UnevenZones => "uneven_zones",
             Self::SettingsDiffer => "settings_differ",
+            Self::RedisMove => "redis_move",
             Self::Unavailable => "unavailable",
             Self::LastCopy => "last_copy",
             Self::NoRoom => "no_room",

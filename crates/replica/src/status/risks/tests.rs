@@ -37,6 +37,7 @@ fn cluster(members: usize, copies: Copies) -> Facts {
         log_problem: None,
         certificate: None,
         recent_doubt: None,
+        move_problem: None,
         stop_failure: None,
     }
 }
