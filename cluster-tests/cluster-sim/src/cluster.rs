@@ -49,6 +49,13 @@ pub(crate) enum Mode {
 
 impl Mode {
     pub(crate) const BOTH: [Self; 2] = [Self::AllToAll, Self::PrimaryBackup];
+
+    pub(crate) const fn other(self) -> Self {
+        match self {
+            Self::AllToAll => Self::PrimaryBackup,
+            Self::PrimaryBackup => Self::AllToAll,
+        }
+    }
 }
 
 impl fmt::Display for Mode {
@@ -68,12 +75,26 @@ pub(crate) enum End {
     PowerLoss,
 }
 
+/// Which of the running nodes the DNS name lists.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) enum Listing {
+    #[default]
+    All,
+    Oldest,
+    Nobody,
+}
+
+/// As a value of [`Host::settings`], this removes the key.
+pub(crate) const UNSET: &str = "";
+
 /// What outlives the processes of a node.
 #[derive(Default)]
 pub(crate) struct Host {
     /// How often it has got a new name, and a new address. The next process takes them.
     pub(crate) renames: u8,
     pub(crate) moves: u8,
+    /// For its next process, these override the settings of the cluster.
+    pub(crate) settings: Vec<(&'static str, String)>,
     /// As the last process has left it.
     pub(crate) disk: DiskImage,
     pub(crate) is_disk_full: bool,
@@ -95,17 +116,21 @@ impl Host {
 
 pub(crate) struct Cluster {
     pub(crate) mode: Mode,
+    pub(crate) seed: u64,
     pub(crate) network: &'static Network,
     pub(crate) dns_lag: Mutex<Duration>,
+    listing: Mutex<Listing>,
     /// The configuration of the next processes, with values in TOML.
     settings: Mutex<BTreeMap<&'static str, String>>,
     hosts: Mutex<BTreeMap<usize, Host>>,
 }
 
 impl Cluster {
-    pub(crate) fn new(mode: Mode) -> Self {
+    pub(crate) fn new(mode: Mode, seed: u64) -> Self {
         let cluster = Self {
             mode,
+            seed,
+            listing: Mutex::default(),
             network: Network::start(),
             dns_lag: Mutex::default(),
             settings: Mutex::default(),
@@ -133,13 +158,22 @@ impl Cluster {
         self.set("cluster.seeds", Vec::from_iter(seeds.iter().map(ToString::to_string)));
     }
 
+    pub(crate) fn set_listing(&self, listing: Listing) {
+        *self.listing.lock() = listing;
+        self.publish_names();
+    }
+
     /// The first nodes are fixed members, instead of finding each other.
     pub(crate) fn fix_members(&self, nodes: usize) {
-        let member = |node| format!("{} = \"{}\"", node_name(node), self.address(node));
-        let members = Vec::from_iter((0..nodes).map(member)).join(", ");
-        self.set("cluster.members", format_args!("{{ {members} }}"));
+        self.set("cluster.members", format_args!("{}", self.member_list(0..nodes)));
         self.set("replication.mode", Mode::AllToAll.to_string());
         self.settings.lock().remove("cluster.seeds");
+    }
+
+    /// A value for `cluster.members`.
+    pub(crate) fn member_list(&self, nodes: impl Iterator<Item = usize>) -> String {
+        let members = nodes.map(|node| format!("{} = '{}'", node_name(node), self.address(node)));
+        format!("{{ {} }}", Vec::from_iter(members).join(", "))
     }
 
     pub(crate) fn keep_logs(&self) {
@@ -184,14 +218,20 @@ impl Cluster {
         self.set("node.name", &name);
         self.set("node.listen", self.address(node).to_string());
         let line = |(key, value)| format!("{key} = {value}\n");
-        let toml: String = self.settings.lock().clone().into_iter().map(line).collect();
+        let mut settings = self.settings.lock().clone();
+        settings.extend(self.host(node, |host| host.settings.clone()));
+        settings.retain(|_, value| value != UNSET);
+        let toml: String = settings.into_iter().map(line).collect();
         self.host(node, |host| {
             ensure!(host.process.is_none(), "{name} is running");
             host.starts += 1;
             let folder = PathBuf::from(format!("{name}.{}", host.starts));
             let machine = Machine::new(&name);
             machine.mount(&folder, &host.disk)?;
-            host.process = Some(Process::start(machine, Config::from_toml(&toml, folder)?));
+            let config = Config::from_toml(&toml, folder)?;
+            // Inside the process, a missing file would end the whole run.
+            config.token_keys()?;
+            host.process = Some(Process::start(machine, config));
             Ok(())
         })?;
         self.publish_names();
@@ -248,6 +288,11 @@ impl Cluster {
         self.call(node, async |app| app.replica.status())
     }
 
+    /// True if `/health` answers 200.
+    pub(crate) fn is_ready(&self, node: usize) -> bool {
+        self.get(&mut Client::new(), node, "/health").is_ok_and(|health| health.status == 200)
+    }
+
     pub(crate) fn leader(&self) -> Result<usize> {
         let leads = |node: &usize| self.status(*node).is_ok_and(|it| it.leader == Some(it.name));
         self.running().into_iter().find(leads).context("nobody leads")
@@ -285,12 +330,18 @@ impl Cluster {
         all.iter().try_for_each(|own| check_status(own, &all).with_context(|| own.name.clone()))
     }
 
-    fn address(&self, node: usize) -> SocketAddr {
+    pub(crate) fn address(&self, node: usize) -> SocketAddr {
         address_of(node, self.host(node, |host| host.moves))
     }
 
     fn publish_names(&self) {
-        let addresses = self.running().into_iter().map(|node| self.address(node).ip());
+        let mut nodes = self.running();
+        match *self.listing.lock() {
+            Listing::All => {}
+            Listing::Oldest => nodes.truncate(1),
+            Listing::Nobody => nodes.clear(),
+        }
+        let addresses = nodes.into_iter().map(|node| self.address(node).ip());
         dns::publish(DNS_NAME, addresses.collect(), *self.dns_lag.lock());
     }
 }

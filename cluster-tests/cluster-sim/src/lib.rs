@@ -8,6 +8,7 @@
 //! run        one scenario with one seed, and its trace
 //! scenario   stories with a known end
 //! storm      the scenario that draws its faults
+//! slips      the scenario that draws an operator's mistake
 //! users      sessions that are checked after the faults
 //! warnings   what the nodes have logged
 //! cluster    starts and ends processes, and waits until they are healthy
@@ -23,6 +24,7 @@ mod network;
 mod process;
 mod run;
 mod scenario;
+mod slips;
 mod storm;
 mod users;
 mod warnings;

@@ -46,7 +46,7 @@ impl Run {
             .with_filter(EnvFilter::new(trace.unwrap_or("cluster_sim=info")));
         tracing_subscriber::registry().with(printed).with(warnings::layer()).init();
 
-        let cluster = Cluster::new(self.mode);
+        let cluster = Cluster::new(self.mode, self.seed);
         let result = (self.scenario.run)(&cluster);
         println!("hash of all datagrams {:016x}", cluster.network.fingerprint());
         let processor = Duration::try_from(clock_gettime(ClockId::ProcessCPUTime))?.as_secs_f64();

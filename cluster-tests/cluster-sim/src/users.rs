@@ -135,13 +135,37 @@ impl Users {
         cluster.running().into_iter().try_for_each(|node| self.check_on(cluster, node))
     }
 
-    /// While logs are awaited: users who must keep their sessions may get 503, but not 401.
+    /// The users who are signed in read on this node, and keep the cookies that they get.
+    pub(crate) fn browse(&mut self, cluster: &Cluster, node: usize) -> Result<()> {
+        for user in self.users.iter_mut().filter(|user| user.expected == Expected::Alive) {
+            let mut client = Client::with_jar(user.jar.clone());
+            let response = cluster.get(&mut client, node, "/count")?;
+            ensure!(response.status == 200, "{} gets {response:?}", user.name);
+            user.jar = client.jar;
+        }
+        Ok(())
+    }
+
+    /// How many of the sessions a node serves.
+    pub(crate) fn served_by(&self, cluster: &Cluster, node: usize) -> Result<usize> {
+        let mut served = 0;
+        for user in &self.users {
+            let response = cluster.get(&mut Client::with_jar(user.jar.clone()), node, "/count")?;
+            served += usize::from(response.status == 200 && response.body == "1");
+        }
+        Ok(served)
+    }
+
+    /// While nodes are in doubt: users who must keep their sessions may get 503, but not 401.
     pub(crate) fn check_none_is_signed_out(&self, cluster: &Cluster) -> Result<()> {
         for User { name, jar, .. } in self.users.iter().filter(|it| it.expected == Expected::Alive)
         {
             let mut client = Client::with_jar(jar.clone());
             let status = cluster.get(&mut client, cluster.any_running(), "/count")?.status;
-            ensure!(matches!(status, 200 | 503), "{name} gets {status} before all logs are back");
+            ensure!(
+                matches!(status, 200 | 503),
+                "{name} gets {status} while the nodes are in doubt"
+            );
         }
         Ok(())
     }

@@ -38,3 +38,10 @@ fn a_violation_fails_and_names_its_run() {
     assert!(printed.contains("logs-too-old --mode all-to-all --seed 3 --without LogsExpire"));
     assert!(printed.contains("runs 1 violations 1"), "{printed}");
 }
+
+/// Each run of `slips` begins with this check. This seed has only two nodes, and so is quick.
+#[test]
+fn every_key_of_the_configuration_has_a_slip_or_a_reason() {
+    let output = simulate("slips --mode all-to-all --seed 3");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}

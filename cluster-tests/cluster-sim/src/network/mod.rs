@@ -18,6 +18,9 @@ use socket::Socket;
 /// The headers of IPv4 and UDP.
 const HEADER_BYTES: usize = 28;
 
+/// Where nodes listen.
+const PORT: u16 = 7001;
+
 /// The quality of each direction between two nodes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Link {
@@ -58,6 +61,8 @@ struct State {
     /// The hosts that are on. If the socket is gone, the port is closed.
     hosts: BTreeMap<SocketAddr, Weak<Socket>>,
     node_of_machine: BTreeMap<&'static str, usize>,
+    /// For nodes behind NAT: the port from which the connections that they open seem to come.
+    nat_ports: BTreeMap<usize, u16>,
     /// By their arrival, then by their order.
     in_flight: BTreeMap<(Duration, u64), Datagram>,
     datagrams: u64,
@@ -75,7 +80,7 @@ struct Datagram {
 
 /// The address of a node after it has moved this often.
 pub(crate) fn address_of(node: usize, moves: u8) -> SocketAddr {
-    ([127, 1, moves, node as u8 + 1], 7001).into()
+    ([127, 1, moves, node as u8 + 1], PORT).into()
 }
 
 /// All directions between two groups of nodes.
@@ -98,6 +103,7 @@ impl Network {
             busy_until: BTreeMap::new(),
             hosts: BTreeMap::new(),
             node_of_machine: BTreeMap::new(),
+            nat_ports: BTreeMap::new(),
             in_flight: BTreeMap::new(),
             datagrams: 0,
             bytes: 0,
@@ -126,6 +132,12 @@ impl Network {
         let names = cuts.iter().map(|(from, to)| format!("{}>{}", from + 1, to + 1));
         tracing::info!("cut: [{}]", names.collect::<Vec<_>>().join(" "));
         self.state.lock().cuts = cuts;
+    }
+
+    /// A router with NAT gives a new port to the connections that this node opens. Replies to the
+    /// old port are lost.
+    pub(crate) fn rebind(&self, node: usize) {
+        *self.state.lock().nat_ports.entry(node).or_insert(PORT) += 1;
     }
 
     /// Nothing listens at this address, and its host says so.
@@ -190,7 +202,9 @@ impl simulation::Network for Network {
         let from = state.node_of_machine[own_machine()];
         let to = node_at(address);
         let is_cut = state.cuts.contains(&(from, to)) || state.cuts.contains(&(to, from));
-        !is_cut && state.hosts.get(&address).is_some_and(|socket| socket.strong_count() == 0)
+        let is_on = state.hosts.keys().any(|host| host.ip() == address.ip());
+        let is_open = state.hosts.get(&address).is_some_and(|socket| socket.strong_count() > 0);
+        !is_cut && is_on && !is_open
     }
 }
 
@@ -203,7 +217,16 @@ impl State {
         self.in_flight.first_key_value().map(|((arrival, _), _)| *arrival)
     }
 
-    fn send(&mut self, datagram: Datagram) {
+    fn translate_ports(&self, Datagram { from, to, .. }: &mut Datagram) {
+        if self.nat_ports.get(&node_at(*to)) == Some(&to.port()) {
+            to.set_port(PORT);
+        } else if let Some(port) = self.nat_ports.get(&node_at(*from)) {
+            from.set_port(*port);
+        }
+    }
+
+    fn send(&mut self, mut datagram: Datagram) {
+        self.translate_ports(&mut datagram);
         let direction = (node_at(datagram.from), node_at(datagram.to));
         let bytes = datagram.bytes.len() + HEADER_BYTES;
         (now(), direction, bytes).hash(&mut self.fingerprint);

@@ -1,10 +1,10 @@
 //! A jump of the wall clock ends no session and needs no operator. A sleep counts.
 
-use std::thread::sleep;
+use std::thread::{scope, sleep};
 
 use anyhow::Result;
 
-use super::{SECOND, one_of};
+use super::{SECOND, in_turn, one_of};
 use crate::cluster::{Cluster, End, HEALS_WITHIN};
 use crate::users::Users;
 
@@ -127,4 +127,55 @@ pub(super) fn suspend(cluster: &Cluster) -> Result<()> {
     users.expect_expiry();
     users.check(cluster)?;
     cluster.await_health(HEALS_WITHIN)
+}
+
+/// The leader or another node sleeps for longer than unused sessions live. Meanwhile some of its
+/// sessions are used on the other nodes, and some are ended.
+pub(super) fn suspend_one_of_three(cluster: &Cluster) -> Result<()> {
+    cluster.set("session.idle_timeout", "30s");
+    cluster.form(3)?;
+    let mut unused = Users::signed_in(cluster, 10)?;
+    let mut used = Users::signed_in(cluster, 20)?;
+    let sleeper = (cluster.leader()? + in_turn(cluster, &[0, 1])) % 3;
+    let awake = (sleeper + 1) % 3;
+    let machine = cluster.process(sleeper)?.machine;
+    crate::storm::under_load(cluster, |round| {
+        round.note_downtime(&[sleeper]);
+        scope(|scope| {
+            scope.spawn(|| machine.suspend(38 * SECOND));
+            sleep(10 * SECOND);
+            used.end_all_confirmed(cluster, awake, 10)?;
+            for _ in 0..3 {
+                sleep(8 * SECOND);
+                used.browse(cluster, awake)?;
+            }
+            anyhow::Ok(())
+        })?;
+        used.check_none_is_signed_out(cluster)
+    })?;
+    used.check(cluster)?;
+    unused.expect_expiry();
+    unused.check(cluster)
+}
+
+/// No node can tell the others how much time has passed. Only the sleep and the time before it
+/// together are longer than a session lives.
+pub(super) fn suspend_all(cluster: &Cluster) -> Result<()> {
+    cluster.set("session.idle_timeout", "30s");
+    cluster.form(3)?;
+    let mut old = Users::signed_in(cluster, 20)?;
+    sleep(18 * SECOND);
+    let young = Users::signed_in(cluster, 20)?;
+    scope(|scope| {
+        for node in 0..3 {
+            let machine = cluster.process(node)?.machine;
+            scope.spawn(|| machine.suspend(20 * SECOND));
+        }
+        anyhow::Ok(())
+    })?;
+    young.check_none_is_signed_out(cluster)?;
+    cluster.await_health(HEALS_WITHIN)?;
+    young.check(cluster)?;
+    old.expect_expiry();
+    old.check(cluster)
 }

@@ -1,14 +1,16 @@
 //! Clusters that form, split and merge.
 
+use std::collections::BTreeMap;
 use std::thread::sleep;
 
 use anyhow::{Result, ensure};
 use test_support::addresses::Nodes as _;
 use test_support::client::Client;
+use test_support::wait::{IsOver, in_background};
 
-use super::{SECOND, shuffled, up_to};
+use super::{SECOND, in_turn, shuffled, up_to};
 use crate::cluster::{Cluster, End, HEALS_WITHIN, RETURN_WITHIN};
-use crate::network::Link;
+use crate::network::{Link, both_ways};
 use crate::users::Users;
 
 /// Cuts the cluster in two, until neither half expects the other back.
@@ -102,4 +104,60 @@ pub(super) fn holder_never_returns(cluster: &Cluster) -> Result<()> {
     let late = cluster.get(&mut client, 3, "/count")?.status;
     ensure!([early, late] == [503, 401], "a lost session gets {early}, and later {late}");
     Ok(())
+}
+
+/// Voters are cut off and hang while one more node joins again and again. No two nodes may ever
+/// have different members in the same epoch, as they would if a new leader forgot a command.
+pub(super) fn voter_storm(cluster: &Cluster) -> Result<()> {
+    const FAULTS: usize = 10;
+    let voters = in_turn(cluster, &[3, 5]);
+    cluster.form(voters)?;
+    cluster.await_status(0, "all nodes vote", |status| status.voters.len() == voters)?;
+    let joiner = voters;
+    cluster.start(joiner)?;
+    let watch = |node, is_over: IsOver<'_>| {
+        let mut views = Vec::new();
+        while !is_over() {
+            if let Ok(status) = cluster.status(node) {
+                let members = status.members.into_iter().map(|it| (it.name, it.incarnation));
+                views.push(((status.generation, status.epoch), Vec::from_iter(members)));
+            }
+            sleep(SECOND / 10);
+        }
+        views
+    };
+    let (views, healed) = in_background(voters, watch, || {
+        for _ in 0..FAULTS {
+            cluster.end(&[joiner], End::Sigkill)?;
+            cluster.start(joiner)?;
+            sleep(up_to(SECOND / 2));
+            let nodes = shuffled(0..voters);
+            match fastrand::u8(..4) {
+                0 => cluster.partition(&[cluster.leader().unwrap_or(nodes[0])]),
+                1 => cluster.network.cut(both_ways(&nodes[..1], &nodes[1..2])),
+                2 => cluster.process(nodes[0])?.machine.pause(up_to(3 * SECOND)),
+                _ => cluster.partition(&[]),
+            }
+            sleep(up_to(3 * SECOND));
+        }
+        cluster.partition(&[]);
+        cluster.await_health(HEALS_WITHIN)
+    });
+    healed?;
+    let mut first_seen = BTreeMap::new();
+    for (version, members) in views.iter().flatten() {
+        let first = *first_seen.entry(version).or_insert(members);
+        ensure!(first == members, "the view {version:?} has both {first:?} and {members:?}");
+    }
+    ensure!(first_seen.len() > 1, "the members have never changed");
+    Ok(())
+}
+
+/// With `return_within = "0s"`, a node still waits for the members that answer.
+// Tests rule wait-for-absent (V13).
+pub(super) fn no_wait_for_absent(cluster: &Cluster) -> Result<()> {
+    cluster.set("cluster.return_within", "0s");
+    cluster.form(3)?;
+    sleep(5 * SECOND);
+    Users::signed_in(cluster, 20)?.check(cluster)
 }

@@ -1,15 +1,18 @@
 //! Who founds a cluster, and who moves when clusters meet.
 
 use std::thread::sleep;
+use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
 use test_support::addresses::Nodes as _;
 use test_support::client::Client;
+use test_support::wait::wait_until;
 
 use super::{SECOND, shuffled, up_to};
 use crate::cluster::{Cluster, End, HEALS_WITHIN};
 use crate::network::Link;
 use crate::users::Users;
+use crate::warnings;
 
 // Tests rule lowest-name-founds (G1).
 pub(super) fn one_founder(cluster: &Cluster) -> Result<()> {
@@ -69,6 +72,59 @@ pub(super) fn twins(cluster: &Cluster) -> Result<()> {
     ensure!(status == 503, "not all seeds have answered, and an unknown session gets {status}");
     let is_shared = cluster.status(0)?.generation == cluster.status(2)?.generation;
     ensure!(!is_shared, "both have one generation, so their writers have the same numbers");
+    cluster.partition(&[]);
+    cluster.await_health(HEALS_WITHIN)?;
+    users.check(cluster)
+}
+
+/// Two groups each found a cluster. The users of the larger one do not notice the merge.
+pub(super) fn two_groups(cluster: &Cluster) -> Result<()> {
+    let nodes = shuffled(0..5);
+    let (smaller, larger) = nodes.split_at(2);
+    cluster.set_seeds(0..5);
+    cluster.network.cut(crate::network::both_ways(smaller, larger));
+    (0..5).try_for_each(|node| cluster.start(node))?;
+    let mut of_smaller = Users::default();
+    let mut of_larger = Users::default();
+    for (side, users) in [(smaller, &mut of_smaller), (larger, &mut of_larger)] {
+        cluster.await_health_of(side, HEALS_WITHIN)?;
+        users.sign_in(cluster, side, 10)?;
+    }
+    of_smaller.end_all_confirmed(cluster, smaller[0], 3)?;
+    cluster.partition(&[]);
+    let met = Instant::now();
+    while let Err(problem) = cluster.check_health(&nodes) {
+        ensure!(met.elapsed() < HEALS_WITHIN, "the clusters do not merge: {problem:#}");
+        for &node in larger {
+            ensure!(cluster.is_ready(node), "during the merge: {}", cluster.status(node)?.health);
+            of_larger.check_on(cluster, node)?;
+        }
+        sleep(SECOND / 5);
+    }
+    of_smaller.check(cluster)?;
+    of_larger.check(cluster)
+}
+
+/// A firewall separates a new node from the other seeds. It names them, before and after it has
+/// founded a cluster of its own.
+pub(super) fn silent_seeds(cluster: &Cluster) -> Result<()> {
+    cluster.set("cluster.return_within", "12s");
+    cluster.set_seeds(0..3);
+    cluster.form(3)?;
+    let mut users = Users::signed_in(cluster, 20)?;
+    cluster.end(&[2], End::Sigterm)?;
+    cluster.partition(&[2]);
+    cluster.start(2)?;
+    let words = ["UDP".to_owned(), cluster.address(0).to_string(), cluster.address(1).to_string()];
+    for state in ["starting", "degraded"] {
+        cluster.await_status(2, &format!("it is {state}, and names {words:?}"), |status| {
+            status.state == state && words.iter().all(|word| status.health.contains(word))
+        })?;
+    }
+    wait_until("a warning names the seeds", || {
+        warnings::take().lines().any(|line| words.iter().all(|word| line.contains(word)))
+    })?;
+    users.sign_in(cluster, &[2], 10)?;
     cluster.partition(&[]);
     cluster.await_health(HEALS_WITHIN)?;
     users.check(cluster)

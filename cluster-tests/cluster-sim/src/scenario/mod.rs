@@ -1,20 +1,25 @@
 //! Stories with a known end. Their seeds vary the timing, and which nodes are affected.
 
+mod both_sides;
 mod brief_cuts;
 mod capacity;
 mod clocks;
 mod crashes;
+mod devices;
 mod keys;
 mod majority;
 mod members;
 mod memory;
 mod merges;
 mod outages;
+mod replacements;
 mod required_acks;
 mod restores;
 mod risks;
+mod rollouts;
 mod round_trips;
 mod slow_links;
+mod traffic;
 mod under_load;
 
 use std::time::Duration;
@@ -22,7 +27,7 @@ use std::time::Duration;
 use anyhow::Result;
 
 use crate::cluster::Cluster;
-use crate::storm;
+use crate::{slips, storm};
 
 #[derive(Clone, Copy)]
 pub(crate) struct Scenario {
@@ -32,6 +37,7 @@ pub(crate) struct Scenario {
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "storm", run: storm::run },
+    Scenario { name: "slips", run: slips::run },
     Scenario { name: "calm", run: under_load::calm },
     Scenario { name: "bad-links", run: under_load::bad_links },
     Scenario { name: "one-way", run: under_load::one_way },
@@ -40,6 +46,25 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "even-split", run: under_load::even_split },
     Scenario { name: "flapping", run: under_load::flapping },
     Scenario { name: "crashes", run: under_load::crashes },
+    Scenario { name: "rebinding", run: under_load::rebinding },
+    Scenario { name: "bad-disks", run: under_load::bad_disks },
+    Scenario { name: "minority", run: both_sides::cut },
+    Scenario { name: "minority-hangs", run: both_sides::hang },
+    Scenario { name: "minority-crash", run: both_sides::crash_during_the_merge },
+    Scenario { name: "devices-crash", run: devices::during_a_crash },
+    Scenario { name: "devices-cut", run: devices::during_a_cut },
+    Scenario { name: "rollouts", run: rollouts::behind_a_dns_name },
+    Scenario { name: "rolling-mode", run: rollouts::other_mode },
+    Scenario { name: "rolling-leaders", run: rollouts::leader_after_leader },
+    Scenario { name: "all-down", run: replacements::all_down },
+    Scenario { name: "two-replaced", run: replacements::two_of_three },
+    Scenario { name: "voter-replaced", run: replacements::only_voter },
+    Scenario { name: "reboot-and-crash", run: replacements::reboot_and_crash },
+    Scenario { name: "first-node-empty", run: replacements::node_without_seeds },
+    Scenario { name: "two-of-four-die", run: replacements::two_of_four },
+    Scenario { name: "crash-in-join", run: replacements::crash_during_the_join },
+    Scenario { name: "idle", run: traffic::idle },
+    Scenario { name: "retries", run: traffic::retries },
     Scenario { name: "after-crash", run: crashes::writes_after_a_crash },
     Scenario { name: "two-voters-crash", run: crashes::two_voters },
     Scenario { name: "double-crash", run: crashes::a_voter_and_another },
@@ -78,11 +103,15 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "clocks-apart", run: clocks::apart_from_the_start },
     Scenario { name: "wrong-founder", run: clocks::wrong_founder },
     Scenario { name: "suspend", run: clocks::suspend },
+    Scenario { name: "suspend-one", run: clocks::suspend_one_of_three },
+    Scenario { name: "suspend-all", run: clocks::suspend_all },
     Scenario { name: "retired-seed", run: members::retired_seed },
     Scenario { name: "end-beyond-cut", run: members::end_beyond_a_cut },
     Scenario { name: "first-login", run: members::first_login },
     Scenario { name: "first-of-two", run: members::first_of_two },
     Scenario { name: "leader-drains", run: members::leader_drains },
+    Scenario { name: "no-wait", run: members::no_wait_for_absent },
+    Scenario { name: "voter-storm", run: members::voter_storm },
     Scenario { name: "holder-gone", run: members::holder_never_returns },
     Scenario { name: "new-secret", run: risks::new_secret },
     Scenario { name: "fixed-stranger", run: risks::fixed_stranger },
@@ -95,6 +124,8 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "one-founder", run: merges::one_founder },
     Scenario { name: "bootstrap", run: merges::untidy_start },
     Scenario { name: "twins", run: merges::twins },
+    Scenario { name: "two-groups", run: merges::two_groups },
+    Scenario { name: "silent-seeds", run: merges::silent_seeds },
     Scenario { name: "doubt-ends", run: merges::doubt_ends },
     Scenario { name: "larger-stays", run: merges::larger_cluster_stays },
     Scenario { name: "outdated-entry", run: merges::outdated_entry },
@@ -138,6 +169,11 @@ pub(crate) fn up_to(longest: Duration) -> Duration {
 
 pub(crate) fn one_of<T, const N: usize>(choices: [T; N]) -> T {
     fastrand::choice(choices).expect("there is a choice")
+}
+
+/// Consecutive seeds take the choices in turn. The modes begin at different ones.
+fn in_turn<T: Copy>(cluster: &Cluster, choices: &[T]) -> T {
+    choices[(cluster.seed as usize).wrapping_add(cluster.mode as usize) % choices.len()]
 }
 
 pub(crate) fn shuffled(nodes: impl IntoIterator<Item = usize>) -> Vec<usize> {

@@ -3,7 +3,8 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
+use test_support::program::node_name;
 
 use super::{SECOND, one_of, shuffled};
 use crate::cluster::{Cluster, End, HEALS_WITHIN};
@@ -21,6 +22,12 @@ pub(super) fn five_nodes(cluster: &Cluster) -> Result<()> {
     cluster.set("cluster.voters", 3);
     cluster.form(5)?;
     cluster.await_status(0, "three nodes vote", |status| status.voters.len() == 3).map(drop)
+}
+
+pub(super) fn non_voter(cluster: &Cluster) -> Result<usize> {
+    let voters = cluster.status(cluster.leader()?)?.voters;
+    let mut nodes = cluster.running().into_iter();
+    nodes.find(|node| !voters.contains(&node_name(*node))).context("all nodes vote")
 }
 
 fn incarnations(cluster: &Cluster) -> Result<Vec<Option<u64>>> {
@@ -149,5 +156,52 @@ pub(super) fn crashes(cluster: &Cluster) -> Result<()> {
         round.end(&[second], End::Sigkill)?;
         cluster.await_health(HEALS_WITHIN)?;
         [first, second].into_iter().try_for_each(|node| cluster.start(node))
+    })
+}
+
+/// The routers of all nodes change their ports, one after another. Nobody is removed.
+pub(super) fn rebinding(cluster: &Cluster) -> Result<()> {
+    (0..5).for_each(|node| cluster.network.rebind(node));
+    five_nodes(cluster)?;
+    let members = incarnations(cluster)?;
+    under_load(cluster, |round| {
+        round.note_disruption();
+        for node in shuffled(0..5) {
+            cluster.network.rebind(node);
+            sleep(SECOND);
+        }
+        sleep(FAULT_TIME);
+        Ok(())
+    })?;
+    ensure!(incarnations(cluster)? == members, "a member was removed");
+    Ok(())
+}
+
+/// A member is replaced while all disks are full, and again while they hang. Raft runs in memory,
+/// so the leader stays.
+pub(super) fn bad_disks(cluster: &Cluster) -> Result<()> {
+    cluster.set("node.data_dir", ".");
+    five_nodes(cluster)?;
+    let leader = cluster.leader()?;
+    under_load(cluster, |round| {
+        for (is_disk_full, sync_time) in [(true, Duration::ZERO), (false, 3_600 * SECOND)] {
+            for node in 0..5 {
+                cluster.host(node, |host| {
+                    host.is_disk_full = is_disk_full;
+                    host.sync_time = sync_time;
+                });
+            }
+            let replaced = non_voter(cluster)?;
+            round.end(&[replaced], End::Sigkill)?;
+            cluster.await_health(HEALS_WITHIN)?;
+            round.start(replaced)?;
+            cluster.await_health(HEALS_WITHIN)?;
+            ensure!(cluster.leader()? == leader, "the leader has changed");
+            for node in 0..5 {
+                let problem = cluster.status(node)?.raft_problem;
+                ensure!(problem.is_none(), "{}: {problem:?}", node_name(node));
+            }
+        }
+        Ok(())
     })
 }

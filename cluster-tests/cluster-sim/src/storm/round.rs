@@ -137,7 +137,7 @@ impl<'a> Round<'a> {
         self.cluster.end(nodes, end)
     }
 
-    pub(super) fn start(&mut self, node: usize) -> Result<()> {
+    pub(crate) fn start(&mut self, node: usize) -> Result<()> {
         self.note_repair();
         self.cluster.start(node)
     }
@@ -158,7 +158,7 @@ impl<'a> Round<'a> {
     }
 
     /// From now until the cluster has healed, these nodes may not answer.
-    pub(super) fn note_downtime(&mut self, nodes: &[usize]) {
+    pub(crate) fn note_downtime(&mut self, nodes: &[usize]) {
         self.history.downtimes.push(FaultPeriod::begin(nodes.to_vec(), self.elapsed()));
     }
 

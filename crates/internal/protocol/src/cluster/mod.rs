@@ -230,7 +230,7 @@ impl Cluster {
     /// True if the member has been silent for so long that no request waits for it any more.
     pub(crate) fn is_presumed_dead(&self, member: Incarnation, now: Time) -> bool {
         let silent_since = self.peers.get(&member).and_then(|peer| peer.silent_since);
-        !self.may_return(silent_since.unwrap_or(now), now)
+        silent_since.is_some_and(|since| !self.may_return(since, now))
     }
 
     /// True unless this process's clock is known to be right.

@@ -46,7 +46,10 @@ impl Node {
                 self.advance_forward(number, now);
             }
             None => {
-                self.answer(Requester::Local(ticket), CommitOutcome::Unavailable(Doubt::Overloaded));
+                self.answer(
+                    Requester::Local(ticket),
+                    CommitOutcome::Unavailable(Doubt::Overloaded),
+                );
             }
         }
     }

@@ -1,0 +1,236 @@
+//! The scenario in which an operator makes one slip, and later takes it back.
+//!
+//! Visitors use the ready nodes all the time. None may be signed out or refused, unless the setting
+//! asks for it or memory forces it. A danger that lasts must show in `/health`. In the end every
+//! node says `ok` again, and serves every visitor.
+//!
+//! Consecutive seeds take the slips in turn: first rolled out to all nodes, then on one node.
+
+mod dangers;
+mod orchestrator;
+mod table;
+mod visitors;
+
+use std::thread::sleep;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use tracing::info;
+use virtual_os::dns;
+
+use crate::cluster::{Cluster, End, HEALS_WITHIN, Listing, Mode, RETURN_WITHIN};
+use crate::network::both_ways;
+use crate::scenario::{SECOND, one_of};
+use orchestrator::{Orchestrator, Revision, Strategy};
+use table::{Outage, SLIPS, SMALL_MEMORY, Slip};
+use visitors::{Kind, fill};
+
+/// A slip stays at least this long: more than `limits.repair_interval`.
+const SLIP_TIME: Duration = Duration::from_secs(12);
+
+/// A danger that lasts this long must be reported. Shorter ones are a part of every rollout.
+const REPORTED_WITHIN: Duration = Duration::from_secs(60);
+
+const MIB: usize = 1 << 20;
+
+pub(crate) fn run(cluster: &Cluster) -> Result<()> {
+    table::check_covers_all_keys()?;
+    let slip = SLIPS[cluster.seed as usize % SLIPS.len()];
+    let setup = Setup::draw(slip, cluster.seed as usize / SLIPS.len());
+    info!("{slip:?}, {setup:?}");
+    make_and_take_back(cluster, slip, setup).with_context(|| format!("{slip:?}, {setup:?}"))
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Setup {
+    nodes: usize,
+    /// How many of them a deploy replaces.
+    replaced: usize,
+    strategy: Strategy,
+    has_dns: bool,
+    has_logs: bool,
+}
+
+impl Setup {
+    /// Four passes through the slips have both strategies, on all nodes and on one.
+    fn draw(slip: Slip, pass: usize) -> Self {
+        let nodes = match slip {
+            Slip::DeleteNode => 2,
+            Slip::Split => 4,
+            Slip::ScaleWithoutRoom => 5,
+            Slip::SmallMemory | Slip::Scale(_) => 3,
+            Slip::Deploy(..) | Slip::Invalid(_) | Slip::During(_) => one_of([2, 3, 3, 3]),
+        };
+        let (strategy, replaced) = match pass % 4 {
+            0 => (Strategy::Surge, nodes),
+            1 => (Strategy::InPlace, 1),
+            2 => (Strategy::InPlace, nodes),
+            _ => (Strategy::Surge, 1),
+        };
+        let is_about_dns = matches!(slip, Slip::During(outage) if outage != Outage::Firewall);
+        let needs_dns = is_about_dns || strategy == Strategy::Surge;
+        let has_logs = if let Slip::Deploy(settings, _) = slip {
+            settings[0].0.starts_with("persistence.") || fastrand::u8(..4) == 0
+        } else {
+            // Megabytes in a simulated log take long.
+            !matches!(slip, Slip::SmallMemory | Slip::ScaleWithoutRoom) && fastrand::u8(..4) == 0
+        };
+        Self { nodes, replaced, strategy, has_dns: needs_dns || fastrand::bool(), has_logs }
+    }
+
+    fn form(self, cluster: &Cluster, slip: Slip) -> Result<()> {
+        if !self.has_dns {
+            cluster.set_seeds(0..self.nodes);
+            if matches!(slip, Slip::During(Outage::Firewall)) {
+                // Silent addresses may be machines that are off, so only this keeps a node from
+                // founding a cluster alone. The scenario `silent-seeds` runs without it.
+                cluster.set("cluster.expect", 2);
+            }
+        }
+        if self.has_logs {
+            cluster.keep_logs();
+        }
+        let mut bytes = 0;
+        if matches!(slip, Slip::ScaleWithoutRoom) {
+            cluster.set("limits.memory", "16MiB");
+            bytes = 8 * MIB;
+        } else if matches!(slip, Slip::SmallMemory) {
+            bytes = 23 * MIB;
+        }
+        cluster.form(self.nodes)?;
+        fill(cluster, bytes)?;
+        sleep(SECOND);
+        Ok(())
+    }
+}
+
+fn make_and_take_back(cluster: &Cluster, slip: Slip, setup: Setup) -> Result<()> {
+    setup.form(cluster, slip)?;
+    let mut operator =
+        Operator { cluster, setup, orchestrator: Orchestrator::new(cluster, setup.strategy)? };
+    match slip {
+        Slip::Deploy(settings, asks) => operator.deploy(Revision { number: 2, settings, asks })?,
+        Slip::Invalid(settings) => operator.deploy(Revision { settings, ..Revision::SECOND })?,
+        Slip::SmallMemory => {
+            operator.deploy(Revision { settings: SMALL_MEMORY, ..Revision::SECOND })?;
+        }
+        Slip::During(outage) => operator.deploy_during(outage)?,
+        Slip::Split => operator.split()?,
+        Slip::DeleteNode => operator.delete_node()?,
+        Slip::Scale(replicas) => operator.scale(replicas)?,
+        Slip::ScaleWithoutRoom => operator.scale_without_room()?,
+    }
+    let is_refused = operator.orchestrator.has_failed_start;
+    ensure!(is_refused == matches!(slip, Slip::Invalid(_)), "the start is refused: {is_refused}");
+    operator.check_all_is_well()
+}
+
+/// Each method makes a slip, lets it last, and takes it back.
+struct Operator<'a> {
+    cluster: &'a Cluster,
+    setup: Setup,
+    orchestrator: Orchestrator<'a>,
+}
+
+impl Operator<'_> {
+    fn deploy(&mut self, revision: Revision) -> Result<()> {
+        self.orchestrator.roll_out(revision, self.setup.replaced)?;
+        self.let_it_last()?;
+        self.finish_rollout(Revision::FIRST, self.setup.nodes)
+    }
+
+    /// After the outage, the rollout must go on by itself.
+    fn deploy_during(&mut self, outage: Outage) -> Result<()> {
+        let Self { cluster, setup, .. } = *self;
+        match outage {
+            Outage::NameServerDown => dns::set_down(true),
+            Outage::NameDeleted => cluster.set_listing(Listing::Nobody),
+            Outage::StaleName => *cluster.dns_lag.lock() = 600 * SECOND,
+            Outage::Firewall => self.orchestrator.separates_revisions = true,
+        }
+        self.orchestrator.roll_out(Revision::SECOND, setup.replaced)?;
+        self.let_it_last()?;
+        dns::set_down(false);
+        *cluster.dns_lag.lock() = Duration::ZERO;
+        cluster.set_listing(Listing::All);
+        self.orchestrator.separates_revisions = false;
+        cluster.partition(&[]);
+        self.finish_rollout(Revision::SECOND, setup.replaced)
+    }
+
+    /// The visitors stay away: a half cannot know what happens on the other (promises P1 and P3).
+    fn split(&self) -> Result<()> {
+        self.cluster.network.cut(both_ways(&[0, 1], &[2, 3]));
+        sleep(RETURN_WITHIN + REPORTED_WITHIN);
+        let ready = self.orchestrator.ready_nodes();
+        ensure!(ready.len() == self.setup.nodes, "not all serve: {:?}", healths(self.cluster));
+        dangers::check_reported(self.cluster, &ready)?;
+        self.cluster.partition(&[]);
+        self.cluster.await_health(HEALS_WITHIN)
+    }
+
+    fn delete_node(&mut self) -> Result<()> {
+        self.orchestrator.delete(1, one_of([End::Sigkill, End::PowerLoss]))?;
+        // Other scenarios check the requests of the seconds after a crash.
+        self.cluster.await_health(HEALS_WITHIN)?;
+        self.orchestrator.serve(REPORTED_WITHIN, || false)?;
+        ensure!(self.cluster.status(0)?.health != "ok", "the last copy says \"ok\"");
+        self.orchestrator.scale(self.setup.nodes)
+    }
+
+    fn scale(&mut self, replicas: usize) -> Result<()> {
+        self.orchestrator.scale(replicas)?;
+        self.let_it_last()?;
+        self.orchestrator.scale(self.setup.nodes)
+    }
+
+    /// The visitors have come after the users who fill the memory, so those who are signed in stay.
+    fn scale_without_room(&mut self) -> Result<()> {
+        if self.cluster.mode == Mode::AllToAll {
+            return self.scale(2);
+        }
+        self.orchestrator.visitors.is_memory_short = true;
+        self.orchestrator.visitors.allow_end_of(Kind::Anonymous);
+        self.orchestrator.scale(2)?;
+        self.let_it_last()?;
+        ensure!(self.cluster.status(0)?.health != "ok", "a node drops sessions, and says \"ok\"");
+        self.orchestrator.scale(self.setup.nodes)
+    }
+
+    fn let_it_last(&mut self) -> Result<()> {
+        self.orchestrator.serve(SLIP_TIME, || false)?;
+        // Most slips are no danger, and need not cost a whole minute.
+        if dangers::check_reported(self.cluster, &self.orchestrator.ready_nodes()).is_err() {
+            self.orchestrator.serve(REPORTED_WITHIN - SLIP_TIME, || false)?;
+        }
+        // This covers the users who only fill the memory.
+        for node in self.cluster.running() {
+            let evicted = self.cluster.status(node)?.counters["evicted_signed_in"];
+            let is_forced = self.orchestrator.visitors.is_memory_short;
+            ensure!(evicted == 0 || is_forced, "a node has evicted {evicted} signed-in users");
+        }
+        info!("the operator sees {:?}", healths(self.cluster));
+        dangers::check_reported(self.cluster, &self.orchestrator.ready_nodes())
+    }
+
+    fn finish_rollout(&mut self, revision: Revision, count: usize) -> Result<()> {
+        let is_done = self.orchestrator.roll_out(revision, count)?;
+        ensure!(is_done, "without the slip, the rollout stalls: {:?}", healths(self.cluster));
+        Ok(())
+    }
+
+    fn check_all_is_well(&mut self) -> Result<()> {
+        let cluster = self.cluster;
+        let are_ok = || healths(cluster).iter().all(|(_, health)| health == "ok");
+        let are_ok = self.orchestrator.serve(RETURN_WITHIN + HEALS_WITHIN, are_ok)?;
+        ensure!(are_ok, "without the slip, the nodes say {:?}", healths(cluster));
+        cluster.await_health(HEALS_WITHIN)?;
+        cluster.running().into_iter().try_for_each(|node| self.orchestrator.visitors.check_on(node))
+    }
+}
+
+/// The name of each running node, and the text of its `/health`.
+fn healths(cluster: &Cluster) -> Vec<(String, String)> {
+    let statuses = cluster.running().into_iter().flat_map(|node| cluster.status(node));
+    statuses.map(|status| (status.name, status.health)).collect()
+}

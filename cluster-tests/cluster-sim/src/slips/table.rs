@@ -1,0 +1,188 @@
+//! The slips: at least one for each key of the configuration, and some of DNS, firewalls and scaling.
+
+use anyhow::{Result, ensure};
+use replica::Config;
+
+use crate::cluster::UNSET;
+
+/// Keys with values in TOML. The orchestrator fills in `{ip}`, `{members}` and `{other mode}`.
+pub(super) type Settings = &'static [(&'static str, &'static str)];
+
+const NEW_SECRET: &str = "'c47e02b9d1a8f6355e90ab17c3d24f68e1b5790a4c8d3f26b7e9015da2c6f483'";
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Slip {
+    /// A deploy with these settings. The first is the slip, and the others make it valid.
+    Deploy(Settings, Asks),
+    /// A deploy with settings that keep a node from starting.
+    Invalid(Settings),
+    /// A deploy with less `limits.memory` than the sessions need.
+    SmallMemory,
+    /// A correct deploy meets this.
+    During(Outage),
+    /// A firewall rule cuts the cluster in halves.
+    Split,
+    /// One of two nodes is deleted without a stop.
+    DeleteNode,
+    /// The number of nodes is set to this.
+    Scale(usize),
+    /// Five nodes become two. In `primary-backup` these cannot hold all sessions.
+    ScaleWithoutRoom,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Outage {
+    NameServerDown,
+    NameDeleted,
+    /// The name server caches its answers for longer than the deploy takes.
+    StaleName,
+    /// New nodes cannot reach the old ones.
+    Firewall,
+}
+
+/// What a setting asks to happen to visitors. They may notice nothing else.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Asks {
+    Nothing,
+    /// Sessions that begin on a node with the setting end early.
+    ShortSessions,
+    /// Once all nodes have the setting, users lose their older device.
+    OneDevice,
+    /// A node with the setting refuses to let large sessions grow. In `primary-backup` that
+    /// includes the writes that other nodes forward to it.
+    SmallSessions,
+    /// A node with the setting refuses writes while it is the only member.
+    SecondCopy,
+    /// A node with the setting does not read the cookies of the other nodes.
+    OtherCookies,
+}
+
+const fn deploy(settings: Settings) -> Slip {
+    Slip::Deploy(settings, Asks::Nothing)
+}
+
+pub(super) const SMALL_MEMORY: Settings = &[("limits.memory", "'16MiB'")];
+
+/// The most dangerous ones come first, because short campaigns have only the first seeds.
+pub(super) const SLIPS: &[Slip] = &[
+    deploy(&[("cluster.secret", NEW_SECRET)]),
+    Slip::During(Outage::NameServerDown),
+    Slip::Split,
+    Slip::DeleteNode,
+    Slip::SmallMemory,
+    Slip::ScaleWithoutRoom,
+    Slip::Deploy(&[("session.max_per_user", "1")], Asks::OneDevice),
+    deploy(&[("node.zone", "'eu-1'")]),
+    // Without `expect`, an empty list asks the node to found a cluster alone.
+    deploy(&[("cluster.seeds", "[]"), ("cluster.expect", "2")]),
+    Slip::During(Outage::NameDeleted),
+    Slip::During(Outage::StaleName),
+    Slip::During(Outage::Firewall),
+    Slip::Scale(1),
+    Slip::Scale(6),
+    deploy(&[("cluster.seeds", "['nodse.test']")]),
+    deploy(&[("cluster.seeds", "['nodes.test:7002']")]),
+    deploy(&[("cluster.name", "'staging'")]),
+    deploy(&[("node.listen", "'{ip}:7002'")]),
+    deploy(&[("node.advertise", "'127.1.0.250:7001'")]),
+    deploy(&[("node.advertise", "'127.1.0.1:7001'")]),
+    deploy(&[("node.name", "'web'")]),
+    deploy(&[("node.data_dir", "'data'")]),
+    deploy(&[("node.drain_grace", "'0s'")]),
+    deploy(&[("node.drain_grace", "'5m'")]),
+    deploy(&[("node.drain_timeout", "'1s'")]),
+    deploy(&[("node.reload_interval", "'100ms'")]),
+    Slip::Invalid(&[("cluster.secret_file", "'missing'"), ("cluster.secret", UNSET)]),
+    deploy(&[("cluster.retired_secrets", NEW_SECRET)]),
+    Slip::Invalid(&[("cluster.retired_secrets_file", "'missing'")]),
+    deploy(&[("cluster.expect", "30")]),
+    deploy(&[("cluster.voters", "1")]),
+    deploy(&[("cluster.voter_replace_after", "'1s'")]),
+    deploy(&[("cluster.return_within", "'0s'")]),
+    deploy(&[("cluster.without_majority", "'refuse'"), ("cluster.expect", "30")]),
+    deploy(&[
+        ("cluster.members", "{members}"),
+        ("cluster.seeds", UNSET),
+        ("replication.mode", "'all-to-all'"),
+    ]),
+    deploy(&[("replication.mode", "'{other mode}'")]),
+    deploy(&[("replication.backups", "63")]),
+    deploy(&[("replication.ack", "'local'")]),
+    deploy(&[("replication.ack", "'all'")]),
+    deploy(&[("replication.ack_timeout", "'10ms'")]),
+    Slip::Deploy(&[("replication.ack_required", "true")], Asks::SecondCopy),
+    Slip::Deploy(&[("session.idle_timeout", "'1s'")], Asks::ShortSessions),
+    deploy(&[("session.anonymous_idle_timeout", "'1s'")]),
+    Slip::Deploy(
+        &[("session.absolute_timeout", "'2s'"), ("session.idle_timeout", "'2s'")],
+        Asks::ShortSessions,
+    ),
+    Slip::Deploy(&[("session.at_max", "'refuse'"), ("session.max_per_user", "1")], Asks::OneDevice),
+    Slip::Deploy(&[("session.attributes_max", "1")], Asks::SmallSessions),
+    Slip::Deploy(&[("session.session_bytes_max", "'1KiB'")], Asks::SmallSessions),
+    Slip::Invalid(&[("session.token_keys", "'missing'")]),
+    Slip::Deploy(&[("session.cookie.name", "'sid'")], Asks::OtherCookies),
+    deploy(&[("session.cookie.token_name", "'version'")]),
+    deploy(&[("session.cookie.former_name", "'sid'")]),
+    deploy(&[("session.cookie.domain", "'example.com'")]),
+    deploy(&[("session.cookie.path", "'/shop'")]),
+    // The names gain the prefix `__Host-`, which is there to shut other cookies out.
+    Slip::Deploy(&[("session.cookie.secure", "true")], Asks::OtherCookies),
+    deploy(&[("session.cookie.same_site", "'strict'")]),
+    Slip::Invalid(&[("session.cookie.partitioned", "true")]),
+    deploy(&[("session.cookie.host_prefix", "false"), ("session.cookie.secure", "true")]),
+    deploy(&[("persistence.dir", "'other'")]),
+    deploy(&[("persistence.dir", UNSET)]),
+    deploy(&[("persistence.max_age", "'1s'")]),
+    deploy(&[("persistence.without_all_logs", "'restore'")]),
+    Slip::Invalid(&[("tls.ca", "'ca.pem'")]),
+    Slip::Invalid(&[("tls.cert", "'node.pem'")]),
+    Slip::Invalid(&[("tls.key", "'node.key'")]),
+    deploy(&[("tls.revoked", "'missing'")]),
+    deploy(SMALL_MEMORY),
+    deploy(&[("limits.outbox_sessions_max", "100")]),
+    deploy(&[("limits.frame_bytes_max", "'512KiB'")]),
+    deploy(&[("limits.lane_queue_bytes_max", "'64KiB'")]),
+    deploy(&[("limits.lane_inbox_bytes_max", "'64KiB'")]),
+    deploy(&[("limits.connections_max", "256")]),
+    deploy(&[("limits.handshakes_max", "1"), ("limits.handshakes_before_retry", "1")]),
+    deploy(&[("limits.handshakes_before_retry", "1")]),
+    deploy(&[("limits.repair_interval", "'1h'")]),
+    deploy(&[("limits.repair_bytes_per_second", "'64KiB'")]),
+];
+
+const NEEDS_TCP: &str = "only the Redis port reads it, and TCP is not simulated";
+
+/// Keys without a slip, each with the reason.
+const LEFT_OUT: &[(&str, &str)] = &[
+    ("app", "the library does not read it"),
+    ("resp.buffers_bytes_max", NEEDS_TCP),
+    ("resp.connections_max", NEEDS_TCP),
+    ("resp.discard", NEEDS_TCP),
+    ("resp.final", NEEDS_TCP),
+    ("resp.key_bytes_max", "it limits keys of the Redis port, which the visitors do not use"),
+    ("resp.listen", NEEDS_TCP),
+    ("resp.move_from", NEEDS_TCP),
+    ("resp.move_to", NEEDS_TCP),
+    ("resp.password_file", NEEDS_TCP),
+    ("resp.wait_max", NEEDS_TCP),
+];
+
+/// Fails unless the tables name exactly the keys of the configuration.
+pub(super) fn check_covers_all_keys() -> Result<()> {
+    let mut covered = Vec::from_iter(LEFT_OUT.iter().map(|(key, _)| *key));
+    for slip in SLIPS {
+        if let Slip::Deploy(settings, _) | Slip::Invalid(settings) = slip {
+            covered.push(settings[0].0);
+        }
+    }
+    let keys = Config::keys();
+    for key in &keys {
+        let is_covered = covered.contains(&key.as_str());
+        ensure!(is_covered, "{key} has no slip; add one, or a reason, to {}", file!());
+    }
+    for key in covered {
+        ensure!(keys.iter().any(|known| known == key), "{key} is no key of the configuration");
+    }
+    Ok(())
+}

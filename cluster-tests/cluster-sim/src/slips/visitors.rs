@@ -1,0 +1,202 @@
+//! Visitors who read, write, sign in and sign out on the nodes that are ready.
+
+use anyhow::{Context as _, Result, bail, ensure};
+use replica::Register;
+use test_support::addresses::Nodes as _;
+use test_support::client::{Client, CookieJar, Response};
+use test_support::program::node_name;
+
+use super::table::Asks;
+use crate::cluster::{Cluster, Mode};
+
+/// Each has two devices.
+const USERS: usize = 10;
+
+const ANONYMOUS: usize = 5;
+
+/// More than the lowest `session.session_bytes_max`.
+const CART_BYTES: usize = 1_200;
+
+const NOTE: Register<String> = Register::new("note");
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Anonymous,
+    OlderDevice,
+    NewestDevice,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Expected {
+    Alive,
+    AliveOrEnded,
+    Ended,
+}
+
+struct Visitor {
+    kind: Kind,
+    jar: CookieJar,
+    expected: Expected,
+    counts_sent: u64,
+    counts_confirmed: u64,
+}
+
+pub(super) struct Visitors<'a> {
+    cluster: &'a Cluster,
+    all: Vec<Visitor>,
+    /// While the sessions do not fit, nodes may refuse requests for that reason.
+    pub(super) is_memory_short: bool,
+    /// Some node has started with [`Asks::SmallSessions`].
+    pub(super) has_size_limit: bool,
+}
+
+impl<'a> Visitors<'a> {
+    pub(super) fn arrive(cluster: &'a Cluster) -> Result<Self> {
+        let mut visitors =
+            Self { cluster, all: Vec::new(), is_memory_short: false, has_size_limit: false };
+        for kind in [Kind::OlderDevice, Kind::NewestDevice] {
+            for user in 0..USERS {
+                visitors.sign_in(cluster.any_running(), Asks::Nothing, user, kind)?;
+            }
+        }
+        for _ in 0..ANONYMOUS {
+            let id = cluster.call(cluster.any_running(), async |app| {
+                let session = app.replica.new_session();
+                session.set(NOTE, String::new())?;
+                session.save().await?;
+                session.id().context("the session is saved")
+            })??;
+            let mut jar = CookieJar::default();
+            jar.apply(&format!("session={}", id.to_cookie()));
+            visitors.add(Kind::Anonymous, jar, Expected::Alive);
+        }
+        for number in 0..2 {
+            visitors.request(number, cluster.any_running(), Asks::Nothing, "/logout")?;
+        }
+        Ok(visitors)
+    }
+
+    /// One request of any visitor, to a node whose settings ask for `asks`.
+    pub(super) fn visit(&mut self, node: usize, asks: Asks) -> Result<()> {
+        let number = fastrand::usize(..self.all.len());
+        if asks == Asks::OtherCookies {
+            // The node sees a stranger. The cookies must still work on the other nodes.
+            let mut client = Client::with_jar(self.all[number].jar.clone());
+            self.cluster.get(&mut client, node, "/count")?;
+            self.all[number].jar = client.jar;
+            return Ok(());
+        }
+        match fastrand::u8(..20) {
+            0 => self.request(number, node, asks, "/logout"),
+            1..4 => self.sign_in(node, asks, self.all.len(), Kind::NewestDevice),
+            4..12 => self.request(number, node, asks, "/incr"),
+            _ => self.request(number, node, asks, "/count"),
+        }
+    }
+
+    /// After the slip: a new user signs in and writes on this node, and every visitor reads.
+    pub(super) fn check_on(&mut self, node: usize) -> Result<()> {
+        self.is_memory_short = false;
+        self.has_size_limit = false;
+        let newcomer = self.all.len();
+        self.sign_in(node, Asks::Nothing, newcomer, Kind::NewestDevice)?;
+        self.request(newcomer, node, Asks::Nothing, "/incr")?;
+        (0..self.all.len())
+            .try_for_each(|number| self.request(number, node, Asks::Nothing, "/count"))
+    }
+
+    pub(super) fn allow_end_of(&mut self, kind: Kind) {
+        for visitor in &mut self.all {
+            if visitor.kind == kind && visitor.expected == Expected::Alive {
+                visitor.expected = Expected::AliveOrEnded;
+            }
+        }
+    }
+
+    fn add(&mut self, kind: Kind, jar: CookieJar, expected: Expected) {
+        self.all.push(Visitor { kind, jar, expected, counts_sent: 0, counts_confirmed: 0 });
+    }
+
+    fn sign_in(&mut self, node: usize, asks: Asks, user: usize, kind: Kind) -> Result<()> {
+        let mut client = Client::new();
+        let path = format!("/login?user=u{user}&cart={}", "x".repeat(CART_BYTES));
+        let response = self.cluster.get(&mut client, node, &path)?;
+        if response.status != 200 {
+            let may_refuse = self.may_refuse_write(asks, &response);
+            ensure!(may_refuse, "a login {}", describe(self.cluster, node, &response)?);
+        } else if asks == Asks::ShortSessions {
+            self.add(kind, client.jar, Expected::AliveOrEnded);
+        } else {
+            self.add(kind, client.jar, Expected::Alive);
+        }
+        Ok(())
+    }
+
+    fn request(&mut self, number: usize, node: usize, asks: Asks, path: &str) -> Result<()> {
+        let mut client = Client::with_jar(self.all[number].jar.clone());
+        let response = self.cluster.get(&mut client, node, path)?;
+        let may_refuse = path != "/count" && self.may_refuse_write(asks, &response);
+        let visitor = &mut self.all[number];
+        let Visitor { kind, expected, .. } = *visitor;
+        visitor.counts_sent += u64::from(path == "/incr");
+        let is_right = match (response.status, path) {
+            (401, _) => expected != Expected::Alive,
+            (200, _) if expected == Expected::Ended => false,
+            (200, "/logout") => {
+                visitor.expected = Expected::Ended;
+                true
+            }
+            (200, _) => {
+                visitor.jar = client.jar;
+                visitor.counts_confirmed += u64::from(path == "/incr");
+                (visitor.counts_confirmed..=visitor.counts_sent)
+                    .contains(&response.body.parse::<u64>()?)
+            }
+            (_, "/logout") if expected == Expected::Alive => {
+                visitor.expected = Expected::AliveOrEnded;
+                may_refuse
+            }
+            _ => may_refuse,
+        };
+        if !is_right {
+            let answer = describe(self.cluster, node, &response)?;
+            bail!("{path} of visitor {number} ({kind:?}, {expected:?}) {answer}");
+        }
+        Ok(())
+    }
+
+    fn may_refuse_write(&self, asks: Asks, response: &Response) -> bool {
+        match response.status {
+            413 if self.cluster.mode == Mode::PrimaryBackup => self.has_size_limit,
+            413 => asks == Asks::SmallSessions,
+            503 if asks == Asks::SecondCopy => self.cluster.running().len() <= 2,
+            503 => self.is_memory_short && response.body.contains("memory"),
+            _ => false,
+        }
+    }
+}
+
+fn describe(cluster: &Cluster, node: usize, response: &Response) -> Result<String> {
+    let Response { status, body, .. } = response;
+    let health = cluster.status(node)?.health;
+    Ok(format!("gets {status} {body:?} from {}, which says {health:?}", node_name(node)))
+}
+
+/// Users sign in and go away, until the first node holds this many bytes.
+pub(super) fn fill(cluster: &Cluster, bytes: usize) -> Result<()> {
+    const NOTE_BYTES: usize = 30_000;
+    const USERS_PER_WAVE: usize = 20;
+    while cluster.status(0)?.bytes < bytes {
+        let wave = fastrand::u32(..);
+        cluster.call(0, async move |app| {
+            for user in 0..USERS_PER_WAVE {
+                let session = app.replica.new_session();
+                session.sign_in(&format!("away-{wave}-{user}"))?;
+                session.set(NOTE, "x".repeat(NOTE_BYTES))?;
+                session.save().await?;
+            }
+            anyhow::Ok(())
+        })??;
+    }
+    Ok(())
+}
