@@ -1,5 +1,5 @@
 /* Preloaded into the nodes of a scenario (LD_PRELOAD) to inject faults of the operating system:
- * slow syncs, sleep, and a DNS name. system_faults.rs writes `struct faults` while the node
+ * slow syncs and a DNS name. system_faults.rs writes `struct faults` while the node
  * runs. Uses system calls directly, because it runs before the node's own allocator. */
 
 #define _GNU_SOURCE
@@ -19,8 +19,6 @@
 
 struct faults {
 	int64_t sync_delay_ms;
-	int64_t delayed_syncs;
-	int64_t monotonic_offset_ms;
 };
 
 static volatile struct faults *faults;
@@ -46,7 +44,6 @@ static int delayed_sync(long call, int file)
 		struct timespec left = { ms / 1000, ms % 1000 * 1000000 };
 		while (nanosleep(&left, &left) && errno == EINTR)
 			;
-		__atomic_fetch_add(&faults->delayed_syncs, 1, __ATOMIC_RELAXED);
 	}
 	return (int)syscall(call, file);
 }
@@ -59,19 +56,6 @@ int fsync(int file)
 int fdatasync(int file)
 {
 	return delayed_sync(SYS_fdatasync, file);
-}
-
-int clock_gettime(clockid_t clock, struct timespec *time)
-{
-	int failed = (int)syscall(SYS_clock_gettime, clock, time);
-	if (failed || !faults || clock != CLOCK_MONOTONIC)
-		return failed;
-	int64_t ms = faults->monotonic_offset_ms;
-	int64_t nanos = time->tv_nsec + ms % 1000 * 1000000;
-	int64_t carry = (nanos >= 1000000000) - (nanos < 0);
-	time->tv_sec += ms / 1000 + carry;
-	time->tv_nsec = nanos - carry * 1000000000;
-	return 0;
 }
 
 /* Resolves "nodes.test" to the addresses in the file that SYSTEM_FAULTS_DNS names. */

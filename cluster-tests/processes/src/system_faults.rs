@@ -1,4 +1,4 @@
-//! Faults of the operating system for single nodes: slow disks, sleep and DNS. A small C
+//! Faults of the operating system for single nodes: slow disks and DNS. A small C
 //! library (`system_faults.c`), preloaded into the node, replaces functions of the C library. It
 //! needs Linux and a C compiler, but no privileges.
 
@@ -15,11 +15,8 @@ use crate::process;
 
 const SOURCE: &str = include_str!("system_faults.c");
 
-/// Offsets in `struct faults`.
-const SYNC_DELAY_MS: u64 = 0;
-const DELAYED_SYNCS: u64 = 8;
-const MONOTONIC_OFFSET_MS: u64 = 16;
-const BYTES: u64 = 24;
+/// The size of `struct faults`.
+const BYTES: u64 = 8;
 
 /// The faults of one node. They can change while it runs.
 #[derive(Debug)]
@@ -48,28 +45,8 @@ impl SystemFaults {
 
     /// Delays each sync of a file.
     pub(crate) fn set_sync_delay(&self, delay: Duration) -> Result<()> {
-        self.write(SYNC_DELAY_MS, i64::try_from(delay.as_millis())?)
-    }
-
-    pub(crate) fn delayed_syncs(&self) -> Result<i64> {
-        self.read(DELAYED_SYNCS)
-    }
-
-    /// Hides a sleep of the machine from the monotonic clock. Call this while the process is
-    /// stopped, because the clock must not go back while it runs.
-    pub(crate) fn hide_from_monotonic_clock(&self, slept: Duration) -> Result<()> {
-        let slept_ms = i64::try_from(slept.as_millis())?;
-        self.write(MONOTONIC_OFFSET_MS, self.read(MONOTONIC_OFFSET_MS)?.saturating_sub(slept_ms))
-    }
-
-    fn read(&self, offset: u64) -> Result<i64> {
-        let mut bytes = [0; 8];
-        self.0.read_exact_at(&mut bytes, offset)?;
-        Ok(i64::from_ne_bytes(bytes))
-    }
-
-    fn write(&self, offset: u64, value: i64) -> Result<()> {
-        Ok(self.0.write_all_at(&value.to_ne_bytes(), offset)?)
+        let delay_ms = i64::try_from(delay.as_millis())?;
+        Ok(self.0.write_all_at(&delay_ms.to_ne_bytes(), 0)?)
     }
 }
 

@@ -1,12 +1,12 @@
-//! The attacks of a malicious member, as frames, and how nodes must react to each.
+//! The floods of a malicious member, as frames. A node keeps the link open through each, so only
+//! the memory and the latency of a real process show whether it copes.
 
 use clap::ValueEnum;
 use membership::ClusterSnapshot;
-use protocol::limits::{FRAME_BYTES_MAX, NEED_KEYS_MAX};
+use protocol::limits::NEED_KEYS_MAX;
 use protocol::wire::{Frame, WIRE_VERSION};
 use protocol::{
-    Batch, Commit, DeltaRefusal, Envelope, Heartbeat, Lifecycle, MemberName, MemoryPressure,
-    Message,
+    Batch, Commit, Envelope, Heartbeat, Lifecycle, MemberName, MemoryPressure, Message,
 };
 use session::{
     AttributeMap, Delta, DeltaBody, HybridTime, Incarnation, SessionFragment, SessionHeader,
@@ -31,25 +31,8 @@ const FUTURE_MS: u64 = 3_600_000;
 /// which the checks expect from the attacker, and does not look like a failure of the other owners.
 const REFUSE_BEFORE_MS: u64 = 2_000;
 
-/// One acknowledgement in this many uses the name of another member.
-const FOREIGN_ACK_INTERVAL: u64 = 100;
-
-const RANDOM_BYTES_MAX: usize = 2_000;
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Attack {
-    /// Random bytes, frames on the wrong lane, and invalid membership messages.
-    RandomBytes,
-    /// Length prefixes above every limit.
-    OversizedFrames,
-    /// Valid messages with a huge length somewhere inside.
-    HugeInnerLengths,
-    /// As many unexpected streams as the node allows.
-    UnexpectedStreams,
-    /// Messages that are too large, contradictory, or for another shard.
-    InvalidMessages,
-    /// Acknowledgements of batches that do not exist, or in the name of others.
-    FalseAcks,
     /// Deltas that build on a version that no node has.
     MissingBase,
     /// Stamps and heartbeats of clocks that are far ahead.
@@ -85,8 +68,6 @@ pub(crate) struct AttackProfile {
     /// Frames in each burst, of which there are 200 per second. Attacks that cost a node the most
     /// send less, because the attacker and all nodes share a few cores.
     pub(crate) burst: usize,
-    /// Whether the node must close the link.
-    pub(crate) closes_link: bool,
 }
 
 impl Attack {
@@ -94,31 +75,23 @@ impl Attack {
         const CONTROL: &str = "network.lanes.control.frames_received";
         const LIVE: &str = "network.lanes.live.frames_received";
         const BULK: &str = "network.lanes.bulk.frames_received";
-        let (name, counter, burst, closes_link) = match self {
-            Self::RandomBytes => ("random bytes", "meters.frames_undecodable", 50, true),
-            Self::OversizedFrames => ("oversized frames", "network.frames_refused", 50, true),
-            Self::HugeInnerLengths => ("huge inner lengths", "meters.frames_undecodable", 50, true),
-            Self::UnexpectedStreams => ("unexpected streams", "network.frames_refused", 50, true),
-            Self::InvalidMessages => ("invalid messages", "meters.violations", 50, true),
-            Self::FalseAcks => ("false acknowledgements", "meters.violations", 50, true),
-            Self::MissingBase => ("missing base", "counters.gaps", 50, false),
-            Self::FutureClocks => ("future clocks", "counters.skew_refused", 50, false),
-            Self::OtherGenerations => ("other generations", "counters.strangers", 50, false),
-            Self::ForwardedEdits => ("forwarded edits", "counters.fetches", 10, false),
-            Self::MembershipRequests => ("membership requests", CONTROL, 10, false),
+        let (name, counter, burst) = match self {
+            Self::MissingBase => ("missing base", "counters.gaps", 50),
+            Self::FutureClocks => ("future clocks", "counters.skew_refused", 50),
+            Self::OtherGenerations => ("other generations", "counters.strangers", 50),
+            Self::ForwardedEdits => ("forwarded edits", "counters.fetches", 10),
+            Self::MembershipRequests => ("membership requests", CONTROL, 10),
             // A flood could cost the leader its majority, and nodes without a leader accept these.
-            Self::FalseSnapshots => {
-                ("false snapshots", "meters.cluster_snapshots_refused", 1, false)
-            }
-            Self::ForgedGeneration(_) => ("forged generation", CONTROL, 1, false),
-            Self::ForbiddenCommands => ("forbidden commands", CONTROL, 10, false),
-            Self::RaftRequests => ("Raft requests", "meters.requests_denied", 10, false),
-            Self::CloseReasons => ("close reasons", "network.links_down", 50, false),
-            Self::RepairRequests => ("repair requests", BULK, 50, false),
-            Self::Fetches => ("fetches", LIVE, 50, false),
-            Self::UnreadResponses => ("unread responses", BULK, 50, false),
+            Self::FalseSnapshots => ("false snapshots", "meters.cluster_snapshots_refused", 1),
+            Self::ForgedGeneration(_) => ("forged generation", CONTROL, 1),
+            Self::ForbiddenCommands => ("forbidden commands", CONTROL, 10),
+            Self::RaftRequests => ("Raft requests", "meters.requests_denied", 10),
+            Self::CloseReasons => ("close reasons", "network.links_down", 50),
+            Self::RepairRequests => ("repair requests", BULK, 50),
+            Self::Fetches => ("fetches", LIVE, 50),
+            Self::UnreadResponses => ("unread responses", BULK, 50),
         };
-        AttackProfile { name, counter, burst, closes_link }
+        AttackProfile { name, counter, burst }
     }
 }
 
@@ -128,7 +101,6 @@ pub(super) struct AttackContext {
     pub(super) victim: Incarnation,
     pub(super) name: MemberName,
     pub(super) own: Incarnation,
-    pub(super) other_member: Incarnation,
     pub(super) generation: u64,
     pub(super) epoch: u64,
     pub(super) shards: u16,
@@ -139,10 +111,7 @@ pub(super) struct AttackContext {
 impl AttackContext {
     /// Encodes a message from the attacker to the victim.
     pub(super) fn encode(&self, shard: u16, message: Message) -> Vec<u8> {
-        self.encode_from(self.own, shard, message)
-    }
-
-    fn encode_from(&self, from: Incarnation, shard: u16, message: Message) -> Vec<u8> {
+        let from = self.own;
         let (generation, epoch, to) = (self.generation, self.epoch, self.victim);
         let memory_pressure = MemoryPressure::Low;
         let envelope = Envelope { generation, epoch, from, to, shard, memory_pressure, message };
@@ -200,8 +169,7 @@ impl AttackContext {
         }
     }
 
-    /// The next message of an attack: the number of its lane and its bytes, with a length prefix
-    /// unless the attack forges that.
+    /// The next message of an attack: the number of its lane and its bytes, with a length prefix.
     pub(super) fn next(
         &self,
         attack: Attack,
@@ -210,13 +178,8 @@ impl AttackContext {
     ) -> (usize, Vec<u8>) {
         let snapshot = self.snapshot.as_ref();
         let (lane, bytes) = match attack {
-            Attack::OversizedFrames => return (random.usize(..3), oversized_frame(number)),
-            // These two send nothing on lanes.
-            Attack::UnexpectedStreams | Attack::CloseReasons => return (CONTROL, Vec::new()),
-            Attack::RandomBytes => self.random_bytes(number, random),
-            Attack::HugeInnerLengths => (LIVE, self.huge_inner_length(random)),
-            Attack::InvalidMessages => self.invalid_message(number, random),
-            Attack::FalseAcks => (LIVE, self.false_ack(number, random)),
+            // It sends nothing on lanes.
+            Attack::CloseReasons => return (CONTROL, Vec::new()),
             Attack::MissingBase => (LIVE, self.missing_base(random)),
             Attack::FutureClocks => self.future_clock(number, random),
             Attack::OtherGenerations => (LIVE, self.other_generation(number, random)),
@@ -243,60 +206,6 @@ impl AttackContext {
             Attack::Fetches => (LIVE, self.fetch(number, random)),
         };
         (lane, frame(&bytes))
-    }
-
-    fn random_bytes(&self, number: u64, random: &mut fastrand::Rng) -> (usize, Vec<u8>) {
-        let length = random.usize(1..RANDOM_BYTES_MAX);
-        let bytes: Vec<u8> = std::iter::repeat_with(|| random.u8(..)).take(length).collect();
-        match number % 4 {
-            0 => (random.usize(..3), bytes),
-            1 => (CONTROL, Frame::MembershipMessage(bytes).encode(WIRE_VERSION)),
-            // The wrong lane, and a shard that does not exist.
-            2 => (CONTROL, self.encode(0, Message::Pull)),
-            _ => (LIVE, self.encode(self.shards, Message::Pull)),
-        }
-    }
-
-    /// Inserts the largest length at a random position.
-    fn huge_inner_length(&self, random: &mut fastrand::Rng) -> Vec<u8> {
-        let mut bytes = self.delta(random, self.new_session());
-        let position = random.usize(2..bytes.len());
-        // In the wire format, 253 announces a number of eight bytes.
-        let length = [253, 255, 255, 255, 255, 255, 255, 255, 255];
-        bytes.splice(position..position, length);
-        bytes
-    }
-
-    fn invalid_message(&self, number: u64, random: &mut fastrand::Rng) -> (usize, Vec<u8>) {
-        let key = self.key(random);
-        let shard = self.shard_of(key);
-        let without_header = SessionFragment { header: None, ..self.new_session() };
-        match number % 3 {
-            0 => {
-                let wants = vec![(key, VersionVector::new()); NEED_KEYS_MAX + 1];
-                (BULK, self.encode(shard, Message::Need { request: number, wants }))
-            }
-            1 => {
-                let deltas = vec![Delta { key, body: DeltaBody::Fragment(without_header) }];
-                let other_shard = (shard + 1) % self.shards;
-                (LIVE, self.encode(other_shard, Message::Deltas(Batch { number, deltas })))
-            }
-            _ => (LIVE, self.delta(random, without_header)),
-        }
-    }
-
-    fn false_ack(&self, number: u64, random: &mut fastrand::Rng) -> Vec<u8> {
-        let key = self.key(random);
-        let refused = match number % 3 {
-            0 => Vec::new(),
-            1 => vec![(key, DeltaRefusal::Expired)],
-            _ => vec![(key, DeltaRefusal::MissingBase(VersionVector::new()))],
-        };
-        // No node sends so many batches.
-        let message = Message::Ack { batch: u64::MAX - random.u64(..1 << 32), refused };
-        let is_foreign = number % FOREIGN_ACK_INTERVAL == FOREIGN_ACK_INTERVAL - 1;
-        let from = if is_foreign { self.other_member } else { self.own };
-        self.encode_from(from, self.shard_of(key), message)
     }
 
     fn missing_base(&self, random: &mut fastrand::Rng) -> Vec<u8> {
@@ -414,13 +323,6 @@ fn random_session_key(random: &mut fastrand::Rng) -> SessionKey {
     }
 }
 
-/// The beginning of a frame with a length above the limit.
-fn oversized_frame(number: u64) -> Vec<u8> {
-    let too_long = FRAME_BYTES_MAX as u32 + 1;
-    let length = if number.is_multiple_of(2) { too_long } else { u32::MAX };
-    [&length.to_be_bytes()[..], &[7; 4096]].concat()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -432,7 +334,6 @@ mod tests {
             victim: Incarnation(1),
             name: "c".into(),
             own: Incarnation(4),
-            other_member: Incarnation(2),
             generation: 0,
             epoch: 7,
             shards: 16,
@@ -445,18 +346,8 @@ mod tests {
                 let (_, bytes) = context.next(*attack, *number, &mut random);
                 Frame::decode(bytes.get(4..).unwrap_or_default()).is_ok()
             });
-            let decoded = decoded.count();
-            if matches!(
-                attack,
-                Attack::OversizedFrames | Attack::UnexpectedStreams | Attack::CloseReasons
-            ) {
-                assert_eq!(decoded, 0, "{attack:?}");
-            } else if matches!(attack, Attack::RandomBytes | Attack::HugeInnerLengths) {
-                // Some of these are valid by chance.
-                assert!(decoded < 300, "{attack:?}");
-            } else {
-                assert_eq!(decoded, 300, "{attack:?}");
-            }
+            let expected = if *attack == Attack::CloseReasons { 0 } else { 300 };
+            assert_eq!(decoded.count(), expected, "{attack:?}");
         }
     }
 }

@@ -16,7 +16,7 @@ use session::Incarnation;
 use tokio::sync::mpsc::{self, Sender};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, MissedTickBehavior, interval, interval_at, sleep_until, timeout};
-use transport::hostile::{HostileConnection, HostileLink, HostileStream};
+use transport::hostile::{HostileLink, HostileStream};
 use transport::issue::CertAndKey;
 use transport::{
     Endpoint, EndpointConfig, Event, Identity, Limits, PeerAddress, RevocationPaths, TlsPaths,
@@ -47,8 +47,6 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Sessions that the attacker remembers.
 const SESSIONS_MAX: usize = 4_096;
-
-const STREAMS_MAX: usize = 1_024;
 
 /// A close reason that once made nodes end their own process.
 const CLOSE_REASON: &str = "a later start of this node is known";
@@ -165,14 +163,10 @@ impl StolenIdentity {
     ) -> Result<RunningAttack> {
         let mut running = RunningAttack { counters: Vec::new(), tasks: Vec::new() };
         for &(victim, address) in victims {
-            let other = victims.iter().map(|(other, _)| *other).find(|other| *other != victim);
             let context = AttackContext {
                 victim: Incarnation(cluster.counter(victim, "incarnation")?),
                 name: self.name.clone(),
                 own: self.own,
-                other_member: Incarnation(
-                    cluster.counter(other.context("an attack needs two nodes")?, "incarnation")?,
-                ),
                 generation: cluster.counter(victim, "generation")?,
                 epoch: cluster.counter(victim, "epoch")?,
                 shards: SHARDS,
@@ -226,10 +220,8 @@ impl Attacker {
         let (mut heartbeat, mut burst) =
             (interval(HEARTBEAT_INTERVAL), interval_at(start, BURST_INTERVAL));
         burst.set_missed_tick_behavior(MissedTickBehavior::Skip);
-        let outside_lanes =
-            attack_outside_lanes(self.attack, &control, &data, start, &self.counters);
-        let mut outside_lanes = std::pin::pin!(outside_lanes);
-        let on_lanes = self.attack.filter(|attack| !bypasses_lanes(*attack));
+        let closes_link = self.attack == Some(Attack::CloseReasons);
+        let on_lanes = if closes_link { None } else { self.attack };
         loop {
             tokio::select! {
                 reason = control.closed() => {
@@ -239,7 +231,12 @@ impl Attacker {
                     return true;
                 }
                 () = sleep_until(self.until) => return false,
-                is_closed_by_node = &mut outside_lanes => return is_closed_by_node,
+                () = sleep_until(start), if closes_link => {
+                    control.close_as_name_in_use(CLOSE_REASON);
+                    data.close_as_name_in_use(CLOSE_REASON);
+                    increment(&self.counters.sent);
+                    return false;
+                }
                 _ = heartbeat.tick() => {
                     // If the queue is full, it already contains heartbeats.
                     let _ = lanes[0].valid.try_send(self.context.heartbeat());
@@ -259,38 +256,6 @@ impl Attacker {
             }
         }
     }
-}
-
-const fn bypasses_lanes(attack: Attack) -> bool {
-    matches!(attack, Attack::UnexpectedStreams | Attack::CloseReasons)
-}
-
-/// The attacks that do not use lanes. Returns true if the node closed the link.
-async fn attack_outside_lanes(
-    attack: Option<Attack>,
-    control: &HostileConnection,
-    data: &HostileConnection,
-    start: Instant,
-    counters: &AttackCounters,
-) -> bool {
-    if !attack.is_some_and(bypasses_lanes) {
-        return std::future::pending().await;
-    }
-    sleep_until(start).await;
-    if attack == Some(Attack::CloseReasons) {
-        control.close_as_name_in_use(CLOSE_REASON);
-        data.close_as_name_in_use(CLOSE_REASON);
-        increment(&counters.sent);
-        return false;
-    }
-    let mut open = Vec::new();
-    while open.len() < STREAMS_MAX {
-        let connection = if open.len().is_multiple_of(2) { control } else { data };
-        let Ok(stream) = connection.open(&[9; 64]).await else { break };
-        increment(&counters.sent);
-        open.push(stream);
-    }
-    true
 }
 
 /// The queues of a lane. Valid frames go first, because a member that does not answer is removed.

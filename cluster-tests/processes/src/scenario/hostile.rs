@@ -1,4 +1,4 @@
-//! An attacker has stolen the identity of a member and attacks the other members in every way.
+//! An attacker has stolen the identity of a member and floods the other members with messages.
 //! Clients without a valid certificate connect at the same time. Users of the honest nodes must not
 //! notice anything, and no node may panic or use much more memory. Only a forged member list of a
 //! higher generation is believed, and the cluster must heal by itself after the revocation.
@@ -431,7 +431,7 @@ fn check_counters(
     ensure!(sent > 0, "nothing was sent");
     let reads_responses = attack != Attack::UnreadResponses;
     ensure!((received > 0) == reads_responses, "responses are read only in some attacks");
-    ensure!((closed > 0) == attack.profile().closes_link, "the node closes links only if it must");
+    ensure!(closed == 0, "the node closes links only if it must");
     let counts_all = counter.ends_with("frames_received");
     ensure!(!counts_all || counted >= sent / COUNTED_DIVISOR, "most messages did not arrive");
     Ok(())

@@ -33,7 +33,7 @@ const CONDITIONS: [(&str, Conditions); 2] = [
 
 pub(super) fn large_sessions(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
     let mut report = run.new_report();
-    let cluster = run.start_behind_proxy(NODES, &[])?;
+    let cluster = run.start_behind_proxy(NODES)?;
     let (addresses, proxy) = (cluster.addresses(), cluster.proxy()?);
     for (name, conditions) in CONDITIONS {
         run.status.step(name);

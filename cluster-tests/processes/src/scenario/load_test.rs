@@ -86,13 +86,9 @@ impl ScenarioRun<'_> {
     }
 
     /// Starts a cluster whose nodes are connected through a proxy.
-    pub(super) fn start_behind_proxy(
-        &self,
-        nodes: usize,
-        variables: &[(&str, &str)],
-    ) -> Result<Cluster> {
+    pub(super) fn start_behind_proxy(&self, nodes: usize) -> Result<Cluster> {
         let proxy_seed = Some(fastrand::u64(..1 << 32));
-        self.start_with(nodes, Setup { variables, proxy_seed, ..Setup::default() })
+        self.start_with(nodes, Setup { proxy_seed, ..Setup::default() })
     }
 
     /// Starts a cluster, injects faults while clients use it, and checks every response.
@@ -102,16 +98,6 @@ impl ScenarioRun<'_> {
         act: impl FnOnce(&mut LoadTest<'_>) -> Result<()>,
     ) -> Result<ScenarioReport> {
         self.under_load(&mut self.start(nodes)?, None, act)
-    }
-
-    /// Like [`on`](Self::on), with a proxy between the nodes.
-    pub(super) fn behind_proxy(
-        &self,
-        nodes: usize,
-        variables: &[(&str, &str)],
-        act: impl FnOnce(&mut LoadTest<'_>) -> Result<()>,
-    ) -> Result<ScenarioReport> {
-        self.under_load(&mut self.start_behind_proxy(nodes, variables)?, None, act)
     }
 
     /// Like [`on`](Self::on), with a running cluster. Checks the untouched sessions too.

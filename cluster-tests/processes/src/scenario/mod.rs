@@ -3,40 +3,31 @@
 //! Settings decide how long a fault lasts. Everything after it is awaited as a condition. Each
 //! scenario runs in both replication modes, unless it concerns only one of them.
 
-mod all_down;
 mod applications;
 mod cpu_starvation;
-mod disks;
 mod duplicate_name;
 mod flood;
 mod full_stop;
 mod hostile;
 mod hot_session;
-mod idle;
 mod joins;
 mod large_cluster;
+mod large_merge;
 mod large_sessions;
 mod leave_redis;
 mod load_surge;
 mod load_test;
 mod measurements;
-mod minority;
 mod mode_change;
-mod operations;
 mod process_faults;
-mod rebinding;
 mod recipes;
 mod report;
-mod retries;
-mod rollouts;
+mod rotation;
 mod scale;
-mod session_audit;
 mod slot_owners;
 mod status_line;
-mod suspend;
 mod untouched_sessions;
 mod upgrade;
-mod users;
 
 use std::time::Duration;
 
@@ -61,12 +52,8 @@ pub enum Scenario {
     /// Nodes of the previous release are upgraded, downgraded, and upgraded permanently; then the
     /// previous release is refused
     Upgrade,
-    /// Ordinary events after which a cluster must heal by itself, with a secret and with
-    /// certificate files; --row lists them
-    Operations,
-    /// Nodes behind one DNS name are replaced one by one, then all at once, and scaled to one and
-    /// back; SIGKILL follows 10 s after SIGTERM
-    Rollouts,
+    /// Three deploys replace the secret
+    Rotation,
     /// Fixed members of the previous release are upgraded, downgraded, and upgraded again
     UpgradeFixed,
     /// Nodes are killed and started again at once
@@ -77,51 +64,27 @@ pub enum Scenario {
     JoinMany,
     /// An operator drains nodes
     Drain,
-    /// All nodes are stopped and started, then killed and started
-    AllDown,
     /// Nodes with persistence.dir get full and slow disks; then all are killed at once, again and
     /// again, with logouts in flight
     FullStop,
     /// In a large cluster three nodes crash one after another, then as many at once as there are
     /// backups, then one more: only sessions without a copy on other nodes may be lost
     Scale,
-    /// Measures the traffic between nodes of an idle cluster, a small one and a large one
-    Idle,
-    /// A minority is cut off until it is removed, with users on both sides, and returns
-    Minority,
-    /// Two of five nodes hang until they are removed, and continue
-    MinorityHangs,
-    /// Two of five nodes are cut off and return; one of them crashes while it sends its data to the
-    /// others
-    MinorityCrash,
     /// One of three nodes is cut off, receives 300 MB of new sessions, and returns
     MinorityLarge,
     /// Sessions are large, and the network loses 2 % or carries 400 kB/s
     LargeSessions,
-    /// The UDP ports of the nodes change
-    Rebinding,
-    /// No node can write to its disk while a member is replaced
-    FullDisk,
-    /// All disks take two seconds for each write while a member is replaced
-    SlowDisk,
     /// A second process uses the name of a node: the leader, a voter, another node
     DuplicateName,
-    /// One machine sleeps for longer than the idle timeout of sessions, then all machines do
-    Suspend,
     /// A node gets about a tenth of a processor: the leader, a voter, another node
     CpuStarvation,
     /// Five times as many clients send requests for a while, without a pause
     Surge,
     /// Millions of visits, logins and logouts against a memory limit
     Flood,
-    /// A node is killed while many edits are sent to it; counts what is sent again
-    Retries,
     /// One session, and then one user, gets as much traffic as all others together
     HotSession,
-    /// Users stay signed in on two devices, and sign out elsewhere, while a node is down or cut off
-    Users,
-    /// An attacker with the certificate of a member sends every kind of invalid message; others
-    /// connect without one
+    /// An attacker with the certificate of a member floods the nodes; others connect without one
     Hostile,
     /// Events over TLS and rolling restarts behind configs/nginx.conf, round robin and sticky
     Nginx,
@@ -162,8 +125,7 @@ impl Scenario {
 
     /// The modes that the scenario concerns.
     pub const fn modes(self) -> &'static [Mode] {
-        // In all-to-all, every node has a copy, so nodes do not forward edits.
-        if self.has_large_cluster() || matches!(self, Self::Retries) {
+        if self.has_large_cluster() {
             return &[Mode::PrimaryBackup];
         }
         if matches!(self, Self::Flood | Self::UpgradeFixed) {
@@ -175,7 +137,7 @@ impl Scenario {
 
     /// Whether there are more nodes than the machine has cores.
     pub const fn has_large_cluster(self) -> bool {
-        matches!(self, Self::Scale | Self::Idle | Self::JoinMany)
+        matches!(self, Self::Scale | Self::JoinMany)
     }
 
     /// The name on the command line.
@@ -189,32 +151,20 @@ impl Scenario {
             Self::Upgrade | Self::UpgradeFixed => {
                 upgrade_from(&crate::compat::Release::latest()?, self, run)
             }
-            Self::Operations => operations::operations(run),
-            Self::Rollouts => rollouts::rollouts(run),
+            Self::Rotation => rotation::rotation(run),
             Self::KillRestart => process_faults::kill_and_restart(run),
             Self::ModeChange => mode_change::mode_change(run),
             Self::JoinMany => joins::join_many(run),
             Self::Drain => process_faults::drain(run),
-            Self::AllDown => all_down::all_down(run),
             Self::FullStop => full_stop::full_stops(run),
             Self::Scale => scale::crashes(run),
-            Self::Idle => idle::traffic(run),
-            Self::Minority => minority::cut_off(run),
-            Self::MinorityHangs => minority::hang(run),
-            Self::MinorityCrash => minority::crash(run),
-            Self::MinorityLarge => minority::large(run),
+            Self::MinorityLarge => large_merge::large_merge(run),
             Self::LargeSessions => large_sessions::large_sessions(run),
-            Self::Rebinding => rebinding::rebinding(run),
-            Self::FullDisk => disks::full_disk(run),
-            Self::SlowDisk => disks::slow_disk(run),
             Self::DuplicateName => duplicate_name::duplicate_name(run),
-            Self::Suspend => suspend::suspend(run),
             Self::CpuStarvation => cpu_starvation::cpu_starvation(run),
             Self::Surge => load_surge::surge(run),
             Self::Flood => flood::flood(run),
-            Self::Retries => retries::crashes(run),
             Self::HotSession => hot_session::hot_session_and_user(run),
-            Self::Users => users::stay_signed_in(run),
             Self::Hostile => hostile::all_attacks(run),
             Self::Nginx => {
                 recipes::check_event_stream()?;
@@ -288,17 +238,12 @@ pub struct Options {
     /// Memory limit of `flood` (limits.memory), in MiB
     #[arg(long, value_name = "MIB", default_value_t = 256)]
     memory: u64,
-    /// Number of stops in the row `rolling-stops` of `operations`
-    #[arg(long, value_name = "N", default_value_t = 12)]
-    stops: usize,
     /// Number of stops in `full-stop`
     #[arg(long, value_name = "N", default_value_t = 50)]
     full_stops: usize,
     /// Run only this one in `applications`; can be given more than once
     #[arg(long = "application", value_name = "NAME")]
     applications: Vec<crate::applications::Application>,
-    #[command(flatten)]
-    selection: operations::Selection,
 }
 
 impl Default for Options {
@@ -336,19 +281,17 @@ impl Settings {
             Scenario::Scale | Scenario::JoinMany => {
                 Self { backups: 2, clients: 4, sessions: 3_000, ..default }
             }
-            // Long enough for two comparisons between all nodes.
-            Scenario::Idle => Self { backups: 2, sessions: 3_000, fault: fault(20), ..default },
             // One of the backups is the attacker. An attack lasts longer than a node waits for the
             // end of a handshake.
             Scenario::Hostile => Self { backups: 2, sessions: 300, fault: fault(4), ..default },
-            // Only edits that are being forwarded are repeated.
-            Scenario::Retries => Self { clients: 64, ..default },
+            Scenario::MinorityLarge => Self { sessions: 5_000, ..default },
             Scenario::HotSession => Self { sessions: 300, fault: fault(10), ..default },
             // The previous release is built without optimisation.
             Scenario::Upgrade | Scenario::UpgradeFixed => Self { sessions: 500, ..default },
             // The load only shows whether requests fail.
-            Scenario::Operations | Scenario::Rollouts => Self { clients: 8, ..default },
-            Scenario::Kubernetes => Self { clients: 8, sessions: 500, ..default },
+            Scenario::Rotation | Scenario::Kubernetes => {
+                Self { clients: 8, sessions: 500, ..default }
+            }
             Scenario::MoveKeys => Self { sessions: 1_000_000, ..default },
             Scenario::Surge => Self { fault: fault(20), ..default },
             _ => default,

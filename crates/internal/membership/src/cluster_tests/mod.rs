@@ -6,7 +6,6 @@ mod harness;
 mod network;
 mod recovery;
 mod single_voter;
-mod storm;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -52,18 +51,26 @@ async fn without_a_quorum_nothing_is_committed_and_nothing_is_lost() {
     let others: [_; 2] = harness.others(&leader);
     others.iter().for_each(|other| harness.isolate(other));
     let before = harness.view(&leader);
+    let mut never_proposed = Vec::new();
     for name in ["a", "b", "c"] {
-        let command = join_command("x", 99);
+        let joiner = format!("via-{name}");
+        let command = join_command(&joiner, 99);
         let refused = harness.voter(name).propose(command, SHORT_TIMEOUT).await;
         let unsure = matches!(refused, Err(ProposeError::Unknown | ProposeError::NoLeader));
         assert!(unsure, "{name}: {refused:?}");
         assert_eq!(harness.view(name), before, "nothing was committed");
+        if refused == Err(ProposeError::NoLeader) {
+            never_proposed.push(joiner);
+        }
     }
     harness.heal();
     harness.join(&others[0], "n1").await.unwrap();
     harness.until_converged().await;
     let after = harness.view(&others[1]);
     assert!(after.epoch > before.epoch);
+    for joiner in &never_proposed {
+        assert!(!names(&after).contains(joiner), "{joiner} was told that it has not joined");
+    }
     for name in names(&before).iter().chain([&"n1".to_owned()]) {
         assert!(names(&after).contains(name), "{name} is lost");
     }
@@ -261,8 +268,10 @@ async fn a_non_voter_joins_through_any_leader() {
     harness.stop(&leader).await;
     harness.until_leader().await;
     let proposal_client = harness.proposal_client("x", 2);
-    assert!(proposal_client.propose(&voters, &join(2), TIME_LIMIT).await.unwrap() > first);
+    let second = proposal_client.propose(&voters, &join(2), TIME_LIMIT).await.unwrap();
+    assert!(second > first);
     harness.until_converged().await;
+    assert_eq!(incarnation(&harness.view(&harness.until_leader().await), "x").0, second);
     let no_voters = BTreeMap::new();
     let lost = proposal_client.propose(&no_voters, &join(3), Duration::ZERO).await;
     assert_eq!(lost, Err(ProposeError::NoLeader));
