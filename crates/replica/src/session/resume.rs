@@ -60,6 +60,9 @@ impl Session {
         } else {
             // The visitor must not be asked for a password only because a node does not answer.
             tracing::debug!("a visitor cannot be signed in again now: {error}");
+            // No exchange follows. This node may be cut off, and the node that gets the repeated
+            // request would not know the successor.
+            working.refresh_cookie.sent = Sent::Valid(token);
             working.discard();
             working.found.doubt = Some(cause.unwrap_or(Doubt::NoAnswer));
         }
