@@ -10,8 +10,8 @@ use test_support::addresses::Nodes as _;
 use test_support::client::Client;
 use test_support::wait::{IsOver, in_background};
 
-use super::SECOND;
 use super::under_load::{five_nodes, non_voter};
+use super::{SECOND, in_turn};
 use crate::cluster::{Cluster, End, HEALS_WITHIN, Mode};
 use crate::users::Users;
 
@@ -59,11 +59,12 @@ fn bytes_max(nodes: usize, is_leader: bool) -> f64 {
         + others(nodes.min(VOTERS)) * PER_VOTER
 }
 
-/// Five nodes in `all-to-all`, and 25 in `primary-backup` (promise P11).
+/// The limit is that of `primary-backup` (promise P11). The first seed has the smaller clusters.
 pub(super) fn idle(cluster: &Cluster) -> Result<()> {
     /// Long enough for two comparisons between all nodes.
     const TIME: Duration = Duration::from_secs(20);
-    let nodes = if cluster.mode == Mode::AllToAll { 5 } else { 25 };
+    let nodes = in_turn(cluster, &[5, 9, 25]);
+    cluster.set("replication.mode", Mode::PrimaryBackup.to_string());
     cluster.set("replication.backups", 2);
     cluster.form(5)?;
     let users = Users::signed_in(cluster, 50)?;
