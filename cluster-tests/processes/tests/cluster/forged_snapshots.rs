@@ -1,12 +1,14 @@
-//! A removed member, whose certificate is still valid, sends forged member lists. Nodes refuse
-//! those that contradict their leader, and no other one outlives the revocation of the certificate.
-//! Tests rule voters-decide (V14).
+//! A removed member, whose certificate is still valid, sends forged member lists. None of them
+//! outlives the revocation of the certificate. Tests rule voters-decide (V14).
+//!
+//! Which lists a node refuses depends on whether it has a leader, and a busy machine can take the
+//! leader away. So the tests of the membership machine check that, in simulated time.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_tests::client::{Client, CookieJar};
-use cluster_tests::cluster::{Cluster, Nodes as _, Setup, members, voters};
+use cluster_tests::cluster::{Cluster, Nodes as _, Setup, voters};
 use cluster_tests::hostile::{Attack, ForgedList, Forgery, RunningAttack, StolenIdentity};
 use cluster_tests::wait::{TIMEOUT, run_for};
 use tokio::runtime::Runtime;
@@ -70,16 +72,12 @@ impl AttackedCluster {
         assert!(reached.is_ok(), "{what}:\n{}", self.cluster.describe());
     }
 
-    /// Fails as soon as a node adopts a false snapshot, which has no members.
     fn check_every_node_refuses(&self) {
         for node in self.cluster.running() {
             let refused =
                 || self.cluster.counter(node, "meters.cluster_snapshots_refused").unwrap();
             let before = refused();
-            self.wait_until("snapshots are refused", |cluster| {
-                assert!(cluster.all(|it| !members(it).is_empty()), "{}", cluster.describe());
-                refused() > before + REFUSALS
-            });
+            self.wait_until("snapshots are refused", |_| refused() > before + REFUSALS);
         }
     }
 
@@ -102,15 +100,6 @@ impl AttackedCluster {
             let response = Client::with_jar(self.signed_out.clone()).get(node, "/count").unwrap();
             assert_eq!(response.status, 401);
         }
-    }
-}
-
-#[test]
-fn nodes_with_a_leader_refuse_false_snapshots() {
-    for honest in [3, 2] {
-        let mut test = AttackedCluster::start(honest, Attack::FalseSnapshots);
-        test.check_every_node_refuses();
-        test.check_cluster_works();
     }
 }
 

@@ -1,5 +1,6 @@
 //! The main decisions of the machine, each as a short story.
 
+mod false_snapshots;
 mod node;
 
 use membership::{ClusterSnapshot, MembershipMessage, ProposeError};
