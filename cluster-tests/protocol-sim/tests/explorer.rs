@@ -25,7 +25,6 @@ fn a_search_is_deterministic() {
     assert_eq!(explored(&plan, 4).levels, explored(&plan, 4).levels);
 }
 
-#[cfg(feature = "mutants")]
 mod mutants {
     use protocol::{Rule, Rules};
 

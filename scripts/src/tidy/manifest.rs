@@ -86,7 +86,7 @@ pub(super) fn check(tree: &Tree) -> Vec<Finding> {
     let empty = Table::new();
     let root =
         manifests.iter().find(|(file, _)| file.path == ROOT).map_or(&empty, |(_, table)| table);
-    for (file, table) in manifests.iter().filter(|(file, _)| file.path != ROOT) {
+    for (file, table) in manifests.iter().filter(|(_, table)| table.contains_key("package")) {
         findings.extend(check_package(file, table, root));
     }
     findings

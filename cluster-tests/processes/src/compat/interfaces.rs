@@ -128,7 +128,11 @@ fn keys_in(text: &str) -> Lines {
 
 /// A router cannot list its routes, so they come from the source.
 fn released_routes(release: &Release) -> Result<Lines> {
-    let mut files = files_below(&release.source().join("crates/service/src"))?;
+    let mut service = release.source().join("crates/internal/service/src");
+    if !service.exists() {
+        service = release.source().join("crates/service/src");
+    }
+    let mut files = files_below(&service)?;
     files.push(release.source().join("crates/replica/src/web/health.rs"));
     let mut routes = Lines::new();
     for file in files {

@@ -101,6 +101,7 @@ impl Release {
                 format!("cannot export {commit}; in a shallow clone, run `git fetch --unshallow`")
             })?;
             mark_version(&partial, &format!("released-{}", release.name()))?;
+            copy_profiles(&release.workspace, &partial)?;
             fs::rename(partial, release.source())?;
         }
         Ok(release)
@@ -118,7 +119,7 @@ impl Release {
             // With an example, the dependencies get the features that the tests have built.
             build.args(["--bin=replica-node", "--example=counter"]);
             // Optimising takes longer than it saves in these short runs.
-            for package in ["replica-protocol", "replica-session", "redb"] {
+            for package in ["replica-protocol", "replica-session"] {
                 build.arg(format!("--config=profile.dev.package.{package}.opt-level=0"));
             }
             process::run(&mut build).context("cannot build the release")?;
@@ -149,6 +150,17 @@ impl Release {
         process::run(Command::new("tar").arg("-xf").arg(&archive).current_dir(folder))?;
         Ok(fs::remove_file(archive)?)
     }
+}
+
+/// Replaces the profiles, which end the manifest, so that a release shares compiled dependencies with
+/// the current source.
+fn copy_profiles(from: &Path, to: &Path) -> Result<()> {
+    const FIRST: &str = "\n[profile.";
+    let current = fs::read_to_string(from.join("Cargo.toml"))?;
+    let (_, profiles) = current.split_once(FIRST).context("Cargo.toml has no profiles")?;
+    let released = fs::read_to_string(to.join("Cargo.toml"))?;
+    let (packages, _) = released.split_once(FIRST).context("the release has no profiles")?;
+    Ok(fs::write(to.join("Cargo.toml"), format!("{packages}{FIRST}{profiles}"))?)
 }
 
 /// Appends build metadata to the version of a copy of the workspace. Cargo names its output by

@@ -474,7 +474,9 @@ impl Store {
 
     /// All sessions and tombstones, in key order; for checkers.
     pub fn iter(&self) -> impl Iterator<Item = (SessionKey, StateRef<'_>)> {
-        self.slots.iter().flat_map(|slot| slot.after(None))
+        // The simulators check small stores after every tick, and most of their slots are empty.
+        let used = self.slots.iter().filter(|slot| slot.sessions.len() + slot.tombstones.len() > 0);
+        used.flat_map(|slot| slot.after(None))
     }
 
     /// The root computed from scratch; equal to [`root`](Self::root) (invariant I-DIGEST).
