@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Type-checks the published crates for macOS and Windows, with the oldest supported Rust. Nothing is
-# linked or run. micromamba installs the compiler into the target folder.
+# Type-checks the workspace and its tests for macOS and Windows, with the oldest supported Rust.
+# Nothing is linked or run. micromamba installs the compiler into the target folder.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -18,19 +18,21 @@ if [[ ! -d $folder/bin ]]; then
 fi
 
 # A check needs no C code. Settings for a native library replace the build script that compiles it.
-ring=$(cargo pkgid ring)
-ring=${ring##*@}
+# locked PACKAGE: prints its version as the name of its native library has it.
+locked() {
+    cargo pkgid "$1" | sed 's/.*@//; s/\./_/g'
+}
+aws_lc=aws_lc_$(locked aws-lc-sys)
+libraries=("ring_core_$(locked ring)_" "$aws_lc" "aws_lc_rs_$(locked aws-lc-rs)_sys" mimalloc)
 arguments=()
 for target in "${TARGETS[@]}"; do
-    arguments+=(--target "$target")
-    for library in "ring_core_${ring//./_}_" mimalloc; do
+    arguments+=(--target "$target" --config "target.$target.$aws_lc.rustc-cfg=['universal']")
+    for library in "${libraries[@]}"; do
         arguments+=(--config "target.$target.$library.rustc-link-lib=[]")
     done
 done
 
 export PATH="$folder/bin:$PATH" RUSTC="$folder/bin/rustc" CARGO_TARGET_DIR="$folder/target"
 export CARGO_BUILD_RUSTFLAGS="-D warnings"
-cargo check --locked --keep-going "${arguments[@]}" --no-default-features \
-    -p replica-sessions -p replica-node -p replica-stores \
-    --features replica-node/ring,replica-sessions/testing,tower-sessions
+cargo check --locked --keep-going "${arguments[@]}" --workspace --all-targets
 echo "systems: ok"
