@@ -1,24 +1,27 @@
-//! `cargo x ci` runs all checks except the tests, and `cargo x ci --long` the long runs. `cargo x
-//! fix` applies automatic corrections. A step that cannot run is reported and never counts as passed.
+//! `cargo x ci` runs all checks except the tests, `--tests` the tests that `cargo test` ignores, and
+//! `--long` the long runs. `cargo x fix` applies automatic corrections. A step that cannot run is
+//! reported as skipped, and never counts as passed.
 
 use std::env;
-use std::fs;
-use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 
+use crate::passthrough::SIMULATORS;
 use crate::tidy;
 use crate::workspace::{Workspace, status};
+
+/// The exit status if no step has failed, but one could not run. Automake and Meson use it too.
+const SKIPPED: u8 = 77;
 
 /// Result of a step.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Outcome {
     Passed,
     Failed,
-    /// Skipped, with the reason.
-    NotChecked(&'static str),
+    /// The step cannot run, for this reason.
+    Skipped(&'static str),
 }
 
 type Step = fn(&Workspace) -> Result<Outcome>;
@@ -28,40 +31,59 @@ pub(crate) const STEPS: &[(&str, Step)] = &[
     ("clippy", |workspace| cargo(workspace, "clippy --workspace --all-targets -- -D warnings")),
     ("tidy", |workspace| Ok(passed_if(tidy::run(workspace)? == ExitCode::SUCCESS))),
     ("docs", docs),
+    ("benchmarks", |workspace| check_comparisons(workspace, "--package=processes")),
     ("shellcheck", shellcheck),
     ("ruff", ruff),
+    ("package", |workspace| package(workspace, "--allow-dirty --no-verify --quiet")),
     ("licences", |workspace| cargo_deny(workspace, "check licenses bans sources")),
     ("advisories", advisories),
 ];
 
+/// The tests that `cargo test` ignores, because they are long or need another program.
+pub(crate) const TEST_STEPS: &[(&str, Step)] = &[
+    ("real-time", |workspace| {
+        // Cargo would build the dependencies again for a selection without the simulators.
+        let others = "--skip explorer:: --skip flood:: --skip storms:: --skip a_seed_repeats_a_run";
+        cargo(workspace, &format!("test --workspace --tests --no-fail-fast -- --ignored {others}"))
+    }),
+    ("simulated", |workspace| {
+        let tests = "--test simulator --test runs --no-fail-fast -- --ignored --skip five_million";
+        cargo(workspace, &format!("test {SIMULATORS} {tests}"))
+    }),
+];
+
 /// The long forms of what `.ci/run` does. Together they take several hours.
 pub(crate) const LONG_STEPS: &[(&str, Step)] = &[
-    ("package", |workspace| {
-        // The tools of this repository are not published, and need its other files.
-        let tools = ["bench", "cluster-sim", "cluster-tests", "scripts", "virtual-os"];
-        let without_tools = tools.map(|tool| format!("--exclude {tool}")).join(" ");
-        cargo(workspace, &format!("package --workspace --allow-dirty {without_tools}"))
-    }),
+    ("package", |workspace| package(workspace, "--allow-dirty")),
+    ("comparisons", |workspace| check_comparisons(workspace, "--workspace")),
     ("sim-fixed", |workspace| cargo(workspace, "x sim --seeds 10000")),
     ("sim-five", |workspace| cargo(workspace, "x sim --seeds 1000 --nodes 5")),
     ("sim-all", |workspace| cargo(workspace, "x sim --seeds 10000 --mode all-to-all")),
     ("sim-backup", |workspace| cargo(workspace, "x sim --seeds 10000 --mode primary-backup")),
     ("replicas", |workspace| cargo(workspace, "x simulate --seeds 20")),
     ("storms", |workspace| cargo(workspace, "x simulate storm --seeds 2000")),
+    ("slips", |workspace| cargo(workspace, "x simulate slips --seeds 300")),
     ("flood", |workspace| {
-        cargo(workspace, "test --release -p replica-sim --test flood -- --ignored")
+        cargo(workspace, "test --release -p replica-sim --test simulator five_million -- --ignored")
     }),
     ("explore", |workspace| cargo(workspace, "x explore")),
     ("mutants", |workspace| cargo(workspace, "x mutants")),
     ("compat", |workspace| cargo(workspace, "x compat --earlier")),
     ("cluster", |workspace| cargo(workspace, "x cluster")),
     ("chaos", |workspace| cargo(workspace, "x chaos --minutes 30")),
-    ("networks", |workspace| cargo(workspace, "test --workspace --test program -- --ignored")),
     ("redis", |workspace| {
-        longer_test(workspace, "--test program like_redis", ("RESP_COMMANDS", "100000"))
+        longer_test(
+            workspace,
+            "--test program like_redis -- --ignored",
+            ("RESP_COMMANDS", "100000"),
+        )
     }),
     ("stores", |workspace| {
-        longer_test(workspace, "--test http sequences", ("STORE_OPERATIONS", "4"))
+        longer_test(
+            workspace,
+            "--test http sequences -- --include-ignored",
+            ("STORE_OPERATIONS", "4"),
+        )
     }),
     ("recipes", |workspace| cargo(workspace, "x recipes")),
     ("applications", |workspace| cargo(workspace, "x applications")),
@@ -93,18 +115,28 @@ pub(crate) fn select<'a>(
 pub(crate) fn check(workspace: &Workspace, steps: &[(&str, Step)]) -> Result<ExitCode> {
     let mut table = format!("{:<12}{:<13}{:>8}\n", "step", "result", "seconds");
     let mut failed = false;
+    let mut skipped = Vec::new();
     for (name, step) in steps {
         println!("--- {name}");
         let started = Instant::now();
         let outcome = step(workspace)?;
-        if let Outcome::NotChecked(reason) = outcome {
-            println!("{name} NOT checked\n  {reason}");
+        if let Outcome::Skipped(reason) = outcome {
+            skipped.push(format!("{name}: {reason}"));
         }
         failed |= outcome == Outcome::Failed;
         table += &row(name, &outcome, started.elapsed());
     }
     print!("\n{table}");
-    Ok(if failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+    for line in &skipped {
+        println!("skipped {line}");
+    }
+    if failed {
+        Ok(ExitCode::FAILURE)
+    } else if skipped.is_empty() {
+        Ok(ExitCode::SUCCESS)
+    } else {
+        Ok(ExitCode::from(SKIPPED))
+    }
 }
 
 /// Formats the code and applies automatic clippy fixes.
@@ -145,12 +177,26 @@ fn ruff(workspace: &Workspace) -> Result<Outcome> {
     Ok(passed_if(status(&mut command)?.success()))
 }
 
-/// Does not download the database, so the result depends on the local copy.
+/// Compiles programs of the second workspace, into the target folder of this one.
+fn check_comparisons(workspace: &Workspace, packages: &str) -> Result<Outcome> {
+    let manifest = "--manifest-path=cluster-tests/comparisons/Cargo.toml";
+    cargo(workspace, &format!("check --locked {manifest} --target-dir=target {packages}"))
+}
+
+/// Packs the crates that are published.
+fn package(workspace: &Workspace, options: &str) -> Result<Outcome> {
+    let rigs =
+        "bench cluster-sim cluster-tests fuzz replica-sim replica-test-support scripts virtual-os";
+    let excluded = rigs.replace(' ', " --exclude ");
+    cargo(workspace, &format!("package --workspace {options} --exclude {excluded}"))
+}
+
+/// An old copy of the database would miss the advisories that matter most.
 fn advisories(workspace: &Workspace) -> Result<Outcome> {
-    if has_cargo_deny(workspace) && !has_advisory_database() {
-        return Ok(Outcome::NotChecked("no advisory database here; `cargo deny fetch db` gets it"));
+    if has_cargo_deny(workspace) && cargo(workspace, "deny fetch db")? == Outcome::Failed {
+        return Ok(Outcome::Skipped("cannot download the advisory database; check the network"));
     }
-    cargo_deny(workspace, "--offline check advisories")
+    cargo_deny(workspace, "check advisories")
 }
 
 fn has_cargo_deny(workspace: &Workspace) -> bool {
@@ -170,20 +216,7 @@ fn missing(remedy: &'static str) -> Outcome {
         println!("{remedy}");
         return Outcome::Failed;
     }
-    Outcome::NotChecked(remedy)
-}
-
-/// True if cargo-deny has a database in its default folder. A failed download leaves an empty
-/// folder, so this checks the folder with the advisories.
-fn has_advisory_database() -> bool {
-    let cargo_home = env::var_os("CARGO_HOME").map(PathBuf::from);
-    let Some(home) = cargo_home.or_else(|| Some(env::home_dir()?.join(".cargo"))) else {
-        return false;
-    };
-    let databases = fs::read_dir(home.join("advisory-dbs"));
-    databases.is_ok_and(|mut entries| {
-        entries.any(|entry| entry.is_ok_and(|entry| entry.path().join("crates").is_dir()))
-    })
+    Outcome::Skipped(remedy)
 }
 
 fn cargo(workspace: &Workspace, arguments: &str) -> Result<Outcome> {
@@ -204,7 +237,7 @@ fn row(name: &str, outcome: &Outcome, took: Duration) -> String {
     let result = match outcome {
         Outcome::Passed => "ok",
         Outcome::Failed => "FAILED",
-        Outcome::NotChecked(_) => "not checked",
+        Outcome::Skipped(_) => "skipped",
     };
     format!("{name:<12}{result:<13}{:>8.1}\n", took.as_secs_f64())
 }
@@ -223,10 +256,21 @@ mod tests {
     }
 
     #[test]
-    fn the_table_distinguishes_not_checked_from_passed() {
+    fn a_skipped_step_is_no_success_and_hides_no_failure() {
+        let workspace = Workspace::locate().unwrap();
+        let passed: (&str, Step) = ("a", |_| Ok(Outcome::Passed));
+        let skipped: (&str, Step) = ("b", |_| Ok(Outcome::Skipped("no tool")));
+        let failed: (&str, Step) = ("c", |_| Ok(Outcome::Failed));
+        assert_eq!(check(&workspace, &[passed]).unwrap(), ExitCode::SUCCESS);
+        assert_eq!(check(&workspace, &[skipped, passed]).unwrap(), ExitCode::from(SKIPPED));
+        assert_eq!(check(&workspace, &[failed, skipped]).unwrap(), ExitCode::FAILURE);
+    }
+
+    #[test]
+    fn the_table_distinguishes_skipped_from_passed() {
         let row = |outcome| row("docs", &outcome, Duration::from_millis(1_250));
         assert_eq!(row(Outcome::Passed), "docs        ok                1.2\n");
         assert_eq!(row(Outcome::Failed), "docs        FAILED            1.2\n");
-        assert_eq!(row(Outcome::NotChecked("no database")), "docs        not checked       1.2\n");
+        assert_eq!(row(Outcome::Skipped("no database")), "docs        skipped           1.2\n");
     }
 }

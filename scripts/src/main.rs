@@ -25,11 +25,14 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Task {
-    /// Runs all checks except the tests; changes nothing.
+    /// Runs all checks except the tests; changes nothing. The exit status is 77 if a check cannot run.
     Ci {
         /// Runs the long simulations and fault tests instead, which take several hours.
         #[arg(long)]
         long: bool,
+        /// Runs the tests that `cargo test` ignores instead.
+        #[arg(long, conflicts_with = "long")]
+        tests: bool,
         /// Runs only these steps, by their names in the table of results.
         steps: Vec<String>,
     },
@@ -60,8 +63,14 @@ fn main() -> ExitCode {
 fn run(task: &Task) -> Result<ExitCode> {
     let workspace = Workspace::locate()?;
     match task {
-        Task::Ci { long, steps } => {
-            let all = if *long { ci::LONG_STEPS } else { ci::STEPS };
+        Task::Ci { long, tests, steps } => {
+            let all = if *long {
+                ci::LONG_STEPS
+            } else if *tests {
+                ci::TEST_STEPS
+            } else {
+                ci::STEPS
+            };
             ci::check(&workspace, &ci::select(all, steps)?)
         }
         Task::Fix => ci::fix(&workspace),

@@ -8,14 +8,16 @@ use anyhow::{Context as _, Result, bail, ensure};
 
 use crate::workspace::{Workspace, exit_code, status};
 
+/// The arguments of cargo that give both simulators one optimised build.
+pub(crate) const SIMULATORS: &str =
+    "--profile simulate -p replica-sim -p cluster-sim --features replica-sim/mutants";
+
 /// Name of the command, its help, and the program that it starts.
 type Passthrough = (&'static str, &'static str, Program);
 
 enum Program {
-    /// A program of `sim` with a feature, which may be empty.
-    Sim(&'static str, &'static str),
-    /// The program of `cluster-sim`.
-    ClusterSim,
+    /// The program of this name in `protocol-sim` or `cluster-sim`.
+    Simulator,
     /// The program of `bench`.
     Bench,
     /// The command of this name in `cluster-tests/processes`.
@@ -27,23 +29,19 @@ const TABLE: [Passthrough; 16] = [
     (
         "simulate",
         "Whole replicas in simulated time: [SCENARIO] [--mode M] --seeds N | --seed S [--trace]",
-        Program::ClusterSim,
+        Program::Simulator,
     ),
     (
         "sim",
         "Simulator: [--mode M] --seeds N | --seed S [--trace] | --coverage",
-        Program::Sim("sim", ""),
+        Program::Simulator,
     ),
     (
         "mutants",
         "Disables protocol rules one by one; the simulator must detect each",
-        Program::Sim("mutants", "mutants"),
+        Program::Simulator,
     ),
-    (
-        "explore",
-        "Every order of events: [--nodes N] [--depth D] [--only PLAN]",
-        Program::Sim("explore", ""),
-    ),
+    ("explore", "Every order of events: [--nodes N] [--depth D] [--only PLAN]", Program::Simulator),
     (
         "bench",
         "Speed and memory: gate | record | micro | memory | service | cluster | scale | growth | resp",
@@ -88,7 +86,7 @@ const TABLE: [Passthrough; 16] = [
     ),
     (
         "systems",
-        "Type-checks the published crates for macOS and Windows",
+        "Type-checks the workspace and its tests for macOS and Windows",
         Program::Script("scripts/systems.sh"),
     ),
     (
@@ -114,26 +112,23 @@ pub(crate) fn run(workspace: &Workspace, words: &[OsString]) -> Result<ExitCode>
     let Some((name, arguments)) = words.split_first() else {
         bail!("no command given");
     };
-    let Some((_, _, program)) = TABLE.iter().find(|(known, ..)| name == known) else {
+    let Some((name, _, program)) = TABLE.iter().find(|(known, ..)| name == known) else {
         bail!("no command `{}`; `cargo x --help` lists them", name.to_string_lossy());
     };
     let mut command = match program {
-        Program::Sim(program, feature) => {
-            let run =
-                ["run", "--release", "-q", "-p", "replica-sim", "--features", feature, "--bin"];
-            workspace.command("cargo", &[&run[..], &[program, "--"]].concat())
-        }
-        Program::ClusterSim => {
-            let run = ["run", "--profile", "simulate", "-q", "-p", "cluster-sim", "--"];
-            workspace.command("cargo", &run)
+        Program::Simulator => {
+            build(workspace, &format!("{SIMULATORS} --bin {name}"))?;
+            workspace.command(&built(&format!("simulate/{name}"))?, &[])
         }
         Program::Bench => {
             workspace.command("cargo", &["run", "--release", "-q", "-p", "bench", "--"])
         }
         Program::Script(path) => workspace.command("bash", &[path]),
         Program::ClusterTests => {
-            let mut command = workspace.command(&build(workspace, "cluster-tests")?, &[]);
-            command.arg(name);
+            // With an example among the targets, cargo selects the same features as for
+            // `cargo test --workspace`, so nothing is compiled twice.
+            build(workspace, "--workspace --bin cluster-tests --example counter")?;
+            let mut command = workspace.command(&built("debug/cluster-tests")?, &[name]);
             // As `cargo run` sets it.
             command.env("CARGO_MANIFEST_DIR", workspace.root().join("cluster-tests/processes"));
             command
@@ -142,13 +137,15 @@ pub(crate) fn run(workspace: &Workspace, words: &[OsString]) -> Result<ExitCode>
     Ok(exit_code(status(command.args(arguments))?))
 }
 
-/// Builds a program of the workspace in the profile of the tests, and returns its path. With an
-/// example among the targets, cargo selects the same features as for `cargo test --workspace`, so
-/// nothing is compiled twice.
-fn build(workspace: &Workspace, program: &str) -> Result<String> {
-    let targets = ["build", "--workspace", "--bin", program, "--example", "counter"];
-    let built = status(&mut workspace.command("cargo", &targets))?;
-    ensure!(built.success(), "cannot build {program}");
-    let this = std::env::current_exe().context("cannot find the folder of the built programs")?;
-    Ok(this.with_file_name(program).display().to_string())
+fn build(workspace: &Workspace, arguments: &str) -> Result<()> {
+    let built = status(workspace.command("cargo", &["build"]).args(arguments.split(' ')))?;
+    ensure!(built.success(), "`cargo build {arguments}` has failed");
+    Ok(())
+}
+
+/// The full path of a file in the target folder, which holds this program too.
+fn built(file: &str) -> Result<String> {
+    let this = std::env::current_exe().context("cannot find this program")?;
+    let target = this.ancestors().nth(2).context("this program has no target folder")?;
+    Ok(target.join(file).display().to_string())
 }

@@ -14,6 +14,9 @@ use crate::{callgrind, memory};
 /// A figure may be this many percent higher than recorded.
 const TOLERANCE_PERCENT: u64 = 5;
 
+/// The exit status if the figures cannot be compared. `.ci/run` shows it as skipped.
+const SKIPPED: u8 = 77;
+
 const COMMENT: &str =
     "# Instructions, other counts, and bytes per session. Written by `cargo x bench record`.";
 
@@ -36,8 +39,13 @@ pub(crate) fn gate() -> Result<ExitCode> {
     let (table, grown) = recorded.compare(&now);
     println!("{table}");
     if recorded.compiler != now.compiler {
-        println!("Not checked: recorded with {}, and this is {}.", recorded.compiler, now.compiler);
-    } else if grown > 0 {
+        println!(
+            "skipped gate: recorded with {}, and this is {}.",
+            recorded.compiler, now.compiler
+        );
+        return Ok(ExitCode::from(SKIPPED));
+    }
+    if grown > 0 {
         println!(
             "{grown} figures are over {TOLERANCE_PERCENT} % higher than recorded. If that is worth \
              it, run `cargo x bench record`."

@@ -17,6 +17,14 @@ fn trace(run: &str) -> String {
 }
 
 #[test]
+fn no_promise_breaks_in_the_first_storm_of_each_mode() {
+    let output = simulate("storm");
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && printed.contains("runs 2 violations 0"), "{printed}");
+}
+
+#[test]
+#[ignore = "long; `cargo x ci --tests` runs it"]
 fn a_seed_repeats_a_run_to_the_last_datagram() {
     let runs = [
         "storm --mode all-to-all --seed 0",

@@ -8,6 +8,7 @@ fn explored(plan: &Plan, depth: usize) -> Explored {
 
 /// Three events in any order violate no invariant, in any plan.
 #[test]
+#[ignore = "long; `cargo x ci --tests` runs it"]
 fn three_events_in_any_order_break_nothing() {
     for nodes in [2, 3] {
         for plan in Plan::all(nodes) {
@@ -40,6 +41,7 @@ mod mutants {
     }
 
     #[test]
+    #[ignore = "long; `cargo x ci --tests` runs it"]
     fn disabled_rules_are_detected() {
         for (rule, expected) in [
             (Rule::DirtyUntilAck, ("B1", 1)),

@@ -1,0 +1,5 @@
+//! The protocol under the simulator. `cargo x ci --tests` runs the long campaigns, with optimisation.
+
+mod explorer;
+mod flood;
+mod storms;
