@@ -54,7 +54,7 @@ async fn a_busy_node_is_not_reported_as_a_refused_certificate() {
     assert!(matches!(error, OperatorError::Busy { .. }), "{error}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn an_idle_operator_is_disconnected() {
     let cluster = Cluster::new("c1");
     let idle = |limits: &mut Limits| limits.operator_idle_timeout = Duration::from_millis(50);
@@ -67,7 +67,7 @@ async fn an_idle_operator_is_disconnected() {
     assert_eq!(node.counters().refused(Refusal::Busy), 0);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn hostile_bytes_are_refused() {
     let cluster = Cluster::new("c1");
     let (node, mut operators) = node(&cluster);

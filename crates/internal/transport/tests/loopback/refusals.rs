@@ -86,7 +86,9 @@ async fn an_oversized_hello_fails_the_start() {
     assert!(transport::Endpoint::start(config).is_err());
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+/// Tests that read the reason of a close have one thread. If only the thread of the client waits for
+/// the processor, the node forgets the connection, and its stateless reset replaces the reason.
+#[tokio::test]
 async fn a_refused_stranger_does_not_disturb_a_link() {
     let cluster = Cluster::new("c1");
     let (mut a, mut b) = cluster.pair().await;

@@ -27,7 +27,7 @@ async fn establish(node: &mut Node, peer: &CertAndKey) -> HostileLink {
     link
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn an_oversize_length_ends_the_link_on_each_lane() {
     let (mut node, peer) = node_and_peer(|_| {});
     let limit = limits().frame_bytes_max;
