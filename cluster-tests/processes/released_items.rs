@@ -224,3 +224,27 @@ fn since_83c7cfb5() {
     let _ = replica::Replica::health_routes_at::<()>;
     let _ = replica::Replica::live_routes_at::<()>;
 }
+
+fn release_86ca96ba() {
+    use replica::{SameOriginService, reserved};
+    use replica::config::operator_from_env;
+
+    variants!(replica::config::WithoutAllLogs: SetAside Restore; _);
+
+    fields!(replica::config::PersistenceSection: without_all_logs; ..);
+    fields!(replica::config::ReplicationSection: ack_required; ..);
+    fields!(replica::config::RespRedis: setting url has_keys_at_first; ..);
+    fields!(replica::config::RespSection: wait_max key_bytes_max redis; ..);
+    fields!(replica::MemberStatus: has_log; ..);
+    fields!(replica::RefusalStatus: message count last; ..);
+    fields!(replica::RestoreStatus: is_running sessions missing_logs wait_s; ..);
+    fields!(replica::Status: pending_replication resp_refusals restore; ..);
+
+    methods!(replica::Config: warnings);
+    methods!(replica::Error: grpc_code);
+    methods!(replica::Replica: restore_without_missing_logs);
+    methods!(replica::SameOriginLayer: new trust);
+    methods!(replica::SessionLayer: keep_user_across_sites);
+    methods!(replica::testing::Browser: signed_in);
+    methods!(replica_stores::ReplicaStore: with_spare_cookies with_strict_logins);
+}
