@@ -49,6 +49,9 @@ impl Healing {
         if known.cluster.view().is_none() {
             let reached = known.reached_nodes().into_keys().collect();
             self.obstacle = known.seeds.founding_obstacle(&reached, has_sessions);
+            if known.seeds.have_wrong_port(&known.local.address) {
+                self.obstacle = Some(FoundingObstacle::WrongPort);
+            }
         }
         if self.obstacle.is_some() {
             self.stuck_ms = 0;

@@ -39,6 +39,8 @@ pub(super) enum FoundingObstacle {
     Unresolved,
     /// The DNS name that lists this node lists others too, and most of them are silent.
     Silent,
+    /// The seeds list the machine of this node and others, and all their ports are closed.
+    WrongPort,
 }
 
 impl fmt::Display for FoundingObstacle {
@@ -58,6 +60,10 @@ impl fmt::Display for FoundingObstacle {
             Self::Unresolved => f.write_str(
                 "a cluster may run behind seeds that do not resolve. Repair DNS; the name must \
                  also list nodes that are not ready",
+            ),
+            Self::WrongPort => f.write_str(
+                "cluster.seeds lists this machine with another port than this node has, and all \
+                 seeds are closed. Correct the port in cluster.seeds or node.listen",
             ),
             Self::Silent => f.write_str(
                 "DNS lists nodes that do not answer. If they are gone, remove their \
@@ -213,6 +219,26 @@ impl Seeds {
             return Some(FoundingObstacle::Silent);
         }
         None
+    }
+
+    /// True if all seeds are closed, and list several machines, this one with another port than
+    /// `own_address` has. Nodes that share a single machine need different ports.
+    // Rule no-blind-founding (G11).
+    pub(super) fn have_wrong_port(&self, own_address: &str) -> bool {
+        let Ok(own) = own_address.parse::<SocketAddr>() else { return false };
+        let mut lists_this_machine = false;
+        let mut lists_other_machine = false;
+        for (address, answer) in self.addresses() {
+            if address == own || *answer != Answer::Closed {
+                return false;
+            }
+            if address.ip() == own.ip() {
+                lists_this_machine = true;
+            } else if address.is_ipv4() == own.is_ipv4() {
+                lists_other_machine = true;
+            }
+        }
+        lists_this_machine && lists_other_machine
     }
 
     /// If this name has the address of this node: the addresses of that family that have not
@@ -423,6 +449,18 @@ mod tests {
         assert_eq!(obstacle(seeds(&own), true), None, "the other container has not started");
         assert_eq!(obstacle(seeds(&own), false), Some(FoundingObstacle::Unresolved));
         assert_eq!(obstacle(seeds(&[]), true), Some(FoundingObstacle::Unresolved));
+    }
+
+    /// Tests rule no-blind-founding (G11).
+    #[test]
+    fn closed_seeds_that_list_this_machine_among_others_have_a_wrong_port() {
+        let closed = [("192.0.2.1:7", Answer::Closed), ("192.0.2.2:7", Answer::Closed)];
+        assert!(seeds(&closed).have_wrong_port("192.0.2.1:8"));
+        assert!(!seeds(&closed).have_wrong_port("192.0.2.1:7"));
+        assert!(!seeds(&closed).have_wrong_port("192.0.2.3:8"), "the seeds have not started");
+        assert!(!seeds(&closed[..1]).have_wrong_port("192.0.2.1:8"), "all nodes on one machine");
+        let running = [("192.0.2.1:7", Answer::Closed), ("192.0.2.2:7", node("b"))];
+        assert!(!seeds(&running).have_wrong_port("192.0.2.1:8"));
     }
 
     #[test]
