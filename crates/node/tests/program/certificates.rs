@@ -37,7 +37,7 @@ fn one_command_prepares_all_nodes_of_a_machine() {
         let config = format!("{out}/{name}/node.toml");
         assert_eq!(run, format!("  replica-node run --config {config}"));
         let checked = run_ok(["check", "--config", &config]);
-        addresses.push(checked.lines().last().unwrap().to_owned());
+        addresses.push(checked.lines().find(|line| line.contains("listens")).unwrap().to_owned());
     }
     assert_eq!(
         addresses,
