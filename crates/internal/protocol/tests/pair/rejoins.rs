@@ -139,7 +139,7 @@ fn a_write_is_not_offered_again_and_again_to_an_owner_without_the_copy() {
     let outcome = net.try_commit(2, net.edits(1, key, vec![Edit::Add(name("visits"), 1)]));
     assert_eq!(
         (outcome, net.count(is_forward) - before),
-        (CommitOutcome::Unavailable(Doubt::AbsentMember), 2)
+        (CommitOutcome::Unavailable(Doubt::SilentMember), 2)
     );
 }
 
