@@ -193,7 +193,16 @@ impl Operator<'_> {
         self.orchestrator.visitors.allow_end_of(Kind::Anonymous);
         self.orchestrator.scale(2)?;
         self.let_it_last()?;
-        ensure!(self.cluster.status(0)?.health != "ok", "a node drops sessions, and says \"ok\"");
+        // The survivor that is full first may evict enough for both.
+        let mut has_evicted = false;
+        for node in self.cluster.running() {
+            let status = self.cluster.status(node)?;
+            if status.counters["evicted_signed_in"] > 0 {
+                has_evicted = true;
+                ensure!(status.health != "ok", "{} drops sessions, and says \"ok\"", status.name);
+            }
+        }
+        ensure!(has_evicted, "all sessions fit, so this was no slip");
         self.orchestrator.scale(self.setup.nodes)
     }
 
