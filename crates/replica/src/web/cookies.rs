@@ -6,6 +6,7 @@ use axum::http::header::{COOKIE, SET_COOKIE};
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use cookie::{Cookie, SameSite as Same};
 use memchr::memchr;
+use smallvec::SmallVec;
 
 use crate::config::{CookieSection, SameSite};
 use crate::session::request::{CookieKind, SetCookie};
@@ -19,7 +20,7 @@ const FORM: &str = "~form-";
 
 /// The `Cookie` headers of a request. They are parsed when a handler asks for the session.
 #[derive(Debug)]
-pub(super) struct Cookies(Vec<HeaderValue>);
+pub(super) struct Cookies(SmallVec<[HeaderValue; 1]>);
 
 impl Cookies {
     pub(super) fn of(headers: &HeaderMap) -> Self {

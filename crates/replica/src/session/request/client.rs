@@ -1,5 +1,7 @@
 //! What the web layer hands in: the cookies of a request, and where it comes from.
 
+use std::ops::Deref;
+
 use session::SessionId;
 use smallvec::SmallVec;
 
@@ -70,13 +72,25 @@ pub(crate) enum CookieKind {
     Form(String),
 }
 
+/// The text of a version token. Every request has one, so a usual token needs no allocation.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct TokenText(SmallVec<[u8; 128]>);
+
+impl Deref for TokenText {
+    type Target = str;
+
+    fn deref(&self) -> &str {
+        str::from_utf8(&self.0).unwrap_or_default()
+    }
+}
+
 /// The values of our cookies, in the order of the browser: the closest path first.
 #[derive(Default)]
 pub(crate) struct SentCookies {
     pub(super) ids: SmallVec<[SessionId; 1]>,
     /// The number of session cookies whose value is no id.
     pub(super) invalid_ids: usize,
-    pub(super) version_tokens: SmallVec<[String; 1]>,
+    pub(super) version_tokens: SmallVec<[TokenText; 1]>,
     pub(super) refresh_tokens: Vec<String>,
     pub(super) login: Option<String>,
     pub(super) anonymous: Option<String>,
@@ -96,7 +110,7 @@ impl SentCookies {
                 Err(_) => self.invalid_ids += 1,
             },
             CookieKind::VersionToken if self.version_tokens.len() < COOKIES_PER_NAME_MAX => {
-                self.version_tokens.push(value.to_owned());
+                self.version_tokens.push(TokenText(SmallVec::from_slice(value.as_bytes())));
             }
             CookieKind::RefreshToken if self.refresh_tokens.len() < COOKIES_PER_NAME_MAX => {
                 self.refresh_tokens.push(value.to_owned());
