@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds what users install without a compiler. docs/install.md describes the files, and
+# Builds what users install without a compiler. docs/operate/install.md describes the files, and
 # `cargo x compose test --scenario install` tests them.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."

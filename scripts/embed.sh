@@ -91,7 +91,7 @@ guide_modules() {
         /^```/ && on { on = 0; print "}" }
         on && /^(async fn|fn|const|struct) / { printf "pub " }
         on { print }
-    ' "$repo/docs/guide.md"
+    ' "$repo/docs/use/guide.md"
 }
 
 # Prints all digits but the last of ten free ports, below the range that the system assigns.
@@ -198,9 +198,9 @@ use_example() {
 examples() {
     echo "== the examples of the guide"
     local names name server
-    names=$(grep -oP 'cargo run --example \K\w+' "$repo/docs/guide.md" | grep -vx job)
+    names=$(grep -oP 'cargo run --example \K\w+' "$repo/docs/use/guide.md" | grep -vx job)
     for name in $names; do
-        start docs/guide.md "run --example $name" "127.0.0.1:${ports}0" >"$work/$name.log" 2>&1
+        start docs/use/guide.md "run --example $name" "127.0.0.1:${ports}0" >"$work/$name.log" 2>&1
         server=$!
         wait_for "$name serves" visit 0 /health
         use_example "$name"
@@ -208,7 +208,7 @@ examples() {
         expect_clean_end "$server"
         rm other
     done
-    start docs/guide.md "run --example job" >report 2>"$work/job.log"
+    start docs/use/guide.md "run --example job" >report 2>"$work/job.log"
     wait $!
     expect job "100 %: Q1 Q2 Q3 Q4" "$(<report)"
 }
@@ -306,11 +306,11 @@ echo "== a project in an empty folder"
 export CARGO_TERM_QUIET=true CARGO_PROFILE_DEV_DEBUG=0 CARGO_TARGET_DIR="$repo/target/embed"
 add_dependencies README.md "--git REPOSITORY replica-sessions"
 ln -s "$CARGO_TARGET_DIR" target
-block docs/recipes.md metrics_routes >metrics.rs
+block docs/operate/recipes.md metrics_routes >metrics.rs
 block README.md 'fn main' | sed '/println!/r metrics.rs' >src/main.rs
-add_dependencies docs/guide.md "cargo add serde"
-add_dependencies docs/guide.md "cargo add tower-http"
-add_dependencies docs/guide.md "--features testing"
+add_dependencies docs/use/guide.md "cargo add serde"
+add_dependencies docs/use/guide.md "cargo add tower-http"
+add_dependencies docs/use/guide.md "--features testing"
 cargo build
 mkdir tests
 guide_modules | cat "$repo/scripts/guide_tests.rs" - >tests/guide.rs
@@ -319,7 +319,7 @@ cargo test --test guide --no-run
 
 echo "== the guide"
 if [[ $option == --long ]]; then
-    documentation=$(cargo_command docs/guide.md doc)
+    documentation=$(cargo_command docs/use/guide.md doc)
     expect "the reference" "$CARGO_TARGET_DIR/doc/replica/index.html" "$(BROWSER='ls' bash -c "$documentation")"
 fi
 DEMO_PASSWORD=$(openssl rand -hex 8) timeout $((10 * PATIENCE_SECONDS)) \

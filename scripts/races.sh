@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Prints the table of docs/races.md. The program is outside of the workspace, because only this
+# Prints the table of docs/reference/races.md. The program is outside of the workspace, because only this
 # report needs Redis clients.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."

@@ -1,4 +1,4 @@
-# Alert rules: list this file under `rule_files`. docs/monitoring.md explains the metrics. A node that
+# Alert rules: list this file under `rule_files`. docs/operate/monitoring.md explains the metrics. A node that
 # has crashed has no metrics, so also alert on `up == 0`, as for any other service.
 groups:
   - name: replica

@@ -35,7 +35,7 @@ application, and point the Redis session store of Flask or Django at it:
 REPLICA__RESP__LISTEN=127.0.0.1:6379 replica-node run
 ```
 
-The source repository explains clusters in `docs/other-languages.md`.
+The source repository explains clusters in `docs/use/other-languages.md`.
 """
 
 WHEEL = "Wheel-Version: 1.0\nGenerator: make_wheel.py\nRoot-Is-Purelib: false\n"

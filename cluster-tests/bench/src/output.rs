@@ -1,4 +1,4 @@
-//! Writes the results of a benchmark: to the terminal, to files, and to docs/performance.md.
+//! Writes the results of a benchmark: to the terminal, to files, and to docs/reference/performance.md.
 
 use std::path::{Path, PathBuf};
 
@@ -24,7 +24,7 @@ pub struct Output {
     /// Output folder
     #[arg(long, value_name = "FOLDER", default_value = "target/bench")]
     out: PathBuf,
-    /// Also write the results to docs/performance.md
+    /// Also write the results to docs/reference/performance.md
     #[arg(long)]
     record: bool,
 }
@@ -52,7 +52,7 @@ impl Output {
 /// Replaces the chart of a command, and its tables, which are between two marker comments.
 fn record(command: &str, results: &Results) -> Result<()> {
     let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs");
-    let page = docs.join("performance.md");
+    let page = docs.join("reference/performance.md");
     let begin = format!("<!-- cargo x bench {command} --record -->\n");
     let tables = format!("{}\nMeasured on {}.\n", results.markdown, machine());
     let new = replace(&std::fs::read_to_string(&page)?, &begin, &tables);

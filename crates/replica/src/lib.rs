@@ -82,5 +82,5 @@ pub use web::{
 
 /// Compiles the code of the guide, and runs its tests.
 #[cfg(all(doctest, feature = "testing"))]
-#[doc = include_str!("../../../docs/guide.md")]
+#[doc = include_str!("../../../docs/use/guide.md")]
 struct Guide;

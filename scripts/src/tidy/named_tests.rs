@@ -6,7 +6,7 @@ use super::Finding;
 use super::tree::Tree;
 
 /// Documents that name tests.
-const DOCUMENTS: [&str; 2] = ["docs/faults.md", "docs/security.md"];
+const DOCUMENTS: [&str; 2] = ["docs/internals/faults.md", "docs/reference/security.md"];
 
 /// A name in backticks with at least this many underscores counts as the name of a test. Shorter
 /// ones may be configuration keys.
@@ -45,9 +45,13 @@ mod tests {
     fn a_document_names_tests_that_exist() {
         let text = "`a_test_that_exists`, `a_test_that_does_not`, `idle_timeout`, `a-b`\n";
         let source = "//! Tests.\n\nfn a_test_that_exists() {}\n";
-        let tree = planted(&[("docs/security.md", text), ("a.rs", source), ("b.md", text)]);
-        let expected =
-            Finding::new("docs/security.md", 1, "there is no test `a_test_that_does_not`");
+        let tree =
+            planted(&[("docs/reference/security.md", text), ("a.rs", source), ("b.md", text)]);
+        let expected = Finding::new(
+            "docs/reference/security.md",
+            1,
+            "there is no test `a_test_that_does_not`",
+        );
         assert_eq!(check(&tree), [expected]);
     }
 }

@@ -1,4 +1,4 @@
-//! Checks citations of protocol rules. `docs/protocol.md` gives each rule an id and a name. Code
+//! Checks citations of protocol rules. `docs/internals/protocol.md` gives each rule an id and a name. Code
 //! that implements a rule says `Rule merge-needs-base (R3)`, a test of it says `Tests rule
 //! merge-needs-base (R3)`. Every implemented rule needs both.
 
@@ -8,7 +8,7 @@ use super::Finding;
 use super::rust_source::RustSource;
 use super::tree::{File, Tree};
 
-const DOCUMENT: &str = "docs/protocol.md";
+const DOCUMENT: &str = "docs/internals/protocol.md";
 const LATER: &str = "(later)";
 
 struct Rule<'a> {
@@ -210,8 +210,8 @@ mod tests {
         let document = (DOCUMENT, "**R3 merge-needs-base** (later) A delta.\n");
         let code = "//! .\n// See rules R3, R4 and K2. Then B1.\n\n// Rule needs-base (R3).\n";
         let expected = [
-            "docs/protocol.md has no rule R4",
-            "docs/protocol.md has no rule K2",
+            "docs/internals/protocol.md has no rule R4",
+            "docs/internals/protocol.md has no rule K2",
             "rule R3 is `merge-needs-base`, not `needs-base`",
         ];
         assert_eq!(messages(&[document, (CODE, code)]), expected);

@@ -1,4 +1,4 @@
-//! Installs the files of `cargo x dist` outside of the checkout, as docs/install.md says, and uses a
+//! Installs the files of `cargo x dist` outside of the checkout, as docs/operate/install.md says, and uses a
 //! session on each installation.
 
 use std::fs;

@@ -56,7 +56,7 @@ pub(super) fn applications(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
 
 /// The lines for node-redis in the manual connect, and survive the loss of their connection.
 fn check_documented_client(port: SocketAddr) -> Result<()> {
-    const PAGE: &str = include_str!("../../../../docs/other-languages.md");
+    const PAGE: &str = include_str!("../../../../docs/use/other-languages.md");
     const USE: &str = "client.emit('error', new Error('the connection was lost'));
         client.ping().then((answer) => { console.log(answer); process.exit(); });";
 

@@ -29,7 +29,7 @@
 //!
 //! Time, random seeds, views and messages are arguments; messages and events are results.
 //! `handle_*` never fails: a protocol error of a peer becomes an [`Event::Violation`].
-//! `docs/protocol.md` defines the rules that the code cites.
+//! `docs/internals/protocol.md` defines the rules that the code cites.
 //!
 //! [`Liveness`] runs once per process, beside the shards: heartbeats, suspicion, clock offsets.
 

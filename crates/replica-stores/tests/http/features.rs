@@ -6,7 +6,7 @@ use std::process::Command;
 /// With two providers, rustls panics in a program that relies on the default one.
 #[test]
 fn the_commands_for_a_migration_add_no_cryptography_provider() {
-    let pages = ["../../docs/migrate.md", "README.md"].map(std::fs::read_to_string);
+    let pages = ["../../docs/use/migrate.md", "README.md"].map(std::fs::read_to_string);
     let text = pages.map(Result::unwrap).concat();
     let add = "cargo add --git REPOSITORY replica-stores";
     let commands: BTreeSet<_> = text.lines().filter_map(|line| line.strip_prefix(add)).collect();

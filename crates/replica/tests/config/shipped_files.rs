@@ -86,10 +86,17 @@ fn documents_name_only_keys_that_exist() {
     let is_section = |name: &str| keys.iter().any(|key| key.starts_with(&format!("{name}.")));
     let is_file =
         |name: &str| [".toml", ".pem", ".key", ".rs"].iter().any(|end| name.ends_with(end));
-    let pages = fs::read_dir(root.join("docs")).unwrap().map(|entry| entry.unwrap().path());
-    let pages = pages.filter(|path| path.extension().is_some_and(|end| end == "md"));
+    let mut pages = vec![root.join("README.md")];
+    for folder in ["use", "operate", "reference", "internals"] {
+        for entry in fs::read_dir(root.join("docs").join(folder)).unwrap() {
+            let path = entry.unwrap().path();
+            if path.extension().is_some_and(|end| end == "md") {
+                pages.push(path);
+            }
+        }
+    }
     let mut named = 0;
-    for page in pages.chain([root.join("README.md")]) {
+    for page in pages {
         let text = fs::read_to_string(&page).unwrap();
         for code in text.lines().flat_map(|line| line.split('`').skip(1).step_by(2)) {
             let name = code.split([' ', ':']).next().unwrap();

@@ -182,7 +182,7 @@ impl PendingCommits {
 
     /// A process has `version` of the session, or its tombstone, as of this epoch. Returns the
     /// commits that reach their level.
-    // Invariant I-ACK (docs/testing.md).
+    // Invariant I-ACK (docs/internals/testing.md).
     pub(crate) fn acknowledge(
         &mut self,
         (peer, epoch): (Incarnation, u64),
