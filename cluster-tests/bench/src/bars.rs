@@ -33,7 +33,8 @@ impl Bar {
     }
 }
 
-/// Draws panels, each with a title and bars, two side by side.
+/// Draws panels, each with a title and bars, two side by side. An odd number of panels stands in
+/// one column.
 ///
 /// # Errors
 /// The chart cannot be drawn.
@@ -41,8 +42,8 @@ pub fn svg(panels: &[(impl AsRef<str>, Vec<Bar>)]) -> Result<String> {
     let mut svg = String::new();
     let bars = panels.iter().map(|(_, bars)| bars.len()).max().unwrap_or_default();
     let panel_height = u32::try_from(TITLE_HEIGHT + BAR_HEIGHT * i32::try_from(bars)? + 10)?;
-    let rows = panels.len().div_ceil(2);
-    let columns = panels.len().min(2);
+    let columns = if panels.len().is_multiple_of(2) { 2 } else { 1 };
+    let rows = (panels.len() / columns).max(1);
     let size = (u32::try_from(columns)? * PANEL_WIDTH, u32::try_from(rows)? * panel_height);
     let root = SVGBackend::with_string(&mut svg, size).into_drawing_area();
     for (area, (title, bars)) in root.split_evenly((rows, columns)).iter().zip(panels) {
@@ -57,7 +58,7 @@ fn draw(area: &DrawingArea<SVGBackend<'_>, Shift>, title: &str, bars: &[Bar]) ->
     let style = |size: i32, colour: &RGBColor, side| {
         ("sans-serif", size).into_font().color(colour).pos(Pos::new(side, VPos::Center))
     };
-    area.draw(&Text::new(title, (10, TITLE_HEIGHT / 2), style(15, &OTHERS, HPos::Left)))?;
+    area.draw(&Text::new(title, (10, TITLE_HEIGHT / 2), style(16, &OTHERS, HPos::Left)))?;
     let largest = bars.iter().map(|bar| bar.value).fold(f64::MIN_POSITIVE, f64::max);
     let width = f64::from(PANEL_WIDTH) - f64::from(LABELS_WIDTH + VALUES_WIDTH);
     for (Bar { label, value, is_ours }, top) in
@@ -67,13 +68,17 @@ fn draw(area: &DrawingArea<SVGBackend<'_>, Shift>, title: &str, bars: &[Bar]) ->
         let middle = top + BAR_HEIGHT / 2;
         let end = LABELS_WIDTH + (value / largest * width) as i32;
         let label =
-            Text::new(label.as_str(), (LABELS_WIDTH - 6, middle), style(12, &colour, HPos::Right));
+            Text::new(label.as_str(), (LABELS_WIDTH - 6, middle), style(15, &colour, HPos::Right));
         area.draw(&label)?;
         let corners = [(LABELS_WIDTH, top + 3), (end.max(LABELS_WIDTH + 1), top + BAR_HEIGHT - 3)];
         area.draw(&Rectangle::new(corners, colour.filled()))?;
-        let digits = usize::from(*value < 100.0);
+        let digits = match *value {
+            ..10.0 => 2,
+            10.0..100.0 => 1,
+            _ => 0,
+        };
         let value = format!("{value:.digits$}");
-        area.draw(&Text::new(value, (end + 5, middle), style(12, &colour, HPos::Left)))?;
+        area.draw(&Text::new(value, (end + 5, middle), style(15, &colour, HPos::Left)))?;
     }
     Ok(())
 }

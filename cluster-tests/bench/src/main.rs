@@ -1,5 +1,5 @@
 //! `cargo x bench`: instructions per call, memory per session, and comparisons with other session
-//! stores. `docs/reference/performance.md` explains the figures.
+//! stores. `docs/internals/benchmarks.md` explains the figures.
 
 mod callgrind;
 mod calls;

@@ -1,11 +1,14 @@
-//! Writes the results of a benchmark: to the terminal, to files, and to docs/reference/performance.md.
+//! Writes the results of a benchmark: to the terminal, to files, and to the manual.
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, bail};
 use clap::Args;
 
 const END: &str = "<!-- end -->\n";
+
+/// The pages in `docs` that have tables of results.
+const PAGES: [&str; 2] = ["reference/performance.md", "internals/benchmarks.md"];
 
 /// The results of one command.
 pub struct Results {
@@ -24,7 +27,7 @@ pub struct Output {
     /// Output folder
     #[arg(long, value_name = "FOLDER", default_value = "target/bench")]
     out: PathBuf,
-    /// Also write the results to docs/reference/performance.md
+    /// Also write the results into the manual
     #[arg(long)]
     record: bool,
 }
@@ -33,7 +36,7 @@ impl Output {
     /// Prints and writes the results of `cargo x bench COMMAND`.
     ///
     /// # Errors
-    /// A file cannot be written, or the document has no marker for the command.
+    /// A file cannot be written, or no page has a marker for the command.
     pub fn write(&self, command: &str, results: &Results) -> Result<()> {
         let Results { markdown, json, svg } = results;
         println!("{markdown}");
@@ -49,15 +52,23 @@ impl Output {
     }
 }
 
-/// Replaces the chart of a command, and its tables, which are between two marker comments.
+/// Replaces the tables of a command, which are between two marker comments, and its chart if the
+/// manual has one.
 fn record(command: &str, results: &Results) -> Result<()> {
     let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs");
-    let page = docs.join("reference/performance.md");
     let begin = format!("<!-- cargo x bench {command} --record -->\n");
     let tables = format!("{}\nMeasured on {}.\n", results.markdown, machine());
-    let new = replace(&std::fs::read_to_string(&page)?, &begin, &tables);
-    write(&page, &new.with_context(|| format!("{} has no {begin}", page.display()))?)?;
-    write(&docs.join(format!("images/{command}.svg")), &results.svg)
+    let chart = docs.join(format!("images/{command}.svg"));
+    if chart.exists() {
+        write(&chart, &results.svg)?;
+    }
+    for page in PAGES {
+        let page = docs.join(page);
+        if let Some(new) = replace(&std::fs::read_to_string(&page)?, &begin, &tables) {
+            return write(&page, &new);
+        }
+    }
+    bail!("the manual has no table for `{command}`: leave out --record")
 }
 
 /// The processor, the number of cores that this process may use, and the system.

@@ -295,11 +295,11 @@ fn report(settings: &Settings, figures: &Figures) -> Result<()> {
     let markdown = [
         format!(
             "The first row: three nodes, {VISITORS} sessions. The others: one node, {} sessions, \
-             {compactions} compactions.\n\n| | with a log | compared with | ratio |\n\
+             {compactions} compactions.\n\n| | with persistence | compared with | ratio |\n\
              |---|---|---|---|\n",
             settings.sessions
         ),
-        row("requests per processor second", with, without, 0, "without a log"),
+        row("requests per processor second", with, without, 0, "without persistence"),
         row("seconds until the sessions are back", restore.seconds, redis.seconds, 2, "for Redis"),
         row("processor seconds for that", restore.cpu_seconds, redis.cpu_seconds, 2, "for Redis"),
         row("largest size of the folder, MB", peak, live, 0, "of live data"),
@@ -308,16 +308,16 @@ fn report(settings: &Settings, figures: &Figures) -> Result<()> {
             logged.per_second,
             unlogged.per_second,
             0,
-            "without a log",
+            "without persistence",
         ),
         format!(
-            "| longest of these writes, ms | {:.1} | {:.1} without a log | |\n\
-             | writes above {SLOW_WRITE:?} | {} | {} without a log | |\n",
+            "| longest of these writes, ms | {:.1} | {:.1} without persistence | |\n\
+             | writes above {SLOW_WRITE:?} | {} | {} without persistence | |\n",
             logged.longest_ms, unlogged.longest_ms, logged.slow, unlogged.slow
         ),
     ]
     .concat();
-    let rates = vec![Bar::new("without a log", without), Bar::new("with a log", with)];
+    let rates = vec![Bar::new("without persistence", without), Bar::new("with persistence", with)];
     let redis = Bar { is_ours: false, ..Bar::new("Redis", redis.seconds) };
     let times = vec![Bar::new("replica", restore.seconds), redis];
     let svg = bars::svg(&[

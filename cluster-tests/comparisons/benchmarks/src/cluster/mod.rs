@@ -74,7 +74,7 @@ pub(crate) fn run(settings: &Settings) -> Result<()> {
         ("bytes per copy of a session", panel(|it| it.bytes_per_copy)),
         ("seconds until a new node serves", panel(|it| it.join_seconds)),
         (
-            "longest wait of a client after a crash, in ms",
+            "longest wait after the crash of this run, in ms",
             panel(|it| it.crash.longest_with_retries_ms[1]),
         ),
     ])?;

@@ -161,17 +161,30 @@ pub(super) fn markdown(contenders: &[Contender]) -> String {
     text
 }
 
-/// A panel for each load, with the services that store sessions, the best one first.
-pub(super) fn panels(contenders: &[Contender]) -> Vec<(String, Vec<Bar>)> {
-    let panel = |(load, title)| {
-        let bar = |it: &Contender| {
-            let value = it.median_of(load, Measurement::per_cpu_second)?;
-            Some(Bar { is_ours: it.kind.is_ours(), ..Bar::new(&it.title, value) })
-        };
-        let with_sessions = contenders.iter().filter(|it| it.kind != Kind::NoSessions);
-        let mut bars: Vec<Bar> = with_sessions.filter_map(bar).collect();
-        bars.sort_by(|a, b| b.value.total_cmp(&a.value));
-        (format!("{title}: requests per processor second"), bars)
-    };
-    measured(contenders).into_iter().map(panel).collect()
+/// The bars of a load: the ratio of each charted service to one Redis, as in the table. There are
+/// none if Redis has not run that load.
+pub(super) fn ratio_bars(contenders: &[Contender], load: LoadName) -> Vec<Bar> {
+    let mut ratios = compare(contenders, load);
+    ratios.retain(|comparison| comparison.base.kind == Kind::Redis);
+    let mut bars = Vec::new();
+    if ratios.is_empty() {
+        return bars;
+    }
+    for contender in contenders {
+        if contender.kind == Kind::Redis {
+            bars.extend(bar(contender, 1.0));
+        } else if let Some(own) = ratios.iter().find(|own| own.contender.title == contender.title) {
+            bars.extend(bar(contender, own.ratio.value));
+        }
+    }
+    bars
+}
+
+/// `None` for a service that the chart leaves out. Tomcat does not run every load, and all panels
+/// have the same rows.
+pub(super) fn bar(contender: &Contender, value: f64) -> Option<Bar> {
+    if contender.kind.is_tomcat() || contender.kind == Kind::NoSessions {
+        return None;
+    }
+    Some(Bar { is_ours: contender.kind.is_ours(), ..Bar::new(&contender.title, value) })
 }

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use anyhow::Result;
 use bench::Results;
-use bench::bars::{self, Bar};
+use bench::bars;
 use clap::ValueEnum as _;
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
@@ -102,7 +102,7 @@ pub(super) fn write(settings: &Settings, contenders: &[Contender]) -> Result<()>
         "rounds": contenders.iter().map(rounds_json).collect::<Vec<_>>(),
     });
     let markdown = markdown(settings, contenders, &rows);
-    let results = Results { markdown, json, svg: svg(contenders, &rows)? };
+    let results = Results { markdown, json, svg: svg(contenders)? };
     settings.output.write("service", &results)
 }
 
@@ -130,20 +130,25 @@ fn rounds_json(contender: &Contender) -> Value {
     json!({ "title": contender.title, "rounds": rounds })
 }
 
-fn svg(contenders: &[Contender], rows: &[Row]) -> Result<String> {
-    let panel = |title: &str, value: fn(&Row) -> Option<f64>| {
-        let bar = |row: &Row| {
-            Some(Bar { is_ours: row.kind.is_ours(), ..Bar::new(&row.title, value(row)?) })
-        };
-        let with_sessions = rows.iter().filter(|row| row.kind != Kind::NoSessions);
-        let mut bars: Vec<Bar> = with_sessions.filter_map(bar).collect();
-        bars.sort_by(|a, b| a.value.total_cmp(&b.value));
-        (format!("{title} (less is better)"), bars)
-    };
-    let mut panels = loads::panels(contenders);
-    panels.push(panel("half writes: slowest 1 %, in ms", |row| row.p99_ms));
-    panels.push(panel("bytes per copy of a session", |row| row.bytes_per_copy));
-    panels.push(panel("bytes of all copies of a session", |row| row.bytes_per_session));
+/// The chart of the README. The tables have the other loads.
+fn svg(contenders: &[Contender]) -> Result<String> {
+    let mut memory = Vec::new();
+    for contender in contenders {
+        if let Some(bytes) = contender.bytes_per_session {
+            memory.extend(loads::bar(contender, bytes));
+        }
+    }
+    let mut panels = vec![
+        (
+            "Requests per processor second, one in ten writes (one Redis = 1)",
+            loads::ratio_bars(contenders, LoadName::FewWrites),
+        ),
+        (
+            "Logins per processor second (one Redis = 1)",
+            loads::ratio_bars(contenders, LoadName::Logins),
+        ),
+        ("Bytes for all copies of a session (less is better)", memory),
+    ];
     panels.retain(|(_, bars)| !bars.is_empty());
     bars::svg(&panels)
 }
