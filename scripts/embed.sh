@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Follows README.md and the guide like a new user: creates a project outside of this workspace, copies
+# Follows README.md and the guides in docs/use like a new user: creates a project outside of this workspace, copies
 # their code, and runs the commands as they are printed, on free ports. If a step fails, prints the
 # logs and exits with an error.
 #
@@ -83,7 +83,7 @@ add_dependencies() {
     source <(echo "${commands/--git REPOSITORY replica-sessions/--path \"\$repo\"/crates/replica}")
 }
 
-# Prints each Rust block of the guide as a module with public items, such as `attributes_2`.
+# Prints each Rust block of the guides as a module with public items, such as `attributes_2`.
 guide_modules() {
     awk '
         !on && /^#+ / { name = tolower($0); sub(/^#+ /, "", name); gsub(/[ -]/, "_", name); number = 0 }
@@ -91,7 +91,7 @@ guide_modules() {
         /^```/ && on { on = 0; print "}" }
         on && /^(async fn|fn|const|struct) / { printf "pub " }
         on { print }
-    ' "$repo/docs/use/guide.md"
+    ' "$repo"/docs/use/*.md
 }
 
 # Prints all digits but the last of ten free ports, below the range that the system assigns.
@@ -196,11 +196,12 @@ use_example() {
 }
 
 examples() {
-    echo "== the examples of the guide"
-    local names name server
-    names=$(grep -oP 'cargo run --example \K\w+' "$repo/docs/use/guide.md" | grep -vx job)
-    for name in $names; do
-        start docs/use/guide.md "run --example $name" "127.0.0.1:${ports}0" >"$work/$name.log" 2>&1
+    echo "== the examples of the guides"
+    local mentions mention name server
+    mentions=$(cd "$repo" && grep -oP 'cargo run --example \K\w+' docs/use/*.md | grep -v ':job$')
+    for mention in $mentions; do
+        name=${mention#*:}
+        start "${mention%:*}" "run --example $name" "127.0.0.1:${ports}0" >"$work/$name.log" 2>&1
         server=$!
         wait_for "$name serves" visit 0 /health
         use_example "$name"
@@ -208,7 +209,7 @@ examples() {
         expect_clean_end "$server"
         rm other
     done
-    start docs/use/guide.md "run --example job" >report 2>"$work/job.log"
+    start docs/use/writes.md "run --example job" >report 2>"$work/job.log"
     wait $!
     expect job "100 %: Q1 Q2 Q3 Q4" "$(<report)"
 }
@@ -306,11 +307,11 @@ echo "== a project in an empty folder"
 export CARGO_TERM_QUIET=true CARGO_PROFILE_DEV_DEBUG=0 CARGO_TARGET_DIR="$repo/target/embed"
 add_dependencies README.md "--git REPOSITORY replica-sessions"
 ln -s "$CARGO_TARGET_DIR" target
-block docs/operate/recipes.md metrics_routes >metrics.rs
+block docs/operate/monitoring.md metrics_routes >metrics.rs
 block README.md 'fn main' | sed '/println!/r metrics.rs' >src/main.rs
 add_dependencies docs/use/guide.md "cargo add serde"
-add_dependencies docs/use/guide.md "cargo add tower-http"
-add_dependencies docs/use/guide.md "--features testing"
+add_dependencies docs/use/apis.md "cargo add tower-http"
+add_dependencies docs/use/tests.md "--features testing"
 cargo build
 mkdir tests
 guide_modules | cat "$repo/scripts/guide_tests.rs" - >tests/guide.rs

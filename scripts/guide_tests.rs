@@ -1,5 +1,5 @@
-//! Runs the code of the guide in a new user's project. `embed.sh` appends each block of the guide
-//! as a module, named by its heading and its number there.
+//! Runs the code of the guides in a new user's project. `embed.sh` appends each Rust block of
+//! `docs/use` as a module, named by its heading and its number there.
 
 // A function of the guide that no test calls is an error.
 #![deny(dead_code, unused_imports)]
@@ -63,10 +63,10 @@ async fn parallel_purchases_both_count() {
     let node = node().await;
     let mut first = Browser::signed_in(&node, "ada").await.unwrap();
     let mut second = first.clone();
-    let buy = page(&node, attributes_2::buy);
+    let buy = page(&node, update_a_value_1::buy);
     tokio::join!(first.get(&buy, "/"), second.get(&buy, "/"));
     let credit =
-        async |session: Session| format!("{:?}", session.get(attributes_2::CREDIT).unwrap());
+        async |session: Session| format!("{:?}", session.get(update_a_value_1::CREDIT).unwrap());
     assert_eq!(first.get(&page(&node, credit), "/").await.body(), "Some(86)");
 }
 
@@ -87,7 +87,7 @@ async fn a_value_of_the_previous_deploy_is_read() {
     };
     let mut browser = Browser::default();
     browser.get(&page(&node, old), "/").await;
-    let new = page(&node, values_that_change_between_deploys_1::appearance);
+    let new = page(&node, change_a_stored_type_1::appearance);
     assert_eq!(browser.get(&new, "/").await.body(), "dark");
 }
 
@@ -233,13 +233,13 @@ async fn devices_are_listed_and_signed_out() {
     let mut ada = Browser::signed_in(&node, "ada").await.unwrap();
     let phone = signed_in(&node).await.handle().unwrap();
     signed_in(&node).await;
-    let list = page(&node, devices_1::devices);
+    let list = page(&node, manage_devices_1::devices);
     assert_eq!(ada.get(&list, "/").await.body().lines().count(), 3);
-    assert!(devices_1::sign_out_device(&node, "ada", phone).await.unwrap());
+    assert!(manage_devices_1::sign_out_device(&node, "ada", phone).await.unwrap());
     assert_eq!(ada.get(&list, "/").await.body().lines().count(), 2);
-    ada.get(&page(&node, devices_1::after_password_change), "/").await;
+    ada.get(&page(&node, manage_devices_1::after_password_change), "/").await;
     assert_eq!(ada.get(&list, "/").await.body().lines().count(), 1);
-    devices_1::ban(&node, "ada").await.unwrap();
+    manage_devices_1::ban(&node, "ada").await.unwrap();
     assert!(!is_signed_in(&mut ada, &node).await);
 }
 
@@ -247,7 +247,7 @@ async fn devices_are_listed_and_signed_out() {
 #[tokio::test]
 async fn a_sign_in_is_printed() {
     let node = node().await;
-    events_1::audit(&node);
+    listen_to_events_1::audit(&node);
     let mut events = node.events();
     signed_in(&node).await;
     assert_eq!(events.next().await.unwrap().user.unwrap().as_str(), "ada");
@@ -271,7 +271,7 @@ async fn a_header_carries_the_session() {
     let app = Router::new()
         .route("/login", get(async |session: Session| session.sign_in("ada")))
         .route("/", get(name))
-        .layer(apis_1::api_layer(&node().await));
+        .layer(a_session_in_a_header_1::api_layer(&node().await));
     let login = Browser::default().get(&app, "/login").await;
     let request =
         with_header("GET", "/", "x-session", login.headers()["x-session"].to_str().unwrap());
@@ -280,7 +280,7 @@ async fn a_header_carries_the_session() {
 
 #[tokio::test]
 async fn a_browser_is_led_to_the_login_page_and_a_script_is_not() {
-    let app = Router::new().fallback(name).layer(error_pages_1::layer(&node().await));
+    let app = Router::new().fallback(name).layer(show_error_pages_1::layer(&node().await));
     for (method, login) in [("GET", "/login?next=/account"), ("POST", "/login?next=/cart")] {
         let mut request = with_header(method, "/account", "accept", "text/html");
         request.headers_mut().insert("referer", "https://example.com/cart".parse().unwrap());
@@ -295,7 +295,7 @@ async fn a_browser_is_led_to_the_login_page_and_a_script_is_not() {
 async fn a_user_of_the_shop_is_no_administrator() {
     let node = node().await;
     let routes = Router::new().route("/name", get(name));
-    let app = several_applications_1::app(&node, routes.clone(), routes);
+    let app = namespaces_1::app(&node, routes.clone(), routes);
     let mut ada = Browser::signed_in(&node, "ada").await.unwrap();
     assert_eq!(ada.get(&app, "/name").await.body(), "ada");
     assert_eq!(ada.get(&app, "/admin/name").await.status(), 401);
@@ -323,6 +323,6 @@ async fn an_own_server_is_healthy_and_stops_at_sigterm() {
         let kill = format!("kill -TERM {}", std::process::id());
         assert!(std::process::Command::new("sh").args(["-c", &kill]).status().unwrap().success());
     };
-    let (served, ()) = tokio::join!(your_own_server_1::run(node, listener, Router::new()), visit);
+    let (served, ()) = tokio::join!(use_your_own_server_1::run(node, listener, Router::new()), visit);
     served.unwrap();
 }

@@ -1,5 +1,5 @@
-# Alert rules: list this file under `rule_files`. docs/operate/monitoring.md explains the metrics. A node that
-# has crashed has no metrics, so also alert on `up == 0`, as for any other service.
+# Alert rules: list this file under `rule_files`. docs/operate/monitoring.md says what to do for
+# each alert. A node that has crashed has no metrics, so also alert on `up == 0`.
 groups:
   - name: replica
     rules:

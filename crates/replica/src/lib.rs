@@ -80,7 +80,18 @@ pub use web::{
     SessionService, long_poll,
 };
 
-/// Compiles the code of the guide, and runs its tests.
+/// Compiles the code of the guides, and runs their tests.
 #[cfg(all(doctest, feature = "testing"))]
 #[doc = include_str!("../../../docs/use/guide.md")]
+#[doc = include_str!("../../../docs/use/apis.md")]
+#[doc = include_str!("../../../docs/use/devices.md")]
+#[doc = include_str!("../../../docs/use/errors.md")]
+#[doc = include_str!("../../../docs/use/events.md")]
+#[doc = include_str!("../../../docs/use/own-server.md")]
+#[doc = include_str!("../../../docs/use/several-applications.md")]
+#[doc = include_str!("../../../docs/use/stored-types.md")]
+#[doc = include_str!("../../../docs/use/tests.md")]
+#[doc = include_str!("../../../docs/use/timeouts.md")]
+#[doc = include_str!("../../../docs/use/websockets.md")]
+#[doc = include_str!("../../../docs/use/writes.md")]
 struct Guide;

@@ -1,5 +1,5 @@
 //! The metrics of a node in the text format of Prometheus. One table defines them, and is also
-//! their documentation in `docs/operate/monitoring.md`.
+//! their documentation in `docs/reference/metrics.md`.
 
 use std::fmt;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -101,12 +101,12 @@ const METRICS: &[Metric] = &[
     ),
     gauge(
         "replica_log_bytes",
-        "Size of the log in `persistence.dir`; 0 if there is none.",
+        "Size of the session log in `persistence.dir`; 0 if there is none.",
         One(|status| status.persistence.as_ref().map_or(0, |log| log.bytes) as f64),
     ),
     counter(
         "replica_log_failures_total",
-        "How often that log could not be written. `GET /health` has the reason.",
+        "How often the session log could not be written. `GET /health` has the reason.",
         One(|status| status.persistence.as_ref().map_or(0, |log| log.failures) as f64),
     ),
     counter(
@@ -263,7 +263,7 @@ fn each_peer(status: &Status, read: fn(&PeerStatus) -> Option<f64>) -> Vec<(&str
 
 impl Replica {
     /// The metrics of this node in the text format of Prometheus (version 0.0.4).
-    /// `docs/operate/monitoring.md` explains them. They contain names of nodes, and nothing about single
+    /// `docs/reference/metrics.md` explains them. They contain names of nodes, and nothing about single
     /// sessions or users.
     #[must_use]
     pub fn metrics(&self) -> String {
@@ -315,7 +315,7 @@ mod tests {
 
     use super::*;
 
-    const MONITORING: &str = include_str!("../../../../docs/operate/monitoring.md");
+    const MONITORING: &str = include_str!("../../../../docs/reference/metrics.md");
     const ALERTS: &str = include_str!("../../../../configs/prometheus/alerts.yml");
 
     fn documentation() -> String {
@@ -333,7 +333,7 @@ mod tests {
         let table = documentation();
         assert!(
             MONITORING.contains(&format!("\n\n{table}\n")),
-            "paste this table into the section \"Metrics\" of docs/operate/monitoring.md:\n\n{table}"
+            "paste this table into the section \"Metrics\" of docs/reference/metrics.md:\n\n{table}"
         );
     }
 

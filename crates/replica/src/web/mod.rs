@@ -16,6 +16,8 @@ mod origin;
 mod request;
 mod same_origin;
 mod serve;
+#[cfg(test)]
+mod troubleshooting_tests;
 
 pub use csrf::Csrf;
 pub use error::FailedRequest;

@@ -53,7 +53,7 @@ pub struct SameOriginLayer {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum RefusalCause {
+pub(super) enum RefusalCause {
     OtherSite,
     OtherSubdomain,
     HiddenOrigin,
@@ -61,7 +61,7 @@ enum RefusalCause {
 }
 
 impl RefusalCause {
-    const fn advice(self) -> &'static str {
+    pub(super) const fn advice(self) -> &'static str {
         match self {
             Self::OtherSite => {
                 "the browser says that another site has sent it. If that site is yours, pass its \

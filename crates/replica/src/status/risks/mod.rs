@@ -9,13 +9,15 @@ mod find;
 mod gather;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod troubleshooting_tests;
 
 use serde::Serialize;
 
 pub(crate) use find::{differing_settings, find_risks};
 pub(crate) use gather::watch_risks;
 
-/// One entry of the list. `docs/operate/monitoring.md` explains each kind.
+/// One entry of the list. `docs/operate/troubleshooting.md` explains each kind.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Risk {

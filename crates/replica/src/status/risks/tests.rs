@@ -10,10 +10,10 @@ use super::RiskKind::{
 use super::find::{Facts, differing_settings, find_risks};
 use crate::cluster::membership_task::Progress;
 
-const TWO: Copies = Copies::Count(std::num::NonZeroU16::new(2).unwrap());
+pub(super) const TWO: Copies = Copies::Count(std::num::NonZeroU16::new(2).unwrap());
 
 /// n1 in a healthy cluster whose members are half full.
-fn cluster(members: usize, copies: Copies) -> Facts {
+pub(super) fn cluster(members: usize, copies: Copies) -> Facts {
     let names = (1..=members).map(|number| MemberName::from(format!("n{number}").as_str()));
     let profile = Arc::new(NodeProfile {
         memory: MemoryUse { bytes: 50, bytes_max: 100 },
@@ -42,7 +42,7 @@ fn cluster(members: usize, copies: Copies) -> Facts {
     }
 }
 
-fn profile_of_n2(facts: &mut Facts) -> &mut NodeProfile {
+pub(super) fn profile_of_n2(facts: &mut Facts) -> &mut NodeProfile {
     Arc::make_mut(facts.profiles.get_mut(&"n2".into()).unwrap())
 }
 
