@@ -4,7 +4,8 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-readonly USAGE="Builds replica-node as a static program in an archive, a container image and a Python wheel.
+readonly USAGE="Builds replica-node as a static program in an archive, a container image and a Python wheel,
+and the session manager for Tomcat as a jar.
 
 Usage: cargo x dist [--profile NAME] [--out DIR] [--image NAME]
 
@@ -64,6 +65,8 @@ mkdir -p -- "$out"
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
+# First the jar, so that a missing JDK is noticed before the long compilation.
+scripts/packaging/tomcat.sh "$work/tomcat.jar"
 scripts/packaging/static.sh "$profile" "$work/replica-node"
 read -r _ version _ < <("$work/replica-node" --version)
 name=replica-node-$version-linux-$(uname -m)
@@ -75,8 +78,10 @@ python3 scripts/packaging/licenses.py >"$work/$name/LICENSE-THIRD-PARTY"
 build_archive
 build_image
 wheel=$(python3 scripts/packaging/make_wheel.py "$work/$name" "$version" "$work")
+jar=replica-tomcat-$version.jar
+mv "$work/tomcat.jar" "$work/$jar"
 
-files=("$name.tar.gz" "$name.image.tar.gz" "$wheel")
+files=("$name.tar.gz" "$name.image.tar.gz" "$wheel" "$jar")
 (cd "$work" && sha256sum "${files[@]}" >SHA256SUMS)
 for file in "${files[@]}" SHA256SUMS; do
     mv -- "$work/$file" "$out/$file"

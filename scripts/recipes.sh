@@ -80,6 +80,8 @@ import_old_debian() {
 
 check_install() {
     debian docker docker.io && debian debootstrap debootstrap && debian musl-ldd musl &&
+        debian javac default-jdk-headless &&
+        debian /usr/share/tomcat10/bin/catalina.sh tomcat10-common &&
         import_old_debian &&
         tar -chC / "lib/ld-musl-$(uname -m).so.1" | docker import - replica-only-musl &&
         CI=true cargo x compose test --scenario install \

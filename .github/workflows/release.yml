@@ -34,6 +34,10 @@ jobs:
             exit 1
           fi
       - run: cargo publish --workspace --locked --dry-run
+      - name: Install what the jar for Tomcat is compiled against
+        run: |
+          sudo apt-get update
+          sudo apt-get install -y --no-install-recommends default-jdk-headless tomcat10-common
       - run: cargo x dist --out target/artifacts
       - name: Install each file, and use a session
         run: >
