@@ -24,6 +24,7 @@ pub mod node_program;
 pub mod proxy;
 pub mod scenario;
 mod system_faults;
+pub mod tomcat;
 pub mod webdriver;
 
 pub use test_support::{

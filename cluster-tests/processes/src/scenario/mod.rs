@@ -26,6 +26,7 @@ mod rotation;
 mod scale;
 mod slot_owners;
 mod status_line;
+mod tomcat;
 mod untouched_sessions;
 mod upgrade;
 
@@ -99,11 +100,14 @@ pub enum Scenario {
     LeaveRedis,
     /// Benchmark: a million keys move from a Redis to the port, and back
     MoveKeys,
+    /// Three Tomcats share sessions through our manager: Tomcat's examples, logins, races, a crash
+    /// and a rolling restart. Needs Debian's tomcat10, tomcat10-examples and default-jdk-headless
+    Tomcat,
 }
 
 impl Scenario {
-    /// All scenarios except the flood, which takes as long as all others together, and those of
-    /// `cargo x recipes` and `cargo x applications`, which need other programs.
+    /// All scenarios except the flood, which takes as long as all others together, and those that
+    /// need other programs.
     pub fn all() -> Vec<Self> {
         let by_name = [
             Self::Flood,
@@ -113,6 +117,7 @@ impl Scenario {
             Self::Applications,
             Self::LeaveRedis,
             Self::MoveKeys,
+            Self::Tomcat,
         ];
         let all = Self::value_variants().iter().copied();
         all.filter(|scenario| !by_name.contains(scenario)).collect()
@@ -175,6 +180,7 @@ impl Scenario {
             Self::Applications => applications::applications(run),
             Self::LeaveRedis => leave_redis::leave_redis(run),
             Self::MoveKeys => leave_redis::move_keys(run),
+            Self::Tomcat => tomcat::tomcat(run),
         }
     }
 }

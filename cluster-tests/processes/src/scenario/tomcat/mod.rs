@@ -1,0 +1,69 @@
+//! Three real Tomcats share their sessions through our manager: one node beside each, and no sticky
+//! routing.
+
+mod faults;
+mod logins;
+mod races;
+mod sessions;
+mod site;
+
+use anyhow::{Context as _, Result};
+
+use super::{ScenarioReport, ScenarioRun};
+use site::{NODES, Site};
+
+/// The function that is named after a promise, and that name.
+macro_rules! checks {
+    ($($check:path),* $(,)?) => {
+        [$((stringify!($check), $check as fn(&mut Site) -> Result<()>)),*]
+    };
+}
+
+/// Lines of each Tomcat's log that a failure shows.
+const LOG_LINES_SHOWN: usize = 30;
+
+pub(super) fn tomcat(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
+    run.status.step("starting");
+    let mut site = Site::start(run)?;
+    let mut report = run.new_report();
+    let checks = checks![
+        sessions::the_examples_of_tomcat_work,
+        sessions::every_tomcat_sees_each_change_and_one_tells_the_listeners,
+        sessions::a_client_cannot_choose_its_id,
+        sessions::applications_have_separate_sessions,
+        sessions::filters_apply_to_reads,
+        sessions::a_value_that_cannot_be_stored_gets_a_clear_error,
+        sessions::a_session_times_out_once_and_not_while_it_is_used,
+        logins::the_form_login_of_the_examples_works,
+        logins::a_form_login_keeps_its_saved_request,
+        logins::a_websocket_uses_the_session_and_closes_after_a_logout,
+        races::no_response_leaves_before_the_write,
+        races::parallel_requests_keep_each_others_attributes,
+        races::a_slow_request_revives_no_session,
+        races::parallel_logouts_tell_the_listeners_once,
+        faults::a_missing_password_gets_503_and_a_remedy,
+        faults::a_node_that_cannot_answer_gives_503,
+    ];
+    for (name, check) in checks {
+        run.status.step(name);
+        if let Err(error) = check(&mut site) {
+            report.fail(format!("{name}: {error:#}"));
+        }
+    }
+    run.status.step("a crash and a rolling restart");
+    let restarts = if run.settings.options.quick { 1 } else { NODES };
+    let restarted = faults::crash_and_rolling_restart(&mut site, restarts, &mut report);
+    if let Err(error) = restarted.context("a crash and a rolling restart") {
+        report.fail(format!("{error:#}"));
+    }
+    report
+        .note(format!("{} checks, a crash, and a restart of {restarts} of {NODES}", checks.len()));
+    if !report.has_passed() {
+        for tomcat in &site.tomcats {
+            let log = tomcat.log();
+            let last = log[log.len().saturating_sub(LOG_LINES_SHOWN)..].join("\n");
+            report.fail(format!("the log of {}:\n{last}", tomcat.http));
+        }
+    }
+    Ok(report)
+}
