@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
@@ -96,6 +96,7 @@ pub(crate) fn run_all() -> Result<()> {
 
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 fn simulate_time() -> Result<()> {
+    use anyhow::Context as _;
     use rustix::thread::{CpuSet, sched_getcpu, sched_setaffinity};
 
     // The nodes then count one core on every machine.

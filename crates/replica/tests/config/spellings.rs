@@ -1,9 +1,8 @@
 //! Settings as people type them mean the same as the clean form, or are refused with the cause.
 
 use replica::Config;
-use tempfile::TempDir;
 
-use super::{CLUSTER, NO_VARIABLES, file, read, with_variables};
+use super::{CLUSTER, read, with_variables};
 
 /// A key, a value as somebody types it, and its clean form.
 const TEXTS: &[(&str, &str, &str)] = &[
@@ -153,6 +152,10 @@ fn the_texts_of_an_application_keep_their_blanks() {
 #[test]
 fn files_may_begin_with_a_byte_order_mark() {
     use std::os::unix::fs::PermissionsExt as _;
+
+    use tempfile::TempDir;
+
+    use super::{NO_VARIABLES, file};
 
     let folder = TempDir::new().unwrap();
     let secret = format!("\u{feff}{}\r\n", replica::config::generate_secret());

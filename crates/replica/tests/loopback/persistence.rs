@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use axum::Router;
 use replica::testing::Browser;
-use replica::{Config, Health, RefreshError, Replica, StopError};
+use replica::{Config, Health, RefreshError, Replica};
 use tempfile::TempDir;
 
 use crate::cluster::Cluster;
@@ -186,7 +186,7 @@ async fn a_node_whose_disk_hangs_signs_users_in_hands_over_and_stops() {
 
     cluster.start_node(2).await;
     until("n2 has caught up", || cluster.node(2).health().is_ready()).await;
-    assert_eq!(cluster.node(1).stop().await, Err(StopError::NotLogged));
+    assert_eq!(cluster.node(1).stop().await, Err(replica::StopError::NotLogged));
     assert_eq!(ada.ok(cluster.app(2), "/whoami").await, "ada");
     // Lets the thread of n1 end.
     fs::File::open(pipe).unwrap();

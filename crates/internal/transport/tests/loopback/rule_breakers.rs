@@ -3,13 +3,11 @@
 
 use bytes::Bytes;
 use tokio::time::timeout;
-use transport::hostile::{HalfOpen, HostileConnection, HostileLink, decode_any, stream_header};
+use transport::hostile::{HostileConnection, HostileLink, decode_any, stream_header};
 use transport::issue::CertAndKey;
 use transport::{Counters, DownReason, EndpointConfig, FrameViolation, Lane, Limits, Refusal};
 
-use crate::support::{
-    Cluster, Node, TIME_LIMIT, both_up, limits, long_timeouts, node_name, short_connect_timeout,
-};
+use crate::support::{Cluster, Node, TIME_LIMIT, limits, node_name, short_connect_timeout};
 
 /// A node, and the certificate of its only peer.
 fn node_and_peer(change: impl FnOnce(&mut EndpointConfig)) -> (Node, CertAndKey) {
@@ -158,6 +156,10 @@ async fn more_connections_than_the_limit_are_refused() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs 127.0.0.2 and up; `cargo x ci --tests` runs it"]
 async fn half_open_handshakes_keep_no_member_out() {
+    use transport::hostile::HalfOpen;
+
+    use crate::support::{both_up, long_timeouts};
+
     let cluster = Cluster::new("c1");
     let mut config = cluster.config("n1");
     // The handshakes stay open for longer than the test.
