@@ -14,6 +14,7 @@ use cluster_tests::node_program::NodeProgram;
 use cluster_tests::ports::free_tcp_ports;
 use cluster_tests::process::Process;
 use cluster_tests::scenario::Mode;
+use cluster_tests::tomcat::build_jar;
 use serde::Serialize;
 
 use crate::relay;
@@ -39,8 +40,12 @@ pub(crate) enum Kind {
     RedisReplicas,
     /// Tomcat 10 with `DeltaManager`
     TomcatDelta,
+    /// The same with `channelSendOptions="6"`: a request waits for the other nodes
+    TomcatDeltaSync,
     /// Tomcat 10 with `BackupManager`
     TomcatBackup,
+    /// Tomcat 10 with our manager, and a `replica-node` beside each
+    TomcatReplica,
     /// axum without sessions
     NoSessions,
 }
@@ -53,23 +58,32 @@ impl Kind {
             Self::Redis => "one Redis",
             Self::RedisReplicas => "Redis, 2 replicas, sliding",
             Self::TomcatDelta => "Tomcat, DeltaManager",
+            Self::TomcatDeltaSync => "Tomcat, DeltaManager, waiting",
             Self::TomcatBackup => "Tomcat, BackupManager",
+            Self::TomcatReplica => "Tomcat, replica",
             Self::NoSessions => "no sessions",
         }
     }
 
     pub(crate) const fn is_ours(self) -> bool {
-        matches!(self, Self::AllToAll | Self::PrimaryBackup)
+        matches!(self, Self::AllToAll | Self::PrimaryBackup | Self::TomcatReplica)
     }
 
     pub(crate) const fn is_tomcat(self) -> bool {
-        matches!(self, Self::TomcatDelta | Self::TomcatBackup)
+        matches!(
+            self,
+            Self::TomcatDelta | Self::TomcatDeltaSync | Self::TomcatBackup | Self::TomcatReplica
+        )
     }
 
     /// Number of copies of each session.
     pub(crate) const fn copies_per_session(self) -> usize {
         match self {
-            Self::AllToAll | Self::RedisReplicas | Self::TomcatDelta => NODES,
+            Self::AllToAll
+            | Self::RedisReplicas
+            | Self::TomcatDelta
+            | Self::TomcatDeltaSync
+            | Self::TomcatReplica => NODES,
             Self::PrimaryBackup | Self::TomcatBackup => 2,
             Self::Redis => 1,
             Self::NoSessions => 0,
@@ -81,9 +95,10 @@ impl Kind {
         let (program, packages) = match self {
             Self::AllToAll | Self::PrimaryBackup | Self::NoSessions => return Ok(()),
             Self::Redis | Self::RedisReplicas => ("redis-server", "redis-server"),
-            Self::TomcatDelta | Self::TomcatBackup => {
-                ("javac", "libtomcat10-java default-jdk-headless")
-            }
+            Self::TomcatDelta
+            | Self::TomcatDeltaSync
+            | Self::TomcatBackup
+            | Self::TomcatReplica => ("javac", "tomcat10-common default-jdk-headless"),
         };
         let is_installed = Command::new(program).arg("--version").output().is_ok();
         let has_libraries = program != "javac" || class_path().is_ok();
@@ -104,6 +119,7 @@ pub(crate) struct Servers {
 
 enum Backend {
     Replica(Cluster),
+    TomcatReplica { tomcats: Vec<Process>, nodes: Cluster },
     Others { processes: Vec<Process>, redis: Vec<SocketAddr>, has_sessions: bool },
 }
 
@@ -114,7 +130,9 @@ impl Servers {
             Kind::PrimaryBackup => Self::replica(program, Mode::PrimaryBackup, 0),
             Kind::Redis | Kind::RedisReplicas => with_redis(kind, None),
             Kind::TomcatDelta => tomcat("delta"),
+            Kind::TomcatDeltaSync => tomcat("delta-sync"),
             Kind::TomcatBackup => tomcat("backup"),
+            Kind::TomcatReplica => tomcat_with_nodes(program),
             Kind::NoSessions => axum_nodes(&[], Vec::new(), Vec::new()),
         }
     }
@@ -130,7 +148,11 @@ impl Servers {
             Kind::AllToAll => Mode::AllToAll,
             Kind::PrimaryBackup => Mode::PrimaryBackup,
             Kind::Redis | Kind::RedisReplicas => return with_redis(kind, Some(delay)).map(Some),
-            Kind::TomcatDelta | Kind::TomcatBackup | Kind::NoSessions => return Ok(None),
+            Kind::TomcatDelta
+            | Kind::TomcatDeltaSync
+            | Kind::TomcatBackup
+            | Kind::TomcatReplica
+            | Kind::NoSessions => return Ok(None),
         };
         let variables = &[("REPLICA__REPLICATION__MODE", mode.name())];
         let setup = Setup { variables, proxy_seed: Some(0), ..Setup::default() };
@@ -168,14 +190,14 @@ impl Servers {
     pub(crate) fn cluster(&self) -> Option<&Cluster> {
         match &self.backend {
             Backend::Replica(cluster) => Some(cluster),
-            Backend::Others { .. } => None,
+            Backend::TomcatReplica { .. } | Backend::Others { .. } => None,
         }
     }
 
     pub(crate) fn cluster_mut(&mut self) -> Option<&mut Cluster> {
         match &mut self.backend {
             Backend::Replica(cluster) => Some(cluster),
-            Backend::Others { .. } => None,
+            Backend::TomcatReplica { .. } | Backend::Others { .. } => None,
         }
     }
 
@@ -196,9 +218,9 @@ impl Servers {
     /// Processor time of all processes, including Redis.
     pub(crate) fn cpu_time(&self) -> Result<Duration> {
         match &self.backend {
-            Backend::Replica(cluster) => {
-                let running = cluster.running().into_iter();
-                running.map(|node| cluster.process(node)?.cpu_time()).sum()
+            Backend::Replica(cluster) => cpu_time_of(cluster),
+            Backend::TomcatReplica { tomcats, nodes } => {
+                tomcats.iter().map(Process::cpu_time).chain([cpu_time_of(nodes)]).sum()
             }
             Backend::Others { processes, .. } => processes.iter().map(Process::cpu_time).sum(),
         }
@@ -210,13 +232,24 @@ impl Servers {
             Backend::Others { redis, .. } => {
                 redis.iter().copied().map(redis_memory_bytes).sum::<Result<u64>>()?
             }
+            Backend::TomcatReplica { nodes, .. } => {
+                (0..NODES).map(|node| allocated_bytes(nodes.http(node))).sum::<Result<u64>>()?
+            }
             Backend::Replica(_) => 0,
         };
         for address in &self.addresses {
-            bytes += Client::new().get_ok(*address, "/mem")?.body.parse::<u64>()?;
+            bytes += allocated_bytes(*address)?;
         }
         Ok(bytes)
     }
+}
+
+fn cpu_time_of(cluster: &Cluster) -> Result<Duration> {
+    cluster.running().into_iter().map(|node| cluster.process(node)?.cpu_time()).sum()
+}
+
+fn allocated_bytes(http: SocketAddr) -> Result<u64> {
+    Ok(Client::new().get_ok(http, "/mem")?.body.parse()?)
 }
 
 /// A primary and its replicas, without persistence. Returns them and their addresses, in that order.
@@ -287,6 +320,31 @@ fn tomcat(manager: &str) -> Result<Servers> {
     let addresses = processes.iter().map(ready_address).collect::<Result<_>>()?;
     let backend = Backend::Others { processes, redis: Vec::new(), has_sessions: true };
     Ok(Servers { addresses, backend })
+}
+
+fn tomcat_with_nodes(program: &NodeProgram) -> Result<Servers> {
+    // The benchmark reads `/status.json` and `/mem`.
+    let variables = &[("REPLICA__APP__CONTRACT", "true")];
+    let mut nodes = Cluster::prepare(program, NODES, Setup { variables, ..Setup::default() })?;
+    let ports = free_tcp_ports(NODES)?;
+    for (node, port) in ports.iter().enumerate() {
+        nodes.set_variables(node, [("REPLICA__RESP__LISTEN", port.to_string())]);
+    }
+    nodes.start_nodes(0..NODES)?;
+    nodes.wait_until_connected()?;
+    let jar = nodes.path("replica-tomcat.jar");
+    build_jar(&jar)?;
+    let class_path = format!("{}:{}", class_path()?, jar.display());
+    let mut tomcats = Vec::new();
+    let mut addresses = Vec::new();
+    for port in ports {
+        let mut java = Command::new("java");
+        java.args(["-cp", &class_path, TOMCAT_SERVICE, "replica", &port.to_string()]);
+        let java = Process::start(&mut java)?;
+        addresses.push(ready_address(&java)?);
+        tomcats.push(java);
+    }
+    Ok(Servers { addresses, backend: Backend::TomcatReplica { tomcats, nodes } })
 }
 
 fn ready_address(process: &Process) -> Result<SocketAddr> {

@@ -9,6 +9,7 @@ import java.nio.file.Path;
 import java.util.logging.Level;
 import java.util.logging.Logger;
 import org.apache.catalina.Context;
+import org.apache.catalina.Manager;
 import org.apache.catalina.connector.Connector;
 import org.apache.catalina.ha.session.BackupManager;
 import org.apache.catalina.ha.session.DeltaManager;
@@ -18,12 +19,14 @@ import org.apache.catalina.tribes.group.GroupChannel;
 import org.apache.catalina.tribes.membership.StaticMember;
 import org.apache.catalina.tribes.membership.StaticMembershipService;
 import org.apache.catalina.tribes.transport.nio.NioReceiver;
+import org.apache.tomcat.util.IntrospectionUtils;
 
 /**
  * A node of a Tomcat cluster with the benchmark's endpoints. Everything that is not set here has
  * Tomcat's default.
  *
- * Arguments: the manager (delta or backup), the index of this node, and the address of each node.
+ * Arguments: the manager (delta, delta-sync or backup), the index of this node, and the address of
+ * each node. For our manager: replica, and the address of the Redis port.
  */
 public final class SessionService extends HttpServlet {
     private static final String USER = "user";
@@ -35,12 +38,6 @@ public final class SessionService extends HttpServlet {
         Logger root = Logger.getLogger("");
         root.setLevel(Level.WARNING);
 
-        boolean isDelta = arguments[0].equals("delta");
-        int self = Integer.parseInt(arguments[1]);
-        SimpleTcpCluster cluster = new SimpleTcpCluster();
-        cluster.setManagerTemplate(isDelta ? new DeltaManager() : new BackupManager());
-        cluster.setChannel(channel(self, arguments));
-
         Path folder = Files.createTempDirectory("tomcat");
         Tomcat tomcat = new Tomcat();
         tomcat.setBaseDir(folder.toString());
@@ -50,21 +47,47 @@ public final class SessionService extends HttpServlet {
         // The default closes a connection after 100 requests.
         connector.setProperty("maxKeepAliveRequests", "-1");
         tomcat.setConnector(connector);
-        tomcat.getEngine().setCluster(cluster);
         Context context = tomcat.addContext("", folder.toString());
         context.setDistributable(true);
+        SimpleTcpCluster cluster = null;
+        if (arguments[0].equals("replica")) {
+            context.setManager(replicaManager(arguments[1]));
+        } else {
+            cluster = cluster(arguments);
+            tomcat.getEngine().setCluster(cluster);
+        }
         Tomcat.addServlet(context, "service", new SessionService());
         context.addServletMappingDecoded("/", "service");
         tomcat.start();
         // The next node may start now. Nodes that start together wait for each other's sessions.
         System.out.println("started");
-        while (cluster.getMembers().length < arguments.length - 3) {
+        while (cluster != null && cluster.getMembers().length < arguments.length - 3) {
             Thread.sleep(POLL_MS);
         }
         System.out.println("ready http=127.0.0.1:" + connector.getLocalPort());
         // The benchmark closes the input when it ends.
         System.in.read();
         System.exit(0);
+    }
+
+    /** By name, as context.xml does it, so that the other managers run without our jar. */
+    private static Manager replicaManager(String node) throws ReflectiveOperationException {
+        Class<?> type = Class.forName("replica.tomcat.ReplicaManager");
+        Object manager = type.getConstructor().newInstance();
+        IntrospectionUtils.setProperty(manager, "node", node);
+        return (Manager) manager;
+    }
+
+    private static SimpleTcpCluster cluster(String[] arguments) throws IOException {
+        SimpleTcpCluster cluster = new SimpleTcpCluster();
+        boolean isBackup = arguments[0].equals("backup");
+        cluster.setManagerTemplate(isBackup ? new BackupManager() : new DeltaManager());
+        if (arguments[0].equals("delta-sync")) {
+            // Each request waits until the other nodes have applied its changes.
+            cluster.setChannelSendOptions(6);
+        }
+        cluster.setChannel(channel(Integer.parseInt(arguments[1]), arguments));
+        return cluster;
     }
 
     private static GroupChannel channel(int self, String[] arguments) throws IOException {

@@ -43,9 +43,10 @@ impl LoadName {
     pub(super) const fn suits(self, kind: Kind) -> bool {
         match self {
             Self::HalfWrites | Self::Logins | Self::Parallel => true,
-            Self::FewWrites | Self::Large | Self::Reads | Self::ReplacingLogins => {
-                !kind.is_tomcat()
+            Self::FewWrites => {
+                !kind.is_tomcat() || matches!(kind, Kind::TomcatDeltaSync | Kind::TomcatReplica)
             }
+            Self::Large | Self::Reads | Self::ReplacingLogins => !kind.is_tomcat(),
             Self::Distant => !kind.is_tomcat() && kind.copies_per_session() > 0,
             Self::Propagation | Self::Memory => kind.copies_per_session() > 0,
         }
@@ -72,7 +73,7 @@ pub(super) struct Comparison<'c> {
 }
 
 /// Compares every service with one Redis, and ours also with its baseline. Our reads are also
-/// compared with the service without sessions.
+/// compared with the service without sessions, and our Tomcat with the `DeltaManager` that waits.
 pub(super) fn compare(contenders: &[Contender], load: LoadName) -> Vec<Comparison<'_>> {
     let mut comparisons = Vec::new();
     if COMPARED.iter().all(|(compared, _)| *compared != load) {
@@ -84,6 +85,7 @@ pub(super) fn compare(contenders: &[Contender], load: LoadName) -> Vec<Compariso
             let is_upper_limit = base.kind == Kind::NoSessions && load == LoadName::Reads;
             (base.kind == Kind::Redis && contender.kind != Kind::Redis)
                 || (base.is_baseline && !contender.is_baseline && base.kind == contender.kind)
+                || (base.kind == Kind::TomcatDeltaSync && contender.kind == Kind::TomcatReplica)
                 || (is_upper_limit && contender.kind.is_ours())
         };
         for base in contenders.iter().filter(is_base) {

@@ -40,7 +40,7 @@ const MEMORY_LENGTH_MAX: Duration = Duration::from_secs(3_600);
 const TOMCAT_SLOWDOWN: u64 = 10;
 
 /// Compares services that differ only in how they store sessions: requests, logins, memory, and
-/// what was lost. Needs the Debian packages redis-server, libtomcat10-java and
+/// what was lost. Needs the Debian packages redis-server, tomcat10-common and
 /// default-jdk-headless.
 #[derive(Debug, Args)]
 pub(crate) struct Settings {
@@ -50,7 +50,7 @@ pub(crate) struct Settings {
     /// Run only these loads, separated by commas
     #[arg(long, value_enum, value_delimiter = ',')]
     loads: Vec<LoadName>,
-    /// Rounds after the one that warms up. In each, the services take turns at every load
+    /// Rounds after those that warm up. In each, the services take turns at every load
     #[arg(long, default_value_t = 10)]
     rounds: usize,
     /// After these rounds, repeat a load until the 95 % interval of each of its ratios is within
@@ -76,6 +76,13 @@ pub(crate) struct Settings {
     /// node
     #[arg(long)]
     sticky: bool,
+    /// Run the nodes with this `replica-node`, such as that of `cargo x dist`, instead of with a
+    /// build of this source
+    #[arg(long, value_name = "FILE")]
+    program: Option<PathBuf>,
+    /// Rounds that only warm up. Tomcat's compiler needs several
+    #[arg(long, default_value_t = 1)]
+    warm_up_rounds: usize,
     /// Another build of `replica-node` or of this benchmark, to compare with this one
     #[arg(long, value_name = "PROGRAM")]
     baseline: Option<PathBuf>,
@@ -163,10 +170,13 @@ pub(crate) fn run(settings: &Settings) -> Result<()> {
         None => settings.rounds,
     };
     let baselines = kinds.iter().filter(|kind| kind.is_ours() && settings.baseline.is_some());
-    let progress = Progress::new(kinds.len() + baselines.count() + loads.len() * (rounds_max + 1));
+    let steps = loads.len() * (settings.warm_up_rounds + rounds_max);
+    let progress = Progress::new(kinds.len() + baselines.count() + steps);
     let mut contenders = start(settings, kinds, &progress)?;
-    // This round warms up connections, caches and the JIT compiler.
-    run_round(&contenders, &loads, 0, settings, &progress)?;
+    // These rounds warm up connections, caches and the JIT compiler.
+    for _ in 0..settings.warm_up_rounds {
+        run_round(&contenders, &loads, 0, settings, &progress)?;
+    }
     for number in 1..=rounds_max {
         if let Some(share) = settings.half_width.filter(|_| number > settings.rounds) {
             loads.retain(|load| {
@@ -186,7 +196,10 @@ pub(crate) fn run(settings: &Settings) -> Result<()> {
 }
 
 fn start(settings: &Settings, kinds: &[Kind], progress: &Progress) -> Result<Vec<Contender>> {
-    let this = NodeProgram::this()?;
+    let this = match &settings.program {
+        Some(path) => NodeProgram::at(path),
+        None => NodeProgram::this()?,
+    };
     let mut contenders = Vec::new();
     for &kind in kinds {
         let needs = |load: LoadName| settings.asks_for(load) && load.suits(kind);

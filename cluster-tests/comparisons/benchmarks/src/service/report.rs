@@ -118,7 +118,7 @@ fn rounds_json(contender: &Contender) -> Value {
         json!({
             "mixed": load(LoadName::HalfWrites),
             "parallel": load(LoadName::Parallel),
-            "others": (!contender.kind.is_tomcat()).then_some(others),
+            "others": LoadName::FewWrites.suits(contender.kind).then_some(others),
             "logins": load(LoadName::Logins),
             "replacing_logins": load(LoadName::ReplacingLogins),
             "bytes_per_session": contender.bytes_per_session,
